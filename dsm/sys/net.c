@@ -512,10 +512,13 @@ struct sock *dsm_unix_peer(const struct socket *socket)
 	return peer;
 }
 
-/* Whether a connection is, or is offered as, a part of another socket: its processes see only that. */
+/*
+ * Whether a connection is, or is offered as, a part of another socket: its processes see only that. The whole is
+ * cloned through the same hook, and is too short for the field that says so of a TCP socket.
+ */
 bool dsm_is_part(const struct sock *child)
 {
-	return sk_is_mptcp(child);
+	return !mptcp(child) && sk_is_mptcp(child);
 }
 
 /* A reference on a socket that may be on its way to be freed; NULL if it is. */
