@@ -108,7 +108,9 @@ fn permissions<'r, K: Hash + Eq>(
     faults: &mut Found,
 ) {
     let all = names.iter().fold(0, |bits, (_, bit)| bits | bit);
-    let mut seen: HashMap<K, Vec<(Permissions, &'r Rule)>> = HashMap::new();
+    // Most rules name zones that no other one names together; a table that grows is filled again each time.
+    let most = rules.size_hint().1.unwrap_or_default();
+    let mut seen: HashMap<K, Vec<(Permissions, &'r Rule)>> = HashMap::with_capacity(most);
     for (key, permissions, rule) in rules {
         let own = Permissions {
             grant: permissions.grant,

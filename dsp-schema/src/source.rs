@@ -13,16 +13,17 @@ pub struct Position {
 }
 
 /// Bytes of which lines and characters are counted anew for a place. What was before them is known, however long a line
-/// is or however many there are.
-const BLOCK: usize = 512;
+/// is or however many there are. Every rule is asked for its place, so a large document is read as fast as this is small.
+const BLOCK: usize = 64;
 /// Most bytes of one place that are shown, and most beside it on its line.
 const SHOWN: usize = 1000;
 
-/// What has been passed before a byte of the text.
+/// What has been passed before a byte of the text. Small numbers: there are as many of these as blocks, and a text of more
+/// than [`u32::MAX`] bytes is far beyond what a document may have.
 #[derive(Clone, Copy, Debug, Default)]
 struct Mark {
-    newlines: usize,
-    characters: usize,
+    newlines: u32,
+    characters: u32,
 }
 
 /// The names and text of a document's files, one after the other: a place is an offset in all of it.
@@ -64,7 +65,7 @@ impl Source {
             }
             files.push((name, text.len(), line));
             text.push_str(part);
-            line += passed(part.as_bytes()).newlines;
+            line += passed(part.as_bytes()).newlines as usize;
         }
         let mut before = Mark::default();
         let marks = text.as_bytes().chunks(BLOCK).map(|block| {
@@ -116,10 +117,10 @@ impl Source {
     pub fn position(&self, offset: usize) -> Position {
         let offset = offset.min(self.text.len());
         let here = self.mark(offset);
-        let start = self.mark(self.line_start(here.newlines));
+        let start = self.mark(self.line_start(here.newlines as usize));
         Position {
-            line: here.newlines + 1 - self.file_at(offset).1,
-            column: here.characters - start.characters + 1,
+            line: here.newlines as usize + 1 - self.file_at(offset).1,
+            column: (here.characters - start.characters) as usize + 1,
         }
     }
 
@@ -141,7 +142,7 @@ impl Source {
         let from = range.start.min(self.text.len());
         let to = range.end.clamp(from, self.text.len());
         let to = self.boundary(to.min(from + SHOWN)).max(from);
-        let line = self.mark(from).newlines;
+        let line = self.mark(from).newlines as usize;
         let line_start = self.line_start(line);
         let start = self.boundary(line_start.max(from.saturating_sub(SHOWN)));
         let rest = &self.text.as_bytes()[to..];
@@ -179,7 +180,8 @@ impl Source {
             return 0;
         }
         // It follows the line feed of this number, which is in the last block that begins before it.
-        let after = self.marks.partition_point(|mark| mark.newlines < line);
+        let before = |mark: &Mark| (mark.newlines as usize) < line;
+        let after = self.marks.partition_point(before);
         let Some((block, mark)) = after.checked_sub(1).map(|n| (n, self.marks[n])) else {
             return self.text.len();
         };
@@ -187,7 +189,7 @@ impl Source {
         let bytes = self.text.as_bytes()[start..].iter().take(BLOCK);
         let mut newlines = bytes.enumerate().filter(|(_, byte)| **byte == b'\n');
         newlines
-            .nth(line - mark.newlines - 1)
+            .nth(line - mark.newlines as usize - 1)
             .map_or(self.text.len(), |(at, _)| start + at + 1)
     }
 }
@@ -203,7 +205,7 @@ impl Mark {
 
 /// The line feeds, and the characters that begin, in some bytes of a text.
 fn passed(bytes: &[u8]) -> Mark {
-    let count = |which: fn(&u8) -> bool| bytes.iter().filter(|byte| which(byte)).count();
+    let count = |which: fn(&u8) -> bool| bytes.iter().filter(|byte| which(byte)).count() as u32;
     Mark {
         newlines: count(|byte| *byte == b'\n'),
         // All others go on with one.

@@ -44,10 +44,13 @@ impl Reader<'_> {
         // A word that is repeated says nothing more, and would be opened again.
         let mut had = HashSet::new();
         for (word, span) in self.words(&value) {
-            if !had.insert(word.clone()) {
+            if !had.insert(word) {
                 continue;
             }
-            let value = Value { text: word, span };
+            let value = Value {
+                text: word.to_owned(),
+                span,
+            };
             match self.member(id, &value) {
                 Some(member) => members.push((member, value)),
                 None => whole = false,

@@ -151,7 +151,10 @@ impl Reader<'_> {
     ) -> Vec<(u32, u32)> {
         let mut runs = Vec::new();
         for (word, span) in self.words(list) {
-            let value = Value { text: word, span };
+            let value = Value {
+                text: word.to_owned(),
+                span,
+            };
             if let Some((first, last)) = range_of(&value.text) {
                 runs.extend(self.bounds(Id::ScId, first, last, &value));
                 continue;

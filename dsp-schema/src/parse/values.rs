@@ -65,33 +65,34 @@ impl Reader<'_> {
         names: &[(&'static str, u16)],
     ) -> Option<u16> {
         let value = self.value(node)?;
-        let known: Vec<&'static str> = names.iter().map(|(name, _)| *name).collect();
         let mut bits = Some(0);
         for (word, span) in self.words(&value) {
             match names.iter().find(|(name, _)| *name == word) {
                 Some((_, bit)) => bits = bits.map(|bits| bits | bit),
-                None => bits = self.none(bad_word(what, &word, &known), span),
+                None => {
+                    let known: Vec<&'static str> = names.iter().map(|(name, _)| *name).collect();
+                    bits = self.none(bad_word(what, word, &known), span);
+                }
             }
         }
         bits
     }
 
     /// The words of a value. Each has its own place, unless the source spells the value in some other way.
-    pub(super) fn words(&self, value: &Value) -> Vec<(String, Range<usize>)> {
+    pub(super) fn words<'v>(
+        &self,
+        value: &'v Value,
+    ) -> impl Iterator<Item = (&'v str, Range<usize>)> + use<'v> {
         let literal = self.source.text().get(value.span.clone()) == Some(value.text.as_str());
-        value
-            .text
-            .split_ascii_whitespace()
-            .map(|word| {
-                let at = word.as_ptr() as usize - value.text.as_ptr() as usize;
-                let span = if literal {
-                    value.span.start + at..value.span.start + at + word.len()
-                } else {
-                    value.span.clone()
-                };
-                (word.to_owned(), span)
-            })
-            .collect()
+        value.text.split_ascii_whitespace().map(move |word| {
+            let at = word.as_ptr() as usize - value.text.as_ptr() as usize;
+            let span = if literal {
+                value.span.start + at..value.span.start + at + word.len()
+            } else {
+                value.span.clone()
+            };
+            (word, span)
+        })
     }
 
     /// The one zone that an element names.
@@ -297,7 +298,10 @@ impl Reader<'_> {
         }
         let mut bits = Some(0);
         for (word, span) in self.words(value) {
-            let phase = self.phase(&Value { text: word, span });
+            let phase = self.phase(&Value {
+                text: word.to_owned(),
+                span,
+            });
             bits = bits
                 .zip(phase)
                 .map(|(bits, phase)| bits | 1 << phase.number());
