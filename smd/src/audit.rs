@@ -1,8 +1,8 @@
 //! The way of a refusal out of the kernel: turned into a message, queued, sent when a server listens.
 //!
 //! The queue is bounded. What does not fit is dropped, oldest first, and counted: an auditor can see that he has not
-//! seen everything. What was sent is kept until a server says that it has written it, and sent again on the next
-//! connection otherwise.
+//! seen everything. Alarms overtake all else, and have room of their own: neither kind pushes the other out. What was
+//! sent is kept until a server says that it has written it, and sent again on the next connection otherwise.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use dsi_proto::netlink::{Event, NetlinkError, Notice};
+use dsi_proto::netlink::{Event, NetlinkError, Notice, Reason};
 use dsi_proto::v1::{AuditBatch, AuditEvent};
 use dsi_proto::{AUDIT_BATCH, AUDIT_WINDOW};
 use tokio::sync::mpsc;
@@ -19,6 +19,19 @@ use crate::kernel::{Events, KernelAccess};
 
 /// Events kept while no server listens.
 pub const QUEUE: usize = 16_384;
+
+/// Alarms kept beside them.
+pub const ALARMS: usize = 4096;
+
+/// Why packets are refused in which somebody says of himself what he cannot prove, or may not be. All other refusals are what
+/// the policy wants, day in, day out.
+const ALARMING: [Reason; 5] = [
+    Reason::BadLabel,
+    Reason::BadMac,
+    Reason::WrongSource,
+    Reason::NotHosted,
+    Reason::KernelLabel,
+];
 
 /// Notices between the listening thread and the driver.
 const NOTICES: usize = 1024;
@@ -78,10 +91,17 @@ pub fn message(event: &Event, snid: u32, boot: &str) -> AuditEvent {
     }
 }
 
+fn is_alarm(event: &AuditEvent) -> bool {
+    ALARMING
+        .iter()
+        .any(|reason| reason.to_string() == event.reason)
+}
+
 /// Events that wait for a server, and batches that wait for its answer.
 #[derive(Debug)]
 pub struct Queue {
     stream: u64,
+    alarms: VecDeque<AuditEvent>,
     events: VecDeque<AuditEvent>,
     dropped: u64,
     /// Not answered yet, oldest first.
@@ -96,6 +116,7 @@ impl Queue {
     pub fn new(stream: u64) -> Self {
         Self {
             stream,
+            alarms: VecDeque::new(),
             events: VecDeque::new(),
             dropped: 0,
             unanswered: VecDeque::new(),
@@ -104,13 +125,22 @@ impl Queue {
         }
     }
 
-    /// Puts an event in; the oldest that was not sent makes room.
+    /// Puts an event in; the oldest of its kind that was not sent makes room.
     pub fn push(&mut self, event: AuditEvent) {
-        if self.events.len() == QUEUE {
-            self.events.pop_front();
+        let (kind, most) = match is_alarm(&event) {
+            true => (&mut self.alarms, ALARMS),
+            false => (&mut self.events, QUEUE),
+        };
+        if kind.len() == most {
+            kind.pop_front();
             self.dropped += 1;
         }
-        self.events.push_back(event);
+        kind.push_back(event);
+    }
+
+    /// Events that were never sent.
+    fn new_events(&self) -> usize {
+        self.alarms.len() + self.events.len()
     }
 
     /// Events that were lost elsewhere.
@@ -121,17 +151,17 @@ impl Queue {
     /// Events that no server is known to have.
     pub fn len(&self) -> usize {
         let unanswered = self.unanswered.iter().map(|batch| batch.events.len());
-        self.events.len() + unanswered.sum::<usize>()
+        self.new_events() + unanswered.sum::<usize>()
     }
 
     /// Whether every event is known to be at a server.
     pub fn is_empty(&self) -> bool {
-        self.events.is_empty() && self.dropped == 0 && self.unanswered.is_empty()
+        self.new_events() == 0 && self.dropped == 0 && self.unanswered.is_empty()
     }
 
     /// Whether there is something to send now.
     pub fn has_next(&self) -> bool {
-        let new = !self.events.is_empty() || self.dropped > 0;
+        let new = self.new_events() > 0 || self.dropped > 0;
         self.sent < self.unanswered.len() || (new && self.unanswered.len() < AUDIT_WINDOW)
     }
 
@@ -141,10 +171,12 @@ impl Queue {
             return None;
         }
         if self.sent == self.unanswered.len() {
-            let count = self.events.len().min(AUDIT_BATCH);
+            let alarms = self.alarms.len().min(AUDIT_BATCH);
+            let others = self.events.len().min(AUDIT_BATCH - alarms);
+            let alarms = self.alarms.drain(..alarms);
             self.sequence += 1;
             self.unanswered.push_back(AuditBatch {
-                events: self.events.drain(..count).collect(),
+                events: alarms.chain(self.events.drain(..others)).collect(),
                 dropped: std::mem::take(&mut self.dropped),
                 stream: self.stream,
                 sequence: self.sequence,
@@ -177,6 +209,7 @@ impl Queue {
             left.dropped = left.dropped.saturating_add(batch.dropped);
             left.events.extend(batch.events);
         }
+        left.events.extend(self.alarms);
         left.events.extend(self.events);
         left
     }
@@ -302,7 +335,7 @@ fn listen(access: &dyn KernelAccess, shared: &Shared, notices: &mpsc::Sender<Not
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dsi_proto::netlink::{Class, Reason};
+    use dsi_proto::netlink::Class;
 
     #[test]
     fn id_is_the_one_in_the_kernels_log_and_differs_from_load_to_load() {
@@ -372,6 +405,28 @@ mod tests {
             0,
             "what was told is not told again"
         );
+    }
+
+    #[test]
+    fn alarms_overtake_all_else_and_neither_kind_pushes_the_other_out() {
+        let alarm = |id: usize| AuditEvent {
+            id: format!("alarm {id}"),
+            reason: Reason::BadMac.to_string(),
+            ..AuditEvent::default()
+        };
+        let mut queue = queue_of(QUEUE);
+        (0..ALARMS).for_each(|id| queue.push(alarm(id)));
+        assert_eq!((queue.len(), queue.dropped), (QUEUE + ALARMS, 0));
+        queue.push(alarm(ALARMS));
+        assert_eq!((queue.len(), queue.dropped), (QUEUE + ALARMS, 1));
+        let told = |queue: &mut Queue| queue.next_batch().unwrap().events;
+        assert_eq!(told(&mut queue)[0].id, "alarm 1");
+        let mut few = queue_of(AUDIT_BATCH);
+        few.push(alarm(7));
+        let batch = told(&mut few);
+        assert_eq!(batch.len(), AUDIT_BATCH);
+        assert_eq!((&*batch[0].id, &*batch[1].id), ("alarm 7", "0"));
+        assert_eq!(told(&mut few).len(), 1);
     }
 
     #[test]

@@ -291,7 +291,7 @@ impl Machine {
             && (self.report_due || self.unusable.is_some() || self.queue.has_next())
     }
 
-    /// The next message to the server. The newest report goes first, then what is missed, then the events in their order.
+    /// The next message to the server. The newest report goes first, then what is missed, then alarms, then the other events.
     pub fn next_outgoing(&mut self) -> Option<FromManager> {
         if !matches!(self.link, Link::Up) {
             return None;
