@@ -4,6 +4,7 @@
 KERNEL ?= newest
 PACKETS ?= 1000000
 CYCLES ?= 500
+MINUTES ?= 60
 SECONDS ?= 60
 SCHEDULES ?= 10000
 # Of what takes long by nature: how long in all, and for one test.
@@ -41,13 +42,13 @@ check-schedules: setup ## 10,000 seeded runs (SCHEDULES=<number>) of three serve
 check-selftests: setup ## the kernel's own network selftests, with the module and without it
 	@$(LONG) FILTER=selftests/ scripts/check qemu
 
-soak: setup ## 500 loads and unloads (CYCLES=<number>) under verified traffic: no byte lost, nothing left
-	@DSI_SOAK_CYCLES=$(CYCLES) $(LONG) FILTER=soak/ scripts/check qemu
+soak: setup ## 500 loads and unloads (CYCLES), then an hour of load (MINUTES): no byte lost, nothing left or grown
+	@DSI_SOAK_CYCLES=$(CYCLES) DSI_SOAK_MINUTES=$(MINUTES) $(LONG) FILTER=soak/ scripts/check qemu
 
 check-kernels: setup ## the QEMU suites on every stock kernel of the archive that has Rust (FILTER, KERNELS)
 	@scripts/check-kernels
 
-check-debug: setup ## the QEMU suites on a kernel with KASAN, lockdep, kmemleak and UBSAN (FILTER); an hour or more
+check-debug: setup ## the QEMU suites on a kernel with KASAN, lockdep, kmemleak and UBSAN (FILTER); hours
 	@scripts/check-debug
 
 fuzz: setup ## fuzz what bytes of others reach, with coverage, for SECONDS (60)

@@ -41,8 +41,9 @@ const CLOCK_ERROR: f64 = 1.25;
 const DEBUG_MEMORY: u32 = 3;
 
 /// What a kernel with its checkers on is told besides: under KASAN, an interrupt that comes while the kernel finds out
-/// what the processor can do takes addresses of five levels for wild ones.
-const DEBUG_ARGS: &[&str] = &["no5lvl"];
+/// what the processor can do takes addresses of five levels for wild ones; and its interpreter of ACPI's language is so
+/// slow that it gives up, half a minute for each device, to read which interrupts they have. They need none of those.
+const DEBUG_ARGS: &[&str] = &["no5lvl", "acpi=noirq"];
 
 /// A node that a suite wants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,4 +1,5 @@
-//! The cycles: the module comes, is configured, takes a policy that it enforces, and goes.
+//! The cycles: the module comes, is configured, takes a policy that it enforces, and goes. Or it comes and stays, and
+//! policies, keys and processes come and go.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
@@ -10,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use dsi_proto::netlink::{Netlink, NetlinkError};
 
-use crate::leaks::Ledger;
+use crate::leaks::{LOOKS, Ledger};
 use crate::traffic::{BASE, Flows, PATIENCE, Servers, has_mptcp};
 use crate::{Outcome, at, leaks};
 
@@ -44,12 +45,12 @@ fn parsed(addresses: &[&str]) -> Outcome<Vec<IpAddr>> {
         .collect()
 }
 
-/// What the node is given in each cycle.
+/// What the node is given.
 struct Regime {
     cluster: [u8; 16],
     anchor: Vec<u8>,
-    image: Vec<u8>,
-    signature: Vec<u8>,
+    /// The policy's versions from 1 on, each with its signature.
+    policies: Vec<(Vec<u8>, Vec<u8>)>,
     own: Vec<IpAddr>,
 }
 
@@ -61,17 +62,47 @@ impl Regime {
                 .try_into()
                 .map_err(|_| "the cluster's UUID is not 16 bytes long")?,
             anchor: read("anchor")?,
-            image: read("image")?,
-            signature: read("cms")?,
+            policies: (1..=LOOKS)
+                .map(|version| {
+                    Ok((
+                        read(&format!("image-{version}"))?,
+                        read(&format!("cms-{version}"))?,
+                    ))
+                })
+                .collect::<Outcome<_>>()?,
             own: parsed(&OWN)?,
         })
     }
 
-    fn enrol(&self, module: &mut Netlink, epoch: u32) -> Result<(), NetlinkError> {
-        module.config_set(Some(1), Some(&self.cluster), Some(&self.anchor))?;
-        module.node_set(1, Some(&self.own), None)?;
-        module.key_set(epoch, Some(&[epoch as u8; 16]), true)
+    /// Makes the node that of the cluster, with its first key.
+    fn enrol(&self, module: &mut Netlink, epoch: u32) -> Outcome<()> {
+        module
+            .config_set(Some(1), Some(&self.cluster), Some(&self.anchor))
+            .and_then(|()| module.node_set(1, Some(&self.own), None))
+            .map_err(at("enrolling the node"))?;
+        key(module, epoch)
     }
+
+    fn install(&self, module: &mut Netlink, version: usize) -> Outcome<()> {
+        let policy = self.policies.get(version - 1);
+        let (image, signature) = policy.ok_or_else(|| format!("there is no policy {version}"))?;
+        module
+            .policy_install(image, signature)
+            .map_err(at(format!("policy {version}")))
+            .map(drop)
+    }
+}
+
+/// Gives the node a key and has it write its labels with it.
+fn key(module: &mut Netlink, epoch: u32) -> Outcome<()> {
+    module
+        .key_set(epoch, Some(&[epoch as u8; 16]), true)
+        .map_err(at(format!("key {epoch}")))
+}
+
+fn load() -> Outcome<()> {
+    let file = File::open(MODULE).map_err(at(MODULE))?;
+    rustix::system::finit_module(&file, c"", 0).map_err(at("loading"))
 }
 
 /// A process of ours that says lines and is told some.
@@ -161,6 +192,41 @@ fn refused(module: &mut Netlink) -> Outcome<u64> {
         .ok_or_else(|| format!("there is no counter {COUNTER}"))
 }
 
+/// Processes of zone 10, who talk to its servers, and of zone 20, who are refused there.
+struct Zones {
+    ten: Helper,
+    twenty: Helper,
+}
+
+impl Zones {
+    /// Returns when both have talked. `far` is who serves zone 10.
+    fn begin(module: &mut Netlink, far: &mut Helper) -> Outcome<Self> {
+        let before = refused(module)?;
+        module
+            .task_set(Some(far.child.id()), 10)
+            .map_err(at("task-set"))?;
+        far.tell("open")?;
+        far.says("open")?;
+        let mut ten = Helper::start(false, "zone 10", &["zone-talk", "10"])?;
+        let mut twenty = Helper::start(false, "zone 20", &["zone-talk", "20"])?;
+        ten.says("talked")?;
+        twenty.says("talked")?;
+        // One of each family. It may be that they are still on their way.
+        until("zone 20 to be refused", || {
+            Ok(refused(module)? >= before + 2)
+        })?;
+        Ok(Self { ten, twenty })
+    }
+
+    /// Their connections go on to their last byte.
+    fn end(self, far: &mut Helper) -> Outcome<()> {
+        self.ten.end()?;
+        self.twenty.end()?;
+        far.tell("close")?;
+        far.says("closed")
+    }
+}
+
 /// One cycle. `loaded` looks at the machine before the module goes.
 fn cycle(
     regime: &Regime,
@@ -173,35 +239,17 @@ fn cycle(
     let mut times = Vec::new();
     let mut passed =
         |what: &'static str| times.push(format!("{what} {}", began.elapsed().as_millis()));
-    let file = File::open(MODULE).map_err(at(MODULE))?;
-    rustix::system::finit_module(&file, c"", 0).map_err(at("loading"))?;
+    load()?;
     passed("loaded");
     flows.advance()?;
     passed("traffic");
     let mut module = Netlink::open().map_err(at("netlink"))?;
-    regime
-        .enrol(&mut module, number)
-        .map_err(at("enrolling the node"))?;
+    regime.enrol(&mut module, number)?;
     flows.advance()?;
     passed("enrolled");
-    module
-        .policy_install(&regime.image, &regime.signature)
-        .map_err(at("the policy"))?;
+    regime.install(&mut module, 1)?;
     passed("policy");
-    let before = refused(&mut module)?;
-    module
-        .task_set(Some(far.child.id()), 10)
-        .map_err(at("task-set"))?;
-    far.tell("open")?;
-    far.says("open")?;
-    let mut ten = Helper::start(false, "zone 10", &["zone-talk", "10"])?;
-    let mut twenty = Helper::start(false, "zone 20", &["zone-talk", "20"])?;
-    ten.says("talked")?;
-    twenty.says("talked")?;
-    // One of each family. It may be that they are still on their way.
-    until("zone 20 to be refused", || {
-        Ok(refused(&mut module)? >= before + 2)
-    })?;
+    let zones = Zones::begin(&mut module, far)?;
     flows.advance()?;
     passed("zones");
     loaded()?;
@@ -215,10 +263,7 @@ fn cycle(
     if Path::new("/sys/module/dsm").exists() {
         return Err("/sys/module/dsm is still there".into());
     }
-    ten.end()?;
-    twenty.end()?;
-    far.tell("close")?;
-    far.says("closed")?;
+    zones.end(far)?;
     passed("over");
     if std::env::var_os("DSI_SOAK_COUNTS").is_some() {
         println!("times of cycle {number}, in ms: {}", times.join(", "));
@@ -249,59 +294,133 @@ fn mptcp_counters() -> Outcome<[u64; 2]> {
     Ok(counts)
 }
 
-/// All of it.
+/// The traffic of a run, with the servers of zone 10, which serve when they are told to.
+struct Load {
+    servers: Helper,
+    far: Helper,
+    flows: Flows,
+    /// [`mptcp_counters`] as they were.
+    mptcp: [u64; 2],
+}
+
+impl Load {
+    fn start() -> Outcome<Self> {
+        let mptcp = mptcp_counters()?;
+        let mut servers = Helper::start(true, "the servers", &["serve"])?;
+        servers.says("serving")?;
+        let mut far = Helper::start(true, "zone 10's servers", &["zone-serve"])?;
+        far.says("ready")?;
+        Servers::open(BASE)?.start();
+        let flows = Flows::start(&parsed(&ADDRESSES)?);
+        flows.advance()?;
+        println!(
+            "cycle 0: {} flows run{}",
+            flows.count(),
+            if has_mptcp() { "" } else { ", no MPTCP" }
+        );
+        Ok(Self {
+            servers,
+            far,
+            flows,
+            mptcp,
+        })
+    }
+
+    fn tell(&self, number: u32, started: Instant) {
+        let tally = &self.flows.tally;
+        println!(
+            "cycle {number}: {} s, {} connections, {} KiB of streams, {} datagrams",
+            started.elapsed().as_secs(),
+            tally.connections.load(Ordering::Relaxed),
+            tally.stream_bytes.load(Ordering::Relaxed) / 1024,
+            tally.datagrams.load(Ordering::Relaxed)
+        );
+    }
+
+    /// Has each connection end, verified to the last byte.
+    fn finish(self, number: u32) -> Outcome<()> {
+        self.flows.finish()?;
+        self.far.end()?;
+        self.servers.end()?;
+        let now = mptcp_counters()?;
+        let [asked, fallen] = [now[0] - self.mptcp[0], now[1] - self.mptcp[1]];
+        println!("cycle {number}: MPTCP connections {asked}, fallen back to TCP {fallen}");
+        if has_mptcp() && (asked < u64::from(number) || fallen > 0) {
+            return Err("connections by MPTCP were none".into());
+        }
+        Ok(())
+    }
+}
+
+/// So many cycles.
 pub(crate) fn run(cycles: u32, dir: &Path) -> Outcome<()> {
     let regime = Regime::read(dir)?;
-    let mut server = Helper::start(true, "the servers", &["serve"])?;
-    server.says("serving")?;
-    let mut far = Helper::start(true, "zone 10's servers", &["zone-serve"])?;
-    far.says("ready")?;
-    Servers::open(BASE)?.start();
-    let flows = Flows::start(&parsed(&ADDRESSES)?);
-    flows.advance()?;
-    println!(
-        "cycle 0 of {cycles}: {} flows run{}",
-        flows.count(),
-        if has_mptcp() { "" } else { ", no MPTCP" }
-    );
-    let mut ledger = Ledger::new(cycles);
+    let mut load = Load::start()?;
+    let mut ledger = Ledger::default();
     let (started, every) = (Instant::now(), 50.min(cycles.div_ceil(10)));
     for number in 1..=cycles {
-        let look = ledger.is_due(number);
-        let first = look && ledger.is_first();
+        let look = leaks::is_due(number, cycles);
+        let ends = look && (ledger.is_first() || number == cycles);
         let loaded = || {
-            if first {
+            if look && ledger.is_first() {
                 leaks::owns_something()
             } else {
                 Ok(())
             }
         };
-        cycle(&regime, &flows, &mut far, number, loaded)
-            .map_err(|what| format!("cycle {number}: {what}"))?;
+        let after = |what| format!("cycle {number}: {what}");
+        cycle(&regime, &load.flows, &mut load.far, number, loaded).map_err(after)?;
+        // To read who made each object takes an emulated guest long, and what is left stays.
+        if ends {
+            leaks::leaves_nothing().map_err(after)?;
+        }
         if look {
-            ledger
-                .look(number)
-                .map_err(|what| format!("after cycle {number}: {what}"))?;
+            leaks::has_no_name().map_err(after)?;
+            ledger.look(number).map_err(after)?;
         }
         if number % every == 0 {
-            let tally = &flows.tally;
-            println!(
-                "cycle {number} of {cycles}: {} s, {} connections, {} KiB of streams, {} datagrams",
-                started.elapsed().as_secs(),
-                tally.connections.load(Ordering::Relaxed),
-                tally.stream_bytes.load(Ordering::Relaxed) / 1024,
-                tally.datagrams.load(Ordering::Relaxed)
-            );
+            load.tell(number, started);
         }
     }
-    flows.finish()?;
-    far.end()?;
-    let [asked, fallen] = mptcp_counters()?;
-    println!("cycle {cycles}: MPTCP connections {asked}, fallen back to TCP {fallen}");
-    if has_mptcp() && (asked < u64::from(cycles) || fallen > 0) {
-        return Err("connections by MPTCP were none".into());
-    }
-    ledger.judge()?;
+    load.finish(cycles)?;
+    ledger.judge(cycles)?;
     println!("cycle {cycles}: nothing lost, nothing left");
+    Ok(())
+}
+
+/// For so long, with the module in place from the beginning to the end and after it: who looks for lost memory then, is
+/// told its name. Each cycle has a new key, each tenth of the time a new policy.
+pub(crate) fn stay(time: Duration, dir: &Path) -> Outcome<()> {
+    let regime = Regime::read(dir)?;
+    load()?;
+    let mut module = Netlink::open().map_err(at("netlink"))?;
+    regime.enrol(&mut module, 1)?;
+    regime.install(&mut module, 1)?;
+    let mut load = Load::start()?;
+    let mut ledger = Ledger::default();
+    let started = Instant::now();
+    let mut number = 0;
+    for look in 1..=LOOKS {
+        // At least one, however slow the machine is.
+        loop {
+            number += 1;
+            let after = |what| format!("cycle {number}: {what}");
+            key(&mut module, number + 1).map_err(after)?;
+            let zones = Zones::begin(&mut module, &mut load.far).map_err(after)?;
+            load.flows.advance().map_err(after)?;
+            zones.end(&mut load.far).map_err(after)?;
+            if started.elapsed() >= time * look / LOOKS {
+                break;
+            }
+        }
+        ledger.look(number)?;
+        load.tell(number, started);
+        if look < LOOKS {
+            regime.install(&mut module, look as usize + 1)?;
+        }
+    }
+    load.finish(number)?;
+    ledger.judge(number)?;
+    println!("cycle {number}: nothing lost, nothing grown");
     Ok(())
 }

@@ -8,7 +8,8 @@
 //!   count is taken ten times. The least of the last three may not be above the most of the first three by more than a
 //!   quarter of the cycles: what one cycle leaves makes that half of them. Counts rise and fall with the traffic, and
 //!   those of caches without notes go by whole slabs, so the bound is never below [`NOISE`]: a run of less than four
-//!   hundred cycles finds by this look only what leaves several objects a cycle.
+//!   hundred cycles finds by this look only what leaves several objects a cycle. On a kernel with KASAN caches do not count
+//!   exactly, and are left out: there kmemleak looks for what is lost (`scripts/check-debug`).
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,7 +21,7 @@ use crate::{Outcome, at};
 /// By how much counts differ without any leak.
 const NOISE: i64 = 150;
 /// How often they are taken.
-const LOOKS: u32 = 10;
+pub(crate) const LOOKS: u32 = 10;
 const SLAB: &str = "/sys/kernel/debug/slab";
 
 /// Caches that the module makes objects of, itself or by a call.
@@ -87,8 +88,17 @@ fn left() -> Outcome<Vec<String>> {
     Ok(found)
 }
 
+/// Fails if the kernel still knows symbols of the module, which is away.
+pub(crate) fn has_no_name() -> Outcome<()> {
+    let symbols = fs::read_to_string("/proc/kallsyms").map_err(at("kallsyms"))?;
+    if symbols.contains("[dsm]") {
+        return Err("the kernel still knows symbols of the module".into());
+    }
+    Ok(())
+}
+
 /// Fails if the module, which is away, has left something. A packet that it made may still be on its way.
-fn leaves_nothing() -> Outcome<()> {
+pub(crate) fn leaves_nothing() -> Outcome<()> {
     let deadline = Instant::now() + PATIENCE;
     loop {
         let left = left()?;
@@ -102,37 +112,29 @@ fn leaves_nothing() -> Outcome<()> {
     }
 }
 
+/// Areas of `vmalloc` that are free already: the kernel gives them back when there are thousands, and until then they fill
+/// the cache `vmap_area`.
+const UNPURGED: &str = "unpurged";
+
+/// Whether the kernel is one of `scripts/debug-kernel`, by its name. With KASAN it keeps objects for a while after they are freed,
+/// and caches count them as used; to ask them takes minutes.
+fn keeps_what_is_free() -> bool {
+    let release = rustix::system::uname();
+    release.release().to_string_lossy().contains("-debug-")
+}
+
 /// Counts of everything, by name.
 type Counts = BTreeMap<String, i64>;
 
 fn counts() -> Outcome<Counts> {
-    let write = |path: &str, what: &str| fs::write(path, what).map_err(at(path));
     let read = |path: &str| fs::read_to_string(path).map_err(at(path));
-    // Directory entries and inodes that nobody uses, and what CPUs have not added up yet.
-    write("/proc/sys/vm/drop_caches", "2")?;
-    write("/proc/sys/vm/stat_refresh", "1")?;
     let mut counts = Counts::new();
-    let mut slab_pages = 0;
-    for line in read("/proc/slabinfo")?.lines() {
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let number = |at: usize| words.get(at).and_then(|word| word.parse::<i64>().ok());
-        if let (Some(active), Some(per_slab), Some(slabs)) = (number(1), number(5), number(14)) {
-            counts.insert(format!("slab {}", words[0]), active);
-            slab_pages += per_slab * slabs;
-        }
+    if !keeps_what_is_free() {
+        slabs(&mut counts)?;
     }
-    // Objects of more than two pages are in no cache.
-    for line in read("/proc/vmstat")?.lines() {
-        if let Some((name, value)) = line.split_once(' ')
-            && let Ok(value) = value.parse::<i64>()
-            && name.starts_with("nr_slab_")
-        {
-            *counts.entry("pages of large objects".into()).or_default() += value;
-        }
-    }
-    *counts.entry("pages of large objects".into()).or_default() -= slab_pages;
     for line in read("/proc/vmallocinfo")?.lines() {
-        if let Some(caller) = line.split_whitespace().nth(2) {
+        let caller = line.split_whitespace().nth(2);
+        if let Some(caller) = caller.filter(|caller| *caller != UNPURGED) {
             let caller = caller.split('+').next().unwrap_or(caller);
             *counts.entry(format!("vmalloc {caller}")).or_default() += 1;
         }
@@ -149,41 +151,57 @@ fn counts() -> Outcome<Counts> {
     Ok(counts)
 }
 
+/// Objects by cache, and what is in none.
+fn slabs(counts: &mut Counts) -> Outcome<()> {
+    let write = |path: &str, what: &str| fs::write(path, what).map_err(at(path));
+    let read = |path: &str| fs::read_to_string(path).map_err(at(path));
+    // Directory entries and inodes that nobody uses, and what CPUs have not added up yet.
+    write("/proc/sys/vm/drop_caches", "2")?;
+    write("/proc/sys/vm/stat_refresh", "1")?;
+    // Objects of more than two pages are in no cache.
+    let mut large = 0;
+    for line in read("/proc/vmstat")?.lines() {
+        if let Some((name, value)) = line.split_once(' ')
+            && let Ok(value) = value.parse::<i64>()
+            && name.starts_with("nr_slab_")
+        {
+            large += value;
+        }
+    }
+    for line in read("/proc/slabinfo")?.lines() {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let number = |at: usize| words.get(at).and_then(|word| word.parse::<i64>().ok());
+        if let (Some(active), Some(per_slab), Some(slabs)) = (number(1), number(5), number(14)) {
+            if words[0] != "vmap_area" {
+                counts.insert(format!("slab {}", words[0]), active);
+            }
+            large -= per_slab * slabs;
+        }
+    }
+    counts.insert("pages of large objects".into(), large);
+    Ok(())
+}
+
+/// Whether to look after this cycle: after each tenth of all.
+pub(crate) fn is_due(cycle: u32, cycles: u32) -> bool {
+    let tenth = |cycle: u32| u64::from(cycle) * u64::from(LOOKS) / u64::from(cycles);
+    tenth(cycle) > tenth(cycle - 1)
+}
+
 /// The counts of a run.
+#[derive(Default)]
 pub(crate) struct Ledger {
-    cycles: u32,
     counts: Vec<Counts>,
 }
 
 impl Ledger {
-    pub(crate) fn new(cycles: u32) -> Self {
-        Self {
-            cycles,
-            counts: Vec::new(),
-        }
-    }
-
     /// Whether it has no counts yet.
     pub(crate) fn is_first(&self) -> bool {
         self.counts.is_empty()
     }
 
-    /// Whether to look after this cycle: after each tenth of all.
-    pub(crate) fn is_due(&self, cycle: u32) -> bool {
-        let tenth = |cycle: u32| u64::from(cycle) * u64::from(LOOKS) / u64::from(self.cycles);
-        tenth(cycle) > tenth(cycle - 1)
-    }
-
-    /// Takes the counts, and after the first tenth and the last looks for what the module has made: to read who made
-    /// each object takes an emulated guest long, and what is left stays.
+    /// Takes the counts.
     pub(crate) fn look(&mut self, cycle: u32) -> Outcome<()> {
-        if self.counts.is_empty() || cycle == self.cycles {
-            leaves_nothing()?;
-        }
-        let symbols = fs::read_to_string("/proc/kallsyms").map_err(at("kallsyms"))?;
-        if symbols.contains("[dsm]") {
-            return Err("the kernel still knows symbols of the module".into());
-        }
         self.counts.push(counts()?);
         if std::env::var_os("DSI_SOAK_COUNTS").is_some() {
             println!("counts {cycle} {:?}", self.counts.last());
@@ -191,9 +209,9 @@ impl Ledger {
         Ok(())
     }
 
-    /// Fails if a count has risen with the cycles.
-    pub(crate) fn judge(&self) -> Outcome<()> {
-        let bound = NOISE.max(i64::from(self.cycles) / 4);
+    /// Fails if a count has risen with so many cycles.
+    pub(crate) fn judge(&self, cycles: u32) -> Outcome<()> {
+        let bound = NOISE.max(i64::from(cycles) / 4);
         let risen: Vec<String> = rises(&self.counts)
             .into_iter()
             .filter(|(_, rise)| *rise > 0)
@@ -202,8 +220,7 @@ impl Ledger {
             .map(|(name, rise)| format!("{name} by {rise}"))
             .collect();
         println!(
-            "cycle {}: risen of {} counts, each by {bound} at most: {}",
-            self.cycles,
+            "cycle {cycles}: risen of {} counts, each by {bound} at most: {}",
             self.counts.last().map_or(0, Counts::len),
             if risen.is_empty() {
                 "none".into()
@@ -257,7 +274,6 @@ mod tests {
         let tenth = i64::from(cycles) / 10;
         let counts = (1..=10).map(|look| Counts::from([("slab x".into(), count(look * tenth))]));
         Ledger {
-            cycles,
             counts: counts.collect(),
         }
     }
@@ -265,16 +281,23 @@ mod tests {
     #[test]
     fn one_object_a_cycle_is_found_in_noise_and_noise_is_none() {
         let noise = |cycle: i64| 1000 + cycle % 17 * 2;
-        assert!(ledger(500, |cycle| noise(cycle) + cycle).judge().is_err());
-        assert!(ledger(500, noise).judge().is_ok());
-        assert!(ledger(500, |cycle| 1000 + cycle.min(150)).judge().is_ok());
+        assert!(
+            ledger(500, |cycle| noise(cycle) + cycle)
+                .judge(500)
+                .is_err()
+        );
+        assert!(ledger(500, noise).judge(500).is_ok());
+        assert!(
+            ledger(500, |cycle| 1000 + cycle.min(150))
+                .judge(500)
+                .is_ok()
+        );
     }
 
     #[test]
     fn a_look_is_due_after_each_tenth() {
         for cycles in [10, 20, 37, 500] {
-            let ledger = ledger(cycles, |_| 0);
-            let due = (1..=cycles).filter(|cycle| ledger.is_due(*cycle));
+            let due = (1..=cycles).filter(|cycle| is_due(*cycle, cycles));
             let due: Vec<u32> = due.collect();
             assert_eq!((due.len(), due.last()), (10, Some(&cycles)));
         }

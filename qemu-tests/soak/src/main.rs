@@ -8,9 +8,11 @@ mod traffic;
 mod zone;
 
 use std::process::ExitCode;
+use std::time::Duration;
 
-const USAGE: &str = "usage: dsi-soak run CYCLES DIR | serve | zone-serve | zone-talk ZONE
-run         the cycles; DIR has the policy's image, its signature (cms), the anchor and the cluster's UUID
+const USAGE: &str = "usage: dsi-soak run CYCLES DIR | stay MINUTES DIR | serve | zone-serve | zone-talk ZONE
+run         the cycles; DIR has policies 1 to 10 (image-N) and their signatures (cms-N), the anchor and the cluster's UUID
+stay        loads the module once, and leaves it; policies, keys and processes come and go
 serve       echoes what comes by UDP, TCP and MPTCP
 zone-serve  echoes, too, on ports of zone 10: from a line 'open' on standard input to a line 'close'
 zone-talk   puts itself into a zone, talks to zone-serve, and stays until standard input ends
@@ -32,7 +34,11 @@ fn main() -> ExitCode {
             Ok(cycles) if cycles > 0 => cycle::run(cycles, dir.as_ref()),
             _ => return usage(),
         },
-        ["serve"] => traffic::serve_for_ever(),
+        ["stay", minutes, dir] => match minutes.parse::<u32>() {
+            Ok(minutes) => cycle::stay(Duration::from_secs(60) * minutes, dir.as_ref()),
+            _ => return usage(),
+        },
+        ["serve"] => traffic::serve_until_told(),
         ["zone-serve"] => zone::serve(),
         ["zone-talk", zone] => match zone.parse() {
             Ok(zone) => zone::talk(zone),

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use rustix::net::{AddressFamily, Protocol, SocketType, ipproto, sockopt};
+use rustix::net::{AddressFamily, Protocol, SocketFlags, SocketType, ipproto, sockopt};
 
 use crate::{Outcome, at};
 
@@ -57,7 +57,14 @@ fn stream_socket(ip: IpAddr, kind: Kind) -> io::Result<OwnedFd> {
         AddressFamily::INET6
     };
     let protocol: Option<Protocol> = (kind == Kind::Mptcp).then_some(ipproto::MPTCP);
-    Ok(rustix::net::socket(family, SocketType::STREAM, protocol)?)
+    // A process of a zone that took it along would have it ended.
+    let flags = SocketFlags::CLOEXEC;
+    Ok(rustix::net::socket_with(
+        family,
+        SocketType::STREAM,
+        flags,
+        protocol,
+    )?)
 }
 
 /// Connects by TCP or MPTCP.
@@ -174,13 +181,13 @@ fn echo(mut stream: TcpStream) {
 /// The port from which on the servers of the default zone have theirs.
 pub(crate) const BASE: u16 = 9000;
 
-/// The servers of the default zone, for as long as the process lives.
-pub(crate) fn serve_for_ever() -> Outcome<()> {
+/// The servers of the default zone, until standard input ends.
+pub(crate) fn serve_until_told() -> Outcome<()> {
     Servers::open(BASE)?.start();
     println!("serving");
-    loop {
-        std::thread::park();
-    }
+    io::copy(&mut io::stdin(), &mut io::sink())
+        .map_err(at("standard input"))
+        .map(drop)
 }
 
 /// The bytes of a connection from a place on: each word is a mixture of the seed and its number.

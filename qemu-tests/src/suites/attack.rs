@@ -344,7 +344,18 @@ fn claims(cluster: &mut Cluster) -> TestResult {
         running: kept.running[0],
     };
     let (before, mark) = (Counters::of(munster)?, munster.kernel_mark());
-    send(cluster, "colby", plan, &kept.text, ["claimant", "ipv4"])?;
+    let flood = |frames| {
+        let plan = Plan { frames, ..plan };
+        send(cluster, "colby", plan, &kept.text, ["claimant", "ipv4"])
+    };
+    // The floods before this one may have used up colby's part, and all of this one pass before there is a new one.
+    until("the log to have room for colby's refusals", || {
+        flood(1)?;
+        let lines = munster.kernel_lines_since(mark);
+        let mut denials = lines.iter().filter(|line| line.contains("dsm: denied"));
+        Ok(denials.any(|line| line.contains(" ssnid=2 ")))
+    })?;
+    flood(plan.frames)?;
     munster.sh(&format!(
         "dsi-attack say {RIGHTFUL} munster {} forged",
         ZONE_PORTS[0]

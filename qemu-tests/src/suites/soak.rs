@@ -3,7 +3,9 @@
 //! All streams are verified byte by byte, those that were open before the module came and those that began at any time
 //! since. In each cycle a policy is enforced, zone 10 talks within itself, and zone 20 is refused. What the module has
 //! made is looked for by the kernel's own notes of who made each object, and counts of everything must not rise with the
-//! cycles. The work is done by `qemu-tests/soak`, in the guest. No servers.
+//! cycles. Then the same for `DSI_SOAK_MINUTES` (60) with the module in place, while policies, keys and processes come and
+//! go: with `scripts/check-debug`, whose kernel knows of lost memory, that is the mixed load of an hour. The work is done by
+//! `qemu-tests/soak`, in the guest. No servers.
 
 use std::time::{Duration, Instant};
 
@@ -26,10 +28,17 @@ pub const SUITE: Suite = Suite {
         .kernel_args(&[NOTES, "hash_pointers=always"])],
     needs: &[Need::Module],
     setup,
-    tests: &[Test {
-        name: "cycles-under-traffic-lose-nothing-and-leave-nothing-ok",
-        run: cycles,
-    }],
+    tests: &[
+        Test {
+            name: "cycles-under-traffic-lose-nothing-and-leave-nothing-ok",
+            run: cycles,
+        },
+        // The last one: it leaves the module in place.
+        Test {
+            name: "mixed-load-loses-nothing-and-nothing-grows-ok",
+            run: load,
+        },
+    ],
 };
 
 /// Of which objects the kernel notes who made them: all that the module can make, and those that it can hold. To note it
@@ -39,6 +48,8 @@ const NOTES: &str = "slab_debug=U,kmalloc-*,cred*,key_jar,pool_workqueue,task_st
 /// What a cycle may take on a busy machine.
 const CYCLE: Duration = Duration::from_secs(60);
 const DIR: &str = "/tmp/soak";
+/// Versions of the policy that the load is given one after the other.
+const POLICIES: u64 = 10;
 
 /// A pair of devices into another name space, each end with addresses of this node and addresses of nobody. Ends of
 /// connections that wait for their time to pass would be a count that rises for a minute.
@@ -76,27 +87,32 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     let document = document("enforcing", &rules);
     let policy = parse("suite", document.as_bytes())
         .map_err(|faults| fault(dsp_schema::report::render(&faults, false)))?;
-    let input = CompileInput {
-        cluster_uuid: cluster_uuid(),
-        version: 1,
-    };
-    let image = compile(&policy, &input).map_err(|error| fault(error.to_string()))?;
     let signer = Signer::new(cluster.dir(), "signer")?;
-    for (name, content) in [
-        ("cluster", cluster_uuid().to_vec()),
-        ("anchor", signer.certificate()?),
-        ("cms", signer.sign(&image)?),
-        ("image", image),
-    ] {
-        munster.write(&format!("{DIR}/{name}"), content)?;
+    let write = |name: &str, content| munster.write(&format!("{DIR}/{name}"), content);
+    write("cluster", cluster_uuid().to_vec())?;
+    write("anchor", signer.certificate()?)?;
+    for version in 1..=POLICIES {
+        let input = CompileInput {
+            cluster_uuid: cluster_uuid(),
+            version,
+        };
+        let image = compile(&policy, &input).map_err(|error| fault(error.to_string()))?;
+        write(&format!("cms-{version}"), signer.sign(&image)?)?;
+        write(&format!("image-{version}"), image)?;
     }
     Ok(())
 }
 
-/// How many.
-fn wanted() -> u32 {
-    let wanted = std::env::var("DSI_SOAK_CYCLES").ok();
-    wanted.and_then(|text| text.parse().ok()).unwrap_or(500)
+/// A number from the environment.
+fn wanted(name: &str, default: u32) -> Result<u32, Fault> {
+    let Ok(text) = std::env::var(name) else {
+        return Ok(default);
+    };
+    let number = text.parse().ok().filter(|number| *number > 0);
+    number.ok_or_else(|| Fault::Prepare {
+        what: "the suite".into(),
+        detail: format!("{name} is '{text}', not a number from 1 on"),
+    })
 }
 
 /// Tells what a process says, until it ends; fails as soon as the kernel complains.
@@ -126,20 +142,28 @@ fn told(cluster: &Cluster, node: &Node, soak: &Process, most: Duration) -> Resul
 }
 
 fn cycles(cluster: &mut Cluster) -> TestResult {
+    let cycles = wanted("DSI_SOAK_CYCLES", 500)?;
+    let most = CYCLE * cycles + Duration::from_secs(600);
+    soak(cluster, "run", cycles, most)
+}
+
+fn load(cluster: &mut Cluster) -> TestResult {
+    let minutes = wanted("DSI_SOAK_MINUTES", 60)?;
+    // Beside the time that it is to take: ten cycles at least, and the looks.
+    let most = Duration::from_secs(60) * minutes + CYCLE * 60;
+    soak(cluster, "stay", minutes, most)
+}
+
+/// Does as much of one thing as `number` says, which may take `most`.
+fn soak(cluster: &Cluster, what: &str, number: u32, most: Duration) -> TestResult {
     let munster = cluster.node("munster")?;
-    let number = wanted().to_string();
-    let mut command = munster.command(&["dsi-soak", "run", &number, DIR]);
+    let mut command = munster.command(&["dsi-soak", what, &number.to_string(), DIR]);
     if let Ok(counts) = std::env::var("DSI_SOAK_COUNTS") {
         command = command.env("DSI_SOAK_COUNTS", &counts);
     }
-    let soak = command.spawn("soak")?;
-    told(
-        cluster,
-        munster,
-        &soak,
-        CYCLE * wanted() + Duration::from_secs(600),
-    )?;
+    let soak = command.spawn(what)?;
+    told(cluster, munster, &soak, most)?;
     let code = soak.join()?;
     check!(code == Some(0), "{code:?}: {}", soak.output()?);
-    soak.wait_line("nothing lost, nothing left").map(drop)
+    soak.wait_line("nothing lost, nothing").map(drop)
 }
