@@ -26,6 +26,9 @@ pub struct Dsp {
     pub unload: bool,
     /// Whether each TCP segment carries a label; otherwise those of the handshake do.
     pub every_packet: bool,
+    /// Whether a node is put in quarantine when somebody proves to have a key that it had before. The servers' matter: the image
+    /// does not say it.
+    pub quarantine: bool,
     /// Zones that it names.
     pub contexts: Vec<Context>,
     /// Groups of zones.
@@ -52,6 +55,7 @@ impl Dsp {
             reject: false,
             unload: false,
             every_packet: false,
+            quarantine: false,
             contexts: Vec::new(),
             groups: Vec::new(),
             nodes: Vec::new(),

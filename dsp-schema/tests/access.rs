@@ -27,7 +27,7 @@ fn held(new: &str, in_force: Option<&str>) -> Vec<CutOff> {
         NOW,
     );
     // The images alone say where, and not in words.
-    let unread = |policy: &Compiled| Compiled::of_image(policy.image().to_vec()).unwrap();
+    let unread = |policy: &Compiled| Compiled::of_image(policy.image().to_vec(), &[22]).unwrap();
     let (new, before) = (unread(&new), before.as_ref().map(unread));
     let before = before.as_ref().map(|before| (before, "policy 3"));
     let unread = cut_off((&new, "new.xml"), before, &[22], NOW);

@@ -7,7 +7,7 @@ mod common;
 
 use std::time::{Duration, SystemTime};
 
-use common::{Cluster, assert_refused, collect, next, until, within};
+use common::{Cluster, assert_refused, bundle, collect, next, source, until, within};
 use dsi_proto::address::ServerAddress;
 use dsi_proto::pki::{PrivateKey, certificate_from_pem, key_sha256};
 use dsi_proto::tls::{self, ClientCredentials};
@@ -22,6 +22,9 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Longer than a certificate lives before it is renewed, and shorter than it lives.
 const HALF: Duration = DAY.saturating_mul(60);
+
+/// Longer than a node may come by a certificate that it has just replaced.
+const LATE: Duration = Duration::from_secs(120);
 
 /// Longer than it lives.
 const WHOLE: Duration = DAY.saturating_mul(91);
@@ -109,21 +112,93 @@ async fn manager_renews_its_certificate_and_who_has_the_former_key_is_found_out(
         .await
         .unwrap()
         .into_inner();
-    for _ in 0..3 {
+    let refused = async || {
         let refused = come(&cluster, &former).await;
         assert_refused(refused, Code::Unauthenticated, "a newer one was used");
+    };
+    // It may be the node itself, whose attempt to connect began before: nobody is told.
+    refused().await;
+    cluster.advance(LATE);
+    let since = SystemTime::now() + HALF + LATE;
+    for _ in 0..3 {
+        refused().await;
     }
     let alarm = next("somebody is told", &mut audit).await;
     assert_eq!(
         (alarm.node_name.as_str(), alarm.reason.as_str()),
         ("munster", "replaced-certificate")
     );
+    let since = since.duration_since(SystemTime::UNIX_EPOCH).unwrap();
+    assert!(
+        u128::from(alarm.time_unix_ns.unsigned_abs())
+            >= since.as_nanos() / 1_000_000_000 * 1_000_000_000
+    );
     let metrics = cluster.metrics().await;
-    let counted = "dsi_ssd_certificates_refused_total{cause=\"replaced\"} 3";
+    let counted = "dsi_ssd_certificates_refused_total{cause=\"replaced\"} 4";
     assert!(metrics.contains(counted), "{metrics}");
     assert!(come(&cluster, &renewed).await.is_ok());
     assert!(cluster.apply(cluster.policy(1)).await.unwrap().done);
     assert_eq!(node.kernel.state().policy_version, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_whose_former_key_somebody_else_has_is_put_in_quarantine_if_the_policy_says_so() {
+    let cluster = Cluster::start().await;
+    let colby = cluster.node("colby", "192.0.2.2").await;
+    let mut munster = cluster.node("munster", "192.0.2.1").await;
+    let directory = Directory::new(&munster.directory);
+    let first = directory.credentials().unwrap();
+    let second = renew(&directory, &servers(&cluster), &first).await.unwrap();
+    assert!(come(&cluster, &second).await.is_ok());
+    let refused = async || {
+        let refused = come(&cluster, &first).await;
+        assert_refused(refused, Code::Unauthenticated, "a newer one was used");
+    };
+    let policy = |version, word: &str| {
+        let text = source("enforcing").replace("mode=", &format!("copied_key=\"{word}\" mode="));
+        bundle(&cluster.signer, cluster.uuid(), version, &text)
+    };
+
+    // Each of these is refused and nothing more. What came of one would have been seen by who comes after it.
+    assert!(cluster.apply(policy(1, "quarantine")).await.unwrap().done);
+    refused().await;
+    cluster.advance(LATE);
+    munster.stop().await;
+    cluster
+        .until_node("munster", "it is away", |node| !node.connected)
+        .await;
+    refused().await;
+    munster.start().await;
+    cluster
+        .until_node("munster", "it is back", |node| node.connected)
+        .await;
+    assert!(cluster.apply(policy(2, "alarm")).await.unwrap().done);
+    refused().await;
+    let quiet = cluster.apply(policy(3, "quarantine")).await.unwrap();
+    assert_eq!((quiet.enforcing, quiet.expected), (2, 2));
+    assert!(come(&cluster, &second).await.is_ok());
+
+    refused().await;
+    let held = cluster
+        .until_node("munster", "it is in quarantine", |node| {
+            node.quarantine.is_some()
+        })
+        .await;
+    let why = held.quarantine.unwrap();
+    assert_eq!(
+        (why.by.as_str(), why.reason.as_str()),
+        (
+            "policy 3",
+            "somebody at 127.0.0.1 has a key that the node had before"
+        )
+    );
+    let late = come(&cluster, &second).await;
+    assert_refused(late, Code::PermissionDenied, "is in quarantine");
+    until("the other kernel knows it no more", async || {
+        let known: Vec<u32> = colby.kernel.state().nodes.into_keys().collect();
+        (known == [colby.description.snid]).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -180,6 +180,13 @@ impl Hub {
         }
     }
 
+    /// Whether a node's manager is connected.
+    pub fn is_connected(&self, snid: SnId) -> bool {
+        let shared = self.shared.lock();
+        let live = shared.nodes.get(&snid);
+        live.is_some_and(|live| live.session.is_some())
+    }
+
     /// What the connected nodes last said.
     pub fn connected(&self) -> BTreeMap<SnId, Report> {
         let shared = self.shared.lock();

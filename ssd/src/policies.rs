@@ -110,6 +110,7 @@ impl AcceptedPolicy {
             source_sha256: *meta.source_sha256(),
             signers_version: self.verified.signers_version(),
             standing: Standing::Plain,
+            quarantine: self.document.quarantine,
         }
     }
 
@@ -218,10 +219,10 @@ pub fn hold_open(
     let unreadable = |error: ForesightError| Refusal::Source(error.to_string());
     let image = &accepted.verified.bundle().image;
     // The images say whether there is anything to refuse. The documents, which take far longer to read, say it in words.
-    let decides = Compiled::of_image(image.clone()).map_err(unreadable)?;
+    let decides = Compiled::of_image(image.clone(), ports).map_err(unreadable)?;
     let before = in_force
         .as_ref()
-        .and_then(|(_, files)| Compiled::of_image(files.image.clone()).ok());
+        .and_then(|(_, files)| Compiled::of_image(files.image.clone(), ports).ok());
     let before = before.as_ref().map(|policy| (policy, SOURCE_NAME));
     if cut_off((&decides, SOURCE_NAME), before, ports, now).is_empty() {
         return Ok(());

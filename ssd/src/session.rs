@@ -558,6 +558,7 @@ mod tests {
             source_sha256: [0; 32],
             signers_version: 0,
             standing: Standing::Plain,
+            quarantine: false,
         }
     }
 

@@ -194,6 +194,9 @@ pub struct PolicyRecord {
     /// What it is beside being a policy.
     #[serde(default)]
     pub standing: Standing,
+    /// Whether a node is put in quarantine whose key may have been copied.
+    #[serde(default)]
+    pub quarantine: bool,
 }
 
 /// What a policy is beside being one.
@@ -1799,6 +1802,7 @@ mod tests {
                 source_sha256: [0; 32],
                 signers_version: 0,
                 standing: Standing::Plain,
+                quarantine: false,
             },
             cluster: Uuid::from_u128(cluster),
             trial: None,

@@ -829,6 +829,7 @@ fn outdated_policy(cluster: &Cluster) {
         source_sha256: parse(&text).source_sha256,
         signers_version: 0,
         standing: Standing::Plain,
+        quarantine: false,
     };
     let files = PolicyFiles {
         signature: dsi_proto::signature::sign_detached(&signer, &image).unwrap(),

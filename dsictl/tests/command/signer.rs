@@ -373,6 +373,7 @@ fn policy_of_a_revoked_signer(cluster: &Cluster) {
         // A server that lies says so.
         signers_version: 1,
         standing: Standing::Plain,
+        quarantine: false,
     };
     let files = PolicyFiles {
         signature: sign_detached(&first, &image).unwrap(),

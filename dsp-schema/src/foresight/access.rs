@@ -5,7 +5,7 @@
 use super::set::Set;
 use super::survey::TARGET_NODE;
 use super::{Compiled, Deed, End, Question, Space, Verdict, When, Words};
-use dsi_engine::{Condition, Phase, ScId, SnId, SocketPermission};
+use dsi_engine::{Condition, Phase, Policy, ScId, SnId, SocketPermission};
 use std::{fmt, iter};
 
 /// IP protocol number of TCP.
@@ -137,6 +137,16 @@ impl Compiled {
         ways.retain(|way| way.point().is_some());
         ways
     }
+}
+
+/// The zones that [`cut_off`] asks about.
+pub(super) fn zones(policy: &Policy<'_>, ports: &[u16]) -> impl Iterator<Item = ScId> {
+    let labels = ports
+        .iter()
+        .filter_map(|port| policy.socket_label(TCP, *port));
+    [ScId::OUTSIDE, ScId::DEFAULT]
+        .into_iter()
+        .chain(labels.map(|(label, _)| label))
 }
 
 fn every_node() -> Set {

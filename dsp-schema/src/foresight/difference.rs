@@ -164,6 +164,10 @@ fn settings(before: &Compiled, after: &Compiled) -> Vec<Setting> {
                 "tcp_labels",
                 word(meta.every_packet(), "every-packet", "handshake"),
             ),
+            (
+                "copied_key",
+                word(policy.dsp.quarantine, "quarantine", "alarm"),
+            ),
         ]
     };
     of(before)

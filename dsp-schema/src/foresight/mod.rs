@@ -149,12 +149,21 @@ impl Compiled {
 
     /// A document with the image that was made from it, as a server keeps the two.
     pub fn with_image(dsp: Dsp, bytes: Vec<u8>) -> Result<Self, ForesightError> {
+        Self::about(dsp, bytes, |_| true)
+    }
+
+    /// What the image says of some zones among themselves, and nothing of others.
+    fn about(
+        dsp: Dsp,
+        bytes: Vec<u8>,
+        zones: impl Fn(ScId) -> bool,
+    ) -> Result<Self, ForesightError> {
         let image = Image::validate(&bytes).map_err(ForesightError::Image)?;
         let meta = image.meta();
         if *meta.source_sha256() != dsp.source_sha256 {
             return Err(ForesightError::OtherDocument);
         }
-        let (claims, hostings) = (survey::claims(&image), survey::hostings(&image));
+        let (claims, hostings) = (survey::claims(&image, zones), survey::hostings(&image));
         let transitions = Transitions::of(&image);
         Ok(Self {
             names: Names::of(&dsp),
@@ -167,11 +176,14 @@ impl Compiled {
         })
     }
 
-    /// An image whose document was not read, which takes a hundred times as long: it decides the same, and names nothing.
-    pub fn of_image(bytes: Vec<u8>) -> Result<Self, ForesightError> {
+    /// An image whose document was not read, which takes a hundred times as long, for [`cut_off`] and these ports alone: it
+    /// decides the same, and names nothing.
+    pub fn of_image(bytes: Vec<u8>, ports: &[u16]) -> Result<Self, ForesightError> {
         let image = Image::validate(&bytes).map_err(ForesightError::Image)?;
         let meta = image.meta();
-        Self::with_image(Dsp::unread(*meta.source_sha256()), bytes)
+        let zones: Vec<ScId> = access::zones(&image.policy(), ports).collect();
+        let unread = Dsp::unread(*meta.source_sha256());
+        Self::about(unread, bytes, |zone| zones.contains(&zone))
     }
 
     /// The document.

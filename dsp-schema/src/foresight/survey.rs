@@ -468,11 +468,11 @@ pub(super) type Held<'c> = (usize, &'c Claim);
 /// The claims of an image by family, source and target.
 pub(super) type Claims = BTreeMap<(Family, ScId, ScId), Vec<Claim>>;
 
-/// All claims of an image.
-pub(super) fn claims(image: &Image<'_>) -> Claims {
+/// The claims of an image about some zones among themselves.
+pub(super) fn claims(image: &Image<'_>, zones: impl Fn(ScId) -> bool) -> Claims {
     let mut claims = Claims::new();
     let mut add = |family, source: ScId, target: ScId, claim: Claim| {
-        if claim.allow | claim.deny != 0 {
+        if claim.allow | claim.deny != 0 && zones(source) && zones(target) {
             claims
                 .entry((family, source, target))
                 .or_default()

@@ -253,6 +253,7 @@ impl<'s> Reader<'s> {
                 "refusal",
                 "unload",
                 "tcp_labels",
+                "copied_key",
             ],
         );
         let version_label = root.attribute("version_label").map(str::to_owned);
@@ -274,6 +275,8 @@ impl<'s> Reader<'s> {
         let every_packet =
             self.keyword_attribute(root, "tcp_labels", &["handshake", "every-packet"])
                 == Some("every-packet");
+        let quarantine = self.keyword_attribute(root, "copied_key", &["alarm", "quarantine"])
+            == Some("quarantine");
 
         let [includes, contexts, nodes, rules] =
             self.children(root, SECTIONS, [false, false, false, true]);
@@ -333,6 +336,7 @@ impl<'s> Reader<'s> {
             reject,
             unload,
             every_packet,
+            quarantine,
             contexts,
             groups,
             nodes,

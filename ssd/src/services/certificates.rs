@@ -14,9 +14,11 @@ use tonic::Status;
 
 use super::{status_of, status_of_rejection};
 use crate::clock::Clock;
+use crate::journal::{Act, hex};
 use crate::metrics::{Cause, Metrics};
 use crate::session::{self, Context};
 use crate::state::certificates::{Certificate, Shown};
+use crate::state::quarantine::Quarantine;
 use crate::state::{Command, Rejection, SnId};
 use crate::store::ProposeError;
 
@@ -31,6 +33,13 @@ const WINDOW: Duration = Duration::from_secs(60 * 60);
 
 /// Of one node it is told so often that somebody comes by a certificate that was replaced.
 const ALARM: Duration = Duration::from_secs(10 * 60);
+
+/// For so long, in seconds, a node may still come by the certificate that it has just replaced: an attempt to connect can be
+/// older than the renewal.
+const LATE: u64 = 60;
+
+/// So long nobody tries again to put a node in quarantine: each attempt is an entry in the journal.
+const HOLD: Duration = Duration::from_secs(30);
 
 /// By so much a server's clock may be behind that of the one that made a certificate: by this server's clock the next one, which
 /// has to be newer, holds already.
@@ -61,6 +70,8 @@ pub struct Certificates {
 struct Lately {
     since: Option<Instant>,
     made: u32,
+    /// When it was put in quarantine last.
+    held: Option<Instant>,
     alarm: Option<Instant>,
     untold: u64,
 }
@@ -119,7 +130,10 @@ impl Certificates {
             Err(error) => {
                 if let ProposeError::Rejected(Rejection::CertificateReplaced { .. }) = &error {
                     self.count("replaced");
-                    self.raise_alarm(&name, caller);
+                    if !self.is_late(snid) {
+                        self.raise_alarm(&name, caller);
+                        self.hold_off(name, caller);
+                    }
                 }
                 Err(status_of(&error))
             }
@@ -192,6 +206,95 @@ impl Certificates {
         }
         lately.made += 1;
         lately.made <= MOST
+    }
+
+    /// Whether who comes by the former certificate of a node may well be the node itself, which has just got another one.
+    fn is_late(&self, snid: SnId) -> bool {
+        let state = self.context.store.state();
+        let newest = state
+            .nodes()
+            .get(&snid)
+            .and_then(|node| node.certificate.as_ref());
+        newest.is_some_and(|newest| newest.made.abs_diff(self.now()) < LATE)
+    }
+
+    /// Puts a node in quarantine if the policy in force says so of a copied key. The evidence is in two handshakes: the caller has
+    /// proved to have the key, and the node itself is connected. Without it this may be the node, with an earlier state of its disk.
+    fn hold_off(&self, name: String, caller: &CallingNode) {
+        let snid = caller.snid;
+        let policy = {
+            let state = self.context.store.state();
+            let policy = state.policies().get(&state.newest_policy());
+            match policy {
+                Some(policy) if policy.quarantine => policy.version,
+                _ => return,
+            }
+        };
+        if !self.context.hub.is_connected(snid) {
+            return;
+        }
+        {
+            let mut all = self.lately.lock();
+            let lately = all.entry(snid).or_default();
+            if lately.held.is_some_and(|at| at.elapsed() < HOLD) {
+                return;
+            }
+            lately.held = Some(Instant::now());
+        }
+        let (command, from) = (self.holding(&name, caller, policy), caller.from.clone());
+        let Context { store, hub, .. } = self.context.clone();
+        // By itself: who calls cannot stop it by hanging up.
+        tokio::spawn(async move {
+            match store.propose(command, None).await {
+                Ok(_) => {
+                    hub.disconnect(snid);
+                    tracing::error!(
+                        node = name,
+                        snid,
+                        policy,
+                        from,
+                        "put in quarantine: somebody else has its former key"
+                    );
+                }
+                // He is refused in any case, and will come again.
+                Err(error) => {
+                    tracing::error!(node = name, snid, %error, "could not be put in quarantine");
+                }
+            }
+        });
+    }
+
+    /// The command that does so, and says so in the journal.
+    fn holding(&self, name: &str, caller: &CallingNode, policy: u64) -> Command {
+        let (unix_ms, by) = (self.context.clock.unix_ms(), format!("policy {policy}"));
+        let reason = format!(
+            "somebody at {} has a key that the node had before",
+            caller.from
+        );
+        let act = Act {
+            unix_ms,
+            by: by.clone(),
+            key: hex(&caller.certificate.key),
+            from: caller.from.clone(),
+            does: "SetQuarantine".to_owned(),
+            ..Act::default()
+        };
+        let act = act
+            .saying("name", name)
+            .saying("held", "yes")
+            .saying("reason", &reason);
+        let quarantine = Quarantine {
+            since_unix_ms: unix_ms,
+            by,
+            reason,
+        };
+        act.command(
+            None,
+            Command::SetQuarantine {
+                name: name.to_owned(),
+                quarantine: Some(quarantine),
+            },
+        )
     }
 
     /// Somebody has a key that the node had before: the node itself, if it was set back, or a thief.

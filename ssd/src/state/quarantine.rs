@@ -13,7 +13,7 @@ pub const MAX_REASON: usize = 500;
 pub struct Quarantine {
     /// Since when, ms since 1970.
     pub since_unix_ms: i64,
-    /// The administrator.
+    /// The administrator, or the policy that wants it so.
     pub by: String,
     /// What he said of it; may be empty.
     pub reason: String,

@@ -46,6 +46,7 @@ impl SlowStore {
                 source_sha256: [0; 32],
                 signers_version: 0,
                 standing: Standing::Plain,
+                quarantine: false,
             }));
         }
         Self {

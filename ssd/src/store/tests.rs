@@ -100,6 +100,7 @@ fn record(version: u64) -> PolicyRecord {
         source_sha256: [9; 32],
         signers_version: 0,
         standing: Standing::Plain,
+        quarantine: false,
     }
 }
 
