@@ -189,7 +189,7 @@ pub(crate) struct Map {
     table: Table,
     nodes: RBTree<u16, Record>,
     count: usize,
-    /// Addresses of this node's interfaces, and loopback; one for each interface that has it.
+    /// Addresses of this node's interfaces, and loopback, each once.
     local: KVec<IpAddr>,
     snid: SnId,
     cluster: Option<[u8; 16]>,
@@ -425,7 +425,7 @@ impl Map {
             &mut entries,
         )?;
         let gone = self.gone(snid, &addresses, &mut entries)?;
-        let lost = !gone.is_empty();
+        let lost = before.is_some_and(|record| record.addresses.iter().any(|a| !addresses.contains(a)));
         let record = Record { addresses, keys };
         if let Some(before) = self.nodes.get_mut(&number(snid)) {
             *before = record;
@@ -545,6 +545,9 @@ impl Map {
 
     /// An address came to an interface of this node.
     fn add_local(&mut self, address: IpAddr) -> Result<(), Refusal> {
+        if self.local.contains(&address) {
+            return Ok(());
+        }
         let mut entries = KVVec::new();
         if self.owner(address).is_none() {
             let node = build(self.snid, &self.ring, self.snid, None);
@@ -555,13 +558,13 @@ impl Map {
         Ok(())
     }
 
-    /// An address went from an interface of this node.
+    /// No interface of this node has an address any more.
     fn remove_local(&mut self, address: IpAddr) {
         if let Some(at) = self.local.iter().position(|local| *local == address) {
             // The position is a valid one.
             let _ = self.local.remove(at);
         }
-        if !self.local.contains(&address) && self.owner(address).is_none() {
+        if self.owner(address).is_none() {
             self.table.remove(address);
         }
     }
@@ -619,7 +622,7 @@ pub(crate) fn on_local_addresses6(addresses: &[[u8; 16]]) {
     }
     for address in addresses {
         let address = IpAddr::V6(Ipv6Addr::from(*address));
-        if is_unicast(address) && !map.local.contains(&address) {
+        if is_unicast(address) {
             note_local(map, address);
         }
     }

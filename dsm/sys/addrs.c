@@ -15,7 +15,28 @@
 
 #include "genl.h"
 
-/* Runs under rtnl, so addresses come and go one at a time. */
+/* Whether any interface has an address. Under rtnl. */
+static bool is_here(__be32 address)
+{
+	const struct in_ifaddr *ifa;
+	struct in_device *in_dev;
+	struct net_device *dev;
+
+	for_each_netdev(&init_net, dev) {
+		in_dev = __in_dev_get_rtnl(dev);
+		if (!in_dev)
+			continue;
+		in_dev_for_each_ifa_rtnl(ifa, in_dev)
+			if (ifa->ifa_local == address)
+				return true;
+	}
+	return false;
+}
+
+/*
+ * Runs under rtnl, so addresses come and go one at a time. They cannot be counted: one that is promoted to be its
+ * subnet's first comes a second time.
+ */
 static int on_inetaddr(struct notifier_block *block, unsigned long event, void *data)
 {
 	const struct in_ifaddr *ifa = data;
@@ -24,7 +45,7 @@ static int on_inetaddr(struct notifier_block *block, unsigned long event, void *
 		return NOTIFY_DONE;
 	if (event == NETDEV_UP)
 		dsm_addrs_on_change(be32_to_cpu(ifa->ifa_local), true);
-	else if (event == NETDEV_DOWN)
+	else if (event == NETDEV_DOWN && !is_here(ifa->ifa_local))
 		dsm_addrs_on_change(be32_to_cpu(ifa->ifa_local), false);
 	return NOTIFY_DONE;
 }
