@@ -671,29 +671,23 @@ static int put_policy_changed(struct sk_buff *skb, const struct dsm_nl_event *ev
 static int send_event(u8 cmd, const struct dsm_nl_event *event,
 		      int (*put)(struct sk_buff *skb, const struct dsm_nl_event *event))
 {
-	struct sk_buff *skb = genlmsg_new(NLMSG_DEFAULT_SIZE, GFP_ATOMIC);
+	struct sk_buff *skb;
 	void *header;
-	int ret;
 
+	/* For the family, and for the allocator's locks (see mem.c). */
+	guard(rcu)();
+	if (!READ_ONCE(registered))
+		return -ENODEV;
+	skb = genlmsg_new(NLMSG_DEFAULT_SIZE, GFP_ATOMIC);
 	if (!skb)
 		return -ENOMEM;
-	rcu_read_lock();
-	if (!READ_ONCE(registered)) {
-		ret = -ENODEV;
-		goto free;
-	}
-	ret = -EMSGSIZE;
 	header = genlmsg_put(skb, 0, 0, &family, 0, cmd);
-	if (!header || put(skb, event))
-		goto free;
+	if (!header || put(skb, event)) {
+		nlmsg_free(skb);
+		return -EMSGSIZE;
+	}
 	genlmsg_end(skb, header);
-	ret = genlmsg_multicast(&family, skb, 0, 0, GFP_ATOMIC);
-	rcu_read_unlock();
-	return ret;
-free:
-	rcu_read_unlock();
-	nlmsg_free(skb);
-	return ret;
+	return genlmsg_multicast(&family, skb, 0, 0, GFP_ATOMIC);
 }
 
 /* Any context. */

@@ -3,6 +3,7 @@
  * Memory, locks, grace periods and counters for the state tables. The locks are leaves: nothing
  * is called while one is held but the table's own list work. They never sleep, not on the rt flavour
  * either: unloading does not wait for a task that sleeps in a hook, unless the hook says so.
+ * There the kernel's own spinlocks do sleep, so a hook takes them as a reader of RCU, who is waited for.
  */
 #include <linux/mm.h>
 #include <linux/percpu.h>
@@ -36,11 +37,15 @@ void dsm_mem_init(void)
 
 void *dsm_alloc(size_t size, bool atomic)
 {
-	return kmalloc(size, atomic ? GFP_ATOMIC : GFP_KERNEL_ACCOUNT);
+	if (!atomic)
+		return kmalloc(size, GFP_KERNEL_ACCOUNT);
+	guard(rcu)();
+	return kmalloc(size, GFP_ATOMIC);
 }
 
 void dsm_free(void *p)
 {
+	guard(rcu)();
 	kfree(p);
 }
 
@@ -123,7 +128,9 @@ void dsm_sleeper_enter(void)
 
 void dsm_sleeper_leave(void)
 {
-	if (atomic_dec_and_test(&sleepers))
+	guard(rcu)();
+	/* The barrier is that of the count's change. */
+	if (atomic_dec_and_test(&sleepers) && waitqueue_active(&no_sleeper))
 		wake_up_all(&no_sleeper);
 }
 

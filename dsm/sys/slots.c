@@ -131,7 +131,6 @@ void dsm_slots_disable(void)
 
 /*
  * Waits until nobody is inside of a hook that does not sleep, or between its branch and its call.
- * 
  */
 void dsm_slots_quiesce(void)
 {
