@@ -97,8 +97,9 @@ unsafe fn on_other_message(sock: *const bindings::socket) -> c_int {
         // SAFETY: by the caller's promise.
         return unsafe { on_other(sock, HOOK) };
     }
+    // On the rt flavour the socket's lock sleeps: unloading waits for a reader.
     // SAFETY: by the caller's promise.
-    match unsafe { (net::sock_of(sock), net::unix_peer(sock)) } {
+    ptrmap::read(|_| match unsafe { (net::sock_of(sock), net::unix_peer(sock)) } {
         (Some(own), Some(peer)) => errno(unix::go_on(own, peer.sock(), HOOK), EACCES),
         (own, _) => {
             // SAFETY: by the caller's promise.
@@ -108,7 +109,7 @@ unsafe fn on_other_message(sock: *const bindings::socket) -> c_int {
             }
             answer
         }
-    }
+    })
 }
 
 /// No address.
@@ -515,8 +516,10 @@ entries! {
     fn dsm_hook_inet_conn_request(
         sk: *const bindings::sock,
         _skb: *mut bindings::sk_buff,
-        _req: *mut bindings::request_sock,
+        req: *mut bindings::request_sock,
     ) -> c_int {
+        // SAFETY: the hook's argument, which is in no table yet.
+        unsafe { bindings::dsm_request_prepare(req) };
         // SAFETY: the hook's argument.
         status(socket::requested(unsafe { SockRef::from_raw(sk) }))
     }

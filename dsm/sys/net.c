@@ -41,6 +41,16 @@ static bool inet(const struct sock *sk)
 	return sk->sk_family == AF_INET || sk->sk_family == AF_INET6;
 }
 
+/* Of a socket that has a peer. */
+static bool is_over_ipv6(const struct sock *sk)
+{
+#if IS_ENABLED(CONFIG_IPV6)
+	return sk->sk_family == AF_INET6 && !ipv6_addr_v4mapped(&sk->sk_v6_daddr);
+#else
+	return false;
+#endif
+}
+
 /* A whole of TCP connections: its parts send and receive, the processes see only it. */
 static bool mptcp(const struct sock *sk)
 {
@@ -56,6 +66,15 @@ bool dsm_is_mediated(const struct sock *sk)
 		 (sk->sk_protocol == IPPROTO_TCP || mptcp(sk))));
 }
 
+/*
+ * Whether a packet of a protocol gets the label of its socket. A tunnel makes datagrams of anything, but who is asked
+ * about a segment must be a socket of TCP's: tc can rewrite a header.
+ */
+bool dsm_speaks(const struct sock *sk, u8 protocol)
+{
+	return dsm_is_mediated(sk) && (protocol != IPPROTO_TCP || sk->sk_protocol == IPPROTO_TCP);
+}
+
 /* An ICMP socket without privilege: the kernel makes its packets. */
 static bool ping(const struct sock *sk)
 {
@@ -67,6 +86,12 @@ static bool ping(const struct sock *sk)
 static bool raw(const struct sock *sk)
 {
 	return sk->sk_family == AF_INET && sk->sk_type == SOCK_RAW && !sk->sk_kern_sock;
+}
+
+/* Either of these two: what else than TCP and UDP has its packets labelled and checked. */
+bool dsm_is_raw(const struct sock *sk)
+{
+	return raw(sk) || ping(sk);
 }
 
 /* The socket that a file is; NULL if it is none. */
@@ -168,7 +193,7 @@ u32 dsm_arrival(const struct sock *sk, const struct sk_buff *skb, struct dsm_pac
 	const __be16 *ports;
 
 	if (!dsm_is_mediated(sk)) {
-		if (!raw(sk) && !ping(sk))
+		if (!dsm_is_raw(sk))
 			return DSM_ARRIVAL_FOREIGN;
 		raw_packet(skb, packet);
 		return DSM_ARRIVAL_IPV4;
@@ -319,7 +344,7 @@ bool dsm_sock_of(const struct socket *socket, const struct msghdr *msg, int size
 		view->destination = DSM_DEST_IPV4;
 		view->daddr = be32_to_cpu(inet->inet_daddr);
 #if IS_ENABLED(CONFIG_IPV6)
-		if (sk->sk_family == AF_INET6 && !ipv6_addr_v4mapped(&sk->sk_v6_daddr)) {
+		if (is_over_ipv6(sk)) {
 			view->destination = DSM_DEST_IPV6;
 			dsm_words6(&sk->sk_v6_daddr, view->daddr6);
 			view->group = ipv6_addr_is_multicast(&sk->sk_v6_daddr);
@@ -356,7 +381,8 @@ static void replace_options(struct sock *sk, struct ip_options_rcu *opt)
 	if (inet_test_bit(IS_ICSK, sk)) {
 		struct inet_connection_sock *icsk = inet_csk(sk);
 
-		if (!((1 << sk->sk_state) & (TCPF_LISTEN | TCPF_CLOSE))) {
+		/* A connection over IPv6 does not count them. */
+		if (!((1 << sk->sk_state) & (TCPF_LISTEN | TCPF_CLOSE)) && !is_over_ipv6(sk)) {
 			if (old)
 				icsk->icsk_ext_hdr_len -= old->opt.optlen;
 			if (opt)
@@ -425,31 +451,41 @@ void dsm_unreserve(struct sock *sk)
 }
 
 /*
+ * Of a SYN's label TCP keeps an empty list of options, where room for a label may have to go. It is freed while the
+ * request is its maker's alone: later, a copy for another listener (tcp_migrate_req) may have it, too.
+ */
+void dsm_request_prepare(struct request_sock *req)
+{
+	struct ip_options_rcu *opt;
+
+	if (req->rsk_ops->family != AF_INET)
+		return;
+	opt = rcu_dereference_raw(inet_rsk(req)->ireq_opt);
+	if (opt && !opt->opt.optlen) {
+		RCU_INIT_POINTER(inet_rsk(req)->ireq_opt, NULL);
+		kfree(opt);
+	}
+}
+
+/*
  * A connection is about to get its socket, which takes its options from the request. Softirq.
  * False if there was no memory: its labels are then inserted.
  */
 bool dsm_reserve_child(const struct request_sock *req)
 {
 	struct inet_request_sock *ireq = (struct inet_request_sock *)inet_rsk(req);
-	struct ip_options_rcu *old, *opt;
+	struct ip_options_rcu *opt;
 
 	if (req->rsk_ops->family != AF_INET)
 		return dsm_reserve_child6(req);
-	/*
-	 * Two processors may make a socket of one request (tcp_check_req runs without the listener's
-	 * lock; only one of them keeps its socket): who exchanges the options frees the old ones.
-	 */
-	old = rcu_dereference_raw(ireq->ireq_opt);
-	if (old && old->opt.optlen)
+	if (rcu_access_pointer(ireq->ireq_opt))
 		return true;
 	opt = placeholder(GFP_ATOMIC);
 	if (!opt)
 		return false;
-	if (unrcu_pointer(cmpxchg(&ireq->ireq_opt, RCU_INITIALIZER(old),
-				  RCU_INITIALIZER(opt))) != old)
+	/* Two processors may make a socket of one request: tcp_check_req runs without the listener's lock. */
+	if (cmpxchg(&ireq->ireq_opt, NULL, RCU_INITIALIZER(opt)))
 		kfree(opt);
-	else if (old)
-		kfree_rcu(old, rcu);
 	return true;
 }
 
@@ -585,11 +621,11 @@ static bool speaker(const struct nf_hook_state *state, const struct sk_buff *skb
 	}
 	if (sk->sk_type == SOCK_RAW && sk->sk_kern_sock)
 		return iph->protocol == IPPROTO_TCP || iph->protocol == IPPROTO_ICMP;
-	if (raw(sk) || ping(sk)) {
+	if (dsm_is_raw(sk)) {
 		*out = sk;
 		return true;
 	}
-	if (!dsm_is_mediated(sk))
+	if (!dsm_speaks(sk, iph->protocol))
 		return false;
 	/*
 	 * The kernel answers a stray segment in the name of the listener, or of the socket that connects, to which it came
@@ -597,8 +633,7 @@ static bool speaker(const struct nf_hook_state *state, const struct sk_buff *skb
 	 * start of sequence numbers, and whoever provokes it could use it on a connection of his own. IPv6 sends these from a
 	 * socket of the kernel's.
 	 */
-	if (iph->protocol == IPPROTO_TCP && sk->sk_protocol == IPPROTO_TCP &&
-	    (1 << sk->sk_state) & (TCPF_LISTEN | TCPF_SYN_SENT) &&
+	if (iph->protocol == IPPROTO_TCP && (1 << sk->sk_state) & (TCPF_LISTEN | TCPF_SYN_SENT) &&
 	    !((const struct tcphdr *)((const u8 *)iph + iph->ihl * 4))->syn)
 		return true;
 	*out = sk;
@@ -693,6 +728,21 @@ static __always_inline void stamp(struct sk_buff *skb, struct iphdr *iph, const 
 	dsm_count_one(DSM_COUNT_OUT_LABELLED);
 }
 
+/*
+ * The options behind the label's place have moved. The kernel has noted where they are, and copies as many bytes
+ * as it finds written there into an ICMP error's 40 (__ip_options_echo).
+ */
+static void options_moved(struct sk_buff *skb, int by)
+{
+	struct ip_options *opt = &IPCB(skb)->opt;
+	u8 *places[] = { &opt->srr, &opt->rr, &opt->ts, &opt->router_alert, &opt->cipso };
+	unsigned int i;
+
+	for (i = 0; i < ARRAY_SIZE(places); i++)
+		if (*places[i])
+			*places[i] += by;
+}
+
 /* Puts a label in front of the other options. False if there is no room for it. */
 static bool insert(struct sk_buff *skb, const u64 *label)
 {
@@ -710,6 +760,8 @@ static bool insert(struct sk_buff *skb, const u64 *label)
 		memmove(iph, skb->data + DSM_LABEL_LEN, sizeof(*iph));
 		skb_reset_network_header(skb);
 	}
+	if (unlikely(IPCB(skb)->opt.optlen))
+		options_moved(skb, DSM_LABEL_LEN);
 	stamp(skb, iph, label);
 	return true;
 }
@@ -725,7 +777,11 @@ static void close_gap(struct sk_buff *skb)
 	iph = ip_hdr(skb);
 	iph->ihl -= DSM_LABEL_LEN / 4;
 	iph_set_totlen(iph, skb->len);
-	IPCB(skb)->opt.optlen -= DSM_LABEL_LEN;
+	/* Of a header that a process has written itself (IP_HDRINCL), the kernel has counted no options. */
+	if (IPCB(skb)->opt.optlen >= DSM_LABEL_LEN) {
+		IPCB(skb)->opt.optlen -= DSM_LABEL_LEN;
+		options_moved(skb, -DSM_LABEL_LEN);
+	}
 }
 
 /* Whether there is a source route among the options; whoever made them may have made them wrong. */
@@ -791,7 +847,11 @@ static noinline unsigned int departs(struct sk_buff *skb, const struct nf_hook_s
 	u64 label[3];
 	u32 sum;
 
-	ours = state->sk && sk_fullsock(state->sk) && (raw(state->sk) || ping(state->sk));
+	/* Not every header here is the kernel's work: ipvlan and VRF bring back what a packet socket or tc wrote. */
+	if (unlikely(iph->ihl < 5 || !pskb_may_pull(skb, iph->ihl * 4)))
+		return NF_DROP;
+	iph = ip_hdr(skb);
+	ours = state->sk && sk_fullsock(state->sk) && dsm_is_raw(state->sk);
 	if (!ours) {
 		if (iph->protocol == IPPROTO_ICMP) {
 			if (!state->sk)

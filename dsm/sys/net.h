@@ -129,6 +129,7 @@ void dsm_sock_source6(const struct sock *sk, u8 *address);
 int dsm_reserve(const struct sock *sk, u32 family);
 int dsm_reserve_locked(struct sock *sk);
 void dsm_unreserve(struct sock *sk);
+void dsm_request_prepare(struct request_sock *req);
 bool dsm_reserve_child(const struct request_sock *req);
 void dsm_reject(struct sk_buff *skb);	/* reject.c */
 bool dsm_is_part(const struct sock *child);
@@ -151,6 +152,8 @@ void dsm_request_ends(const struct request_sock *req, u64 *addrs, u32 *ports);
 bool dsm_handshake_starts(const struct sock *sk, const struct sk_buff *skb, u32 *theirs,
 			  u32 *ours);
 bool dsm_segment_stray(const struct sock *sk, const struct sk_buff *skb);
+bool dsm_segment_establishes(const struct sock *sk, const struct sk_buff *skb);
+bool dsm_is_raw(const struct sock *sk);
 
 /*
  * In entry.rs, under rcu_read_lock or rcu_read_lock_sched: whether the same was let go ahead before, and

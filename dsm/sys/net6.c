@@ -170,7 +170,7 @@ static bool speaker(const struct nf_hook_state *state, const struct tcphdr *th, 
 	}
 	if (sk->sk_type == SOCK_RAW)
 		return sk->sk_kern_sock && protocol == IPPROTO_TCP;
-	if (!dsm_is_mediated(sk))
+	if (!dsm_speaks(sk, protocol))
 		return false;
 	*out = sk;
 	return true;

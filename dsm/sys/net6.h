@@ -17,6 +17,7 @@ struct tcphdr;
 
 /* net.c */
 bool dsm_is_mediated(const struct sock *sk);
+bool dsm_speaks(const struct sock *sk, u8 protocol);
 void dsm_segment_out(const struct nf_hook_state *state, const struct sk_buff *skb,
 		     const struct tcphdr *th, const struct sock *sk, struct dsm_packet *packet);
 

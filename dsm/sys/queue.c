@@ -143,5 +143,6 @@ u32 dsm_queue_withdraw(struct sock *sk)
 		return 0;
 	if (dsm_is_udp(sk))
 		return withdraw_udp(sk);
-	return sk->sk_type == SOCK_STREAM ? 0 : withdraw_raw(sk);
+	/* Others, as SCTP, guard their queue by another lock than its own. */
+	return dsm_is_raw(sk) ? withdraw_raw(sk) : 0;
 }

@@ -51,6 +51,26 @@ pub const SUITE: Suite = Suite {
             run: keys_label,
         },
         Test {
+            name: "raw-packet-that-feigns-room-for-a-label-stays-whole-ok",
+            run: |c| script(c, &["unshare", "--net"], FEIGNED),
+        },
+        Test {
+            name: "options-behind-a-label-are-found-by-the-kernel-ok",
+            run: |c| script(c, &[], MOVED),
+        },
+        Test {
+            name: "header-shorter-than-any-denied-a-whole-one-ok",
+            run: |c| script(c, &["unshare", "--net"], SHORT),
+        },
+        Test {
+            name: "promoted-address-is-the-node's-until-it-is-removed-ok",
+            run: |c| script(c, &[], PROMOTED),
+        },
+        Test {
+            name: "unloaded-module-leaves-mptcp-its-segment-size-ok",
+            run: |c| script(c, &[], SEGMENT_SIZE),
+        },
+        Test {
             name: "ten-rounds-under-load-lose-nothing-ok",
             run: ten_rounds,
         },
@@ -366,6 +386,103 @@ fn members_of_cluster(cluster: &Cluster) -> TestResult {
         }
     }
     enrol(cluster, &NAMES, 1)
+}
+
+/// Sends a packet in fragments whose header, written by hand, has what looks like the room for a label, and whose data looks
+/// like an option that later fragments are to be rid of. Any user can, in a network of his own.
+const FEIGNED: &str = r"
+import socket, subprocess
+subprocess.run('ip link add out mtu 500 up type dummy && ip addr add 192.0.2.1/32 dev out'
+               ' && ip route add 192.0.2.2 dev out mtu lock 68', shell=True, check=True)
+wire = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(3))
+data = b'\x07\xec' + b'd' * 298
+header = bytes([0x4a, 0, 0, 0, 0, 0, 0, 0, 64, 253, 0, 0, 192, 0, 2, 1, 192, 0, 2, 2, 158, 20]) + bytes(18)
+socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_RAW).sendto(header + data, ('192.0.2.2', 0))
+seen = b''
+while len(seen) < len(data):
+    packet = wire.recv(500)
+    if packet[0] >> 4 == 4:
+        seen += packet[packet[0] % 16 * 4:]
+assert seen == data, seen
+";
+
+/// Sends a datagram that records its route, and that its label makes too large. The kernel's error repeats that option, as long as
+/// it finds it said where it expects it.
+const MOVED: &str = r"
+import contextlib, socket
+errors = socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_ICMP)
+sender = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+IP_MTU_DISCOVER, IP_PMTUDISC_DO = 10, 2
+sender.setsockopt(socket.SOL_IP, IP_MTU_DISCOVER, IP_PMTUDISC_DO)
+route = bytes([7, 15, 4]) + bytes(13)
+with contextlib.suppress(OSError):
+    sender.sendmsg([bytes(1500 - 28 - len(route))], [(socket.SOL_IP, socket.IP_RETOPTS, route)], 0, ('10.77.0.1', 9))
+error = errors.recv(1500)
+end = error[0] % 16 * 4
+assert error[end:end + 2] == bytes([3, 4]) and error[end - len(route):].startswith(route[:2]), error[:end + 2].hex()
+";
+
+/// Has ipvlan bring what a packet socket wrote to LOCAL_OUT: a header that says it has no bytes, then a good one.
+const SHORT: &str = r"
+import socket, subprocess
+subprocess.run('ip link add out up type dummy && ip addr add 192.0.2.1/24 dev out'
+               ' && ip link add link out name via up type ipvlan mode l3', shell=True, check=True)
+wire = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(3))
+sender = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM)
+for first, data in (0x40, bytes([158, 20]) + b'short' * 20), (0x45, b'whole' * 20):
+    header = bytes([first, 0, 0, 20 + len(data), 0, 0, 0, 0, 64, 6, 0, 0, 192, 0, 2, 1, 192, 0, 2, 2])
+    try:
+        sender.sendto(header + data, ('via', 0x800, 0, 0, bytes([2, 0, 0, 0, 0, 1])))
+    except OSError as error:
+        print(error)
+while True:
+    packet, (device, protocol, *_) = wire.recvfrom(500)
+    if (device, protocol) == ('out', 0x800):
+        break
+assert packet.endswith(b'whole'), packet
+";
+
+/// What goes to an address has a label for as long as the node has that address, which the kernel has announced twice.
+const PROMOTED: &str = r"
+import socket, subprocess
+def is_labelled_after(commands):
+    subprocess.run(commands, shell=True, check=True)
+    wire = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(3))
+    socket.socket(socket.AF_INET, socket.SOCK_DGRAM).sendto(b'whose', ('192.0.2.2', 9))
+    while not (packet := wire.recv(500)).endswith(b'whose') or packet[9] != socket.IPPROTO_UDP:
+        pass
+    return packet[0] != 0x45
+assert is_labelled_after('ip link add out up type dummy && sysctl -qw net.ipv4.conf.out.promote_secondaries=1'
+    ' && ip addr add 192.0.2.1/24 dev out && ip addr add 192.0.2.2/24 dev out && ip addr del 192.0.2.1/24 dev out')
+assert not is_labelled_after('ip addr del 192.0.2.2/24 dev out && ip addr add 192.0.2.3/24 dev out')
+subprocess.run('ip link del out'.split(), check=True)
+";
+
+/// Unloads the module under MPTCP connections of both families, and looks at the segment size at each end of their parts.
+const SEGMENT_SIZE: &str = r"
+import re, socket, subprocess
+listener = socket.socket(socket.AF_INET6, socket.SOCK_STREAM, socket.IPPROTO_MPTCP)
+listener.bind(('::', 7004))
+listener.listen()
+ends = []
+for address in '::ffff:10.77.0.2', 'fd77::2':
+    client = socket.socket(socket.AF_INET6, socket.SOCK_STREAM, socket.IPPROTO_MPTCP)
+    client.connect((address, 7004))
+    ends += client, listener.accept()[0]
+def sizes():
+    said = subprocess.check_output('ss -Htin sport = :7004 or dport = :7004'.split(), text=True)
+    return [int(size) for size in re.findall(r' mss:(\d+)', said)]
+before = sizes()
+subprocess.run(['rmmod', 'dsm'], check=True)
+after = sizes()
+assert len(after) == 4 and min(after) >= min(before) > 1000, (before, after)
+";
+
+/// One of these succeeds on a node that labels, started by way of `wrapper`.
+fn script(cluster: &Cluster, wrapper: &[&str], text: &str) -> TestResult {
+    members_of_cluster(cluster)?;
+    let argv = [wrapper, &["python3", "-c", text]].concat();
+    cluster.node("colby")?.run(&argv)?.ok().map(drop)
 }
 
 fn ten_rounds(cluster: &mut Cluster) -> TestResult {
