@@ -307,6 +307,11 @@ struct Sender {
 }
 
 impl Sender {
+    /// Whether it has proved to be a node's kernel.
+    fn is_kernel(self) -> bool {
+        self.peer.scid == ScId::KERNEL && self.fault.is_none()
+    }
+
     /// How a decision on it is told, and about whom.
     fn told_as(self, decision: Decision) -> (Decision, Peer) {
         match self.unmapped {
@@ -478,6 +483,9 @@ fn judge(
     };
     let decision = if lost {
         refuse(policy, Reason::NoMemory)
+    } else if shown.is_kernel() && packet.is_kernel_reply() && incoming.establishes() {
+        // Its label covers no starts: with it, and a SYN that he has seen, a stranger would have a connection.
+        refuse(policy, Reason::NotBound)
     } else {
         weigh(policy, socket, packet, &shown, [scid, owner], generation)
     };

@@ -791,6 +791,12 @@ impl Incoming<'_> {
         // SAFETY: as above.
         unsafe { bindings::dsm_segment_stray(self.sk, self.skb) }
     }
+
+    /// Whether an acknowledgement may end a handshake.
+    pub(crate) fn establishes(&self) -> bool {
+        // SAFETY: as above.
+        unsafe { bindings::dsm_segment_establishes(self.sk, self.skb) }
+    }
 }
 
 /// A label's bytes as words.

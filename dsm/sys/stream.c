@@ -85,3 +85,16 @@ bool dsm_segment_stray(const struct sock *sk, const struct sk_buff *skb)
 	sock_gen_put(found);
 	return false;
 }
+
+/*
+ * Whether an acknowledgement may end a handshake: a listener's, or that of a socket which is there before its end
+ * (Fast Open, or both ends have sent a SYN).
+ */
+bool dsm_segment_establishes(const struct sock *sk, const struct sk_buff *skb)
+{
+	const int state = READ_ONCE(sk->sk_state);
+
+	if (tcp_hdr(skb)->rst)
+		return false;
+	return state == TCP_SYN_RECV || (state == TCP_LISTEN && !dsm_segment_stray(sk, skb));
+}

@@ -65,6 +65,8 @@ const TESTS: &[Test] = tests! {
     "end-of-handshake-by-hand-ok" => |c| finished(c, V4, 0),
     "end-of-handshake-with-another-start-over-ipv6-denied" => |c| finished(c, V6, 1),
     "end-of-handshake-by-hand-over-ipv6-ok" => |c| finished(c, V6, 0),
+    "end-of-handshake-with-a-resets-label-denied" => |c| finished_as_kernel(c, V4),
+    "end-of-handshake-with-a-resets-label-over-ipv6-denied" => |c| finished_as_kernel(c, V6),
     "segment-of-another-zone-in-a-bare-flow-denied" => |c| other_zone(c, V4),
     "segment-of-another-zone-in-a-bare-flow-over-ipv6-denied" => |c| other_zone(c, V6),
     "without-handshake-denied" => |c| without(c, V4),
@@ -1221,8 +1223,12 @@ fn other_zone(cluster: &mut Cluster, to: &'static str) -> TestResult {
 
 /// Opens a connection by hand, and waits for the answer: a mark from before it, and where colby's numbers start.
 fn opened(cluster: &Cluster, to: &'static str, from: u16) -> Result<(u64, u32), Failure> {
-    let mark = cluster.switch.mark();
-    Segment::opening(to, from, 1000).send(cluster)?;
+    opened_by(cluster, &Segment::opening(to, from, 1000))
+}
+
+fn opened_by(cluster: &Cluster, opening: &Segment) -> Result<(u64, u32), Failure> {
+    let (mark, to, from) = (cluster.switch.mark(), opening.to, opening.from);
+    opening.send(cluster)?;
     let mut theirs = None;
     until("an answer", || {
         theirs = answer(cluster, mark, to, from)?.map(|answer| answer.sequence());
@@ -1260,6 +1266,42 @@ fn finished(cluster: &mut Cluster, to: &'static str, wrong: u32) -> TestResult {
     }
     // The server sends back what it has got.
     until("an echo", || echoed(cluster, mark, to, from, "12345678"))
+}
+
+/// All that a stranger can have seen between two ends: a SYN, and the label of a reset. Together they make no connection, with a
+/// request or by Fast Open; the same segment does under its own label.
+fn finished_as_kernel(cluster: &mut Cluster, to: &'static str) -> TestResult {
+    enforce(cluster, &by_handshake())?;
+    let colby = cluster.node("colby")?;
+    for (from, data) in [(6050, ""), (6051, "1234")] {
+        let opening = Segment {
+            data,
+            ..Segment::opening(to, from + 2 * u16::from(to == V6), 1000)
+        };
+        let (_, theirs) = opened_by(cluster, &opening)?;
+        let end = Segment {
+            sequence: 1001 + data.len() as u32,
+            acknowledged: theirs.wrapping_add(1),
+            flags: ACK,
+            starts: (1000, Some(theirs)),
+            data: "",
+            ..opening
+        };
+        let is_established = || -> Result<bool, Failure> {
+            let list = format!("ss -Htn state established dport = :{}", end.from);
+            Ok(!colby.sh(&list)?.ok()?.stdout.trim().is_empty())
+        };
+        let before = Counters::of(colby)?;
+        end.send_with(cluster, &end.label_of(0, false))?;
+        until("its refusal", || {
+            check!(!is_established()?, "it has made a connection");
+            Ok(Counters::of(colby)?.rise(&before, "refused-not-bound")? >= 1)
+        })?;
+        end.send(cluster)?;
+        until("the connection", is_established)?;
+        colby.sh(&format!("ss -HKtn dport = :{}", end.from))?.ok()?;
+    }
+    Ok(())
 }
 
 /// A connection to a listener takes a label, whatever its flow's later segments do without.
