@@ -14,7 +14,7 @@ Boots nodes in QEMU and runs the suites on them. Logs go to target/qemu/SUITE/NO
 --list            tells the tests
 --filter TEXT     only tests whose 'suite/test' contains TEXT, or one of TEXT,TEXT,...; 'failover', 'programs',
                   'selftests', 'soak' and 'wire' only run if it begins so
---kernel RELEASE  the stock kernel to run on (newest)
+--kernel RELEASE  the stock kernel to run on (newest); its logs go to target/qemu/RELEASE/
 --jobs N          suites at the same time (1)
 --bound SECONDS   ends the guests of a test that takes longer, and its suite with them (900)
 --no-build        takes the programs as they are

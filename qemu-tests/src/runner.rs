@@ -199,7 +199,11 @@ pub fn boot_with(
 
 fn prepare(needs: &[Need], kernel: &str, no_build: bool) -> Result<Ready, Fault> {
     let programs = program_dir()?;
-    let dir = programs.parent().unwrap_or(&programs).join("qemu");
+    let mut dir = programs.parent().unwrap_or(&programs).join("qemu");
+    // The logs of one kernel outlive the run on the next.
+    if kernel != "newest" {
+        dir.push(kernel);
+    }
     fs::create_dir_all(&dir).map_err(Fault::host("create", &dir))?;
     let path = dir.join("lock");
     let lock = File::create(&path).map_err(Fault::host("create", &path))?;
