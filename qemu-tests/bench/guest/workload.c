@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0 OR Apache-2.0
 //
-// The workload of the kernel benchmark: one process that holds both ends of each loopback connection and
+// The workload of the kernel benchmark: one process that holds both ends of each connection and
 // counts the instructions of one operation. It must run under QEMU's -icount with shift=0, where the time
 // stamp counter advances by one an instruction; it checks that against CLOCK_MONOTONIC and fails if not.
 // It must never know of DSI: it is the same program in every configuration.
@@ -15,15 +15,21 @@
 //        workload exec LEFT ALL T0   inner step of the execve operation
 // With dsi_bench_sockets=N in its environment it starts "hold N" first, between sockets of its own, and measures two
 // operations more: there and back through sockets that are older than those N.
+// With dsi_bench_veth in its environment it measures the network's operations once more, as veth_NAME: from the device
+// "near" to the device "far" of the name space FAR.
 // With dsi_bench_only=NAME in its environment it measures that operation alone.
 
 #define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <errno.h>
+#include <fcntl.h>
+#include <linux/ethtool.h>
+#include <linux/sockios.h>
 #include <net/if.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <poll.h>
+#include <sched.h>
 #include <signal.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -42,6 +48,15 @@ enum { PAYLOAD = 64, CLIENTS = 16, BATCHES = 21, BULK = 64 * 1024, PORT_A = 4001
 
 static const char *self;
 static const char *only; // name of the one operation to measure; NULL: all
+
+#define FAR "/run/netns/far"
+
+// The way between clients and servers: what its operations' names begin with, the two addresses, and the two name spaces.
+static struct way {
+	const char *prefix;
+	in_addr_t near, far;
+	int near_net, far_net;
+} way = { "", INADDR_LOOPBACK, INADDR_LOOPBACK, -1, -1 };
 
 static void die(const char *what)
 {
@@ -91,10 +106,12 @@ __attribute__((noinline)) void profile_end(void) { __asm__ volatile(""); }
 
 // Runs BATCHES batches of `n` and reports the median batch, divided by `n * units`: the timer tick and
 // other work of the kernel falls into some batches and not into others.
-static void measure(const char *name, int n, double units, void (*op)(void))
+static void measure(const char *what, int n, double units, void (*op)(void))
 {
 	double batch[BATCHES];
+	char name[32];
 
+	snprintf(name, sizeof(name), "%s%s", way.prefix, what);
 	if (only && strcmp(only, name) != 0)
 		return;
 	for (int i = 0; i < n; i++)
@@ -112,21 +129,43 @@ static void measure(const char *name, int n, double units, void (*op)(void))
 	printf("op %s %.1f %.1f %.1f %.0f\n", name, batch[BATCHES / 2], batch[0], batch[BATCHES - 1], BATCHES * n * units);
 }
 
-static struct sockaddr_in local(int port)
+static struct sockaddr_in address(in_addr_t host, int port)
 {
 	struct sockaddr_in a = { .sin_family = AF_INET, .sin_port = htons(port) };
 
-	a.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
+	a.sin_addr.s_addr = htonl(host);
 	return a;
 }
 
-static int bound(int type, int port)
+// Where a server is.
+static struct sockaddr_in local(int port)
 {
-	struct sockaddr_in a = local(port);
+	return address(way.far, port);
+}
+
+static void enter(int net)
+{
+	if (net >= 0)
+		must(setns(net, CLONE_NEWNET));
+}
+
+static int bound_at(int type, struct sockaddr_in a)
+{
 	int one = 1, s = must(socket(AF_INET, type, 0));
 
 	must(setsockopt(s, SOL_SOCKET, SO_REUSEADDR, &one, sizeof(one)));
 	must(bind(s, (struct sockaddr *)&a, sizeof(a)));
+	return s;
+}
+
+// A server's socket.
+static int bound(int type, int port)
+{
+	int s;
+
+	enter(way.far_net);
+	s = bound_at(type, local(port));
+	enter(way.near_net);
 	return s;
 }
 
@@ -296,25 +335,67 @@ static void start_holder(const char *sockets)
 	printf("fact sockets %s of another process, connected\n", sockets);
 }
 
-static void measure_all(void)
+// A count of the servers' name space: the number that `format` finds in a line of a file.
+static long count(const char *path, const char *format)
 {
-	int one = 1, first, old_udp[2], old_tcp[2];
-	const char *sockets = getenv("dsi_bench_sockets");
+	char line[512];
+	long value = -1;
+	FILE *file;
+
+	enter(way.far_net);
+	file = fopen(path, "r");
+	enter(way.near_net);
+	while (file && value < 0 && fgets(line, sizeof(line), file))
+		sscanf(line, format, &value);
+	if (value < 0)
+		die(path);
+	fclose(file);
+	return value;
+}
+
+static long frames(void)
+{
+	return count("/proc/self/net/dev", " far: %*s %ld");
+}
+
+// InDelivers.
+static long delivered(void)
+{
+	return count("/proc/self/net/snmp", "Ip: %*s %*s %*s %*s %*s %*s %*s %*s %ld");
+}
+
+// Bulk, with how many frames the receiver's device has taken, and how many packets came up its stack.
+static void measure_bulk(const char *what)
+{
+	long before[] = { frames(), delivered() };
+
+	measure(what, 50, BULK / 1024, tcp_bulk);
+	printf("fact %s%s %ld frames came up as %ld\n", way.prefix, what, frames() - before[0], delivered() - before[1]);
+}
+
+static void offload(int s, const char *device, int which, int on)
+{
+	struct ethtool_value value = { which, on };
+	struct ifreq r = { .ifr_data = (void *)&value };
+
+	strcpy(r.ifr_name, device);
+	must(ioctl(s, SIOCETHTOOL, &r));
+}
+
+// Has the sender cut its data into segments, and the receiver merge them (GRO). Otherwise they cross uncut (TSO).
+static void cut_and_merge(int on)
+{
+	offload(a, "near", ETHTOOL_STSO, !on);
+	offload(b, "far", ETHTOOL_SGRO, on);
+}
+
+static void measure_network(void)
+{
 	struct sockaddr_in to;
+	int one = 1, first;
 
-	check_clock();
-	if (sockets) {
-		pairs(PORT_OLD, old_udp, old_tcp);
-		start_holder(sockets);
-		a = old_udp[0];
-		b = old_udp[1];
-		measure("udp_old", 1000, 1, udp_connected);
-		a = old_tcp[0];
-		b = old_tcp[1];
-		measure("tcp_old", 1000, 1, tcp_there_and_back);
-	}
-
-	a = first = bound(SOCK_DGRAM, PORT_A);
+	addr_a = address(way.near, PORT_A);
+	a = first = bound_at(SOCK_DGRAM, addr_a);
 	b = bound(SOCK_DGRAM, PORT_B);
 	addr_b = local(PORT_B);
 	measure("udp_unconn", 1000, 1, udp_unconnected);
@@ -326,7 +407,6 @@ static void measure_all(void)
 	for (int i = 0; i < CLIENTS; i++)
 		close(clients[i]);
 	a = first;
-	addr_a = local(PORT_A);
 	must(connect(a, (struct sockaddr *)&addr_b, sizeof(addr_b)));
 	must(connect(b, (struct sockaddr *)&addr_a, sizeof(addr_a)));
 	measure("udp_conn", 1000, 1, udp_connected);
@@ -342,14 +422,46 @@ static void measure_all(void)
 	must(setsockopt(a, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one)));
 	must(setsockopt(b, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one)));
 	measure("tcp_pp", 1000, 1, tcp_there_and_back);
-	measure("tcp_bulk_kib", 200, BULK / 1024, tcp_bulk);
+	if (way.far_net < 0) {
+		measure("tcp_bulk_kib", 200, BULK / 1024, tcp_bulk);
+	} else {
+		measure_bulk("tcp_bulk_kib");
+		cut_and_merge(1);
+		measure_bulk("tcp_gro_kib");
+		cut_and_merge(0);
+	}
 	close(a);
 	close(b);
 	measure("tcp_crc", 100, 1, tcp_open_close);
 	close(listener);
+}
 
+static void measure_all(void)
+{
+	int old_udp[2], old_tcp[2];
+	const char *sockets = getenv("dsi_bench_sockets");
+
+	check_clock();
+	if (sockets) {
+		pairs(PORT_OLD, old_udp, old_tcp);
+		start_holder(sockets);
+		a = old_udp[0];
+		b = old_udp[1];
+		measure("udp_old", 1000, 1, udp_connected);
+		a = old_tcp[0];
+		b = old_tcp[1];
+		measure("tcp_old", 1000, 1, tcp_there_and_back);
+	}
+
+	measure_network();
 	measure("fork_exit", 200, 1, fork_exit);
 	measure_exec();
+
+	if (getenv("dsi_bench_veth")) {
+		way = (struct way){ "veth_", inet_network("10.9.0.1"), inet_network("10.9.0.2"),
+				    must(open("/proc/self/ns/net", O_RDONLY)), must(open(FAR, O_RDONLY)) };
+		measure_network();
+	}
 }
 
 static __attribute__((noreturn)) void echo(int port)

@@ -124,7 +124,7 @@ fn arguments() -> Result<Arguments, Fault> {
 }
 
 fn known(operation: String) -> Result<String, Fault> {
-    let names = outcome::OPERATIONS.map(|(name, _)| name);
+    let names: Vec<_> = outcome::operations().map(|(name, _)| name).collect();
     if names.contains(&operation.as_str()) {
         Ok(operation)
     } else {

@@ -111,7 +111,8 @@ impl Config {
             Self::Rules(n) => format!("dsi_bench=dsm dsi_bench_rules={n}"),
             Self::Sockets(n) => format!("dsi_bench=dsm dsi_bench_sockets={n}"),
             Self::BareSockets(n) => format!("dsi_bench=bare dsi_bench_sockets={n}"),
-            _ => format!("dsi_bench={}", self.name()),
+            Self::Memory | Self::BareMemory => format!("dsi_bench={}", self.name()),
+            _ => format!("dsi_bench={} dsi_bench_veth=1", self.name()),
         }
     }
 
@@ -200,6 +201,25 @@ pub const OPERATIONS: [(&str, &str); 8] = [
     ("execve", "execve"),
     ("fork_exit", "fork and exit"),
 ];
+
+/// Operations between two name spaces, which are measured in [`Config::ALL`].
+pub const VETH_OPERATIONS: [(&str, &str); 7] = [
+    ("veth_udp_conn", "veth: UDP there and back, connected"),
+    ("veth_udp_unconn", "veth: UDP there and back, unconnected"),
+    ("veth_udp_fan_in", "veth: UDP there and back, 16 clients"),
+    ("veth_tcp_pp", "veth: TCP there and back"),
+    ("veth_tcp_crc", "veth: TCP socket, connect, accept, close"),
+    ("veth_tcp_bulk_kib", "veth: TCP bulk, a KiB, uncut (TSO)"),
+    (
+        "veth_tcp_gro_kib",
+        "veth: TCP bulk, a KiB, cut and merged (GRO)",
+    ),
+];
+
+/// Those on loopback, then those over veth.
+pub fn operations() -> impl Iterator<Item = (&'static str, &'static str)> {
+    OPERATIONS.into_iter().chain(VETH_OPERATIONS)
+}
 
 /// Operations that are measured beside many sockets only: the sockets in use are older than those.
 pub const OLD_OPERATIONS: [(&str, &str); 2] = [
@@ -303,7 +323,8 @@ impl Outcome {
         if !kinds.is_empty() {
             return Ok(outcome);
         }
-        for (name, _) in OPERATIONS {
+        let veth = Config::ALL.contains(&config).then_some(VETH_OPERATIONS);
+        for (name, _) in OPERATIONS.into_iter().chain(veth.into_iter().flatten()) {
             if only.is_none_or(|o| o == name) && !outcome.costs.contains_key(name) {
                 return Err(format!("the guest measured no {name}"));
             }
@@ -340,11 +361,10 @@ fn cost(text: &str) -> Option<(String, Cost)> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Config, OPERATIONS, Outcome};
+    use super::{Config, Outcome, operations};
 
     fn complete() -> String {
-        OPERATIONS
-            .iter()
+        operations()
             .map(|(name, _)| format!("op {name} 10.5 10.0 11.0 7\n"))
             .chain(["fact rules 7\n".into(), "done\n".into()])
             .collect()
@@ -353,7 +373,7 @@ mod tests {
     #[test]
     fn a_complete_answer_is_taken() {
         let outcome = Outcome::parse(Config::Bare, None, &complete()).unwrap();
-        assert_eq!(outcome.costs.len(), OPERATIONS.len());
+        assert_eq!(outcome.costs.len(), operations().count());
         assert_eq!(outcome.facts["rules"], "7");
     }
 

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value, json};
 
-use crate::outcome::{Config, Growth, MEMORY, OLD_OPERATIONS, OPERATIONS, Outcome, SCALES};
+use crate::outcome::{
+    Config, Growth, MEMORY, OLD_OPERATIONS, OPERATIONS, Outcome, SCALES, operations,
+};
 
 /// All outcomes of one run, with the bare kernel as their base.
 pub struct Table<'a> {
@@ -27,7 +29,7 @@ impl<'a> Table<'a> {
     /// The table as it is shown on a terminal.
     pub fn text(&self, release: &str, revision: &str) -> String {
         let mut text = format!(
-            "Instructions per operation on loopback, and ratio to the bare kernel\n\
+            "Instructions per operation on loopback and over veth, and ratio to the bare kernel\n\
              kernel {release}, revision {revision}\n\n{:<44}",
             ""
         );
@@ -39,7 +41,7 @@ impl<'a> Table<'a> {
         for outcome in columns() {
             text += &format!("{:>18}", outcome.config.name());
         }
-        for (name, meaning) in OPERATIONS {
+        for (name, meaning) in operations() {
             text += &format!("\n{meaning:<44}");
             for outcome in columns() {
                 let instructions = outcome.costs[name].median;
@@ -146,8 +148,8 @@ impl<'a> Table<'a> {
 
     /// The table as `target/bench/kernel.json` holds it.
     pub fn json(&self, release: &str, revision: &str) -> String {
-        let mut operations = Map::new();
-        for (name, _) in OPERATIONS.into_iter().chain(OLD_OPERATIONS) {
+        let mut ops = Map::new();
+        for (name, _) in operations().chain(OLD_OPERATIONS) {
             let mut configs = Map::new();
             for outcome in self.outcomes {
                 let Some(cost) = outcome.costs.get(name) else {
@@ -164,7 +166,7 @@ impl<'a> Table<'a> {
                 configs.insert(outcome.config.name(), entry);
             }
             if !configs.is_empty() {
-                operations.insert(name.into(), Value::Object(configs));
+                ops.insert(name.into(), Value::Object(configs));
             }
         }
         let facts: Map<String, Value> = self
@@ -172,8 +174,7 @@ impl<'a> Table<'a> {
             .iter()
             .map(|o| (o.config.name(), json!(o.facts)))
             .collect();
-        let mut all =
-            json!({"kernel": release, "revision": revision, "ops": operations, "guests": facts});
+        let mut all = json!({"kernel": release, "revision": revision, "ops": ops, "guests": facts});
         let memory: Map<String, Value> = self
             .added()
             .into_iter()
@@ -195,11 +196,11 @@ impl<'a> Table<'a> {
 #[cfg(test)]
 mod tests {
     use super::Table;
-    use crate::outcome::{Config, MEMORY, OPERATIONS, Outcome};
+    use crate::outcome::{Config, MEMORY, Outcome, operations};
 
     fn counted(config: Config, instructions: u32) -> Outcome {
         let line = |(name, _)| format!("op {name} {instructions} 1 9 7\n");
-        let answer: String = OPERATIONS.map(line).concat() + "done\n";
+        let answer = operations().map(line).collect::<String>() + "done\n";
         Outcome::parse(config, None, &answer).unwrap()
     }
 

@@ -68,6 +68,7 @@ impl Full {
         let signer = signature::generate_signer("dsi-bench")?;
         let mut netlink = Netlink::open()?;
         netlink.config_set(Some(SNID), Some(&CLUSTER), Some(signer.certificate_der()))?;
+        netlink.node_set(SNID, Some(&crate::veth::ADDRESSES), None)?;
         netlink.key_set(EPOCH, Some(&SECRET), true)?;
         let before = netlink.status()?;
         let mut full = Self {
@@ -299,7 +300,7 @@ fn document(bystanders: u32) -> Result<Dsp, Failure> {
         rules += &format!(
             "<socket_permission><source_ScID>{zone}</source_ScID><target_ScID>{zone}</target_ScID>\
              <grant>create bind connect listen accept send receive</grant></socket_permission>\
-             <system_permission><source_ScID>{zone}</source_ScID><grant>net_admin</grant></system_permission>\
+             <system_permission><source_ScID>{zone}</source_ScID><grant>net_admin sys_admin</grant></system_permission>\
              <transition><parent_ScID>2</parent_ScID><binary_ScID>{zone}</binary_ScID><new_ScID>{zone}</new_ScID></transition>"
         );
     }

@@ -20,6 +20,7 @@ mod full;
 mod memory;
 mod peers;
 mod twin;
+mod veth;
 
 /// What the guest does before anything is measured: timers, RCU and kernel threads come to rest.
 const SETTLE: Duration = Duration::from_secs(20);
@@ -59,6 +60,9 @@ fn run(answer: &mut File) -> Result<(), Failure> {
             maximum: most,
         },
     )?;
+    if std::env::var_os("dsi_bench_veth").is_some() {
+        veth::make()?;
+    }
     match config.as_str() {
         "bare" => {}
         "bare_memory" => return memory::measure(answer, None),

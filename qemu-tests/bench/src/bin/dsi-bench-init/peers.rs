@@ -43,9 +43,10 @@ pub enum Peer {
 impl Peer {
     /// Loads the rules with the verdict map.
     pub fn nft_map() -> Result<Self, Failure> {
-        let module = File::open("/peers/nf_tables.ko")?;
-        finit_module(&module, c"", 0).map_err(|e| format!("nf_tables.ko was not loaded: {e}"))?;
-        tool("nft", &["-f", "/peers/verdicts.nft"])?;
+        load("nf_tables")?;
+        let arguments = ["-f", "/peers/verdicts.nft"];
+        tool("nft", &arguments)?;
+        crate::veth::far_tool("nft", &arguments)?;
         Ok(Self::NftMap)
     }
 
@@ -124,10 +125,20 @@ impl Peer {
     }
 }
 
+/// Loads one of the kernel's own modules.
+pub fn load(name: &str) -> Result<(), Failure> {
+    let module = File::open(format!("/peers/{name}.ko"))?;
+    Ok(finit_module(&module, c"", 0).map_err(|e| format!("{name}.ko was not loaded: {e}"))?)
+}
+
+/// What stands before the path of one of Debian's programs.
+pub const LOADER: [&str; 3] = ["/peers/ld-linux-x86-64.so.2", "--library-path", "/peers"];
+
 /// Runs one of Debian's programs with the libraries that came with it.
-fn tool(name: &str, arguments: &[&str]) -> Result<(), Failure> {
-    let run = Command::new("/peers/ld-linux-x86-64.so.2")
-        .args(["--library-path", "/peers", &format!("/peers/{name}")])
+pub fn tool(name: &str, arguments: &[&str]) -> Result<(), Failure> {
+    let run = Command::new(LOADER[0])
+        .args(&LOADER[1..])
+        .arg(format!("/peers/{name}"))
         .args(arguments)
         .output()?;
     expect(run.status.success(), || {

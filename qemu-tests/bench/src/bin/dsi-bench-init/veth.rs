@@ -1,0 +1,40 @@
+//! A pair of veth devices into a second name space, by the names and addresses that the workload knows.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use crate::peers::{LOADER, load, tool};
+use crate::twin::Failure;
+
+/// Of the clients' end and of the servers'. Both are this node's.
+pub const ADDRESSES: [IpAddr; 2] = [
+    IpAddr::V4(Ipv4Addr::new(10, 9, 0, 1)),
+    IpAddr::V4(Ipv4Addr::new(10, 9, 0, 2)),
+];
+
+/// Makes it, before anything is in force that could refuse that.
+pub fn make() -> Result<(), Failure> {
+    load("veth")?;
+    std::fs::create_dir_all("/run")?;
+    let [near, far] = ADDRESSES;
+    [
+        "netns add far",
+        "link add near up type veth peer name far netns far",
+        &format!("address add {near}/24 dev near"),
+        &format!("-n far address add {far}/24 dev far"),
+        "-n far link set far up",
+    ]
+    .iter()
+    .try_for_each(|line| tool("ip", &line.split(' ').collect::<Vec<_>>()))
+}
+
+/// As [`tool`], in the servers' name space.
+pub fn far_tool(name: &str, arguments: &[&str]) -> Result<(), Failure> {
+    let program = format!("/peers/{name}");
+    let words = [
+        &["netns", "exec", "far"][..],
+        &LOADER,
+        &[&program],
+        arguments,
+    ];
+    tool("ip", &words.concat())
+}
