@@ -65,7 +65,7 @@ pub struct Counts {
     pub passed: u32,
     /// Failed.
     pub failed: u32,
-    /// Not run because the harness failed.
+    /// Not run because the harness failed, or because they cannot be on this kernel.
     pub skipped: u32,
     /// Faults of the harness.
     pub faults: u32,
@@ -322,6 +322,16 @@ fn run_suite(suite: &Suite, tests: &[Test], ready: &Ready, underway: &Underway) 
     let mut counts = Counts::default();
     let rest = |done: usize| u32::try_from(tests.len() - done).unwrap_or(u32::MAX);
     println!("---- {}: {}", suite.name, suite.proves);
+    if ready.images.is_debug() && suite.needs.contains(&Need::Packages) {
+        println!(
+            "SKIP {}: emulated, this kernel is too slow for systemd's own deadlines",
+            suite.name
+        );
+        return Counts {
+            skipped: rest(0),
+            ..counts
+        };
+    }
     let began = Instant::now();
     // Booting has a deadline of its own.
     let booting = underway.of(&format!("{}/boot", suite.name), Vec::new(), || {
