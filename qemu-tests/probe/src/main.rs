@@ -290,6 +290,8 @@ impl Process {
             ["errorsmany", name] => self.errors_many(name),
             ["ringerrors", ring, name] => {
                 let fd = self.fd(name)?;
+                // A ring does not wait for errors on every kernel.
+                wait_for_errors(fd)?;
                 self.ring(ring)?.errors(fd)
             }
             ["ring", name, flags] => {

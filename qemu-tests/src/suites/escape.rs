@@ -122,7 +122,7 @@ const TESTS: &[Test] = tests! {
     "kexec-and-reboot-by-root-of-a-zone-denied" => |c| all(c, &[ROOT], BOOT, REFUSED),
     "kexec-and-reboot-by-permission-ok" => |c| all(c, &[TRUSTED_ROOT], BOOT, &["done"]),
     "block-device-by-root-of-a-zone-denied" => |c| all(c, &[ROOT], RAW, REFUSED),
-    "block-device-by-permission-ok" => |c| all(c, &[TRUSTED_ROOT], RAW, &["done", "errno-6"]),
+    "block-device-by-permission-ok" => |c| all(c, &[TRUSTED_ROOT], RAW, OPENED),
     "kprobe-by-root-of-a-zone-denied" => |c| all(c, &[ROOT], TRACING, REFUSED),
     "kprobe-by-permission-ok" => |c| all(c, &[TRUSTED_ROOT], TRACING, &["done"]),
     "audit-of-all-processes-by-root-of-a-zone-denied" => |c| all(c, &[ROOT], &["audit", "audit-rule"], REFUSED),
@@ -147,7 +147,11 @@ const TESTS: &[Test] = tests! {
     "adapter-of-remote-memory-without-permission-denied" => |c| all(c, &[ROOT, USER], &["adapter"], &["EACCES"]),
     "adapter-of-remote-memory-by-permission-ok" => |c| all(c, &[TRUSTED_ROOT, TRUSTED_USER], &["adapter"], &["errno-6"]),
     "device-past-the-sockets-without-permission-denied" => |c| all(c, &[ROOT, USER], PAST_SOCKETS, &["EACCES"]),
-    "device-past-the-sockets-by-permission-ok" => |c| all(c, &[TRUSTED_ROOT, TRUSTED_USER], PAST_SOCKETS, OPENED),
+    "device-past-the-sockets-by-permission-ok" => |c| {
+        all(c, &[TRUSTED_ROOT], PAST_SOCKETS, OPENED)?;
+        // PPP's driver, where there is one, lets no user in.
+        all(c, &[TRUSTED_USER], &["vhost-net", "vhost-vsock"], OPENED)
+    },
     "device-of-a-drawn-number-without-permission-denied" => drawn_denied,
     "device-of-a-drawn-number-by-permission-ok" => drawn_allowed,
     "tap-made-by-root-of-a-zone-denied" => |c| tap_made(c, 10, false),

@@ -11,7 +11,7 @@ use crate::control::{PORT, wait_connected, without_fail_safe};
 use crate::enrol::status;
 use crate::fault::Failure;
 use crate::images::{GUEST_BIN, GUEST_PACKAGES};
-use crate::node::Node;
+use crate::node::{Node, PATIENCE};
 use crate::regime::{Denial, WITHIN_10, ZONES, document, until};
 use crate::suite::{Need, Suite, TestResult};
 use crate::traffic::{self, ALLOWED_MS, Traffic};
@@ -79,7 +79,9 @@ const DENIED: Asked = Asked {
 /// Installs the packages whose names begin so.
 fn install(node: &Node, which: &str) -> TestResult {
     let script = format!("dpkg --install {GUEST_PACKAGES}/{which}*.deb");
-    node.sh(&script)?.ok().map(drop)
+    // depmod unpacks all modules of the kernel, and those for real machines have thousands.
+    let install = node.command(&["sh", "-c", &script]).timeout(PATIENCE * 4);
+    install.run()?.ok().map(drop)
 }
 
 const PROGRAMS: &str = "dsi_";
