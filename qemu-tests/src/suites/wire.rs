@@ -79,11 +79,17 @@ struct Figures {
 }
 
 impl Figures {
+    /// Frames that the busier end gets through in a second of its clock, which is 10^9 instructions.
+    fn frames_per_second(&self) -> u64 {
+        let busy = self.receiver.max(self.sender) * megabytes();
+        self.frames as u64 * 1_000_000_000 / busy.max(1)
+    }
+
     fn json(&self) -> Value {
         json!({
             "protocol": self.protocol, "mtu": self.mtu, "mode": self.mode.name(),
             "receiver-instructions-per-mb": self.receiver, "sender-instructions-per-mb": self.sender,
-            "frames": self.frames, "delivered": self.delivered,
+            "frames": self.frames, "delivered": self.delivered, "frames-per-second": self.frames_per_second(),
         })
     }
 }
@@ -255,7 +261,7 @@ fn measured(cluster: &mut Cluster) -> TestResult {
 /// A line for each stream, with the ratio to the same without DSI.
 fn table(all: &[Figures]) -> String {
     let mut text = String::from(
-        "     instructions for each MB, over a network card      receiver  ratio    sender  ratio   frames  came up as\n",
+        "     instructions for each MB, over a network card      receiver  ratio    sender  ratio   frames  came up as  frames/s\n",
     );
     for figures in all {
         let base = all.iter().find(|base| {
@@ -267,7 +273,7 @@ fn table(all: &[Figures]) -> String {
         };
         let _ = writeln!(
             text,
-            "     {:<4} MTU {:<5} {:<36} {:>10}  {:.3} {:>10}  {:.3} {:>8} {:>8}",
+            "     {:<4} MTU {:<5} {:<36} {:>10}  {:.3} {:>10}  {:.3} {:>8} {:>8} {:>12}",
             figures.protocol,
             figures.mtu,
             figures.mode.name(),
@@ -277,6 +283,7 @@ fn table(all: &[Figures]) -> String {
             ratio(|figures| figures.sender),
             figures.frames,
             figures.delivered,
+            figures.frames_per_second(),
         );
     }
     text
