@@ -290,9 +290,7 @@ impl Process {
             ["errorsmany", name] => self.errors_many(name),
             ["ringerrors", ring, name] => {
                 let fd = self.fd(name)?;
-                // A ring does not wait for errors on every kernel.
-                wait_for_errors(fd)?;
-                self.ring(ring)?.errors(fd)
+                next_error(fd, || self.ring(ring)?.errors(fd))
             }
             ["ring", name, flags] => {
                 let ring = ring::Ring::new(number(flags)? as u32)?;
@@ -879,12 +877,14 @@ impl Process {
     /// Waits until a socket has an error to tell, and reads it: where it comes from, its errno, and what it quotes.
     fn errors(&self, name: &str) -> Result<String> {
         let fd = self.fd(name)?;
-        wait_for_errors(fd)?;
-        let mut message = Message::new();
-        // SAFETY: the message's parts live on.
-        let got =
-            check(unsafe { libc::recvmsg(fd, &mut message.header(), libc::MSG_ERRQUEUE) } as i64)?;
-        message.said(got)
+        next_error(fd, || {
+            let mut message = Message::new();
+            // SAFETY: the message's parts live on.
+            let got = check(
+                unsafe { libc::recvmsg(fd, &mut message.header(), libc::MSG_ERRQUEUE) } as i64,
+            )?;
+            message.said(got)
+        })
     }
 
     /// The same, of two at a time.
@@ -912,6 +912,20 @@ impl Process {
             .take(got as usize)
             .map(|(header, message)| message.said(i64::from(header.msg_len)));
         Ok(said.collect::<Result<Vec<_>>>()?.join(" then "))
+    }
+}
+
+/// What `read` makes of a socket's next error. UDP queues one first and marks the socket after that: who reads in between, as
+/// on the rt flavour, is told of an error from then on while none is queued.
+fn next_error(fd: i32, mut read: impl FnMut() -> Result<String>) -> Result<String> {
+    loop {
+        wait_for_errors(fd)?;
+        match read() {
+            Err(error) if error.raw_os_error() == Some(libc::EAGAIN) => {
+                std::thread::sleep(std::time::Duration::from_millis(20));
+            }
+            said => return said,
+        }
     }
 }
 
