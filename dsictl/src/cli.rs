@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The command line: what can be written, with examples. Nothing is done here.
 
-use std::{ffi::OsString, path::PathBuf, time::Duration};
+use std::{ffi::OsString, net::IpAddr, path::PathBuf, time::Duration};
 
 use clap::{Args, Parser, Subcommand};
-use dsi_proto::{address::ServerAddress, pki::check_name, policy::MAX_CONFIRM};
+use dsi_proto::{address::ServerAddress, attestation::Tpm, pki::check_name, policy::MAX_CONFIRM};
 use ssd::{journal::Head, roles::Role};
 use uuid::Uuid;
 
@@ -192,7 +192,7 @@ pub struct SetPhase {
 pub enum Node {
     /// Make a one-time token with which a node joins
     #[command(
-        after_help = "Examples:\n  dsictl node join-token munster > munster.token\n  dsictl node join-token colby --snid 7 --ttl 10m --out colby.token\n  dsictl node join-token munster --again > munster.token"
+        after_help = "Examples:\n  dsictl node join-token munster > munster.token\n  dsictl node join-token colby --snid 7 --ttl 10m --out colby.token\n  dsictl node join-token munster --again > munster.token\n  dsictl node join-token cork --address 192.0.2.7 --from 192.0.2.7 --out cork.token"
     )]
     JoinToken(JoinToken),
     /// Let in a node that waits, having joined with a token that was made with --approval
@@ -226,7 +226,8 @@ pub enum Node {
     Quarantine(Quarantine),
     /// Take a node back out of quarantine, as it was
     ///
-    /// Its manager connects again by itself, and gets the newest policy and keys.
+    /// Its manager connects again by itself, and gets the newest policy and keys. One that has joined by a TPM or a machine's
+    /// certificate has to do so again first: `dsictl node join-token NAME --again`.
     #[command(after_help = "Examples:\n  dsictl node restore munster")]
     Restore(Restore),
 }
@@ -557,6 +558,21 @@ pub struct JoinToken {
     /// Let the node in only when `dsictl node approve` has named the key that it shows
     #[arg(long)]
     pub approval: bool,
+    /// An address that the node gets; repeat for more. It may name no other then
+    #[arg(long, value_name = "ADDRESS", conflicts_with = "again")]
+    pub address: Vec<IpAddr>,
+    /// An address from which it calls the servers, to join and ever after; repeat for more. From others it is refused
+    #[arg(long, value_name = "ADDRESS")]
+    pub from: Vec<IpAddr>,
+    /// Let in only the machine on which `smd tpm` has printed this line, if it has started as it had then
+    #[arg(long, value_name = "LINE", conflicts_with = "machine_ca")]
+    pub tpm: Option<Tpm>,
+    /// Let in only a machine with a certificate of this CA (PEM) for the node's name
+    #[arg(long, value_name = "FILE")]
+    pub machine_ca: Option<PathBuf>,
+    /// The name in that certificate, if it is not the node's
+    #[arg(long, value_name = "HOST", requires = "machine_ca")]
+    pub machine_name: Option<String>,
     /// How long the token is good for, as in 10m or 2h; one hour if it is left out
     #[arg(long, value_parser = humantime::parse_duration)]
     pub ttl: Option<Duration>,

@@ -24,6 +24,30 @@ pub fn meaning(refusal: &Refusal) -> Meaning {
                     "the node's own log: `dmesg | grep dsm:`; a manager keeps 16,384 events while it has no server",
                 ),
             },
+            "spent-token" => Meaning {
+                says: "somebody came with the node's token after it was used",
+                check: Some(
+                    "`dsictl journal ls` says from where the first one joined; if that was not the node, remove it",
+                ),
+            },
+            "other-source" => Meaning {
+                says: "somebody came with the node's token or key from an address that the node does not call from",
+                check: Some(
+                    "has the node moved? Then make a token with `--from`. If not, its token or key was copied",
+                ),
+            },
+            "other-address" => Meaning {
+                says: "somebody came with the node's token and named an address that the token is not for",
+                check: Some(
+                    "`smd join --address` on the node; if nobody has run that, the token was copied",
+                ),
+            },
+            "not-attested" => Meaning {
+                says: "somebody came with the node's token and is another machine, or has started with something else",
+                check: Some(
+                    "the server's log says which; was firmware, boot loader or kernel changed since `smd tpm`?",
+                ),
+            },
             "replaced-certificate" => Meaning {
                 says: "somebody came to the server by a certificate of the node that the node has replaced",
                 check: Some(
@@ -188,7 +212,15 @@ mod tests {
             );
             assert_eq!(meaning.check.is_none(), settled, "{}", reason.name());
         }
-        for reason in ["lost", "replaced-certificate", "from-the-future"] {
+        for reason in [
+            "lost",
+            "replaced-certificate",
+            "spent-token",
+            "other-source",
+            "other-address",
+            "not-attested",
+            "from-the-future",
+        ] {
             let refusal = Refusal {
                 reason: reason.to_owned(),
                 ..Refusal::default()

@@ -411,3 +411,12 @@ pub fn certificate(path: &Path, bytes: &[u8]) -> Result<Vec<u8>, Failure> {
         source,
     })
 }
+
+/// All certificates of a file in PEM.
+pub fn certificates(path: &Path) -> Result<Vec<u8>, Failure> {
+    let pem = files::read(path, ssd::config::MAX_FILE)?;
+    pki::chain_from_pem(&pem).map_err(|source| Failure::Certificate {
+        path: path.to_owned(),
+        source,
+    })
+}

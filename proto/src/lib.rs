@@ -8,6 +8,7 @@
 #![forbid(unsafe_code)]
 
 pub mod address;
+pub mod attestation;
 pub mod delta;
 pub mod files;
 pub mod held;

@@ -220,6 +220,18 @@ fn parse(der: &[u8]) -> Result<X509Certificate<'_>, PkiError> {
     }
 }
 
+/// The certificates of a chain or a set: DER, one after the other. There is at least one.
+pub fn split(mut der: &[u8]) -> Result<Vec<CertificateDer<'static>>, PkiError> {
+    let mut all = Vec::new();
+    while all.is_empty() || !der.is_empty() {
+        let (rest, _) = X509Certificate::from_der(der)
+            .map_err(|error| PkiError::Certificate(error.to_string()))?;
+        all.push(der[..der.len() - rest.len()].to_vec().into());
+        der = rest;
+    }
+    Ok(all)
+}
+
 /// When a certificate stops to be valid, in seconds since 1970.
 pub fn not_after(der: &[u8]) -> Result<i64, PkiError> {
     Ok(parse(der)?.validity().not_after.timestamp())
@@ -634,6 +646,18 @@ pub fn certificate_from_pem(pem: &[u8]) -> Result<Vec<u8>, PkiError> {
             what: "certificate",
             fault: error.to_string(),
         })
+}
+
+/// All certificates of a PEM text, as [`split`] takes them.
+pub fn chain_from_pem(pem: &[u8]) -> Result<Vec<u8>, PkiError> {
+    let mut chain = certificate_from_pem(pem)?;
+    for certificate in CertificateDer::pem_slice_iter(pem).skip(1) {
+        chain.extend_from_slice(&certificate.map_err(|error| PkiError::Pem {
+            what: "certificate",
+            fault: error.to_string(),
+        })?);
+    }
+    Ok(chain)
 }
 
 fn pem_text(label: &str, der: &[u8]) -> String {

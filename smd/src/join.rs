@@ -6,20 +6,26 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use dsi_proto::files::FileError;
+use dsi_proto::attestation::{self, AttestationError, Challenge};
+use dsi_proto::files::{self, FileError};
 use dsi_proto::pki::{Identity as CertificateIdentity, PkiError, PrivateKey, Role};
 use dsi_proto::servers::{self, Leader};
 use dsi_proto::tls::{self, ClientCredentials, ConnectError, CredentialError, OwnCredentials};
 use dsi_proto::token::JoinToken;
 use dsi_proto::v1::enrolment_client::EnrolmentClient;
-use dsi_proto::v1::{JoinRequest, JoinResponse};
+use dsi_proto::v1::{Evidence, EvidenceWanted, JoinRequest, JoinResponse};
 use tonic::{Code, Status};
 use uuid::Uuid;
+use zeroize::Zeroizing;
 
 use crate::persist::{Directory, Identity, NodeDescription, PersistError};
+use crate::tpm::{self, TpmError};
 
 /// Longest answer to a node that joins.
 const MAX_RESPONSE: usize = 64 << 10;
+
+/// Longest file of a machine's certificates or key.
+const MAX_PEM: u64 = 64 << 10;
 
 /// Pause of a node that waits for an approval, before it looks for a server again.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -61,18 +67,71 @@ pub enum JoinError {
     /// The directory cannot be written.
     #[error(transparent)]
     Directory(FileError),
+    /// The token is for a machine with a TPM.
+    #[error(transparent)]
+    Tpm(#[from] TpmError),
+    /// It is for one with a certificate, and none was named.
+    #[error(
+        "the token is for a machine with a certificate: name it with --certificate, and its key with --key"
+    )]
+    NoCertificate,
+    /// That cannot be read.
+    #[error("the machine's certificate: {0}")]
+    CertificateFile(FileError),
+    /// Or cannot be used.
+    #[error(transparent)]
+    Possession(#[from] AttestationError),
 }
 
-/// Makes this node a member, or lets it in again if it has no good certificate any more: then it keeps all else. Without
-/// `addresses`, the one by which it reaches the server is its address. If the token takes an administrator's approval, this waits
-/// for it.
+/// What a node has to say of itself.
+#[derive(Clone, Debug, Default)]
+pub struct Applicant {
+    /// Its addresses; none: those by which it reaches the server.
+    pub addresses: Vec<IpAddr>,
+    /// Its TPM, as tpm2-tools name it; none: [`tpm::DEVICE`].
+    pub tpm: Option<String>,
+    /// Files of a certificate from its owner's CA, and of the key.
+    pub certificate: Option<(PathBuf, PathBuf)>,
+}
+
+impl Applicant {
+    /// One with these addresses.
+    pub fn at(addresses: &[IpAddr]) -> Self {
+        Self {
+            addresses: addresses.to_vec(),
+            ..Self::default()
+        }
+    }
+
+    fn evidence(
+        &self,
+        wanted: &EvidenceWanted,
+        challenge: &Challenge,
+    ) -> Result<Evidence, JoinError> {
+        if !wanted.pcrs.is_empty() {
+            let device = self.tpm.as_deref().unwrap_or(tpm::DEVICE);
+            return Ok(tpm::quote(device, &wanted.pcrs, &challenge.digest())?);
+        }
+        let (chain, key) = self.certificate.as_ref().ok_or(JoinError::NoCertificate)?;
+        let read = |path| files::read(path, MAX_PEM).map_err(JoinError::CertificateFile);
+        let key = Zeroizing::new(read(key)?);
+        Ok(attestation::prove_possession(
+            challenge,
+            &read(chain)?,
+            &key,
+        )?)
+    }
+}
+
+/// Makes this node a member, or lets it in again if it has no good certificate any more: then it keeps all else.
+/// If the token takes an administrator's approval, this waits for it.
 ///
 /// # Errors
 /// See [`JoinError`]. Unless it says otherwise, the token is not spent.
 pub async fn join(
     directory: &Directory,
     token: &JoinToken,
-    addresses: &[IpAddr],
+    applicant: &Applicant,
 ) -> Result<NodeDescription, JoinError> {
     let member = match directory.identity() {
         Ok(identity) => Some(identity),
@@ -84,9 +143,9 @@ pub async fn join(
         return Err(JoinError::Joined(directory.path().to_owned()));
     }
     // Before the token is spent: whether there is a place for what it buys.
-    dsi_proto::files::create_private_directory(directory.path()).map_err(JoinError::Directory)?;
+    files::create_private_directory(directory.path()).map_err(JoinError::Directory)?;
     let probe = directory.path().join("join.check");
-    dsi_proto::files::write_private(&probe, b"").map_err(JoinError::Directory)?;
+    files::write_private(&probe, b"").map_err(JoinError::Directory)?;
     // Left over, it does no harm.
     let _ = std::fs::remove_file(&probe);
 
@@ -97,7 +156,7 @@ pub async fn join(
         own: None,
     };
     let mut leader = servers::connect(&token.servers, &strangers).await?;
-    let addresses = match addresses {
+    let addresses = match applicant.addresses.as_slice() {
         [] => own_addresses(token).await.map_err(JoinError::Address)?,
         given => given.to_vec(),
     };
@@ -108,8 +167,14 @@ pub async fn join(
         addresses: addresses.iter().map(ToString::to_string).collect(),
         snid: member.as_ref().map_or(0, |member| member.node.snid),
         wait: false,
+        evidence: None,
     };
     let mut response = ask(&leader, request.clone()).await?;
+    if let Some(wanted) = &response.wanted {
+        let challenge = Challenge::new(&token.secret, &request.csr_der);
+        request.evidence = Some(applicant.evidence(wanted, &challenge)?);
+        response = ask(&leader, request.clone()).await?;
+    }
     if response.waits {
         let key = key.fingerprint()?;
         tracing::warn!(
@@ -186,7 +251,7 @@ fn check(
         anchor_der,
         cluster_uuid,
         addresses: known,
-        waits: _,
+        ..
     } = response;
     // A server of an earlier release does not say them.
     let known: Vec<IpAddr> = known.iter().filter_map(|text| text.parse().ok()).collect();

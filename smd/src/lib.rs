@@ -28,4 +28,5 @@ pub mod peers;
 pub mod persist;
 pub mod renewal;
 pub mod storage;
+pub mod tpm;
 pub mod trial;

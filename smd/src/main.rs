@@ -1,6 +1,6 @@
 //! `smd`: the security manager's process. Reads the command line, joins or runs, stops when told.
 
-use std::io::Read as _;
+use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -9,15 +9,16 @@ use std::sync::Arc;
 use clap::{Args, Parser, Subcommand};
 use dsi_daemon::logs::{self, LogFormat};
 use dsi_daemon::{label, service};
-use dsi_proto::files;
 use dsi_proto::token::{JoinToken, Joining};
+use dsi_proto::{attestation, files};
 use smd::addresses;
 use smd::config::{Config, DEFAULT_DIRECTORY};
 use smd::driver::Manager;
-use smd::join::join;
+use smd::join::{Applicant, join};
 use smd::kernel::RunningKernel;
 use smd::machine::Timing;
 use smd::persist::Directory;
+use smd::tpm;
 use zeroize::Zeroizing;
 
 /// Longest token file.
@@ -45,6 +46,21 @@ enum Command {
     /// Do the manager's work until stopped
     #[command(after_help = "Example:\n  smd run --dir /var/lib/dsi/node --log-format json")]
     Run(Run),
+    /// Print which TPM this machine has and what it has started with, for `dsictl node join-token --tpm`
+    ///
+    /// Run it while the machine is known to be sound, and keep the line.
+    #[command(after_help = "Example:\n  smd tpm --pcrs 0,4,7,8,9")]
+    Tpm(Tpm),
+}
+
+#[derive(Debug, Args)]
+struct Tpm {
+    /// Registers that have to be the same when it joins; 7 is the state of Secure Boot
+    #[arg(long, value_name = "N,…", value_delimiter = ',', default_value = "7", value_parser = clap::value_parser!(u32).range(..i64::from(attestation::PCRS)))]
+    pcrs: Vec<u32>,
+    /// The TPM, as tpm2-tools name it
+    #[arg(long, value_name = "TCTI", default_value = tpm::DEVICE)]
+    tpm_device: String,
 }
 
 #[derive(Debug, Args)]
@@ -59,6 +75,15 @@ struct Join {
     /// By default those by which it reaches the server: of one family only, if the server has one of that only
     #[arg(long, value_name = "ADDRESS")]
     address: Vec<IpAddr>,
+    /// The TPM, as tpm2-tools name it, if the token asks for one
+    #[arg(long, value_name = "TCTI", default_value = tpm::DEVICE)]
+    tpm_device: String,
+    /// This machine's certificate, and behind it those of the CAs between (PEM), if the token asks for one
+    #[arg(long, value_name = "FILE", requires = "key")]
+    certificate: Option<PathBuf>,
+    /// The key of that certificate (PEM)
+    #[arg(long, value_name = "FILE", requires = "certificate")]
+    key: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
@@ -86,6 +111,7 @@ fn main() -> ExitCode {
     let done = match &arguments.command {
         Command::Join(arguments) => run_join(arguments),
         Command::Run(arguments) => run_manager(arguments),
+        Command::Tpm(arguments) => run_tpm(arguments),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
@@ -96,13 +122,23 @@ fn main() -> ExitCode {
     }
 }
 
+fn run_tpm(arguments: &Tpm) -> Result<(), Failure> {
+    let tpm = tpm::identify(&arguments.tpm_device, &arguments.pcrs)?;
+    Ok(writeln!(std::io::stdout(), "{tpm}")?)
+}
+
 fn run_join(arguments: &Join) -> Result<(), Failure> {
     let token = read_token(&arguments.token_file)?;
     let directory = Directory::new(&arguments.dir);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let node = runtime.block_on(join(&directory, &token, &arguments.address))?;
+    let applicant = Applicant {
+        addresses: arguments.address.clone(),
+        tpm: Some(arguments.tpm_device.clone()),
+        certificate: arguments.certificate.clone().zip(arguments.key.clone()),
+    };
+    let node = runtime.block_on(join(&directory, &token, &applicant))?;
     tracing::info!(
         node = node.name,
         snid = node.snid,

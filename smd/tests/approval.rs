@@ -7,7 +7,7 @@ mod common;
 use common::{Cluster, until};
 use dsi_proto::token::JoinToken;
 use dsi_proto::v1;
-use smd::join::JoinError;
+use smd::join::{Applicant, JoinError};
 use smd::persist::NodeDescription;
 use tokio::task::JoinHandle;
 use tonic::{Code, Status};
@@ -19,7 +19,12 @@ fn come(cluster: &Cluster, token: &JoinToken, directory: &str) -> Coming {
     let directory = smd::persist::Directory::new(&cluster.node_directory(directory));
     let token = token.clone();
     tokio::spawn(async move {
-        smd::join::join(&directory, &token, &["192.0.2.1".parse().unwrap()]).await
+        smd::join::join(
+            &directory,
+            &token,
+            &Applicant::at(&["192.0.2.1".parse().unwrap()]),
+        )
+        .await
     })
 }
 

@@ -187,6 +187,7 @@ mod tests {
             addresses: vec![[192, 0, 2, snid as u8].into()],
             secrets: BTreeMap::from([(1, NodeSecret::new([snid as u8; 16]))]),
             joined_unix_ms: 0,
+            demands: Default::default(),
             verifies_epoch: 0,
             sends_epoch: 0,
             phase: dsi_engine::Phase::Execution,
@@ -259,6 +260,7 @@ mod tests {
         assert_eq!(there.look(&changes, &state), 0);
         let mut away = there.clone();
         let held = Quarantine {
+            joined_again: false,
             since_unix_ms: 1,
             by: "anna".into(),
             reason: String::new(),

@@ -33,6 +33,7 @@ use crate::leadership;
 use crate::metrics::Metrics;
 use crate::rotation;
 use crate::services::admin::AdminService;
+use crate::services::alarms::Alarms;
 use crate::services::certificates::{self, CallingNode, Certificates};
 use crate::services::enrolment::EnrolmentService;
 use crate::services::gate::{self, Caller, Gate};
@@ -225,6 +226,7 @@ impl Server {
             store: context.store.clone(),
             authority: authority.clone(),
             metrics: metrics.clone(),
+            alarms: Alarms::new(&context),
             hub: context.hub.clone(),
             clock: context.clock.clone(),
             node_certificates,

@@ -536,6 +536,7 @@ mod tests {
             addresses: vec![[192, 0, 2, snid as u8].into()],
             secrets: BTreeMap::from([(1, NodeSecret::new([snid as u8; 16]))]),
             joined_unix_ms: 0,
+            demands: Default::default(),
             verifies_epoch: 0,
             sends_epoch: 0,
             phase: dsi_engine::Phase::Execution,

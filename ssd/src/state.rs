@@ -20,6 +20,7 @@ use zeroize::Zeroize;
 pub mod administrators;
 pub mod approval;
 pub mod certificates;
+pub mod demands;
 pub mod quarantine;
 pub mod servers;
 
@@ -28,6 +29,7 @@ use crate::roles::Role;
 use administrators::{Administrators, AdministratorsCommand, AdministratorsRejection, NotAllowed};
 use approval::{Approval, Newcomer};
 use certificates::Certificate;
+use demands::Demands;
 use quarantine::Quarantine;
 use servers::{ServerId, Servers, ServersCommand, ServersRejection};
 
@@ -115,6 +117,9 @@ pub struct Node {
     /// The newest certificate that its manager has used; none if it has not called since this is kept.
     #[serde(default)]
     pub certificate: Option<Certificate>,
+    /// What was asked of it when it joined last.
+    #[serde(default)]
+    pub demands: Demands,
 }
 
 /// Phases are kept by their names.
@@ -165,6 +170,9 @@ pub struct Token {
     /// Whether an administrator has to approve the node.
     #[serde(default)]
     pub approval: Approval,
+    /// What else is asked of the node.
+    #[serde(default)]
+    pub demands: Demands,
 }
 
 /// What is known about a policy.
@@ -293,6 +301,9 @@ pub enum Command {
         /// Whether an administrator has to approve the node when it has come.
         #[serde(default)]
         approval: bool,
+        /// What else is asked of the node.
+        #[serde(default)]
+        demands: Demands,
         /// Now.
         now_unix_ms: i64,
     },
@@ -586,6 +597,24 @@ pub enum Rejection {
          token, and find out who has this one"
     )]
     NotApproved {
+        /// The name.
+        name: String,
+    },
+    /// It calls from an address that is not its own.
+    #[error(
+        "node `{name}` may not call from {from}; if it has moved there, `dsictl node join-token {name} --from {from}` lets it in, a member with `--again`"
+    )]
+    OtherSource {
+        /// The name.
+        name: String,
+        /// The address.
+        from: String,
+    },
+    /// It has not proved since its quarantine which machine it is.
+    #[error(
+        "node `{name}` has to prove again which machine it is: `dsictl node join-token {name} --again`, `smd join` on it, and then restore it"
+    )]
+    NotAttested {
         /// The name.
         name: String,
     },
@@ -1014,6 +1043,7 @@ impl State {
                 created_by,
                 again,
                 approval,
+                demands,
                 now_unix_ms,
             } => {
                 let snid = self.snid_of_token(name, *snid, *again)?;
@@ -1027,6 +1057,7 @@ impl State {
                         true => Approval::Needed,
                         false => Approval::Needless,
                     },
+                    demands: self.demands_of_token(snid, demands)?,
                 };
                 Ok(self.create_token(name, token, *now_unix_ms))
             }
@@ -1185,6 +1216,17 @@ impl State {
         }
     }
 
+    fn demands_of_token(&self, snid: SnId, demands: &Demands) -> Result<Demands, Rejection> {
+        if let Some(node) = self.nodes.get(&snid) {
+            return Ok(demands.after(&node.demands));
+        }
+        if !demands.addresses.is_empty() {
+            // Told to who can mend it.
+            self.usable_addresses(&demands.addresses)?;
+        }
+        Ok(demands.clone())
+    }
+
     fn create_token(&self, name: &str, token: Token, now_unix_ms: i64) -> (Outcome, Vec<Change>) {
         let snid = token.snid;
         let mut changes: Vec<Change> = self
@@ -1239,6 +1281,11 @@ impl State {
             let (name, node) = (name.to_owned(), node.clone());
             let node = Node {
                 certificate,
+                demands: token.demands.clone(),
+                quarantine: node.quarantine.map(|held| Quarantine {
+                    joined_again: true,
+                    ..held
+                }),
                 ..node
             };
             let changes = vec![Change::PutToken { name, token }, Change::PutNode(node)];
@@ -1260,6 +1307,7 @@ impl State {
             phase: Phase::Execution,
             quarantine: None,
             certificate,
+            demands: token.demands.clone(),
         };
         let changes = vec![
             Change::PutToken {
@@ -1771,6 +1819,7 @@ mod tests {
             created_by: "anna".into(),
             again: false,
             approval: false,
+            demands: Default::default(),
             now_unix_ms: NOW,
         }
     }
@@ -2200,6 +2249,7 @@ mod tests {
         Command::SetQuarantine {
             name: name.into(),
             quarantine: held.then(|| Quarantine {
+                joined_again: false,
                 since_unix_ms: NOW,
                 by: "anna".into(),
                 reason: "it sends what it should not".into(),
@@ -2421,6 +2471,7 @@ mod tests {
             created_by: "anna".into(),
             again: false,
             approval: false,
+            demands: Default::default(),
             now_unix_ms: LATER + TOKEN_MEMORY_MS + 1,
         };
         assert_eq!(run(&mut state, late), Ok(Outcome::TokenCreated { snid: 2 }));

@@ -474,6 +474,27 @@ fn absent(out: &mut dyn Write, will: &str, away: &[String]) -> io::Result<()> {
     }
 }
 
+/// What is asked of the node beside its token.
+fn demands(arguments: &cli::JoinToken) -> Result<v1::Demands, Failure> {
+    let machine = match (&arguments.tpm, &arguments.machine_ca) {
+        (Some(tpm), _) => Some(v1::demands::Machine::Tpm(tpm.to_string())),
+        (None, Some(path)) => Some(v1::demands::Machine::Certified(v1::Certified {
+            ca_der: session::certificates(path)?,
+            name: arguments
+                .machine_name
+                .as_ref()
+                .unwrap_or(&arguments.name)
+                .clone(),
+        })),
+        (None, None) => None,
+    };
+    Ok(v1::Demands {
+        addresses: arguments.address.iter().map(ToString::to_string).collect(),
+        from: arguments.from.iter().map(ToString::to_string).collect(),
+        machine,
+    })
+}
+
 /// `dsictl node join-token`
 pub fn join_token(
     arguments: &cli::JoinToken,
@@ -488,13 +509,22 @@ pub fn join_token(
         ttl_seconds: ttl_seconds(arguments.ttl),
         again: arguments.again,
         approval: arguments.approval,
+        demands: Some(demands(arguments)?).filter(|demands| *demands != v1::Demands::default()),
     };
+    let demands = request.demands.is_some();
     let answer = session.talk(async |mut client| {
         let answer = client.create_join_token(request).await;
         Ok(answer
             .map_err(Failure::server("making the token"))?
             .into_inner())
     })?;
+    if demands && !answer.takes_demands {
+        return Err(Failure::Protocol {
+            detail:
+                "it is of a release that binds a token to no address and no machine; upgrade it"
+                    .to_owned(),
+        });
+    }
     let snid = answer.snid;
     let made = Made {
         secret: answer.token,

@@ -197,6 +197,7 @@ async fn join_as(token: &JoinToken, key: &PrivateKey) -> v1::JoinResponse {
     };
     let channel = tls::connect(&token.servers, &stranger).await.unwrap();
     let request = v1::JoinRequest {
+        evidence: None,
         token: token.secret.to_text().to_string(),
         name: token.name.clone(),
         csr_der: key.signing_request(&token.name).unwrap(),

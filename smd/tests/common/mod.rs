@@ -17,7 +17,7 @@ use dsi_proto::v1::{self, ApplyPolicyProgress, PolicyBundle};
 use dsp_schema::CompileInput;
 use smd::config::Config as ManagerConfig;
 use smd::driver::Manager;
-use smd::join::{JoinError, join};
+use smd::join::{Applicant, JoinError, join};
 use smd::machine::Timing;
 use smd::persist::{Directory, NodeDescription};
 use smd::renewal;
@@ -270,7 +270,7 @@ impl Cluster {
         .await
     }
 
-    async fn token_by(&self, request: v1::CreateJoinTokenRequest) -> JoinToken {
+    pub async fn token_by(&self, request: v1::CreateJoinTokenRequest) -> JoinToken {
         let name = request.name.clone();
         let made = self
             .admin()
@@ -302,7 +302,7 @@ impl Cluster {
         join(
             &Directory::new(&self.node_directory(directory)),
             token,
-            &[address.parse().unwrap()],
+            &Applicant::at(&[address.parse().unwrap()]),
         )
         .await
     }

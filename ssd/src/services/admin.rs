@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use super::gate::Acting;
-use super::{journal, status_of, status_of_refusal, status_of_rejection};
+use super::{demands, journal, status_of, status_of_refusal, status_of_rejection};
 use crate::audit::HistoryError;
 use crate::backup;
 use crate::clock::Clock;
@@ -688,9 +688,16 @@ impl Admin for AdminService {
             ttl_seconds,
             again,
             approval,
+            demands,
         } = request.into_inner();
-        let mut act = act.saying("name", &name);
+        let (demands, mut act) =
+            demands::read(demands.unwrap_or_default(), act.saying("name", &name))?;
         if again {
+            if !demands.addresses.is_empty() {
+                return Err(Status::invalid_argument(
+                    "a node that is let in again keeps its addresses",
+                ));
+            }
             act = act.saying("again", again);
         }
         if approval {
@@ -710,6 +717,7 @@ impl Admin for AdminService {
             created_by: administrator.clone(),
             again,
             approval,
+            demands,
             now_unix_ms,
         });
         match self
@@ -726,6 +734,7 @@ impl Admin for AdminService {
                     snid,
                     expires_unix_ms,
                     ca_der: self.authority.certificate_der().to_vec(),
+                    takes_demands: true,
                 }))
             }
             other => Err(Status::internal(format!("the store answered {other:?}"))),

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use dsi_proto::pki::{self, Authority, Identity, PkiError, Role};
-use dsi_proto::v1::AuditEvent;
 use parking_lot::Mutex;
 use tonic::Status;
 
+use super::alarms::Alarms;
 use super::{status_of, status_of_rejection};
 use crate::clock::Clock;
 use crate::journal::{Act, hex};
@@ -19,7 +19,7 @@ use crate::metrics::{Cause, Metrics};
 use crate::session::{self, Context};
 use crate::state::certificates::{Certificate, Shown};
 use crate::state::quarantine::Quarantine;
-use crate::state::{Command, Rejection, SnId};
+use crate::state::{Command, Node, Rejection, SnId};
 use crate::store::ProposeError;
 
 /// How often it is looked which certificates have ended. By the time of day: a timer stands still while the machine sleeps.
@@ -30,9 +30,6 @@ const MOST: u32 = 10;
 
 /// See [`MOST`]; shorter if certificates live shorter.
 const WINDOW: Duration = Duration::from_secs(60 * 60);
-
-/// Of one node it is told so often that somebody comes by a certificate that was replaced.
-const ALARM: Duration = Duration::from_secs(10 * 60);
 
 /// For so long, in seconds, a node may still come by the certificate that it has just replaced: an attempt to connect can be
 /// older than the renewal.
@@ -62,6 +59,7 @@ pub struct Certificates {
     metrics: Arc<Metrics>,
     authority: Arc<Authority>,
     valid_for: Duration,
+    alarms: Alarms,
     lately: Mutex<HashMap<SnId, Lately>>,
 }
 
@@ -72,8 +70,6 @@ struct Lately {
     made: u32,
     /// When it was put in quarantine last.
     held: Option<Instant>,
-    alarm: Option<Instant>,
-    untold: u64,
 }
 
 impl Certificates {
@@ -85,6 +81,7 @@ impl Certificates {
         valid_for: Duration,
     ) -> Self {
         Self {
+            alarms: Alarms::new(&context),
             context,
             metrics,
             authority,
@@ -97,12 +94,13 @@ impl Certificates {
     /// here on.
     ///
     /// # Errors
-    /// It is no member, is in quarantine, or its certificate is worthless.
+    /// It is no member, is in quarantine, calls from elsewhere, or its certificate is worthless.
     pub async fn admit(&self, caller: &CallingNode) -> Result<(), Status> {
         let CallingNode {
             snid, certificate, ..
         } = *caller;
         let name = session::member(&self.context, snid)?;
+        self.check_source(&name, caller)?;
         // A connection may be older than the end of the certificate that it was made with.
         if certificate.has_ended(self.now()) {
             self.count("ended");
@@ -131,7 +129,8 @@ impl Certificates {
                 if let ProposeError::Rejected(Rejection::CertificateReplaced { .. }) = &error {
                     self.count("replaced");
                     if !self.is_late(snid) {
-                        self.raise_alarm(&name, caller);
+                        self.alarms
+                            .raise("replaced-certificate", (&name, snid), &caller.from);
                         self.hold_off(name, caller);
                     }
                 }
@@ -185,6 +184,27 @@ impl Certificates {
         self.metrics.certificates_renewed.inc();
         tracing::info!(node = name, snid, "certificate renewed");
         Ok(certificate_der)
+    }
+
+    fn check_source(&self, name: &str, caller: &CallingNode) -> Result<(), Status> {
+        let allows = |node: &Node| node.demands.allow_from(&caller.from);
+        if self
+            .context
+            .store
+            .state()
+            .nodes()
+            .get(&caller.snid)
+            .is_none_or(allows)
+        {
+            return Ok(());
+        }
+        self.count("other-source");
+        self.alarms
+            .raise("other-source", (name, caller.snid), &caller.from);
+        Err(status_of_rejection(&Rejection::OtherSource {
+            name: name.to_owned(),
+            from: caller.from.clone(),
+        }))
     }
 
     fn now(&self) -> i64 {
@@ -287,6 +307,7 @@ impl Certificates {
             since_unix_ms: unix_ms,
             by,
             reason,
+            joined_again: false,
         };
         act.command(
             None,
@@ -295,42 +316,6 @@ impl Certificates {
                 quarantine: Some(quarantine),
             },
         )
-    }
-
-    /// Somebody has a key that the node had before: the node itself, if it was set back, or a thief.
-    fn raise_alarm(&self, name: &str, caller: &CallingNode) {
-        let suppressed = {
-            let mut all = self.lately.lock();
-            let lately = all.entry(caller.snid).or_default();
-            if lately.alarm.is_some_and(|at| at.elapsed() < ALARM) {
-                lately.untold += 1;
-                return;
-            }
-            lately.alarm = Some(Instant::now());
-            std::mem::take(&mut lately.untold)
-        };
-        let (snid, from) = (caller.snid, &caller.from);
-        tracing::error!(
-            node = name,
-            snid,
-            from,
-            "somebody came by a certificate of the node that was replaced: its key may have been copied"
-        );
-        let time_unix_ns = self.context.clock.unix_ms().saturating_mul(1_000_000);
-        self.context.audit.note(AuditEvent {
-            id: format!("{snid}-certificate-{time_unix_ns:016x}"),
-            node_snid: snid,
-            node_name: name.to_owned(),
-            time_unix_ns,
-            enforced: true,
-            reason: "replaced-certificate".to_owned(),
-            class: "certificate".to_owned(),
-            permission: "connect".to_owned(),
-            protocol: "tcp".to_owned(),
-            source_address: from.clone(),
-            suppressed,
-            ..AuditEvent::default()
-        });
     }
 }
 

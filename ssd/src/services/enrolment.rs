@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dsi_proto::attestation::Challenge;
 use dsi_proto::pki::{self, Authority, Identity, PkiError, Role};
 use dsi_proto::token::TokenSecret;
 use dsi_proto::v1::enrolment_server::Enrolment;
@@ -18,7 +19,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 use zeroize::Zeroizing;
 
-use super::{certificates, gate, status_of, status_of_rejection};
+use super::alarms::Alarms;
+use super::{certificates, demands, gate, status_of, status_of_rejection};
 use crate::clock::Clock;
 use crate::hub::Hub;
 use crate::journal::hex;
@@ -27,7 +29,8 @@ use crate::leadership;
 use crate::metrics::{Cause, Metrics};
 use crate::state::approval::Newcomer;
 use crate::state::certificates::Certificate;
-use crate::state::{Command, MAX_ADDRESSES, Rejection};
+use crate::state::demands::Demands;
+use crate::state::{Command, Rejection};
 use crate::store::{ProposeError, Store};
 
 /// The service.
@@ -38,6 +41,8 @@ pub struct EnrolmentService {
     pub authority: Arc<Authority>,
     /// Counters.
     pub metrics: Arc<Metrics>,
+    /// Where it is told that a token may have been copied.
+    pub alarms: Alarms,
     /// Who is connected.
     pub hub: Hub,
     /// The time.
@@ -51,6 +56,14 @@ pub struct EnrolmentService {
 /// A join that failed, and the word under which it is counted.
 struct Refused(Status, &'static str);
 
+/// Those that only somebody comes to who has the token: they raise an alarm of this name.
+const ALARMING: [&str; 4] = [
+    "spent-token",
+    "other-source",
+    "other-address",
+    "not-attested",
+];
+
 impl From<Rejection> for Refused {
     fn from(rejection: Rejection) -> Self {
         let cause = match &rejection {
@@ -59,6 +72,7 @@ impl From<Rejection> for Refused {
             Rejection::TokenExpired { .. } => "expired-token",
             Rejection::AddressTaken { .. } => "address-taken",
             Rejection::NotApproved { .. } => "not-approved",
+            Rejection::OtherSource { .. } => "other-source",
             _ => "other",
         };
         Self(status_of_rejection(&rejection), cause)
@@ -67,6 +81,31 @@ impl From<Rejection> for Refused {
 
 fn invalid(message: impl ToString) -> Refused {
     Refused(Status::invalid_argument(message.to_string()), "invalid")
+}
+
+/// The addresses of a node that names these and calls from there.
+fn addresses_of(
+    name: &str,
+    demands: &Demands,
+    named: &[String],
+    from: &str,
+) -> Result<Vec<IpAddr>, Refused> {
+    if !demands.allow_from(from) {
+        let (name, from) = (name.to_owned(), from.to_owned());
+        return Err(Rejection::OtherSource { name, from }.into());
+    }
+    let named = demands::addresses(named).map_err(|status| Refused(status, "invalid"))?;
+    let given = &demands.addresses;
+    if given.is_empty() {
+        return Ok(named);
+    }
+    let Some(other) = named.iter().find(|address| !given.contains(address)) else {
+        return Ok(given.clone());
+    };
+    let message = format!(
+        "the token of `{name}` is for the addresses {given:?}, and not for {other}; `smd join --address` names one"
+    );
+    Err(Refused(Status::permission_denied(message), "other-address"))
 }
 
 impl EnrolmentService {
@@ -80,11 +119,17 @@ impl EnrolmentService {
             .parse()
             .map_err(|_| Rejection::TokenUnknown { name: name.clone() })?;
         let hash: [u8; 32] = Sha256::digest(secret.as_bytes()).into();
-        let (snid, cluster, member) = {
+        let (snid, cluster, member, demands) = {
             let state = self.store.state();
             let snid = state.check_token(&name, &hash, now_unix_ms)?;
             let member = state.nodes().get(&snid).cloned();
-            (snid, state.cluster().clone(), member)
+            let demands = state.token(&name).map(|token| token.demands.clone());
+            (
+                snid,
+                state.cluster().clone(),
+                member,
+                demands.unwrap_or_default(),
+            )
         };
         if ![0, snid].contains(&request.snid) {
             return Err(invalid(format!(
@@ -93,20 +138,20 @@ impl EnrolmentService {
             )));
         }
 
-        if request.addresses.len() > MAX_ADDRESSES {
-            return Err(Rejection::AddressCount {
-                count: request.addresses.len(),
-            }
-            .into());
+        let addresses = addresses_of(&name, &demands, &request.addresses, &from)?;
+        if let Some(machine) = &demands.machine {
+            let Some(evidence) = &request.evidence else {
+                return Ok(JoinResponse {
+                    wanted: Some(machine.wanted()),
+                    ..JoinResponse::default()
+                });
+            };
+            let challenge = Challenge::new(&secret, &request.csr_der);
+            let verified = machine.verify(&challenge, evidence, self.clock.now());
+            verified.map_err(|error| {
+                Refused(Status::permission_denied(error.to_string()), "not-attested")
+            })?;
         }
-        let addresses = request
-            .addresses
-            .iter()
-            .map(|text| {
-                text.parse::<IpAddr>()
-                    .map_err(|_| invalid(format!("`{}` is no IP address", text.escape_debug())))
-            })
-            .collect::<Result<Vec<_>, _>>()?;
         let identity = Identity {
             cluster: cluster.uuid,
             role: Role::Manager { snid },
@@ -186,6 +231,7 @@ impl EnrolmentService {
             anchor_der: cluster.anchor_der,
             cluster_uuid: cluster.uuid.as_bytes().to_vec(),
             waits: false,
+            wanted: None,
         })
     }
 }
@@ -303,9 +349,10 @@ impl Enrolment for EnrolmentService {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         let from = request.remote_addr();
         let address = gate::from(&request);
-        match self.admit(request.into_inner(), address).await {
+        let name = request.get_ref().name.clone();
+        match self.admit(request.into_inner(), address.clone()).await {
             Ok(response) => {
-                if !response.waits {
+                if !response.certificate_der.is_empty() {
                     self.metrics.joins.inc();
                 }
                 Ok(Response::new(response))
@@ -321,6 +368,10 @@ impl Enrolment for EnrolmentService {
                     message = status.message(),
                     "a join was refused"
                 );
+                let snid = self.store.state().token(&name).map(|token| token.snid);
+                if let Some(snid) = snid.filter(|_| ALARMING.contains(&cause)) {
+                    self.alarms.raise(cause, (&name, snid), &address);
+                }
                 Err(status)
             }
         }

@@ -11,7 +11,9 @@ use crate::store::{ProposeError, StoreError};
 
 pub mod admin;
 mod administrators;
+pub mod alarms;
 pub mod certificates;
+mod demands;
 pub mod enrolment;
 pub mod gate;
 mod journal;
@@ -86,13 +88,14 @@ fn status_of_rejection(rejection: &Rejection) -> Status {
             AdministratorsRejection::NoSuchAdministrator { .. } => Status::not_found(message),
             AdministratorsRejection::LastOfficer { .. } => Status::failed_precondition(message),
         },
-        Rejection::NotAllowed(_) | Rejection::NotApproved { .. } => {
-            Status::permission_denied(message)
-        }
+        Rejection::NotAllowed(_)
+        | Rejection::NotApproved { .. }
+        | Rejection::OtherSource { .. } => Status::permission_denied(message),
         Rejection::SnIdsExhausted | Rejection::EpochsExhausted(_) => {
             Status::resource_exhausted(message)
         }
         Rejection::AlreadyJoined { .. }
+        | Rejection::NotAttested { .. }
         | Rejection::OtherKey { .. }
         | Rejection::RotationUnderWay { .. }
         | Rejection::KeysInUse { .. }

@@ -34,6 +34,7 @@ impl AdminService {
             since_unix_ms: self.context.clock.unix_ms(),
             by: administrator.clone(),
             reason,
+            joined_again: false,
         });
         let command = act.command(Command::SetQuarantine {
             name: name.clone(),

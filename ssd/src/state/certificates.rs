@@ -107,6 +107,7 @@ mod tests {
             created_by: "anna".into(),
             again,
             approval: false,
+            demands: Default::default(),
             now_unix_ms: 0,
         }
     }

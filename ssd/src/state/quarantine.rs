@@ -17,6 +17,9 @@ pub struct Quarantine {
     pub by: String,
     /// What he said of it; may be empty.
     pub reason: String,
+    /// Whether it has joined again since, with a new key and all that is demanded of it.
+    #[serde(default)]
+    pub joined_again: bool,
 }
 
 impl State {
@@ -37,6 +40,17 @@ impl State {
         })?;
         let mut node_map_version = self.node_map_version;
         let mut changes = Vec::new();
+        if node.demands.machine.is_some() {
+            let name = name.to_owned();
+            match (&node.quarantine, quarantine) {
+                // Whoever was on it may have had evidence made for a token that lay there.
+                (None, Some(_)) => changes.push(Change::DropToken { name }),
+                (Some(held), None) if !held.joined_again => {
+                    return Err(Rejection::NotAttested { name });
+                }
+                _ => {}
+            }
+        }
         if node.quarantine.is_some() != quarantine.is_some() {
             node_map_version += 1;
             let quarantine = quarantine.cloned();

@@ -403,6 +403,7 @@ impl Net {
             created_by: String::new(),
             again: false,
             approval: false,
+            demands: Default::default(),
             now_unix_ms: 0,
         };
         for Up { raft, .. } in self.serving() {

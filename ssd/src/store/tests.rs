@@ -70,6 +70,7 @@ fn token(name: &str) -> Command {
         created_by: "anna".into(),
         again: false,
         approval: false,
+        demands: Default::default(),
         now_unix_ms: 0,
     }
 }
@@ -682,6 +683,7 @@ async fn long_command_is_kept_and_in_short_entries() {
         created_by: "anna".repeat(100_000),
         again: false,
         approval: false,
+        demands: Default::default(),
         now_unix_ms: 0,
     };
     store.propose(long, None).await.unwrap();

@@ -1,0 +1,91 @@
+//! This machine's TPM 2.0, asked through tpm2-tools. Nothing is stored in it, and nothing of it is changed.
+//!
+//! The attestation key is a primary key of the endorsement hierarchy: the TPM derives the same one each time, and it is
+//! restricted, so that root cannot have it sign a quote of his own making.
+
+use std::path::Path;
+use std::process::Command;
+use std::{fs, io};
+
+use dsi_proto::attestation::{AttestationError, Tpm, pcr_list};
+use dsi_proto::v1::Evidence;
+
+/// The kernel's resource manager of the first TPM, as tpm2-tools name it.
+pub const DEVICE: &str = "device:/dev/tpmrm0";
+
+/// Makes the attestation key. Another word here is another key, which no cluster knows.
+const CREATE: &str = "createprimary -C e -g sha256 -G ecc256:ecdsa-sha256:null -c context -f der -o key \
+                      -a fixedtpm|fixedparent|sensitivedataorigin|userwithauth|noda|restricted|sign";
+
+/// Why the TPM says nothing.
+#[derive(Debug, thiserror::Error)]
+pub enum TpmError {
+    /// The program is not there.
+    #[error("asking the TPM: `tpm2` cannot be started ({0}); install the package tpm2-tools")]
+    Tools(io::Error),
+    /// It has failed.
+    #[error("asking the TPM at {device}: {said}")]
+    Refused {
+        /// Which TPM.
+        device: String,
+        /// The program's complaint.
+        said: String,
+    },
+    /// There is no place for its answers.
+    #[error("asking the TPM: temporary files: {0}")]
+    Files(#[from] io::Error),
+    /// They make no sense.
+    #[error(transparent)]
+    Answer(#[from] AttestationError),
+}
+
+/// Which TPM this is, and what these registers say now.
+///
+/// # Errors
+/// See [`TpmError`].
+pub fn identify(device: &str, pcrs: &[u32]) -> Result<Tpm, TpmError> {
+    let (key_der, quote) = ask(device, pcrs, &[0; 32])?;
+    Ok(Tpm::new(&key_der, &quote.statement)?)
+}
+
+/// Has the TPM sign these registers together with a challenge's digest. Blocks.
+///
+/// # Errors
+/// See [`TpmError`].
+pub fn quote(device: &str, pcrs: &[u32], qualifying: &[u8; 32]) -> Result<Evidence, TpmError> {
+    Ok(ask(device, pcrs, qualifying)?.1)
+}
+
+/// The attestation key, and a quote by it.
+fn ask(device: &str, pcrs: &[u32], qualifying: &[u8; 32]) -> Result<(Vec<u8>, Evidence), TpmError> {
+    let scratch = tempfile::tempdir()?;
+    let scratch = scratch.path();
+    fs::write(scratch.join("qualifying"), qualifying)?;
+    run(device, scratch, CREATE)?;
+    let pcrs = pcr_list(pcrs);
+    let quote = format!(
+        "quote -c context -l sha256:{pcrs} -q qualifying -g sha256 -f plain -m quote -s signature"
+    );
+    run(device, scratch, &quote)?;
+    let evidence = Evidence {
+        statement: fs::read(scratch.join("quote"))?,
+        signature: fs::read(scratch.join("signature"))?,
+    };
+    Ok((fs::read(scratch.join("key"))?, evidence))
+}
+
+fn run(device: &str, directory: &Path, words: &str) -> Result<(), TpmError> {
+    let output = Command::new("tpm2")
+        .args(words.split(' '))
+        .args(["--quiet", "--tcti", device])
+        .current_dir(directory)
+        .output()
+        .map_err(TpmError::Tools)?;
+    if output.status.success() {
+        return Ok(());
+    }
+    Err(TpmError::Refused {
+        device: device.to_owned(),
+        said: String::from_utf8_lossy(&output.stderr).trim().to_owned(),
+    })
+}

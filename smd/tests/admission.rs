@@ -1,0 +1,315 @@
+//! Tokens that are for one address or one machine. swtpm is the TPM, and openssl the CA of the machines' owner.
+
+#![allow(dead_code, reason = "the common module serves other tests, too")]
+
+mod common;
+
+use std::path::Path;
+use std::process::{Child, Command};
+use std::time::Duration;
+
+use common::{Cluster, assert_refused, collect, refusal, until};
+use dsi_proto::attestation::{AttestationError, Challenge, Tpm};
+use dsi_proto::pki;
+use dsi_proto::token::{JoinToken, TokenSecret};
+use dsi_proto::v1::{self, demands::Machine};
+use smd::join::{Applicant, JoinError, join};
+use smd::persist::{Directory, NodeDescription};
+use smd::tpm;
+use tempfile::TempDir;
+use tonic::{Code, Status};
+
+fn sh(directory: &Path, script: &str) {
+    let output = Command::new("sh")
+        .args(["-ec", script])
+        .current_dir(directory)
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{script}: {output:?}");
+}
+
+struct Swtpm(Child, TempDir);
+
+impl Swtpm {
+    async fn start() -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let words = "socket --tpm2 --tpmstate dir=. --server type=unixio,path=tpm --ctrl type=unixio,path=tpm.ctrl --flags not-need-init,startup-clear";
+        let child = Command::new("swtpm")
+            .args(words.split(' '))
+            .current_dir(&directory)
+            .spawn();
+        let swtpm = Self(child.expect("swtpm is installed: make setup"), directory);
+        until("the TPM answers", async || {
+            tpm::identify(&swtpm.name(), &[7]).ok()
+        })
+        .await;
+        swtpm
+    }
+
+    fn name(&self) -> String {
+        format!("swtpm:path={}/tpm", self.1.path().display())
+    }
+
+    fn run(&self, words: &str) {
+        sh(
+            self.1.path(),
+            &format!("tpm2 {words} --tcti {}", self.name()),
+        );
+    }
+
+    /// Ready for one question: no kernel clears up behind the last one.
+    fn device(&self) -> String {
+        self.run("flushcontext -t");
+        self.name()
+    }
+
+    /// With a register that can be set back, as a new start sets back the others.
+    fn identity(&self) -> Tpm {
+        tpm::identify(&self.device(), &[7, 16]).unwrap()
+    }
+
+    fn start_something_else(&self) {
+        self.run(&format!("pcrextend 16:sha256={}", "ab".repeat(32)));
+    }
+
+    fn applicant(&self) -> Applicant {
+        Applicant {
+            tpm: Some(self.device()),
+            ..at("192.0.2.1")
+        }
+    }
+}
+
+impl Drop for Swtpm {
+    fn drop(&mut self) {
+        self.0.kill().unwrap();
+        self.0.wait().unwrap();
+    }
+}
+
+fn at(address: &str) -> Applicant {
+    Applicant::at(&[address.parse().unwrap()])
+}
+
+async fn token(cluster: &Cluster, demands: v1::Demands) -> JoinToken {
+    let request = v1::CreateJoinTokenRequest {
+        name: "munster".into(),
+        demands: Some(demands),
+        ttl_seconds: 30 * 86_400,
+        ..Default::default()
+    };
+    cluster.token_by(request).await
+}
+
+async fn token_for(cluster: &Cluster, machine: Machine) -> JoinToken {
+    token(
+        cluster,
+        v1::Demands {
+            machine: Some(machine),
+            ..Default::default()
+        },
+    )
+    .await
+}
+
+async fn come(
+    cluster: &Cluster,
+    token: &JoinToken,
+    applicant: Applicant,
+) -> Result<NodeDescription, JoinError> {
+    join(
+        &Directory::new(&cluster.node_directory("munster")),
+        token,
+        &applicant,
+    )
+    .await
+}
+
+fn denied(result: Result<NodeDescription, JoinError>, word: &str) {
+    assert_refused(refusal(result), Code::PermissionDenied, word);
+}
+
+/// Waits for the one alarm of a reason, which was counted so often.
+async fn alarmed(cluster: &Cluster, reason: &str, count: u32) {
+    let line = format!("dsi_ssd_joins_refused_total{{cause=\"{reason}\"}} {count}\n");
+    assert!(cluster.metrics().await.contains(&line), "{line}");
+    until("there is one alarm", async || {
+        let events = cluster
+            .admin()
+            .await
+            .read_audit(v1::ReadAuditRequest::default())
+            .await;
+        let events = collect(&mut events.ok()?.into_inner()).await.ok()?;
+        (events.iter().filter(|event| event.reason == reason).count() == 1).then_some(())
+    })
+    .await;
+}
+
+async fn hold(cluster: &Cluster, held: bool) -> Result<(), Status> {
+    let request = v1::SetQuarantineRequest {
+        name: "munster".into(),
+        held,
+        reason: String::new(),
+    };
+    cluster
+        .admin()
+        .await
+        .set_quarantine(request)
+        .await
+        .map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_gets_the_addresses_of_its_token_and_no_other() {
+    let cluster = Cluster::start().await;
+    let addresses = vec!["192.0.2.1".to_owned(), "2001:db8::1".to_owned()];
+    let token = token(
+        &cluster,
+        v1::Demands {
+            addresses: addresses.clone(),
+            ..Default::default()
+        },
+    )
+    .await;
+    denied(
+        come(&cluster, &token, at("192.0.2.2")).await,
+        "not for 192.0.2.2",
+    );
+    alarmed(&cluster, "other-address", 1).await;
+    come(&cluster, &token, at("192.0.2.1")).await.unwrap();
+    assert_eq!(cluster.nodes().await[0].addresses, addresses);
+    let twice = come(&cluster, &token, at("192.0.2.1")).await;
+    assert_refused(refusal(twice), Code::Unauthenticated, "used before");
+    alarmed(&cluster, "spent-token", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn token_is_worthless_from_another_address() {
+    let cluster = Cluster::start().await;
+    let from = async |address: &str| {
+        let token = token(
+            &cluster,
+            v1::Demands {
+                from: vec![address.into()],
+                ..Default::default()
+            },
+        )
+        .await;
+        come(&cluster, &token, at("192.0.2.1")).await
+    };
+    denied(from("192.0.2.1").await, "may not call from 127.0.0.1");
+    alarmed(&cluster, "other-source", 1).await;
+    from("127.0.0.1").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_machine_with_the_tpm_joins_and_only_as_it_had_started() {
+    let (cluster, own, other) = tokio::join!(Cluster::start(), Swtpm::start(), Swtpm::start());
+    let token = token_for(&cluster, Machine::Tpm(own.identity().to_string())).await;
+    denied(
+        come(&cluster, &token, other.applicant()).await,
+        "another TPM",
+    );
+    own.start_something_else();
+    denied(come(&cluster, &token, own.applicant()).await, "PCRs 7,16");
+    alarmed(&cluster, "not-attested", 2).await;
+    assert!(cluster.nodes().await.is_empty());
+    own.run("pcrreset 16");
+    come(&cluster, &token, own.applicant()).await.unwrap();
+}
+
+#[tokio::test]
+async fn quote_is_good_for_one_token_one_key_and_the_registers_that_were_named() {
+    let own = Swtpm::start().await;
+    let (identity, secret) = (own.identity(), TokenSecret::generate());
+    let challenge = Challenge::new(&secret, b"request");
+    let quote = |pcrs| tpm::quote(&own.device(), pcrs, &challenge.digest()).unwrap();
+    let good = quote(&[7, 16]);
+    identity.verify(&challenge, &good).unwrap();
+    for other in [
+        Challenge::new(&secret, b"another"),
+        Challenge::new(&TokenSecret::generate(), b"request"),
+    ] {
+        assert!(matches!(
+            identity.verify(&other, &good),
+            Err(AttestationError::Replayed)
+        ));
+    }
+    // Root can set this one to any value; here it has the same.
+    let others = identity.verify(&challenge, &quote(&[16, 23]));
+    assert!(matches!(others, Err(AttestationError::OtherState(_))));
+    let text = identity.to_string();
+    assert!((0..text.len()).all(|cut| text[..cut].parse::<Tpm>().is_err()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn attested_node_is_restored_only_when_it_is_attested_again() {
+    let (cluster, own) = tokio::join!(Cluster::start(), Swtpm::start());
+    let token = token_for(&cluster, Machine::Tpm(own.identity().to_string())).await;
+    come(&cluster, &token, own.applicant()).await.unwrap();
+    let early = cluster.make_token("munster", true).await;
+    hold(&cluster, true).await.unwrap();
+    assert_refused(
+        refusal(come(&cluster, &early, own.applicant()).await),
+        Code::Unauthenticated,
+        "not valid",
+    );
+    let again = cluster.make_token("munster", true).await;
+    own.start_something_else();
+    denied(come(&cluster, &again, own.applicant()).await, "PCRs");
+    assert_refused(
+        hold(&cluster, false).await,
+        Code::FailedPrecondition,
+        "--again",
+    );
+    own.run("pcrreset 16");
+    come(&cluster, &again, own.applicant()).await.unwrap();
+    assert!(cluster.nodes().await[0].quarantine.is_some());
+    hold(&cluster, false).await.unwrap();
+}
+
+/// Two CAs, one between, and machines.
+const OWNERS: &str = "
+new() { name=$1; key=$2; shift 2; openssl req -x509 -nodes -days 2 -newkey $key -subj /CN=$name -keyout $name.key -out $name.pem \"$@\"; }
+machine() { new $1 $2 -CA $3.pem -CAkey $3.key -addext basicConstraints=CA:false -addext subjectAltName=DNS:$4; cat $3.pem >>$1.pem; }
+new owner ed25519; new stranger ed25519; new between ed25519 -CA owner.pem -CAkey owner.key
+machine own rsa:2048 between m.rack.example; machine neighbour ed25519 between n.rack.example
+machine any ed25519 between '*.rack.example'; machine foreign ed25519 stranger m.rack.example";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_machine_with_the_certificate_and_its_key_joins() {
+    let cluster = Cluster::start().await;
+    let files = cluster.directory.path();
+    sh(files, OWNERS);
+    let ca_der = pki::chain_from_pem(&std::fs::read(files.join("owner.pem")).unwrap()).unwrap();
+    let name = "m.rack.example".into();
+    let token = token_for(&cluster, Machine::Certified(v1::Certified { ca_der, name })).await;
+    let by = async |certificate: &str, key: &str| {
+        let certificate = Some((
+            files.join(format!("{certificate}.pem")),
+            files.join(format!("{key}.key")),
+        ));
+        come(
+            &cluster,
+            &token,
+            Applicant {
+                certificate,
+                ..at("192.0.2.1")
+            },
+        )
+        .await
+    };
+    let without = come(&cluster, &token, at("192.0.2.1")).await;
+    assert!(matches!(without, Err(JoinError::NoCertificate)));
+    denied(by("foreign", "foreign").await, "no good one of the CA");
+    denied(
+        by("neighbour", "neighbour").await,
+        "not for `m.rack.example`",
+    );
+    denied(by("any", "any").await, "not for `m.rack.example`");
+    denied(by("own", "neighbour").await, "has not signed");
+    cluster.advance(Duration::from_secs(3 * 86_400));
+    denied(by("own", "own").await, "Expired");
+    cluster.set_back();
+    by("own", "own").await.unwrap();
+}
