@@ -73,6 +73,9 @@ pub enum Command {
     /// Add, list and take out security servers
     #[command(subcommand)]
     Server(Server),
+    /// Move the cluster to another root CA, whose key is on no server
+    #[command(subcommand)]
+    Ca(Ca),
     /// Say who administers the cluster, and what each may do
     #[command(subcommand)]
     Admin(Admin),
@@ -256,6 +259,52 @@ pub enum Server {
     /// Whoever has the file has the CA's key and those of all nodes. `ssd restore` makes a server of it.
     #[command(after_help = "Examples:\n  dsictl server backup /media/safe/telecom.dsi")]
     Backup(Backup),
+}
+
+/// `dsictl ca`
+#[derive(Debug, Subcommand)]
+pub enum Ca {
+    /// Make a root, on a machine that needs no network
+    #[command(after_help = "Examples:\n  dsictl ca create /media/safe/root")]
+    Create {
+        /// For root.key, which stays there, and root.pem
+        directory: PathBuf,
+    },
+    /// Have the cluster believe a root beside the one that it has
+    #[command(after_help = "Examples:\n  dsictl ca add root.pem")]
+    Add {
+        /// Its certificate
+        file: PathBuf,
+    },
+    /// Certify the issuing CA of a server, where the root's key is
+    #[command(after_help = "Examples:\n  dsictl ca sign a.csr --root /media/safe/root --out a.pem")]
+    Sign {
+        /// What `ssd issuer request` has printed
+        request: PathBuf,
+        /// The directory that `dsictl ca create` has made
+        #[arg(long, value_name = "DIR")]
+        root: PathBuf,
+        /// For the certificate, which `ssd issuer install` takes
+        #[arg(long, value_name = "FILE")]
+        out: PathBuf,
+    },
+    /// List the roots, and the servers and nodes under each
+    #[command(
+        after_help = "Examples:\n  dsictl ca ls\n  dsictl --json ca ls | jq '.roots[0].nodes'"
+    )]
+    Ls,
+    /// Have nobody believe one of two roots any more
+    ///
+    /// Administrators who have not used dsictl since the servers got their issuing CAs are locked out by it: remove them, and add
+    /// them again.
+    #[command(after_help = "Examples:\n  dsictl ca retire 5be1c07a9d3f2264")]
+    Retire {
+        /// The root, as `ca ls` names it
+        id: String,
+        /// Cut off the nodes and servers that are under it yet
+        #[arg(long)]
+        force: bool,
+    },
 }
 
 /// `dsictl admin`

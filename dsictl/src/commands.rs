@@ -3,6 +3,7 @@
 
 mod admin;
 mod audit;
+mod ca;
 mod cluster;
 mod explain;
 mod join_token;
@@ -48,6 +49,7 @@ fn carry_out(cli: Cli, output: &Output) -> Result<(), Failure> {
     let profile = cli.profile.as_path();
     match cli.command {
         Command::Cluster(Cluster::Init(arguments)) => cluster::init(&arguments, profile, output),
+        Command::Ca(command) => ca::run(command, profile, output),
         Command::Node(Node::JoinToken(arguments)) => node::join_token(&arguments, profile, output),
         Command::Node(Node::Approve(arguments)) => node::approve(&arguments, profile, output),
         Command::Node(Node::List) => node::list(profile, output),

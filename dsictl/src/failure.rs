@@ -97,6 +97,12 @@ pub enum Failure {
         "`signer rotate` changes the key of the profile, and another key is named to sign with"
     )]
     OtherKey,
+    /// A root's key would be overwritten.
+    #[error("{}: there is a root already; name another directory", path.display())]
+    RootExists {
+        /// Its key.
+        path: PathBuf,
+    },
     /// A certificate cannot be read.
     #[error("{}: {source}", path.display())]
     Certificate {
@@ -509,6 +515,7 @@ impl Failure {
                 _ => Exit::Failed,
             },
             Self::KeyInToken | Self::OtherKey => Exit::Usage,
+            Self::RootExists { .. } => Exit::Failed,
             Self::Label(error) => error.exit(),
             Self::SomeFiles { exit, .. } => *exit,
             Self::Faults(_)

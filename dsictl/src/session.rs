@@ -15,7 +15,7 @@ use dsi_proto::{
     profile::Profile,
     signature::{self, SignatureError, Signer},
     signers::Signers,
-    v1::{self, admin_client::AdminClient},
+    v1::{self, admin_client::AdminClient, enrolment_client::EnrolmentClient},
 };
 use tokio::{
     runtime::{Builder, Runtime},
@@ -134,10 +134,10 @@ impl Session {
                 })?;
             // Where this fails the list stays as it is, which was good enough just now.
             let _ = self.profile.keep_servers(&self.directory, &leader.servers);
+            self.renew(leader.channel.clone()).await;
             let client = AdminClient::new(leader.channel)
                 .max_decoding_message_size(MAX_MESSAGE)
                 .max_encoding_message_size(MAX_TRIAL);
-            self.renew(client.clone()).await;
             conversation(client).await
         })
     }
@@ -148,14 +148,37 @@ impl Session {
         Life::of_certificate(&own.certificate_der).ok()
     }
 
-    /// Renews the administrator's certificate if half of its life is over. What he has come for does not depend on it.
-    async fn renew(&self, client: AdminClient<Channel>) {
-        let Some(life) = self.life().filter(|life| life.renewal <= now()) else {
-            return;
-        };
+    /// Keeps the cluster's roots. Whether the administrator's certificate is to come under another one.
+    async fn follow_roots(&self, channel: Channel) -> bool {
+        let answer = EnrolmentClient::new(channel)
+            .get_roots(v1::GetRootsRequest {})
+            .await;
+        // An earlier release has one root for good.
+        let roots = answer.map(Response::into_inner).unwrap_or_default();
+        let known = &self.profile.credentials;
+        if roots.replace(&known.ca_der)
+            && let Err(error) = Profile::keep_roots(&self.directory, &roots.ca_der)
+        {
+            eprintln!("dsictl: the cluster's roots have changed and could not be kept: {error}");
+            return false;
+        }
+        known
+            .own
+            .as_ref()
+            .is_some_and(|own| roots.outdate(&own.certificate_der))
+    }
+
+    /// Renews the administrator's certificate if half of its life is over, or for another root. What he has come for does not
+    /// depend on it.
+    async fn renew(&self, channel: Channel) {
         if self.renewed.replace(true) {
             return;
         }
+        let outdated = self.follow_roots(channel.clone()).await;
+        let Some(life) = self.life().filter(|life| outdated || life.renewal <= now()) else {
+            return;
+        };
+        let client = AdminClient::new(channel);
         if let Err(error) = self.renew_now(client).await {
             let ends = output::moment_ms(life.ends.saturating_mul(1000));
             eprintln!("dsictl: your certificate ends at {ends} and could not be renewed: {error}");

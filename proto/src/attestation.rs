@@ -10,8 +10,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use rustls::crypto::ring::default_provider;
+use rustls_pki_types::PrivateKeyDer;
 use rustls_pki_types::pem::PemObject as _;
-use rustls_pki_types::{PrivateKeyDer, UnixTime};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo};
@@ -46,9 +46,6 @@ pub enum AttestationError {
         "the machine has started with other firmware, software or settings than when `smd tpm` was run on it (PCRs {0})"
     )]
     OtherState(String),
-    /// There is no path to the CA.
-    #[error("the machine's certificate is no good one of the CA that the token was made for: {0}")]
-    Chain(#[from] webpki::Error),
     /// It is another machine's.
     #[error("the machine's certificate is not for `{0}`")]
     OtherName(String),
@@ -58,7 +55,7 @@ pub enum AttestationError {
     /// The key cannot sign.
     #[error("the machine's key cannot be used: {0}")]
     Key(String),
-    /// A certificate cannot be read.
+    /// A certificate cannot be read, or is not the CA's.
     #[error(transparent)]
     Pki(#[from] PkiError),
 }
@@ -226,27 +223,15 @@ impl Certified {
         evidence: &Evidence,
         now: SystemTime,
     ) -> Result<(), AttestationError> {
-        let (cas, chain) = (pki::split(&self.ca_der)?, pki::split(&evidence.statement)?);
-        let anchors = cas.iter().map(webpki::anchor_from_trusted_cert);
-        let anchors: Vec<_> = anchors.collect::<Result<_, _>>()?;
-        let own = webpki::EndEntityCert::try_from(&chain[0])?;
-        let algorithms = default_provider().signature_verification_algorithms.all;
-        let now = now.duration_since(SystemTime::UNIX_EPOCH);
-        let now = UnixTime::since_unix_epoch(now.unwrap_or_default());
-        let usage = webpki::KeyUsage::client_auth();
-        own.verify_for_usage(algorithms, &anchors, &chain[1..], now, usage, None, None)?;
-        let names = pki::hosts(&chain[0])?;
+        pki::verify(&evidence.statement, &self.ca_der, now)?;
+        let names = pki::hosts(&evidence.statement)?;
         if !names
             .iter()
             .any(|name| name.eq_ignore_ascii_case(&self.name))
         {
             return Err(AttestationError::OtherName(self.name.clone()));
         }
-        let holds = |&by| {
-            own.verify_signature(by, &challenge.0, &evidence.signature)
-                .is_ok()
-        };
-        match algorithms.iter().any(holds) {
+        match pki::has_signed(&evidence.statement, &challenge.0, &evidence.signature)? {
             true => Ok(()),
             false => Err(AttestationError::NotPossessed),
         }

@@ -181,6 +181,11 @@ fn read_open(file: File, path: &Path, limit: u64) -> Result<Vec<u8>, FileError> 
     Ok(content)
 }
 
+/// Removes a file.
+pub fn remove(path: &Path) -> Result<(), FileError> {
+    fs::remove_file(path).map_err(|error| FileError::io("removing", path, error))
+}
+
 /// Makes a directory, and those above it, that only its owner can enter (0700). An existing one is kept.
 pub fn create_private_directory(path: &Path) -> Result<(), FileError> {
     DirBuilder::new()

@@ -1,6 +1,6 @@
 //! The cluster's certificates: who is who on its connections.
 //!
-//! One CA (ECDSA P-256) certifies servers, managers and administrators. What a certificate stands for is one
+//! A CA (ECDSA P-256) certifies servers, managers and administrators. What a certificate stands for is one
 //! URI in its subject alternative names, `dsi://<cluster>/<role>/<who>`, and nothing else: no subject text, no
 //! file name. The policy signers' anchor is no product of this CA (see [`crate::signature`]): nobody who holds
 //! a key of the cluster's own can sign policy with it.
@@ -16,16 +16,19 @@ use rcgen::{
     DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
     PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType, SerialNumber, SubjectPublicKeyInfo,
 };
-use rustls::RootCertStore;
-use rustls::server::WebPkiClientVerifier;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{
-    CertificateDer, CertificateSigningRequestDer, PrivateKeyDer, PrivatePkcs8KeyDer, UnixTime,
+    CertificateDer, CertificateSigningRequestDer, PrivateKeyDer, PrivatePkcs8KeyDer,
 };
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 use zeroize::Zeroizing;
+
+mod roots;
+
+pub(crate) use roots::has_signed;
+pub use roots::{RootId, check_root, overlap, verify};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -79,6 +82,12 @@ pub enum PkiError {
     /// The request's key is of a kind that the cluster does not use.
     #[error("the certificate signing request's key is not ECDSA on P-256, as this cluster uses")]
     RequestKey,
+    /// The certificate is something else than a root's.
+    #[error("this is not the one certificate of a root: a CA that has signed it itself")]
+    NoRoot,
+    /// There is no path from the certificate to a root.
+    #[error("the certificate is no good one of the CA: {0}")]
+    Chain(#[from] webpki::Error),
     /// A name that cannot be borne.
     #[error(transparent)]
     Name(#[from] NameError),
@@ -212,9 +221,10 @@ fn checked(name: &str) -> Result<String, NameError> {
     Ok(name.to_owned())
 }
 
+/// A certificate, or the first of a chain.
 fn parse(der: &[u8]) -> Result<X509Certificate<'_>, PkiError> {
     match X509Certificate::from_der(der) {
-        Ok(([], certificate)) => Ok(certificate),
+        Ok((rest, certificate)) if rest.is_empty() || split(rest).is_ok() => Ok(certificate),
         Ok(_) => Err(PkiError::Certificate("bytes follow its end".into())),
         Err(error) => Err(PkiError::Certificate(error.to_string())),
     }
@@ -398,21 +408,23 @@ impl Authority {
     /// Makes the authority of a new cluster.
     pub fn create(cluster_name: &str, cluster: Uuid, now: SystemTime) -> Result<Self, PkiError> {
         let key = PrivateKey::generate()?;
-        let mut params = CertificateParams::default();
-        params.distinguished_name = common(&format!("DSI cluster {cluster_name} CA"));
-        params
-            .distinguished_name
-            .push(DnType::OrganizationalUnitName, cluster.to_string());
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        validity(&mut params, now, CA_VALIDITY);
-        params.serial_number = Some(serial());
-        let certificate = params
-            .self_signed(&key.pair()?)
-            .map_err(|source| PkiError::Make {
-                what: "the CA's certificate",
-                source,
-            })?;
+        let mut name = common(&format!("DSI cluster {cluster_name} CA"));
+        name.push(DnType::OrganizationalUnitName, cluster.to_string());
+        Self::self_signed(name, key, now)
+    }
+
+    fn self_signed(
+        name: DistinguishedName,
+        key: PrivateKey,
+        now: SystemTime,
+    ) -> Result<Self, PkiError> {
+        let certificate =
+            ca(name, now)
+                .self_signed(&key.pair()?)
+                .map_err(|source| PkiError::Make {
+                    what: "the CA's certificate",
+                    source,
+                })?;
         Ok(Self {
             key,
             certificate_der: certificate.der().to_vec(),
@@ -493,13 +505,24 @@ impl Authority {
     /// Certifies an administrator anew, for the key that he has.
     ///
     /// # Errors
-    /// The certificate is no administrator's, or not of this authority. Whether it has ended does not matter.
-    pub fn renew_administrator(&self, former: &[u8], now: SystemTime) -> Result<Vec<u8>, PkiError> {
+    /// The certificate is no administrator's, or under none of these roots. Whether it has ended does not matter.
+    pub fn renew_administrator(
+        &self,
+        former: &[u8],
+        roots_der: &[u8],
+        now: SystemTime,
+    ) -> Result<Vec<u8>, PkiError> {
         let identity = Identity::of_certificate(former)?;
         if !matches!(identity.role, Role::Administrator { .. }) {
             return Err(PkiError::Identity("it is no administrator's"));
         }
-        self.check_made(former)?;
+        let made = u64::try_from(Life::of_certificate(former)?.made).unwrap_or_default();
+        verify(
+            former,
+            roots_der,
+            SystemTime::UNIX_EPOCH + Duration::from_secs(made),
+        )
+        .map_err(|_| PkiError::Identity("another authority has made it"))?;
         let key = SubjectPublicKeyInfo::from_der(parse(former)?.public_key().raw);
         let key = key.map_err(|source| PkiError::Make {
             what: "a certificate for the key in the former one",
@@ -509,24 +532,7 @@ impl Authority {
         self.sign(&params, &key)
     }
 
-    /// Whether this authority has made a client's certificate: whether it was valid when it was made.
-    fn check_made(&self, der: &[u8]) -> Result<(), PkiError> {
-        let foreign = |_| PkiError::Identity("another authority has made it");
-        let made = u64::try_from(Life::of_certificate(der)?.made).unwrap_or_default();
-        let made = UnixTime::since_unix_epoch(Duration::from_secs(made));
-        let mut roots = RootCertStore::empty();
-        let root = CertificateDer::from(self.certificate_der.as_slice());
-        roots
-            .add(root)
-            .map_err(|_| PkiError::Identity("the authority cannot be used"))?;
-        let provider = rustls::crypto::ring::default_provider();
-        let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.into())
-            .build()
-            .map_err(|_| PkiError::Identity("the authority cannot be used"))?;
-        let verified = verifier.verify_client_cert(&CertificateDer::from(der), &[], made);
-        verified.map(|_| ()).map_err(foreign)
-    }
-
+    /// Gives the chain: an issuing CA puts its own certificate behind.
     fn sign(
         &self,
         params: &CertificateParams,
@@ -539,7 +545,12 @@ impl Authority {
                     what: "a certificate",
                     source,
                 })?;
-        Ok(certificate.der().to_vec())
+        let mut chain = certificate.der().to_vec();
+        let own = parse(&self.certificate_der)?;
+        if own.subject() != own.issuer() {
+            chain.extend_from_slice(&self.certificate_der);
+        }
+        Ok(chain)
     }
 
     fn issuer(&self) -> Result<Issuer<'static, KeyPair>, PkiError> {
@@ -583,6 +594,16 @@ fn server(
         });
     }
     Ok(params)
+}
+
+fn ca(name: DistinguishedName, now: SystemTime) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name = name;
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params.serial_number = Some(serial());
+    validity(&mut params, now, CA_VALIDITY);
+    params
 }
 
 fn leaf(
@@ -633,9 +654,10 @@ fn serial() -> SerialNumber {
     SerialNumber::from_slice(&bytes)
 }
 
-/// A certificate as PEM text.
+/// A certificate, or several, as PEM text.
 pub fn certificate_pem(der: &[u8]) -> String {
-    pem_text("CERTIFICATE", der)
+    let all = split(der).unwrap_or_else(|_| vec![der.to_vec().into()]);
+    all.iter().map(|der| pem_text("CERTIFICATE", der)).collect()
 }
 
 /// The one certificate of a PEM text, as DER.
@@ -675,6 +697,9 @@ fn pem_text(label: &str, der: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use rustls::server::WebPkiClientVerifier;
+    use rustls_pki_types::UnixTime;
+
     use super::*;
 
     fn authority() -> (Authority, Uuid) {
@@ -850,7 +875,9 @@ mod tests {
         let now = SystemTime::now();
         let ended = issue(&authority, anna.clone());
         assert!(!client_verifies(&authority, &ended, now));
-        let renewed = authority.renew_administrator(&ended, now).unwrap();
+        let renewed = authority
+            .renew_administrator(&ended, authority.certificate_der(), now)
+            .unwrap();
         assert!(client_verifies(&authority, &renewed, now));
         assert_eq!(key_sha256(&renewed).unwrap(), key_sha256(&ended).unwrap());
         assert_eq!(
@@ -860,7 +887,7 @@ mod tests {
         let manager = issue(&authority, Role::Manager { snid: 7 });
         let other = Authority::create("test", cluster, now - LEAF_VALIDITY * 3).unwrap();
         for wrong in [manager, issue(&other, anna)] {
-            let refused = authority.renew_administrator(&wrong, now);
+            let refused = authority.renew_administrator(&wrong, authority.certificate_der(), now);
             assert!(matches!(refused, Err(PkiError::Identity(_))), "{refused:?}");
         }
     }

@@ -84,7 +84,7 @@ impl Profile {
             .map_err(|source| ProfileError::Description { path, source })?;
         let certificate = |name: &str| {
             let path = directory.join(name);
-            pki::certificate_from_pem(&files::read(&path, MAX_FILE)?)
+            pki::chain_from_pem(&files::read(&path, MAX_FILE)?)
                 .map_err(|source| ProfileError::Credential { path, source })
         };
         let ca_der = certificate("ca.pem")?;
@@ -114,11 +114,16 @@ impl Profile {
                 pki::certificate_pem(&own.certificate_der).as_bytes(),
             )?;
         }
+        Self::keep_roots(directory, &self.credentials.ca_der)?;
+        files::write_public(&directory.join(DESCRIPTION), &self.cluster.to_json())
+    }
+
+    /// Keeps the cluster's roots.
+    pub fn keep_roots(directory: &Path, ca_der: &[u8]) -> Result<(), FileError> {
         files::write_public(
             &directory.join("ca.pem"),
-            pki::certificate_pem(&self.credentials.ca_der).as_bytes(),
-        )?;
-        files::write_public(&directory.join(DESCRIPTION), &self.cluster.to_json())
+            pki::certificate_pem(ca_der).as_bytes(),
+        )
     }
 
     /// Keeps another certificate for the administrator's key.

@@ -17,7 +17,7 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::time_provider::TimeProvider;
 use rustls::version::TLS13;
 pub use rustls::{ClientConfig, ServerConfig};
-use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls_pki_types::{ServerName, UnixTime};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::timeout;
@@ -29,7 +29,11 @@ use tonic::{Request, Status};
 use uuid::Uuid;
 
 use crate::address::ServerAddress;
-use crate::pki::{ARBITER_HOST, Identity, PrivateKey, Role};
+use crate::pki::{self, ARBITER_HOST, Identity, PkiError, PrivateKey, Role};
+
+mod choice;
+
+use choice::{Choice, Naming};
 
 /// How long a connection may take to be made, name look-up and handshake included.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -64,6 +68,9 @@ pub enum CredentialError {
     /// The own certificate and key do not fit.
     #[error("the own certificate and private key cannot be used: {0}")]
     Own(rustls::Error),
+    /// One of the certificates is none.
+    #[error(transparent)]
+    Certificate(#[from] PkiError),
 }
 
 /// A connection that did not come about.
@@ -99,7 +106,7 @@ fn listed(texts: impl Iterator<Item = String>) -> String {
 /// A certificate and its key.
 #[derive(Clone, Debug)]
 pub struct OwnCredentials {
-    /// The certificate, DER.
+    /// The certificate, and behind it that of the issuing CA if there is one, DER.
     pub certificate_der: Vec<u8>,
     /// Its private key.
     pub key: PrivateKey,
@@ -108,7 +115,7 @@ pub struct OwnCredentials {
 /// What a caller needs to reach a server: whom he trusts, and, once he is a member, who he is.
 #[derive(Clone, Debug)]
 pub struct ClientCredentials {
-    /// The cluster CA's certificate, DER.
+    /// The cluster's root, and behind it the next one if there is one, DER.
     pub ca_der: Vec<u8>,
     /// The caller's own; none while joining.
     pub own: Option<OwnCredentials>,
@@ -120,9 +127,9 @@ fn provider() -> Arc<CryptoProvider> {
 
 fn roots(ca_der: &[u8]) -> Result<Arc<RootCertStore>, CredentialError> {
     let mut roots = RootCertStore::empty();
-    roots
-        .add(CertificateDer::from(ca_der.to_vec()))
-        .map_err(CredentialError::Authority)?;
+    for root in pki::split(ca_der)? {
+        roots.add(root).map_err(CredentialError::Authority)?;
+    }
     Ok(Arc::new(roots))
 }
 
@@ -143,10 +150,10 @@ impl<F: Fn() -> SystemTime + Send + Sync> TimeProvider for Time<F> {
 }
 
 /// The TLS side of a server, which judges callers' certificates by the time that `now` tells. Replace it in the channel given
-/// to [`accept`] to change credentials at run time.
+/// to [`accept`] to change credentials at run time. Of its own certificates the best comes first.
 pub fn server_config(
     ca_der: &[u8],
-    own: &OwnCredentials,
+    own: &[OwnCredentials],
     now: impl Fn() -> SystemTime + Send + Sync + 'static,
 ) -> Result<Arc<ServerConfig>, CredentialError> {
     let verifier = WebPkiClientVerifier::builder_with_provider(roots(ca_der)?, provider())
@@ -157,11 +164,7 @@ pub fn server_config(
         .with_protocol_versions(&[&TLS13])
         .map_err(CredentialError::Own)?
         .with_client_cert_verifier(verifier)
-        .with_single_cert(
-            vec![CertificateDer::from(own.certificate_der.clone())],
-            own.key.to_rustls(),
-        )
-        .map_err(CredentialError::Own)?;
+        .with_cert_resolver(Choice::new(own)?);
     config.alpn_protocols = vec![ALPN.to_vec()];
     // A resumed session would carry yesterday's verdict on a certificate; every connection is verified anew.
     config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -174,19 +177,20 @@ pub fn server_config(
 pub fn client_config(
     credentials: &ClientCredentials,
 ) -> Result<Arc<ClientConfig>, CredentialError> {
-    let builder = ClientConfig::builder_with_provider(provider())
+    caller_config(&credentials.ca_der, credentials.own.as_slice())
+}
+
+/// The same of one who may have certificates under several roots, the best first.
+pub fn caller_config(
+    ca_der: &[u8],
+    own: &[OwnCredentials],
+) -> Result<Arc<ClientConfig>, CredentialError> {
+    let mut config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(CredentialError::Own)?
-        .with_root_certificates(roots(&credentials.ca_der)?);
-    let mut config = match &credentials.own {
-        Some(own) => builder
-            .with_client_auth_cert(
-                vec![CertificateDer::from(own.certificate_der.clone())],
-                own.key.to_rustls(),
-            )
-            .map_err(CredentialError::Own)?,
-        None => builder.with_no_client_auth(),
-    };
+        .dangerous()
+        .with_custom_certificate_verifier(Naming::new(roots(ca_der)?)?)
+        .with_client_cert_resolver(Choice::new(own)?);
     config.alpn_protocols = vec![ALPN.to_vec()];
     config.resumption = Resumption::disabled();
     Ok(Arc::new(config))
@@ -392,11 +396,8 @@ pub fn caller<T>(request: &Request<T>, cluster: Uuid) -> Result<Identity, Status
     Ok(certified(request, cluster)?.0)
 }
 
-/// The same, with the certificate.
-fn certified<T>(
-    request: &Request<T>,
-    cluster: Uuid,
-) -> Result<(Identity, CertificateDer<'static>), Status> {
+/// The same, with his chain.
+fn certified<T>(request: &Request<T>, cluster: Uuid) -> Result<(Identity, Vec<u8>), Status> {
     let certificates = request
         .extensions()
         .get::<TlsConnectInfo<TcpConnectInfo>>()
@@ -415,14 +416,14 @@ fn certified<T>(
             identity.cluster
         )));
     }
-    Ok((identity, leaf.clone()))
+    let chain = certificates
+        .iter()
+        .flat_map(|certificate| certificate.iter().copied());
+    Ok((identity, chain.collect()))
 }
 
 /// The SnID of the node whose manager calls, and his certificate; anybody else is refused.
-pub fn require_manager<T>(
-    request: &Request<T>,
-    cluster: Uuid,
-) -> Result<(u32, CertificateDer<'static>), Status> {
+pub fn require_manager<T>(request: &Request<T>, cluster: Uuid) -> Result<(u32, Vec<u8>), Status> {
     match certified(request, cluster)? {
         (
             Identity {
@@ -453,7 +454,7 @@ pub fn require_peer<T>(request: &Request<T>, cluster: Uuid) -> Result<(String, b
 pub fn require_administrator<T>(
     request: &Request<T>,
     cluster: Uuid,
-) -> Result<(String, CertificateDer<'static>), Status> {
+) -> Result<(String, Vec<u8>), Status> {
     match certified(request, cluster)? {
         (
             Identity {

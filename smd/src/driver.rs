@@ -9,6 +9,7 @@ use std::time::SystemTime;
 use dsi_daemon::boot;
 use dsi_proto::address::ServerAddress;
 use dsi_proto::files::FileError;
+use dsi_proto::v1::{Roots, ToManager, to_manager::Body};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -116,7 +117,9 @@ impl Manager {
         // Of two lives of a manager no server may take one for the other.
         let seed = getrandom::u64().unwrap_or_else(|_| fastrand::u64(..));
         let servers = watch::Sender::new(servers);
+        let roots = watch::Sender::default();
         let renewal = Renewal {
+            roots: roots.subscribe(),
             directory: directory.clone(),
             servers: servers.subscribe(),
             clock,
@@ -128,6 +131,7 @@ impl Manager {
             machine,
             directory,
             servers,
+            roots,
             kernel,
             listener,
             notices,
@@ -148,6 +152,7 @@ struct Driver<F> {
     machine: Machine,
     directory: Directory,
     servers: watch::Sender<Vec<ServerAddress>>,
+    roots: watch::Sender<Roots>,
     kernel: KernelThread,
     listener: Listener,
     notices: mpsc::Receiver<dsi_proto::netlink::Notice>,
@@ -211,6 +216,10 @@ impl<F: FnOnce()> Driver<F> {
                     self.servers.send_replace(servers);
                     return None;
                 }
+                Some(Heard::Message(ToManager { body: Some(Body::Roots(roots)) })) => {
+                    self.roots.send_replace(roots);
+                    return None;
+                }
                 Some(Heard::Connected) => Event::Connected,
                 Some(Heard::Message(message)) => Event::Received(message),
                 Some(Heard::Ended(why)) => Event::Disconnected(why),
@@ -234,6 +243,7 @@ impl<F: FnOnce()> Driver<F> {
         while let Some(event) = events.pop() {
             if matches!(event, Event::Disconnected(_)) {
                 self.link = None;
+                self.roots.send_replace(Roots::default());
             }
             for action in self.machine.on(event, Now::read()) {
                 events.extend(self.act(action));

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dsi_proto::attestation::{self, AttestationError, Challenge};
 use dsi_proto::files::{self, FileError};
-use dsi_proto::pki::{Identity as CertificateIdentity, PkiError, PrivateKey, Role};
+use dsi_proto::pki::{self, Identity as CertificateIdentity, PkiError, PrivateKey, Role};
 use dsi_proto::servers::{self, Leader};
 use dsi_proto::tls::{self, ClientCredentials, ConnectError, CredentialError, OwnCredentials};
 use dsi_proto::token::JoinToken;
@@ -258,7 +258,7 @@ fn check(
     let addresses = if known.is_empty() { addresses } else { known };
     let cluster = Uuid::from_slice(&cluster_uuid)
         .map_err(|_| JoinError::Answer("its cluster has no UUID"))?;
-    if ca_der != token.ca_der {
+    if !pki::overlap(&ca_der, &token.ca_der) {
         return Err(JoinError::Answer("it names another CA than the token"));
     }
     if anchor_der != token.anchor_der {

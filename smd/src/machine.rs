@@ -860,8 +860,8 @@ impl Machine {
                 self.stored_peers.lease_s = seconds;
                 self.store(Kept::Peers, actions);
             }
-            // It is known, or a kind of message that a newer server knows.
-            Some(to_manager::Body::Lease(_)) | None => {}
+            // It is known, is the renewal's, or a kind of message that a newer server knows.
+            Some(to_manager::Body::Lease(_) | to_manager::Body::Roots(_)) | None => {}
         }
     }
 

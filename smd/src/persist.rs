@@ -132,12 +132,14 @@ impl Directory {
     ) -> Result<(), FileError> {
         files::create_private_directory(&self.0)?;
         self.save_credentials(credentials)?;
-        files::write_public(
-            &self.0.join(CA),
-            pki::certificate_pem(&credentials.ca_der).as_bytes(),
-        )?;
+        self.save_roots(&credentials.ca_der)?;
         files::write_public(&self.0.join(ANCHOR), &identity.anchor_der)?;
         self.save_node(&identity.node)
+    }
+
+    /// Keeps the cluster's roots.
+    pub fn save_roots(&self, ca_der: &[u8]) -> Result<(), FileError> {
+        files::write_public(&self.0.join(CA), pki::certificate_pem(ca_der).as_bytes())
     }
 
     /// Keeps a certificate of the node with its key, instead of those that it had.
@@ -192,14 +194,13 @@ impl Directory {
     pub fn credentials(&self) -> Result<ClientCredentials, PersistError> {
         let certificate = |name: &str| {
             let path = self.0.join(name);
-            pki::certificate_from_pem(&files::read(&path, MAX_SMALL)?)
+            pki::chain_from_pem(&files::read(&path, MAX_SMALL)?)
                 .map_err(|source| PersistError::Credential { path, source })
         };
         let ca_der = certificate(CA)?;
         let path = self.0.join(KEY);
         let pem = Zeroizing::new(files::read_private(&path, MAX_SMALL)?);
-        let certificate_der =
-            pki::certificate_from_pem(&pem).or_else(|_| certificate(CERTIFICATE))?;
+        let certificate_der = pki::chain_from_pem(&pem).or_else(|_| certificate(CERTIFICATE))?;
         let key = PrivateKey::from_pem(&pem)
             .map_err(|source| PersistError::Credential { path, source })?;
         Ok(ClientCredentials {

@@ -1,4 +1,4 @@
-//! The manager's certificate is renewed at half of its life, each time for a new key, which never leaves the node.
+//! The manager's certificate is renewed at half of its life and for a new root, each time for a new key, which never leaves the node.
 //!
 //! The new key and its certificate are on the disk before anybody sees them used, in one step; the server forgets the former
 //! ones when they are. So a manager that is killed at any moment comes back by what it finds there, and the renewal is done, or
@@ -12,7 +12,7 @@ use dsi_proto::pki::{Identity, Life, PkiError, PrivateKey};
 use dsi_proto::servers;
 use dsi_proto::tls::{self, ClientCredentials, ConnectError, CredentialError, OwnCredentials};
 use dsi_proto::v1::manager_client::ManagerClient;
-use dsi_proto::v1::{RenewRequest, UseCertificateRequest};
+use dsi_proto::v1::{RenewRequest, Roots, UseCertificateRequest};
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
@@ -72,6 +72,8 @@ pub struct Renewal {
     pub directory: Directory,
     /// Where the servers are.
     pub servers: watch::Receiver<Vec<ServerAddress>>,
+    /// What the server that is connected says of the roots.
+    pub roots: watch::Receiver<Roots>,
     /// The time.
     pub clock: Clock,
     /// How often the clock is looked at, and the first pause after a failure.
@@ -107,8 +109,18 @@ impl Renewal {
         // Read each time: `smd join` may have put another one there.
         let mut credentials = self.directory.credentials()?;
         let servers = self.servers.borrow().clone();
+        let roots = self.roots.borrow().clone();
+        // Before a certificate under the next root, by which the servers know that this node believes it.
+        if roots.replace(&credentials.ca_der) {
+            self.directory
+                .save_roots(&roots.ca_der)
+                .map_err(PersistError::from)?;
+            credentials.ca_der.clone_from(&roots.ca_der);
+            tracing::info!("the cluster's roots have changed");
+        }
+        let own = credentials.own.as_ref();
         let is_due = self.is_due(&credentials)?;
-        if is_due {
+        if is_due || own.is_some_and(|own| roots.outdate(&own.certificate_der)) {
             credentials = renew(&self.directory, &servers, &credentials).await?;
             *unused = true;
             self.metrics.renewals.inc();

@@ -4,11 +4,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use dsi_proto::files;
 use dsi_proto::peers::peers_server::PeersServer;
-use dsi_proto::pki::{self, Identity, PkiError};
-use dsi_proto::tls::{self, AcceptObserver, OwnCredentials, ServerConfig};
+use dsi_proto::pki::{Identity, PkiError};
+use dsi_proto::tls::{self, AcceptObserver, ServerConfig};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -17,16 +17,18 @@ use tonic::service::interceptor::InterceptedService;
 
 use crate::clock::Clock;
 use crate::config::{self, Config};
-use crate::credentials::{self, LOOK, RETRY};
+use crate::credentials::{Credentials, LOOK};
 use crate::server::{DRAIN_TIMEOUT, RunError, StartError, listen, only_servers};
 use crate::store::{ArbiterStore, MAX_FROM_SERVER, StoreError};
+
+/// When it is tried again if its certificate could not be renewed.
+const RETRY: Duration = Duration::from_secs(60);
 
 /// An arbiter that has everything it needs and does not answer yet.
 pub struct Arbiter {
     directory: PathBuf,
     listener: TcpListener,
-    ca_der: Vec<u8>,
-    own: OwnCredentials,
+    own: Credentials,
     credentials: watch::Sender<Arc<ServerConfig>>,
     store: Arc<ArbiterStore>,
     clock: Clock,
@@ -38,14 +40,13 @@ impl Arbiter {
     /// # Errors
     /// See [`StartError`]; nothing is left behind.
     pub async fn build(config: &Config, clock: Clock) -> Result<Self, StartError> {
-        let (ca_der, own) = credentials::read_own(&config.directory)?;
-        let (answers, calls) = credentials::configs(&ca_der, &own, &clock)?;
+        let own = Credentials::read(&config.directory)?;
+        let (answers, calls) = own.configs(&clock)?;
         let path = config.directory.join(config::STORE);
         let store = ArbiterStore::open(&path, calls, config.heartbeat).await?;
         Ok(Self {
             directory: config.directory.clone(),
             listener: listen(config.listen).await?,
-            ca_der,
             own,
             credentials: watch::channel(answers).0,
             store: Arc::new(store),
@@ -66,7 +67,6 @@ impl Arbiter {
         let Self {
             directory,
             listener,
-            ca_der,
             own,
             credentials,
             store,
@@ -91,7 +91,7 @@ impl Arbiter {
             served = serving => served.map_err(RunError::from),
             () = store.failed() => Err(StoreError::Stopped.into()),
             () = drained => Ok(()),
-            never = keep(&directory, &ca_der, own, &clock, &credentials, &store) => match never {},
+            never = keep(&directory, own, &clock, &credentials, &store) => match never {},
         };
         store.close().await;
         served
@@ -109,55 +109,61 @@ impl AcceptObserver for Silent {
     }
 }
 
-/// Has the certificate renewed by a server whenever it is time, and has new connections made with it.
+/// Follows the cluster's roots, has the certificate renewed whenever it is time, and has new connections made by them.
 async fn keep(
     directory: &Path,
-    ca_der: &[u8],
-    mut own: OwnCredentials,
+    mut own: Credentials,
     clock: &Clock,
     answering: &watch::Sender<Arc<ServerConfig>>,
     store: &ArbiterStore,
 ) -> std::convert::Infallible {
     loop {
-        let mut pause = LOOK;
-        if credentials::is_due(&own, clock) && store.knows_servers() {
-            let renewed = async {
-                let own = renew(directory, &own, store).await?;
-                let (answers, calls) = credentials::configs(ca_der, &own, clock)?;
+        let looked = async {
+            if let Some(newer) = newer(directory, own.clone(), clock, store).await? {
+                let (answers, calls) = newer.configs(clock)?;
                 answering.send_replace(answers);
                 store.call_with(calls);
-                Ok::<_, Box<dyn std::error::Error + Send + Sync>>(own)
-            };
-            match renewed.await {
-                Ok(renewed) => {
-                    tracing::info!("the arbiter's certificate was renewed");
-                    own = renewed;
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "the arbiter's certificate could not be renewed");
-                    pause = RETRY;
-                }
+                own = newer;
             }
+            Ok::<_, Failure>(())
+        };
+        if let Err(error) = looked.await {
+            tracing::warn!(%error, "the arbiter's certificates could not be renewed");
+            sleep(RETRY).await;
         }
-        sleep(pause).await;
+        sleep(LOOK).await;
     }
 }
 
-async fn renew(
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+/// Other roots or another certificate, on the disk already; none if it has the newest.
+async fn newer(
     directory: &Path,
-    own: &OwnCredentials,
+    mut own: Credentials,
+    clock: &Clock,
     store: &ArbiterStore,
-) -> Result<OwnCredentials, Box<dyn std::error::Error + Send + Sync>> {
-    let request = own.key.signing_request("arbiter")?;
-    let certificate_der = store.certify(&request).await?;
-    let identity = Identity::of_certificate(&certificate_der)?;
-    if identity != Identity::of_certificate(&own.certificate_der)? {
+) -> Result<Option<Credentials>, Failure> {
+    let Some(leader) = store.leader() else {
+        return Ok(None);
+    };
+    // One that is gone, or of an earlier release, names none.
+    let roots = leader.roots().await.unwrap_or_default();
+    if roots.replace(&own.roots_der) {
+        own.believe(directory, &roots.ca_der)?;
+        return Ok(Some(own));
+    }
+    let had = &own.own.certificate_der;
+    if !own.is_due(clock) && !roots.outdate(had) {
+        return Ok(None);
+    }
+    let renewed = leader
+        .certify(own.own.key.signing_request("arbiter")?)
+        .await?;
+    if Identity::of_certificate(&renewed)? != Identity::of_certificate(had)? {
         return Err(PkiError::Identity("it is of somebody else").into());
     }
-    let pem = pki::certificate_pem(&certificate_der);
-    files::write_public(&directory.join(config::SERVER), pem.as_bytes())?;
-    Ok(OwnCredentials {
-        certificate_der,
-        key: own.key.clone(),
-    })
+    own.replace(directory, renewed)?;
+    tracing::info!("the arbiter's certificate was renewed");
+    Ok(Some(own))
 }

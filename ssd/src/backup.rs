@@ -23,6 +23,7 @@ use zeroize::Zeroizing;
 use crate::bootstrap::server_name;
 use crate::clock::Clock;
 use crate::config;
+use crate::credentials;
 use crate::state::servers::Server;
 use crate::store::{GroupStore, ImageError, Received, Store, StoreError};
 
@@ -132,10 +133,14 @@ pub async fn restore(
     let key = PrivateKey::from_pem(&Zeroizing::new(head.ca_key_pem))?;
     let authority = Authority::load(head.ca_der, key)?;
     let members = state.state().servers().members();
+    let roots = match state.state().roots() {
+        [] => authority.certificate_der(),
+        roots => roots,
+    };
     if !force {
         let known: Vec<_> = state.state().servers().addresses().cloned().collect();
         let strangers = ClientCredentials {
-            ca_der: authority.certificate_der().to_vec(),
+            ca_der: roots.to_vec(),
             own: None,
         };
         match servers::connect(&known, &strangers).await {
@@ -169,6 +174,7 @@ pub async fn restore(
     files::write_private(&path(config::CA_KEY), authority.key().to_pem().as_bytes())?;
     let ca = pki::certificate_pem(authority.certificate_der());
     files::write_public(&path(config::CA), ca.as_bytes())?;
+    credentials::write_chain(directory, config::ROOTS, roots)?;
     files::write_private(&path(config::SERVER_KEY), own.to_pem().as_bytes())?;
     let certificate = pki::certificate_pem(&certificate);
     files::write_public(&path(config::SERVER), certificate.as_bytes())?;

@@ -15,10 +15,18 @@ use crate::store::HEARTBEAT;
 pub const CONFIG: &str = "ssd.toml";
 /// The store.
 pub const STORE: &str = "store.redb";
-/// The CA's certificate, PEM.
+/// The certificate of the CA that the cluster was founded with, PEM.
 pub const CA: &str = "ca.pem";
 /// The CA's private key, PEM, private.
 pub const CA_KEY: &str = "ca.key";
+/// The cluster's roots, PEM; without it, that CA is the root.
+pub const ROOTS: &str = "roots.pem";
+/// The key of this server's issuing CA and its certificate, PEM, private; without it, that CA certifies.
+pub const ISSUER: &str = "issuer.key";
+/// The key of its next issuing CA, which waits for a certificate, PEM, private.
+pub const NEXT_ISSUER: &str = "issuer.next.key";
+/// The server's last certificate under the root before, PEM.
+pub const FORMER: &str = "server.former.pem";
 /// The server's certificate, PEM.
 pub const SERVER: &str = "server.pem";
 /// The server's private key, PEM, private.

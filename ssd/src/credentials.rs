@@ -1,6 +1,6 @@
-//! What a server proves itself with: the CA's certificate and key, and its own certificate, which it renews while it runs.
+//! What a server or an arbiter proves itself with, and whom it believes: the files of its directory.
 //!
-//! Connections that are there stay; new ones, in both directions, are made with the newest certificate.
+//! They change while it runs. Connections that are there stay; new ones, in both directions, are made with the newest.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,17 +8,15 @@ use std::time::{Duration, SystemTime};
 
 use dsi_proto::address::ServerAddress;
 use dsi_proto::files::{self, FileError};
-use dsi_proto::pki::{self, Authority, Identity, PkiError, PrivateKey, Role};
-use dsi_proto::tls::{
-    self, ClientConfig, ClientCredentials, CredentialError, OwnCredentials, ServerConfig,
-};
-use tokio::sync::watch;
+use dsi_proto::pki::{self, Identity, PkiError, PrivateKey, Role, RootId};
+use dsi_proto::tls::{self, ClientConfig, CredentialError, OwnCredentials, ServerConfig};
+use zeroize::Zeroizing;
 
+use crate::ca::Ca;
 use crate::clock::Clock;
 use crate::config;
 use crate::server::StartError;
 use crate::state::servers::Server;
-use crate::store::GroupStore;
 
 /// A server renews its certificate from so long before it expires.
 const RENEWAL: Duration = Duration::from_secs(30 * 24 * 60 * 60);
@@ -26,44 +24,128 @@ const RENEWAL: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 /// How often the clock is looked at: a timer stands still while the machine sleeps.
 pub const LOOK: Duration = Duration::from_secs(5);
 
-/// When it is tried again if it did not work.
-pub const RETRY: Duration = Duration::from_secs(60 * 60);
-
-fn certificate(directory: &Path, name: &str) -> Result<Vec<u8>, StartError> {
-    let path = directory.join(name);
-    pki::certificate_from_pem(&files::read(&path, config::MAX_FILE)?)
-        .map_err(|source| StartError::Credential { path, source })
-}
-
-fn key(directory: &Path, name: &str) -> Result<PrivateKey, StartError> {
-    let path = directory.join(name);
-    PrivateKey::from_pem(&files::read_private(&path, config::MAX_FILE)?)
-        .map_err(|source| StartError::Credential { path, source })
-}
-
-/// Reads those of a server's directory.
-pub fn read(directory: &Path) -> Result<(Authority, OwnCredentials), StartError> {
-    let ca_key = key(directory, config::CA_KEY)?;
-    let (ca_der, own) = read_own(directory)?;
-    let authority = Authority::load(ca_der, ca_key).map_err(|source| StartError::Credential {
-        path: directory.join(config::CA),
+/// Says which file is damaged.
+pub(crate) fn damaged(directory: &Path, name: &str) -> impl Fn(PkiError) -> StartError {
+    move |source| StartError::Credential {
+        path: directory.join(name),
         source,
-    })?;
-    Ok((authority, own))
+    }
 }
 
-/// Reads those that an arbiter has as well: the CA's certificate, and its own with its key.
-pub fn read_own(directory: &Path) -> Result<(Vec<u8>, OwnCredentials), StartError> {
-    let own = OwnCredentials {
-        certificate_der: certificate(directory, config::SERVER)?,
-        key: key(directory, config::SERVER_KEY)?,
-    };
-    Ok((certificate(directory, config::CA)?, own))
+/// None of a file that is not there.
+pub(crate) fn if_there<T>(read: Result<T, StartError>) -> Result<Option<T>, StartError> {
+    match read {
+        Err(StartError::File(error)) if error.is_not_found() => Ok(None),
+        read => read.map(Some),
+    }
+}
+
+pub(crate) fn chain(directory: &Path, name: &str) -> Result<Vec<u8>, StartError> {
+    let pem = files::read(&directory.join(name), config::MAX_FILE)?;
+    pki::chain_from_pem(&pem).map_err(damaged(directory, name))
+}
+
+pub(crate) fn write_chain(directory: &Path, name: &str, der: &[u8]) -> Result<(), FileError> {
+    files::write_public(&directory.join(name), pki::certificate_pem(der).as_bytes())
+}
+
+pub(crate) fn secret(directory: &Path, name: &str) -> Result<Zeroizing<Vec<u8>>, FileError> {
+    files::read_private(&directory.join(name), config::MAX_FILE).map(Zeroizing::new)
+}
+
+pub(crate) fn key(directory: &Path, name: &str) -> Result<PrivateKey, StartError> {
+    PrivateKey::from_pem(&secret(directory, name)?).map_err(damaged(directory, name))
+}
+
+/// The roots that are believed there.
+pub(crate) fn roots(directory: &Path) -> Result<Vec<u8>, StartError> {
+    if_there(chain(directory, config::ROOTS))?.map_or_else(|| chain(directory, config::CA), Ok)
+}
+
+/// Those of a server or an arbiter.
+#[derive(Clone, Debug)]
+pub struct Credentials {
+    /// The cluster's roots.
+    pub roots_der: Vec<u8>,
+    /// Its certificate and key.
+    pub own: OwnCredentials,
+    /// Its last certificate under the root before, for who knows no other yet.
+    former_der: Option<Vec<u8>>,
+}
+
+impl Credentials {
+    /// Reads those of a directory.
+    pub fn read(directory: &Path) -> Result<Self, StartError> {
+        Ok(Self {
+            own: OwnCredentials {
+                certificate_der: chain(directory, config::SERVER)?,
+                key: key(directory, config::SERVER_KEY)?,
+            },
+            roots_der: roots(directory)?,
+            former_der: if_there(chain(directory, config::FORMER))?,
+        })
+    }
+
+    /// Believes these roots from now on.
+    pub(crate) fn believe(&mut self, directory: &Path, roots_der: &[u8]) -> Result<(), FileError> {
+        if self.roots_der != roots_der {
+            write_chain(directory, config::ROOTS, roots_der)?;
+            self.roots_der = roots_der.to_vec();
+            tracing::info!("the cluster's roots have changed");
+        }
+        Ok(())
+    }
+
+    /// Takes another certificate for the same key.
+    pub(crate) fn replace(
+        &mut self,
+        directory: &Path,
+        chain_der: Vec<u8>,
+    ) -> Result<(), FileError> {
+        let had = &self.own.certificate_der;
+        let [from, to, newest] = [had, &chain_der, &self.roots_der].map(|der| RootId::of(der).ok());
+        if from != to && to == newest {
+            write_chain(directory, config::FORMER, had)?;
+            self.former_der = Some(had.clone());
+        }
+        write_chain(directory, config::SERVER, &chain_der)?;
+        self.own.certificate_der = chain_der;
+        Ok(())
+    }
+
+    /// For who answers, and for who calls the other servers.
+    pub fn configs(
+        &self,
+        clock: &Clock,
+    ) -> Result<(Arc<ServerConfig>, Arc<ClientConfig>), CredentialError> {
+        let mut own = vec![self.own.clone()];
+        if let Some(former) = &self.former_der
+            && RootId::of(former)?.is_among(&self.roots_der)
+        {
+            own.push(OwnCredentials {
+                certificate_der: former.clone(),
+                key: self.own.key.clone(),
+            });
+        }
+        let clock = clock.clone();
+        Ok((
+            tls::server_config(&self.roots_der, &own, move || clock.now())?,
+            tls::caller_config(&self.roots_der, &own)?,
+        ))
+    }
+
+    /// Whether the certificate has to be renewed now.
+    pub fn is_due(&self, clock: &Clock) -> bool {
+        let der = &self.own.certificate_der;
+        let left = pki::not_after(der).map(|at| at.saturating_sub(clock.unix_ms() / 1000));
+        let renewal = i64::try_from(RENEWAL.as_secs()).unwrap_or(i64::MAX);
+        left.is_ok_and(|left| left <= renewal) || !pki::may_call(der).unwrap_or(false)
+    }
 }
 
 /// The name of the arbiter whose directory it is; none if it is a server's, or none.
 pub fn arbiter(directory: &Path) -> Option<String> {
-    let certificate = certificate(directory, config::SERVER).ok()?;
+    let certificate = chain(directory, config::SERVER).ok()?;
     match Identity::of_certificate(&certificate).ok()?.role {
         Role::Arbiter { name } => Some(name),
         _ => None,
@@ -89,9 +171,11 @@ pub enum RenewError {
 /// # Errors
 /// See [`RenewError`]; the file stays as it was.
 pub fn renew_administrator(directory: &Path, file: &Path) -> Result<Identity, RenewError> {
-    let (authority, _) = read(directory)?;
-    let former = pki::certificate_from_pem(&files::read(file, config::MAX_FILE)?)?;
-    let renewed = authority.renew_administrator(&former, SystemTime::now())?;
+    let ca = Ca::read(directory)?;
+    let former = pki::chain_from_pem(&files::read(file, config::MAX_FILE)?)?;
+    let renewed =
+        ca.issuer()
+            .renew_administrator(&former, &ca.credentials.roots_der, SystemTime::now())?;
     files::write_public(file, pki::certificate_pem(&renewed).as_bytes())?;
     Ok(Identity::of_certificate(&renewed)?)
 }
@@ -112,91 +196,4 @@ pub fn describe(own: &OwnCredentials, port: u16) -> Option<Server> {
         address,
         arbiter: false,
     })
-}
-
-/// For who answers, and for who calls the other servers.
-pub fn configs(
-    ca_der: &[u8],
-    own: &OwnCredentials,
-    clock: &Clock,
-) -> Result<(Arc<ServerConfig>, Arc<ClientConfig>), CredentialError> {
-    let caller = ClientCredentials {
-        ca_der: ca_der.to_vec(),
-        own: Some(own.clone()),
-    };
-    let clock = clock.clone();
-    Ok((
-        tls::server_config(ca_der, own, move || clock.now())?,
-        tls::client_config(&caller)?,
-    ))
-}
-
-/// Whether a certificate has to be renewed now.
-pub fn is_due(own: &OwnCredentials, clock: &Clock) -> bool {
-    let der = &own.certificate_der;
-    let left = pki::not_after(der).map(|at| at.saturating_sub(clock.unix_ms() / 1000));
-    let renewal = i64::try_from(RENEWAL.as_secs()).unwrap_or(i64::MAX);
-    left.is_ok_and(|left| left <= renewal) || !pki::may_call(der).unwrap_or(false)
-}
-
-/// The server's credentials with a certificate that is good for another while, and for calling the other servers. The
-/// former one is kept as long as it has to be: a full disk does not prevent a start.
-pub fn renewed(
-    directory: &Path,
-    authority: &Authority,
-    own: OwnCredentials,
-    clock: &Clock,
-) -> OwnCredentials {
-    if !is_due(&own, clock) {
-        return own;
-    }
-    let renew = || -> Result<Vec<u8>, Box<dyn std::error::Error>> {
-        let der = &own.certificate_der;
-        let (identity, hosts) = (Identity::of_certificate(der)?, pki::hosts(der)?);
-        let certificate = authority.issue_server(&identity, &hosts, &own.key, clock.now())?;
-        let pem = pki::certificate_pem(&certificate);
-        files::write_public(&directory.join(config::SERVER), pem.as_bytes())?;
-        Ok(certificate)
-    };
-    match renew() {
-        Ok(certificate_der) => {
-            tracing::info!("the server's certificate was renewed");
-            OwnCredentials {
-                certificate_der,
-                key: own.key,
-            }
-        }
-        Err(error) => {
-            tracing::warn!(%error, "the server's certificate could not be renewed");
-            own
-        }
-    }
-}
-
-/// Renews the certificate whenever it is time, and has new connections made with it.
-pub async fn keep(
-    directory: &Path,
-    authority: &Authority,
-    mut own: OwnCredentials,
-    clock: &Clock,
-    answering: &watch::Sender<Arc<ServerConfig>>,
-    store: &GroupStore,
-) {
-    loop {
-        let mut pause = LOOK;
-        if is_due(&own, clock) {
-            own = renewed(directory, authority, own, clock);
-            match configs(authority.certificate_der(), &own, clock) {
-                Ok((answers, calls)) => {
-                    answering.send_replace(answers);
-                    store.call_with(calls);
-                }
-                Err(error) => tracing::error!(%error, "the new certificate cannot be used"),
-            }
-            if is_due(&own, clock) {
-                pause = RETRY;
-            }
-        }
-        tokio::time::sleep(pause).await;
-    }
 }

@@ -103,6 +103,8 @@ pub async fn join(
     let Joined {
         id,
         cluster,
+        ca_der,
+        roots_der,
         ca_key,
         own,
     } = check(response, token, key)?;
@@ -118,7 +120,8 @@ pub async fn join(
     if let Some(ca_key) = &ca_key {
         write(config::CA_KEY, true, &ca_key.to_pem())?;
     }
-    write(config::CA, false, &pki::certificate_pem(&token.ca_der))?;
+    write(config::CA, false, &pki::certificate_pem(&ca_der))?;
+    write(config::ROOTS, false, &pki::certificate_pem(&roots_der))?;
     write(config::SERVER_KEY, true, &own.key.to_pem())?;
     let certificate = pki::certificate_pem(&own.certificate_der);
     write(config::SERVER, false, &certificate)?;
@@ -136,6 +139,8 @@ pub async fn join(
 struct Joined {
     id: u64,
     cluster: Cluster,
+    ca_der: Vec<u8>,
+    roots_der: Vec<u8>,
     /// None of an arbiter's.
     ca_key: Option<PrivateKey>,
     own: OwnCredentials,
@@ -149,7 +154,11 @@ fn check(
     let ca_key = Zeroizing::new(response.ca_key_pem);
     let uuid = Uuid::from_slice(&response.cluster_uuid)
         .map_err(|_| JoinError::Answer("the cluster has no UUID"))?;
-    if response.ca_der != token.ca_der {
+    let roots_der = match response.roots_der.is_empty() {
+        true => response.ca_der.clone(),
+        false => response.roots_der,
+    };
+    if !pki::overlap(&roots_der, &token.ca_der) {
         return Err(JoinError::Answer("it names another CA than the token"));
     }
     if response.anchor_der != token.anchor_der {
@@ -173,14 +182,14 @@ fn check(
         false => Some(PrivateKey::from_pem(&ca_key)?),
     };
     if let Some(ca_key) = &ca_key {
-        Authority::load(response.ca_der, ca_key.clone())?;
+        Authority::load(response.ca_der.clone(), ca_key.clone())?;
     }
     let own = OwnCredentials {
         certificate_der: response.certificate_der,
         key,
     };
     // Tells whether certificate and key belong together.
-    tls::server_config(&token.ca_der, &own, SystemTime::now)?;
+    tls::server_config(&roots_der, std::slice::from_ref(&own), SystemTime::now)?;
     let cluster = Cluster {
         name: response.cluster_name,
         uuid,
@@ -188,6 +197,8 @@ fn check(
     };
     Ok(Joined {
         id: response.id,
+        ca_der: response.ca_der,
+        roots_der,
         cluster,
         ca_key,
         own,

@@ -1,6 +1,6 @@
 //! `ssd`: the security server's process. Reads the command line, starts the server, stops it when told.
 
-use std::io::Read as _;
+use std::io::{Read as _, Write as _};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -13,8 +13,9 @@ use dsi_proto::files;
 use dsi_proto::token::{JoinToken, Joining};
 use ssd::arbiter::Arbiter;
 use ssd::backup::restore;
+use ssd::ca;
 use ssd::clock::Clock;
-use ssd::config::{Config, Overrides};
+use ssd::config::{Config, MAX_FILE, Overrides};
 use ssd::credentials;
 use ssd::join::join;
 use ssd::recover::{Alone, recover};
@@ -75,6 +76,20 @@ enum Command {
     ///
     /// The nodes find this server if it is where one of those was that they know.
     Restore(Restore),
+    /// Give this server an issuing CA of its own, under a root whose key is elsewhere
+    #[command(subcommand)]
+    Issuer(Issuer),
+}
+
+#[derive(Debug, Subcommand)]
+enum Issuer {
+    /// Make its key, and print a request for `dsictl ca sign`
+    Request,
+    /// Take the answer. A server that runs certifies by it within seconds
+    Install {
+        /// The certificate that `dsictl ca sign` has written
+        file: PathBuf,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -132,6 +147,16 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
         Some(Command::Join(join)) => run_join(&arguments.dir, join),
         Some(Command::Recover(recover)) => run_recover(&arguments.dir, recover.force),
         Some(Command::Restore(restore)) => run_restore(&arguments.dir, restore),
+        Some(Command::Issuer(Issuer::Request)) => {
+            Ok(std::io::stdout().write_all(ca::request(&arguments.dir)?.as_bytes())?)
+        }
+        Some(Command::Issuer(Issuer::Install { file })) => {
+            ca::install(&arguments.dir, &files::read(file, MAX_FILE)?)?;
+            tracing::info!(
+                "this server has its issuing CA; `dsictl ca ls` shows who has come under it"
+            );
+            Ok(())
+        }
         Some(Command::RenewAdministrator(renew)) => {
             let renewed = credentials::renew_administrator(&arguments.dir, &renew.file)?;
             tracing::info!(administrator = %renewed, file = %renew.file.display(), "the certificate was renewed");

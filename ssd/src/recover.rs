@@ -4,12 +4,12 @@
 use std::path::Path;
 
 use dsi_proto::address::ServerAddress;
-use dsi_proto::files::{self, FileError};
-use dsi_proto::pki::{self, PkiError};
 use dsi_proto::servers;
 use dsi_proto::tls::{self, ClientCredentials, ConnectError, CredentialError};
 
 use crate::config;
+use crate::credentials;
+use crate::server::StartError;
 use crate::state::servers::Server;
 use crate::store::{Stopped, StoreError};
 
@@ -17,11 +17,8 @@ use crate::store::{Stopped, StoreError};
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
     /// The CA's certificate cannot be read.
-    #[error("server's directory: {0}")]
-    File(#[from] FileError),
-    /// It is damaged.
-    #[error("the CA's certificate: {0}")]
-    Authority(#[from] PkiError),
+    #[error(transparent)]
+    Directory(#[from] StartError),
     /// It cannot be used.
     #[error(transparent)]
     Credentials(#[from] CredentialError),
@@ -72,9 +69,8 @@ pub async fn recover(directory: &Path, force: bool) -> Result<Alone, RecoverErro
     let store = Stopped::open(&directory.join(config::STORE))?;
     let mut answering = Vec::new();
     if !force {
-        let ca = files::read(&directory.join(config::CA), config::MAX_FILE)?;
         let strangers = ClientCredentials {
-            ca_der: pki::certificate_from_pem(&ca)?,
+            ca_der: credentials::roots(directory)?,
             own: None,
         };
         let others = store.others()?;

@@ -73,7 +73,8 @@ pub fn named(roles: &BTreeSet<Role>) -> String {
 }
 
 /// The role that each method of the administrators' service takes.
-const METHODS: [(&str, Role); 27] = [
+const METHODS: [(&str, Role); 30] = [
+    ("AddRoot", Role::SecurityOfficer),
     ("ApplyPolicy", Role::Policy),
     ("ApproveNode", Role::Operate),
     ("BackUp", Role::SecurityOfficer),
@@ -87,6 +88,7 @@ const METHODS: [(&str, Role); 27] = [
     ("ListAdministrators", Role::Read),
     ("ListNodes", Role::Read),
     ("ListPolicies", Role::Read),
+    ("ListRoots", Role::Read),
     ("ListServers", Role::Read),
     ("ReadAudit", Role::Read),
     ("ReadJournal", Role::Read),
@@ -94,6 +96,7 @@ const METHODS: [(&str, Role); 27] = [
     ("RemoveNode", Role::Operate),
     ("RemoveServer", Role::SecurityOfficer),
     ("RenewCertificate", Role::Read),
+    ("RetireRoot", Role::SecurityOfficer),
     ("RotateKeys", Role::Operate),
     ("SetNodeId", Role::Operate),
     ("SetPhase", Role::Operate),

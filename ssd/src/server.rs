@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use dsi_proto::files::FileError;
 use dsi_proto::peers::peers_server::PeersServer;
-use dsi_proto::pki::{Authority, Identity, PkiError};
+use dsi_proto::pki::{Identity, PkiError};
 use dsi_proto::seal::Seal;
-use dsi_proto::tls::{self, AcceptObserver, CredentialError, OwnCredentials, ServerConfig};
+use dsi_proto::tls::{self, AcceptObserver, CredentialError, ServerConfig};
 use dsi_proto::v1::admin_server::AdminServer;
 use dsi_proto::v1::enrolment_server::EnrolmentServer;
 use dsi_proto::v1::manager_server::ManagerServer;
@@ -24,6 +24,7 @@ use tonic::{Request, Status};
 use uuid::Uuid;
 
 use crate::audit::Audit;
+use crate::ca::{self, Ca};
 use crate::clock::Clock;
 use crate::config::{self, Config};
 use crate::credentials;
@@ -31,6 +32,7 @@ use crate::delivery::{Deliveries, PATIENCE};
 use crate::hub::Hub;
 use crate::leadership;
 use crate::metrics::Metrics;
+use crate::notices;
 use crate::rotation;
 use crate::services::admin::AdminService;
 use crate::services::alarms::Alarms;
@@ -66,6 +68,11 @@ pub enum StartError {
     /// Certificate, key and CA do not fit together.
     #[error("server's certificate: {0}")]
     Tls(#[from] CredentialError),
+    /// It could certify nobody.
+    #[error(
+        "this server has no issuing CA under the cluster's root: `ssd issuer request`, `dsictl ca sign` where the root's key is, and `ssd issuer install`"
+    )]
+    NoIssuer,
     /// The store cannot be opened.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -106,9 +113,8 @@ pub struct Server {
     listener: TcpListener,
     metrics_listener: Option<TcpListener>,
     directory: PathBuf,
-    own: OwnCredentials,
     credentials: watch::Sender<Arc<ServerConfig>>,
-    authority: Arc<Authority>,
+    ca: watch::Sender<Arc<Ca>>,
     cluster: Uuid,
     context: Context,
     store: Arc<GroupStore>,
@@ -124,18 +130,22 @@ impl Server {
     /// # Errors
     /// See [`StartError`]; nothing is left behind.
     pub async fn build(config: &Config, clock: Clock) -> Result<Self, StartError> {
-        let (authority, own) = credentials::read(&config.directory)?;
-        let own = credentials::renewed(&config.directory, &authority, own, &clock);
-        let (tls, to_others) = credentials::configs(authority.certificate_der(), &own, &clock)?;
+        let mut ca = Ca::read(&config.directory)?;
+        // A full disk does not prevent a start.
+        if let Err(error) = ca.renew(&config.directory, &clock) {
+            tracing::warn!(%error, "the server's certificate could not be renewed");
+        }
+        let (tls, to_others) = ca.credentials.configs(&clock)?;
+        let own = &ca.credentials.own;
         let path = config.directory.join(config::STORE);
-        let description = credentials::describe(&own, config.listen.port());
+        let description = credentials::describe(own, config.listen.port());
         let cluster = Identity::of_certificate(&own.certificate_der).map_err(|source| {
             StartError::Credential {
                 path: config.directory.join(config::SERVER),
                 source,
             }
         })?;
-        let seal = Seal::new(authority.key(), cluster.cluster);
+        let seal = Seal::new(ca.founding.key(), cluster.cluster);
         let credentials = Credentials {
             tls: to_others,
             seal: Some(Arc::new(seal)),
@@ -170,9 +180,8 @@ impl Server {
             listener,
             metrics_listener,
             directory: config.directory.clone(),
-            own,
             credentials: watch::channel(tls).0,
-            authority: Arc::new(authority),
+            ca: watch::Sender::new(Arc::new(ca)),
             cluster,
             context,
             store,
@@ -204,9 +213,8 @@ impl Server {
             listener,
             metrics_listener,
             directory,
-            own,
             credentials,
-            authority,
+            ca,
             cluster,
             context,
             store,
@@ -224,7 +232,7 @@ impl Server {
         }
         let enrolment = EnrolmentService {
             store: context.store.clone(),
-            authority: authority.clone(),
+            ca: ca.subscribe(),
             metrics: metrics.clone(),
             alarms: Alarms::new(&context),
             hub: context.hub.clone(),
@@ -235,16 +243,18 @@ impl Server {
         let admin = AdminService {
             context: context.clone(),
             metrics: metrics.clone(),
-            authority: authority.clone(),
+            ca: ca.subscribe(),
             fail_safe_ports,
             started_unix_ms: context.clock.unix_ms(),
             shutdown: shutdown.clone(),
         };
+        let (noticing, notices) = watch::channel(Vec::new());
         let manager = ManagerService {
+            notices,
             certificates: Certificates::new(
                 context.clone(),
                 metrics.clone(),
-                authority.clone(),
+                ca.subscribe(),
                 node_certificates,
             ),
             context: context.clone(),
@@ -256,7 +266,7 @@ impl Server {
         let manager = ManagerServer::new(manager).max_decoding_message_size(MAX_FROM_MANAGER);
         let manager = Answering(manager);
         let certifier = Certifier {
-            authority: authority.clone(),
+            ca: ca.subscribe(),
             clock: context.clock.clone(),
         };
         let peers = PeersServer::new(store.peers(certifier))
@@ -313,9 +323,11 @@ impl Server {
         let (shown, showing) = (context.store.clone(), metrics.clone());
         tasks.spawn(async move { showing.show_policy(&*shown).await });
         tasks.spawn(certificates::watch(context.clone(), metrics.clone()));
+        let (watched, current) = (context.store.clone(), ca.subscribe());
+        tasks.spawn(async move { notices::keep(&*watched, current, noticing).await });
         let (renewing, clock) = (store.clone(), context.clock.clone());
         tasks.spawn(async move {
-            credentials::keep(&directory, &authority, own, &clock, &credentials, &renewing).await;
+            ca::keep(&directory, &clock, &ca, &credentials, &renewing).await;
         });
         let members = store.clone();
         tasks.spawn(async move { members.keep_members().await });

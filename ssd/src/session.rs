@@ -17,6 +17,7 @@ use crate::changes::{self, Changes, Tag};
 use crate::clock::Clock;
 use crate::delivery::Deliveries;
 use crate::hub::{Hub, Report, Session};
+use crate::notices::{self, Notices};
 use crate::outgoing::Encoded;
 use crate::rotation;
 use crate::services::certificates;
@@ -176,6 +177,7 @@ pub struct Context {
 /// Takes a manager's first message; then serves it until either side ends the stream.
 pub async fn start(
     context: Context,
+    notices: Notices,
     snid: SnId,
     mut incoming: Streaming<FromManager>,
 ) -> Result<mpsc::Receiver<Result<Encoded, Status>>, Status> {
@@ -245,6 +247,7 @@ pub async fn start(
             () = receive(&context, &session, snid, &name, &mut incoming, audit, missed) => {}
             () = audited(&context, snid, &name, batches, &outgoing) => {}
             () = send(&context, snid, sent, misses, &outgoing) => {}
+            () = notices::send(notices, &outgoing) => {}
         }
         drop(session);
         tracing::info!(node = name, snid, "manager disconnected");

@@ -419,6 +419,13 @@ pub enum Command {
         /// SHA-256 of that image; none without a policy.
         image_sha256: Option<[u8; 32]>,
     },
+    /// Changes whose certificates are believed.
+    SetRoots {
+        /// [`State::roots`] when it was wished.
+        former: Vec<u8>,
+        /// The same from now on.
+        roots: Vec<u8>,
+    },
     /// Changes who is a server.
     Servers(ServersCommand),
     /// Changes who is an administrator.
@@ -714,6 +721,9 @@ pub enum Rejection {
         /// Who lags.
         names: Vec<String>,
     },
+    /// Another administrator came between.
+    #[error("the roots have changed meanwhile; see `dsictl ca ls`")]
+    RootsChanged,
     /// A node came between.
     #[error("the nodes have changed meanwhile; try again")]
     NodesChanged,
@@ -850,6 +860,8 @@ pub enum Change {
     Servers(Servers),
     /// Who is an administrator, and may become one.
     Administrators(Administrators),
+    /// Whose certificates are believed.
+    Roots(Vec<u8>),
     /// The journal has another entry.
     Journal(Line),
 }
@@ -858,9 +870,11 @@ impl Change {
     /// Whether managers may be due something because of it. All that goes with the node map comes with a new version of that.
     pub fn concerns_managers(&self) -> bool {
         match self {
-            Self::NodeMapVersion(_) | Self::PutPolicy(_) | Self::Pending(_) | Self::Signers(_) => {
-                true
-            }
+            Self::NodeMapVersion(_)
+            | Self::PutPolicy(_)
+            | Self::Pending(_)
+            | Self::Signers(_)
+            | Self::Roots(_) => true,
             Self::PutToken { .. }
             | Self::DropToken { .. }
             | Self::UseSnId { .. }
@@ -914,6 +928,7 @@ pub struct State {
     signers: Signers,
     servers: Servers,
     administrators: Administrators,
+    roots: Vec<u8>,
     journal: Head,
     node_map_version: u64,
 }
@@ -937,6 +952,7 @@ impl State {
             pending: None,
             servers: Servers::default(),
             administrators: Administrators::default(),
+            roots: Vec::new(),
             journal: Head::default(),
             node_map_version: 0,
         }
@@ -1020,6 +1036,11 @@ impl State {
     /// The administrators; none before the first one has called.
     pub fn administrators(&self) -> &Administrators {
         &self.administrators
+    }
+
+    /// The current root and the next one, DER; empty as long as the CA that the cluster was founded with has been the only one.
+    pub fn roots(&self) -> &[u8] {
+        &self.roots
     }
 
     /// The last entry of the journal.
@@ -1111,6 +1132,10 @@ impl State {
                 in_force,
                 image_sha256,
             } => self.change_signers(change, *in_force, *image_sha256),
+            Command::SetRoots { former, roots } if *former == self.roots => {
+                Ok((Outcome::Noted, vec![Change::Roots(roots.clone())]))
+            }
+            Command::SetRoots { .. } => Err(Rejection::RootsChanged),
             Command::Servers(command) => {
                 let (outcome, servers) =
                     self.servers.decide(command).map_err(Rejection::Servers)?;
@@ -1772,6 +1797,7 @@ impl State {
             Change::Signers(signers) => self.signers = signers,
             Change::Servers(servers) => self.servers = servers,
             Change::Administrators(administrators) => self.administrators = administrators,
+            Change::Roots(roots) => self.roots = roots,
             Change::Journal(line) => self.journal = line.head(),
         }
     }

@@ -20,6 +20,7 @@ use dsi_proto::v1::{self, ServerInfo};
 use redb::{Database, ReadableDatabase as _, ReadableTableMetadata as _, TableDefinition};
 use rustix::process::{Pid, Signal, kill_process};
 use ssd::bootstrap::{self, ClusterFiles, NewCluster};
+use ssd::ca;
 use ssd::join::join;
 use ssd::recover::{RecoverError, recover};
 use ssd::store::StoreError;
@@ -456,4 +457,93 @@ async fn log_of_an_arbiter_does_not_grow_for_ever() {
     })
     .await;
     cluster.until_votes(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn servers_and_arbiter_come_under_the_next_root_and_survive_a_loss() {
+    let (mut cluster, mut a) = Cluster::start().await;
+    let mut b = cluster.add("b", false).await;
+    let arbiter = cluster.add("w", true).await;
+    cluster.until_votes(3).await;
+    let root = Authority::create_root(SystemTime::now()).unwrap();
+    let root_der = root.certificate_der();
+    let install = async |server: &Member| {
+        let request = ca::request(&server.directory).unwrap();
+        let issuer = root.issue_issuer(request.as_bytes(), SystemTime::now());
+        let pem = pki::certificate_pem(&issuer.unwrap());
+        until("it knows the root", async || {
+            ca::install(&server.directory, pem.as_bytes()).ok()
+        })
+        .await;
+    };
+    let moved = async |cluster: &Cluster, count: usize| {
+        until("servers have moved", async || {
+            let mut admin = AdminClient::new(cluster.leader().await?);
+            let roots = admin
+                .list_roots(v1::ListRootsRequest {})
+                .await
+                .ok()?
+                .into_inner()
+                .roots;
+            (roots[1].servers.len() == count).then(|| roots[0].id.clone())
+        })
+        .await
+    };
+    // What was done without an answer is refused the next time.
+    let or_done = |answer: Result<(), tonic::Status>, code| match answer {
+        Err(status) if status.code() == code => Ok(()),
+        answer => answer,
+    };
+
+    // This one hears of the root only from those who have moved to it.
+    b.kill();
+    cluster
+        .administer("the root is added", async |mut admin| {
+            let request = v1::AddRootRequest {
+                root_der: root_der.to_vec(),
+            };
+            or_done(admin.add_root(request).await.map(drop), Code::AlreadyExists)
+        })
+        .await;
+    install(&a).await;
+    moved(&cluster, 2).await;
+    b.start();
+    install(&b).await;
+    let former = moved(&cluster, 3).await;
+    let profile = &cluster.files.profile_directory;
+    ssd::credentials::renew_administrator(&a.directory, &profile.join("admin.pem")).unwrap();
+    Profile::keep_roots(profile, root_der).unwrap();
+    cluster.profile = Profile::load(profile).unwrap();
+    cluster
+        .administer("the former root is retired", async |mut admin| {
+            let request = v1::RetireRootRequest {
+                id: former.clone(),
+                force: false,
+            };
+            or_done(admin.retire_root(request).await.map(drop), Code::NotFound)
+        })
+        .await;
+    for member in [&a, &b, &arbiter] {
+        until("it believes the new root alone", async || {
+            let own = ssd::credentials::Credentials::read(&member.directory).unwrap();
+            (own.roots_der == root_der).then_some(())
+        })
+        .await;
+    }
+    cluster.until_votes(3).await;
+    a.kill();
+    cluster.admit("amsterdam").await;
+
+    let mut c = cluster.add("c", false).await;
+    assert!(
+        !c.process.take().unwrap().wait().unwrap().success(),
+        "it has no issuing CA"
+    );
+    install(&c).await;
+    c.start();
+    until("the new server has everything", async || {
+        let mut servers = cluster.servers().await.into_iter();
+        servers.find(|one| one.name == "c" && !one.empty && one.behind == 0)
+    })
+    .await;
 }

@@ -2,13 +2,17 @@
 //! What programs that are not ours make of the cluster's certificates, its TLS and its protocol.
 
 use std::{
+    fs,
     path::Path,
     process::{Command, Output, Stdio},
 };
 
 use serde_json::Value;
 
-use crate::server::{Temper, World};
+use crate::{
+    common::dsictl,
+    server::{Temper, World},
+};
 
 fn run(program: &str, directory: &Path, arguments: &[&str]) -> Output {
     let mut command = Command::new(program);
@@ -36,6 +40,60 @@ fn openssl_accepts_the_chains_that_it_should_and_no_other() {
     assert!(!accepts("ca.pem", "sslserver", "admin.pem"));
     assert!(!accepts(&foreign, "sslclient", "admin.pem"));
     assert!(!accepts(&foreign, "sslserver", &server));
+}
+
+#[test]
+fn openssl_follows_the_chains_to_an_offline_root_and_not_to_the_retired_one() {
+    let world = World::start();
+    let (server, profile) = (&world.cluster.data, &world.cluster.profile);
+    let [root, root_pem, csr, issuer] = ["root", "root/root.pem", "a.csr", "a.pem"]
+        .map(|name| profile.join(name).display().to_string());
+    dsictl(&["ca", "create", &root]).ends(0);
+    dsictl(&["ca", "create", &root]).ends(1);
+    fs::write(&csr, ssd::ca::request(server).unwrap()).unwrap();
+    dsictl(&["ca", "sign", &csr, "--root", &root, "--out", &issuer]).ends(0);
+    world.dsictl(&["ca", "add", &issuer]).ends(1);
+    world.dsictl(&["ca", "add", &root_pem]).ends(0);
+    ssd::ca::install(server, &fs::read(&issuer).unwrap()).unwrap();
+    let listed = world
+        .poll(&["--json", "ca", "ls"], |run| {
+            run.json()["roots"][1]["servers"][0].is_string()
+        })
+        .json();
+    let address = format!("127.0.0.1:{}", world.port());
+    let openssl = |arguments: &[&str]| run("openssl", profile, arguments).status.success();
+    let connects = |ca| {
+        openssl(&[
+            "s_client",
+            "-connect",
+            &address,
+            "-verify_return_error",
+            "-CAfile",
+            ca,
+        ])
+    };
+    let former = server.join("ca.pem").display().to_string();
+    assert!(connects(&former));
+    world
+        .dsictl(&["ca", "retire", listed["roots"][0]["id"].as_str().unwrap()])
+        .ends(0);
+    assert!(connects(&root_pem) && !connects(&former));
+    let accepts = |ca| {
+        openssl(&[
+            "verify",
+            "-x509_strict",
+            "-CAfile",
+            ca,
+            "-untrusted",
+            "admin.pem",
+            "admin.pem",
+        ])
+    };
+    assert!(accepts(&root_pem) && !accepts(&former));
+    assert_eq!(
+        fs::read(profile.join("ca.pem")).unwrap(),
+        fs::read(&root_pem).unwrap()
+    );
 }
 
 #[test]

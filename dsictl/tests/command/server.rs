@@ -140,7 +140,7 @@ impl World {
     }
 
     /// Runs `dsictl` until it says what is awaited.
-    fn poll(&self, arguments: &[&str], awaited: impl Fn(&Run) -> bool) -> Run {
+    pub fn poll(&self, arguments: &[&str], awaited: impl Fn(&Run) -> bool) -> Run {
         let deadline = Instant::now() + PATIENCE;
         loop {
             let run = self.dsictl(arguments);
@@ -339,7 +339,12 @@ impl Temper {
     fn takes(self, order: to_manager::Body, state: &mut v1::State) -> bool {
         match (self, order) {
             (Self::Silent, _)
-            | (_, to_manager::Body::AuditTaken(_) | to_manager::Body::Lease(_)) => return false,
+            | (
+                _,
+                to_manager::Body::AuditTaken(_)
+                | to_manager::Body::Lease(_)
+                | to_manager::Body::Roots(_),
+            ) => return false,
             (Self::Willing, to_manager::Body::Policy(policy)) => {
                 state.policy_version = policy.version;
                 state.mode = "enforcing".to_owned();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsi_engine::Phase;
-use dsi_proto::pki::{self, Authority};
+use dsi_proto::pki::{self};
 use dsi_proto::policy::MAX_CONFIRM;
 use dsi_proto::tls;
 use dsi_proto::token::TokenSecret;
@@ -24,6 +24,7 @@ use super::gate::Acting;
 use super::{demands, journal, status_of, status_of_refusal, status_of_rejection};
 use crate::audit::HistoryError;
 use crate::backup;
+use crate::ca;
 use crate::clock::Clock;
 use crate::hub::Progress;
 use crate::journal::hex;
@@ -68,8 +69,8 @@ pub struct AdminService {
     pub context: Context,
     /// Counters.
     pub metrics: Arc<Metrics>,
-    /// The CA's certificate, for join tokens.
-    pub authority: Arc<Authority>,
+    /// Who certifies.
+    pub ca: ca::Current,
     /// TCP ports that no policy may cut off.
     pub fail_safe_ports: Vec<u16>,
     /// When the server started.
@@ -733,7 +734,7 @@ impl Admin for AdminService {
                     token: secret.to_text().to_string(),
                     snid,
                     expires_unix_ms,
-                    ca_der: self.authority.certificate_der().to_vec(),
+                    ca_der: self.ca.borrow().credentials.roots_der.clone(),
                     takes_demands: true,
                 }))
             }
@@ -754,6 +755,34 @@ impl Admin for AdminService {
         Ok(Response::new(v1::RenewCertificateResponse {
             certificate_der,
         }))
+    }
+
+    async fn list_roots(
+        &self,
+        _: Request<v1::ListRootsRequest>,
+    ) -> Result<Response<v1::ListRootsResponse>, Status> {
+        let roots = self.root_list().await?;
+        Ok(Response::new(v1::ListRootsResponse { roots }))
+    }
+
+    async fn add_root(
+        &self,
+        request: Request<v1::AddRootRequest>,
+    ) -> Result<Response<v1::AddRootResponse>, Status> {
+        let (_, act) = Acting::of(&request)?;
+        self.add_next_root(act, &request.get_ref().root_der).await?;
+        Ok(Response::new(v1::AddRootResponse {}))
+    }
+
+    async fn retire_root(
+        &self,
+        request: Request<v1::RetireRootRequest>,
+    ) -> Result<Response<v1::RetireRootResponse>, Status> {
+        let (_, act) = Acting::of(&request)?;
+        let cluster = self.context.store.state().cluster().uuid;
+        let (_, caller) = tls::require_administrator(&request, cluster)?;
+        self.retire(act, request.into_inner(), &caller).await?;
+        Ok(Response::new(v1::RetireRootResponse {}))
     }
 
     async fn create_server_token(
@@ -848,7 +877,7 @@ impl Admin for AdminService {
         noted.await.map_err(|error| status_of(&error))?;
         tracing::warn!(administrator, "a backup is made, with the CA's key");
         let Context { store, clock, .. } = &self.context;
-        let made = backup::make(&self.authority, &**store, clock);
+        let made = backup::make(&self.ca.borrow().founding, &**store, clock);
         Ok(Response::new(Box::pin(ReceiverStream::new(made))))
     }
 

@@ -68,7 +68,7 @@ impl EnrolmentService {
             cluster: cluster.uuid,
             role: pki::Role::Administrator { name: name.clone() },
         };
-        let issued = self.authority.issue_client_by_request(
+        let issued = self.ca.borrow().issuer().issue_client_by_request(
             &identity,
             &name,
             &csr_der,
@@ -132,7 +132,7 @@ impl AdminService {
         Ok(v1::CreateAdministratorTokenResponse {
             token: secret.to_text().to_string(),
             expires_unix_ms,
-            ca_der: self.authority.certificate_der().to_vec(),
+            ca_der: self.ca.borrow().credentials.roots_der.clone(),
         })
     }
 
@@ -191,7 +191,10 @@ impl AdminService {
         former: &[u8],
     ) -> Result<Vec<u8>, Status> {
         let now = self.context.clock.now();
-        let renewed = self.authority.renew_administrator(former, now);
+        let ca = self.ca.borrow().clone();
+        let renewed = ca
+            .issuer()
+            .renew_administrator(former, &ca.credentials.roots_der, now);
         let renewed = renewed.map_err(|error| Status::internal(error.to_string()))?;
         let command = act.command(Command::Nothing);
         let noted = self.context.store.propose(command, None).await;

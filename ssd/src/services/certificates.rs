@@ -7,12 +7,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use dsi_proto::pki::{self, Authority, Identity, PkiError, Role};
+use dsi_proto::pki::{self, Identity, PkiError, Role};
 use parking_lot::Mutex;
 use tonic::Status;
 
 use super::alarms::Alarms;
 use super::{status_of, status_of_rejection};
+use crate::ca;
 use crate::clock::Clock;
 use crate::journal::{Act, hex};
 use crate::metrics::{Cause, Metrics};
@@ -57,7 +58,7 @@ pub struct CallingNode {
 pub struct Certificates {
     context: Context,
     metrics: Arc<Metrics>,
-    authority: Arc<Authority>,
+    ca: ca::Current,
     valid_for: Duration,
     alarms: Alarms,
     lately: Mutex<HashMap<SnId, Lately>>,
@@ -73,18 +74,18 @@ struct Lately {
 }
 
 impl Certificates {
-    /// Made by `authority`, and good for so long.
+    /// Made by `ca`, and good for so long.
     pub fn new(
         context: Context,
         metrics: Arc<Metrics>,
-        authority: Arc<Authority>,
+        ca: ca::Current,
         valid_for: Duration,
     ) -> Self {
         Self {
             alarms: Alarms::new(&context),
             context,
             metrics,
-            authority,
+            ca,
             valid_for,
             lately: Mutex::default(),
         }
@@ -162,7 +163,7 @@ impl Certificates {
             cluster,
             role: Role::Manager { snid },
         };
-        let issued = self.authority.issue_client_by_request(
+        let issued = self.ca.borrow().issuer().issue_client_by_request(
             &identity,
             &name,
             request_der,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsi_proto::attestation::Challenge;
-use dsi_proto::pki::{self, Authority, Identity, PkiError, Role};
+use dsi_proto::pki::{self, Identity, PkiError, Role};
 use dsi_proto::token::TokenSecret;
 use dsi_proto::v1::enrolment_server::Enrolment;
 use dsi_proto::v1::{
@@ -21,6 +21,7 @@ use zeroize::Zeroizing;
 
 use super::alarms::Alarms;
 use super::{certificates, demands, gate, status_of, status_of_rejection};
+use crate::ca;
 use crate::clock::Clock;
 use crate::hub::Hub;
 use crate::journal::hex;
@@ -38,7 +39,7 @@ pub struct EnrolmentService {
     /// The state.
     pub store: Arc<dyn Store>,
     /// Who certifies.
-    pub authority: Arc<Authority>,
+    pub ca: ca::Current,
     /// Counters.
     pub metrics: Arc<Metrics>,
     /// Where it is told that a token may have been copied.
@@ -160,7 +161,7 @@ impl EnrolmentService {
         let made = certificates::moment(&self.clock, former);
         let made = made.map_err(|status| Refused(status, "other"))?;
         let issue = |made| {
-            let issued = self.authority.issue_client_by_request(
+            let issued = self.ca.borrow().issuer().issue_client_by_request(
                 &identity,
                 &name,
                 &request.csr_der,
@@ -227,7 +228,7 @@ impl EnrolmentService {
             addresses: addresses.iter().map(ToString::to_string).collect(),
             snid,
             certificate_der,
-            ca_der: self.authority.certificate_der().to_vec(),
+            ca_der: self.ca.borrow().credentials.roots_der.clone(),
             anchor_der: cluster.anchor_der,
             cluster_uuid: cluster.uuid.as_bytes().to_vec(),
             waits: false,
@@ -310,6 +311,14 @@ impl Enrolment for EnrolmentService {
         _: Request<FindLeaderRequest>,
     ) -> Result<Response<FindLeaderResponse>, Status> {
         Ok(Response::new(self.leader().await))
+    }
+
+    async fn get_roots(
+        &self,
+        _: Request<v1::GetRootsRequest>,
+    ) -> Result<Response<v1::Roots>, Status> {
+        leadership::require(&self.store.standing())?;
+        Ok(Response::new(self.ca.borrow().roots()))
     }
 
     async fn join_server(

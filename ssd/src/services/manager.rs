@@ -17,6 +17,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::admin::extension;
 use super::certificates::{CallingNode, Certificates};
+use crate::notices::Notices;
 use crate::outgoing::Outgoing;
 use crate::session::{self, Context};
 
@@ -24,6 +25,8 @@ use crate::session::{self, Context};
 pub struct ManagerService {
     /// What sessions need.
     pub context: Context,
+    /// What all are told alike.
+    pub notices: Notices,
     /// Who may come.
     pub certificates: Certificates,
 }
@@ -43,7 +46,13 @@ impl Manager for ManagerService {
         let caller: CallingNode = extension(&request)?;
         self.certificates.admit(&caller).await?;
         let incoming = request.into_inner();
-        let outgoing = session::start(self.context.clone(), caller.snid, incoming).await?;
+        let outgoing = session::start(
+            self.context.clone(),
+            self.notices.clone(),
+            caller.snid,
+            incoming,
+        )
+        .await?;
         let mut response = Response::new(tokio_stream::empty());
         let encoded = Encoded(Arc::new(Mutex::new(Some(outgoing.into()))));
         response.extensions_mut().insert(encoded);

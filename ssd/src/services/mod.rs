@@ -19,6 +19,7 @@ pub mod gate;
 mod journal;
 pub mod manager;
 mod quarantine;
+mod roots;
 mod servers;
 
 /// Longest message of a node that joins.
@@ -57,9 +58,10 @@ fn status_of_rejection(rejection: &Rejection) -> Status {
         Rejection::NoSuchName { .. }
         | Rejection::NoSuchNode { .. }
         | Rejection::NobodyWaits { .. } => Status::not_found(message),
-        Rejection::SnIdMoved { .. } | Rejection::NodesChanged | Rejection::Overtaken => {
-            Status::aborted(message)
-        }
+        Rejection::SnIdMoved { .. }
+        | Rejection::NodesChanged
+        | Rejection::RootsChanged
+        | Rejection::Overtaken => Status::aborted(message),
         Rejection::Signers(fault) => match **fault {
             SignersFault::NotAuthorised(_) | SignersFault::NotProven(_) => {
                 Status::permission_denied(message)

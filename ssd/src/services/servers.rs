@@ -84,7 +84,9 @@ impl EnrolmentService {
         let hosts = [address.host().to_owned()];
         let now = self.clock.now();
         let issued = self
-            .authority
+            .ca
+            .borrow()
+            .issuer()
             .issue_server_by_request(&identity, &hosts, &csr_der, now);
         let certificate_der = issued.map_err(|error| match error {
             PkiError::Request(_) | PkiError::RequestKey => invalid(error),
@@ -107,11 +109,13 @@ impl EnrolmentService {
             return Err(Status::internal("the store has done something else"));
         };
         tracing::info!(server = name, id, arbiter, "server joined");
-        let ca_key = (!arbiter).then(|| self.authority.key().to_pem());
+        let ca = self.ca.borrow().clone();
+        let ca_key = (!arbiter).then(|| ca.founding.key().to_pem());
         Ok(JoinServerResponse {
             id,
             certificate_der,
-            ca_der: self.authority.certificate_der().to_vec(),
+            ca_der: ca.founding.certificate_der().to_vec(),
+            roots_der: ca.credentials.roots_der.clone(),
             ca_key_pem: ca_key.map_or_else(Vec::new, |pem| pem.as_bytes().to_vec()),
             anchor_der: cluster.anchor_der,
             cluster_uuid: cluster.uuid.as_bytes().to_vec(),
@@ -158,7 +162,7 @@ impl AdminService {
         Ok(v1::CreateServerTokenResponse {
             token: secret.to_text().to_string(),
             expires_unix_ms,
-            ca_der: self.authority.certificate_der().to_vec(),
+            ca_der: self.ca.borrow().credentials.roots_der.clone(),
             arbiter: request.arbiter,
         })
     }

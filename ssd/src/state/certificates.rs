@@ -7,7 +7,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use dsi_proto::pki::{self, Life, PkiError};
+use dsi_proto::pki::{self, Life, PkiError, RootId};
 use serde::{Deserialize, Serialize};
 
 use super::{Change, Node, Outcome, Rejection, SnId, State};
@@ -21,6 +21,9 @@ pub struct Certificate {
     pub made: i64,
     /// When it ends, in seconds since 1970.
     pub ends: i64,
+    /// The root of its issuing CA; none if it is of the CA that the cluster was founded with.
+    #[serde(default)]
+    pub root: Option<RootId>,
 }
 
 impl Certificate {
@@ -28,7 +31,13 @@ impl Certificate {
     pub fn of(der: &[u8]) -> Result<Self, PkiError> {
         let Life { made, ends, .. } = Life::of_certificate(der)?;
         let key = pki::key_sha256(der)?;
-        Ok(Self { key, made, ends })
+        let root = (pki::split(der)?.len() > 1).then_some(RootId::of(der)?);
+        Ok(Self {
+            key,
+            made,
+            ends,
+            root,
+        })
     }
 
     /// By when it should have been renewed: a quarter of its life is left then. In seconds since 1970.
@@ -146,6 +155,7 @@ mod tests {
 
     fn made(at: i64, key: u8) -> Certificate {
         Certificate {
+            root: None,
             key: [key; 32],
             made: at,
             ends: at + 100,

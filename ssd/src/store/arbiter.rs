@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use super::disk::{Beginning, Disk};
 use super::group::{self, GroupStore};
-use super::peers::{CallError, Credentials, Network, PeersService};
+use super::peers::{CallError, Credentials, Network, Peer, PeersService};
 use super::raft::Storage;
 use super::wire::{Member, Types, Vote};
 use super::{Standing, Store as _, StoreError};
@@ -100,31 +100,13 @@ impl ArbiterStore {
         self.network.renew(credentials);
     }
 
-    /// Whether a server has told it who they are.
-    pub fn knows_servers(&self) -> bool {
+    /// The server that leads, as far as this arbiter knows.
+    pub fn leader(&self) -> Option<Peer> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
-        metrics.membership_config.nodes().next().is_some()
-    }
-
-    /// Has one of the servers renew this arbiter's certificate.
-    ///
-    /// # Errors
-    /// None of them does; why the last one that was asked does not.
-    pub async fn certify(&self, csr_der: &[u8]) -> Result<Vec<u8>, CallError> {
-        let membership = self.raft.metrics().borrow().membership_config.clone();
-        let mut failure = CallError::NoAddress;
-        for (id, member) in membership.nodes() {
-            if *id == self.disk.own() {
-                continue;
-            }
-            let peer = self.network.peer(*id, member.clone());
-            match peer.certify(csr_der.to_vec()).await {
-                Ok(certificate) => return Ok(certificate),
-                Err(error) => failure = error,
-            }
-        }
-        Err(failure)
+        let id = metrics.current_leader.filter(|id| *id != self.disk.own())?;
+        let member = metrics.membership_config.membership().get_node(&id)?;
+        Some(self.network.peer(id, member.clone()))
     }
 
     /// Returns when the store has failed, for a reason that was logged.

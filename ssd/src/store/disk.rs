@@ -24,8 +24,8 @@ use tokio::sync::watch;
 use super::image::{Image, ImageError, Received};
 use super::kept::Sealed;
 use super::records::{
-    ADMINISTRATORS, CLUSTER, Damage, KEY_EPOCHS, NODE_MAP_VERSION, PENDING, Records, SERVERS,
-    SIGNERS, record,
+    ADMINISTRATORS, CLUSTER, Damage, KEY_EPOCHS, NODE_MAP_VERSION, PENDING, ROOTS, Records,
+    SERVERS, SIGNERS, record,
 };
 use super::wire::{
     self, Answer, Entry, LogId, Membership, PIECE, Proposal, StateMeta, StoredMembership, Vote,
@@ -960,6 +960,7 @@ fn persist(
         }
         Change::Pending(pending) => meta(PENDING, json(pending))?,
         Change::Signers(signers) => meta(SIGNERS, json(&signers.after(0)))?,
+        Change::Roots(roots) => meta(ROOTS, json(roots))?,
         Change::Servers(servers) => meta(SERVERS, json(servers))?,
         Change::Administrators(administrators) => meta(ADMINISTRATORS, json(administrators))?,
         Change::Journal(Line { number, text }) => {

@@ -13,9 +13,11 @@ use dsi_proto::peers::{
     self, AppendRequest, AppendResponse, CertifyRequest, CertifyResponse, ElectRequest,
     ElectResponse, InstallPart, InstallResponse, append_response,
 };
-use dsi_proto::pki::{Authority, Identity, Role};
+use dsi_proto::pki::{Identity, Role};
 use dsi_proto::seal::Seal;
 use dsi_proto::tls;
+use dsi_proto::v1::enrolment_client::EnrolmentClient;
+use dsi_proto::v1::{GetRootsRequest, Roots};
 use openraft::error::{
     Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
 };
@@ -35,6 +37,7 @@ use super::incoming::{self, Incoming, StateError};
 use super::raft::Storage;
 use super::wire::{self, Member, Types, Vote, WireError};
 use super::{arbiter, sealed};
+use crate::ca;
 use crate::clock::Clock;
 use crate::state::servers::{Server, ServerId};
 
@@ -214,11 +217,14 @@ impl From<CallError> for RPCError<ServerId, Member, RaftError<ServerId>> {
 }
 
 impl Peer {
-    fn client(&self) -> Result<PeersClient<Channel>, CallError> {
+    fn channel(&self) -> Result<Channel, CallError> {
         let server = self.member.as_ref().ok_or(CallError::NoAddress)?;
         let channel = self.network.channel(self.id, server);
-        let client = PeersClient::new(channel.map_err(CallError::Address)?);
-        Ok(client
+        channel.map_err(CallError::Address)
+    }
+
+    fn client(&self) -> Result<PeersClient<Channel>, CallError> {
+        Ok(PeersClient::new(self.channel()?)
             .max_decoding_message_size(MAX_MESSAGE)
             .max_encoding_message_size(MAX_MESSAGE))
     }
@@ -278,6 +284,13 @@ impl Peer {
             answer.last.map(wire::log_id),
             answer.granted,
         ))
+    }
+
+    /// Asks it for the cluster's roots, which an arbiter cannot read in the log.
+    pub async fn roots(&self) -> Result<Roots, CallError> {
+        let mut client = EnrolmentClient::new(self.channel()?);
+        let answer = tokio::time::timeout(SILENCE, client.get_roots(GetRootsRequest {})).await;
+        Ok(answer.map_err(|_| CallError::Silent)??.into_inner())
     }
 
     /// Has it renew this arbiter's certificate.
@@ -403,7 +416,7 @@ pub struct PeersService {
 /// What an arbiter's certificate is renewed with.
 pub struct Certifier {
     /// Who certifies.
-    pub authority: Arc<Authority>,
+    pub ca: ca::Current,
     /// The time.
     pub clock: Clock,
 }
@@ -629,8 +642,10 @@ impl Peers for PeersService {
         };
         let now = certifier.clock.now();
         let csr = &request.get_ref().csr_der;
-        let authority = &certifier.authority;
-        let certified = authority.issue_server_by_request(&identity, &[], csr, now);
+        let ca = certifier.ca.borrow().clone();
+        let certified = ca
+            .issuer()
+            .issue_server_by_request(&identity, &[], csr, now);
         let certificate_der =
             certified.map_err(|error| Status::invalid_argument(error.to_string()))?;
         tracing::info!(

@@ -24,6 +24,8 @@ pub const PENDING: &str = "pending-policy";
 pub const SIGNERS: &str = "signers";
 /// Absent before the first administrator has called.
 pub const ADMINISTRATORS: &str = "administrators";
+/// Absent before the first change of the roots.
+pub const ROOTS: &str = "roots";
 /// Absent in a server that has joined and heard nothing yet.
 pub const SERVERS: &str = "servers";
 
@@ -87,6 +89,7 @@ impl Records {
             Change::NodeMapVersion(self.meta(NODE_MAP_VERSION)?),
             Change::KeyEpochs(epochs.unwrap_or_default()),
             Change::Pending(pending.flatten()),
+            Change::Roots(self.meta_if_there(ROOTS)?.unwrap_or_default()),
             Change::Signers(signers),
             Change::Servers(servers.unwrap_or_default()),
         ];

@@ -1,0 +1,189 @@
+//! A cluster moves to another root, and no node is lost on the way.
+
+#![allow(dead_code, reason = "the common module serves other tests, too")]
+
+mod common;
+
+use std::time::SystemTime;
+
+use common::{Cluster, Node, assert_refused, collect, until};
+use dsi_proto::pki::{self, Authority, RootId};
+use dsi_proto::profile::Profile;
+use dsi_proto::{files, v1};
+use smd::persist::Directory;
+use smd::renewal::take_up;
+use ssd::ca::{self, Ca, InstallError};
+use ssd::server::StartError;
+use tonic::{Code, Status};
+
+fn install(cluster: &Cluster, root: &Authority) -> Result<(), InstallError> {
+    let directory = &cluster.files.server_directory;
+    let issuer = root.issue_issuer(ca::request(directory)?.as_bytes(), SystemTime::now())?;
+    ca::install(directory, pki::certificate_pem(&issuer).as_bytes())
+}
+
+/// Brings server and administrator under a new root.
+async fn next_root(cluster: &Cluster) -> Authority {
+    let root = Authority::create_root(SystemTime::now()).unwrap();
+    assert!(matches!(
+        install(cluster, &root),
+        Err(InstallError::OtherRoot(_))
+    ));
+    let (mut admin, root_der) = (cluster.admin().await, root.certificate_der().to_vec());
+    admin
+        .add_root(v1::AddRootRequest { root_der })
+        .await
+        .unwrap();
+    assert_refused(
+        retire(cluster, true).await,
+        Code::FailedPrecondition,
+        "the server that leads",
+    );
+    install(cluster, &root).unwrap();
+    let renewed = until("the server certifies by it", async || {
+        list(cluster).await[1].servers.first()?;
+        let answer = admin
+            .renew_certificate(v1::RenewCertificateRequest {})
+            .await;
+        let chain = answer.unwrap().into_inner().certificate_der;
+        RootId::of(&chain)
+            .unwrap()
+            .is_among(root.certificate_der())
+            .then_some(chain)
+    })
+    .await;
+    assert_refused(
+        retire(cluster, true).await,
+        Code::FailedPrecondition,
+        "your own certificate",
+    );
+    Profile::keep_roots(&cluster.files.profile_directory, root.certificate_der()).unwrap();
+    Profile::keep_certificate(&cluster.files.profile_directory, &renewed).unwrap();
+    root
+}
+
+async fn list(cluster: &Cluster) -> Vec<v1::Root> {
+    let answer = cluster
+        .admin()
+        .await
+        .list_roots(v1::ListRootsRequest {})
+        .await;
+    answer.unwrap().into_inner().roots
+}
+
+async fn retire(cluster: &Cluster, force: bool) -> Result<(), Status> {
+    let id = list(cluster).await.remove(0).id;
+    cluster
+        .admin()
+        .await
+        .retire_root(v1::RetireRootRequest { id, force })
+        .await
+        .map(drop)
+}
+
+async fn until_moved(cluster: &Cluster, nodes: &[&str]) {
+    until("nodes have moved", async || {
+        (list(cluster).await[1].nodes == nodes).then_some(())
+    })
+    .await;
+}
+
+async fn until_believes_only(node: &Node, root: &Authority) {
+    until("the node believes the new root alone", async || {
+        let credentials = Directory::new(&node.directory).credentials().unwrap();
+        (credentials.ca_der == root.certificate_der()).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_come_under_the_next_root_also_those_that_were_away() {
+    let mut cluster = Cluster::start().await;
+    let munster = cluster.node("munster", "192.0.2.1").await;
+    let mut colby = cluster.node("colby", "192.0.2.2").await;
+    // From the CA that the cluster was founded with, and from one root to another.
+    for version in [1, 2] {
+        colby.stop().await;
+        let root = next_root(&cluster).await;
+        until_moved(&cluster, &["munster"]).await;
+        assert_refused(
+            retire(&cluster, false).await,
+            Code::FailedPrecondition,
+            "colby",
+        );
+        cluster.stop_server().await;
+        cluster.start_server().await;
+        colby.start().await;
+        until_moved(&cluster, &["munster", "colby"]).await;
+        retire(&cluster, false).await.unwrap();
+        until_believes_only(&munster, &root).await;
+        until_believes_only(&colby, &root).await;
+        assert_eq!(
+            cluster
+                .apply(cluster.policy(version))
+                .await
+                .unwrap()
+                .enforcing,
+            2
+        );
+    }
+    cluster.node("cork", "192.0.2.3").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn certificate_under_a_retired_root_opens_nothing_and_its_node_is_let_in_again() {
+    let cluster = Cluster::start().await;
+    let mut node = cluster.node("munster", "192.0.2.1").await;
+    node.stop().await;
+    let root = next_root(&cluster).await;
+    let mut left = Directory::new(&node.directory).credentials().unwrap();
+    left.ca_der = root.certificate_der().to_vec();
+    let servers = cluster.profile().cluster.servers;
+    take_up(&servers, &left).await.unwrap();
+    retire(&cluster, true).await.unwrap();
+    take_up(&servers, &left).await.unwrap_err();
+
+    let token = cluster.make_token("munster", true).await;
+    cluster.join(&token, "munster", "192.0.2.1").await.unwrap();
+    take_up(
+        &servers,
+        &Directory::new(&node.directory).credentials().unwrap(),
+    )
+    .await
+    .unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backup_makes_no_server_without_the_offline_root() {
+    let mut cluster = Cluster::start().await;
+    let _node = cluster.node("munster", "192.0.2.1").await;
+    let root = next_root(&cluster).await;
+    until_moved(&cluster, &["munster"]).await;
+    retire(&cluster, false).await.unwrap();
+    let parts = cluster.admin().await.back_up(v1::BackUpRequest {}).await;
+    let parts = collect(&mut parts.unwrap().into_inner()).await.unwrap();
+    let bytes: Vec<u8> = parts.into_iter().flat_map(|part| part.bytes).collect();
+    let backup = cluster.directory.path().join("backup");
+    files::write_private(&backup, &bytes).unwrap();
+
+    cluster.stop_server().await;
+    let directory = cluster.files.server_directory.clone();
+    let lost = root.issue_issuer(
+        ca::request(&directory).unwrap().as_bytes(),
+        SystemTime::now(),
+    );
+    std::fs::remove_dir_all(&directory).unwrap();
+    let address = &cluster.profile().cluster.servers[0];
+    ssd::backup::restore(&directory, &backup, address, false)
+        .await
+        .unwrap();
+    ca::request(&directory).unwrap();
+    let of_another_key = ca::install(&directory, pki::certificate_pem(&lost.unwrap()).as_bytes());
+    assert!(matches!(of_another_key, Err(InstallError::Unusable(_))));
+    assert!(matches!(Ca::read(&directory), Err(StartError::NoIssuer)));
+    install(&cluster, &root).unwrap();
+    cluster.start_server().await;
+    cluster
+        .until_node("munster", "it is back", |node| node.connected)
+        .await;
+}
