@@ -17,6 +17,7 @@ mod nodes;
 pub mod pki;
 pub mod policy;
 pub mod profile;
+pub mod revocation;
 pub mod seal;
 pub mod servers;
 pub mod signature;

@@ -19,6 +19,9 @@ const MAX_FILE: u64 = 64 << 10;
 /// Where metrics are shown unless configured otherwise.
 const DEFAULT_METRICS: ([u8; 4], u16) = ([127, 0, 0, 1], 7432);
 
+/// Where managers ask each other for revocations unless configured otherwise.
+const DEFAULT_REVOCATION_PORT: u16 = 7433;
+
 /// A configuration that cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
@@ -47,6 +50,7 @@ pub enum ConfigError {
 struct File {
     metrics: Option<MetricsSetting>,
     servers: Option<Vec<ServerAddress>>,
+    revocation_port: Option<u16>,
 }
 
 /// `metrics = "address:port"` or `metrics = false`.
@@ -66,6 +70,8 @@ pub struct Config {
     pub metrics: Option<SocketAddr>,
     /// Servers, instead of those that the node joined with.
     pub servers: Option<Vec<ServerAddress>>,
+    /// The TCP port on which managers ask each other for revocations; 0: this one neither asks nor answers.
+    pub revocation_port: u16,
 }
 
 impl Config {
@@ -100,6 +106,7 @@ impl Config {
             directory: directory.to_owned(),
             metrics: metrics.or(configured),
             servers: settings.servers,
+            revocation_port: settings.revocation_port.unwrap_or(DEFAULT_REVOCATION_PORT),
         })
     }
 }

@@ -9,12 +9,14 @@ use std::time::SystemTime;
 use dsi_daemon::boot;
 use dsi_proto::address::ServerAddress;
 use dsi_proto::files::FileError;
-use dsi_proto::v1::{Roots, ToManager, to_manager::Body};
+use dsi_proto::v1::{Revocations, Roots, ToManager, to_manager::Body};
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::audit::Listener;
 use crate::config::Config;
+use crate::gossip::{Gossip, Known};
 use crate::kernel::KernelAccess;
 use crate::link::{Heard, Link};
 use crate::machine::{Action, Event, Machine, Stored, Timing};
@@ -42,6 +44,7 @@ pub struct Manager {
     identity: Identity,
     servers: Vec<ServerAddress>,
     metrics: Option<SocketAddr>,
+    revocation_port: u16,
     access: Arc<dyn KernelAccess>,
     timing: Timing,
     clock: Clock,
@@ -70,6 +73,7 @@ impl Manager {
             identity,
             servers,
             metrics: config.metrics,
+            revocation_port: config.revocation_port,
             access,
             timing,
             clock: Arc::new(SystemTime::now),
@@ -101,6 +105,7 @@ impl Manager {
             identity,
             servers,
             metrics: shown_at,
+            revocation_port,
             access,
             timing,
             clock,
@@ -117,6 +122,16 @@ impl Manager {
         // Of two lives of a manager no server may take one for the other.
         let seed = getrandom::u64().unwrap_or_else(|_| fastrand::u64(..));
         let servers = watch::Sender::new(servers);
+        let (known, (heard, revoked)) = (watch::Sender::default(), mpsc::channel(1));
+        let gossip = Gossip {
+            port: revocation_port,
+            node: identity.node.clone(),
+            directory: directory.clone(),
+            clock: clock.clone(),
+            pause: timing.poll,
+            known: known.subscribe(),
+            heard,
+        };
         let roots = watch::Sender::default();
         let renewal = Renewal {
             roots: roots.subscribe(),
@@ -132,6 +147,10 @@ impl Manager {
             directory,
             servers,
             roots,
+            gossip,
+            gossiping: JoinSet::new(),
+            known,
+            revoked,
             kernel,
             listener,
             notices,
@@ -153,6 +172,10 @@ struct Driver<F> {
     directory: Directory,
     servers: watch::Sender<Vec<ServerAddress>>,
     roots: watch::Sender<Roots>,
+    gossip: Gossip,
+    gossiping: JoinSet<()>,
+    known: watch::Sender<Known>,
+    revoked: mpsc::Receiver<Revocations>,
     kernel: KernelThread,
     listener: Listener,
     notices: mpsc::Receiver<dsi_proto::netlink::Notice>,
@@ -167,6 +190,7 @@ impl<F: FnOnce()> Driver<F> {
         self.take(Event::Started(stored));
         loop {
             self.metrics.show(&self.machine);
+            self.tell_gossip();
             let event = tokio::select! {
                 () = shutdown.cancelled() => return,
                 event = self.next() => event,
@@ -175,6 +199,16 @@ impl<F: FnOnce()> Driver<F> {
                 self.take(event);
             }
         }
+    }
+
+    fn tell_gossip(&self) {
+        let machine = &self.machine;
+        self.known.send_modify(|known| {
+            known.others = machine.peers().filter(|_| !machine.is_connected()).cloned();
+            if known.revocations.as_ref() != machine.revocations() {
+                known.revocations = machine.revocations().cloned();
+            }
+        });
     }
 
     /// What happens next; none if it was nothing for the machine.
@@ -234,6 +268,7 @@ impl<F: FnOnce()> Driver<F> {
                 }
                 None
             },
+            Some(revocations) = self.revoked.recv() => Some(Event::Revoked(revocations)),
             () = sleep => Some(Event::Tick),
         }
     }
@@ -255,7 +290,14 @@ impl<F: FnOnce()> Driver<F> {
     fn act(&mut self, action: Action) -> Option<Event> {
         match action {
             Action::Operate(operation) => self.kernel.start_operation(operation),
-            Action::Listen => self.listener.renew(),
+            Action::Listen => {
+                self.listener.renew();
+                // A socket that is older than the module is not the management's.
+                self.gossiping = JoinSet::new();
+                if self.gossip.port != 0 {
+                    self.gossiping.spawn(self.gossip.clone().run());
+                }
+            }
             Action::Connect(hello) => {
                 self.link = Some(Link::start(
                     self.directory.clone(),

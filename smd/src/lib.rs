@@ -17,6 +17,7 @@ pub mod addresses;
 pub mod audit;
 pub mod config;
 pub mod driver;
+mod gossip;
 pub mod join;
 pub mod kernel;
 mod lease;

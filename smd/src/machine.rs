@@ -11,6 +11,7 @@
 //!
 //! At most one operation on the kernel is under way; what comes meanwhile waits, and only the newest of each kind.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -88,6 +89,8 @@ pub enum Event {
     Disconnected(String),
     /// A server says something.
     Received(ToManager),
+    /// Another manager has passed on what a server has signed.
+    Revoked(v1::Revocations),
     /// Something is on the disk, or could not be stored.
     Stored(Kept, Result<(), String>),
     /// The way back is on the disk, or could not be stored.
@@ -101,7 +104,7 @@ pub enum Event {
 pub enum Action {
     /// Do something to the kernel, and tell how it went.
     Operate(Operation),
-    /// Listen to the kernel's events anew.
+    /// Listen to the kernel's events anew, and to other managers.
     Listen,
     /// Connect to a server and begin with this.
     Connect(v1::Hello),
@@ -244,6 +247,7 @@ impl Machine {
             }
             Event::Disconnected(why) => self.disconnected(&why, now),
             Event::Received(message) => self.received(message, &mut actions),
+            Event::Revoked(revocations) => self.revoked(revocations, &mut actions),
             Event::TrialStored(stored) => self.trial_stored(stored),
             Event::Stored(kept, result) => self.stored(kept, result, now),
             Event::Tick => {}
@@ -317,6 +321,16 @@ impl Machine {
     /// Whether a server is connected.
     pub fn is_connected(&self) -> bool {
         matches!(self.link, Link::Up)
+    }
+
+    /// The nodes that are known here.
+    pub fn peers(&self) -> Option<&Arc<Peers>> {
+        self.peers.as_ref()
+    }
+
+    /// What is passed on to other managers.
+    pub fn revocations(&self) -> Option<&v1::Revocations> {
+        self.stored_peers.revocations.as_ref()
     }
 
     /// What the disk did not take, in words: what the next start would find as it was before.
@@ -853,6 +867,10 @@ impl Machine {
                 told.take_keys(keys);
                 self.told_of_peers(told, actions);
             }
+            Some(to_manager::Body::Revocations(revocations)) => {
+                self.stored_peers.revocations = Some(revocations);
+                self.store(Kept::Peers, actions);
+            }
             Some(to_manager::Body::AuditTaken(taken)) => self.queue.taken(taken.sequence),
             Some(to_manager::Body::Lease(v1::Lease { seconds }))
                 if self.stored_peers.lease_s != seconds =>
@@ -1043,9 +1061,37 @@ impl Machine {
         }
     }
 
+    /// What other managers pass on counts where no server is connected, and if nothing newer is known here.
+    fn revoked(&mut self, revocations: v1::Revocations, actions: &mut Vec<Action>) {
+        let version = revocations.node_map_version;
+        let mapped = self.stored_peers.map.as_ref().map_or(0, |map| map.version);
+        let held = self.revocations().map_or(0, |held| held.node_map_version);
+        // One of the same version may have come without its node map.
+        if self.is_connected() || version <= mapped || version < held {
+            return;
+        }
+        let mut snids: BTreeSet<u32> = revocations.snids.iter().copied().collect();
+        snids.remove(&self.identity.node.snid);
+        if version > held {
+            self.stored_peers.revocations = Some(revocations);
+        }
+        match self.stored_peers.without(|snid| snids.contains(&snid)) {
+            Some(left) => {
+                tracing::warn!(
+                    ?snids,
+                    "another manager has passed on that these nodes are revoked: their labels are refused"
+                );
+                self.told_of_peers(left, actions);
+            }
+            None if version > held => self.store(Kept::Peers, actions),
+            None => {}
+        }
+    }
+
     /// No server has answered for so long that any of the other nodes may have been expelled.
     fn believe_nobody(&mut self, length: Duration, actions: &mut Vec<Action>) {
-        if let Some(alone) = self.stored_peers.alone(self.identity.node.snid) {
+        let own = self.identity.node.snid;
+        if let Some(alone) = self.stored_peers.without(|snid| snid != own) {
             tracing::error!(
                 ?length,
                 "no server could be reached for so long: the labels of all other nodes are refused until one can be"

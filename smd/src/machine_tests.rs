@@ -736,6 +736,39 @@ impl World {
 }
 
 #[test]
+fn revocations_that_are_passed_on_count_without_a_server_and_if_they_are_news() {
+    let mut world = World::started();
+    world.tell(peers("", "first", 5, &[1, 2, 3]));
+    let after = |world: &mut World, node_map_version, snids: &[u32]| {
+        world.tell(Event::Revoked(v1::Revocations {
+            node_map_version,
+            snids: snids.to_vec(),
+            ..Default::default()
+        }));
+        world.settle();
+        let (in_kernel, on_disk) = world.believed();
+        assert_eq!(in_kernel, on_disk);
+        in_kernel
+    };
+    assert_eq!(after(&mut world, 7, &[2]), [1, 2, 3]);
+    world.tell(Event::Disconnected("it is cut off".into()));
+    assert_eq!(after(&mut world, 4, &[2]), [1, 2, 3], "restored since");
+    assert_eq!(after(&mut world, 7, &[1, 2]), [1, 3]);
+    assert_eq!(after(&mut world, 6, &[3]), [1, 3]);
+    world.restart();
+    assert_eq!(world.machine.revocations().unwrap().snids, [1, 2]);
+    assert_eq!(
+        after(&mut world, 8, &[]),
+        [1, 3],
+        "only a server brings a node back"
+    );
+    assert_eq!(
+        world.connects.last().unwrap().peers.as_deref(),
+        Some(&[][..])
+    );
+}
+
+#[test]
 fn others_are_believed_for_as_long_without_a_server_as_one_has_said() {
     let mut world = World::started();
     world.tell(lease(MINUTE));

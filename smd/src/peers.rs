@@ -231,6 +231,9 @@ pub struct StoredPeers {
     /// How long all this is believed when no server can be reached, in seconds; 0: for good.
     #[prost(uint64, tag = "4")]
     pub lease_s: u64,
+    /// The newest that are known here, to be passed on.
+    #[prost(message, optional, tag = "5")]
+    pub revocations: Option<v1::Revocations>,
 }
 
 impl StoredPeers {
@@ -264,19 +267,21 @@ impl StoredPeers {
         Ok(())
     }
 
-    /// The same without all other nodes, which a server has to tell of anew; none if there are none here.
-    pub fn alone(&self, own: u32) -> Option<Self> {
-        let others = |map: &v1::NodeMap| map.nodes.iter().any(|node| node.snid != own);
-        self.map.as_ref().filter(|map| others(map))?;
-        let mut alone = self.clone();
-        alone.tag.clear();
-        let map = alone.map.iter_mut();
-        map.for_each(|map| map.nodes.retain(|node| node.snid == own));
-        for keys in &mut alone.keys {
-            keys.send.iter_mut().for_each(|pair| pair.key.zeroize());
-            keys.send.clear();
+    /// The same without some nodes, which a server has to tell of anew; none if none of them is here.
+    pub fn without(&self, goes: impl Fn(u32) -> bool) -> Option<Self> {
+        self.map
+            .as_ref()?
+            .nodes
+            .iter()
+            .find(|node| goes(node.snid))?;
+        let mut left = self.clone();
+        left.tag.clear();
+        left.map.as_mut()?.nodes.retain(|node| !goes(node.snid));
+        for keys in &mut left.keys {
+            let gone = keys.send.extract_if(.., |pair| goes(pair.snid));
+            gone.for_each(|mut pair| pair.key.zeroize());
         }
-        Some(alone)
+        Some(left)
     }
 
     /// Takes a server's keys of one epoch in; the two newest epochs are kept, and one of them is active.

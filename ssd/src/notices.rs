@@ -1,5 +1,7 @@
 //! What all managers are told alike, when they connect and when it changes. Made once for all of them.
 
+use dsi_proto::tls::OwnCredentials;
+use dsi_proto::v1::Revocations;
 use dsi_proto::v1::to_manager::Body;
 use tokio::sync::{mpsc, watch};
 use tonic::Status;
@@ -14,12 +16,15 @@ pub type Notices = watch::Receiver<Vec<Body>>;
 /// Keeps them up to date.
 pub async fn keep(store: &dyn Store, mut ca: ca::Current, notices: watch::Sender<Vec<Body>>) {
     let mut news = store.news();
+    let mut revocations = None;
     loop {
         let now = ca.borrow_and_update().clone();
         let mut bodies = Vec::new();
         if !store.state().roots().is_empty() {
             bodies.push(Body::Roots(now.roots()));
         }
+        revoke(store, &now.credentials.own, &mut revocations);
+        bodies.extend(revocations.clone().map(Body::Revocations));
         if *notices.borrow() != bodies {
             notices.send_replace(bodies);
         }
@@ -27,6 +32,23 @@ pub async fn keep(store: &dyn Store, mut ca: ca::Current, notices: watch::Sender
             Ok(()) = ca.changed() => {}
             Ok(()) = news.changed() => {}
             else => return,
+        }
+    }
+}
+
+/// Signs who is revoked, if that is news or the server has another certificate.
+fn revoke(store: &dyn Store, server: &OwnCredentials, signed: &mut Option<Revocations>) {
+    let (version, snids) = {
+        let state = store.state();
+        (state.node_map_version(), state.revoked())
+    };
+    let is_known = signed.as_ref().map_or(snids.is_empty(), |signed| {
+        signed.snids == snids && signed.certificate_der == server.certificate_der
+    });
+    if !is_known {
+        match Revocations::sign(version, snids, server) {
+            Ok(revocations) => *signed = Some(revocations),
+            Err(error) => tracing::error!(%error, "managers get no revocations to pass on"),
         }
     }
 }

@@ -343,7 +343,8 @@ impl Temper {
                 _,
                 to_manager::Body::AuditTaken(_)
                 | to_manager::Body::Lease(_)
-                | to_manager::Body::Roots(_),
+                | to_manager::Body::Roots(_)
+                | to_manager::Body::Revocations(_),
             ) => return false,
             (Self::Willing, to_manager::Body::Policy(policy)) => {
                 state.policy_version = policy.version;

@@ -426,6 +426,7 @@ impl Node {
             directory: self.directory.clone(),
             metrics: None,
             servers: None,
+            revocation_port: 0,
         };
         let timing = Timing {
             poll: Duration::from_millis(100),

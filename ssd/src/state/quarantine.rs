@@ -1,9 +1,11 @@
 //! Nodes that the cluster holds off for a while: they stay members, keep name, SnID and addresses, and nobody talks to them.
 //! Whoever asks for those that do belong to the cluster's traffic asks for [`State::admitted`].
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
-use super::{Change, Node, Outcome, Rejection, State};
+use super::{Change, Node, Outcome, Rejection, SnId, State};
 
 /// Longest reason that is kept, in bytes.
 pub const MAX_REASON: usize = 500;
@@ -27,6 +29,17 @@ impl State {
     pub fn admitted(&self) -> impl Iterator<Item = &Node> {
         let nodes = self.nodes.values();
         nodes.filter(|node| node.quarantine.is_none())
+    }
+
+    /// The SnIDs that were given out, and are neither those of admitted nodes nor kept for who is to join.
+    pub fn revoked(&self) -> Vec<SnId> {
+        let kept = self.tokens.values().filter(|token| !token.spent);
+        let kept: BTreeSet<SnId> = kept.map(|token| token.snid).collect();
+        let is_revoked = |snid: &SnId| match self.nodes.get(snid) {
+            Some(node) => node.quarantine.is_some(),
+            None => !kept.contains(snid),
+        };
+        self.used_snids.iter().copied().filter(is_revoked).collect()
     }
 
     /// Holds a node off, or takes it back. Who is in quarantine already stays there for the first reason.

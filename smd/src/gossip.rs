@@ -1,0 +1,153 @@
+//! Revocations from manager to manager, so that an expelled node gains nothing by cutting others off from the servers.
+//!
+//! A manager without a server asks some of the others, at random. The answer is one message, signed by a server, and then the
+//! connection is closed. Who answers reads nothing, and has nothing secret to say.
+
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsi_proto::revocation::MAX_LENGTH;
+use dsi_proto::v1::Revocations;
+use prost::Message as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::peers::Peers;
+use crate::persist::{Directory, NodeDescription};
+use crate::renewal::Clock;
+
+/// So many are asked at a time.
+const ASKED: usize = 3;
+
+/// So many are answered at a time.
+const ANSWERED: usize = 32;
+
+/// How long an answer may take.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// What the manager has.
+#[derive(Default)]
+pub struct Known {
+    /// Whom to ask; none while a server is connected.
+    pub others: Option<Arc<Peers>>,
+    /// What to answer.
+    pub revocations: Option<Revocations>,
+}
+
+/// A manager's part in it.
+#[derive(Clone)]
+pub struct Gossip {
+    /// The TCP port of all managers.
+    pub port: u16,
+    /// This node.
+    pub node: NodeDescription,
+    /// Where its roots are.
+    pub directory: Directory,
+    /// The time.
+    pub clock: Clock,
+    /// Between two rounds of questions.
+    pub pause: Duration,
+    /// What the manager has.
+    pub known: watch::Receiver<Known>,
+    /// For what a server has signed.
+    pub heard: mpsc::Sender<Revocations>,
+}
+
+impl Gossip {
+    /// Asks and answers, for ever.
+    pub async fn run(self) {
+        tokio::join!(self.answer(), self.ask());
+    }
+
+    async fn listen(&self) -> TcpListener {
+        let any = [Ipv6Addr::UNSPECIFIED.into(), Ipv4Addr::UNSPECIFIED.into()];
+        let any = any.map(|address| SocketAddr::new(address, self.port));
+        let mut failures = 0_u32;
+        loop {
+            match TcpListener::bind(&any[..]).await {
+                Ok(listener) => return listener,
+                // The first time it may be this manager's own, of before the module was loaded anew.
+                Err(error) if failures == 1 => {
+                    tracing::warn!(port = self.port, %error, "other managers cannot ask this one for revocations; it is tried again and again");
+                }
+                Err(_) => {}
+            }
+            failures = failures.saturating_add(1);
+            sleep(self.pause).await;
+        }
+    }
+
+    async fn answer(&self) {
+        let listener = self.listen().await;
+        let mut answering = JoinSet::new();
+        loop {
+            if answering.len() >= ANSWERED {
+                answering.join_next().await;
+            }
+            let Ok((mut asker, _)) = listener.accept().await else {
+                sleep(self.pause).await;
+                continue;
+            };
+            let answer = self
+                .known
+                .borrow()
+                .revocations
+                .as_ref()
+                .map(Revocations::encode_to_vec);
+            if let Some(answer) = answer {
+                answering.spawn(async move { timeout(PATIENCE, asker.write_all(&answer)).await });
+            }
+        }
+    }
+
+    async fn ask(&self) {
+        loop {
+            sleep(self.pause).await;
+            let mut asking: JoinSet<_> = self
+                .some()
+                .into_iter()
+                .map(|other| async move { (other, timeout(PATIENCE, fetch(other)).await) })
+                .collect();
+            while let Some(answer) = asking.join_next().await {
+                // Others may be away as well, or know of no revocation.
+                let Ok((other, Ok(Ok(answer)))) = answer else {
+                    continue;
+                };
+                if !answer.is_empty()
+                    && let Err(error) = self.take(&answer).await
+                {
+                    tracing::warn!(%other, %error, "what another manager passes on is not believed");
+                }
+            }
+        }
+    }
+
+    fn some(&self) -> Vec<SocketAddr> {
+        let others = self.known.borrow().others.clone();
+        let others = others.iter().flat_map(|peers| &peers.map.nodes);
+        let others = others.filter(|(snid, _)| **snid != self.node.snid);
+        let chosen = fastrand::choose_multiple(others, ASKED).into_iter();
+        let chosen = chosen.filter_map(|(_, addresses)| fastrand::choice(addresses));
+        chosen
+            .map(|address| SocketAddr::new(*address, self.port))
+            .collect()
+    }
+
+    async fn take(&self, answer: &[u8]) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        let roots = self.directory.credentials()?.ca_der;
+        let revocations = Revocations::verified(answer, self.node.cluster, &roots, (self.clock)())?;
+        Ok(self.heard.send(revocations).await?)
+    }
+}
+
+async fn fetch(other: SocketAddr) -> io::Result<Vec<u8>> {
+    let mut answer = Vec::new();
+    let connection = TcpStream::connect(other).await?;
+    connection.take(MAX_LENGTH).read_to_end(&mut answer).await?;
+    Ok(answer)
+}
