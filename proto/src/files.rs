@@ -30,6 +30,14 @@ pub enum FileError {
         /// The bound.
         limit: u64,
     },
+    /// A seal cannot be made or opened.
+    #[error("{}: this machine's seal: {why}; see \"Keys at rest\" in docs/install.md", path.display())]
+    Sealed {
+        /// Which file.
+        path: PathBuf,
+        /// What is wrong.
+        why: String,
+    },
     /// A private file can be read by others.
     #[error("{}: readable by others (mode {mode:04o}); it holds a secret: chmod 600 it, and replace the secret if somebody may have read it", path.display())]
     NotPrivate {

@@ -19,6 +19,7 @@ pub mod policy;
 pub mod profile;
 pub mod revocation;
 pub mod seal;
+pub mod secrets;
 pub mod servers;
 pub mod signature;
 pub mod signers;

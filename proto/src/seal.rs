@@ -37,6 +37,11 @@ impl Seal {
         Self(Salt::new(HKDF_SHA256, cluster.as_bytes()).extract(ca_key.secret()))
     }
 
+    /// The seal of one machine's files ([`crate::secrets`]), from a random key.
+    pub(crate) fn of_machine(key: &[u8]) -> Self {
+        Self(Salt::new(HKDF_SHA256, b"DSI: a machine's files").extract(key))
+    }
+
     fn key(&self, salt: &[u8]) -> LessSafeKey {
         let info = [PURPOSE, salt];
         let key = self.0.expand(&info, &AES_256_GCM);

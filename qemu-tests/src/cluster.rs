@@ -61,6 +61,8 @@ pub struct NodeSpec {
     pub readable_memory: bool,
     /// Whether it has a disk of its own, which outlives a power cut. Everything else that it writes is in its memory.
     pub disk: bool,
+    /// Whether it has a TPM.
+    pub tpm: bool,
     /// Whether it is a machine as others have them: systemd starts its services, and all that it writes is on its disk.
     pub installed: bool,
     /// Words added to the kernel's command line.
@@ -79,6 +81,7 @@ impl NodeSpec {
             kaslr: false,
             readable_memory: false,
             disk: false,
+            tpm: false,
             installed: false,
             kernel_args: &[],
             qemu_args: &[],
@@ -112,6 +115,12 @@ impl NodeSpec {
     /// The same with a disk of its own.
     pub const fn disk(mut self) -> Self {
         self.disk = true;
+        self
+    }
+
+    /// The same with a TPM.
+    pub const fn tpm(mut self) -> Self {
+        self.tpm = true;
         self
     }
 
@@ -278,6 +287,7 @@ impl Cluster {
                 kaslr: spec.kaslr,
                 readable_memory: spec.readable_memory,
                 disk: spec.disk,
+                tpm: spec.tpm,
                 kernel_args: spec
                     .kernel_args
                     .iter()

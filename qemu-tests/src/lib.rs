@@ -28,6 +28,7 @@ pub mod signer;
 pub mod suite;
 pub mod suites;
 pub mod switch;
+mod tpm;
 pub mod traffic;
 pub mod vm;
 

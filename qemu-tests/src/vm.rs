@@ -12,6 +12,7 @@ use crate::fault::Fault;
 use crate::images::Images;
 use crate::protocol::PORT;
 use crate::switch::{node_end, switch_end};
+use crate::tpm::Tpm;
 
 /// The life of a guest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +46,8 @@ pub struct VmSpec {
     pub readable_memory: bool,
     /// Has a disk of its own.
     pub disk: bool,
+    /// Has a TPM.
+    pub tpm: bool,
     /// Words added to the kernel's command line.
     pub kernel_args: Vec<String>,
     /// Words added to QEMU's command line.
@@ -58,6 +61,7 @@ pub struct VmSpec {
 pub struct Vm {
     name: String,
     child: Child,
+    tpm: Option<Tpm>,
     log: PathBuf,
     killed: bool,
 }
@@ -108,6 +112,7 @@ impl Vm {
             ]
         };
         let disk = |id: &str, image: &Path| drive(id, image, "on");
+        let tpm = spec.tpm.then(|| Tpm::start(&node_dir)).transpose()?;
         let mut command = Command::new("setpriv");
         command
             .args(["--pdeathsig", "KILL", "--", "qemu-system-x86_64"])
@@ -194,6 +199,7 @@ impl Vm {
                     .into_iter()
                     .flatten(),
             )
+            .args(tpm.iter().flat_map(|_| Tpm::qemu_args(name)))
             .args(&spec.qemu_args)
             .current_dir(dir)
             .stdin(Stdio::from(OwnedFd::from(guest_end)))
@@ -207,6 +213,7 @@ impl Vm {
             Self {
                 name: name.clone(),
                 child,
+                tpm,
                 log,
                 killed: false,
             },
@@ -245,6 +252,7 @@ impl Vm {
         // It may have ended by itself.
         let _ = self.child.kill();
         let _ = self.child.wait();
+        self.tpm = None;
         // Few have one.
         let _ = std::fs::remove_file(self.log.with_file_name(MEMORY));
     }

@@ -64,6 +64,9 @@ impl Manager {
         let identity = directory.identity()?;
         // Found wanting now rather than at the first connection.
         directory.credentials()?;
+        if let Err(error) = directory.seal_up() {
+            tracing::error!(%error, "keys stay on the disk unsealed");
+        }
         let servers = config
             .servers
             .clone()

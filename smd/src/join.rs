@@ -9,6 +9,7 @@ use std::time::Duration;
 use dsi_proto::attestation::{self, AttestationError, Challenge};
 use dsi_proto::files::{self, FileError};
 use dsi_proto::pki::{self, Identity as CertificateIdentity, PkiError, PrivateKey, Role};
+use dsi_proto::secrets;
 use dsi_proto::servers::{self, Leader};
 use dsi_proto::tls::{self, ClientCredentials, ConnectError, CredentialError, OwnCredentials};
 use dsi_proto::token::JoinToken;
@@ -145,7 +146,7 @@ pub async fn join(
     // Before the token is spent: whether there is a place for what it buys.
     files::create_private_directory(directory.path()).map_err(JoinError::Directory)?;
     let probe = directory.path().join("join.check");
-    files::write_private(&probe, b"").map_err(JoinError::Directory)?;
+    secrets::write(&probe, b"").map_err(JoinError::Directory)?;
     // Left over, it does no harm.
     let _ = std::fs::remove_file(&probe);
 

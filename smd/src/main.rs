@@ -10,7 +10,7 @@ use clap::{Args, Parser, Subcommand};
 use dsi_daemon::logs::{self, LogFormat};
 use dsi_daemon::{label, service};
 use dsi_proto::token::{JoinToken, Joining};
-use dsi_proto::{attestation, files};
+use dsi_proto::{attestation, files, secrets};
 use smd::addresses;
 use smd::config::{Config, DEFAULT_DIRECTORY};
 use smd::driver::Manager;
@@ -51,6 +51,13 @@ enum Command {
     /// Run it while the machine is known to be sound, and keep the line.
     #[command(after_help = "Example:\n  smd tpm --pcrs 0,4,7,8,9")]
     Tpm(Tpm),
+    /// Have this node's keys kept sealed to this machine, by its TPM if it has one; best before it joins
+    #[command(after_help = "Example:\n  smd seal && systemctl restart smd")]
+    Seal {
+        /// The node's directory
+        #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
+        dir: PathBuf,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -112,6 +119,7 @@ fn main() -> ExitCode {
         Command::Join(arguments) => run_join(arguments),
         Command::Run(arguments) => run_manager(arguments),
         Command::Tpm(arguments) => run_tpm(arguments),
+        Command::Seal { dir } => run_seal(dir),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
@@ -120,6 +128,12 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+fn run_seal(directory: &Path) -> Result<(), Failure> {
+    let by = secrets::make_seal(directory)?;
+    tracing::info!("from the manager's next start on its keys are sealed by {by}");
+    Ok(())
 }
 
 fn run_tpm(arguments: &Tpm) -> Result<(), Failure> {

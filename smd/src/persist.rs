@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use dsi_proto::address::ServerAddress;
 use dsi_proto::files::{self, FileError};
 use dsi_proto::pki::{self, PkiError, PrivateKey};
-use dsi_proto::policy;
 use dsi_proto::tls::{ClientCredentials, OwnCredentials};
 use dsi_proto::v1::{AuditBatch, PolicyBundle, SignerChanges};
+use dsi_proto::{policy, secrets};
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -119,6 +119,11 @@ impl Directory {
         &self.0
     }
 
+    /// Seals the keys that were written before the directory had a seal.
+    pub fn seal_up(&self) -> Result<(), FileError> {
+        secrets::seal_up(&self.0, &[KEY, PEERS], MAX_PEERS)
+    }
+
     /// Whether the node has joined.
     pub fn has_joined(&self) -> bool {
         self.0.join(NODE).exists()
@@ -147,7 +152,7 @@ impl Directory {
         if let Some(own) = &credentials.own {
             let certificate = pki::certificate_pem(&own.certificate_der);
             let both = Zeroizing::new([own.key.to_pem().as_str(), &certificate].concat());
-            files::write_private(&self.0.join(KEY), both.as_bytes())?;
+            secrets::write(&self.0.join(KEY), both.as_bytes())?;
             // What counts is there.
             let _ = files::write_public(&self.0.join(CERTIFICATE), certificate.as_bytes());
         }
@@ -199,7 +204,7 @@ impl Directory {
         };
         let ca_der = certificate(CA)?;
         let path = self.0.join(KEY);
-        let pem = Zeroizing::new(files::read_private(&path, MAX_SMALL)?);
+        let pem = secrets::read(&path, MAX_SMALL)?;
         let certificate_der = pki::chain_from_pem(&pem).or_else(|_| certificate(CERTIFICATE))?;
         let key = PrivateKey::from_pem(&pem)
             .map_err(|source| PersistError::Credential { path, source })?;
@@ -252,7 +257,7 @@ impl Directory {
 
     /// Keeps what a server has told of the other nodes.
     pub fn save_peers(&self, peers: &StoredPeers) -> Result<(), FileError> {
-        files::write_private(&self.0.join(PEERS), &Zeroizing::new(peers.encode_to_vec()))
+        secrets::write(&self.0.join(PEERS), &Zeroizing::new(peers.encode_to_vec()))
     }
 
     /// What a server has told of the other nodes, not checked yet.
@@ -280,9 +285,9 @@ impl Directory {
         limit: u64,
     ) -> Result<Option<T>, PersistError> {
         let path = self.0.join(name);
-        let bytes = match files::read_private(&path, limit) {
+        let bytes = match secrets::read(&path, limit) {
             Err(error) if error.is_not_found() => return Ok(None),
-            other => Zeroizing::new(other?),
+            other => other?,
         };
         T::decode(bytes.as_slice())
             .map(Some)

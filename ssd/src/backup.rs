@@ -12,6 +12,7 @@ use dsi_proto::address::ServerAddress;
 use dsi_proto::files::{self, FileError};
 use dsi_proto::peers::BackupHead;
 use dsi_proto::pki::{self, Authority, Identity, PkiError, PrivateKey, Role};
+use dsi_proto::secrets;
 use dsi_proto::servers;
 use dsi_proto::tls::{ClientCredentials, ConnectError, CredentialError};
 use dsi_proto::v1::BackUpPart;
@@ -171,11 +172,11 @@ pub async fn restore(
 
     files::create_private_directory(directory)?;
     let path = |name: &str| directory.join(name);
-    files::write_private(&path(config::CA_KEY), authority.key().to_pem().as_bytes())?;
+    secrets::write(&path(config::CA_KEY), authority.key().to_pem().as_bytes())?;
     let ca = pki::certificate_pem(authority.certificate_der());
     files::write_public(&path(config::CA), ca.as_bytes())?;
     credentials::write_chain(directory, config::ROOTS, roots)?;
-    files::write_private(&path(config::SERVER_KEY), own.to_pem().as_bytes())?;
+    secrets::write(&path(config::SERVER_KEY), own.to_pem().as_bytes())?;
     let certificate = pki::certificate_pem(&certificate);
     files::write_public(&path(config::SERVER), certificate.as_bytes())?;
     if !path(config::CONFIG).exists() {

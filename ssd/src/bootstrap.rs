@@ -11,6 +11,7 @@ use dsi_proto::address::ServerAddress;
 use dsi_proto::files::{self, FileError};
 use dsi_proto::pki::{self, Authority, Identity, NameError, PkiError, PrivateKey, Role};
 use dsi_proto::profile::{Description, Profile};
+use dsi_proto::secrets;
 use dsi_proto::signature::{self, SignatureError};
 use dsi_proto::tls::{ClientCredentials, OwnCredentials};
 use uuid::Uuid;
@@ -160,7 +161,7 @@ pub fn init(
     files::write_public(&anchor, signer.certificate_der())?;
 
     let in_server = |name: &str| server_directory.join(name);
-    files::write_private(
+    secrets::write(
         &in_server(config::CA_KEY),
         authority.key().to_pem().as_bytes(),
     )?;
@@ -168,7 +169,7 @@ pub fn init(
         &in_server(config::CA),
         pki::certificate_pem(authority.certificate_der()).as_bytes(),
     )?;
-    files::write_private(
+    secrets::write(
         &in_server(config::SERVER_KEY),
         server_key.to_pem().as_bytes(),
     )?;

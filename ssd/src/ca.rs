@@ -9,6 +9,7 @@ use std::time::SystemTime;
 
 use dsi_proto::files;
 use dsi_proto::pki::{self, Authority, Identity, PkiError, PrivateKey, RootId};
+use dsi_proto::secrets;
 use dsi_proto::tls::ServerConfig;
 use dsi_proto::v1;
 use tokio::sync::watch;
@@ -135,7 +136,7 @@ pub fn request(directory: &Path) -> Result<String, StartError> {
         Some(key) => key,
         None => {
             let key = PrivateKey::generate().map_err(&failed)?;
-            files::write_private(
+            secrets::write(
                 &directory.join(config::NEXT_ISSUER),
                 key.to_pem().as_bytes(),
             )?;
@@ -184,7 +185,7 @@ pub fn install(directory: &Path, certificate_pem: &[u8]) -> Result<(), InstallEr
     pki::verify(&certify(&issuer, &server, now)?, &server.roots_der, now)?;
     let certificate = pki::certificate_pem(issuer.certificate_der());
     let both = Zeroizing::new([issuer.key().to_pem().as_str(), &certificate].concat());
-    let written = files::write_private(&directory.join(config::ISSUER), both.as_bytes());
+    let written = secrets::write(&directory.join(config::ISSUER), both.as_bytes());
     written.map_err(StartError::from)?;
     // Left over, it would be certified once more by the next root.
     let removed = files::remove(&directory.join(config::NEXT_ISSUER));

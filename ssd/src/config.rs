@@ -32,6 +32,9 @@ pub const SERVER: &str = "server.pem";
 /// The server's private key, PEM, private.
 pub const SERVER_KEY: &str = "server.key";
 
+/// The files that `ssd seal` is for.
+pub const PRIVATE_KEYS: [&str; 4] = [CA_KEY, ISSUER, NEXT_ISSUER, SERVER_KEY];
+
 /// Largest configuration or credential file.
 pub const MAX_FILE: u64 = 64 * 1024;
 

@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 use dsi_proto::address::ServerAddress;
 use dsi_proto::files::{self, FileError};
 use dsi_proto::pki::{self, Identity, PkiError, PrivateKey, Role, RootId};
+use dsi_proto::secrets;
 use dsi_proto::tls::{self, ClientConfig, CredentialError, OwnCredentials, ServerConfig};
 use zeroize::Zeroizing;
 
@@ -50,7 +51,7 @@ pub(crate) fn write_chain(directory: &Path, name: &str, der: &[u8]) -> Result<()
 }
 
 pub(crate) fn secret(directory: &Path, name: &str) -> Result<Zeroizing<Vec<u8>>, FileError> {
-    files::read_private(&directory.join(name), config::MAX_FILE).map(Zeroizing::new)
+    secrets::read(&directory.join(name), config::MAX_FILE)
 }
 
 pub(crate) fn key(directory: &Path, name: &str) -> Result<PrivateKey, StartError> {

@@ -9,6 +9,7 @@ use std::time::SystemTime;
 use dsi_proto::address::ServerAddress;
 use dsi_proto::files::{self, FileError};
 use dsi_proto::pki::{self, Authority, Identity, PkiError, PrivateKey, Role};
+use dsi_proto::secrets;
 use dsi_proto::servers;
 use dsi_proto::tls::{self, ClientCredentials, ConnectError, CredentialError, OwnCredentials};
 use dsi_proto::token::JoinToken;
@@ -78,7 +79,7 @@ pub async fn join(
     // Before the token is spent: whether there is a place for what it buys.
     files::create_private_directory(directory).map_err(JoinError::Directory)?;
     let probe = directory.join("join.check");
-    files::write_private(&probe, b"").map_err(JoinError::Directory)?;
+    secrets::write(&probe, b"").map_err(JoinError::Directory)?;
     // Left over, it does no harm.
     let _ = std::fs::remove_file(&probe);
 
@@ -112,7 +113,7 @@ pub async fn join(
     let write = |name: &str, private: bool, text: &str| {
         let path = directory.join(name);
         let written = match private {
-            true => files::write_private(&path, text.as_bytes()),
+            true => secrets::write(&path, text.as_bytes()),
             false => files::write_public(&path, text.as_bytes()),
         };
         written.map_err(JoinError::File)

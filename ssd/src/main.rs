@@ -9,13 +9,13 @@ use clap::{Args, Parser, Subcommand};
 use dsi_daemon::logs::{self, LogFormat};
 use dsi_daemon::{label, service};
 use dsi_proto::address::ServerAddress;
-use dsi_proto::files;
 use dsi_proto::token::{JoinToken, Joining};
+use dsi_proto::{files, secrets};
 use ssd::arbiter::Arbiter;
 use ssd::backup::restore;
 use ssd::ca;
 use ssd::clock::Clock;
-use ssd::config::{Config, MAX_FILE, Overrides};
+use ssd::config::{Config, MAX_FILE, Overrides, PRIVATE_KEYS};
 use ssd::credentials;
 use ssd::join::join;
 use ssd::recover::{Alone, recover};
@@ -79,6 +79,8 @@ enum Command {
     /// Give this server an issuing CA of its own, under a root whose key is elsewhere
     #[command(subcommand)]
     Issuer(Issuer),
+    /// Have this server's private keys kept sealed to this machine, by its TPM if it has one
+    Seal,
 }
 
 #[derive(Debug, Subcommand)]
@@ -155,6 +157,11 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
             tracing::info!(
                 "this server has its issuing CA; `dsictl ca ls` shows who has come under it"
             );
+            Ok(())
+        }
+        Some(Command::Seal) => {
+            let by = secrets::make_seal(&arguments.dir)?;
+            tracing::info!("from the server's next start on its private keys are sealed by {by}");
             Ok(())
         }
         Some(Command::RenewAdministrator(renew)) => {
@@ -241,6 +248,9 @@ fn run_server(arguments: &Arguments) -> Result<(), Failure> {
     };
     let config = Config::load(&arguments.dir, arguments.config.as_deref(), &overrides)?;
     claim_label();
+    if let Err(error) = secrets::seal_up(&config.directory, &PRIVATE_KEYS, MAX_FILE) {
+        tracing::error!(%error, "keys stay on the disk unsealed");
+    }
     // Of its own, so that no signal is lost between two runs.
     let signals = Builder::new_multi_thread()
         .worker_threads(1)

@@ -23,12 +23,13 @@ pub const SUITE: Suite = Suite {
     proves: "the packages make a cluster that enforces from the start of its nodes on, and comes back by itself",
     nodes: &[
         NodeSpec::new("munster").installed().memory_mib(768),
-        NodeSpec::new("colby").installed().memory_mib(768),
+        NodeSpec::new("colby").installed().tpm().memory_mib(768),
     ],
     needs: &[Need::Module, Need::Packages],
     setup,
     tests: tests! {
         "services-run-and-stay-within-their-permissions-ok" => services_run,
+        "sealed-keys-are-of-no-use-without-the-tpm-denied" => sealed,
         "service-has-the-zone-of-its-unit-ok" => |c| in_the_zone_of_its_unit(c),
         "request-of-another-zone-denied" => |c| asks(c, DENIED),
         "request-of-its-own-zone-ok" => |c| asks(c, ALLOWED),
@@ -100,6 +101,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     let init = ["dsictl", "cluster", "init", "telecom", "--server", &address];
     munster.run(&init)?.ok()?;
     without_fail_safe(munster)?;
+    munster.run(&["ssd", "seal"])?.ok()?.says("no TPM")?;
     munster.run(&["systemctl", "start", "ssd"])?.ok()?;
     // The server is there before the module: it makes its sockets anew then, or a policy would cut them off.
     install(munster, MODULE)?;
@@ -115,6 +117,12 @@ fn setup(cluster: &mut Cluster) -> TestResult {
         let join = ["smd", "join", "--token-file", "/root/join.token"];
         node.run(&[&join[..], &["--address", &v4, "--address", &v6]].concat())?
             .ok()?;
+        if node.name == "colby" {
+            // As udev does where there is one.
+            node.sh("chown tss:tss /dev/tpmrm0 && smd seal")?
+                .ok()?
+                .says("machine's TPM")?;
+        }
         node.run(&["systemctl", "start", "smd"])?.ok()?;
         wait_connected(munster, &node.name)?;
     }
@@ -159,6 +167,29 @@ fn services_run(cluster: &mut Cluster) -> TestResult {
         "systemd should be told whose manager it is"
     );
     Ok(())
+}
+
+/// All other tests here run with colby's keys and the server's sealed; munster's own are not.
+fn sealed(cluster: &mut Cluster) -> TestResult {
+    let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
+    let search = ["grep", "-rl", "PRIVATE KEY", "/var/lib/dsi"];
+    check_eq!(
+        munster.run(&search)?.stdout,
+        "/var/lib/dsi/node/node.key\n",
+        "keys in the clear"
+    );
+    colby.run(&search)?.exits_with(1)?;
+    // The label keys lie beside the nodes' names.
+    let search = ["grep", "-q", "munster", "/var/lib/dsi/node/peers.bin"];
+    munster.run(&search)?.ok()?;
+    colby.run(&search)?.exits_with(1)?;
+    // Its whole disk in another machine.
+    let script = "mount --bind /dev/null /dev/tpmrm0 && smd run";
+    colby
+        .run(&["unshare", "--mount", "sh", "-c", script])?
+        .exits_with(1)?
+        .says("this machine's seal")
+        .map(drop)
 }
 
 /// The ScID of a service's process on colby.
