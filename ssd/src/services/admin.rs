@@ -43,6 +43,9 @@ const MAX_COMMENT: usize = 4096;
 /// Events of the audit's files that wait for who reads them.
 const READ_AHEAD: usize = 64;
 
+/// A report names all nodes: one for each node's answer would grow with the square of their number.
+const BETWEEN_REPORTS: Duration = Duration::from_millis(20);
+
 /// How long a join token is good unless asked otherwise.
 const DEFAULT_TTL: Duration = Duration::from_secs(60 * 60);
 
@@ -400,6 +403,8 @@ pub(super) async fn report<P: Clone + PartialEq>(
 ) {
     let mut told = None;
     loop {
+        // What has changed until now is seen now.
+        changes = changes.resubscribe();
         let progress = how_far();
         let done = is_done(&progress);
         if told.as_ref() != Some(&progress) {
@@ -411,6 +416,7 @@ pub(super) async fn report<P: Clone + PartialEq>(
         if done {
             return;
         }
+        tokio::time::sleep(BETWEEN_REPORTS).await;
         tokio::select! {
             changed = changes.recv() => if let Err(broadcast::error::RecvError::Closed) = changed { return },
             () = answers.closed() => return,

@@ -60,6 +60,8 @@ struct Peers {
     base: Vec<u8>,
     #[prost(message, optional, tag = "3")]
     nodes: Option<NodeMap>,
+    #[prost(uint32, repeated, tag = "4")]
+    gone: Vec<u32>,
     #[prost(message, repeated, tag = "5")]
     keys: Vec<Keys>,
 }
@@ -309,7 +311,7 @@ impl Manager {
         }
     }
 
-    /// Here nodes only join.
+    /// Here nodes only come and go.
     fn told(&mut self, peers: Peers, state: &mut v1::State) -> Result<(), Failure> {
         if !peers.base.is_empty() && peers.base != self.tag {
             return Err("a change of nodes that the manager does not know".into());
@@ -317,7 +319,7 @@ impl Manager {
         let map = peers.nodes.ok_or("there is no node map")?;
         let stay = match peers.base.is_empty() {
             true => 0,
-            false => self.nodes,
+            false => self.nodes - peers.gone.len(),
         };
         self.nodes = stay + map.nodes.len();
         self.tag = peers.tag;

@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
 use dsi_proto::profile::Profile;
+use dsi_proto::v1::SetQuarantineRequest;
+use dsi_proto::v1::admin_client::AdminClient;
 use ssd::bootstrap::{self, NewCluster};
 
 use fleet::Fleet;
@@ -111,6 +113,29 @@ fn found(directory: &Path) -> Result<(), Failure> {
     let (server, admin) = (directory.join("server"), directory.join("admin"));
     bootstrap::init(&server, &admin, &new, SystemTime::now())?;
     Ok(())
+}
+
+/// How long it takes from an administrator's command until so many managers have said that their kernels know.
+async fn quarantine(
+    profile: &Profile,
+    name: &str,
+    held: bool,
+    managers: usize,
+) -> Result<Duration, Failure> {
+    let began = Instant::now();
+    let request = SetQuarantineRequest {
+        name: name.into(),
+        held,
+        reason: String::new(),
+    };
+    let mut admin = AdminClient::new(profile.connect().await?);
+    let mut progress = admin.set_quarantine(request).await?.into_inner();
+    while let Some(progress) = progress.message().await? {
+        if progress.finished && progress.done.len() == managers {
+            return Ok(began.elapsed());
+        }
+    }
+    Err("the quarantine has not reached all managers".into())
 }
 
 /// Measures; tells of its progress with `say`.
@@ -238,6 +263,17 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
         ("one more joins: server's processor, s", took.server),
         ("one more joins: KiB a manager", took.bytes / 1024.0 / count),
     ]);
+
+    say("it is put in quarantine, and restored");
+    let (name, mut times) = (format!("node-{nodes}"), Vec::new());
+    for _ in 0..load.changes {
+        times.push(quarantine(&profile, &name, true, wanted).await?);
+        until("no manager knows it", || fleet.knowing(nodes) == wanted).await?;
+        quarantine(&profile, &name, false, wanted).await?;
+    }
+    times.sort();
+    let median = times.get(times.len() / 2);
+    figures.extend(median.map(|time| ("quarantine: refused by all, ms", 1e3 * time.as_secs_f64())));
     fleet.check()?;
     server.stop().await?;
     Ok(figures)
