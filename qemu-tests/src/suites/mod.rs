@@ -25,6 +25,7 @@ pub mod routes;
 pub mod selftests;
 pub mod soak;
 pub mod sockets;
+pub mod trust;
 pub mod twins;
 pub mod two_operators;
 pub mod unix;
@@ -41,6 +42,7 @@ pub const ALL: &[Suite] = &[
     harness::SUITE,
     administration::SUITE,
     installed::SUITE,
+    trust::SUITE,
     sockets::SUITE,
     revoke::SUITE,
     calls::SUITE,

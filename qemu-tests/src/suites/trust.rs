@@ -1,0 +1,253 @@
+//! Proves, by the commands that an administrator types, that a copied token or key lets no other machine in, that the cluster
+//! changes its root under traffic, and that a node which is cut off from the server hears of a quarantine all the same.
+//!
+//! Each test goes on from the one before. colby has the server; munster joins by its TPM, and limerick by a certificate.
+
+use serde_json::Value;
+
+use crate::cluster::{Cluster, NodeSpec};
+use crate::control::{Control, Families, PORT, insmod, start_smd, wait_connected};
+use crate::enrol::status;
+use crate::fault::Failure;
+use crate::node::{Node, Output};
+use crate::regime::{self, Counters, document, network, until};
+use crate::suite::{Need, Suite, TestResult};
+use crate::traffic::{self, ALLOWED_MS, Traffic, UDP, V4, V6, ZONE_10};
+use crate::{check_eq, tests};
+
+/// The suite.
+pub const SUITE: Suite = Suite {
+    name: "trust",
+    proves: "only the machine that was meant joins, the root is changed under traffic, and a quarantine reaches who has no server",
+    nodes: &[
+        NodeSpec::new("munster").tpm(),
+        NodeSpec::new("colby"),
+        NodeSpec::new("limerick").tpm(),
+    ],
+    needs: &[Need::Module, Need::Servers],
+    setup,
+    tests: tests! {
+        "token-for-a-tpm-on-another-machine-denied-on-its-own-ok" => by_tpm,
+        "key-of-a-manager-on-another-machine-denied" => stolen,
+        "machine-with-a-certificate-joins-when-it-is-approved-ok" => by_certificate,
+        "root-changed-under-traffic-loses-no-request-and-no-stream-ok" => next_root,
+        "node-in-quarantine-denied-by-who-is-cut-off-from-the-server-its-twin-ok" => cut_off,
+        "node-that-has-started-something-else-stays-in-quarantine-denied" => not_restored,
+    },
+};
+
+const JOIN: &str = "smd join --token-file /root/join.token";
+
+fn setup(cluster: &mut Cluster) -> TestResult {
+    for node in cluster.nodes() {
+        insmod(node, &[])?;
+    }
+    let control = Control::start(cluster, "colby", &[("colby", 1)], Families::Both)?;
+    cluster.kept = Some(Box::new(control));
+    Ok(())
+}
+
+fn nodes(cluster: &Cluster) -> Result<[&Node; 3], Failure> {
+    Ok([
+        cluster.node("munster")?,
+        cluster.node("colby")?,
+        cluster.node("limerick")?,
+    ])
+}
+
+/// Makes a token, and brings it to these nodes.
+fn token(colby: &Node, arguments: &str, to: &[&Node]) -> TestResult {
+    let token = colby
+        .sh(&format!("dsictl node join-token {arguments}"))?
+        .ok()?
+        .stdout;
+    for node in to {
+        node.write_mode("/root/join.token", token.clone(), 0o600)?;
+    }
+    Ok(())
+}
+
+fn addresses(node: &Node) -> String {
+    format!("--address {} --address {}", V4.of(node), V6.of(node))
+}
+
+fn start_manager(cluster: &mut Cluster, name: &str) -> TestResult {
+    let smd = start_smd(cluster.node(name)?)?;
+    let control: Option<&mut Control> = cluster.kept.as_mut().and_then(|kept| kept.downcast_mut());
+    let control = control.ok_or_else(|| Failure::new("the setup has left nothing"))?;
+    control.smd.push((name.into(), smd));
+    wait_connected(cluster.node("colby")?, name)
+}
+
+fn alarmed(colby: &Node, reason: &str) -> TestResult {
+    colby
+        .wait_line("/var/lib/dsi/server/audit.jsonl", reason)
+        .map(drop)
+}
+
+fn by_tpm(cluster: &mut Cluster) -> TestResult {
+    let [munster, colby, limerick] = nodes(cluster)?;
+    let tpm = munster.sh("smd tpm --pcrs 7,9")?.ok()?.stdout;
+    let demands = format!("munster {} --tpm {}", addresses(munster), tpm.trim());
+    token(colby, &demands, &[limerick])?;
+    limerick
+        .sh(JOIN)?
+        .exits_with(1)?
+        .says(&format!("not for {}", limerick.ip))?;
+    limerick
+        .sh(&format!("{JOIN} {}", addresses(munster)))?
+        .exits_with(1)?
+        .says("another TPM")?;
+    alarmed(colby, "not-attested")?;
+    token(
+        colby,
+        &format!("{demands} --from {}", munster.ip),
+        &[munster],
+    )?;
+    munster.sh(JOIN)?.ok()?;
+    munster.sh(JOIN)?.exits_with(1)?.says("used before")?;
+    start_manager(cluster, "munster")
+}
+
+fn stolen(cluster: &mut Cluster) -> TestResult {
+    let [munster, colby, limerick] = nodes(cluster)?;
+    for file in ["node.json", "node.key", "ca.pem", "anchor.der"] {
+        let bytes = munster.read(&format!("/var/lib/dsi/node/{file}"))?;
+        limerick.write_mode(&format!("/root/stolen/{file}"), bytes, 0o600)?;
+    }
+    // Or the thief would give it the SnID of munster.
+    limerick.run(&["rmmod", "dsm"])?.ok()?;
+    let thief = limerick.spawn("thief", &["smd", "run", "--dir", "/root/stolen"])?;
+    thief.wait_line(&format!("may not call from {}", limerick.ip))?;
+    drop(thief);
+    insmod(limerick, &[])?;
+    alarmed(colby, "other-source")?;
+    wait_connected(colby, "munster")
+}
+
+fn by_certificate(cluster: &mut Cluster) -> TestResult {
+    let [_, colby, limerick] = nodes(cluster)?;
+    let new = "openssl req -x509 -nodes -newkey ed25519 -not_before 20200101000000Z";
+    limerick
+        .sh(&format!(
+            "cd /root && {new} -subj /CN=owner -keyout owner.key -out owner.pem &&
+         {new} -subj /CN=limerick -keyout own.key -out own.pem -CA owner.pem -CAkey owner.key \
+           -addext basicConstraints=CA:false -addext subjectAltName=DNS:limerick"
+        ))?
+        .ok()?;
+    colby.write("/root/owner.pem", limerick.read("/root/owner.pem")?)?;
+    token(
+        colby,
+        &format!(
+            "limerick {} --machine-ca /root/owner.pem --approval",
+            addresses(limerick)
+        ),
+        &[limerick],
+    )?;
+    let join = format!("{JOIN} --certificate /root/own.pem --key /root");
+    limerick
+        .sh(&format!("{join}/owner.key"))?
+        .exits_with(1)?
+        .says("has not signed")?;
+    let joining = limerick.spawn("join", &["sh", "-c", &format!("{join}/own.key")])?;
+    let line = joining.wait_line("dsictl node approve")?;
+    let (_, key) = line.split_once("--key ").unwrap_or_default();
+    colby
+        .sh(&format!("dsictl node approve limerick --key {key:.64}"))?
+        .ok()?;
+    check_eq!(joining.join()?, Some(0), "{}", joining.output()?);
+    start_manager(cluster, "limerick")
+}
+
+fn roots(colby: &Node) -> Result<Value, Failure> {
+    let listed = colby.run(&["dsictl", "--json", "ca", "ls"])?.ok()?;
+    Ok(serde_json::from_str::<Value>(&listed.stdout).unwrap_or_default()["roots"].take())
+}
+
+fn next_root(cluster: &mut Cluster) -> TestResult {
+    let [_, colby, limerick] = nodes(cluster)?;
+    let control: &Control = regime::kept(cluster)?;
+    let own = network("2", "", "2", "send receive connect");
+    colby.write("/root/trust.xml", document("enforcing", &[&own, ZONE_10]))?;
+    control.apply(cluster, "/root/trust.xml")?;
+    let streams = || Ok::<_, Failure>(control.ssd.output()?.matches("manager connected").count());
+    let before = streams()?;
+    let _answering = traffic::serve(limerick)?;
+    let traffic = Traffic::start(cluster, "munster", "limerick", 200)?;
+    for step in [
+        "dsictl ca create root",
+        "dsictl ca add root/root.pem",
+        "ssd issuer request >a.csr",
+        "dsictl ca sign a.csr --root root --out a.pem",
+        "ssd issuer install a.pem",
+    ] {
+        colby.sh(&format!("cd /root && {step}"))?.ok()?;
+    }
+    until("all nodes to have moved", || {
+        Ok(roots(colby)?[1]["nodes"][2].is_string())
+    })?;
+    colby
+        .sh(&format!("dsictl ca retire {}", roots(colby)?[0]["id"]))?
+        .ok()?;
+    let root = colby.read("/root/root/root.pem")?;
+    for node in cluster.nodes() {
+        until("the former root to be forgotten", || {
+            Ok(node.read("/var/lib/dsi/node/ca.pem")? == root)
+        })?;
+    }
+    control.apply(cluster, "/root/trust.xml")?;
+    traffic.flows(cluster)?;
+    traffic.lost_nothing(cluster)?;
+    check_eq!(streams()?, before, "streams that were opened");
+    Ok(())
+}
+
+fn ask(from: &Node, to: &Node, ms: &str) -> Result<Output, Failure> {
+    Ok(from.run(&[
+        "dsi-traffic",
+        "udp-client",
+        "--to",
+        &V4.at(to, UDP),
+        "--timeout-ms",
+        ms,
+    ])?)
+}
+
+fn cut_off(cluster: &mut Cluster) -> TestResult {
+    let [munster, colby, limerick] = nodes(cluster)?;
+    let _answering = traffic::serve(limerick)?;
+    limerick.sh(&format!(
+        "nft 'add table inet cut; add chain inet cut in {{ type filter hook input priority 0; }}; add rule inet cut in tcp sport {PORT} drop'"
+    ))?.ok()?;
+    ask(munster, limerick, ALLOWED_MS)?.ok()?;
+    // It waits for limerick, or has given it up.
+    colby
+        .sh("dsictl node quarantine munster --timeout 20s")?
+        .says("limerick")?;
+    limerick.wait_line("/var/log/dsi-test/smd.log", "another manager has passed on")?;
+    until("its kernel to forget the node", || {
+        Ok(status(limerick)?["nodes"] == 2)
+    })?;
+    let before = Counters::of(limerick)?;
+    ask(munster, limerick, "1500")?.exits_with(11)?;
+    until("it to be refused as an unknown node's", || {
+        Ok(Counters::of(limerick)?.rise(&before, "refused-unknown-node")? > 0)
+    })?;
+    ask(colby, limerick, ALLOWED_MS)?.ok().map(drop)
+}
+
+fn not_restored(cluster: &mut Cluster) -> TestResult {
+    let [munster, colby, _] = nodes(cluster)?;
+    munster
+        .sh("echo rootkit | tpm2 pcrevent --tcti device:/dev/tpmrm0 9")?
+        .ok()?;
+    token(colby, "munster --again", &[munster])?;
+    munster.sh(JOIN)?.exits_with(1)?.says("PCRs 7,9")?;
+    let restore = || colby.sh("dsictl node restore munster --timeout 170s");
+    restore()?.exits_with(1)?.says("prove again")?;
+    // Its twin: the administrator takes what it has started for sound.
+    let tpm = munster.sh("smd tpm --pcrs 7,9")?.ok()?.stdout;
+    token(colby, &format!("munster --again --tpm {tpm}"), &[munster])?;
+    munster.sh(JOIN)?.ok()?;
+    restore()?.ok().map(drop)
+}
