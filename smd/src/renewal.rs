@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use dsi_proto::address::ServerAddress;
-use dsi_proto::pki::{Identity, Life, PkiError, PrivateKey};
+use dsi_proto::pki::{Identity, Life, PkiError, PrivateKey, RootId};
 use dsi_proto::servers;
 use dsi_proto::tls::{self, ClientCredentials, ConnectError, CredentialError, OwnCredentials};
 use dsi_proto::v1::manager_client::ManagerClient;
@@ -50,6 +50,9 @@ pub enum RenewalError {
     /// It is for somebody else.
     #[error("the server has made a certificate for {0}")]
     Foreign(Identity),
+    /// With it the node would count as one that believes that root.
+    #[error("the new certificate is under a root that no server has told this node of yet")]
+    UnknownRoot,
     /// There is no certificate.
     #[error("there is no certificate to renew")]
     Stranger,
@@ -195,6 +198,9 @@ pub async fn renew(
     let identity = Identity::of_certificate(&certificate_der)?;
     if identity != Identity::of_certificate(&former.certificate_der)? {
         return Err(RenewalError::Foreign(identity));
+    }
+    if !RootId::of(&certificate_der)?.is_among(&credentials.ca_der) {
+        return Err(RenewalError::UnknownRoot);
     }
     let renewed = ClientCredentials {
         ca_der: credentials.ca_der.clone(),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsi_proto::peers::peers_server::PeersServer;
-use dsi_proto::pki::{Identity, PkiError};
+use dsi_proto::pki::{Identity, PkiError, RootId};
 use dsi_proto::tls::{self, AcceptObserver, ServerConfig};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -162,6 +162,9 @@ async fn newer(
         .await?;
     if Identity::of_certificate(&renewed)? != Identity::of_certificate(had)? {
         return Err(PkiError::Identity("it is of somebody else").into());
+    }
+    if !RootId::of(&renewed)?.is_among(&own.roots_der) {
+        return Err(PkiError::Identity("its root is not known here yet").into());
     }
     own.replace(directory, renewed)?;
     tracing::info!("the arbiter's certificate was renewed");

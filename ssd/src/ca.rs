@@ -67,9 +67,12 @@ impl Ca {
         self.root().is_some_and(|root| root.is_among(roots_der))
     }
 
-    /// What everybody is told of the roots.
-    pub fn roots(&self) -> v1::Roots {
+    /// What everybody is told of the roots: nothing, unless this server has those that were decided.
+    pub fn roots(&self, decided: &[u8]) -> v1::Roots {
         let ca_der = self.credentials.roots_der.clone();
+        if ca_der != decided {
+            return v1::Roots::default();
+        }
         v1::Roots {
             issues_under_newest: RootId::of(&ca_der).ok() == self.root(),
             ca_der,
@@ -192,6 +195,11 @@ pub fn install(directory: &Path, certificate_pem: &[u8]) -> Result<(), InstallEr
     Ok(removed.map_err(StartError::from)?)
 }
 
+/// Whether roots come after those that are believed. A server that is told the log from its beginning passes some that are retired.
+fn follows(decided: &[u8], believed: &[u8]) -> bool {
+    pki::split(decided).is_ok_and(|roots| pki::overlap(&roots[0], believed))
+}
+
 /// Follows the cluster's roots, the directory's issuing CA and the clock, and has new connections made by them.
 pub(crate) async fn keep(
     directory: &Path,
@@ -202,8 +210,7 @@ pub(crate) async fn keep(
 ) {
     let look = |decided: &[u8]| {
         let mut ca = Ca::read(directory)?;
-        // A server that is told the log from its beginning passes roots that are long gone.
-        if ca.is_under(decided) {
+        if ca.is_under(decided) && follows(decided, &ca.credentials.roots_der) {
             ca.credentials.believe(directory, decided)?;
         }
         let renewed = ca.renew(directory, clock);
@@ -235,5 +242,19 @@ pub(crate) async fn keep(
         };
         // Either is a reason to look.
         let _ = tokio::time::timeout(LOOK, changed).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retired_root_does_not_come_back_with_the_log() {
+        let roots = [(); 2].map(|()| Authority::create_root(SystemTime::now()).unwrap());
+        let [former, next] = roots.each_ref().map(Authority::certificate_der);
+        let both = [former, next].concat();
+        assert!(follows(&both, former) && follows(next, &both) && follows(former, &both));
+        assert!(!follows(&both, next));
     }
 }

@@ -20,8 +20,9 @@ pub async fn keep(store: &dyn Store, mut ca: ca::Current, notices: watch::Sender
     loop {
         let now = ca.borrow_and_update().clone();
         let mut bodies = Vec::new();
-        if !store.state().roots().is_empty() {
-            bodies.push(Body::Roots(now.roots()));
+        let roots = now.roots(store.state().roots());
+        if !roots.ca_der.is_empty() {
+            bodies.push(Body::Roots(roots));
         }
         revoke(store, &now.credentials.own, &mut revocations);
         bodies.extend(revocations.clone().map(Body::Revocations));

@@ -505,6 +505,20 @@ async fn servers_and_arbiter_come_under_the_next_root_and_survive_a_loss() {
             or_done(admin.add_root(request).await.map(drop), Code::AlreadyExists)
         })
         .await;
+    let refused = cluster
+        .administer(
+            "it is not taken back while a server is away",
+            async |mut admin| {
+                let id = pki::RootId::of(root_der).unwrap().to_string();
+                let refused = admin
+                    .retire_root(v1::RetireRootRequest { id, force: true })
+                    .await
+                    .unwrap_err();
+                or_done(Err(refused.clone()), Code::FailedPrecondition).map(|()| refused)
+            },
+        )
+        .await;
+    assert!(refused.message().contains("server `b`"), "{refused}");
     install(&a).await;
     moved(&cluster, 2).await;
     b.start();

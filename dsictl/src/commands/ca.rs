@@ -46,7 +46,8 @@ pub fn run(command: Ca, profile: &Path, output: &Output) -> Result<(), Failure> 
                     .await
                     .map_err(Failure::server("adding the root"))
             })?;
-            output.note("next, on each server: `ssd issuer request`");
+            output
+                .note("next `dsictl server backup`, and then on each server `ssd issuer request`");
             output.report(&list(profile)?)
         }
         Ca::Retire { id, force } => {
@@ -58,7 +59,9 @@ pub fn run(command: Ca, profile: &Path, output: &Output) -> Result<(), Failure> 
                     .await;
                 answer.map_err(Failure::server("retiring the root"))
             })?;
-            output.note("backups from before the change are of no use any more: `dsictl server backup` makes another");
+            output.note(
+                "`dsictl server backup` now: an earlier backup would bring the retired root back",
+            );
             output.report(&list(profile)?)
         }
     }

@@ -53,6 +53,14 @@ fn openssl_follows_the_chains_to_an_offline_root_and_not_to_the_retired_one() {
     fs::write(&csr, ssd::ca::request(server).unwrap()).unwrap();
     dsictl(&["ca", "sign", &csr, "--root", &root, "--out", &issuer]).ends(0);
     world.dsictl(&["ca", "add", &issuer]).ends(1);
+    // As if by mistake.
+    let added = world
+        .dsictl(&["--json", "ca", "add", &root_pem])
+        .ends(0)
+        .json();
+    world
+        .dsictl(&["ca", "retire", added["roots"][1]["id"].as_str().unwrap()])
+        .ends(0);
     world.dsictl(&["ca", "add", &root_pem]).ends(0);
     ssd::ca::install(server, &fs::read(&issuer).unwrap()).unwrap();
     let listed = world

@@ -318,7 +318,8 @@ impl Enrolment for EnrolmentService {
         _: Request<v1::GetRootsRequest>,
     ) -> Result<Response<v1::Roots>, Status> {
         leadership::require(&self.store.standing())?;
-        Ok(Response::new(self.ca.borrow().roots()))
+        let ca = self.ca.borrow().clone();
+        Ok(Response::new(ca.roots(self.store.state().roots())))
     }
 
     async fn join_server(

@@ -153,6 +153,9 @@ impl AdminService {
                 "your own certificate is under root {id}; dsictl renews it in passing, so try again"
             )));
         }
+        if at > 0 {
+            self.check_unused(&list[at], &staying).await?;
+        }
         let under = [&list[at].servers[..], &list[at].nodes].concat();
         if !under.is_empty() && !force {
             return Err(Status::failed_precondition(format!(
@@ -168,6 +171,21 @@ impl AdminService {
             .iter()
             .filter_map(|name| state.node_named(name));
         left.for_each(|node| self.context.hub.disconnect(node.snid));
+        Ok(())
+    }
+
+    /// A server with an issuing CA under the next root has no other, and would stay in the group by its former certificate.
+    async fn check_unused(&self, next: &v1::Root, current: &[u8]) -> Result<(), Status> {
+        let servers = self.context.store.state().servers().members().clone();
+        for server in servers.values() {
+            if next.servers.contains(&server.name) || !answers_under(server, current.to_vec()).await
+            {
+                return Err(Status::failed_precondition(format!(
+                    "server `{}` has moved to root {}, or does not answer; start it, or take it out first",
+                    server.name, next.id
+                )));
+            }
+        }
         Ok(())
     }
 
