@@ -16,6 +16,9 @@ use crate::v1::Revocations;
 /// Longest message: three bytes for each SnID that there is, and a chain.
 pub const MAX_LENGTH: u64 = 256 << 10;
 
+/// Longest chain. It is not signed, and is stored and passed on with whatever somebody has put behind it.
+const MAX_CHAIN: usize = 8 << 10;
+
 /// Begins what is signed. What the same key signs in a TLS handshake begins with spaces.
 const PURPOSE: &[u8] = b"DSI: revoked nodes, 1\0";
 
@@ -78,11 +81,11 @@ impl Revocations {
         roots_der: &[u8],
         now: SystemTime,
     ) -> Result<Self, RevocationError> {
-        let mut revocations = Self::decode(bytes)?;
-        // Whatever else somebody has put there is not passed on.
-        let chain = pki::split(&revocations.certificate_der)?;
-        revocations.certificate_der = chain.iter().take(2).flat_map(|der| der.to_vec()).collect();
+        let revocations = Self::decode(bytes)?;
         let chain = &revocations.certificate_der;
+        if chain.len() > MAX_CHAIN {
+            return Err(RevocationError::Signature);
+        }
         pki::verify(chain, roots_der, now)?;
         let signer = Identity::of_certificate(chain)?;
         if signer.cluster != cluster || !matches!(signer.role, Role::Server { .. }) {

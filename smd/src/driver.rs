@@ -207,7 +207,7 @@ impl<F: FnOnce()> Driver<F> {
     fn tell_gossip(&self) {
         let machine = &self.machine;
         self.known.send_modify(|known| {
-            known.others = machine.peers().filter(|_| !machine.is_connected()).cloned();
+            known.others = machine.peers().filter(|_| !machine.is_informed()).cloned();
             if known.revocations.as_ref() != machine.revocations() {
                 known.revocations = machine.revocations().cloned();
             }

@@ -173,6 +173,8 @@ pub struct Machine {
     peers: Option<Arc<Peers>>,
     peers_wanted: bool,
     lease: Lease,
+    /// The server of the last connection has told of the nodes.
+    informed: bool,
     poll_wanted: bool,
     taken: Taken,
     refused_policy_version: u64,
@@ -213,6 +215,7 @@ impl Machine {
             peers: None,
             peers_wanted: false,
             lease: Lease::default(),
+            informed: false,
             poll_wanted: false,
             taken: Taken::default(),
             refused_policy_version: 0,
@@ -240,6 +243,7 @@ impl Machine {
             Event::Connected => {
                 tracing::info!("connected to a server");
                 self.link = Link::Up;
+                self.informed = false;
                 self.report_due = true;
                 // It is told the policy in force, and sends what is due from there.
                 self.unusable = None;
@@ -253,7 +257,7 @@ impl Machine {
             Event::Tick => {}
         }
         let length = Duration::from_secs(self.stored_peers.lease_s);
-        self.lease.note(self.is_connected(), length, self.now);
+        self.lease.note(self.is_informed(), length, self.now);
         if self.lease.runs_out(self.now) {
             self.believe_nobody(length, &mut actions);
         }
@@ -321,6 +325,11 @@ impl Machine {
     /// Whether a server is connected.
     pub fn is_connected(&self) -> bool {
         matches!(self.link, Link::Up)
+    }
+
+    /// Whether it has also told of the nodes. Who is on the way to it may let each connection begin, and nothing more through.
+    pub fn is_informed(&self) -> bool {
+        self.is_connected() && self.informed
     }
 
     /// The nodes that are known here.
@@ -839,6 +848,10 @@ impl Machine {
     fn received(&mut self, message: ToManager, actions: &mut Vec<Action>) {
         // A server that says something is a server: the next loss is a first one.
         self.attempts = 0;
+        self.informed |= matches!(
+            message.body,
+            Some(to_manager::Body::Peers(_) | to_manager::Body::Nodes(_))
+        );
         match message.body {
             Some(to_manager::Body::Policy(bundle)) => self.offered(bundle, actions),
             Some(to_manager::Body::PolicyDelta(delta)) => self.offered_delta(&delta, actions),
@@ -1061,13 +1074,13 @@ impl Machine {
         }
     }
 
-    /// What other managers pass on counts where no server is connected, and if nothing newer is known here.
+    /// What other managers pass on counts where no server is connected, and if it is newer than the node map.
     fn revoked(&mut self, revocations: v1::Revocations, actions: &mut Vec<Action>) {
         let version = revocations.node_map_version;
         let mapped = self.stored_peers.map.as_ref().map_or(0, |map| map.version);
         let held = self.revocations().map_or(0, |held| held.node_map_version);
-        // One of the same version may have come without its node map.
-        if self.is_connected() || version <= mapped || version < held {
+        // Not by what is held: a list from before a backup was restored would shut out all later ones.
+        if self.is_informed() || version <= mapped {
             return;
         }
         let mut snids: BTreeSet<u32> = revocations.snids.iter().copied().collect();

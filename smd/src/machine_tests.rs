@@ -753,10 +753,10 @@ fn revocations_that_are_passed_on_count_without_a_server_and_if_they_are_news() 
     assert_eq!(after(&mut world, 7, &[2]), [1, 2, 3]);
     world.tell(Event::Disconnected("it is cut off".into()));
     assert_eq!(after(&mut world, 4, &[2]), [1, 2, 3], "restored since");
-    assert_eq!(after(&mut world, 7, &[1, 2]), [1, 3]);
-    assert_eq!(after(&mut world, 6, &[3]), [1, 3]);
+    assert_eq!(after(&mut world, 7, &[1, 9]), [1, 2, 3]);
+    assert_eq!(after(&mut world, 6, &[2]), [1, 3]);
     world.restart();
-    assert_eq!(world.machine.revocations().unwrap().snids, [1, 2]);
+    assert_eq!(world.machine.revocations().unwrap().snids, [1, 9]);
     assert_eq!(
         after(&mut world, 8, &[]),
         [1, 3],
@@ -782,8 +782,13 @@ fn others_are_believed_for_as_long_without_a_server_as_one_has_said() {
     assert_eq!(world.believed(), all);
     // A server that answers in time begins it anew.
     world.tell(Event::Connected);
+    world.tell(peers("", "first", 1, &[1, 2, 3]));
     world.tell(Event::Disconnected("it stops again".into()));
     world.pass(MINUTE / 2 + MINUTE / 4);
+    // One that gets no further than the beginning does not.
+    world.tell(Event::Connected);
+    world.tell(lease(MINUTE));
+    world.tell(Event::Disconnected("it is silent".into()));
     assert_eq!(world.believed(), all);
     world.pass(MINUTE / 4);
     assert_eq!(world.believed(), (vec![1], vec![1]));
