@@ -161,7 +161,9 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
         }
         Some(Command::Seal) => {
             let by = secrets::make_seal(&arguments.dir)?;
-            tracing::info!("from the server's next start on its private keys are sealed by {by}");
+            tracing::info!(
+                "from the server's next start on its private keys are sealed by {by}; keep a backup, for they are lost with it"
+            );
             Ok(())
         }
         Some(Command::RenewAdministrator(renew)) => {

@@ -609,7 +609,7 @@ pub enum Rejection {
     },
     /// It calls from an address that is not its own.
     #[error(
-        "node `{name}` may not call from {from}; if it has moved there, `dsictl node join-token {name} --from {from}` lets it in, a member with `--again`"
+        "node `{name}` may not call from {from}; if it is the node, make its token anew with another `--from` and all else as before, for a member with `--again`"
     )]
     OtherSource {
         /// The name.

@@ -249,5 +249,6 @@ fn not_restored(cluster: &mut Cluster) -> TestResult {
     let tpm = munster.sh("smd tpm --pcrs 7,9")?.ok()?.stdout;
     token(colby, &format!("munster --again --tpm {tpm}"), &[munster])?;
     munster.sh(JOIN)?.ok()?;
-    restore()?.ok().map(drop)
+    restore()?.ok()?;
+    wait_connected(colby, "munster")
 }

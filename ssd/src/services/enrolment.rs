@@ -142,6 +142,11 @@ impl EnrolmentService {
         let addresses = addresses_of(&name, &demands, &request.addresses, &from)?;
         if let Some(machine) = &demands.machine {
             let Some(evidence) = &request.evidence else {
+                tracing::info!(
+                    node = name,
+                    from,
+                    "somebody has the token, and is asked which machine he is"
+                );
                 return Ok(JoinResponse {
                     wanted: Some(machine.wanted()),
                     ..JoinResponse::default()
