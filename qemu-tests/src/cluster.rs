@@ -118,10 +118,11 @@ impl NodeSpec {
         self
     }
 
-    /// The same with a TPM.
+    /// The same with a TPM. It boots the packaged kernel: with an unpacked one, QEMU 7.2 puts the initramfs over ACPI's tables,
+    /// which a TPM makes longer.
     pub const fn tpm(mut self) -> Self {
         self.tpm = true;
-        self
+        self.kaslr()
     }
 
     /// The same with systemd, and a disk with all that it writes.

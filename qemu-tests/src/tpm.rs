@@ -19,7 +19,7 @@ impl Tpm {
         // Of the guest's life before, if it had one.
         let _ = std::fs::remove_file(node_dir.join(READY));
         let words = format!(
-            "--pdeathsig KILL -- swtpm socket --tpm2 --tpmstate dir=. --ctrl type=unixio,path=tpm --pid file={READY}"
+            "--pdeathsig KILL -- swtpm socket --tpm2 --tpmstate dir=. --ctrl type=unixio,path=tpm --log file=swtpm.log --pid file={READY}"
         );
         let child = Command::new("setpriv")
             .args(words.split(' '))
@@ -42,7 +42,7 @@ impl Tpm {
     /// What gives it to the guest of this name.
     pub fn qemu_args(name: &str) -> Vec<String> {
         let words = format!(
-            "-chardev socket,id=swtpm,path={name}/tpm -tpmdev emulator,id=tpm,chardev=swtpm -device tpm-crb,tpmdev=tpm"
+            "-chardev socket,id=swtpm,path={name}/tpm -tpmdev emulator,id=tpm,chardev=swtpm -device tpm-tis,tpmdev=tpm"
         );
         words.split(' ').map(String::from).collect()
     }
