@@ -1,6 +1,6 @@
 //! The roots that a cluster believes: one, and two while it moves to another. None is retired that would lock out who asks for it.
 
-use dsi_proto::pki::{self, PkiError, RootId};
+use dsi_proto::pki::{self, Identity, PkiError, Role, RootId};
 use dsi_proto::tls::{self, ClientCredentials};
 use dsi_proto::v1;
 use tokio::task::JoinSet;
@@ -9,6 +9,7 @@ use tonic::Status;
 use super::admin::AdminService;
 use super::gate::Acting;
 use super::status_of;
+use crate::ca::Ca;
 use crate::journal::hex;
 use crate::state::Command;
 use crate::state::servers::Server;
@@ -27,7 +28,12 @@ fn invalid(error: PkiError) -> Status {
 }
 
 /// Whether a server or arbiter answers with a certificate under this root.
-async fn answers_under(server: &Server, ca_der: Vec<u8>) -> bool {
+/// This one, which has `ca`, may not reach the address by which others know it.
+async fn answers_under(ca: &Ca, server: &Server, ca_der: Vec<u8>) -> bool {
+    let own = Identity::of_certificate(&ca.credentials.own.certificate_der);
+    if own.is_ok_and(|own| matches!(own.role, Role::Server { name } if name == server.name)) {
+        return ca.root() == RootId::of(&ca_der).ok();
+    }
     let stranger = ClientCredentials { ca_der, own: None };
     match tls::client_config(&stranger) {
         Ok(config) if server.arbiter => tls::is_arbiter_there(&server.address, config).await,
@@ -77,9 +83,10 @@ impl AdminService {
         let mut asking = JoinSet::new();
         for server in servers.into_values() {
             let next = roots.get(1).map(|next| next.to_vec());
+            let ca = self.ca.borrow().clone();
             asking.spawn(async move {
                 let has_moved = match next {
-                    Some(next) => answers_under(&server, next).await,
+                    Some(next) => answers_under(&ca, &server, next).await,
                     None => false,
                 };
                 (server.name, has_moved)
@@ -177,8 +184,10 @@ impl AdminService {
     /// A server with an issuing CA under the next root has no other, and would stay in the group by its former certificate.
     async fn check_unused(&self, next: &v1::Root, current: &[u8]) -> Result<(), Status> {
         let servers = self.context.store.state().servers().members().clone();
+        let ca = self.ca.borrow().clone();
         for server in servers.values() {
-            if next.servers.contains(&server.name) || !answers_under(server, current.to_vec()).await
+            if next.servers.contains(&server.name)
+                || !answers_under(&ca, server, current.to_vec()).await
             {
                 return Err(Status::failed_precondition(format!(
                     "server `{}` has moved to root {}, or does not answer; start it, or take it out first",
