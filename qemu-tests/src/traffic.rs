@@ -19,6 +19,8 @@ pub const UDP: u16 = 7210;
 const TCP: u16 = 7211;
 /// How long a client waits for what has to come.
 pub const ALLOWED_MS: &str = "170000";
+/// Shortest pause on a kernel with its checkers on: more requests leave it no time for anything else.
+const DEBUG_PAUSE_MS: u32 = 1000;
 /// The clients of a node go on until this is there.
 const STOP: &str = "/tmp/stop-traffic";
 
@@ -77,6 +79,10 @@ impl Traffic {
     pub fn start(cluster: &Cluster, from: &str, to: &str, pause_ms: u32) -> Result<Self, Failure> {
         let (node, server) = (cluster.node(from)?, cluster.node(to)?);
         node.remove(STOP)?;
+        let pause_ms = match cluster.images.is_debug() {
+            true => pause_ms.max(DEBUG_PAUSE_MS),
+            false => pause_ms,
+        };
         let (mark, pause) = (cluster.switch.mark(), pause_ms.to_string());
         let client = |mode, family: Family, port, count| {
             let to = family.at(server, port);
