@@ -284,7 +284,12 @@ impl Cluster {
                 index,
                 ip: address(index),
                 cpus: spec.cpus,
-                memory_mib: spec.memory_mib * if images.is_debug() { DEBUG_MEMORY } else { 1 },
+                memory_mib: match (images.is_debug(), spec.readable_memory) {
+                    (false, _) => spec.memory_mib,
+                    // All of it is written over and searched.
+                    (true, true) => spec.memory_mib * 2,
+                    (true, false) => spec.memory_mib * DEBUG_MEMORY,
+                },
                 kaslr: spec.kaslr,
                 readable_memory: spec.readable_memory,
                 disk: spec.disk,

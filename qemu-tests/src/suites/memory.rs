@@ -67,7 +67,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     cluster.kept = Some(Box::new(Kept {
         members: OTHERS.collect(),
     }));
-    Ok(())
+    wash(cluster)
 }
 
 fn key_set(epoch: u8) -> Value {
@@ -187,9 +187,8 @@ fn wash(cluster: &Cluster) -> TestResult {
     Ok(())
 }
 
-/// Where the keys are that are in use; each is somewhere.
+/// Where the keys are that are in use; each is somewhere. Memory must have been washed since the module got a key.
 fn found(cluster: &Cluster, keys: &BTreeMap<(u32, u8), Key>) -> Result<Places, Failure> {
-    wash(cluster)?;
     let places = find(&memory(cluster)?, keys)?;
     let missing: Vec<_> = keys
         .keys()
@@ -260,6 +259,7 @@ fn expelled(cluster: &mut Cluster) -> TestResult {
 fn retired(cluster: &mut Cluster) -> TestResult {
     let (node, members) = (cluster.node(NODE)?, members(cluster)?);
     tell(node, &[key_set(2)])?.ok()?;
+    wash(cluster)?;
     let old = keys(&members, 1);
     let places = found(cluster, &old)?;
     tell(node, &[key_set(3)])?.ok()?;
