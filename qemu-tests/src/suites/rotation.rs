@@ -250,16 +250,21 @@ fn killed(cluster: &mut Cluster) -> TestResult {
     let traffic = Traffic::start(cluster, "munster", "colby", PAUSE_MS)?;
     let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
     let manager = smd(cluster, "munster")?;
+    let mut former = 3;
     until("the change to begin", || {
         munster.run(&["kill", "-STOP", &manager])?.ok()?;
         let rotate = ["key", "rotate", "--timeout", "10s"];
-        let output = control(cluster)?.dsictl(cluster, &rotate)?.exits_with(1)?;
-        // The change before has not come to its end.
-        if output.stderr.contains("are still in use because of") {
+        let output = control(cluster)?.dsictl(cluster, &rotate)?;
+        // On a slow machine the server has given the manager up by now, and has gone on without it.
+        let is_over = output.stdout.contains("until they are back: munster");
+        former += u64::from(is_over);
+        // Or the change before has not come to its end.
+        if is_over || output.stderr.contains("are still in use because of") {
             munster.run(&["kill", "-CONT", &manager])?.ok()?;
+            control(cluster)?.wait_connected(cluster, "munster")?;
             return Ok(false);
         }
-        output.says("waiting for munster")?;
+        output.exits_with(1)?.says("waiting for munster")?;
         Ok(true)
     })?;
     let ssd = control(cluster)?.ssd.pid().to_string();
@@ -274,14 +279,16 @@ fn killed(cluster: &mut Cluster) -> TestResult {
     // After so long the new server does without the manager that is away.
     if started.elapsed() < RETURN {
         again.exits_with(1)?.says("under way")?;
-        check_eq!(epochs, [3, 3], "key epochs");
+        check_eq!(epochs, [former; 2], "key epochs");
     } else {
         println!("  too slow to see the change under way");
     }
     munster.run(&["kill", "-CONT", &manager])?.ok()?;
     for name in NAMES {
         let node = cluster.node(name)?;
-        until("the new keys to be in use", || Ok(epoch(node)? == 4))?;
+        until("the new keys to be in use", || {
+            Ok(epoch(node)? == former + 1)
+        })?;
     }
     traffic.flows(cluster)?;
     traffic.lost_nothing(cluster)?;
