@@ -1430,7 +1430,9 @@ fn sctp(cluster: &mut Cluster, keep: bool) -> TestResult {
     for node in [munster, colby] {
         node.run(&["modprobe", "sctp"])?.ok()?;
     }
-    for kind in [PLAIN, PLAIN6] {
+    // A port for each: an association keeps its own while it shuts down, after its processes have ended.
+    let ports = if keep { [7014, 7015] } else { [7016, 7017] };
+    for (kind, port) in [PLAIN, PLAIN6].into_iter().zip(ports) {
         enforce(cluster, &policy(&[&grant]))?;
         let (family, to) = (kind.family, kind.colby);
         let server = start(
@@ -1438,7 +1440,7 @@ fn sctp(cluster: &mut Cluster, keep: bool) -> TestResult {
             &format!("sctp-server-{family}-{keep}"),
             "10",
             &format!(
-                "socket,l,{family},1,132 bind,l,{}:7017 listen,l say,ready accept,c,l timeout,c,{ALLOWED_MS} recv,c \
+                "socket,l,{family},1,132 bind,l,{}:{port} listen,l say,ready accept,c,l timeout,c,{ALLOWED_MS} recv,c \
                  send,c,answer until,{GO} send,c,second recv,c",
                 kind.any
             ),
@@ -1448,7 +1450,7 @@ fn sctp(cluster: &mut Cluster, keep: bool) -> TestResult {
             &format!("sctp-client-{family}-{keep}"),
             "10",
             &format!(
-                "socket,s,{family},1,132 timeout,s,{ALLOWED_MS} connect,s,{to}:7017 send,s,question recv,s say,ready \
+                "socket,s,{family},1,132 timeout,s,{ALLOWED_MS} connect,s,{to}:{port} send,s,question recv,s say,ready \
                  until,{GO} send,s,another recv,s"
             ),
         )?;
