@@ -149,3 +149,29 @@ fn wrong_starts_fail_with_their_place() {
         .unwrap();
     assert_eq!(usage.status.code(), Some(2));
 }
+
+#[test]
+fn store_that_is_cut_short_or_changed_is_refused() {
+    let directory = cluster();
+    let data = directory.path().join("ss");
+    let sound = std::fs::read(data.join("store.redb")).unwrap();
+    // Nothing but a checksum tells that the cluster had another name.
+    let mut renamed = sound.clone();
+    for at in (0..sound.len()).filter(|at| sound[*at..].starts_with(b"\"test\"")) {
+        renamed[at + 1] = b'r';
+    }
+    assert!(renamed != sound);
+    let mut overwritten = sound.clone();
+    overwritten[4096..].fill(0xa5);
+    for damaged in [
+        &renamed,
+        &overwritten,
+        &sound[..sound.len() / 3],
+        &sound[..100],
+        &[],
+    ] {
+        std::fs::write(data.join("store.redb"), damaged).unwrap();
+        let said = failure(&ssd(&data).output().unwrap());
+        assert!(said.contains("store.redb: the file is damaged"), "{said}");
+    }
+}

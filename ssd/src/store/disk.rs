@@ -1,7 +1,8 @@
 //! The file of a server's store: the state, the log that leads to it, and what the server has promised to the others.
 //!
 //! One redb file. The state in memory changes only after the transaction that holds the change; the last transaction of a
-//! batch is on the disk when it returns, and with it all before. Everything here blocks.
+//! batch is on the disk when it returns, and with it all before, unless it is a part of a command's files.
+//! Everything here blocks.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -111,6 +112,29 @@ pub enum Beginning<'a> {
     Restored(&'a Received, &'a Server),
 }
 
+/// redb looks at its checksums only after a crash, or when it is asked to; on some damage it panics.
+fn open_checked(path: &Path) -> Result<Database, StoreError> {
+    let opened = std::panic::catch_unwind(|| -> Result<_, redb::Error> {
+        let mut database = Database::open(path)?;
+        if !database.check_integrity()? {
+            tracing::warn!(path = %path.display(), "the store was damaged, and is repaired");
+        }
+        Ok(database)
+    });
+    let path = path.to_owned();
+    let fault = match opened {
+        Ok(Ok(database)) => return Ok(database),
+        Ok(Err(redb::Error::Corrupted(fault))) => fault,
+        Ok(Err(redb::Error::Io(error))) if error.raw_os_error().is_none() => error.to_string(),
+        Ok(Err(source)) => {
+            let source = Box::new(source);
+            return Err(StoreError::Database { path, source });
+        }
+        Err(_) => "it cannot be read".to_owned(),
+    };
+    Err(StoreError::Corrupt { path, fault })
+}
+
 impl Disk {
     /// Makes a store. Its file is private and must not exist.
     pub fn create(
@@ -194,11 +218,7 @@ impl Disk {
                 path: path.to_owned(),
             });
         }
-        let database = Database::open(path).map_err(|source| StoreError::Database {
-            path: path.to_owned(),
-            source: Box::new(source.into()),
-        })?;
-        Self::read_from(path, database, own)
+        Self::read_from(path, open_checked(path)?, own)
     }
 
     /// The same with the database of the file.
@@ -592,7 +612,8 @@ impl Disk {
                 return Ok(Answer::None);
             }
             EntryPayload::Normal(Proposal::Part { number, bytes }) => {
-                self.write(durability, |transaction| {
+                // They are hundreds, and nobody is told anything until their command is applied.
+                self.write(Durability::None, |transaction| {
                     let mut parts = transaction.open_table(PARTS)?;
                     if number == 0 {
                         parts.retain(|_, _| false)?;

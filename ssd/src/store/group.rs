@@ -50,6 +50,9 @@ const FRESH: Duration = Duration::from_secs(1);
 /// So many parts of what is long are on their way to the disks at once.
 const WINDOW: usize = 16;
 
+/// Bytes of one of them. redb rounds up to a power of two, and has some of its own beside: of a whole [`PIECE`] it writes twice as much.
+const PART: usize = PIECE - 1024;
+
 /// So many entries are kept for servers that lag; those that lag more get the whole state.
 const KEPT: u64 = 250;
 
@@ -253,9 +256,9 @@ impl Store for GroupStore {
         let mut in_order = None;
         if files.len() > PIECE {
             in_order = Some(self.files.lock().await);
-            let rest = files.split_off(files.len() / PIECE * PIECE);
+            let rest = files.split_off(files.len() / PART * PART);
             let mut under_way = VecDeque::with_capacity(WINDOW);
-            for (number, bytes) in (0..).zip(files.chunks(PIECE)) {
+            for (number, bytes) in (0..).zip(files.chunks(PART)) {
                 if under_way.len() == WINDOW
                     && let Some(first) = under_way.pop_front()
                 {

@@ -93,6 +93,18 @@ pub enum StoreError {
         /// Why.
         source: Box<redb::Error>,
     },
+    /// The file is not what was written.
+    #[error(
+        "store {}: the file is damaged: {fault}; if this is the cluster's only server, `ssd restore` a backup, otherwise take \
+         the server out (`dsictl server remove`) and add another one",
+        path.display()
+    )]
+    Corrupt {
+        /// The store's file.
+        path: PathBuf,
+        /// What is wrong with it.
+        fault: String,
+    },
     /// A stored record makes no sense: the file is damaged, or of a newer release.
     #[error(
         "store {}: record `{key}` of table `{table}` is damaged: {fault}; if this is the cluster's only server, restore the \

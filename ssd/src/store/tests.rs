@@ -385,10 +385,7 @@ async fn file_that_is_no_store_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store.redb");
     std::fs::write(&path, vec![0x5a; 8192]).unwrap();
-    assert!(matches!(
-        open(&path).await,
-        Err(StoreError::Database { .. })
-    ));
+    assert!(matches!(open(&path).await, Err(StoreError::Corrupt { .. })));
     let database = Database::create(directory.path().join("other.redb")).unwrap();
     drop(database);
     assert!(open(&directory.path().join("other.redb")).await.is_err());
