@@ -985,6 +985,13 @@ pub struct Waiting {
     /// Return as soon as the server has stored it
     #[arg(long)]
     pub no_wait: bool,
+    /// Return when all connected nodes enforce it; that is the default
+    #[arg(long, conflicts_with = "no_wait")]
+    pub wait: bool,
+    /// Succeed as soon as so many nodes enforce it, and not with fewer: a number, or a share like 95% of those that are to have
+    /// it, connected or not
+    #[arg(long, value_name = "N|N%", conflicts_with = "no_wait")]
+    pub quorum: Option<crate::quorum::Quorum>,
     /// How long to wait for the nodes; half of the time to confirm the policy at most
     #[arg(long, default_value = "60s", value_parser = humantime::parse_duration, conflicts_with = "no_wait")]
     pub timeout: Duration,
@@ -1157,6 +1164,12 @@ pub struct AuditTail {
     /// Only what this node decided: its name or SnID
     #[arg(long, value_name = "NODE")]
     pub node: Option<String>,
+    /// Only what tells of an attack: forged labels, copied keys and tokens
+    #[arg(long)]
+    pub alarms: bool,
+    /// Only what this ScID did, or what was done to it
+    #[arg(long, value_name = "N")]
+    pub scid: Option<u32>,
     /// End after so many events
     #[arg(long, value_name = "N")]
     pub count: Option<u64>,

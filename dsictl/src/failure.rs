@@ -398,6 +398,16 @@ pub enum Failure {
         /// The nodes, each with its reason.
         nodes: Vec<String>,
     },
+    /// Fewer have it than were asked for.
+    #[error("policy {version} is stored, and in force on {found} nodes; the quorum is {needed}")]
+    NoQuorum {
+        /// Its version.
+        version: u64,
+        /// So many were asked for.
+        needed: usize,
+        /// So many have it.
+        found: usize,
+    },
     /// Not every connected node has heard that one was expelled, held off or taken back.
     #[error("`{name}` {standing} by {}", .nodes.join(", "))]
     NotToldYet {
@@ -569,6 +579,7 @@ impl Failure {
             | Self::InTheWay { .. }
             | Self::NodesAhead { .. }
             | Self::NotInForce { .. }
+            | Self::NoQuorum { .. }
             | Self::NotToldYet { .. }
             | Self::NotInPhaseYet { .. }
             | Self::KeysNotInUse { .. }
@@ -709,7 +720,7 @@ impl Failure {
                 "nothing was applied; its data are older than those of the nodes, as after an old backup: restore a newer one, \
                  or go on from the nodes' with --force, which makes this policy {next}"
             ),
-            Self::NotInForce { .. } => {
+            Self::NotInForce { .. } | Self::NoQuorum { .. } => {
                 "`dsictl status` shows each node's state; a node that comes back gets the policy by itself".to_owned()
             }
             Self::NotToldYet { .. } | Self::NotInPhaseYet { .. } => {

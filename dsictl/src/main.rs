@@ -15,6 +15,7 @@ mod management;
 mod naming;
 mod output;
 mod questions;
+mod quorum;
 mod reasons;
 mod recorded;
 mod scid;

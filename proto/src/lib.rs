@@ -9,6 +9,7 @@
 
 pub mod address;
 pub mod attestation;
+pub mod audit;
 pub mod delta;
 pub mod files;
 pub mod held;

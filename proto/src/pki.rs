@@ -26,9 +26,11 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 use zeroize::Zeroizing;
 
 mod roots;
+mod secondary;
 
 pub(crate) use roots::has_signed;
 pub use roots::{RootId, check_root, overlap, verify};
+pub use secondary::program_name;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -351,6 +353,11 @@ impl PrivateKey {
         Zeroizing::new(pem_text("PRIVATE KEY", &self.0))
     }
 
+    /// The same, and its chain behind it.
+    pub fn to_pem_with(&self, chain_der: &[u8]) -> Zeroizing<String> {
+        Zeroizing::new([self.to_pem().as_str(), &certificate_pem(chain_der)].concat())
+    }
+
     /// Its bytes, to derive other keys from.
     pub(crate) fn secret(&self) -> &[u8] {
         &self.0
@@ -599,7 +606,7 @@ fn server(
 fn ca(name: DistinguishedName, now: SystemTime) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = name;
-    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(2));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params.serial_number = Some(serial());
     validity(&mut params, now, CA_VALIDITY);

@@ -79,8 +79,14 @@ pub async fn connect(
     }
 }
 
+/// The addresses that a server names, as far as they are some.
+pub fn parsed(named: &[String]) -> Vec<ServerAddress> {
+    let named = named.iter().take(MAX_SERVERS);
+    named.filter_map(|text| text.parse().ok()).collect()
+}
+
 /// Nothing is forgotten as long as there is room: a server may have more names than the one that the others know.
-fn merged(given: &[ServerAddress], known: Vec<ServerAddress>) -> Vec<ServerAddress> {
+pub fn merged(given: &[ServerAddress], known: Vec<ServerAddress>) -> Vec<ServerAddress> {
     let mut all = given.to_vec();
     all.extend(known.iter().filter(|&one| !given.contains(one)).cloned());
     if all.len() <= MAX_SERVERS { all } else { known }
@@ -168,13 +174,11 @@ async fn ask(
         }
         Err(status) => return Err(format!("{}: {}", status.code(), status.message())),
     };
-    let servers = answer.servers.iter().take(MAX_SERVERS);
+    let servers = parsed(&answer.servers);
     if !answer.leads {
-        let others = [&answer.leader].into_iter().chain(servers);
-        let others = others.filter_map(|text| text.parse().ok());
+        let others = answer.leader.parse().into_iter().chain(servers);
         return Ok(Said::Follows(channel, others.collect()));
     }
-    let servers = servers.filter_map(|text| text.parse().ok()).collect();
     Ok(Said::Leads(Leader { channel, servers }))
 }
 

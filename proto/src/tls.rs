@@ -19,7 +19,7 @@ use rustls::version::TLS13;
 pub use rustls::{ClientConfig, ServerConfig};
 use rustls_pki_types::{ServerName, UnixTime};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -31,8 +31,10 @@ use uuid::Uuid;
 use crate::address::ServerAddress;
 use crate::pki::{self, ARBITER_HOST, Identity, PkiError, PrivateKey, Role};
 
+pub mod callers;
 mod choice;
 
+use callers::{Caller, Callers};
 use choice::{Choice, Naming};
 
 /// How long a connection may take to be made, name look-up and handshake included.
@@ -40,9 +42,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a caller may take for his part of the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Handshakes that a server carries on at the same time; further callers wait in the listen queue.
-const MAX_HANDSHAKES: usize = 256;
 
 /// A silent connection is asked for a sign of life so often.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);
@@ -232,7 +231,8 @@ fn arbiter() -> ServerName<'static> {
     ServerName::try_from(ARBITER_HOST).expect("it is a name")
 }
 
-async fn connect_as(
+/// Connects, once, to who has a certificate for this name.
+pub async fn connect_as(
     server: ServerAddress,
     name: ServerName<'static>,
     config: Arc<ClientConfig>,
@@ -323,28 +323,29 @@ pub trait AcceptObserver: Send + Sync + 'static {
     fn accepted(&self);
     /// A handshake failed: the caller is no member, or talks something else.
     fn refused(&self, why: &io::Error);
+    /// A connection was ended for one of the bounds in [`callers`]; `cause` is one of a few words.
+    fn cut(&self, cause: &'static str) {
+        let _ = cause;
+    }
 }
 
 /// Accepts callers on a listener; each item is a connection whose handshake is done.
 ///
-/// Handshakes run concurrently, bounded in number and time, so that a caller who stalls delays nobody. The
+/// Handshakes run concurrently, bounded in number ([`callers`]) and time, so that a caller who stalls delays nobody. The
 /// newest configuration in `config` serves each new connection. Ends when the returned stream is dropped.
 pub fn accept(
     listener: TcpListener,
     config: watch::Receiver<Arc<ServerConfig>>,
     observer: Arc<dyn AcceptObserver>,
-) -> impl futures_core::Stream<Item = io::Result<TlsStream<TcpStream>>> {
+) -> impl futures_core::Stream<Item = io::Result<TlsStream<Caller>>> {
     let (done, accepted) = mpsc::channel(16);
     tokio::spawn(async move {
-        let slots = Arc::new(Semaphore::new(MAX_HANDSHAKES));
+        let callers = Callers::new(observer.clone());
         loop {
-            let Ok(slot) = slots.clone().acquire_owned().await else {
-                return;
-            };
-            let tcp = tokio::select! {
+            let (tcp, from) = tokio::select! {
                 () = done.closed() => return,
                 accepted = listener.accept() => match accepted {
-                    Ok((tcp, _)) => tcp,
+                    Ok(accepted) => accepted,
                     Err(error) => {
                         // Out of descriptors, or a caller who left already: neither may end the service.
                         observer.refused(&error);
@@ -353,15 +354,15 @@ pub fn accept(
                     }
                 },
             };
+            // It fails for who has left already, as the handshake will.
+            let _ = tcp.set_nodelay(true);
+            let Some(caller) = callers.admit(tcp, from.ip()).await else {
+                continue;
+            };
             let acceptor = TlsAcceptor::from(config.borrow().clone());
             let (done, observer) = (done.clone(), observer.clone());
             tokio::spawn(async move {
-                let _slot = slot;
-                let handshake = async {
-                    tcp.set_nodelay(true)?;
-                    acceptor.accept(tcp).await
-                };
-                let outcome = timeout(HANDSHAKE_TIMEOUT, handshake)
+                let outcome = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(caller))
                     .await
                     .unwrap_or_else(|_| {
                         Err(io::Error::new(
@@ -370,7 +371,11 @@ pub fn accept(
                         ))
                     });
                 match outcome {
-                    Ok(tls) => {
+                    Ok(mut tls) => {
+                        let (caller, session) = tls.get_mut();
+                        if let Some([own, ..]) = session.peer_certificates() {
+                            caller.has_shown(own);
+                        }
                         observer.accepted();
                         // The receiver is gone only when the server shuts down.
                         let _ = done.send(Ok(tls)).await;

@@ -10,28 +10,19 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use dsi_proto::netlink::{Event, NetlinkError, Notice, Reason};
+use dsi_proto::netlink::{Event, NetlinkError, Notice};
 use dsi_proto::v1::{AuditBatch, AuditEvent};
 use dsi_proto::{AUDIT_BATCH, AUDIT_WINDOW};
 use tokio::sync::mpsc;
 
 use crate::kernel::{Events, KernelAccess};
+use crate::services::{self, Service};
 
 /// Events kept while no server listens.
 pub const QUEUE: usize = 16_384;
 
 /// Alarms kept beside them.
 pub const ALARMS: usize = 4096;
-
-/// Why packets are refused in which somebody says of himself what he cannot prove, or may not be. All other refusals are what
-/// the policy wants, day in, day out.
-const ALARMING: [Reason; 5] = [
-    Reason::BadLabel,
-    Reason::BadMac,
-    Reason::WrongSource,
-    Reason::NotHosted,
-    Reason::KernelLabel,
-];
 
 /// Notices between the listening thread and the driver.
 const NOTICES: usize = 1024;
@@ -91,12 +82,6 @@ pub fn message(event: &Event, snid: u32, boot: &str) -> AuditEvent {
     }
 }
 
-fn is_alarm(event: &AuditEvent) -> bool {
-    ALARMING
-        .iter()
-        .any(|reason| reason.to_string() == event.reason)
-}
-
 /// Events that wait for a server, and batches that wait for its answer.
 #[derive(Debug)]
 pub struct Queue {
@@ -127,7 +112,7 @@ impl Queue {
 
     /// Puts an event in; the oldest of its kind that was not sent makes room.
     pub fn push(&mut self, event: AuditEvent) {
-        let (kind, most) = match is_alarm(&event) {
+        let (kind, most) = match event.is_alarm() {
             true => (&mut self.alarms, ALARMS),
             false => (&mut self.events, QUEUE),
         };
@@ -241,13 +226,23 @@ struct Shared {
 
 impl Listener {
     /// Starts it.
-    pub fn start(access: Arc<dyn KernelAccess>) -> std::io::Result<(Self, mpsc::Receiver<Notice>)> {
+    pub fn start(
+        access: Arc<dyn KernelAccess>,
+        service: Service,
+    ) -> std::io::Result<(Self, mpsc::Receiver<Notice>)> {
         let (notices, heard) = mpsc::channel(NOTICES);
         let shared = Arc::new(Shared::default());
         let ours = shared.clone();
-        let thread = thread::Builder::new()
-            .name("audit".into())
-            .spawn(move || listen(&*access, &shared, &notices))?;
+        let thread = thread::Builder::new().name("audit".into()).spawn(move || {
+            while service
+                .guard(|| listen(&*access, &shared, &notices))
+                .is_none()
+            {
+                // How many, nobody knows.
+                shared.lost.fetch_add(1, Ordering::Relaxed);
+                thread::park_timeout(services::PAUSE);
+            }
+        })?;
         let listener = Self {
             shared: ours,
             thread: Some(thread),
@@ -334,6 +329,8 @@ fn listen(access: &dyn KernelAccess, shared: &Shared, notices: &mpsc::Sender<Not
 
 #[cfg(test)]
 mod tests {
+    use dsi_proto::netlink::Reason;
+
     use super::*;
     use dsi_proto::netlink::Class;
 

@@ -7,6 +7,8 @@ use dsi_proto::address::ServerAddress;
 use dsi_proto::files::{self, FileError};
 use serde::Deserialize;
 
+use crate::relay::Upstream;
+
 /// The configuration, in the manager's directory.
 pub const CONFIG: &str = "smd.toml";
 
@@ -51,6 +53,8 @@ struct File {
     metrics: Option<MetricsSetting>,
     servers: Option<Vec<ServerAddress>>,
     revocation_port: Option<u16>,
+    relay_listen: Option<SocketAddr>,
+    relay: Option<Upstream>,
 }
 
 /// `metrics = "address:port"` or `metrics = false`.
@@ -72,6 +76,10 @@ pub struct Config {
     pub servers: Option<Vec<ServerAddress>>,
     /// The TCP port on which managers ask each other for revocations; 0: this one neither asks nor answers.
     pub revocation_port: u16,
+    /// Where other managers can fetch whole policies from this one.
+    pub relay_listen: Option<SocketAddr>,
+    /// Where this one fetches them.
+    pub relay: Option<Upstream>,
 }
 
 impl Config {
@@ -106,6 +114,8 @@ impl Config {
             directory: directory.to_owned(),
             metrics: metrics.or(configured),
             servers: settings.servers,
+            relay_listen: settings.relay_listen,
+            relay: settings.relay,
             revocation_port: settings.revocation_port.unwrap_or(DEFAULT_REVOCATION_PORT),
         })
     }

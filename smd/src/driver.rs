@@ -1,7 +1,6 @@
 //! The dull part of the manager: waits for whatever happens next, tells the machine, does what it says.
 
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread;
 use std::time::SystemTime;
@@ -10,6 +9,7 @@ use dsi_daemon::boot;
 use dsi_proto::address::ServerAddress;
 use dsi_proto::files::FileError;
 use dsi_proto::v1::{Revocations, Roots, ToManager, to_manager::Body};
+use prometheus_client::registry::Registry;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -23,7 +23,9 @@ use crate::machine::{Action, Event, Machine, Stored, Timing};
 use crate::metrics::Metrics;
 use crate::operations::{Operation, Operator, Outcome};
 use crate::persist::{Directory, Identity, PersistError};
+use crate::relay::{Relay, Stock};
 use crate::renewal::{Clock, Renewal};
+use crate::services::{Running, Service};
 use crate::storage::Kept;
 use crate::trial::Now;
 
@@ -42,9 +44,7 @@ pub enum StartError {
 pub struct Manager {
     directory: Directory,
     identity: Identity,
-    servers: Vec<ServerAddress>,
-    metrics: Option<SocketAddr>,
-    revocation_port: u16,
+    config: watch::Sender<Config>,
     access: Arc<dyn KernelAccess>,
     timing: Timing,
     clock: Clock,
@@ -67,16 +67,10 @@ impl Manager {
         if let Err(error) = directory.seal_up() {
             tracing::error!(%error, "keys stay on the disk unsealed");
         }
-        let servers = config
-            .servers
-            .clone()
-            .unwrap_or_else(|| identity.node.servers.clone());
         Ok(Self {
             directory,
             identity,
-            servers,
-            metrics: config.metrics,
-            revocation_port: config.revocation_port,
+            config: watch::Sender::new(config.clone()),
             access,
             timing,
             clock: Arc::new(SystemTime::now),
@@ -86,6 +80,11 @@ impl Manager {
     /// The same, with another clock for the time of day.
     pub fn by_clock(self, clock: Clock) -> Self {
         Self { clock, ..self }
+    }
+
+    /// By which it is given another configuration while it runs: the services that this concerns are replaced.
+    pub fn reloads(&self) -> watch::Sender<Config> {
+        self.config.clone()
     }
 
     /// Who the node is.
@@ -106,28 +105,34 @@ impl Manager {
         let Self {
             directory,
             identity,
-            servers,
-            metrics: shown_at,
-            revocation_port,
+            config,
             access,
             timing,
             clock,
         } = self;
         let (metrics, registry) = Metrics::new();
-        if let Some(address) = shown_at {
-            let registry = Arc::new(registry);
-            let serving = dsi_daemon::metrics::keep(address, registry, shutdown.clone());
-            tokio::spawn(serving);
-        }
-        let (listener, notices) = Listener::start(access.clone()).map_err(StartError::Thread)?;
-        let kernel = KernelThread::start(Operator::new(access, identity.clone()))
-            .map_err(StartError::Thread)?;
+        let announce = |name| Service::announce(name, &metrics);
+        let (listener, notices) =
+            Listener::start(access.clone(), announce("audit")).map_err(StartError::Thread)?;
+        let kernel = KernelThread::start(
+            Operator::new(access, identity.clone()),
+            announce("access-control"),
+        )
+        .map_err(StartError::Thread)?;
+        let mut reloads = config.subscribe();
+        let config = reloads.borrow_and_update().clone();
         // Of two lives of a manager no server may take one for the other.
         let seed = getrandom::u64().unwrap_or_else(|_| fastrand::u64(..));
-        let servers = watch::Sender::new(servers);
+        let servers = watch::Sender::new(
+            config
+                .servers
+                .as_ref()
+                .unwrap_or(&identity.node.servers)
+                .clone(),
+        );
         let (known, (heard, revoked)) = (watch::Sender::default(), mpsc::channel(1));
         let gossip = Gossip {
-            port: revocation_port,
+            port: config.revocation_port,
             node: identity.node.clone(),
             directory: directory.clone(),
             clock: clock.clone(),
@@ -151,7 +156,14 @@ impl Manager {
             servers,
             roots,
             gossip,
-            gossiping: JoinSet::new(),
+            gossiping: Running::default(),
+            relaying: Running::default(),
+            showing: Running::default(),
+            registry: Arc::new(registry),
+            session: announce("session"),
+            stock: watch::Sender::default(),
+            fetching: JoinSet::new(),
+            config,
             known,
             revoked,
             kernel,
@@ -159,12 +171,13 @@ impl Manager {
             notices,
             link: None,
             ready: Some(ready),
-            metrics,
+            metrics: metrics.clone(),
         };
         // Stopped at any moment it has done its work, or begins anew in the next life.
-        let renewing = tokio::spawn(renewal.keep());
-        driver.run(shutdown).await;
-        renewing.abort();
+        let renewing = announce("authentication").keep(move || renewal.clone().keep());
+        driver.start_metrics();
+        driver.run(shutdown, reloads).await;
+        drop(renewing);
         driver.keep_audit().await;
         Ok(())
     }
@@ -176,7 +189,14 @@ struct Driver<F> {
     servers: watch::Sender<Vec<ServerAddress>>,
     roots: watch::Sender<Roots>,
     gossip: Gossip,
-    gossiping: JoinSet<()>,
+    gossiping: Running,
+    relaying: Running,
+    showing: Running,
+    registry: Arc<Registry>,
+    session: Service,
+    stock: watch::Sender<Stock>,
+    fetching: JoinSet<Event>,
+    config: Config,
     known: watch::Sender<Known>,
     revoked: mpsc::Receiver<Revocations>,
     kernel: KernelThread,
@@ -188,15 +208,16 @@ struct Driver<F> {
 }
 
 impl<F: FnOnce()> Driver<F> {
-    async fn run(&mut self, shutdown: CancellationToken) {
+    async fn run(&mut self, shutdown: CancellationToken, mut reloads: watch::Receiver<Config>) {
         let stored = self.read_stored();
         self.take(Event::Started(stored));
         loop {
             self.metrics.show(&self.machine);
-            self.tell_gossip();
+            self.tell_services();
             let event = tokio::select! {
                 () = shutdown.cancelled() => return,
                 event = self.next() => event,
+                Ok(()) = reloads.changed() => self.reload(reloads.borrow_and_update().clone()),
             };
             if let Some(event) = event {
                 self.take(event);
@@ -204,8 +225,79 @@ impl<F: FnOnce()> Driver<F> {
         }
     }
 
-    fn tell_gossip(&self) {
+    fn start_gossip(&mut self) {
+        let gossip = Gossip {
+            port: self.config.revocation_port,
+            ..self.gossip.clone()
+        };
+        self.gossiping = match gossip.port {
+            0 => Running::default(),
+            _ => Service::announce("revocation", &self.metrics).keep(move || gossip.clone().run()),
+        };
+    }
+
+    fn start_relay(&mut self) {
+        self.relaying = Running::default();
+        let Some(address) = self.config.relay_listen else {
+            return;
+        };
+        let relay = Relay {
+            address,
+            cluster: self.gossip.node.cluster,
+            directory: self.directory.clone(),
+            servers: self.servers.subscribe(),
+            stock: self.stock.subscribe(),
+            clock: self.gossip.clock.clone(),
+            pause: self.gossip.pause,
+            metrics: self.metrics.clone(),
+        };
+        self.relaying = Service::announce("relay", &self.metrics).keep(move || relay.clone().run());
+    }
+
+    fn start_metrics(&mut self) {
+        self.showing = Running::default();
+        let Some(address) = self.config.metrics else {
+            return;
+        };
+        let registry = self.registry.clone();
+        self.showing = Service::announce("metrics", &self.metrics).keep(move || {
+            let (registry, stop) = (registry.clone(), CancellationToken::new());
+            async move {
+                let _connections_too = stop.clone().drop_guard();
+                dsi_daemon::metrics::keep(address, registry, stop).await;
+            }
+        });
+    }
+
+    /// Replaces the services whose settings have changed.
+    fn reload(&mut self, new: Config) -> Option<Event> {
+        let old = std::mem::replace(&mut self.config, new.clone());
+        tracing::info!("the configuration was read anew");
+        if new.revocation_port != old.revocation_port {
+            self.start_gossip();
+        }
+        if new.relay_listen != old.relay_listen {
+            self.start_relay();
+        }
+        if new.metrics != old.metrics {
+            self.start_metrics();
+        }
+        let anew = new.servers != old.servers || new.relay.is_some() != old.relay.is_some();
+        if let Some(servers) = new
+            .servers
+            .filter(|servers| Some(servers) != old.servers.as_ref())
+        {
+            self.servers.send_replace(servers);
+        }
+        anew.then(|| Event::Disconnected("the configuration has changed".to_owned()))
+    }
+
+    fn tell_services(&self) {
         let machine = &self.machine;
+        self.stock.send_replace(Stock {
+            policy: machine.policy().cloned(),
+            peers: machine.peers().cloned(),
+        });
         self.known.send_modify(|known| {
             known.others = machine.peers().filter(|_| !machine.is_informed()).cloned();
             if known.revocations.as_ref() != machine.revocations() {
@@ -260,7 +352,10 @@ impl<F: FnOnce()> Driver<F> {
                 Some(Heard::Connected) => Event::Connected,
                 Some(Heard::Message(message)) => Event::Received(message),
                 Some(Heard::Ended(why)) => Event::Disconnected(why),
-                None => Event::Disconnected("the connection was lost".to_owned()),
+                None => {
+                    self.session.died();
+                    Event::Disconnected("the connection was lost".to_owned())
+                }
             }),
             permit = optional(outgoing.map(mpsc::Sender::reserve)) => {
                 // A closed queue shows in `heard` as well.
@@ -272,6 +367,10 @@ impl<F: FnOnce()> Driver<F> {
                 None
             },
             Some(revocations) = self.revoked.recv() => Some(Event::Revoked(revocations)),
+            Some(fetched) = self.fetching.join_next() => Some(fetched.unwrap_or_else(|error| {
+                self.session.died();
+                Event::Disconnected(error.to_string())
+            })),
             () = sleep => Some(Event::Tick),
         }
     }
@@ -296,12 +395,22 @@ impl<F: FnOnce()> Driver<F> {
             Action::Listen => {
                 self.listener.renew();
                 // A socket that is older than the module is not the management's.
-                self.gossiping = JoinSet::new();
-                if self.gossip.port != 0 {
-                    self.gossiping.spawn(self.gossip.clone().run());
-                }
+                self.start_gossip();
+                self.start_relay();
             }
-            Action::Connect(hello) => {
+            Action::Fetch(version) => {
+                let Some(relay) = self.config.relay.clone() else {
+                    return Some(Event::Fetched(
+                        version,
+                        Err("this manager has no relay".to_owned()),
+                    ));
+                };
+                let fetched = relay.fetch(self.directory.clone(), version);
+                self.fetching =
+                    JoinSet::from_iter([async move { Event::Fetched(version, fetched.await) }]);
+            }
+            Action::Connect(mut hello) => {
+                hello.has_relay = self.config.relay.is_some();
                 self.link = Some(Link::start(
                     self.directory.clone(),
                     self.servers.borrow().clone(),
@@ -414,14 +523,16 @@ struct KernelThread {
 }
 
 impl KernelThread {
-    fn start(mut operator: Operator) -> io::Result<Self> {
-        let (operations, waiting) = std::sync::mpsc::channel();
+    fn start(mut operator: Operator, service: Service) -> io::Result<Self> {
+        let (operations, waiting) = std::sync::mpsc::channel::<Operation>();
         let (done, outcomes) = mpsc::channel(1);
         thread::Builder::new()
             .name("kernel".into())
             .spawn(move || {
                 while let Ok(operation) = waiting.recv() {
-                    if done.blocking_send(operator.run(operation)).is_err() {
+                    let outcome = service.guard(|| operator.run(operation.clone()));
+                    let outcome = outcome.unwrap_or_else(|| operator.died(operation));
+                    if done.blocking_send(outcome).is_err() {
                         return;
                     }
                 }

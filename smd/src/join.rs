@@ -9,7 +9,6 @@ use std::time::Duration;
 use dsi_proto::attestation::{self, AttestationError, Challenge};
 use dsi_proto::files::{self, FileError};
 use dsi_proto::pki::{self, Identity as CertificateIdentity, PkiError, PrivateKey, Role};
-use dsi_proto::secrets;
 use dsi_proto::servers::{self, Leader};
 use dsi_proto::tls::{self, ClientCredentials, ConnectError, CredentialError, OwnCredentials};
 use dsi_proto::token::JoinToken;
@@ -62,7 +61,7 @@ pub enum JoinError {
     Pki(#[from] PkiError),
     /// The result could not be stored.
     #[error(
-        "the token is spent, but the result could not be stored: {0}; make another token when that is mended"
+        "the token is spent, but the result could not be stored: {0}; run the same command again when that is mended"
     )]
     Store(FileError),
     /// The directory cannot be written.
@@ -143,14 +142,14 @@ pub async fn join(
     if member.as_ref().is_some_and(is_other) {
         return Err(JoinError::Joined(directory.path().to_owned()));
     }
-    // Before the token is spent: whether there is a place for what it buys.
-    files::create_private_directory(directory.path()).map_err(JoinError::Directory)?;
-    let probe = directory.path().join("join.check");
-    secrets::write(&probe, b"").map_err(JoinError::Directory)?;
-    // Left over, it does no harm.
-    let _ = std::fs::remove_file(&probe);
-
-    let key = PrivateKey::generate()?;
+    // On the disk before the token is spent for it: broken off anywhere, the same command goes on with it.
+    let which = format!("{:02x?}", Challenge::new(&token.secret, &[]).digest());
+    let kept = directory.joining(&which);
+    let resumes = kept.is_some();
+    let key = kept.map_or_else(PrivateKey::generate, Ok)?;
+    directory
+        .save_joining(&which, &key)
+        .map_err(JoinError::Directory)?;
     let csr_der = key.signing_request(&token.name)?;
     let strangers = ClientCredentials {
         ca_der: token.ca_der.clone(),
@@ -169,6 +168,7 @@ pub async fn join(
         snid: member.as_ref().map_or(0, |member| member.node.snid),
         wait: false,
         evidence: None,
+        resumes,
     };
     let mut response = ask(&leader, request.clone()).await?;
     if let Some(wanted) = &response.wanted {
@@ -189,6 +189,7 @@ pub async fn join(
                 // Another server will lead, or the same one again: it knows who waits.
                 Err(JoinError::Refused(status)) if is_lost(&status) => {
                     tracing::info!("looking for a server again: {}", status.message());
+                    request.resumes = true;
                     leader = find(token, &strangers).await;
                 }
                 answer => break answer?,

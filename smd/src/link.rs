@@ -1,28 +1,18 @@
 //! One connection to a server: made, used and lost in a task of its own, which tells the driver what it hears.
 
-use std::time::Duration;
-
 use dsi_proto::address::ServerAddress;
 use dsi_proto::policy::MAX_TRIAL;
 use dsi_proto::servers;
-use dsi_proto::v1::enrolment_client::EnrolmentClient;
 use dsi_proto::v1::manager_client::ManagerClient;
-use dsi_proto::v1::{FindLeaderRequest, FromManager, Hello, ToManager, from_manager, to_manager};
-use tokio::sync::{Notify, mpsc};
+use dsi_proto::v1::{FromManager, Hello, ToManager, from_manager, to_manager};
+use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Channel;
 
 use crate::persist::Directory;
 
 /// Messages that wait for the server, and for the driver.
 const QUEUE: usize = 4;
-
-/// How often is asked where the other servers are, if there is nothing else.
-const LOOK: Duration = Duration::from_secs(60);
-
-/// Addresses that are remembered.
-const MAX_SERVERS: usize = 32;
 
 /// What the link tells.
 #[derive(Debug)]
@@ -90,11 +80,10 @@ async fn run(
     let leader = servers::connect(servers, &credentials)
         .await
         .map_err(|error| error.to_string())?;
-    let known = leader.servers;
+    let mut known = leader.servers;
     if tell.send(Heard::Servers(known.clone())).await.is_err() {
         return Ok(());
     }
-    let channel = leader.channel.clone();
     let mut client = ManagerClient::new(leader.channel).max_decoding_message_size(MAX_TRIAL);
     let described = |status: tonic::Status| format!("{}: {}", status.code(), status.message());
     let mut incoming = client
@@ -105,53 +94,17 @@ async fn run(
     if tell.send(Heard::Connected).await.is_err() {
         return Ok(());
     }
-    let news = Notify::new();
-    let listen = async {
-        while let Some(message) = incoming.message().await.map_err(described)? {
-            if !matches!(message.body, Some(to_manager::Body::AuditTaken(_))) {
-                news.notify_one();
+    while let Some(message) = incoming.message().await.map_err(described)? {
+        let heard = match &message.body {
+            Some(to_manager::Body::Servers(told)) => {
+                known = servers::merged(&known, servers::parsed(&told.addresses));
+                Heard::Servers(known.clone())
             }
-            if tell.send(Heard::Message(message)).await.is_err() {
-                break;
-            }
-        }
-        Ok(())
-    };
-    tokio::select! {
-        ended = listen => ended,
-        () = look_for_others(channel, known, &news, tell) => Ok(()),
-    }
-}
-
-/// Servers are added while this one is connected, and needed when it is gone: asks where they are, from time to time and
-/// whenever there is other news. Ends only with the driver.
-async fn look_for_others(
-    channel: Channel,
-    mut known: Vec<ServerAddress>,
-    news: &Notify,
-    tell: &mpsc::Sender<Heard>,
-) {
-    let mut client = EnrolmentClient::new(channel);
-    loop {
-        tokio::select! {
-            () = news.notified() => {}
-            () = tokio::time::sleep(LOOK) => {}
-        }
-        // An earlier release cannot say, and has no others.
-        let Ok(answer) = client.find_leader(FindLeaderRequest {}).await else {
-            continue;
+            _ => Heard::Message(message),
         };
-        let before = known.len();
-        for server in answer.into_inner().servers {
-            if let Ok(server) = server.parse()
-                && !known.contains(&server)
-                && known.len() < MAX_SERVERS
-            {
-                known.push(server);
-            }
-        }
-        if known.len() > before && tell.send(Heard::Servers(known.clone())).await.is_err() {
-            return;
+        if tell.send(heard).await.is_err() {
+            break;
         }
     }
+    Ok(())
 }

@@ -89,6 +89,8 @@ pub enum Event {
     Disconnected(String),
     /// A server says something.
     Received(ToManager),
+    /// What the relay has given as the policy of this version.
+    Fetched(u64, Result<v1::PolicyBundle, String>),
     /// Another manager has passed on what a server has signed.
     Revoked(v1::Revocations),
     /// Something is on the disk, or could not be stored.
@@ -108,6 +110,8 @@ pub enum Action {
     Listen,
     /// Connect to a server and begin with this.
     Connect(v1::Hello),
+    /// Fetch the policy of this version from the relay, and no other any more.
+    Fetch(u64),
     /// Let the connection go.
     Disconnect,
     /// Keep this policy as the last good one.
@@ -183,6 +187,8 @@ pub struct Machine {
     report_due: bool,
     /// A delta that no policy came of, which the server is not told yet.
     unusable: Option<v1::DeltaUnusable>,
+    /// What is being fetched from the relay.
+    announced: Option<v1::PolicyAnnounced>,
     queue: Queue,
 }
 
@@ -223,6 +229,7 @@ impl Machine {
             storage: Storage::default(),
             report_due: false,
             unusable: None,
+            announced: None,
             queue,
         }
     }
@@ -247,10 +254,12 @@ impl Machine {
                 self.report_due = true;
                 // It is told the policy in force, and sends what is due from there.
                 self.unusable = None;
+                self.announced = None;
                 self.queue.connected();
             }
             Event::Disconnected(why) => self.disconnected(&why, now),
             Event::Received(message) => self.received(message, &mut actions),
+            Event::Fetched(version, fetched) => self.fetched(version, fetched, &mut actions),
             Event::Revoked(revocations) => self.revoked(revocations, &mut actions),
             Event::TrialStored(stored) => self.trial_stored(stored),
             Event::Stored(kept, result) => self.stored(kept, result, now),
@@ -335,6 +344,11 @@ impl Machine {
     /// The nodes that are known here.
     pub fn peers(&self) -> Option<&Arc<Peers>> {
         self.peers.as_ref()
+    }
+
+    /// The last policy that the kernel has taken.
+    pub fn policy(&self) -> Option<&Arc<VerifiedPolicy>> {
+        self.good.as_ref()
     }
 
     /// What is passed on to other managers.
@@ -852,7 +866,19 @@ impl Machine {
             message.body,
             Some(to_manager::Body::Peers(_) | to_manager::Body::Nodes(_))
         );
+        if let Some(
+            to_manager::Body::Policy(_)
+            | to_manager::Body::PolicyDelta(_)
+            | to_manager::Body::Trial(_),
+        ) = message.body
+        {
+            self.announced = None;
+        }
         match message.body {
+            Some(to_manager::Body::Announced(announced)) => {
+                actions.push(Action::Fetch(announced.version));
+                self.announced = Some(announced);
+            }
             Some(to_manager::Body::Policy(bundle)) => self.offered(bundle, actions),
             Some(to_manager::Body::PolicyDelta(delta)) => self.offered_delta(&delta, actions),
             Some(to_manager::Body::Trial(trial)) => self.on_trial(trial, actions),
@@ -891,17 +917,58 @@ impl Machine {
                 self.stored_peers.lease_s = seconds;
                 self.store(Kept::Peers, actions);
             }
-            // It is known, is the renewal's, or a kind of message that a newer server knows.
-            Some(to_manager::Body::Lease(_) | to_manager::Body::Roots(_)) | None => {}
+            // It is known, is the renewal's or the link's, or a kind of message that a newer server knows.
+            Some(
+                to_manager::Body::Lease(_)
+                | to_manager::Body::Roots(_)
+                | to_manager::Body::Servers(_),
+            )
+            | None => {}
         }
     }
 
     fn offered(&mut self, bundle: v1::PolicyBundle, actions: &mut Vec<Action>) {
         let claimed = bundle.version;
-        let policy = match self.verify(bundle) {
-            Ok(policy) => Arc::new(policy),
-            Err(fault) => return self.refuse(claimed, &fault.to_string()),
+        match self.verify(bundle) {
+            Ok(policy) => self.believed(Arc::new(policy), actions),
+            Err(fault) => self.refuse(claimed, &fault.to_string()),
+        }
+    }
+
+    /// What a relay does wrong is no fault of the policy: the server is asked for it.
+    fn fetched(
+        &mut self,
+        version: u64,
+        fetched: Result<v1::PolicyBundle, String>,
+        actions: &mut Vec<Action>,
+    ) {
+        let Some(announced) = self.announced.take_if(|it| it.version == version) else {
+            return;
         };
+        let why = match fetched.map(|bundle| self.verify(bundle)) {
+            // Signers may have signed another one of this version, which was never applied; and a signature can be added to
+            // so that the kernel alone refuses it.
+            Ok(Ok(policy))
+                if policy.version() == version
+                    && announced.signature == policy.bundle().signature =>
+            {
+                return self.believed(Arc::new(policy), actions);
+            }
+            Ok(Ok(_)) => {
+                "the relay has given another policy than the server has announced".to_owned()
+            }
+            Ok(Err(fault)) => format!("what the relay has given: {fault}"),
+            Err(why) => why,
+        };
+        tracing::warn!(
+            version,
+            why,
+            "no policy comes from the relay; the server is asked for it"
+        );
+        self.unusable = Some(v1::DeltaUnusable { version, why });
+    }
+
+    fn believed(&mut self, policy: Arc<VerifiedPolicy>, actions: &mut Vec<Action>) {
         if self.lacks(policy.version()) {
             self.keep(policy, actions);
         } else if let Some(policy) = self.admit(policy) {
@@ -1216,6 +1283,8 @@ impl Machine {
                     .map_or(0, |trial| trial.way_back.version()),
                 signers_version: self.signers.version(),
                 takes_deltas: true,
+                // The driver knows.
+                has_relay: false,
                 peers: Some(self.stored_peers.tag.clone()),
             }));
         }

@@ -259,6 +259,7 @@ impl World {
                     );
                 }
                 Action::Connect(hello) => self.connects.push(hello),
+                Action::Fetch(_) => {}
                 Action::Disconnect => self.disconnects += 1,
                 Action::StorePolicy(policy) => {
                     assert!(policy.version() > self.disk_policy, "what is stored rises");
@@ -1693,4 +1694,36 @@ fn trial_whose_base_is_gone_is_asked_for_whole_and_changes_nothing() {
     world.settle();
     assert_eq!((world.in_force(), world.missed().0), (4, Some(5)));
     assert_eq!(world.disk_trial, None);
+}
+
+#[test]
+fn relay_is_believed_in_nothing() {
+    let mut world = World::started();
+    let good = world.bundle(4);
+    let announced = |version, of: &v1::PolicyBundle| {
+        let signature = of.signature.clone();
+        let body = Some(to_manager::Body::Announced(v1::PolicyAnnounced {
+            version,
+            signature,
+        }));
+        Event::Received(ToManager { body })
+    };
+    let forged = bundle(&signature::generate_signer("relay").unwrap(), 4, CLUSTER);
+    let next = world.bundle(5);
+    for (of, given) in [(&forged, &forged), (&next, &next), (&next, &good)] {
+        world.tell(announced(4, of));
+        world.tell(Event::Fetched(4, Ok(given.clone())));
+        world.settle();
+        assert_eq!((world.in_force(), world.missed().0), (0, Some(4)));
+    }
+    world.tell(announced(4, &good));
+    world.tell(Event::Fetched(4, Ok(good)));
+    world.settle();
+    // What comes too late is no fault.
+    world.tell(announced(5, &next));
+    world.tell(policy(world.bundle(6)));
+    world.settle();
+    world.tell(Event::Fetched(5, Ok(next)));
+    assert_eq!(world.installed, [4, 6]);
+    assert_eq!(world.machine.report().error, "");
 }

@@ -5,12 +5,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use clap::{Args, Parser, Subcommand};
 use dsi_daemon::logs::{self, LogFormat};
 use dsi_daemon::{label, service};
 use dsi_proto::token::{JoinToken, Joining};
-use dsi_proto::{attestation, files, secrets};
+use dsi_proto::{attestation, files, pki, secrets};
 use smd::addresses;
 use smd::config::{Config, DEFAULT_DIRECTORY};
 use smd::driver::Manager;
@@ -18,7 +19,8 @@ use smd::join::{Applicant, join};
 use smd::kernel::RunningKernel;
 use smd::machine::Timing;
 use smd::persist::Directory;
-use smd::tpm;
+use smd::{secondary, tpm};
+use tokio::signal::unix::{SignalKind, signal};
 use zeroize::Zeroizing;
 
 /// Longest token file.
@@ -43,9 +45,12 @@ enum Command {
     /// Make this node a member of a cluster, with a token from `dsictl node join-token`
     #[command(after_help = "Example:\n  smd join --token-file munster.token --address 192.0.2.11")]
     Join(Join),
-    /// Do the manager's work until stopped
+    /// Do the manager's work until stopped; SIGHUP has the configuration read anew
     #[command(after_help = "Example:\n  smd run --dir /var/lib/dsi/node --log-format json")]
     Run(Run),
+    /// Give a program of this node a key, and a TLS certificate that names the node and a ScID; prints that name
+    #[command(after_help = "Example:\n  smd certify --scid 10 --out /run/phonemania/identity.pem")]
+    Certify(Certify),
     /// Print which TPM this machine has and what it has started with, for `dsictl node join-token --tpm`
     ///
     /// Run it while the machine is known to be sound, and keep the line.
@@ -58,6 +63,22 @@ enum Command {
         #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
         dir: PathBuf,
     },
+}
+
+#[derive(Debug, Args)]
+struct Certify {
+    /// The program's ScID
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(2..i64::from(u32::MAX)))]
+    scid: u32,
+    /// File for the key and the chain (PEM); only its owner can read it
+    #[arg(long, value_name = "FILE")]
+    out: PathBuf,
+    /// How long the certificate is good; never longer than the node's CA, which lives for 30 days at most
+    #[arg(long, value_name = "TIME", default_value = "1day", value_parser = humantime::parse_duration)]
+    valid_for: Duration,
+    /// The node's directory
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
+    dir: PathBuf,
 }
 
 #[derive(Debug, Args)]
@@ -118,6 +139,7 @@ fn main() -> ExitCode {
     let done = match &arguments.command {
         Command::Join(arguments) => run_join(arguments),
         Command::Run(arguments) => run_manager(arguments),
+        Command::Certify(arguments) => run_certify(arguments),
         Command::Tpm(arguments) => run_tpm(arguments),
         Command::Seal { dir } => run_seal(dir),
     };
@@ -128,6 +150,30 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+fn run_certify(arguments: &Certify) -> Result<(), Failure> {
+    let directory = Directory::new(&arguments.dir);
+    let node = directory.identity()?.node;
+    let servers = Config::load(&arguments.dir, None, None)?
+        .servers
+        .unwrap_or(node.servers);
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let life = (SystemTime::now(), arguments.valid_for);
+    let own = runtime.block_on(secondary::certify(
+        &directory,
+        &servers,
+        arguments.scid,
+        life,
+    ))?;
+    files::write_private(
+        &arguments.out,
+        own.key.to_pem_with(&own.certificate_der).as_bytes(),
+    )?;
+    let name = pki::program_name(node.cluster, node.snid, arguments.scid);
+    Ok(writeln!(std::io::stdout(), "{name}")?)
 }
 
 fn run_seal(directory: &Path) -> Result<(), Failure> {
@@ -191,23 +237,37 @@ fn read_token(path: &Path) -> Result<JoinToken, Failure> {
 }
 
 fn run_manager(arguments: &Run) -> Result<(), Failure> {
-    let config = Config::load(
-        &arguments.dir,
-        arguments.config.as_deref(),
-        arguments.metrics,
-    )?;
+    let load = || {
+        Config::load(
+            &arguments.dir,
+            arguments.config.as_deref(),
+            arguments.metrics,
+        )
+    };
+    let config = load()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
         .build()?;
     runtime.block_on(async {
         let shutdown = service::shutdown_signals()?;
+        let mut hangups = signal(SignalKind::hangup())?;
         let manager = Manager::build(&config, Arc::new(RunningKernel), Timing::default()).await?;
         let node = manager.identity().node.clone();
         tracing::info!(node = node.name, snid = node.snid, cluster = %node.cluster, metrics = ?config.metrics, "smd starts");
         tokio::spawn(service::watchdog(shutdown.clone()));
         let ready = || service::ready(&format!("node {} (SnID {})", node.name, node.snid));
-        manager.run(shutdown, ready).await?;
+        let reloads = manager.reloads();
+        let mut running = std::pin::pin!(manager.run(shutdown, ready));
+        loop {
+            tokio::select! {
+                done = &mut running => break done?,
+                Some(()) = hangups.recv() => match load() {
+                    Ok(config) => drop(reloads.send_replace(config)),
+                    Err(error) => tracing::error!("{error}; the former configuration stays"),
+                },
+            }
+        }
         tracing::info!("stopped; the kernel goes on enforcing");
         Ok(())
     })

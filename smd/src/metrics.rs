@@ -10,6 +10,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
 use crate::machine::{self, Machine};
+use crate::services::Name;
 
 /// A counter of the module.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -37,6 +38,12 @@ pub struct Metrics {
     pub renewals: Counter,
     /// Attempts at one that failed.
     pub renewals_failed: Counter,
+    /// Policies handed on to other managers.
+    pub policies_relayed: Counter,
+    /// 1 for each service that is there.
+    pub services: Family<Name, Gauge>,
+    /// How often each has died.
+    pub service_deaths: Family<Name, Counter>,
     counters: Family<KernelCounter, Gauge>,
 }
 
@@ -114,6 +121,21 @@ impl Metrics {
             "kernel_counter",
             "Counters of the kernel module",
             metrics.counters.clone(),
+        );
+        registry.register(
+            "policies_relayed",
+            "Policies handed on to other managers",
+            metrics.policies_relayed.clone(),
+        );
+        registry.register(
+            "service_up",
+            "1 for each service of the manager that is there",
+            metrics.services.clone(),
+        );
+        registry.register(
+            "service_deaths",
+            "How often a service has died and was started again",
+            metrics.service_deaths.clone(),
         );
         (metrics, registry)
     }

@@ -108,6 +108,22 @@ impl Operator {
         }
     }
 
+    /// What an operation has come to that the service died of. The module is brought up anew.
+    pub fn died(&mut self, operation: Operation) -> Outcome {
+        self.kernel = None;
+        let fault = Fault {
+            gone: true,
+            message: "the manager's access control service has died".to_owned(),
+        };
+        match operation {
+            Operation::BringUp { .. } => Outcome::BroughtUp(Err(fault)),
+            Operation::SetPeers(peers) => Outcome::PeersSet(peers, Err(fault)),
+            Operation::SetSigners(_) => Outcome::SignersSet(Err(fault)),
+            Operation::Install(policy) => Outcome::Installed(policy, Err(fault)),
+            Operation::Poll => Outcome::Polled(Err(fault)),
+        }
+    }
+
     /// Carries an operation out. Blocks.
     pub fn run(&mut self, operation: Operation) -> Outcome {
         let outcome = match operation {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use dsi_proto::address::ServerAddress;
 use dsi_proto::files::{self, FileError};
-use dsi_proto::pki::{self, PkiError, PrivateKey};
+use dsi_proto::pki::{self, Authority, PkiError, PrivateKey};
 use dsi_proto::tls::{ClientCredentials, OwnCredentials};
 use dsi_proto::v1::{AuditBatch, PolicyBundle, SignerChanges};
 use dsi_proto::{policy, secrets};
@@ -26,6 +26,10 @@ const CA: &str = "ca.pem";
 const CERTIFICATE: &str = "node.pem";
 /// The private key, and its certificate behind it: at no moment is one there without the other.
 const KEY: &str = "node.key";
+/// The same of its secondary CA.
+const SECONDARY: &str = "secondary.key";
+/// The key of a node that is about to join, behind a line that says with which token.
+const JOINING: &str = "joining.key";
 const ANCHOR: &str = "anchor.der";
 const POLICY: &str = "policy.bin";
 const PEERS: &str = "peers.bin";
@@ -121,7 +125,7 @@ impl Directory {
 
     /// Seals the keys that were written before the directory had a seal.
     pub fn seal_up(&self) -> Result<(), FileError> {
-        secrets::seal_up(&self.0, &[KEY, PEERS], MAX_PEERS)
+        secrets::seal_up(&self.0, &[KEY, PEERS, SECONDARY, JOINING], MAX_PEERS)
     }
 
     /// Whether the node has joined.
@@ -139,7 +143,41 @@ impl Directory {
         self.save_credentials(credentials)?;
         self.save_roots(&credentials.ca_der)?;
         files::write_public(&self.0.join(ANCHOR), &identity.anchor_der)?;
-        self.save_node(&identity.node)
+        // Who joins again may have been robbed of it.
+        if self.0.join(SECONDARY).exists() {
+            files::remove(&self.0.join(SECONDARY))?;
+        }
+        self.save_node(&identity.node)?;
+        // Left over, it does no harm.
+        let _ = files::remove(&self.0.join(JOINING));
+        Ok(())
+    }
+
+    /// Keeps the key with which the node is about to join. `token` tells one token from another, and is no secret.
+    pub fn save_joining(&self, token: &str, key: &PrivateKey) -> Result<(), FileError> {
+        files::create_private_directory(&self.0)?;
+        let text = Zeroizing::new([token, "\n", &key.to_pem()].concat());
+        secrets::write(&self.0.join(JOINING), text.as_bytes())
+    }
+
+    /// The key of an attempt with this token that was broken off.
+    pub fn joining(&self, token: &str) -> Option<PrivateKey> {
+        let text = secrets::read(&self.0.join(JOINING), MAX_SMALL).ok()?;
+        PrivateKey::from_pem(text.strip_prefix(token.as_bytes())?).ok()
+    }
+
+    /// Keeps the node's secondary CA.
+    pub fn save_secondary(&self, ca: &Authority) -> Result<(), FileError> {
+        let both = ca.key().to_pem_with(ca.certificate_der());
+        secrets::write(&self.0.join(SECONDARY), both.as_bytes())
+    }
+
+    /// The node's secondary CA; it may have ended.
+    pub fn secondary(&self) -> Result<Authority, PersistError> {
+        let path = self.0.join(SECONDARY);
+        let pem = secrets::read(&path, MAX_SMALL)?;
+        let read = || Authority::load(pki::chain_from_pem(&pem)?, PrivateKey::from_pem(&pem)?);
+        read().map_err(|source| PersistError::Credential { path, source })
     }
 
     /// Keeps the cluster's roots.
@@ -151,7 +189,7 @@ impl Directory {
     pub fn save_credentials(&self, credentials: &ClientCredentials) -> Result<(), FileError> {
         if let Some(own) = &credentials.own {
             let certificate = pki::certificate_pem(&own.certificate_der);
-            let both = Zeroizing::new([own.key.to_pem().as_str(), &certificate].concat());
+            let both = own.key.to_pem_with(&own.certificate_der);
             secrets::write(&self.0.join(KEY), both.as_bytes())?;
             // What counts is there.
             let _ = files::write_public(&self.0.join(CERTIFICATE), certificate.as_bytes());

@@ -70,6 +70,7 @@ impl From<tonic::Status> for RenewalError {
 }
 
 /// What it takes to keep a certificate good.
+#[derive(Clone)]
 pub struct Renewal {
     /// Where it is.
     pub directory: Directory,
@@ -229,7 +230,7 @@ pub async fn take_up(
     Ok(())
 }
 
-async fn connect(
+pub(crate) async fn connect(
     servers: &[ServerAddress],
     credentials: &ClientCredentials,
 ) -> Result<ManagerClient<Channel>, RenewalError> {

@@ -265,6 +265,15 @@ async fn attested_node_is_restored_only_when_it_is_attested_again() {
     own.run("pcrreset 16");
     come(&cluster, &again, own.applicant()).await.unwrap();
     assert!(cluster.nodes().await[0].quarantine.is_some());
+    for left in ["2 more", "1 more"] {
+        assert_refused(hold(&cluster, false).await, Code::FailedPrecondition, left);
+        let rotating = cluster
+            .admin()
+            .await
+            .rotate_keys(v1::RotateKeysRequest::default())
+            .await;
+        collect(rotating.unwrap().get_mut()).await.unwrap();
+    }
     hold(&cluster, false).await.unwrap();
 }
 
@@ -312,4 +321,58 @@ async fn only_the_machine_with_the_certificate_and_its_key_joins() {
     denied(by("own", "own").await, "Expired");
     cluster.set_back();
     by("own", "own").await.unwrap();
+}
+
+/// strace sends SIGKILL as the process enters a system call for the first time, the second, and so on.
+#[tokio::test(flavor = "multi_thread")]
+async fn join_that_is_killed_anywhere_is_finished_by_the_same_command() {
+    let cluster = Cluster::start().await;
+    let mut nodes = 0;
+    for call in ["fsync", "writev", "recvfrom"] {
+        for nth in 1.. {
+            nodes += 1;
+            let name = format!("n{nodes}");
+            let (token, file) = (cluster.token(&name).await, cluster.node_directory("token"));
+            std::fs::write(&file, token.to_text().as_bytes()).unwrap();
+            let join = |inject: &[String]| {
+                Command::new("strace")
+                    .args(["-o", "/dev/null"])
+                    .args(inject)
+                    .args([
+                        env!("CARGO_BIN_EXE_smd"),
+                        "join",
+                        "--token-file",
+                        "token",
+                        "--dir",
+                        &name,
+                    ])
+                    .arg(format!("--address=192.0.2.{nodes}"))
+                    .current_dir(cluster.directory.path())
+                    .output()
+                    .unwrap()
+            };
+            let first = join(&[format!("--inject={call}:signal=KILL:when={nth}")]);
+            if first.status.success() {
+                assert!(nth > 1, "it was never killed in {call}");
+                break;
+            }
+            assert_eq!(first.status.code(), None, "{first:?}");
+            // It may have done everything but end.
+            let has = |file| cluster.node_directory(&name).join(file).exists();
+            if !has("node.json") || has("joining.key") {
+                let second = join(&[]);
+                assert!(second.status.success(), "{call} {nth}: {second:?}");
+            }
+            let credentials = Directory::new(&cluster.node_directory(&name)).credentials();
+            smd::renewal::take_up(&token.servers, &credentials.unwrap())
+                .await
+                .unwrap();
+            // The second time the thief says that he resumes.
+            for _ in 0..2 {
+                let thief = cluster.join(&token, "thief", "192.0.2.250").await;
+                assert_refused(refusal(thief), Code::Unauthenticated, "used before");
+            }
+        }
+    }
+    assert_eq!(cluster.nodes().await.len(), nodes);
 }

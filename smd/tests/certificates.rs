@@ -81,6 +81,8 @@ async fn stream(client: &mut ManagerClient<Channel>) -> Streaming<v1::ToManager>
     assert!(matches!(map.body, Some(to_manager::Body::Nodes(_))));
     let keys = next("the keys", &mut stream).await;
     assert!(matches!(keys.body, Some(to_manager::Body::Keys(_))));
+    let servers = next("the servers", &mut stream).await;
+    assert!(matches!(servers.body, Some(to_manager::Body::Servers(_))));
     stream
 }
 

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use common::kernel::FakeKernel;
 use common::{
-    Cluster, Node, assert_refused, bundle, collect, next, refusal, source, until, within,
+    Cluster, Node, assert_refused, bundle, collect, denial, next, refusal, source, until, within,
 };
 use dsi_proto::address::ServerAddress;
-use dsi_proto::netlink::{Class, Event, Phase, Reason};
+use dsi_proto::netlink::Phase;
 use dsi_proto::pki::{Authority, Identity, PrivateKey, Role};
 use dsi_proto::signature;
 use dsi_proto::tls::{self, ClientCredentials, OwnCredentials};
@@ -1293,34 +1293,6 @@ async fn module_that_comes_goes_and_comes_again_is_brought_up_each_time() {
     node.stop().await;
 }
 
-fn denial(id: u64) -> Event {
-    Event {
-        id,
-        time_ns: 1_700_000_000_000_000_000,
-        enforced: true,
-        reason: Reason::NoPermission,
-        class: Class::Network,
-        permission: "send".into(),
-        sscid: 10,
-        ssnid: 2,
-        tscid: 20,
-        tsnid: 1,
-        protocol: 17,
-        source: Some("192.0.2.2".parse().unwrap()),
-        target: Some("192.0.2.1".parse().unwrap()),
-        source_port: 4000,
-        target_port: 9001,
-        pid: 42,
-        comm: "RingBellBE\u{1b}[2J".into(),
-        rule: 0,
-        policy_version: 3,
-        suppressed: 0,
-        hook: "socket_sock_rcv_skb".into(),
-        instance: 0x1234_5678_0bad_cafe,
-        phase: Some(Phase::Installation),
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn denials_of_all_nodes_reach_an_administrator_live_and_those_meanwhile_later() {
     let mut cluster = Cluster::start().await;
@@ -1368,6 +1340,7 @@ async fn denials_of_all_nodes_reach_an_administrator_live_and_those_meanwhile_la
     let request = v1::TailAuditRequest {
         replay: 10,
         node_snid: 1,
+        ..Default::default()
     };
     let mut tail = admin.tail_audit(request).await.unwrap().into_inner();
     let mut event = next("the refusal meanwhile", &mut tail).await;
@@ -1439,6 +1412,7 @@ async fn refusals_outlive_a_manager_that_has_nobody_to_tell() {
     let request = v1::TailAuditRequest {
         replay: 10,
         node_snid: 1,
+        ..Default::default()
     };
     let mut tail = admin.tail_audit(request).await.unwrap().into_inner();
     for id in 1..=3 {

@@ -15,7 +15,7 @@ use std::time::{Duration, SystemTime};
 
 use dsi_engine::Reason;
 use dsi_proto::AUDIT_WINDOW;
-use dsi_proto::v1::{AuditBatch, AuditEvent};
+use dsi_proto::v1::{AuditBatch, AuditEvent, TailAuditRequest};
 use dsp_schema::text::is_unprintable;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -29,6 +29,9 @@ const MAX_TEXT: usize = 96;
 
 /// Events that wait for one reader.
 const READER_QUEUE: usize = 1024;
+
+/// Beside them, for alarms alone.
+const ALARM_ROOM: usize = 1024;
 
 /// Batches that wait for the file.
 const FILE_QUEUE: usize = 256;
@@ -122,7 +125,7 @@ struct Job {
 }
 
 struct Reader {
-    node: Option<SnId>,
+    request: TailAuditRequest,
     queue: mpsc::Sender<AuditEvent>,
     missed: u64,
 }
@@ -246,25 +249,24 @@ impl Audit {
         events
     }
 
-    /// Events from now on, after up to `replay` older ones; of one node, or of all. A reader who does not keep up
+    /// Events from now on, after up to `replay` older ones; only those that are wanted. A reader who does not keep up
     /// misses events; how many is in `suppressed` of the next one that he gets.
     pub fn subscribe(
         &self,
-        replay: usize,
-        node: Option<SnId>,
+        request: TailAuditRequest,
     ) -> Result<mpsc::Receiver<AuditEvent>, TooManyReaders> {
         let mut shared = self.shared.lock();
         shared.readers.retain(|reader| !reader.queue.is_closed());
         if shared.readers.len() >= MAX_READERS {
             return Err(TooManyReaders);
         }
-        let (queue, events) = mpsc::channel(READER_QUEUE);
-        let wanted = |event: &&AuditEvent| node.is_none_or(|node| event.node_snid == node);
+        let (queue, events) = mpsc::channel(READER_QUEUE + ALARM_ROOM);
+        let replay = usize::try_from(request.replay).unwrap_or(usize::MAX);
         let newest: Vec<_> = shared
             .ring
             .iter()
             .rev()
-            .filter(wanted)
+            .filter(|event| request.wants(event))
             .take(replay.min(READER_QUEUE / 2))
             .collect();
         for event in newest.into_iter().rev() {
@@ -272,7 +274,7 @@ impl Audit {
             let _ = queue.try_send(event.clone());
         }
         shared.readers.push(Reader {
-            node,
+            request,
             queue,
             missed: 0,
         });
@@ -361,10 +363,11 @@ impl Shared {
 impl Reader {
     /// Whether the reader is still there.
     fn offer(&mut self, events: &[AuditEvent]) -> bool {
-        for event in events
-            .iter()
-            .filter(|event| self.node.is_none_or(|node| event.node_snid == node))
-        {
+        for event in events.iter().filter(|event| self.request.wants(event)) {
+            if self.queue.capacity() <= ALARM_ROOM && !event.is_alarm() {
+                self.missed += 1;
+                continue;
+            }
             let mut event = event.clone();
             event.suppressed = event.suppressed.saturating_add(self.missed);
             match self.queue.try_send(event) {
@@ -629,6 +632,51 @@ impl LogFile {
 mod tests {
     use super::*;
 
+    fn tail(replay: u32, node_snid: SnId) -> TailAuditRequest {
+        TailAuditRequest {
+            replay,
+            node_snid,
+            ..TailAuditRequest::default()
+        }
+    }
+
+    #[tokio::test]
+    async fn flood_costs_no_reader_an_alarm_and_each_gets_what_he_wants() {
+        let directory = tempfile::tempdir().unwrap();
+        let limits = AuditLimits {
+            ring: 1,
+            file_bytes: 1 << 20,
+        };
+        let audit = Audit::start(directory.path(), &limits, Arc::default()).unwrap();
+        let [mut all, mut alarms, mut zone] =
+            [(false, None), (true, None), (false, Some(20))].map(|(alarms, scid)| {
+                audit
+                    .subscribe(TailAuditRequest {
+                        alarms,
+                        scid,
+                        ..tail(0, 0)
+                    })
+                    .unwrap()
+            });
+        let mut events = vec![AuditEvent::default(); 3 * READER_QUEUE];
+        events[7].tscid = 20;
+        events.last_mut().unwrap().reason = "bad-mac".into();
+        let batch = AuditBatch {
+            events,
+            sequence: 1,
+            ..AuditBatch::default()
+        };
+        audit.take(1, "munster", batch).await.unwrap();
+
+        let last = std::iter::from_fn(|| all.try_recv().ok()).last().unwrap();
+        assert_eq!(
+            (&*last.reason, last.suppressed),
+            ("bad-mac", 2 * READER_QUEUE as u64 - 1)
+        );
+        assert_eq!(alarms.try_recv().unwrap().reason, "bad-mac");
+        assert_eq!((zone.len(), zone.try_recv().unwrap().tscid), (1, 20));
+    }
+
     fn event(id: usize) -> AuditEvent {
         AuditEvent {
             id: id.to_string(),
@@ -665,7 +713,7 @@ mod tests {
     #[tokio::test]
     async fn node_speaks_for_itself_only() {
         let (_directory, audit) = audit(10, 1 << 20);
-        let mut all = audit.subscribe(0, None).unwrap();
+        let mut all = audit.subscribe(tail(0, 0)).unwrap();
         let batch = AuditBatch {
             events: vec![event(1)],
             dropped: 3,
@@ -735,7 +783,7 @@ mod tests {
             .map(|line| line["id"].as_str().unwrap().to_owned())
             .collect();
         assert_eq!(written, ["0", "1", "2", "3"]);
-        assert_eq!(ids(&mut audit.subscribe(9, None).unwrap()), written);
+        assert_eq!(ids(&mut audit.subscribe(tail(9, 0)).unwrap()), written);
     }
 
     #[tokio::test]
@@ -832,18 +880,21 @@ mod tests {
         for id in 0..6 {
             take(&audit, 1 + id as u32 % 2, 1 + id as u64, [id]).await;
         }
-        assert_eq!(ids(&mut audit.subscribe(3, None).unwrap()), ["3", "4", "5"]);
         assert_eq!(
-            ids(&mut audit.subscribe(9, None).unwrap()),
+            ids(&mut audit.subscribe(tail(3, 0)).unwrap()),
+            ["3", "4", "5"]
+        );
+        assert_eq!(
+            ids(&mut audit.subscribe(tail(9, 0)).unwrap()),
             ["2", "3", "4", "5"]
         );
-        assert_eq!(ids(&mut audit.subscribe(9, Some(1)).unwrap()), ["2", "4"]);
+        assert_eq!(ids(&mut audit.subscribe(tail(9, 1)).unwrap()), ["2", "4"]);
     }
 
     #[tokio::test]
     async fn slow_reader_loses_his_own_events_and_is_told_how_many() {
         let (_directory, audit) = audit(4, 1 << 20);
-        let mut slow = audit.subscribe(0, None).unwrap();
+        let mut slow = audit.subscribe(tail(0, 0)).unwrap();
         take(&audit, 1, 1, 0..READER_QUEUE + 5).await;
         assert_eq!(ids(&mut slow).len(), READER_QUEUE);
         take(&audit, 1, 2, [0]).await;
@@ -854,11 +905,11 @@ mod tests {
     fn readers_are_bounded_and_leave_room_when_they_go() {
         let (_directory, audit) = audit(4, 1 << 20);
         let readers: Vec<_> = (0..MAX_READERS)
-            .map(|_| audit.subscribe(0, None).unwrap())
+            .map(|_| audit.subscribe(tail(0, 0)).unwrap())
             .collect();
-        assert!(audit.subscribe(0, None).is_err());
+        assert!(audit.subscribe(tail(0, 0)).is_err());
         drop(readers);
-        assert!(audit.subscribe(0, None).is_ok());
+        assert!(audit.subscribe(tail(0, 0)).is_ok());
     }
 
     #[test]
@@ -895,7 +946,10 @@ mod tests {
         take(&audit, 1, 97, [1]).await;
         take(&audit, 1, 20, [2]).await;
         take(&audit, 1, 21, [3]).await;
-        assert_eq!(ids(&mut audit.subscribe(9, None).unwrap()), ["0", "2", "3"]);
+        assert_eq!(
+            ids(&mut audit.subscribe(tail(9, 0)).unwrap()),
+            ["0", "2", "3"]
+        );
     }
 
     #[tokio::test]

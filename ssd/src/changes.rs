@@ -261,6 +261,7 @@ mod tests {
         let mut away = there.clone();
         let held = Quarantine {
             joined_again: false,
+            key_epoch: 0,
             since_unix_ms: 1,
             by: "anna".into(),
             reason: String::new(),

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsi_proto::delta::{self, Parts};
+use dsi_proto::v1::{PolicyAnnounced, to_manager};
 use parking_lot::Mutex;
 use prost::Message as _;
 use prost::bytes::Bytes;
@@ -126,6 +127,18 @@ impl Deliveries {
             Some(deltas)
         };
         tokio::time::timeout(self.patience, all).await.ok()?
+    }
+
+    /// What has a manager fetch a policy from its relay.
+    pub async fn announce(&self, version: u64) -> Option<Encoded> {
+        let signature = read(&*self.store, version).await?.signature.clone();
+        self.metrics
+            .policies_sent
+            .get_or_create(&Form::ANNOUNCED)
+            .inc();
+        Some(Encoded::message(to_manager::Body::Announced(
+            PolicyAnnounced { version, signature },
+        )))
     }
 
     /// Counts policies that are sent.

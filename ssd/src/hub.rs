@@ -162,6 +162,11 @@ impl Hub {
         self.metrics.managers_ahead.inc();
     }
 
+    /// Counts what a manager does against the protocol.
+    pub fn count_bad_input(&self, cause: &'static str) {
+        self.metrics.count_bad_input(cause);
+    }
+
     /// Ends all sessions.
     pub fn close(&self) {
         for live in self.shared.lock().nodes.values() {

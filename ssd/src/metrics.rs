@@ -27,6 +27,8 @@ pub struct Form {
 impl Form {
     /// As what changes another one.
     pub const DELTA: Self = Self { form: "delta" };
+    /// By its name, for a relay has it.
+    pub const ANNOUNCED: Self = Self { form: "announced" };
     /// All of it.
     pub const WHOLE: Self = Self { form: "whole" };
 }
@@ -38,6 +40,8 @@ pub struct Metrics {
     pub connections: Counter,
     /// Handshakes that failed.
     pub handshakes_failed: Counter,
+    /// Connections and messages beyond the bounds or against the protocol, by cause.
+    bad_input: Family<Cause, Counter>,
     /// Managers connected.
     pub managers: Gauge,
     /// Managers that connected and knew newer policies or signers than the server.
@@ -73,6 +77,11 @@ pub struct Metrics {
 }
 
 impl Metrics {
+    /// Counts a connection or message that is beyond the bounds or against the protocol.
+    pub fn count_bad_input(&self, cause: &'static str) {
+        self.bad_input.get_or_create(&Cause { cause }).inc();
+    }
+
     /// Shows the newest policy, on a server that leads and on those that follow.
     pub async fn show_policy(&self, store: &dyn Store) {
         let mut news = store.news();
@@ -111,6 +120,11 @@ impl Metrics {
             "managers_ahead",
             "Managers that connected and knew newer policies or signers than the server, as after an old backup",
             metrics.managers_ahead.clone(),
+        );
+        registry.register(
+            "bad_input",
+            "Connections and messages beyond the bounds or against the protocol",
+            metrics.bad_input.clone(),
         );
         registry.register("joins", "Nodes that joined", metrics.joins.clone());
         registry.register(
@@ -155,7 +169,7 @@ impl Metrics {
         );
         registry.register(
             "policies_sent",
-            "Policies sent to managers, whole or as a delta",
+            "Policies sent to managers, whole, as a delta, or announced to who has a relay",
             metrics.policies_sent.clone(),
         );
         registry.register(

@@ -1,8 +1,8 @@
 //! What all managers are told alike, when they connect and when it changes. Made once for all of them.
 
 use dsi_proto::tls::OwnCredentials;
-use dsi_proto::v1::Revocations;
 use dsi_proto::v1::to_manager::Body;
+use dsi_proto::v1::{Revocations, Servers};
 use tokio::sync::{mpsc, watch};
 use tonic::Status;
 
@@ -19,7 +19,13 @@ pub async fn keep(store: &dyn Store, mut ca: ca::Current, notices: watch::Sender
     let mut revocations = None;
     loop {
         let now = ca.borrow_and_update().clone();
-        let mut bodies = Vec::new();
+        let addresses = store
+            .state()
+            .servers()
+            .addresses()
+            .map(ToString::to_string)
+            .collect();
+        let mut bodies = vec![Body::Servers(Servers { addresses })];
         let roots = now.roots(store.state().roots());
         if !roots.ca_der.is_empty() {
             bodies.push(Body::Roots(roots));

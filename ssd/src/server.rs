@@ -19,8 +19,11 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
+use tonic::body::Body;
+use tonic::codegen::http;
 use tonic::service::interceptor::InterceptedService;
-use tonic::{Request, Status};
+use tonic::{Code, Request, Status};
+use tower::util::MapResponseLayer;
 use uuid::Uuid;
 
 use crate::audit::Audit;
@@ -334,7 +337,16 @@ impl Server {
         let members = store.clone();
         tasks.spawn(async move { members.keep_arbiter().await });
         let stop = shutdown.clone();
+        // What is too long never reaches a service.
+        let count_too_long = move |answer: http::Response<Body>| {
+            let status = Status::from_header_map(answer.headers());
+            if status.is_some_and(|status| status.code() == Code::OutOfRange) {
+                metrics.count_bad_input("too-long");
+            }
+            answer
+        };
         let serving = tls::server_builder()
+            .layer(MapResponseLayer::new(count_too_long))
             .add_service(enrolment)
             .add_service(InterceptedService::new(admin, only_administrators))
             .add_service(InterceptedService::new(manager, only_managers))
@@ -392,6 +404,10 @@ struct Observer(Arc<Metrics>);
 impl AcceptObserver for Observer {
     fn accepted(&self) {
         self.0.connections.inc();
+    }
+
+    fn cut(&self, cause: &'static str) {
+        self.0.count_bad_input(cause);
     }
 
     fn refused(&self, why: &io::Error) {

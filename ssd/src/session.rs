@@ -10,7 +10,7 @@ use std::time::Duration;
 use dsi_proto::v1::{self, FromManager, from_manager, to_manager};
 use dsi_proto::{AUDIT_BATCH, AUDIT_WINDOW};
 use tokio::sync::{mpsc, watch};
-use tonic::{Status, Streaming};
+use tonic::{Code, Status, Streaming};
 
 use crate::audit::Audit;
 use crate::changes::{self, Changes, Tag};
@@ -58,6 +58,10 @@ struct Sent {
     base: Option<u64>,
     /// The policy that it was sent last, if that was as a delta and it has not said that nothing came of it.
     as_delta: Option<u64>,
+    /// Whether it fetches whole policies from a relay. What is announced to it counts as a delta.
+    has_relay: bool,
+    /// Nothing came of what it was sent last.
+    missed: bool,
 }
 
 /// What to send next.
@@ -141,6 +145,7 @@ impl Sent {
         };
         if let Some(as_delta) = as_delta {
             self.base = Some(self.policy_version);
+            self.missed = false;
             self.as_delta = as_delta.then_some(self.policy_version);
         }
     }
@@ -151,6 +156,7 @@ impl Sent {
         if self.as_delta.take_if(|sent| *sent == version).is_some() {
             self.policy_version = self.policy_version.min(version.saturating_sub(1));
             self.base = None;
+            self.missed = true;
         }
     }
 }
@@ -189,6 +195,7 @@ pub async fn start(
         body: Some(from_manager::Body::Hello(hello)),
     }) = first
     else {
+        context.hub.count_bad_input("protocol");
         return Err(Status::invalid_argument(
             "the first message of a manager is Hello",
         ));
@@ -233,6 +240,8 @@ pub async fn start(
         takes_deltas: hello.takes_deltas,
         base: Some(hello.policy_version),
         as_delta: None,
+        has_relay: hello.has_relay,
+        missed: false,
     };
     let (missed, misses) = watch::channel(0);
     let (audit, batches) = mpsc::channel(AUDIT_WINDOW);
@@ -244,7 +253,13 @@ pub async fn start(
                 // The manager is told, if it still reads.
                 let _ = outgoing.try_send(Err(certificates::farewell(&context, snid)));
             }
-            () = receive(&context, &session, snid, &name, &mut incoming, audit, missed) => {}
+            received = receive(&context, &session, snid, &name, &mut incoming, audit, missed) => {
+                if let Err((cause, status)) = received {
+                    context.hub.count_bad_input(cause);
+                    tracing::warn!(node = name, snid, why = status.message(), "the manager's stream is ended");
+                    let _ = outgoing.try_send(Err(status));
+                }
+            }
             () = audited(&context, snid, &name, batches, &outgoing) => {}
             () = send(&context, snid, sent, misses, &outgoing) => {}
             () = notices::send(notices, &outgoing) => {}
@@ -288,6 +303,7 @@ fn tell_of_other_addresses(context: &Context, snid: SnId, hello: &v1::Hello) {
     }
 }
 
+/// Until the stream ends, or the manager breaks the protocol: then the word under which that is counted, and what it is told.
 async fn receive(
     context: &Context,
     session: &Session,
@@ -296,7 +312,7 @@ async fn receive(
     incoming: &mut Streaming<FromManager>,
     audit: mpsc::Sender<v1::AuditBatch>,
     missed: watch::Sender<u64>,
-) {
+) -> Result<(), (&'static str, Status)> {
     loop {
         match incoming.message().await {
             Ok(Some(FromManager { body: Some(body) })) => match body {
@@ -309,6 +325,10 @@ async fn receive(
                             "the node could not apply what it got"
                         );
                     }
+                    // The stream goes on: after an old backup it is the truth.
+                    if state.policy_version > context.store.state().highest_policy() {
+                        context.hub.count_bad_input("policy-never-sent");
+                    }
                     session.report(&state, context.clock.unix_ms());
                     rotation::note(context, snid, &state).await;
                 }
@@ -316,13 +336,11 @@ async fn receive(
                 from_manager::Body::Audit(batch) => {
                     let is_one = batch.events.len() <= AUDIT_BATCH && batch.sequence > 0;
                     if !is_one || audit.try_send(batch).is_err() {
-                        tracing::warn!(
-                            node = name,
-                            snid,
+                        let why = format!(
                             "a batch of audit events without a number, with more than {AUDIT_BATCH} events, or \
-                             beside {AUDIT_WINDOW} unanswered ones ends the stream"
+                             beside {AUDIT_WINDOW} unanswered ones"
                         );
-                        return;
+                        return Err(("protocol", Status::invalid_argument(why)));
                     }
                 }
                 from_manager::Body::DeltaUnusable(v1::DeltaUnusable { version, why }) => {
@@ -336,16 +354,16 @@ async fn receive(
                     missed.send_replace(version);
                 }
                 from_manager::Body::Hello(_) => {
-                    tracing::warn!(node = name, snid, "a second Hello ends the stream");
-                    return;
+                    return Err(("protocol", Status::invalid_argument("a second Hello")));
                 }
             },
             // A kind of message that a newer manager knows.
             Ok(Some(FromManager { body: None })) => {}
-            Ok(None) => return,
+            Ok(None) => return Ok(()),
+            Err(status) if status.code() == Code::OutOfRange => return Err(("too-long", status)),
             Err(status) => {
                 tracing::debug!(node = name, snid, %status, "the manager's stream broke");
-                return;
+                return Ok(());
             }
         }
     }
@@ -379,6 +397,8 @@ async fn send(
     outgoing: &mpsc::Sender<Result<Encoded, Status>>,
 ) {
     let mut news = context.store.news();
+    // What is due at the beginning fills the queue of the quickest manager.
+    let first = sent.policy_version;
     loop {
         news.mark_unchanged();
         sent.lacks(*misses.borrow_and_update());
@@ -399,10 +419,13 @@ async fn send(
                 vec![Encoded::message(to_manager::Body::Signers(changes))]
             }
             Some(Due::Policy(policy)) => {
+                if outgoing.capacity() == 0 && sent.policy_version > first {
+                    context.hub.count_bad_input("not-reading");
+                }
                 let making = async {
                     // Room comes first: nothing large waits for a manager that reads slowly, nor gets old meanwhile.
                     let room = outgoing.reserve().await.ok()?;
-                    Some((room, message(context, sent.base(), &policy).await))
+                    Some((room, message(context, &sent, &policy).await))
                 };
                 let made = tokio::select! {
                     // So that nothing is sent that was overtaken in the moment in which it was made.
@@ -460,13 +483,16 @@ async fn overtaken(
     }
 }
 
-/// A policy's message, and whether it says what changes `base`. None if the policy cannot be read, or if its time is out.
-async fn message(context: &Context, base: Option<u64>, policy: &Policy) -> Option<(Encoded, bool)> {
-    let deliveries = &context.deliveries;
+/// A policy's message, and whether it is less than the whole. None if the policy cannot be read, or if its time is out.
+async fn message(context: &Context, sent: &Sent, policy: &Policy) -> Option<(Encoded, bool)> {
+    let (deliveries, base) = (&context.deliveries, sent.base());
     let pending = match policy {
         Policy::Trial(pending) => pending,
         Policy::Plain(version) => {
             let found = deliveries.find(base, [*version]).await?;
+            if !found.is_delta() && sent.has_relay && !sent.missed {
+                return Some((deliveries.announce(*version).await?, true));
+            }
             deliveries.count(&found);
             let as_delta = found.is_delta();
             return Some((Encoded::policy(found), as_delta));
@@ -512,6 +538,8 @@ mod tests {
             takes_deltas: true,
             base: Some(policy_version),
             as_delta: None,
+            has_relay: false,
+            missed: false,
         }
     }
 

@@ -874,6 +874,7 @@ impl Change {
             | Self::PutPolicy(_)
             | Self::Pending(_)
             | Self::Signers(_)
+            | Self::Servers(_)
             | Self::Roots(_) => true,
             Self::PutToken { .. }
             | Self::DropToken { .. }
@@ -881,7 +882,6 @@ impl Change {
             | Self::PutNode(_)
             | Self::DropNode { .. }
             | Self::KeyEpochs(_)
-            | Self::Servers(_)
             | Self::Administrators(_)
             | Self::Journal(_) => false,
         }
@@ -1309,6 +1309,10 @@ impl State {
                 demands: token.demands.clone(),
                 quarantine: node.quarantine.map(|held| Quarantine {
                     joined_again: true,
+                    key_epoch: match held.key_epoch {
+                        0 => self.epochs.next.unwrap_or(self.epochs.active),
+                        known => known,
+                    },
                     ..held
                 }),
                 ..node
@@ -2276,6 +2280,7 @@ mod tests {
             name: name.into(),
             quarantine: held.then(|| Quarantine {
                 joined_again: false,
+                key_epoch: 0,
                 since_unix_ms: NOW,
                 by: "anna".into(),
                 reason: "it sends what it should not".into(),

@@ -13,6 +13,7 @@ async fn a_few_managers_get_all_that_thousands_do() {
     let load = Load {
         ssd: env!("CARGO_BIN_EXE_ssd").into(),
         directory: directory.path().to_owned(),
+        pair: false,
         managers: 20,
         rules: 100,
         changes: 2,

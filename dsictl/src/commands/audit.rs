@@ -117,6 +117,8 @@ pub fn tail(arguments: &AuditTail, profile: &Path, output: &Output) -> Result<()
         let request = v1::TailAuditRequest {
             replay: arguments.replay,
             node_snid,
+            alarms: arguments.alarms,
+            scid: arguments.scid,
         };
         let following = "following the audit";
         let mut events = client
@@ -133,6 +135,10 @@ pub fn tail(arguments: &AuditTail, profile: &Path, output: &Output) -> Result<()
                     status,
                 });
             };
+            // A server of an earlier release knows fewer filters.
+            if !request.wants(&event) {
+                continue;
+            }
             let event = name(event, &mut naming).await;
             output.line(&event)?;
             left = left.map(|left| left - 1);

@@ -198,6 +198,7 @@ async fn join_as(token: &JoinToken, key: &PrivateKey) -> v1::JoinResponse {
     let channel = tls::connect(&token.servers, &stranger).await.unwrap();
     let request = v1::JoinRequest {
         evidence: None,
+        resumes: false,
         token: token.secret.to_text().to_string(),
         name: token.name.clone(),
         csr_der: key.signing_request(&token.name).unwrap(),
@@ -344,6 +345,8 @@ impl Temper {
                 to_manager::Body::AuditTaken(_)
                 | to_manager::Body::Lease(_)
                 | to_manager::Body::Roots(_)
+                | to_manager::Body::Servers(_)
+                | to_manager::Body::Announced(_)
                 | to_manager::Body::Revocations(_),
             ) => return false,
             (Self::Willing, to_manager::Body::Policy(policy)) => {
@@ -1894,4 +1897,34 @@ fn an_arbiter_is_added_with_no_key_of_the_clusters_listed_and_taken_out() {
     );
     world.dsictl(&["server", "remove", "w"]).ends(0);
     world.dsictl(&["server", "add", "x", "--arbiter"]).ends(0);
+}
+
+#[test]
+fn quorum_is_enough_and_names_the_others() {
+    let world = World::start();
+    let _colby = world.join("colby", 1, Temper::Willing);
+    let munster = world.join("munster", 2, Temper::Silent);
+    let policy = example("two-operators.xml");
+    let apply = |quorum| {
+        world.dsictl(&[
+            "policy",
+            "apply",
+            &policy,
+            "--timeout",
+            "1h",
+            "--quorum",
+            quorum,
+        ])
+    };
+    for enough in ["1", "50%"] {
+        let run = apply(enough).ends(0);
+        assert!(run.stdout.contains("not in force on: munster"), "{run:?}");
+    }
+    drop(munster);
+    let run = apply("51%").ends(1);
+    assert!(
+        run.stderr.contains("the quorum is 2") && run.stdout.contains("later: munster"),
+        "{run:?}"
+    );
+    apply("101%").ends(2);
 }

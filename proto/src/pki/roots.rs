@@ -130,7 +130,7 @@ impl Authority {
         Self::self_signed(name, key, now)
     }
 
-    /// Certifies an issuing CA for as long as this root lives. It can certify no other CA.
+    /// Certifies an issuing CA for as long as this root lives. Below it there can be only secondary CAs.
     pub fn issue_issuer(&self, request_pem: &[u8], now: SystemTime) -> Result<Vec<u8>, PkiError> {
         let request = CertificateSigningRequestDer::from_pem_slice(request_pem);
         let key = requested_key(&request.map_err(|error| PkiError::Pem {
@@ -139,7 +139,7 @@ impl Authority {
         })?)?;
         let id = u64::from_be_bytes(short(&key.subject_public_key_info()));
         let mut params = ca(common(&format!("DSI issuing CA {id:016x}")), now);
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
         params.not_after = parse(&self.certificate_der)?
             .validity()
             .not_after

@@ -87,6 +87,7 @@ struct Shared {
     loads: u64,
     refuse_policies: Option<String>,
     refuse_signers: u32,
+    panics: [bool; 2],
     notices: VecDeque<Notice>,
 }
 
@@ -130,6 +131,11 @@ impl FakeKernel {
     /// The module has no memory for so many changes of the signers.
     pub fn refuse_signers(&self, times: u32) {
         self.shared.0.lock().refuse_signers = times;
+    }
+
+    /// Who installs the next policy panics, and so does who listens.
+    pub fn cause_panics(&self) {
+        self.shared.0.lock().panics = [true; 2];
     }
 
     /// What the module holds.
@@ -285,6 +291,10 @@ impl Kernel for Handle {
     }
 
     fn install_policy(&mut self, image: &[u8], signature: &[u8]) -> Result<u64, NetlinkError> {
+        assert!(
+            !std::mem::take(&mut self.kernel.shared.0.lock().panics[0]),
+            "as the test wants"
+        );
         let why = self.kernel.shared.0.lock().refuse_policies.clone();
         self.with(|state| {
             if let Some(why) = why {
@@ -418,6 +428,7 @@ impl Events for Subscription {
     fn receive(&mut self, timeout: Duration) -> Result<Option<Notice>, NetlinkError> {
         let (mutex, condition) = &*self.kernel.shared;
         let mut shared = mutex.lock();
+        assert!(!std::mem::take(&mut shared.panics[1]), "as the test wants");
         if shared.loads == self.load && shared.notices.is_empty() {
             condition.wait_for(&mut shared, timeout);
         }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime};
 
+use dsi_proto::netlink::{Class, Event, Phase, Reason};
 use dsi_proto::profile::Profile;
 use dsi_proto::signature::{self, Signer};
 use dsi_proto::token::{JoinToken, Joining, TokenSecret};
@@ -28,6 +29,7 @@ use ssd::server::Server;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
@@ -142,9 +144,23 @@ async fn serve_as(config: &ServerConfig, clock: Clock) -> (Running, SocketAddr) 
 
 /// What is shown to Prometheus there, with the headers of the answer.
 pub async fn metrics(address: SocketAddr) -> String {
+    get(address, "/metrics").await
+}
+
+/// One figure of it; 0 if it is not there.
+pub async fn figure(address: SocketAddr, name: &str) -> usize {
+    let shown = metrics(address).await;
+    let found = shown
+        .lines()
+        .find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
+    found.unwrap_or(0)
+}
+
+/// An answer of HTTP, with its headers.
+pub async fn get(address: SocketAddr, path: &str) -> String {
     let mut connection = TcpStream::connect(address).await.unwrap();
-    let request = b"GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
-    connection.write_all(request).await.unwrap();
+    let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
+    connection.write_all(request.as_bytes()).await.unwrap();
     let mut answer = String::new();
     connection.read_to_string(&mut answer).await.unwrap();
     answer
@@ -158,7 +174,7 @@ pub struct Cluster {
     pub address: SocketAddr,
     /// Of a server that is started from now on; none: as configured.
     pub key_lease: Option<Duration>,
-    metrics: SocketAddr,
+    pub metrics: SocketAddr,
     offset_ms: Arc<AtomicI64>,
     server: Option<Running>,
     _port: TcpSocket,
@@ -317,6 +333,14 @@ impl Cluster {
             directory: self.node_directory(name),
             kernel,
             clock: self.clock(),
+            config: watch::Sender::new(ManagerConfig {
+                directory: self.node_directory(name),
+                metrics: None,
+                servers: None,
+                revocation_port: 0,
+                relay_listen: None,
+                relay: None,
+            }),
             manager: None,
         };
         node.start().await;
@@ -417,17 +441,14 @@ pub struct Node {
     pub kernel: FakeKernel,
     /// By which its manager goes from its next start on.
     pub clock: renewal::Clock,
+    /// Changed, it is read anew.
+    pub config: watch::Sender<ManagerConfig>,
     manager: Option<Running>,
 }
 
 impl Node {
     pub async fn start(&mut self) {
-        let config = ManagerConfig {
-            directory: self.directory.clone(),
-            metrics: None,
-            servers: None,
-            revocation_port: 0,
-        };
+        let config = self.config.borrow().clone();
         let timing = Timing {
             poll: Duration::from_millis(100),
             kernel_retry: Duration::from_millis(50),
@@ -438,6 +459,7 @@ impl Node {
             .await
             .unwrap()
             .by_clock(self.clock.clone());
+        self.config = manager.reloads();
         self.manager = Some(Running::start(|shutdown| async {
             manager.run(shutdown, || {}).await.unwrap()
         }));
@@ -499,4 +521,33 @@ pub fn refusal(result: Result<NodeDescription, JoinError>) -> Result<NodeDescrip
         JoinError::Refused(status) => *status,
         other => panic!("not refused by the server: {other}"),
     })
+}
+
+/// A refusal of a kernel.
+pub fn denial(id: u64) -> Event {
+    Event {
+        id,
+        time_ns: 1_700_000_000_000_000_000,
+        enforced: true,
+        reason: Reason::NoPermission,
+        class: Class::Network,
+        permission: "send".into(),
+        sscid: 10,
+        ssnid: 2,
+        tscid: 20,
+        tsnid: 1,
+        protocol: 17,
+        source: Some("192.0.2.2".parse().unwrap()),
+        target: Some("192.0.2.1".parse().unwrap()),
+        source_port: 4000,
+        target_port: 9001,
+        pid: 42,
+        comm: "RingBellBE\u{1b}[2J".into(),
+        rule: 0,
+        policy_version: 3,
+        suppressed: 0,
+        hook: "socket_sock_rcv_skb".into(),
+        instance: 0x1234_5678_0bad_cafe,
+        phase: Some(Phase::Installation),
+    }
 }

@@ -27,6 +27,9 @@ struct Arguments {
     /// How long the managers are left alone, in seconds
     #[arg(long, default_value_t = 60)]
     idle: u64,
+    /// One server, instead of two and an arbiter
+    #[arg(long)]
+    alone: bool,
     /// Program of the server
     #[arg(long, default_value = env!("CARGO_BIN_EXE_ssd"))]
     ssd: PathBuf,
@@ -64,6 +67,7 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
         let load = Load {
             ssd: arguments.ssd.clone(),
             directory: clusters.join(managers.to_string()),
+            pair: !arguments.alone,
             managers: *managers,
             rules: arguments.rules,
             changes: arguments.changes,
@@ -75,7 +79,7 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
     }
     print!("{}", table(&all));
     let runs: Vec<Value> = all.iter().map(|figures| object(figures)).collect();
-    let results = json!({ "revision": arguments.revision, "runs": runs });
+    let results = json!({ "revision": arguments.revision, "pair": !arguments.alone, "runs": runs });
     let file = arguments.out.join("scale.json");
     Ok(std::fs::write(file, format!("{results:#}\n"))?)
 }

@@ -284,32 +284,37 @@ async fn report_progress(
     mut changes: broadcast::Receiver<SnId>,
     answers: mpsc::Sender<Result<ApplyPolicyProgress, Status>>,
 ) {
-    let mut node = None;
+    let mut changed = vec![None];
     loop {
         let progress = progress(&context, version);
-        let message = ApplyPolicyProgress {
-            version,
-            node,
-            enforcing: progress.enforcing,
-            expected: progress.expected,
-            done: progress.is_done(),
-        };
-        if answers.send(Ok(message)).await.is_err() || progress.is_done() {
-            return;
+        for (at, snid) in changed.iter().enumerate() {
+            let node = snid.and_then(|snid| {
+                let state = context.store.state();
+                Some(context.hub.describe(&state, state.nodes().get(&snid)?))
+            });
+            let done = progress.is_done() && at + 1 == changed.len();
+            let message = ApplyPolicyProgress {
+                version,
+                node,
+                enforcing: progress.enforcing,
+                expected: progress.expected,
+                done,
+            };
+            if answers.send(Ok(message)).await.is_err() || done {
+                return;
+            }
         }
-        let changed = tokio::select! {
-            changed = changes.recv() => changed,
+        // All nodes are counted each time.
+        tokio::time::sleep(Duration::from_micros(progress.expected.into())).await;
+        let first = tokio::select! {
+            first = changes.recv() => first,
             () = answers.closed() => return,
         };
-        node = match changed {
-            Ok(snid) => {
-                let state = context.store.state();
-                let node = state.nodes().get(&snid);
-                node.map(|node| context.hub.describe(&state, node))
-            }
-            Err(broadcast::error::RecvError::Lagged(_)) => None,
-            Err(broadcast::error::RecvError::Closed) => return,
-        };
+        if first == Err(broadcast::error::RecvError::Closed) {
+            return;
+        }
+        changed = vec![first.ok()];
+        changed.extend((0..changes.len()).map_while(|_| changes.try_recv().ok().map(Some)));
     }
 }
 
@@ -1115,12 +1120,10 @@ impl Admin for AdminService {
         &self,
         request: Request<v1::TailAuditRequest>,
     ) -> Result<Response<Self::TailAuditStream>, Status> {
-        let v1::TailAuditRequest { replay, node_snid } = request.into_inner();
-        let node = (node_snid != 0).then_some(node_snid);
         let events = self
             .context
             .audit
-            .subscribe(usize::try_from(replay).unwrap_or(usize::MAX), node)
+            .subscribe(request.into_inner())
             .map_err(|error| Status::resource_exhausted(error.to_string()))?;
         Ok(Response::new(Box::pin(ReceiverStream::new(events).map(Ok))))
     }

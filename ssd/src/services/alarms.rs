@@ -65,7 +65,7 @@ impl Alarms {
             time_unix_ns,
             enforced: true,
             reason: reason.to_owned(),
-            class: "certificate".to_owned(),
+            class: dsi_proto::audit::CERTIFICATE.to_owned(),
             permission: "connect".to_owned(),
             protocol: "tcp".to_owned(),
             source_address: from.to_owned(),

@@ -73,6 +73,13 @@ struct Lately {
     held: Option<Instant>,
 }
 
+fn not_issued(error: PkiError) -> Status {
+    match error {
+        PkiError::Request(_) | PkiError::RequestKey => Status::invalid_argument(error.to_string()),
+        other => Status::internal(other.to_string()),
+    }
+}
+
 impl Certificates {
     /// Made by `ca`, and good for so long.
     pub fn new(
@@ -170,12 +177,7 @@ impl Certificates {
             made,
             self.valid_for,
         );
-        let certificate_der = issued.map_err(|error| match error {
-            PkiError::Request(_) | PkiError::RequestKey => {
-                Status::invalid_argument(error.to_string())
-            }
-            other => Status::internal(other.to_string()),
-        })?;
+        let certificate_der = issued.map_err(not_issued)?;
         let new = Certificate::of(&certificate_der);
         if new.is_ok_and(|new| new.key == former.key) {
             return Err(Status::invalid_argument(
@@ -185,6 +187,30 @@ impl Certificates {
         self.metrics.certificates_renewed.inc();
         tracing::info!(node = name, snid, "certificate renewed");
         Ok(certificate_der)
+    }
+
+    /// The certificate of a manager's secondary CA.
+    ///
+    /// # Errors
+    /// See [`Certificates::admit`]; or the key cannot be certified.
+    pub async fn secondary(
+        &self,
+        caller: &CallingNode,
+        request_der: &[u8],
+    ) -> Result<Vec<u8>, Status> {
+        self.admit(caller).await?;
+        let node = (self.context.store.state().cluster().uuid, caller.snid);
+        let (ca, now) = (self.ca.borrow().clone(), self.context.clock.now());
+        let issued = ca
+            .issuer()
+            .issue_secondary(node, request_der, now, self.valid_for);
+        let issued = issued.map_err(not_issued)?;
+        tracing::info!(
+            snid = caller.snid,
+            from = caller.from,
+            "secondary CA certified"
+        );
+        Ok(issued)
     }
 
     fn check_source(&self, name: &str, caller: &CallingNode) -> Result<(), Status> {
@@ -309,6 +335,7 @@ impl Certificates {
             by,
             reason,
             joined_again: false,
+            key_epoch: 0,
         };
         act.command(
             None,

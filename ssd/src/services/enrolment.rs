@@ -4,7 +4,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use dsi_proto::attestation::Challenge;
 use dsi_proto::pki::{self, Identity, PkiError, Role};
@@ -31,7 +31,7 @@ use crate::metrics::{Cause, Metrics};
 use crate::state::approval::Newcomer;
 use crate::state::certificates::Certificate;
 use crate::state::demands::Demands;
-use crate::state::{Command, Rejection};
+use crate::state::{Command, Rejection, SnId};
 use crate::store::{ProposeError, Store};
 
 /// The service.
@@ -227,18 +227,50 @@ impl EnrolmentService {
         // Whoever speaks for it yet came by a certificate that is worthless now.
         self.hub.disconnect(snid);
         tracing::info!(node = name, snid, again = member.is_some(), "node joined");
-        let known = self.store.state().nodes().get(&snid).cloned();
-        let addresses = known.map_or_else(Vec::new, |node| node.addresses);
-        Ok(JoinResponse {
-            addresses: addresses.iter().map(ToString::to_string).collect(),
+        Ok(self.welcome(snid, certificate_der))
+    }
+
+    fn welcome(&self, snid: SnId, certificate_der: Vec<u8>) -> JoinResponse {
+        let ca_der = self.ca.borrow().credentials.roots_der.clone();
+        let state = self.store.state();
+        let addresses = state
+            .nodes()
+            .get(&snid)
+            .into_iter()
+            .flat_map(|node| &node.addresses);
+        JoinResponse {
+            addresses: addresses.map(ToString::to_string).collect(),
             snid,
             certificate_der,
-            ca_der: self.ca.borrow().credentials.roots_der.clone(),
-            anchor_der: cluster.anchor_der,
-            cluster_uuid: cluster.uuid.as_bytes().to_vec(),
+            ca_der,
+            anchor_der: state.cluster().anchor_der.clone(),
+            cluster_uuid: state.cluster().uuid.as_bytes().to_vec(),
             waits: false,
             wanted: None,
-        })
+        }
+    }
+
+    /// The answer once more, for the key that the token was spent for. The certificate says what the first one said, and nothing
+    /// is changed.
+    fn repeat(&self, name: &str, csr_der: &[u8], from: &str) -> Option<JoinResponse> {
+        let (cluster, snid, known) = {
+            let state = self.store.state();
+            let node = state.nodes().get(&state.token(name)?.snid)?;
+            let known = node.certificate.filter(|_| node.demands.allow_from(from))?;
+            (state.cluster().uuid, node.snid, known)
+        };
+        let identity = Identity {
+            cluster,
+            role: Role::Manager { snid },
+        };
+        let made = SystemTime::UNIX_EPOCH + Duration::from_secs(known.made.try_into().ok()?);
+        let valid_for = Duration::from_secs(known.ends.abs_diff(known.made));
+        let ca = self.ca.borrow().clone();
+        let again = ca
+            .issuer()
+            .issue_client_by_request(&identity, name, csr_der, made, valid_for)
+            .ok()?;
+        (Certificate::of(&again).ok()? == known).then(|| self.welcome(snid, again))
     }
 }
 
@@ -365,7 +397,20 @@ impl Enrolment for EnrolmentService {
         let from = request.remote_addr();
         let address = gate::from(&request);
         let name = request.get_ref().name.clone();
-        match self.admit(request.into_inner(), address.clone()).await {
+        let request = request.into_inner();
+        let resumed = request.resumes.then(|| request.csr_der.clone());
+        let admitted = self.admit(request, address.clone()).await;
+        if let Err(Refused(_, "spent-token")) = admitted
+            && let Some(answer) = resumed.and_then(|csr_der| self.repeat(&name, &csr_der, &address))
+        {
+            tracing::info!(
+                node = name,
+                ?from,
+                "a node that has joined is answered once more"
+            );
+            return Ok(Response::new(answer));
+        }
+        match admitted {
             Ok(response) => {
                 if !response.certificate_der.is_empty() {
                     self.metrics.joins.inc();

@@ -69,6 +69,16 @@ impl Manager for ManagerService {
         Ok(Response::new(RenewResponse { certificate_der }))
     }
 
+    async fn certify_secondary(
+        &self,
+        request: Request<RenewRequest>,
+    ) -> Result<Response<RenewResponse>, Status> {
+        let caller: CallingNode = extension(&request)?;
+        let request = request.into_inner().csr_der;
+        let certificate_der = self.certificates.secondary(&caller, &request).await?;
+        Ok(Response::new(RenewResponse { certificate_der }))
+    }
+
     async fn use_certificate(
         &self,
         request: Request<UseCertificateRequest>,

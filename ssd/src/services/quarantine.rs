@@ -28,6 +28,13 @@ impl AdminService {
                 reason.len()
             )));
         }
+        let rotations = self.context.store.state().rotations_before_restoring(&name);
+        if !held && rotations > 0 {
+            return Err(Status::failed_precondition(format!(
+                "the label keys that `{name}` had before its quarantine would be good again; `dsictl key rotate` voids them: \
+                 {rotations} more to go"
+            )));
+        }
         // From before it is stored, or a fast node's answer would be missed.
         let changes = self.context.hub.changes();
         let quarantine = held.then(|| Quarantine {
@@ -35,6 +42,7 @@ impl AdminService {
             by: administrator.clone(),
             reason,
             joined_again: false,
+            key_epoch: 0,
         });
         let command = act.command(Command::SetQuarantine {
             name: name.clone(),

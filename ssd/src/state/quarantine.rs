@@ -22,6 +22,9 @@ pub struct Quarantine {
     /// Whether it has joined again since, with a new key and all that is demanded of it.
     #[serde(default)]
     pub joined_again: bool,
+    /// The newest epoch of label keys that it may have got; 0: not known.
+    #[serde(default)]
+    pub key_epoch: u32,
 }
 
 impl State {
@@ -40,6 +43,20 @@ impl State {
             None => !kept.contains(snid),
         };
         self.used_snids.iter().copied().filter(is_revoked).collect()
+    }
+
+    /// How often the label keys have to be changed until those are void that a node had which has joined again in its quarantine.
+    /// Kernels believe two epochs. With its former certificate it would fetch new keys anyway.
+    pub fn rotations_before_restoring(&self, name: &str) -> u32 {
+        let held = self
+            .node_named(name)
+            .and_then(|node| node.quarantine.as_ref());
+        let held = held.filter(|held| held.joined_again);
+        held.map_or(0, |held| {
+            held.key_epoch
+                .saturating_add(2)
+                .saturating_sub(self.epochs.active)
+        })
     }
 
     /// Holds a node off, or takes it back. Who is in quarantine already stays there for the first reason.
@@ -66,7 +83,11 @@ impl State {
         }
         if node.quarantine.is_some() != quarantine.is_some() {
             node_map_version += 1;
-            let quarantine = quarantine.cloned();
+            let key_epoch = self.epochs.next.unwrap_or(self.epochs.active);
+            let quarantine = quarantine.map(|held| Quarantine {
+                key_epoch,
+                ..held.clone()
+            });
             changes.push(Change::PutNode(Node {
                 quarantine,
                 ..node.clone()

@@ -29,6 +29,7 @@ use crate::{
     cli::Waiting,
     failure::{APPLYING, Failure},
     output::{Output, Report, now},
+    quorum::Quorum,
     session::Session,
 };
 
@@ -172,6 +173,9 @@ impl Report for Step {
                     "policy {version} is in force on {} of {connected} connected nodes",
                     in_force.len()
                 )?;
+                if !lagging.is_empty() {
+                    writeln!(out, "not in force on: {}", lagging.join(", "))?;
+                }
                 match away.as_slice() {
                     [] => Ok(()),
                     away => writeln!(out, "not connected, will get it later: {}", away.join(", ")),
@@ -425,6 +429,7 @@ impl Sending<'_> {
             &canary,
             &mut progress,
             deadline,
+            self.waiting.quorum,
             self.output,
         )
         .await;
@@ -472,6 +477,7 @@ pub async fn take_back(
         &[],
         &mut progress,
         deadline,
+        waiting.quorum,
         output,
     )
     .await
@@ -484,6 +490,7 @@ async fn watch(
     canary: &[String],
     progress: &mut Streaming<v1::ApplyPolicyProgress>,
     deadline: Instant,
+    quorum: Option<Quorum>,
     output: &Output,
 ) -> Result<(), Failure> {
     let mut watch = Watch {
@@ -493,7 +500,17 @@ async fn watch(
         canary,
         output,
         told: BTreeMap::new(),
+        needed: None,
     };
+    if let Some(quorum) = quorum {
+        let mut nodes = status(client).await?.nodes;
+        nodes.retain(|node| watch.is_for(&node.name) && node.quarantine.is_none());
+        let needed = *watch.needed.insert(quorum.of(nodes.len()));
+        nodes.retain(|node| node.connected && watch.is_in_force(node));
+        if nodes.len() >= needed {
+            return watch.conclude(client).await;
+        }
+    }
     watch.follow(progress, deadline).await?;
     watch.conclude(client).await
 }
@@ -564,6 +581,8 @@ struct Watch<'a> {
     output: &'a Output,
     /// By SnID: what was last told of a node, in force or the error.
     told: BTreeMap<u32, (bool, Option<String>)>,
+    /// So many nodes are enough; none: all that are connected.
+    needed: Option<usize>,
 }
 
 impl Watch<'_> {
@@ -580,7 +599,11 @@ impl Watch<'_> {
             if let Some(node) = message.node.as_ref().filter(|node| self.is_for(&node.name)) {
                 self.tell(node, message.enforcing, message.expected)?;
             }
-            if message.done {
+            if message.done
+                || self
+                    .needed
+                    .is_some_and(|needed| message.enforcing as usize >= needed)
+            {
                 break;
             }
         }
@@ -641,18 +664,26 @@ impl Watch<'_> {
             version: self.version,
             in_force: names(&in_force),
             lagging: names(&lagging),
-            away: away.into_iter().map(|node| node.name).collect(),
+            away: away.iter().map(|node| node.name.clone()).collect(),
         })?;
-        if lagging.is_empty() {
+        if self
+            .needed
+            .map_or(lagging.is_empty(), |needed| in_force.len() >= needed)
+        {
             return Ok(());
         }
         let reason = |node: &&v1::Node| match node.last_error.as_str() {
             "" => format!("{} (still at policy {})", node.name, node.policy_version),
             error => format!("{} ({error})", node.name),
         };
-        Err(Failure::NotInForce {
-            version: self.version,
-            nodes: lagging.iter().map(reason).collect(),
+        let (version, nodes) = (self.version, lagging.iter().map(reason).collect());
+        Err(match self.needed {
+            Some(needed) => Failure::NoQuorum {
+                version,
+                needed,
+                found: in_force.len(),
+            },
+            None => Failure::NotInForce { version, nodes },
         })
     }
 }

@@ -13,14 +13,10 @@ use dsi_proto::profile::Profile;
 use dsi_proto::servers;
 use dsi_proto::signers::Signers;
 use dsi_proto::tls::{ClientCredentials, OwnCredentials};
-use dsi_proto::v1::enrolment_client::EnrolmentClient;
-use dsi_proto::v1::{
-    self, FindLeaderRequest, FromManager, PolicyBundle, PolicyDelta, from_manager,
-};
+use dsi_proto::v1::{self, FromManager, PolicyBundle, PolicyDelta, from_manager};
 use parking_lot::Mutex;
 use tokio::sync::{OnceCell, mpsc};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -31,9 +27,6 @@ use super::members::Member;
 
 /// The shortest and the longest pause of a manager that has lost its server, as `smd` has them.
 const PAUSE: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(30)];
-
-/// How often a manager asks where the other servers are if it hears nothing else, as `smd` does.
-const LOOK: Duration = Duration::from_secs(60);
 
 /// What a server says, without what a simulated manager has no use for.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -244,7 +237,6 @@ impl Manager {
         let servers = &self.shared.profile.cluster.servers;
         let leader = servers::connect(servers, &self.credentials).await;
         let channel = leader.map_err(|_| Lost::Unreachable)?.channel;
-        let mut enrolment = EnrolmentClient::new(channel.clone());
         let mut client = Grpc::new(channel);
         client.ready().await.map_err(|_| Lost::Unreachable)?;
         let (say, said) = mpsc::channel(4);
@@ -274,13 +266,8 @@ impl Manager {
         };
         say(from_manager::Body::State(state.clone())).await?;
         loop {
-            let message = match timeout(LOOK, heard.message()).await {
-                Ok(Ok(Some(message))) => message,
-                Ok(ended) => return Ok(ended.map(drop)?),
-                Err(_) => {
-                    enrolment.find_leader(FindLeaderRequest {}).await?;
-                    continue;
-                }
+            let Some(message) = heard.message().await? else {
+                return Ok(());
             };
             *pause = PAUSE[0];
             let mut known = 0;
@@ -307,7 +294,6 @@ impl Manager {
             if known > 0 {
                 self.known.store(known, Ordering::Relaxed);
             }
-            enrolment.find_leader(FindLeaderRequest {}).await?;
         }
     }
 

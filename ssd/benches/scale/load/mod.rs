@@ -41,6 +41,8 @@ pub struct Load {
     pub ssd: PathBuf,
     /// Where the cluster is made, or is already.
     pub directory: PathBuf,
+    /// Whether there are two servers and an arbiter, or one server.
+    pub pair: bool,
     /// Managers.
     pub managers: u32,
     /// Rules of the policy.
@@ -112,7 +114,10 @@ fn found(directory: &Path) -> Result<(), Failure> {
     };
     let (server, admin) = (directory.join("server"), directory.join("admin"));
     bootstrap::init(&server, &admin, &new, SystemTime::now())?;
-    Ok(())
+    Ok(std::fs::write(
+        server.join(server::ADDRESS),
+        port.to_string(),
+    )?)
 }
 
 /// How long it takes from an administrator's command until so many managers have said that their kernels know.
@@ -175,7 +180,13 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
     }
     let in_force = author.in_force().await?.ok_or("there is no policy")?;
     let mut version = in_force.version;
+    if load.pair {
+        say("a second server and an arbiter join");
+        server::make_pair(&load.directory, &profile).await?;
+    }
     server.stop().await?;
+    // What it takes to tell them everything is not the managers' memory.
+    start().await?.stop().await?;
 
     say("the server starts, and all managers connect");
     let server = start().await?;

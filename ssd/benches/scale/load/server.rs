@@ -1,14 +1,21 @@
-//! The server as a process, and what the kernel counts of it.
+//! The servers as processes, and what the kernel counts of them.
 
 use std::fs::File;
+use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use dsi_proto::profile::Profile;
+use dsi_proto::token::{JoinToken, Joining};
+use dsi_proto::v1::admin_client::AdminClient;
+use dsi_proto::v1::{CreateServerTokenRequest, ListServersRequest};
 use procfs::process::Process;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::{Failure, until};
+use super::{Failure, LOOK, until};
+
+/// The file in a server's directory that says where it listens.
+pub const ADDRESS: &str = "address";
 
 /// What a process has used.
 #[derive(Clone, Copy, Debug)]
@@ -40,63 +47,129 @@ pub fn on_loopback() -> Result<u64, Failure> {
     Ok(all.get("lo").map_or(0, |loopback| loopback.recv_bytes))
 }
 
-/// A server that answers. Dropped, it is killed.
-pub struct Server(Child);
+/// The directories of those beside the first server, and whether each is the arbiter.
+const OTHERS: [(&str, bool); 2] = [("second", false), ("arbiter", true)];
+
+/// The servers of a cluster, one of which leads. Dropped, they are killed.
+pub struct Server(Vec<Child>);
 
 impl Server {
-    /// Starts the server of a cluster, and waits until it leads.
+    /// Starts them, and waits until one leads and the others have everything.
     pub async fn start(
         program: &Path,
         directory: &Path,
         profile: &Profile,
     ) -> Result<Self, Failure> {
-        let address = profile.cluster.servers.first().ok_or("no server")?;
-        let mut command = Command::new(program);
-        command
-            .arg("--dir")
-            .arg(directory.join("server"))
-            .args(["--listen", &address.to_string(), "--metrics", "127.0.0.1:0"])
-            // As ssd.service has it.
-            .env("GLIBC_TUNABLES", "glibc.malloc.mmap_threshold=131072")
-            .stdin(Stdio::null())
-            .stderr(File::create(directory.join("ssd.log"))?);
-        let mut server = Self(command.spawn()?);
-        while profile.connect().await.is_err() {
-            if let Some(status) = server.0.try_wait()? {
-                let log = std::fs::read_to_string(directory.join("ssd.log"))?;
-                return Err(format!("the server has ended, {status}:\n{log}").into());
-            }
+        let mut all = Self(Vec::new());
+        let others = OTHERS.iter().map(|(name, _)| *name);
+        for name in others
+            .chain(["server"])
+            .filter(|name| directory.join(name).exists())
+        {
+            let address = std::fs::read_to_string(directory.join(name).join(ADDRESS))?;
+            let mut command = Command::new(program);
+            command
+                .arg("--dir")
+                .arg(directory.join(name))
+                .args(["--listen", &address, "--metrics", "127.0.0.1:0"])
+                // As ssd.service has it.
+                .env("GLIBC_TUNABLES", "glibc.malloc.mmap_threshold=131072")
+                .stdin(Stdio::null())
+                .stderr(
+                    File::options()
+                        .create(true)
+                        .append(true)
+                        .open(directory.join("ssd.log"))?,
+                );
+            all.0.push(command.spawn()?);
         }
-        Ok(server)
+        while votes(profile).await.ok() != Some(all.0.len()) {
+            for server in &mut all.0 {
+                if let Some(status) = server.try_wait()? {
+                    let log = std::fs::read_to_string(directory.join("ssd.log"))?;
+                    return Err(format!("a server has ended, {status}:\n{log}").into());
+                }
+            }
+            tokio::time::sleep(LOOK).await;
+        }
+        Ok(all)
     }
 
-    fn id(&self) -> Result<i32, Failure> {
-        Ok(self.0.id().try_into()?)
-    }
-
-    /// What it has used.
+    /// What they have used together.
     pub fn usage(&self) -> Result<Usage, Failure> {
-        Usage::of(&Process::new(self.id()?)?)
+        let mut sum = Usage {
+            processor: 0.0,
+            memory: 0.0,
+        };
+        for server in &self.0 {
+            let its = Usage::of(&Process::new(server.id().try_into()?)?)?;
+            sum.processor += its.processor;
+            sum.memory += its.memory;
+        }
+        Ok(sum)
     }
 
-    /// Ends it in order.
+    /// Ends them in order.
     pub async fn stop(mut self) -> Result<(), Failure> {
-        let id = Pid::from_raw(self.id()?).ok_or("it has no id")?;
-        kill_process(id, Signal::TERM)?;
-        let mut ended = None;
-        until("the server stops", || {
-            ended = self.0.try_wait().ok().flatten();
-            ended.is_some()
-        })
-        .await?;
-        Ok(())
+        for server in &self.0 {
+            kill_process(Pid::from_child(server), Signal::TERM)?;
+        }
+        let has_ended = |server: &mut Child| matches!(server.try_wait(), Ok(Some(_)));
+        until("the servers stop", || self.0.iter_mut().all(has_ended)).await
     }
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // Gone already, it needs no killing.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        for server in &mut self.0 {
+            // Gone already, it needs no killing.
+            let _ = server.kill();
+            let _ = server.wait();
+        }
     }
+}
+
+/// How many servers vote and have everything.
+async fn votes(profile: &Profile) -> Result<usize, Failure> {
+    let mut admin = AdminClient::new(profile.connect().await?);
+    let servers = admin
+        .list_servers(ListServersRequest {})
+        .await?
+        .into_inner()
+        .servers;
+    Ok(servers
+        .iter()
+        .filter(|it| it.votes && it.behind == 0)
+        .count())
+}
+
+/// Has a second server and an arbiter join, unless they have. They run from the next start on.
+pub async fn make_pair(directory: &Path, profile: &Profile) -> Result<(), Failure> {
+    let mut admin = AdminClient::new(profile.connect().await?);
+    for (name, arbiter) in OTHERS {
+        let its = directory.join(name);
+        if its.exists() {
+            continue;
+        }
+        let request = CreateServerTokenRequest {
+            name: name.into(),
+            ttl_seconds: 0,
+            arbiter,
+        };
+        let made = admin.create_server_token(request).await?.into_inner();
+        let token = JoinToken {
+            joining: Joining::Server,
+            servers: profile.cluster.servers.clone(),
+            name: name.into(),
+            secret: made.token.parse()?,
+            ca_der: made.ca_der,
+            anchor_der: std::fs::read(directory.join("admin/anchor.der"))?,
+        };
+        let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?
+            .local_addr()?
+            .to_string();
+        ssd::join::join(&its, &token, &address.parse()?).await?;
+        std::fs::write(its.join(ADDRESS), address)?;
+    }
+    Ok(())
 }

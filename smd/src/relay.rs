@@ -1,0 +1,220 @@
+//! Whole policies from manager to manager, so that a server sends each to a few of thousands.
+//!
+//! A relay is never believed: what it hands on is verified like anything else, and must be what the server has announced. It
+//! hands on nothing but the policy that its own kernel has taken, and only to managers in its node map.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsi_daemon::label::MANAGEMENT;
+use dsi_proto::address::ServerAddress;
+use dsi_proto::pki;
+use dsi_proto::policy::{MAX_MESSAGE, VerifiedPolicy};
+use dsi_proto::tls::{self, AcceptObserver, ServerConfig};
+use dsi_proto::v1::relay_client::RelayClient;
+use dsi_proto::v1::relay_server::{self, RelayServer};
+use dsi_proto::v1::{FetchPolicyRequest, PolicyBundle};
+use prost::Message as _;
+use serde::Deserialize;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tokio_stream::Stream;
+use tonic::{Request, Response, Status};
+use uuid::Uuid;
+
+use crate::metrics::Metrics;
+use crate::peers::Peers;
+use crate::persist::Directory;
+use crate::renewal::{Clock, RenewalError};
+use crate::secondary;
+
+/// So long a relay can hold a policy up.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// How often a relay gives itself another certificate, and reads the roots.
+const REFRESH: Duration = Duration::from_secs(60);
+
+/// How long that is good.
+const VALIDITY: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// Bytes of image and of source in one message.
+const PIECE: usize = 32 << 10;
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+/// The manager that another one fetches from.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Upstream {
+    /// Its node.
+    pub snid: u32,
+    /// Where it listens.
+    pub address: SocketAddr,
+}
+
+impl Upstream {
+    /// The policy of a version, not verified yet.
+    pub(crate) async fn fetch(
+        self,
+        directory: Directory,
+        version: u64,
+    ) -> Result<PolicyBundle, String> {
+        let fetching = async {
+            let name = pki::program_name(directory.identity()?.node.cluster, self.snid, MANAGEMENT);
+            let config = tls::client_config(&directory.credentials()?)?;
+            let channel =
+                tls::connect_as(self.address.to_string().parse()?, name.try_into()?, config)
+                    .await?;
+            let answer = RelayClient::new(channel)
+                .fetch_policy(FetchPolicyRequest { version })
+                .await;
+            let mut pieces = answer
+                .map_err(|status| status.message().to_owned())?
+                .into_inner();
+            let mut whole = PolicyBundle {
+                version,
+                ..PolicyBundle::default()
+            };
+            while let Some(piece) = pieces.message().await? {
+                whole.image.extend(piece.image);
+                whole.source.extend(piece.source);
+                whole.signature.extend(piece.signature);
+                if whole.encoded_len() > MAX_MESSAGE {
+                    return Err("it sends more than any policy".into());
+                }
+            }
+            Ok::<_, Failure>(whole)
+        };
+        let fetched = timeout(PATIENCE, fetching)
+            .await
+            .unwrap_or_else(|late| Err(late.into()));
+        fetched.map_err(|error| format!("relay {}: {error:.200}", self.address))
+    }
+}
+
+/// What the manager has.
+#[derive(Default)]
+pub(crate) struct Stock {
+    pub policy: Option<Arc<VerifiedPolicy>>,
+    pub peers: Option<Arc<Peers>>,
+}
+
+/// A manager as the relay of others.
+#[derive(Clone)]
+pub(crate) struct Relay {
+    pub address: SocketAddr,
+    pub cluster: Uuid,
+    pub directory: Directory,
+    pub servers: watch::Receiver<Vec<ServerAddress>>,
+    pub stock: watch::Receiver<Stock>,
+    pub clock: Clock,
+    /// After a start that has failed.
+    pub pause: Duration,
+    pub metrics: Arc<Metrics>,
+}
+
+impl Relay {
+    /// Answers, for ever.
+    pub async fn run(self) {
+        let mut told = String::new();
+        loop {
+            if let Err(error) = self.serve().await
+                && told != error.to_string()
+            {
+                told = error.to_string();
+                tracing::warn!(address = %self.address, %error, "this manager cannot be a relay; it is tried again and again");
+            }
+            sleep(self.pause).await;
+        }
+    }
+
+    async fn serve(&self) -> Result<(), Failure> {
+        let (config, newest) = watch::channel(self.tls().await?);
+        let listener = TcpListener::bind(self.address).await?;
+        let incoming = tls::accept(listener, newest, Arc::new(self.clone()));
+        let service = RelayServer::new(self.clone()).max_decoding_message_size(1024);
+        let refreshing = async {
+            loop {
+                sleep(REFRESH).await;
+                config.send_replace(self.tls().await?);
+            }
+        };
+        let serving = tls::server_builder()
+            .add_service(service)
+            .serve_with_incoming(incoming);
+        tokio::select! {
+            served = serving => Ok(served?),
+            failed = refreshing => failed,
+        }
+    }
+
+    async fn tls(&self) -> Result<Arc<ServerConfig>, RenewalError> {
+        let (servers, clock) = (self.servers.borrow().clone(), self.clock.clone());
+        let own =
+            secondary::certify(&self.directory, &servers, MANAGEMENT, (clock(), VALIDITY)).await?;
+        let roots = self.directory.credentials()?.ca_der;
+        Ok(tls::server_config(&roots, &[own], move || clock())?)
+    }
+}
+
+impl AcceptObserver for Relay {
+    fn accepted(&self) {}
+
+    fn refused(&self, why: &io::Error) {
+        tracing::debug!(%why, "a connection to the relay did not come about");
+    }
+}
+
+#[tonic::async_trait]
+impl relay_server::Relay for Relay {
+    type FetchPolicyStream = Pin<Box<dyn Stream<Item = Result<PolicyBundle, Status>> + Send>>;
+
+    async fn fetch_policy(
+        &self,
+        request: Request<FetchPolicyRequest>,
+    ) -> Result<Response<Self::FetchPolicyStream>, Status> {
+        let (snid, _) = tls::require_manager(&request, self.cluster)?;
+        let version = request.get_ref().version;
+        let mut stock = self.stock.clone();
+        // Both managers are told at the same moment.
+        let has = |stock: &Stock| {
+            stock
+                .policy
+                .as_ref()
+                .is_some_and(|it| it.version() >= version)
+        };
+        let _ = timeout(PATIENCE, stock.wait_for(has)).await;
+        let Stock { policy, peers } = &*stock.borrow();
+        if !peers
+            .as_ref()
+            .is_some_and(|peers| peers.map.nodes.contains_key(&snid))
+        {
+            return Err(Status::permission_denied(format!(
+                "node {snid} is not in the relay's node map"
+            )));
+        }
+        let policy = policy.clone().filter(|policy| policy.version() == version);
+        let policy = policy.ok_or_else(|| {
+            Status::not_found(format!("the relay does not have policy {version}"))
+        })?;
+        self.metrics.policies_relayed.inc();
+        let pieces = (0..).map_while(move |number| piece(policy.bundle(), number));
+        Ok(Response::new(Box::pin(tokio_stream::iter(pieces.map(Ok)))))
+    }
+}
+
+/// A piece of each of a policy's files; none behind the end of all.
+fn piece(whole: &PolicyBundle, number: usize) -> Option<PolicyBundle> {
+    let of = |file: &[u8]| file.chunks(PIECE).nth(number).unwrap_or_default().to_vec();
+    let piece = PolicyBundle {
+        version: 0,
+        image: of(&whole.image),
+        source: of(&whole.source),
+        signature: of(&whole.signature),
+    };
+    (piece.encoded_len() > 0).then_some(piece)
+}

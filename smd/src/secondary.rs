@@ -1,0 +1,76 @@
+//! Certificates for the programs of this node, by its secondary CA. The CA is asked for when it is needed first, and again from
+//! half of its life on; its key never leaves the node.
+
+use std::time::{Duration, SystemTime};
+
+use dsi_proto::address::ServerAddress;
+use dsi_proto::pki::{self, Authority, Life, PrivateKey, RootId};
+use dsi_proto::tls::{ClientCredentials, OwnCredentials};
+use dsi_proto::v1::RenewRequest;
+
+use crate::persist::{Directory, PersistError};
+use crate::renewal::{RenewalError, connect};
+
+/// A new key, and a certificate that names this node and a ScID.
+///
+/// # Errors
+/// The node has no CA that is good, and no server gives it one.
+pub async fn certify(
+    directory: &Directory,
+    servers: &[ServerAddress],
+    scid: u32,
+    (now, valid_for): (SystemTime, Duration),
+) -> Result<OwnCredentials, RenewalError> {
+    let (node, credentials) = (directory.identity()?.node, directory.credentials()?);
+    let name = pki::program_name(node.cluster, node.snid, scid);
+    let issue = |ca: &Authority| {
+        let key = PrivateKey::generate()?;
+        let certificate_der = ca.issue_program(&name, &key, now, valid_for)?;
+        pki::verify(&certificate_der, &credentials.ca_der, now)?;
+        Ok::<_, RenewalError>(OwnCredentials {
+            certificate_der,
+            key,
+        })
+    };
+    // One that cannot be read or used is replaced.
+    let kept = directory.secondary().ok();
+    let made = kept.as_ref().and_then(|ca| issue(ca).ok());
+    let is_fresh = kept.is_some_and(|ca| is_fresh(&ca, &credentials, now));
+    match made {
+        Some(made) if is_fresh => Ok(made),
+        made => match (ask(directory, servers, &credentials).await, made) {
+            (Ok(ca), _) => issue(&ca),
+            (Err(error), Some(made)) => {
+                tracing::warn!(%error, "this node's CA could not be renewed; it is used until it ends");
+                Ok(made)
+            }
+            (Err(error), None) => Err(error),
+        },
+    }
+}
+
+/// Whether it is young, and under the root that the manager is under.
+fn is_fresh(ca: &Authority, manager: &ClientCredentials, now: SystemTime) -> bool {
+    let root = manager
+        .own
+        .as_ref()
+        .and_then(|own| RootId::of(&own.certificate_der).ok());
+    let due =
+        |life: Life| SystemTime::UNIX_EPOCH + Duration::from_secs(life.renewal.unsigned_abs());
+    RootId::of(ca.certificate_der()).ok() == root
+        && Life::of_certificate(ca.certificate_der()).is_ok_and(|life| now < due(life))
+}
+
+async fn ask(
+    directory: &Directory,
+    servers: &[ServerAddress],
+    credentials: &ClientCredentials,
+) -> Result<Authority, RenewalError> {
+    let key = PrivateKey::generate()?;
+    let csr_der = key.signing_request("secondary")?;
+    let mut client = connect(servers, credentials).await?;
+    let answer = client.certify_secondary(RenewRequest { csr_der }).await?;
+    let ca = Authority::load(answer.into_inner().certificate_der, key)?;
+    directory.save_secondary(&ca).map_err(PersistError::from)?;
+    Ok(ca)
+}

@@ -1,0 +1,102 @@
+//! The services of a manager: each announces itself, is shown to Prometheus, and is started again when it dies.
+//!
+//! A service must keep nothing that the next one of its name cannot have again from the machine, the disk or the kernel.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use prometheus_client::encoding::EncodeLabelSet;
+use tokio::task::JoinSet;
+
+use crate::metrics::Metrics;
+
+/// Between a service's death and its next start.
+pub const PAUSE: Duration = Duration::from_secs(1);
+
+/// By which figures of services are told apart.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct Name {
+    service: &'static str,
+}
+
+/// A service that is there, until this is dropped.
+pub struct Service {
+    name: Name,
+    metrics: Arc<Metrics>,
+}
+
+/// A service in a task of its own; dropped, it is stopped. The default is none.
+#[derive(Default)]
+pub struct Running(JoinSet<()>);
+
+impl Service {
+    /// Says that there is one of this name.
+    pub fn announce(service: &'static str, metrics: &Arc<Metrics>) -> Self {
+        tracing::debug!(service, "a service starts");
+        let (name, metrics) = (Name { service }, metrics.clone());
+        metrics.services.get_or_create(&name).inc();
+        // So that the first death is seen as a rise.
+        metrics.service_deaths.get_or_create(&name).inc_by(0);
+        Self { name, metrics }
+    }
+
+    /// Tells that it has died. Who says so starts it again.
+    pub fn died(&self) {
+        tracing::error!(
+            service = self.name.service,
+            "a service has died, and is started again; this is a fault of smd's"
+        );
+        self.metrics.service_deaths.get_or_create(&self.name).inc();
+    }
+
+    /// Does its work on this thread; none if it dies of it.
+    pub fn guard<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
+        let done = catch_unwind(AssertUnwindSafe(work));
+        done.inspect_err(|_| self.died()).ok()
+    }
+
+    /// Runs what `start` gives, and again whenever that dies.
+    pub fn keep<F>(self, start: impl Fn() -> F + Send + 'static) -> Running
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let mut running = Running::default();
+        running.0.spawn(async move {
+            let mut life = JoinSet::from_iter([start()]);
+            while life
+                .join_next()
+                .await
+                .is_some_and(|end| end.is_err_and(|end| end.is_panic()))
+            {
+                self.died();
+                tokio::time::sleep(PAUSE).await;
+                life.spawn(start());
+            }
+        });
+        running
+    }
+}
+
+impl Drop for Service {
+    fn drop(&mut self) {
+        self.metrics.services.get_or_create(&self.name).dec();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn task_that_dies_is_started_again_until_it_is_stopped() {
+        let (started, mut starts) = tokio::sync::mpsc::unbounded_channel();
+        let running = Service::announce("frail", &Arc::default()).keep(move || {
+            started.send(()).unwrap();
+            async { panic!("as the test wants") }
+        });
+        assert_eq!([starts.recv().await, starts.recv().await], [Some(()); 2]);
+        drop(running);
+        assert_eq!(starts.recv().await, None);
+    }
+}

@@ -1,0 +1,212 @@
+//! What is sent to a server to make it fail is refused and counted, and the cluster goes on.
+
+#![allow(dead_code, reason = "the common module serves other tests, too")]
+
+mod common;
+
+use std::net::SocketAddr;
+
+use common::{Cluster, assert_refused, bundle, collect, source, until, within};
+use dsi_proto::tls::callers::{MAX_FROM_STRANGER, MAX_OF_MANAGER, MAX_STRANGERS};
+use dsi_proto::tls::{self, ClientCredentials};
+use dsi_proto::v1::enrolment_client::EnrolmentClient;
+use dsi_proto::v1::from_manager::Body;
+use dsi_proto::v1::manager_client::ManagerClient;
+use dsi_proto::v1::{self, FromManager, ToManager};
+use smd::persist::Directory;
+use tokio::net::TcpSocket;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::codegen::http;
+use tonic::transport::Channel;
+use tonic::{Code, Streaming};
+use tower::ServiceExt as _;
+
+async fn count(cluster: &Cluster, cause: &str) -> usize {
+    common::figure(
+        cluster.metrics,
+        &format!("dsi_ssd_bad_input_total{{cause=\"{cause}\"}}"),
+    )
+    .await
+}
+
+async fn counted(cluster: &Cluster, cause: &str, least: usize) {
+    until(cause, async || {
+        (count(cluster, cause).await >= least).then_some(())
+    })
+    .await;
+}
+
+/// Of a node that has joined and is taken over.
+async fn rooted(cluster: &Cluster) -> ClientCredentials {
+    let token = cluster.token("rooted").await;
+    cluster.join(&token, "rooted", "192.0.2.66").await.unwrap();
+    Directory::new(&cluster.node_directory("rooted"))
+        .credentials()
+        .unwrap()
+}
+
+fn stranger(cluster: &Cluster) -> ClientCredentials {
+    ClientCredentials {
+        own: None,
+        ..cluster.profile().credentials
+    }
+}
+
+async fn connect(cluster: &Cluster, who: &ClientCredentials) -> Channel {
+    tls::connect(&cluster.profile().cluster.servers, who)
+        .await
+        .unwrap()
+}
+
+fn hello() -> Body {
+    Body::Hello(v1::Hello {
+        protocol: dsi_proto::PROTOCOL,
+        ..v1::Hello::default()
+    })
+}
+
+/// A stream in which this follows the Hello.
+async fn say(channel: Channel, body: Body) -> (mpsc::Sender<FromManager>, Streaming<ToManager>) {
+    let (say, said) = mpsc::channel(1);
+    say.try_send(FromManager {
+        body: Some(hello()),
+    })
+    .unwrap();
+    let heard = ManagerClient::new(channel)
+        .sync(ReceiverStream::new(said))
+        .await;
+    let mut heard = heard.unwrap().into_inner();
+    while !matches!(
+        common::next("keys", &mut heard).await.body,
+        Some(v1::to_manager::Body::Keys(_))
+    ) {}
+    say.send(FromManager { body: Some(body) }).await.unwrap();
+    (say, heard)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn flood_of_silent_connections_keeps_nobody_out() {
+    let cluster = Cluster::start().await;
+    let _munster = cluster.node("munster", "192.0.2.1").await;
+    let mut flood = Vec::new();
+    for _ in 0..MAX_STRANGERS + 20 {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind(SocketAddr::from(([127, 0, 0, 66], 0))).unwrap();
+        flood.push(socket.connect(cluster.address).await.unwrap());
+    }
+    counted(&cluster, "too-many-strangers", 20).await;
+    let _colby = cluster.node("colby", "192.0.2.2").await;
+    // One of the flood has made room.
+    counted(&cluster, "too-many-strangers", 21).await;
+    assert_eq!(cluster.apply(cluster.policy(1)).await.unwrap().enforcing, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn neither_a_stranger_nor_a_manager_has_more_than_his_share() {
+    let cluster = Cluster::start().await;
+    let (rooted, mut held) = (rooted(&cluster).await, Vec::new());
+    for _ in 0..MAX_OF_MANAGER + 3 {
+        held.push(connect(&cluster, &rooted).await);
+    }
+    counted(&cluster, "too-many-of-a-manager", 3).await;
+
+    let mut client = EnrolmentClient::new(connect(&cluster, &stranger(&cluster)).await);
+    for _ in 0..9 {
+        let csr_der = vec![0; MAX_FROM_STRANGER / 8];
+        client
+            .join(v1::JoinRequest {
+                csr_der,
+                ..Default::default()
+            })
+            .await
+            .unwrap_err();
+    }
+    counted(&cluster, "stranger-sends-too-much", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn gigabyte_is_refused_by_its_first_five_bytes() {
+    let cluster = Cluster::start().await;
+    for (who, method) in [
+        (stranger(&cluster), "Enrolment/Join"),
+        (rooted(&cluster).await, "Manager/Sync"),
+        (cluster.profile().credentials, "Admin/ApplyPolicy"),
+    ] {
+        let request = http::Request::post(format!("/dsi.v1.{method}"))
+            .header("content-type", "application/grpc")
+            .body(tonic::body::Body::new("\0\x40\0\0\0".to_owned()));
+        let answer = connect(&cluster, &who)
+            .await
+            .oneshot(request.unwrap())
+            .await
+            .unwrap();
+        let status = tonic::Status::from_header_map(answer.headers()).unwrap();
+        assert_refused::<()>(Err(status), Code::OutOfRange, "1073741824");
+    }
+    assert_eq!(count(&cluster, "too-long").await, 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn manager_that_breaks_the_protocol_is_told_and_one_that_lies_is_not_counted() {
+    let cluster = Cluster::start().await;
+    let channel = connect(&cluster, &rooted(&cluster).await).await;
+    let long = v1::State {
+        error: "x".repeat(1 << 19),
+        ..v1::State::default()
+    };
+    for (body, code, word) in [
+        (hello(), Code::InvalidArgument, "second Hello"),
+        (
+            Body::Audit(v1::AuditBatch::default()),
+            Code::InvalidArgument,
+            "without a number",
+        ),
+        (Body::State(long), Code::OutOfRange, "too large"),
+    ] {
+        let (_open, mut heard) = say(channel.clone(), body).await;
+        assert_refused(within(word, collect(&mut heard)).await, code, word);
+    }
+    assert_eq!(count(&cluster, "protocol").await, 2);
+
+    let lie = v1::State {
+        policy_version: u64::MAX,
+        ..v1::State::default()
+    };
+    let _open = say(channel, Body::State(lie)).await;
+    counted(&cluster, "policy-never-sent", 1).await;
+    let _munster = cluster.node("munster", "192.0.2.1").await;
+    let last = cluster.apply(cluster.policy(1)).await.unwrap();
+    assert_eq!((last.enforcing, last.expected), (1, 2));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn manager_that_never_reads_is_sent_no_more_and_holds_nobody_up() {
+    let cluster = Cluster::start().await;
+    let _munster = cluster.node("munster", "192.0.2.1").await;
+    let channel = connect(&cluster, &rooted(&cluster).await).await;
+    let _deaf = say(channel, Body::State(v1::State::default())).await;
+    let long = format!("{}<!-- {} -->", source("enforcing"), "x".repeat(1 << 20));
+    for version in 1..=16 {
+        let policy = Some(bundle(&cluster.signer, cluster.uuid(), version, &long));
+        cluster
+            .request(v1::ApplyPolicyRequest {
+                policy,
+                ..Default::default()
+            })
+            .await
+            .unwrap();
+        cluster
+            .until_node("munster", "it has the policy", |node| {
+                node.policy_version == version
+            })
+            .await;
+    }
+    counted(&cluster, "not-reading", 1).await;
+    let whole = common::figure(
+        cluster.metrics,
+        "dsi_ssd_policies_sent_total{form=\"whole\"}",
+    )
+    .await;
+    assert!(whole < 16, "{whole}");
+}

@@ -1,0 +1,258 @@
+//! The services of a manager: they die and are replaced without a gap, relay policies, and certify programs.
+
+#![allow(dead_code, reason = "the common module serves other tests, too")]
+
+mod common;
+
+use std::net::SocketAddr;
+use std::process::{Child, Command};
+use std::time::Duration;
+
+use common::{Cluster, Node, assert_refused, bundle, collect, figure, reserve, source, until};
+use dsi_proto::v1::relay_client::RelayClient;
+use dsi_proto::{pki, tls, v1};
+use smd::persist::Directory;
+use smd::relay::Upstream;
+use smd::secondary;
+use tokio::net::{TcpSocket, TcpStream};
+use tonic::Code;
+
+async fn listens(address: SocketAddr) {
+    until("it listens", async || {
+        TcpStream::connect(address).await.ok()
+    })
+    .await;
+}
+
+/// Has a manager that runs show its metrics.
+async fn show(node: &Node) -> (TcpSocket, SocketAddr) {
+    let (port, address) = reserve();
+    node.config
+        .send_modify(|config| config.metrics = Some(address));
+    listens(address).await;
+    (port, address)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn services_that_die_are_started_again_and_others_are_replaced() {
+    let cluster = Cluster::start().await;
+    let munster = cluster.node("munster", "192.0.2.1").await;
+    let (_port, first) = show(&munster).await;
+    let (_port, shown) = show(&munster).await;
+    until("the former service is gone", async || {
+        TcpStream::connect(first).await.err()
+    })
+    .await;
+    for service in ["access-control", "audit", "authentication", "session"] {
+        assert_eq!(
+            figure(
+                shown,
+                &format!("dsi_smd_service_up{{service=\"{service}\"}}")
+            )
+            .await,
+            1
+        );
+    }
+
+    munster.kernel.cause_panics();
+    cluster.apply(cluster.policy(1)).await.unwrap();
+    for service in ["access-control", "audit"] {
+        let deaths = format!("dsi_smd_service_deaths_total{{service=\"{service}\"}}");
+        until(&deaths, async || {
+            (figure(shown, &deaths).await == 1).then_some(())
+        })
+        .await;
+    }
+    cluster
+        .until_node("munster", "it has the policy", |node| {
+            node.policy_version == 1
+        })
+        .await;
+    munster.kernel.deny(common::denial(1));
+    until("the refusal is heard", async || {
+        munster.kernel.is_heard().then_some(())
+    })
+    .await;
+}
+
+/// Makes one manager the relay of another.
+async fn relay(cluster: &Cluster, from: &Node, to: &mut Node) -> (TcpSocket, SocketAddr) {
+    let ((port, address), snid) = (reserve(), from.description.snid);
+    from.config
+        .send_modify(|config| config.relay_listen = Some(address));
+    listens(address).await;
+    to.stop().await;
+    let name = to.description.name.clone();
+    cluster
+        .until_node(&name, "it is away", |node| !node.connected)
+        .await;
+    to.config
+        .send_modify(|config| config.relay = Some(Upstream { snid, address }));
+    to.start().await;
+    cluster
+        .until_node(&name, "it is back", |node| node.connected)
+        .await;
+    (port, address)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn policy_goes_down_a_tree_of_relays_and_around_one_that_is_gone() {
+    let cluster = Cluster::start().await;
+    let munster = cluster.node("munster", "192.0.2.1").await;
+    let mut colby = cluster.node("colby", "192.0.2.2").await;
+    let mut limerick = cluster.node("limerick", "192.0.2.3").await;
+    let (_port, address) = relay(&cluster, &munster, &mut colby).await;
+    let (_port, between) = relay(&cluster, &colby, &mut limerick).await;
+    let long = format!("{}<!-- {} -->", source("enforcing"), "x".repeat(100_000));
+    let policy = bundle(&cluster.signer, cluster.uuid(), 1, &long);
+    assert_eq!(cluster.apply(policy.clone()).await.unwrap().enforcing, 3);
+    assert_eq!(limerick.kernel.state().image, policy.image);
+    let whole = || {
+        figure(
+            cluster.metrics,
+            "dsi_ssd_policies_sent_total{form=\"whole\"}",
+        )
+    };
+    assert_eq!(whole().await, 1);
+
+    colby.stop().await;
+    until("the relay is gone", async || {
+        TcpStream::connect(between).await.err()
+    })
+    .await;
+    limerick.stop().await;
+    std::fs::remove_file(limerick.directory.join("policy.bin")).unwrap();
+    limerick.kernel.load();
+    limerick.start().await;
+    until("it has the policy again", async || {
+        (limerick.kernel.state().policy_version == 1).then_some(())
+    })
+    .await;
+    assert_eq!(whole().await, 2);
+
+    let fetch = async |who: &tls::ClientCredentials| {
+        let name = pki::program_name(cluster.uuid(), 1, 1).try_into().unwrap();
+        let at = address.to_string().parse().unwrap();
+        let channel = tls::connect_as(at, name, tls::client_config(who).unwrap())
+            .await
+            .unwrap();
+        RelayClient::new(channel)
+            .fetch_policy(v1::FetchPolicyRequest { version: 1 })
+            .await
+    };
+    let mut who = Directory::new(&colby.directory).credentials().unwrap();
+    fetch(&who).await.unwrap();
+    let request = v1::RemoveNodeRequest {
+        name: "colby".into(),
+    };
+    let removing = cluster.admin().await.remove_node(request).await;
+    collect(removing.unwrap().get_mut()).await.unwrap();
+    assert_refused(fetch(&who).await, Code::PermissionDenied, "node map");
+    who.own = None;
+    assert_refused(fetch(&who).await, Code::Unauthenticated, "certificate");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn program_gets_a_certificate_that_openssl_takes_and_no_server_does() {
+    let mut cluster = Cluster::start().await;
+    let token = cluster.token("munster").await;
+    cluster.join(&token, "munster", "192.0.2.1").await.unwrap();
+    let directory = Directory::new(&cluster.node_directory("munster"));
+    let run = |program: &str, words: &str| {
+        Command::new(program)
+            .current_dir(directory.path())
+            .args(words.split_whitespace())
+            .output()
+            .unwrap()
+    };
+    let made = run(
+        env!("CARGO_BIN_EXE_smd"),
+        "certify --dir . --scid 10 --out it.pem",
+    );
+    assert!(made.status.success(), "{made:?}");
+    let verify = |name: &str| {
+        run(
+            "openssl",
+            &format!(
+                "verify -x509_strict -CAfile ca.pem -untrusted it.pem -verify_hostname {name} it.pem"
+            ),
+        )
+    };
+    let verified = verify(&String::from_utf8_lossy(&made.stdout));
+    assert!(verified.status.success(), "{verified:?}");
+    assert!(
+        !verify(&pki::program_name(cluster.uuid(), 1, 20))
+            .status
+            .success()
+    );
+
+    // Root on the node makes a certificate for the administrator's own key.
+    let (mut profile, clock) = (cluster.profile(), cluster.clock());
+    let anna = profile.credentials.own.as_mut().unwrap();
+    let identity = pki::Identity::of_certificate(&anna.certificate_der).unwrap();
+    let first = directory.secondary().unwrap();
+    anna.certificate_der = first.issue_client(&identity, &anna.key, clock()).unwrap();
+    assert!(profile.connect().await.is_err());
+
+    let day = Duration::from_secs(24 * 60 * 60);
+    let certify = || secondary::certify(&directory, &token.servers, 10, (clock(), day));
+    cluster.advance(20 * day);
+    certify().await.unwrap();
+    assert_ne!(
+        directory.secondary().unwrap().certificate_der(),
+        first.certificate_der()
+    );
+    cluster.stop_server().await;
+    cluster.advance(29 * day);
+    certify().await.unwrap();
+    cluster.advance(2 * day);
+    certify().await.unwrap_err();
+}
+
+struct Killed(Child);
+
+impl Drop for Killed {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn prometheus_scrapes_server_and_manager() {
+    let found = Command::new("../scripts/prometheus").output().unwrap();
+    assert!(found.status.success(), "{found:?}");
+    let cluster = Cluster::start().await;
+    let munster = cluster.node("munster", "192.0.2.1").await;
+    cluster.apply(cluster.policy(7)).await.unwrap();
+    let ((_shown, manager), (_port, address)) = (show(&munster).await, reserve());
+    let settings = serde_json::json!({"scrape_configs": [
+        {"job_name": "dsi", "scrape_interval": "2s", "static_configs": [{"targets": [cluster.metrics, manager]}]}
+    ]});
+    std::fs::write(
+        cluster.directory.path().join("prometheus.yml"),
+        settings.to_string(),
+    )
+    .unwrap();
+    let prometheus = Command::new(String::from_utf8_lossy(&found.stdout).trim())
+        .current_dir(cluster.directory.path())
+        .args([
+            "--config.file=prometheus.yml",
+            "--storage.tsdb.path=data",
+            "--log.level=error",
+        ])
+        .arg(format!("--web.listen-address={address}"))
+        .spawn();
+    let _prometheus = Killed(prometheus.unwrap());
+    listens(address).await;
+    for name in ["dsi_ssd_policy_version", "dsi_smd_policy_version"] {
+        let query = format!("/api/v1/query?query={name}");
+        until(name, async || {
+            common::get(address, &query)
+                .await
+                .contains(",\"7\"]")
+                .then_some(())
+        })
+        .await;
+    }
+}
