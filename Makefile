@@ -12,7 +12,7 @@ LONG = QEMU_LIMIT=43200 TEST_LIMIT=43200
 export DSI_CACHE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo check check-host check-qemu check-attack check-programs check-schedules check-selftests check-kernels check-debug soak fuzz build package module guest bench-kernel bench-policy bench-scale bench-wire kernels reference fmt clean
+.PHONY: help setup demo check check-host check-qemu check-attack check-programs check-schedules check-selftests check-upgrade check-kernels check-debug soak fuzz build package module guest bench-kernel bench-policy bench-scale bench-wire kernels reference fmt clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -41,6 +41,9 @@ check-schedules: setup ## 10,000 seeded runs (SCHEDULES=<number>) of three serve
 
 check-selftests: setup ## the kernel's own network selftests, with the module and without it
 	@$(LONG) FILTER=selftests/ scripts/check qemu
+
+check-upgrade: setup ## from an earlier revision (FROM, or the last tag) to this one, machine by machine, under traffic
+	@FILTER=upgrade/ scripts/check qemu
 
 soak: setup ## 500 loads and unloads (CYCLES), then an hour of load (MINUTES): no byte lost, nothing left or grown
 	@DSI_SOAK_CYCLES=$(CYCLES) DSI_SOAK_MINUTES=$(MINUTES) $(LONG) FILTER=soak/ scripts/check qemu
@@ -72,7 +75,7 @@ bench-kernel: setup ## instructions per operation, beside other systems; into ta
 bench-policy: setup ## time and memory of policies of up to a million rules, beside other systems; into target/bench/policy.json
 	@scripts/bench-policy
 
-bench-scale: setup ## one server and up to 10,000 simulated managers; into target/bench/scale.json
+bench-scale: setup ## a pair of servers and up to 10,000 simulated managers; into target/bench/scale.json
 	@scripts/bench-scale
 
 bench-wire: setup ## instructions per MB at both ends of a network card; into target/bench/wire.json

@@ -228,6 +228,9 @@ impl Payload {
             payload.add(GUEST_MODULE, build_module(release)?);
             payload.add(GUEST_SPEC, repository.join("proto/netlink/dsi.yaml"));
         }
+        if needs.contains(&Need::Former) {
+            payload.add_dir("/usr/sbin", &made_by("former-release", &[])?)?;
+        }
         if needs.contains(&Need::Selftests) {
             payload.add_dir(GUEST_SELFTESTS, &made_by("selftests", &[release])?)?;
         }

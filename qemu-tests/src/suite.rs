@@ -13,6 +13,8 @@ pub enum Need {
     Module,
     /// smd, ssd and dsictl.
     Servers,
+    /// The same of an earlier revision, which are found first.
+    Former,
     /// The Debian packages of DSI, and systemd's unit for the tests' agent.
     Packages,
     /// The kernel's own network selftests.

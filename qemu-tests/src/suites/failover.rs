@@ -1,5 +1,6 @@
 //! Proves that a cluster of three servers goes on whatever becomes of the one that leads: its process is killed, its disk is full,
-//! its clock jumps, the network carries nothing to it, nothing from it or neither, its machine is switched off.
+//! its clock jumps, the network carries nothing to it, nothing from it or neither, its machine is switched off, its line is slow;
+//! and while a server is replaced, or all are upgraded.
 //!
 //! All the while an administrator applies one policy after the other, and nodes talk. After each fault has begun he gets on. When
 //! it is over nothing that he was told is lost, every server has everything, every node enforces the newest policy, and none had
@@ -13,6 +14,7 @@ use crate::cluster::{Cluster, NodeSpec};
 use crate::control::{Control, Families, PORT, insmod, start_smd, start_ssd, without_fail_safe};
 use crate::enrol::status;
 use crate::fault::Failure;
+use crate::images::GUEST_BIN;
 use crate::node::{Node, Process};
 use crate::pcap::Frame;
 use crate::regime::{document, kept, network, until};
@@ -39,7 +41,24 @@ pub const SUITE: Suite = Suite {
         "server-that-leads-is-heard-by-nobody-ok" => |c| parted(c, Cut { to: false, from: true }),
         "server-that-leads-is-cut-off-ok" => |c| parted(c, Cut { to: true, from: true }),
         "machine-of-the-server-that-leads-is-switched-off-ok" => switched_off,
+        "line-of-the-server-that-leads-is-slow-ok" => slow,
+        "server-is-replaced-and-another-killed-at-each-step-ok" => replaced,
     },
+};
+
+/// The same cluster, made by the programs of an earlier revision (`scripts/former-release`). Each test goes on from the one before.
+pub const UPGRADE: Suite = Suite {
+    name: "upgrade",
+    proves: "servers, managers and dsictl of two revisions work together, whichever leads",
+    needs: &[Need::Module, Need::Servers, Need::Former],
+    tests: tests! {
+        "first-machine-is-upgraded-ok" => |c| upgraded(c, "limerick"),
+        "newer-server-leads-older-ones-ok" => |c| made_to_lead(c, "limerick"),
+        "second-machine-is-upgraded-ok" => |c| upgraded(c, "colby"),
+        "older-server-leads-newer-ones-ok" => |c| made_to_lead(c, "munster"),
+        "last-machine-is-upgraded-ok" => |c| upgraded(c, "munster"),
+    },
+    ..SUITE
 };
 
 const NAMES: [&str; 3] = ["munster", "colby", "limerick"];
@@ -80,13 +99,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     let munster = cluster.node("munster")?;
     for name in ["colby", "limerick"] {
         let node = cluster.node(name)?;
-        let token = munster.run(&["dsictl", "server", "add", name])?.ok()?;
-        node.write_mode("/root/server.token", token.stdout, 0o600)?;
-        let address = format!("{}:{PORT}", node.ip);
-        let join = ["ssd", "join", "--token-file", "/root/server.token"];
-        node.run(&[&join[..], &["--address", &address]].concat())?
-            .ok()?;
-        without_fail_safe(node)?;
+        add_server(munster, node, name)?;
         servers.insert(name.into(), start_ssd(node)?);
     }
     until("three servers to vote", || Ok(votes(munster)? == 3))?;
@@ -116,6 +129,19 @@ fn setup(cluster: &mut Cluster) -> TestResult {
         .ok()?;
     cluster.kept = Some(Box::new(Kept { running, profile }));
     Ok(())
+}
+
+/// Has a server join, which does not run yet.
+fn add_server(administrator: &Node, node: &Node, name: &str) -> TestResult {
+    let token = administrator
+        .run(&["dsictl", "server", "add", name])?
+        .ok()?;
+    node.write_mode("/root/server.token", token.stdout, 0o600)?;
+    let address = format!("{}:{PORT}", node.ip);
+    let join = ["ssd", "join", "--token-file", "/root/server.token"];
+    node.run(&[&join[..], &["--address", &address]].concat())?
+        .ok()?;
+    without_fail_safe(node)
 }
 
 /// Gives a node what an administrator needs there.
@@ -187,12 +213,7 @@ struct Life {
 impl Life {
     /// Begins it. There is traffic to the node whose server leads, or only between the others.
     fn begin(cluster: &Cluster, with_leader: bool) -> Result<Self, Failure> {
-        let mut leads = None;
-        until("a server to lead", || {
-            leads = leader(cluster)?;
-            Ok(leads.is_some())
-        })?;
-        let leader = leads.unwrap_or_default();
+        let leader = next_leader(cluster)?;
         let others = NAMES.iter().filter(|name| **name != leader);
         let others: Vec<String> = others.map(|name| (*name).to_owned()).collect();
         let times_led = |name: &String| Ok((name.clone(), times_led(cluster, name)?));
@@ -423,4 +444,107 @@ fn switched_off(cluster: &mut Cluster) -> TestResult {
         "{name} had {had:?}, and begins with {first:?}"
     );
     Ok(())
+}
+
+fn slow(cluster: &mut Cluster) -> TestResult {
+    let life = Life::begin(cluster, false)?;
+    let node = cluster.node(&life.leader)?;
+    node.sh("modprobe sch_netem && tc qdisc add dev eth0 root netem delay 300ms 100ms loss 2% rate 1mbit")?.ok()?;
+    let went_on = (0..3).try_for_each(|_| life.goes_on());
+    node.sh("tc qdisc del dev eth0 root")?.ok()?;
+    went_on?;
+    life.lost_nothing(cluster)
+}
+
+/// The node whose server leads, when one does.
+fn next_leader(cluster: &Cluster) -> Result<String, Failure> {
+    let mut leads = None;
+    until("a server to lead", || {
+        leads = leader(cluster)?;
+        Ok(leads.is_some())
+    })?;
+    Ok(leads.unwrap_or_default())
+}
+
+/// The one that leads loses its store.
+fn replaced(cluster: &mut Cluster) -> TestResult {
+    let life = Life::begin(cluster, true)?;
+    let interrupt = |cluster: &mut Cluster| {
+        let name = next_leader(cluster)?;
+        of(cluster, &name)?.ssd.end_by(9)?;
+        start_again(cluster, &name)?;
+        life.goes_on()?;
+        life.goes_on()
+    };
+    let (at, node) = (cluster.node(&life.at)?, cluster.node(&life.leader)?);
+    of(cluster, &life.leader)?.ssd.end_by(9)?;
+    node.sh(&format!("truncate -s 5000 {DISK}/server/store.redb; ssd"))?
+        .exits_with(1)?
+        .says("dsictl server remove")?;
+    node.sh(&format!("rm -r {DISK}/server"))?.ok()?;
+    life.another_leads(cluster)?;
+    let address = format!("{}:{PORT}", node.ip);
+    let lost = servers(at)?
+        .into_iter()
+        .find(|server| server["address"] == address);
+    at.sh(&format!(
+        "dsictl server remove {}",
+        lost.unwrap_or_default()["name"]
+    ))?
+    .ok()?;
+    interrupt(cluster)?;
+    add_server(cluster.node(&life.at)?, cluster.node(&life.leader)?, "new")?;
+    interrupt(cluster)?;
+    start_again(cluster, &life.leader)?;
+    interrupt(cluster)?;
+    life.lost_nothing(cluster)
+}
+
+fn upgraded(cluster: &mut Cluster, name: &str) -> TestResult {
+    let life = Life::begin(cluster, true)?;
+    let (node, Running { ssd, smd, .. }) = (cluster.node(name)?, of(cluster, name)?);
+    let program = |of: &Process| node.sh(&format!("readlink /proc/{}/exe", of.pid()));
+    for former in [ssd, smd] {
+        program(former)?.says("/usr/sbin/")?;
+        former.end_by(9)?;
+    }
+    node.sh(&format!(
+        "ln -sf {GUEST_BIN}/ssd {GUEST_BIN}/smd {GUEST_BIN}/dsictl /usr/sbin"
+    ))?
+    .ok()?;
+    let (ssd, smd) = (start_ssd(node)?, start_smd(node)?);
+    life.goes_on()?;
+    for new in [&ssd, &smd] {
+        program(new)?.says(GUEST_BIN)?;
+    }
+    runs(cluster, name, |running| {
+        (running.ssd, running.smd) = (ssd, smd)
+    });
+    life.goes_on()?;
+    life.lost_nothing(cluster)
+}
+
+/// Nobody is elected who lacks something: the third server is away for a while, and then the one that leads.
+fn made_to_lead(cluster: &mut Cluster, name: &str) -> TestResult {
+    let life = Life::begin(cluster, true)?;
+    if life.leader != name {
+        let third = NAMES
+            .into_iter()
+            .find(|it| ![name, &life.leader].contains(it))
+            .unwrap_or_default();
+        of(cluster, third)?.ssd.end_by(9)?;
+        life.goes_on()?;
+        life.goes_on()?;
+        of(cluster, &life.leader)?.ssd.end_by(9)?;
+        start_again(cluster, third)?;
+        check_eq!(next_leader(cluster)?, name, "the server that leads");
+        start_again(cluster, &life.leader)?;
+    }
+    life.goes_on()?;
+    life.lost_nothing(cluster)?;
+    cluster
+        .node(name)?
+        .sh("dsictl key rotate --timeout 170s")?
+        .ok()
+        .map(drop)
 }

@@ -69,6 +69,7 @@ pub const ALL: &[Suite] = &[
 /// Suites that take long: they run only if the filter begins with their name.
 pub const LONG: &[Suite] = &[
     failover::SUITE,
+    failover::UPGRADE,
     programs::SUITE,
     selftests::SUITE,
     soak::SUITE,

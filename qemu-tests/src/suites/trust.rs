@@ -3,10 +3,13 @@
 //!
 //! Each test goes on from the one before. colby has the server; munster joins by its TPM, and limerick by a certificate.
 
+use std::time::Instant;
+
+use dsi_proto::token::{JoinToken, Joining};
 use serde_json::Value;
 
 use crate::cluster::{Cluster, NodeSpec};
-use crate::control::{Control, Families, PORT, insmod, start_smd, wait_connected};
+use crate::control::{Control, Families, PORT, insmod, start_smd, start_ssd, wait_connected};
 use crate::enrol::status;
 use crate::fault::Failure;
 use crate::node::{Node, Output};
@@ -30,9 +33,13 @@ pub const SUITE: Suite = Suite {
         "token-for-a-tpm-on-another-machine-denied-on-its-own-ok" => by_tpm,
         "key-of-a-manager-on-another-machine-denied" => stolen,
         "machine-with-a-certificate-joins-when-it-is-approved-ok" => by_certificate,
+        "token-that-is-late-or-for-another-name-or-snid-denied" => misused,
+        "server-of-another-cluster-denied" => foreign,
+        "administrator-without-the-role-denied-what-he-may-ok" => reader,
         "root-changed-under-traffic-loses-no-request-and-no-stream-ok" => next_root,
         "node-in-quarantine-denied-by-who-is-cut-off-from-the-server-its-twin-ok" => cut_off,
         "node-that-has-started-something-else-stays-in-quarantine-denied" => not_restored,
+        "quarantine-reaches-all-nodes-ok" => timed,
     },
 };
 
@@ -159,6 +166,99 @@ fn by_certificate(cluster: &mut Cluster) -> TestResult {
     start_manager(cluster, "limerick")
 }
 
+/// Changes the token that a node has.
+fn forge(node: &Node, change: impl FnOnce(&mut JoinToken)) -> TestResult {
+    let text = node.read("/root/join.token")?;
+    let token = JoinToken::read(&String::from_utf8_lossy(&text), Joining::Node);
+    let mut token = token.map_err(|error| Failure::new(error.to_string()))?;
+    change(&mut token);
+    node.write_mode("/root/join.token", token.to_text().as_bytes(), 0o600)
+}
+
+fn misused(cluster: &mut Cluster) -> TestResult {
+    let [_, colby, limerick] = nodes(cluster)?;
+    // Its address is taken: whatever becomes of the token, it does not join.
+    let join = format!("{JOIN} --dir /root/kerry");
+    token(colby, "kerry --ttl 1s", &[limerick])?;
+    until("the token to be late", || {
+        Ok(limerick.sh(&join)?.exits_with(1)?.says("expired").is_ok())
+    })?;
+    token(colby, "kerry", &[limerick])?;
+    limerick
+        .sh(&format!(
+            "sed -i s/munster/kerry/ /root/stolen/node.json; {JOIN} --dir /root/stolen"
+        ))?
+        .exits_with(1)?
+        .says("the token is for SnID")?;
+    forge(limerick, |token| token.name = "munster".into())?;
+    limerick
+        .sh(&join)?
+        .exits_with(1)?
+        .says("not valid")
+        .map(drop)
+}
+
+/// It has the cluster's name, and is where the token says.
+fn foreign(cluster: &mut Cluster) -> TestResult {
+    let [_, colby, limerick] = nodes(cluster)?;
+    let address = format!("{}:{PORT}", limerick.ip);
+    limerick
+        .sh(&format!("dsictl cluster init telecom --server {address}"))?
+        .ok()?;
+    let _server = start_ssd(limerick)?;
+    limerick.poll(&["dsictl", "status"], "telecom")?;
+    token(colby, "kerry", &[limerick])?;
+    forge(limerick, |token| {
+        token.servers = address.parse().into_iter().collect()
+    })?;
+    limerick
+        .sh(&format!("{JOIN} --dir /root/kerry"))?
+        .exits_with(1)?
+        .says("invalid peer certificate")
+        .map(drop)
+}
+
+fn reader(cluster: &mut Cluster) -> TestResult {
+    let [munster, colby, _] = nodes(cluster)?;
+    let token = colby.sh("dsictl admin add bert --role read")?.ok()?.stdout;
+    munster.write_mode("/root/bert.token", token, 0o600)?;
+    munster
+        .sh("dsictl admin join --token-file /root/bert.token")?
+        .ok()?;
+    munster
+        .sh("dsictl audit tail --alarms --replay 1 --count 1")?
+        .ok()?
+        .says("certificate connect")?;
+    munster
+        .sh("dsictl node quarantine limerick")?
+        .exits_with(1)?
+        .says("role")?;
+    colby
+        .sh("dsictl journal ls | tail -n 2")?
+        .says("bert")?
+        .says("refused")
+        .map(drop)
+}
+
+/// Prints how long the command takes, beside one that changes nothing: the machines are emulated.
+fn timed(cluster: &mut Cluster) -> TestResult {
+    let [munster, colby, _] = nodes(cluster)?;
+    for (command, known) in [("list", 3), ("quarantine limerick --timeout 170s", 2)] {
+        let began = Instant::now();
+        colby.sh(&format!("dsictl node {command}"))?.ok()?;
+        println!("  {:.2?}: dsictl node {command}", began.elapsed());
+        for node in [munster, colby] {
+            check_eq!(
+                status(node)?["nodes"],
+                known,
+                "nodes known to {}",
+                node.name
+            );
+        }
+    }
+    Ok(())
+}
+
 fn roots(colby: &Node) -> Result<Value, Failure> {
     let listed = colby.run(&["dsictl", "--json", "ca", "ls"])?.ok()?;
     Ok(serde_json::from_str::<Value>(&listed.stdout).unwrap_or_default()["roots"].take())
@@ -237,7 +337,8 @@ fn cut_off(cluster: &mut Cluster) -> TestResult {
 }
 
 fn not_restored(cluster: &mut Cluster) -> TestResult {
-    let [munster, colby, _] = nodes(cluster)?;
+    let [munster, colby, limerick] = nodes(cluster)?;
+    limerick.sh("nft delete table inet cut")?.ok()?;
     munster
         .sh("echo rootkit | tpm2 pcrevent --tcti device:/dev/tpmrm0 9")?
         .ok()?;
@@ -249,6 +350,13 @@ fn not_restored(cluster: &mut Cluster) -> TestResult {
     let tpm = munster.sh("smd tpm --pcrs 7,9")?.ok()?.stdout;
     token(colby, &format!("munster --again --tpm {tpm}"), &[munster])?;
     munster.sh(JOIN)?.ok()?;
+    for _ in 0..2 {
+        restore()?.exits_with(1)?.says("key rotate")?;
+        // The second change is refused until limerick is back, and has the first.
+        until("the keys to be changed", || {
+            Ok(colby.sh("dsictl key rotate --timeout 170s")?.ok().is_ok())
+        })?;
+    }
     restore()?.ok()?;
     wait_connected(colby, "munster")
 }
