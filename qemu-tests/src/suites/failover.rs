@@ -503,9 +503,9 @@ fn replaced(cluster: &mut Cluster) -> TestResult {
 fn upgraded(cluster: &mut Cluster, name: &str) -> TestResult {
     let life = Life::begin(cluster, true)?;
     let (node, Running { ssd, smd, .. }) = (cluster.node(name)?, of(cluster, name)?);
-    let program = |of: &Process| node.sh(&format!("readlink /proc/{}/exe", of.pid()));
+    let programs = || node.sh("readlink -f $(type -p ssd smd dsictl)");
+    programs()?.ok()?.says_not(GUEST_BIN)?;
     for former in [ssd, smd] {
-        program(former)?.says("/usr/sbin/")?;
         former.end_by(9)?;
     }
     node.sh(&format!(
@@ -514,9 +514,7 @@ fn upgraded(cluster: &mut Cluster, name: &str) -> TestResult {
     .ok()?;
     let (ssd, smd) = (start_ssd(node)?, start_smd(node)?);
     life.goes_on()?;
-    for new in [&ssd, &smd] {
-        program(new)?.says(GUEST_BIN)?;
-    }
+    programs()?.ok()?.says_not("/usr/sbin")?;
     runs(cluster, name, |running| {
         (running.ssd, running.smd) = (ssd, smd)
     });

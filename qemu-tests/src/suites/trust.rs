@@ -231,7 +231,7 @@ fn reader(cluster: &mut Cluster) -> TestResult {
         .says("certificate connect")?;
     munster
         .sh("dsictl node quarantine limerick")?
-        .exits_with(1)?
+        .exits_with(5)?
         .says("role")?;
     colby
         .sh("dsictl journal ls | tail -n 2")?
