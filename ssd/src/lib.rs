@@ -38,3 +38,4 @@ mod session;
 pub mod state;
 pub mod store;
 mod trial;
+pub mod turns;

@@ -190,6 +190,7 @@ pub async fn note(context: &Context, snid: SnId, told: &v1::State) {
         node.is_some_and(|node| verifies > node.verifies_epoch || sends > node.sends_epoch)
     };
     if news {
+        let _turn = context.turns.store.acquire().await;
         let command = Command::KeysTaken {
             snid,
             verifies,

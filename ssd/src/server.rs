@@ -172,6 +172,7 @@ impl Server {
         let shared: Arc<dyn Store> = store.clone();
         let context = Context {
             changes: Arc::default(),
+            turns: Arc::default(),
             deliveries: Deliveries::new(shared.clone(), metrics.clone(), PATIENCE),
             store: shared,
             hub: Hub::new(metrics.clone()),

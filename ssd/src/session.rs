@@ -23,6 +23,7 @@ use crate::rotation;
 use crate::services::certificates;
 use crate::state::{MAX_ADDRESSES, Node, Pending, SnId, State};
 use crate::store::{Revision, Store};
+use crate::turns::Turns;
 
 /// How long a manager may take for its first message.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
@@ -168,6 +169,8 @@ pub struct Context {
     pub store: Arc<dyn Store>,
     /// What has changed of the nodes.
     pub changes: Arc<Changes>,
+    /// For what is dear.
+    pub turns: Arc<Turns>,
     /// What policies are sent as.
     pub deliveries: Deliveries,
     /// Who is connected.
@@ -405,6 +408,7 @@ async fn send(
         let due = sent.due(&context.store.state(), snid);
         let messages = match due {
             Some(Due::Peers) => {
+                let _turn = context.turns.keys.acquire().await;
                 let has = sent.peers.unwrap_or_default();
                 let state = context.store.state();
                 let peers = context.changes.since(&state, snid, &has);
@@ -708,6 +712,7 @@ mod tests {
             };
             let context = Context {
                 changes: Arc::default(),
+                turns: Arc::default(),
                 store: store.clone(),
                 deliveries: Deliveries::new(store.clone(), metrics.clone(), Duration::MAX),
                 hub: Hub::new(metrics.clone()),

@@ -123,6 +123,7 @@ impl Certificates {
         let used = match shown {
             Ok(Shown::Current) => return Ok(()),
             Ok(Shown::New) => {
+                let _turn = self.context.turns.store.acquire().await;
                 let command = Command::UseCertificate { snid, certificate };
                 self.context.store.propose(command, None).await
             }

@@ -207,6 +207,16 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
         ("cold start: KiB a manager", took.bytes / 1024.0 / count),
     ]);
 
+    // What the managers have said of their keys is being stored yet.
+    let written = || {
+        load.directory
+            .join("server/store.redb")
+            .metadata()?
+            .modified()
+    };
+    let is_quiet = || written().is_ok_and(|at| at.elapsed().is_ok_and(|age| age >= load.idle / 20));
+    until("the store is quiet", is_quiet).await?;
+
     say("nothing happens");
     let since = Since::now(&server)?;
     tokio::time::sleep(load.idle).await;
@@ -223,14 +233,25 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
         ),
     ]);
 
+    server.check(&profile).await?;
     say("the server is started again, and all managers come back");
     server.stop().await?;
     until("all managers have lost the server", || {
         fleet.knowing(0) == wanted
     })
     .await?;
+    // Managers come back while it is waited for the other servers.
+    let server = Usage {
+        processor: 0.0,
+        memory: 0.0,
+    };
+    let since = Since {
+        at: Instant::now(),
+        server,
+        managers: Usage::own()?,
+        bytes: on_loopback()?,
+    };
     let server = start().await?;
-    let since = Since::now(&server)?;
     until("all managers are back", all).await?;
     let took = since.took(&server)?;
     figures.extend([
@@ -285,6 +306,7 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
     times.sort();
     let median = times.get(times.len() / 2);
     figures.extend(median.map(|time| ("quarantine: refused by all, ms", 1e3 * time.as_secs_f64())));
+    server.check(&profile).await?;
     fleet.check()?;
     server.stop().await?;
     Ok(figures)

@@ -1,5 +1,6 @@
 //! The servers as processes, and what the kernel counts of them.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
@@ -50,8 +51,8 @@ pub fn on_loopback() -> Result<u64, Failure> {
 /// The directories of those beside the first server, and whether each is the arbiter.
 const OTHERS: [(&str, bool); 2] = [("second", false), ("arbiter", true)];
 
-/// The servers of a cluster, one of which leads. Dropped, they are killed.
-pub struct Server(Vec<Child>);
+/// The servers of a cluster by their addresses, and that of the one that leads. Dropped, they are killed.
+pub struct Server(BTreeMap<String, Child>, String);
 
 impl Server {
     /// Starts them, and waits until one leads and the others have everything.
@@ -60,7 +61,7 @@ impl Server {
         directory: &Path,
         profile: &Profile,
     ) -> Result<Self, Failure> {
-        let mut all = Self(Vec::new());
+        let mut all = Self(BTreeMap::new(), String::new());
         let others = OTHERS.iter().map(|(name, _)| *name);
         for name in others
             .chain(["server"])
@@ -81,10 +82,16 @@ impl Server {
                         .append(true)
                         .open(directory.join("ssd.log"))?,
                 );
-            all.0.push(command.spawn()?);
+            all.0.insert(address, command.spawn()?);
         }
-        while votes(profile).await.ok() != Some(all.0.len()) {
-            for server in &mut all.0 {
+        loop {
+            if let Ok((votes, leader)) = votes(profile).await
+                && votes == all.0.len()
+            {
+                all.1 = leader;
+                return Ok(all);
+            }
+            for server in all.0.values_mut() {
                 if let Some(status) = server.try_wait()? {
                     let log = std::fs::read_to_string(directory.join("ssd.log"))?;
                     return Err(format!("a server has ended, {status}:\n{log}").into());
@@ -92,36 +99,34 @@ impl Server {
             }
             tokio::time::sleep(LOOK).await;
         }
-        Ok(all)
     }
 
-    /// What they have used together.
+    /// What the one has used that leads.
     pub fn usage(&self) -> Result<Usage, Failure> {
-        let mut sum = Usage {
-            processor: 0.0,
-            memory: 0.0,
-        };
-        for server in &self.0 {
-            let its = Usage::of(&Process::new(server.id().try_into()?)?)?;
-            sum.processor += its.processor;
-            sum.memory += its.memory;
+        Usage::of(&Process::new(self.0[&self.1].id().try_into()?)?)
+    }
+
+    /// Fails if another one has begun to lead: the figures are of the wrong process then.
+    pub async fn check(&self, profile: &Profile) -> Result<(), Failure> {
+        match votes(profile).await?.1 == self.1 {
+            true => Ok(()),
+            false => Err("the load has cost the server its lead".into()),
         }
-        Ok(sum)
     }
 
     /// Ends them in order.
     pub async fn stop(mut self) -> Result<(), Failure> {
-        for server in &self.0 {
+        for server in self.0.values() {
             kill_process(Pid::from_child(server), Signal::TERM)?;
         }
         let has_ended = |server: &mut Child| matches!(server.try_wait(), Ok(Some(_)));
-        until("the servers stop", || self.0.iter_mut().all(has_ended)).await
+        until("the servers stop", || self.0.values_mut().all(has_ended)).await
     }
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
-        for server in &mut self.0 {
+        for server in self.0.values_mut() {
             // Gone already, it needs no killing.
             let _ = server.kill();
             let _ = server.wait();
@@ -129,18 +134,17 @@ impl Drop for Server {
     }
 }
 
-/// How many servers vote and have everything.
-async fn votes(profile: &Profile) -> Result<usize, Failure> {
+/// How many servers vote and have everything, and where the one is that leads.
+async fn votes(profile: &Profile) -> Result<(usize, String), Failure> {
     let mut admin = AdminClient::new(profile.connect().await?);
     let servers = admin
         .list_servers(ListServersRequest {})
         .await?
         .into_inner()
         .servers;
-    Ok(servers
-        .iter()
-        .filter(|it| it.votes && it.behind == 0)
-        .count())
+    let leader = servers.iter().find(|it| it.leads).ok_or("none leads")?;
+    let voting = servers.iter().filter(|it| it.votes && it.behind == 0);
+    Ok((voting.count(), leader.address.clone()))
 }
 
 /// Has a second server and an arbiter join, unless they have. They run from the next start on.
