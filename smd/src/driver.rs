@@ -8,7 +8,7 @@ use std::time::SystemTime;
 use dsi_daemon::boot;
 use dsi_proto::address::ServerAddress;
 use dsi_proto::files::FileError;
-use dsi_proto::v1::{Revocations, Roots, ToManager, to_manager::Body};
+use dsi_proto::v1::{PolicyBundle, Revocations, Roots, ToManager, to_manager::Body};
 use prometheus_client::registry::Registry;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -162,7 +162,7 @@ impl Manager {
             registry: Arc::new(registry),
             session: announce("session"),
             stock: watch::Sender::default(),
-            fetching: JoinSet::new(),
+            fetching: (0, JoinSet::new()),
             config,
             known,
             revoked,
@@ -195,7 +195,8 @@ struct Driver<F> {
     registry: Arc<Registry>,
     session: Service,
     stock: watch::Sender<Stock>,
-    fetching: JoinSet<Event>,
+    /// The version that is fetched from the relay, and who does it.
+    fetching: (u64, JoinSet<Result<PolicyBundle, String>>),
     config: Config,
     known: watch::Sender<Known>,
     revoked: mpsc::Receiver<Revocations>,
@@ -367,10 +368,11 @@ impl<F: FnOnce()> Driver<F> {
                 None
             },
             Some(revocations) = self.revoked.recv() => Some(Event::Revoked(revocations)),
-            Some(fetched) = self.fetching.join_next() => Some(fetched.unwrap_or_else(|error| {
-                self.session.died();
-                Event::Disconnected(error.to_string())
-            })),
+            Some(fetched) = self.fetching.1.join_next() => {
+                // Connecting anew would only have the same relay asked again.
+                let fetched = fetched.unwrap_or_else(|_| Err("the fetch has died".to_owned()));
+                Some(Event::Fetched(self.fetching.0, fetched))
+            },
             () = sleep => Some(Event::Tick),
         }
     }
@@ -406,8 +408,7 @@ impl<F: FnOnce()> Driver<F> {
                     ));
                 };
                 let fetched = relay.fetch(self.directory.clone(), version);
-                self.fetching =
-                    JoinSet::from_iter([async move { Event::Fetched(version, fetched.await) }]);
+                self.fetching = (version, JoinSet::from_iter([fetched]));
             }
             Action::Connect(mut hello) => {
                 hello.has_relay = self.config.relay.is_some();

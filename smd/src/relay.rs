@@ -92,7 +92,7 @@ impl Upstream {
         let fetched = timeout(PATIENCE, fetching)
             .await
             .unwrap_or_else(|late| Err(late.into()));
-        fetched.map_err(|error| format!("relay {}: {error:.200}", self.address))
+        fetched.map_err(|error| format!("relay {}: {:.200}", self.address, error.to_string()))
     }
 }
 
