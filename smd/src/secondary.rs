@@ -36,10 +36,17 @@ pub async fn certify(
     let kept = directory.secondary().ok();
     let made = kept.as_ref().and_then(|ca| issue(ca).ok());
     let is_fresh = kept.is_some_and(|ca| is_fresh(&ca, &credentials, now));
+    let by_a_new_one = async {
+        let ca = ask(servers, &credentials).await?;
+        // First: one that is of no use must not take the place of one that is.
+        let made = issue(&ca)?;
+        directory.save_secondary(&ca).map_err(PersistError::from)?;
+        Ok(made)
+    };
     match made {
         Some(made) if is_fresh => Ok(made),
-        made => match (ask(directory, servers, &credentials).await, made) {
-            (Ok(ca), _) => issue(&ca),
+        made => match (by_a_new_one.await, made) {
+            (Ok(made), _) => Ok(made),
             (Err(error), Some(made)) => {
                 tracing::warn!(%error, "this node's CA could not be renewed; it is used until it ends");
                 Ok(made)
@@ -62,7 +69,6 @@ fn is_fresh(ca: &Authority, manager: &ClientCredentials, now: SystemTime) -> boo
 }
 
 async fn ask(
-    directory: &Directory,
     servers: &[ServerAddress],
     credentials: &ClientCredentials,
 ) -> Result<Authority, RenewalError> {
@@ -70,7 +76,5 @@ async fn ask(
     let csr_der = key.signing_request("secondary")?;
     let mut client = connect(servers, credentials).await?;
     let answer = client.certify_secondary(RenewRequest { csr_der }).await?;
-    let ca = Authority::load(answer.into_inner().certificate_der, key)?;
-    directory.save_secondary(&ca).map_err(PersistError::from)?;
-    Ok(ca)
+    Ok(Authority::load(answer.into_inner().certificate_der, key)?)
 }

@@ -196,6 +196,17 @@ async fn program_gets_a_certificate_that_openssl_takes_and_no_server_does() {
 
     let day = Duration::from_secs(24 * 60 * 60);
     let certify = || secondary::certify(&directory, &token.servers, 10, (clock(), day));
+    // A server whose clock is far ahead makes a CA that does not hold yet.
+    let later = (clock() + 20 * day, day);
+    cluster.advance(40 * day);
+    secondary::certify(&directory, &token.servers, 10, later)
+        .await
+        .unwrap();
+    assert_eq!(
+        directory.secondary().unwrap().certificate_der(),
+        first.certificate_der()
+    );
+    cluster.set_back();
     cluster.advance(20 * day);
     certify().await.unwrap();
     assert_ne!(
@@ -255,4 +266,45 @@ async fn prometheus_scrapes_server_and_manager() {
         })
         .await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sighup_has_the_file_read_anew_and_a_faulty_one_changes_nothing() {
+    let cluster = Cluster::start().await;
+    let token = cluster.token("munster").await;
+    cluster.join(&token, "munster", "192.0.2.1").await.unwrap();
+    let directory = cluster.node_directory("munster");
+    let (file, log) = (directory.join("smd.toml"), directory.join("log"));
+    std::fs::write(&file, "metrics = false").unwrap();
+    let smd = Command::new(env!("CARGO_BIN_EXE_smd"))
+        .args(["run", "--dir"])
+        .arg(&directory)
+        .stderr(std::fs::File::create(&log).unwrap())
+        .spawn();
+    let smd = Killed(smd.unwrap());
+    cluster
+        .until_node("munster", "it runs", |node| node.connected)
+        .await;
+    let reload = |text: &str| {
+        std::fs::write(&file, text).unwrap();
+        let kill = format!("kill -HUP {}", smd.0.id());
+        assert!(
+            Command::new("sh")
+                .args(["-c", &kill])
+                .status()
+                .unwrap()
+                .success()
+        );
+    };
+
+    let (_port, address) = reserve();
+    let upstream = r#"relay = { snid = 5, address = "192.0.2.5:7434" }"#;
+    reload(&format!(
+        "metrics = false\nrelay_listen = \"{address}\"\n{upstream}"
+    ));
+    listens(address).await;
+    reload("metrics = false\nrelay_listen = 7");
+    let is_named = || std::fs::read_to_string(&log).unwrap().contains("line 2");
+    until("the line is named", async || is_named().then_some(())).await;
+    TcpStream::connect(address).await.unwrap();
 }
