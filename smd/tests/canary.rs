@@ -5,36 +5,15 @@
 mod common;
 
 use common::{Cluster, Node, assert_refused, until};
-use dsi_proto::netlink::{Class, Event, Reason};
+use dsi_proto::netlink::Event;
 use dsi_proto::v1;
 use tonic::Code;
 
 /// A refusal under a policy.
 fn refusal(id: u64, policy_version: u64) -> Event {
     Event {
-        id,
-        time_ns: 1_700_000_000_000_000_000,
-        enforced: true,
-        reason: Reason::NoPermission,
-        class: Class::Network,
-        permission: "send".into(),
-        sscid: 10,
-        ssnid: 1,
-        tscid: 20,
-        tsnid: 1,
-        protocol: 17,
-        source: None,
-        target: None,
-        source_port: 0,
-        target_port: 0,
-        pid: 42,
-        comm: "RingBellBE".into(),
-        rule: 0,
         policy_version,
-        suppressed: 0,
-        hook: "socket_sock_rcv_skb".into(),
-        instance: 1,
-        phase: None,
+        ..common::denial(id)
     }
 }
 

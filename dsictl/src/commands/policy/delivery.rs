@@ -664,7 +664,7 @@ impl Watch<'_> {
             version: self.version,
             in_force: names(&in_force),
             lagging: names(&lagging),
-            away: away.iter().map(|node| node.name.clone()).collect(),
+            away: away.into_iter().map(|node| node.name).collect(),
         })?;
         if self
             .needed
