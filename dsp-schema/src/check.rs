@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Contradictions between rules. Each names both places, at the later one of the two.
+//! What is wrong with rules together: their size, and contradictions. Each of these names both places, at the later one of the two.
 
+use crate::delegation;
 use crate::fault::{Fault, FaultKind, Found};
-use crate::model::{Permissions, Rule, RuleBody};
+use crate::members::Zones;
+use crate::model::{Dsp, Permissions, Rule, RuleBody};
 use dsi_engine::image::MAX_LEN;
 use dsi_engine::{NetworkPermission, ProcessPermission, SocketPermission, SystemPermission};
 use std::borrow::Borrow;
@@ -11,11 +13,53 @@ use std::hash::Hash;
 
 const OTHER: &str = "the other rule";
 
+/// The faults of a policy as a whole. Contradictions are looked for among `suspects`.
+pub(crate) fn policy<'d>(
+    dsp: &'d Dsp,
+    suspects: impl Iterator<Item = &'d Rule>,
+    faults: &mut Found,
+) {
+    // What is too large to be expanded is looked at no further, as that would expand it.
+    if let Some(fault) = too_large(dsp.rules.iter().map(|rule| (rule, &rule.body))) {
+        return faults.push(fault);
+    }
+    // Without parts, rules come to what they say.
+    if !dsp.parts.is_empty() {
+        faults.extend(delegation::faults(dsp));
+        let effects = delegation::effects(dsp).filter_map(|(id, body)| {
+            let rule = dsp.rules.get(usize::try_from(id.checked_sub(1)?).ok()?)?;
+            Some((rule, body))
+        });
+        if let Some(fault) = too_large(effects) {
+            return faults.push(fault);
+        }
+    }
+    contradictions(&suspects.collect::<Vec<_>>(), faults);
+}
+
+/// Two words that are the same of any two rules that contradict each other, and of few others.
+pub(crate) fn topic(body: &RuleBody) -> (u64, u64) {
+    let first = |zones: &Zones| zones.first().map_or(0, |zone| u64::from(zone.0));
+    match body {
+        RuleBody::SocketLabel { .. } => (0, 0),
+        RuleBody::Transition { .. } => (0, 1),
+        RuleBody::Hosting { zones, .. } => (first(zones), 2),
+        RuleBody::SystemPermission { source, .. } => (first(source), 3),
+        RuleBody::SocketPermission { source, target, .. } => {
+            (first(source) << 32 | first(target), 4)
+        }
+        RuleBody::ProcessPermission { source, target, .. } => {
+            (first(source) << 32 | first(target), 5)
+        }
+        RuleBody::NetworkPermission { ends, .. } => {
+            (first(&ends.source) << 32 | first(&ends.target), 6)
+        }
+    }
+}
+
 /// The rule with which the image would grow too large. Where rules name groups a few lines can say more than any memory
 /// holds, so this is asked before anything is expanded.
-pub(crate) fn too_large<'r, B: Borrow<RuleBody>>(
-    rules: impl Iterator<Item = (&'r Rule, B)>,
-) -> Option<Fault> {
+fn too_large<'r, B: Borrow<RuleBody>>(rules: impl Iterator<Item = (&'r Rule, B)>) -> Option<Fault> {
     let mut bytes = 0_u128;
     for (rule, body) in rules {
         let (parts, times, len) = body.borrow().product();
@@ -38,11 +82,11 @@ pub(crate) fn too_large<'r, B: Borrow<RuleBody>>(
 /// nodes, by whatever names, under the same conditions and in one file; where one says less than the other it is an
 /// exception, and what two files say of the same is decided as ever, deny before grant: no author can make another's file
 /// faulty.
-pub(crate) fn contradictions(rules: &[Rule], faults: &mut Found) {
+fn contradictions(rules: &[&Rule], faults: &mut Found) {
     transitions(rules, faults);
     labels(rules, faults);
 
-    let of_sockets = rules.iter().filter_map(|rule| match &rule.body {
+    let of_sockets = rules.iter().filter_map(|&rule| match &rule.body {
         RuleBody::SocketPermission {
             source,
             source_nodes,
@@ -57,7 +101,7 @@ pub(crate) fn contradictions(rules: &[Rule], faults: &mut Found) {
     });
     permissions(of_sockets, SocketPermission::NAMED, faults);
 
-    let of_networks = rules.iter().filter_map(|rule| match &rule.body {
+    let of_networks = rules.iter().filter_map(|&rule| match &rule.body {
         RuleBody::NetworkPermission {
             ends,
             place,
@@ -71,7 +115,7 @@ pub(crate) fn contradictions(rules: &[Rule], faults: &mut Found) {
     });
     permissions(of_networks, NetworkPermission::NAMED, faults);
 
-    let of_processes = rules.iter().filter_map(|rule| match &rule.body {
+    let of_processes = rules.iter().filter_map(|&rule| match &rule.body {
         RuleBody::ProcessPermission {
             source,
             source_nodes,
@@ -86,7 +130,7 @@ pub(crate) fn contradictions(rules: &[Rule], faults: &mut Found) {
     });
     permissions(of_processes, ProcessPermission::NAMED, faults);
 
-    let of_systems = rules.iter().filter_map(|rule| match &rule.body {
+    let of_systems = rules.iter().filter_map(|&rule| match &rule.body {
         RuleBody::SystemPermission {
             source,
             source_nodes,
@@ -154,9 +198,9 @@ fn permissions<'r, K: Hash + Eq>(
 
 /// Nothing says which of two transitions of the same processes is the exception, so they must agree wherever they overlap.
 /// One fault for each two rules is enough.
-fn transitions(rules: &[Rule], faults: &mut Found) {
+fn transitions(rules: &[&Rule], faults: &mut Found) {
     let mut seen: HashMap<_, (u32, &Rule)> = HashMap::new();
-    for rule in rules {
+    for &rule in rules {
         let RuleBody::Transition {
             parent,
             binary,
@@ -187,11 +231,11 @@ fn transitions(rules: &[Rule], faults: &mut Found) {
 
 /// Ranges that overlap with different ScIDs. Sorted by first port, a range contradicts if it starts within the one
 /// that reaches furthest so far, or within the furthest one of another ScID.
-fn labels(rules: &[Rule], faults: &mut Found) {
+fn labels(rules: &[&Rule], faults: &mut Found) {
     for (protocol, name) in [(6, "tcp"), (17, "udp")] {
         let mut ranges: Vec<_> = rules
             .iter()
-            .filter_map(|rule| match rule.body {
+            .filter_map(|&rule| match rule.body {
                 RuleBody::SocketLabel {
                     protocol: p,
                     first,

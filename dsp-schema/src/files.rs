@@ -10,6 +10,7 @@
 
 use crate::NAMESPACE;
 use crate::parse::document::{self, MAX_NODES};
+use std::ops::Range;
 use std::path::Path;
 
 const MAGIC: &[u8] = b"DSP files 1\n";
@@ -54,11 +55,20 @@ pub fn pack(files: &[File]) -> Vec<u8> {
 /// # Errors
 /// [`PackError`] for what [`pack`] would not make.
 pub fn unpack(name: &str, bytes: &[u8]) -> Result<Vec<File>, PackError> {
+    let files = places(name, bytes)?.into_iter().map(|(name, place)| File {
+        name: name.to_owned(),
+        bytes: bytes[place].to_vec(),
+    });
+    Ok(files.collect())
+}
+
+/// The name of each file of a policy, and where in its bytes the file is.
+pub(crate) fn places<'b>(
+    name: &'b str,
+    bytes: &'b [u8],
+) -> Result<Vec<(&'b str, Range<usize>)>, PackError> {
     let Some(mut rest) = bytes.strip_prefix(MAGIC) else {
-        return Ok(vec![File {
-            name: name.to_owned(),
-            bytes: bytes.to_vec(),
-        }]);
+        return Ok(vec![(name, 0..bytes.len())]);
     };
     let mut files = Vec::new();
     while !rest.is_empty() {
@@ -72,7 +82,7 @@ pub fn unpack(name: &str, bytes: &[u8]) -> Result<Vec<File>, PackError> {
             .ok()
             .filter(|n: &usize| n.to_string() == len)
             .ok_or(error)?;
-        let content = after.get(..len).ok_or(error)?;
+        let start = bytes.len() - after.len();
         rest = after
             .get(len..)
             .and_then(|after| after.strip_prefix(b"\n"))
@@ -86,10 +96,7 @@ pub fn unpack(name: &str, bytes: &[u8]) -> Result<Vec<File>, PackError> {
         if !is_name {
             return Err(error);
         }
-        files.push(File {
-            name: name.to_owned(),
-            bytes: content.to_vec(),
-        });
+        files.push((name, start..start + len));
     }
     if files.len() < 2 {
         return Err(PackError { at: bytes.len() });

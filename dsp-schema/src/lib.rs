@@ -7,6 +7,8 @@
 //!                                                              view ──foresight──▶ answers, differences
 //! ```
 //!
+//! A [`Reading`] gives the same model of a changed document as [`parse()`] does, and reads only what has changed.
+//!
 //! Pure functions: nothing here reads a file, a clock or the network, and equal input gives equal bytes.
 
 mod check;
@@ -21,6 +23,7 @@ pub mod model;
 pub mod names;
 mod parse;
 pub mod report;
+mod sieve;
 mod source;
 pub mod text;
 mod warnings;
@@ -30,7 +33,7 @@ pub use fault::{Fault, FaultKind, Faults};
 pub use members::{Nodes, Zones};
 pub use model::{Dsp, Rule, RuleBody};
 pub use names::Names;
-pub use parse::parse;
+pub use parse::{Reading, parse};
 pub use source::{Position, Source};
 pub use warnings::warnings;
 

@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use std::ops::Range;
 
 /// A checked distributed security policy.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dsp {
     /// What its author calls this version of it.
     pub version_label: Option<String>,

@@ -18,6 +18,8 @@ const MAX_ATTRIBUTES: usize = 5_000_000;
 const MAX_QUOTES: usize = 1000;
 /// Most prefixes: the parser notes for each element those that hold there.
 pub(crate) const MAX_PREFIXES: usize = 32;
+/// Fewer namespaces than the parser has numbers for.
+const SAFE_NAMESPACES: usize = 65_000;
 /// Longest message of the XML parser that is shown: it quotes names, which may be as long as the document.
 const MAX_MESSAGE: usize = 200;
 
@@ -63,6 +65,60 @@ pub(crate) fn read(text: &str, nodes_limit: u32) -> Result<Document<'_>, Unread>
     match fault {
         Some((kind, span)) => Err(Unread::fault(kind, span)),
         None => Ok(document),
+    }
+}
+
+/// How much a text has of all that is bounded over a whole file. Pieces that are cut before a `<` add up to the whole.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Tally {
+    tags: usize,
+    attributes: usize,
+    prefixes: usize,
+    namespaces: usize,
+}
+
+impl Tally {
+    pub(super) fn of(bytes: &[u8]) -> Self {
+        let text = String::from_utf8_lossy(bytes);
+        let count = |which: u8| bytes.iter().filter(|byte| **byte == which).count();
+        Self {
+            tags: count(b'<'),
+            attributes: count(b'='),
+            prefixes: text.matches("xmlns:").count(),
+            namespaces: text.matches("xmlns").count(),
+        }
+    }
+
+    /// That of the text without a piece of it.
+    pub(super) fn minus(self, piece: Self) -> Option<Self> {
+        Some(Self {
+            tags: self.tags.checked_sub(piece.tags)?,
+            attributes: self.attributes.checked_sub(piece.attributes)?,
+            prefixes: self.prefixes.checked_sub(piece.prefixes)?,
+            namespaces: self.namespaces.checked_sub(piece.namespaces)?,
+        })
+    }
+
+    pub(super) const fn plus(self, more: Self) -> Self {
+        Self {
+            tags: self.tags + more.tags,
+            attributes: self.attributes + more.attributes,
+            prefixes: self.prefixes + more.prefixes,
+            namespaces: self.namespaces + more.namespaces,
+        }
+    }
+
+    /// Whether it is certain that files of these have too much of nothing.
+    pub(super) fn are_within_bounds(files: &[Self]) -> bool {
+        // A tag makes one node at most, and so does the text before it; one is the file itself.
+        let nodes: usize = files.iter().map(|file| 2 * file.tags + 1).sum();
+        nodes < MAX_NODES as usize
+            && files.iter().all(|file| {
+                file.tags <= MAX_TAGS
+                    && file.attributes <= MAX_ATTRIBUTES
+                    && file.prefixes <= MAX_PREFIXES
+                    && file.namespaces <= SAFE_NAMESPACES
+            })
     }
 }
 

@@ -124,7 +124,7 @@ impl Reader<'_> {
             .map(|(n, group)| (group.name.text.as_str(), n))
             .collect();
         let declared = match id {
-            Id::ScId => self.declared_zones(),
+            Id::ScId => self.declared.numbered(),
             Id::SnId => Zones::of(Vec::new()),
         };
         let mut opened: Vec<State> = groups.iter().map(|_| State::New).collect();
@@ -144,7 +144,7 @@ impl Reader<'_> {
                     continue;
                 };
                 if matches!(member, Member::Named) {
-                    self.declared.used.insert((id, value.text.clone()));
+                    self.declared.note_use(id, &value.text);
                 }
                 let named;
                 let members: &[(u32, u32)] = match (member, of.get(value.text.as_str())) {
@@ -222,14 +222,6 @@ impl Reader<'_> {
                 None => self.unknown_name(id, value).unwrap_or_default(),
             },
         }
-    }
-
-    /// Zones that may be named by number.
-    fn declared_zones(&self) -> Zones {
-        let scids = self.declared.scids.iter();
-        let mut runs: Runs = scids.map(|(first, (last, _))| (*first, *last)).collect();
-        runs.push((ScId::DEFAULT.0, ScId::DEFAULT.0));
-        Zones::of(runs)
     }
 
     /// Faults a ScID that is not declared.

@@ -10,6 +10,7 @@ mod groups;
 mod instances;
 mod parts;
 mod questions;
+mod reading;
 mod rules;
 mod values;
 mod xml;
@@ -19,19 +20,20 @@ use crate::files::{self, File};
 use crate::members::{Nodes, Zones};
 use crate::model::{Context, Dsp, Group, Node as NamedNode};
 use crate::source::{Position, Source};
-use crate::{MAX_SOURCE_LEN, NAMESPACE, check, delegation};
+use crate::{MAX_SOURCE_LEN, NAMESPACE, check};
 use document::{MAX_NODES, Unread};
 use dsi_engine::{Mode, ScId, SnId};
 use groups::Written;
 use parts::Include;
 use roxmltree::{Document, Node};
 use sha2::{Digest, Sha256};
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use values::{Numeral, numeral, shown};
 use xml::Value;
 
 pub(crate) use questions::{expectations, questions};
+pub use reading::Reading;
 
 const SECTIONS: &[&str] = &["includes", "contexts", "nodes", "rules"];
 const PART_SECTIONS: &[&str] = &["contexts", "rules"];
@@ -39,9 +41,13 @@ const PART_SECTIONS: &[&str] = &["contexts", "rules"];
 /// Reads and checks a document, or the files of one as [`files::pack`] makes one of them. `name` is what errors call it:
 /// usually the file's name. Included files are called by their place beside it.
 pub fn parse(name: &str, bytes: &[u8]) -> Result<Dsp, Faults> {
-    let refuse = |name: &str, text: &str, kind: FaultKind, span: Range<usize>| {
-        Faults::new(Source::new(name, text), vec![Fault::new(kind, span)])
-    };
+    let (mut dsp, _) = checked(name, bytes)?;
+    dsp.source_sha256 = Sha256::digest(bytes).into();
+    Ok(dsp)
+}
+
+/// The model of a document without faults, but for its hash.
+fn checked(name: &str, bytes: &[u8]) -> Result<(Dsp, Setting), Faults> {
     if bytes.len() > MAX_SOURCE_LEN {
         return Err(refuse(
             name,
@@ -53,6 +59,41 @@ pub fn parse(name: &str, bytes: &[u8]) -> Result<Dsp, Faults> {
     let Ok(files) = files::unpack(name, bytes) else {
         return Err(refuse(name, "", FaultKind::BadFiles, 0..0));
     };
+    let mut draft = draft(name, &files)?;
+    if let Some(dsp) = draft.dsp {
+        check::policy(&dsp, dsp.rules.iter(), &mut draft.faults);
+        if draft.faults.is_empty() {
+            return Ok((dsp, draft.setting));
+        }
+    }
+    Err(Faults::new(draft.source, draft.faults))
+}
+
+fn refuse(name: &str, text: &str, kind: FaultKind, span: Range<usize>) -> Faults {
+    Faults::new(Source::new(name, text), vec![Fault::new(kind, span)])
+}
+
+/// A document of which each rule has been read, and none held against another.
+struct Draft {
+    source: Source,
+    dsp: Option<Dsp>,
+    setting: Setting,
+    faults: Found,
+}
+
+/// All that the meaning of a rule depends on, beside its own text. [`Reading`] relies on there being nothing else.
+#[derive(Debug)]
+struct Setting {
+    declared: Declared,
+    /// Of each file the namespaces that hold in its section of rules.
+    namespaces: Vec<Namespaces>,
+}
+
+/// Prefixes, and what they stand for.
+type Namespaces = Vec<(Option<String>, String)>;
+
+/// Reads files. `Err` if one of them is no XML.
+fn draft(name: &str, files: &[File]) -> Result<Draft, Faults> {
     let mut texts = Vec::new();
     for (n, file) in files.iter().enumerate() {
         let label = match n {
@@ -111,32 +152,17 @@ pub fn parse(name: &str, bytes: &[u8]) -> Result<Dsp, Faults> {
         numbers: HashMap::new(),
         meant: Vec::new(),
     };
-    let dsp = reader.dsp(&documents, &files, bytes);
-    let mut faults = reader.faults;
-    if let Some(dsp) = dsp {
-        // What is too large to be expanded is looked at no further, as that would expand it.
-        let said = dsp.rules.iter().map(|rule| (rule, &rule.body));
-        match check::too_large(said) {
-            Some(fault) => faults.push(fault),
-            None => {
-                let beyond = delegation::faults(&dsp);
-                let effects = delegation::effects(&dsp);
-                let expanded = check::too_large(effects.filter_map(|(id, body)| {
-                    let rule = dsp.rules.get(usize::try_from(id.checked_sub(1)?).ok()?)?;
-                    Some((rule, body))
-                }));
-                faults.extend(beyond);
-                match expanded {
-                    Some(fault) => faults.push(fault),
-                    None => check::contradictions(&dsp.rules, &mut faults),
-                }
-            }
-        }
-        if faults.is_empty() {
-            return Ok(dsp);
-        }
-    }
-    Err(Faults::new(source, faults))
+    let (dsp, namespaces) = reader.dsp(&documents, files).unzip();
+    let setting = Setting {
+        declared: reader.declared,
+        namespaces: namespaces.unwrap_or_default(),
+    };
+    Ok(Draft {
+        dsp,
+        setting,
+        faults: reader.faults,
+        source,
+    })
 }
 
 fn syntax_fault(source: &Source, file: usize, error: &roxmltree::Error) -> Fault {
@@ -157,7 +183,7 @@ fn syntax_fault(source: &Source, file: usize, error: &roxmltree::Error) -> Fault
 }
 
 /// The names and numbers that the document declares.
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Declared {
     /// What each name of zones comes to, groups included.
     zones_of: HashMap<String, Zones>,
@@ -165,8 +191,10 @@ struct Declared {
     scids: BTreeMap<u32, (u32, String)>,
     /// What each name of nodes comes to, groups included.
     nodes_of: HashMap<String, Nodes>,
-    /// Names of groups that something names.
-    used: HashSet<(Id, String)>,
+    /// Names that something names, each with the ids of the rules that do; 0 is a group or an include.
+    used: HashMap<(Id, String), Vec<u32>>,
+    /// The id of the rule that is being read; 0 before the first.
+    user: u32,
 }
 
 impl Declared {
@@ -193,8 +221,35 @@ impl Declared {
                 .map(|c| (c.scid.0, (c.last.0, c.name.clone())))
                 .collect(),
             nodes_of: nodes.chain(of_nodes).collect(),
-            used: HashSet::new(),
+            ..Self::default()
         }
+    }
+
+    /// Notes that what is being read has a name in it.
+    fn note_use(&mut self, id: Id, name: &str) {
+        let users = self.used.entry((id, name.to_owned())).or_default();
+        if users.last() != Some(&self.user) {
+            users.push(self.user);
+        }
+    }
+
+    /// Marks the groups that something names.
+    fn mark_used(&self, dsp: &mut Dsp) {
+        let used = |id, name: &String| self.used.contains_key(&(id, name.clone()));
+        for group in &mut dsp.groups {
+            group.used |= used(Id::ScId, &group.name);
+        }
+        for group in &mut dsp.node_groups {
+            group.used |= used(Id::SnId, &group.name);
+        }
+    }
+
+    /// Zones that may be named by number.
+    fn numbered(&self) -> Zones {
+        let scids = self.scids.iter();
+        let mut runs: Vec<_> = scids.map(|(first, (last, _))| (*first, *last)).collect();
+        runs.push((ScId::DEFAULT.0, ScId::DEFAULT.0));
+        Zones::of(runs)
     }
 }
 
@@ -227,7 +282,11 @@ impl<'s> Reader<'s> {
         self.base = self.source.part(file).0;
     }
 
-    fn dsp(&mut self, documents: &[Document<'_>], files: &[File], bytes: &[u8]) -> Option<Dsp> {
+    fn dsp(
+        &mut self,
+        documents: &[Document<'_>],
+        files: &[File],
+    ) -> Option<(Dsp, Vec<Namespaces>)> {
         let root = documents.first()?.root_element();
         if root.has_tag_name((NAMESPACE, "part")) {
             let kind = FaultKind::WrongPart {
@@ -319,9 +378,13 @@ impl<'s> Reader<'s> {
             self.declared_within(part, &read[n + 1].contexts, own);
         }
         let mut rules = Vec::new();
+        let mut namespaces = Vec::new();
         let mut numbered = 0;
         for (n, (file, section)) in rules_of.into_iter().enumerate() {
             self.turn_to(n, file);
+            let holding = section.iter().flat_map(Node::namespaces);
+            let holding = holding.map(|one| (one.name().map(str::to_owned), one.uri().to_owned()));
+            namespaces.push(holding.collect());
             if let Some(section) = section {
                 rules.extend(self.rules(section, numbered));
                 numbered += section.children().filter(Node::is_element).count();
@@ -343,17 +406,11 @@ impl<'s> Reader<'s> {
             node_groups,
             rules,
             parts,
-            source_sha256: Sha256::digest(bytes).into(),
+            source_sha256: [0; 32],
         };
-        let used = |id, name: &String| self.declared.used.contains(&(id, name.clone()));
-        for group in &mut dsp.groups {
-            group.used = used(Id::ScId, &group.name);
-        }
-        for group in &mut dsp.node_groups {
-            group.used = used(Id::SnId, &group.name);
-        }
+        self.declared.mark_used(&mut dsp);
         dsp.groups.extend(called);
-        Some(dsp)
+        Some((dsp, namespaces))
     }
 
     /// The number of each file that is included, and its outermost element if it is one of a part.

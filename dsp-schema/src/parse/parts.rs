@@ -171,7 +171,7 @@ impl Reader<'_> {
                         self.fault(kind, value.span.clone());
                     }
                     (_, Some(zones)) => {
-                        self.declared.used.insert((Id::ScId, value.text.clone()));
+                        self.declared.note_use(Id::ScId, &value.text);
                         runs.extend_from_slice(zones.runs());
                     }
                     (name, None) if is_name(name) && self.declared.zones_of.contains_key(name) => {

@@ -40,6 +40,7 @@ impl Reader<'_> {
         // Counts every rule element, faulty ones too; with a fault there will be no policy, so ids cannot differ.
         // A document has fewer rules than bytes, and those are bounded far below 2^32.
         for (id, node) in (before as u32 + 1..).zip(self.elements(section, RULES)) {
+            self.declared.user = id;
             self.attributes(
                 node,
                 match node.tag_name().name() {

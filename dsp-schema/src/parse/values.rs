@@ -130,7 +130,7 @@ impl Reader<'_> {
                 name => match self.declared.zones_of.get(name) {
                     Some(zones) => {
                         let zones = zones.clone();
-                        self.declared.used.insert((Id::ScId, value.text.clone()));
+                        self.declared.note_use(Id::ScId, &value.text);
                         zones
                     }
                     None => return self.unknown_name(Id::ScId, value),
@@ -175,7 +175,7 @@ impl Reader<'_> {
             Numeral::Not => match self.declared.nodes_of.get(&value.text) {
                 Some(nodes) => {
                     let nodes = nodes.clone();
-                    self.declared.used.insert((Id::SnId, value.text.clone()));
+                    self.declared.note_use(Id::SnId, &value.text);
                     Some(nodes)
                 }
                 None => self.unknown_name(Id::SnId, value),
