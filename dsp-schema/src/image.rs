@@ -99,108 +99,129 @@ pub enum WriteError {
     },
 }
 
+/// What is left of the bytes of an entry in an image.
+struct Place<'i>(&'i mut [u8]);
+
+impl Place<'_> {
+    #[inline]
+    fn put<const N: usize>(&mut self, field: [u8; N]) {
+        let (place, rest) = std::mem::take(&mut self.0).split_at_mut(N);
+        place.copy_from_slice(&field);
+        self.0 = rest;
+    }
+}
+
 /// Writes the fields of an entry, in the layout that [`Entry::read`] reads.
 trait Write: Entry {
-    fn write(&self, out: &mut Vec<u8>);
+    fn write(&self, out: &mut Place<'_>);
 }
 
 impl Write for SocketLabelEntry {
-    fn write(&self, out: &mut Vec<u8>) {
-        out.extend([self.protocol, self.prefix]);
-        out.extend(self.port.to_le_bytes());
-        out.extend(self.scid.0.to_le_bytes());
-        out.extend(self.rule.to_le_bytes());
+    #[inline]
+    fn write(&self, out: &mut Place<'_>) {
+        out.put([self.protocol, self.prefix]);
+        out.put(self.port.to_le_bytes());
+        out.put(self.scid.0.to_le_bytes());
+        out.put(self.rule.to_le_bytes());
     }
 }
 
 impl<const PROCESS: bool> Write for AccessEntry<PROCESS> {
-    fn write(&self, out: &mut Vec<u8>) {
-        out.extend(self.subject.0.to_le_bytes());
-        out.extend(self.target.0.to_le_bytes());
-        out.extend(node16(self.node));
-        out.extend(self.allow.to_le_bytes());
-        out.extend(self.deny.to_le_bytes());
-        out.extend(self.reserved.to_le_bytes());
-        out.extend(self.rule.to_le_bytes());
+    #[inline]
+    fn write(&self, out: &mut Place<'_>) {
+        out.put(self.subject.0.to_le_bytes());
+        out.put(self.target.0.to_le_bytes());
+        out.put(node16(self.node));
+        out.put(self.allow.to_le_bytes());
+        out.put(self.deny.to_le_bytes());
+        out.put(self.reserved.to_le_bytes());
+        out.put(self.rule.to_le_bytes());
     }
 }
 
 impl Write for NetworkEntry {
-    fn write(&self, out: &mut Vec<u8>) {
-        out.extend(self.source.0.to_le_bytes());
-        out.extend(self.target.0.to_le_bytes());
-        out.extend(node16(self.source_node));
-        out.extend(node16(self.target_node));
-        out.extend(self.allow.to_le_bytes());
-        out.extend(self.deny.to_le_bytes());
-        out.extend(self.rule.to_le_bytes());
+    #[inline]
+    fn write(&self, out: &mut Place<'_>) {
+        out.put(self.source.0.to_le_bytes());
+        out.put(self.target.0.to_le_bytes());
+        out.put(node16(self.source_node));
+        out.put(node16(self.target_node));
+        out.put(self.allow.to_le_bytes());
+        out.put(self.deny.to_le_bytes());
+        out.put(self.rule.to_le_bytes());
     }
 }
 
 impl Write for TransitionEntry {
-    fn write(&self, out: &mut Vec<u8>) {
+    #[inline]
+    fn write(&self, out: &mut Place<'_>) {
         for ScId(scid) in [self.parent, self.binary, self.new] {
-            out.extend(scid.to_le_bytes());
+            out.put(scid.to_le_bytes());
         }
-        out.extend(self.rule.to_le_bytes());
+        out.put(self.rule.to_le_bytes());
     }
 }
 
 impl Write for HostingEntry {
-    fn write(&self, out: &mut Vec<u8>) {
-        out.extend(self.scid.0.to_le_bytes());
-        out.extend(node16(self.node));
-        out.extend(self.reserved.to_le_bytes());
-        out.extend(self.rule.to_le_bytes());
+    #[inline]
+    fn write(&self, out: &mut Place<'_>) {
+        out.put(self.scid.0.to_le_bytes());
+        out.put(node16(self.node));
+        out.put(self.reserved.to_le_bytes());
+        out.put(self.rule.to_le_bytes());
     }
 }
 
 impl Write for SystemEntry {
-    fn write(&self, out: &mut Vec<u8>) {
-        out.extend(self.subject.0.to_le_bytes());
-        out.extend(node16(self.node));
-        out.extend(self.allow.to_le_bytes());
-        out.extend(self.deny.to_le_bytes());
-        out.extend(self.reserved.to_le_bytes());
-        out.extend(self.rule.to_le_bytes());
+    #[inline]
+    fn write(&self, out: &mut Place<'_>) {
+        out.put(self.subject.0.to_le_bytes());
+        out.put(node16(self.node));
+        out.put(self.allow.to_le_bytes());
+        out.put(self.deny.to_le_bytes());
+        out.put(self.reserved.to_le_bytes());
+        out.put(self.rule.to_le_bytes());
     }
 }
 
 impl Write for OutsideEntry {
-    fn write(&self, out: &mut Vec<u8>) {
-        out.extend(self.source.0.to_le_bytes());
-        out.extend(self.target.0.to_le_bytes());
-        out.extend(node16(self.node));
-        out.extend(self.allow.to_le_bytes());
-        out.extend(self.deny.to_le_bytes());
-        out.extend([self.prefix, self.reserved]);
-        out.extend(self.address.0.to_be_bytes());
-        out.extend(self.address.1.to_be_bytes());
-        out.extend(self.first.to_le_bytes());
-        out.extend(self.last.to_le_bytes());
-        out.extend(self.rule.to_le_bytes());
+    #[inline]
+    fn write(&self, out: &mut Place<'_>) {
+        out.put(self.source.0.to_le_bytes());
+        out.put(self.target.0.to_le_bytes());
+        out.put(node16(self.node));
+        out.put(self.allow.to_le_bytes());
+        out.put(self.deny.to_le_bytes());
+        out.put([self.prefix, self.reserved]);
+        out.put(self.address.0.to_be_bytes());
+        out.put(self.address.1.to_be_bytes());
+        out.put(self.first.to_le_bytes());
+        out.put(self.last.to_le_bytes());
+        out.put(self.rule.to_le_bytes());
     }
 }
 
 impl Write for ConditionEntry {
-    fn write(&self, out: &mut Vec<u8>) {
-        out.extend(self.until.to_le_bytes());
-        out.extend([self.staged, self.phases]);
-        out.extend(self.reserved.to_le_bytes());
-        out.extend(self.rule.to_le_bytes());
+    #[inline]
+    fn write(&self, out: &mut Place<'_>) {
+        out.put(self.until.to_le_bytes());
+        out.put([self.staged, self.phases]);
+        out.put(self.reserved.to_le_bytes());
+        out.put(self.rule.to_le_bytes());
     }
 }
 
 impl Write for InstanceEntry {
-    fn write(&self, out: &mut Vec<u8>) {
+    #[inline]
+    fn write(&self, out: &mut Place<'_>) {
         for ScId(scid) in [self.parent, self.binary, self.new] {
-            out.extend(scid.to_le_bytes());
+            out.put(scid.to_le_bytes());
         }
-        out.extend(self.user.to_le_bytes());
-        out.extend(self.hash.to_le_bytes());
-        out.extend(self.name.to_le_bytes());
-        out.extend(self.len.to_le_bytes());
-        out.extend(self.rule.to_le_bytes());
+        out.put(self.user.to_le_bytes());
+        out.put(self.hash.to_le_bytes());
+        out.put(self.name.to_le_bytes());
+        out.put(self.len.to_le_bytes());
+        out.put(self.rule.to_le_bytes());
     }
 }
 
@@ -238,9 +259,8 @@ impl Contents {
         };
         let mut out = Sections {
             seed,
-            start: body(sections),
             descriptors: Vec::with_capacity(sections * DESCRIPTOR_LEN),
-            body: Vec::new(),
+            image: vec![0; body(sections)],
         };
         out.add(&self.labels);
         out.add(&self.sockets);
@@ -257,12 +277,12 @@ impl Contents {
             out.add_named(instances);
         }
 
-        let len = out.start + out.body.len();
+        let len = out.image.len();
         let total_len = u32::try_from(len)
             .ok()
             .filter(|_| len <= MAX_LEN)
             .ok_or(WriteError::TooLarge { len })?;
-        let mut image = vec![0; HEADER_LEN];
+        let mut image = out.image;
         let mut put = |at: usize, bytes: &[u8]| image[at..at + bytes.len()].copy_from_slice(bytes);
         put(header::MAGIC, &magic);
         put(header::TOTAL_LEN, &total_len.to_le_bytes());
@@ -279,8 +299,7 @@ impl Contents {
             .iter()
             .fold(0_u32, |bits, label| bits | 1 << label.prefix);
         put(header::PORT_PREFIXES, &prefixes.to_le_bytes());
-        image.extend(out.descriptors);
-        image.extend(out.body);
+        put(HEADER_LEN, &out.descriptors);
         Ok(image)
     }
 
@@ -358,10 +377,9 @@ fn named(one: &Named) -> (InstanceEntry, &str) {
 /// The sections of an image, as far as they are written.
 struct Sections {
     seed: u32,
-    /// Where the first one starts in the image.
-    start: usize,
     descriptors: Vec<u8>,
-    body: Vec<u8>,
+    /// Begins with room for the header and the descriptors.
+    image: Vec<u8>,
 }
 
 impl Sections {
@@ -381,13 +399,13 @@ impl Sections {
         }
         let entries: Vec<InstanceEntry> = instances.into_iter().map(|(entry, _)| entry).collect();
         self.add(&entries);
-        let start = self.start + self.body.len();
+        let start = self.image.len();
         for field in [NAMES, start as u32, names.len() as u32, 0] {
             self.descriptors.extend(field.to_le_bytes());
         }
-        self.body.extend(names);
-        let padded = self.body.len().next_multiple_of(8);
-        self.body.resize(padded, 0);
+        self.image.extend(names);
+        let padded = self.image.len().next_multiple_of(8);
+        self.image.resize(padded, 0);
     }
 
     fn add<E: Write>(&mut self, entries: &[E]) {
@@ -396,17 +414,20 @@ impl Sections {
         // Lengths that do not fit in 32 bits are refused once the whole is known.
         for field in [
             kind as u32,
-            (self.start + self.body.len()) as u32,
+            self.image.len() as u32,
             entries.len() as u32,
             bits,
         ] {
             self.descriptors.extend(field.to_le_bytes());
         }
-        let mut written = Vec::with_capacity(entries.len() * E::LEN);
-        for entry in entries {
-            entry.write(&mut written);
-        }
-        // The body starts at a multiple of 8, so its own length pads it.
-        table::write::<E>(&written, self.seed, bits, &mut self.body);
+        let put = |entry: &E, place: &mut [u8]| entry.write(&mut Place(place));
+        table::write_with(
+            entries.iter(),
+            |entry| *entry,
+            put,
+            self.seed,
+            bits,
+            &mut self.image,
+        );
     }
 }
