@@ -7,37 +7,57 @@ use crate::members::Zones;
 use crate::model::{Dsp, Permissions, Rule, RuleBody};
 use dsi_engine::image::MAX_LEN;
 use dsi_engine::{NetworkPermission, ProcessPermission, SocketPermission, SystemPermission};
-use std::borrow::Borrow;
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 
 const OTHER: &str = "the other rule";
 
-/// The faults of a policy as a whole. Contradictions are looked for among `suspects`.
-pub(crate) fn policy<'d>(
+/// The faults of a policy as a whole.
+pub(crate) fn policy(dsp: &Dsp, faults: &mut Found) {
+    // What is too large to be expanded is looked at no further, as that would expand it.
+    match too_large(
+        dsp.rules
+            .iter()
+            .map(|rule| (rule, std::slice::from_ref(&rule.body))),
+    ) {
+        Some(fault) => faults.push(fault),
+        None => expanded(dsp, dsp.rules.iter(), faults),
+    }
+}
+
+/// The same of one whose rules are not too large as they are said. Contradictions are looked for among `suspects`.
+pub(crate) fn expanded<'d>(
     dsp: &'d Dsp,
     suspects: impl Iterator<Item = &'d Rule>,
     faults: &mut Found,
 ) {
-    // What is too large to be expanded is looked at no further, as that would expand it.
-    if let Some(fault) = too_large(dsp.rules.iter().map(|rule| (rule, &rule.body))) {
-        return faults.push(fault);
-    }
     // Without parts, rules come to what they say.
     if !dsp.parts.is_empty() {
         faults.extend(delegation::faults(dsp));
-        let effects = delegation::effects(dsp).filter_map(|(id, body)| {
-            let rule = dsp.rules.get(usize::try_from(id.checked_sub(1)?).ok()?)?;
-            Some((rule, body))
-        });
-        if let Some(fault) = too_large(effects) {
+        if let Some(fault) = too_large(delegation::effects(dsp)) {
             return faults.push(fault);
         }
     }
     contradictions(&suspects.collect::<Vec<_>>(), faults);
 }
 
+/// Bytes of the entries of rules.
+#[derive(Default)]
+pub(crate) struct Size(u128);
+
+impl Size {
+    /// Adds a rule's, and says whether an image has room for all so far.
+    #[inline]
+    pub(crate) fn admits(&mut self, body: &RuleBody) -> bool {
+        let (parts, times, len) = body.product();
+        let combinations: u128 = parts.into_iter().map(u128::from).product();
+        self.0 += combinations * u128::from(times * len as u64);
+        self.0 <= MAX_LEN as u128
+    }
+}
+
 /// Two words that are the same of any two rules that contradict each other, and of few others.
+#[inline]
 pub(crate) fn topic(body: &RuleBody) -> (u64, u64) {
     let first = |zones: &Zones| zones.first().map_or(0, |zone| u64::from(zone.0));
     match body {
@@ -59,18 +79,15 @@ pub(crate) fn topic(body: &RuleBody) -> (u64, u64) {
 
 /// The rule with which the image would grow too large. Where rules name groups a few lines can say more than any memory
 /// holds, so this is asked before anything is expanded.
-fn too_large<'r, B: Borrow<RuleBody>>(rules: impl Iterator<Item = (&'r Rule, B)>) -> Option<Fault> {
-    let mut bytes = 0_u128;
-    for (rule, body) in rules {
-        let (parts, times, len) = body.borrow().product();
-        let combinations = parts.iter().map(|part| u128::from(*part)).product::<u128>();
-        bytes += combinations * u128::from(times) * len as u128;
-        if bytes > MAX_LEN as u128 {
-            let parts = parts.into_iter().filter(|part| *part > 1).collect();
+fn too_large<'r>(rules: impl Iterator<Item = (&'r Rule, impl AsRef<[RuleBody]>)>) -> Option<Fault> {
+    let mut size = Size::default();
+    for (rule, bodies) in rules {
+        if let Some(body) = bodies.as_ref().iter().find(|body| !size.admits(body)) {
+            let (parts, ..) = body.product();
             let kind = FaultKind::TooManyEntries {
-                parts,
-                combinations,
-                bytes,
+                parts: parts.into_iter().filter(|part| *part > 1).collect(),
+                combinations: parts.into_iter().map(u128::from).product(),
+                bytes: size.0,
             };
             return Some(Fault::new(kind, rule.span.clone()));
         }

@@ -6,13 +6,15 @@ use crate::delegation;
 use crate::image::{Contents, Named, WriteError};
 use crate::members::{Nodes, Zones};
 use crate::model::{Dsp, Ends, Permissions, Place, RuleBody, Whose};
+use crate::sieve;
 use dsi_engine::condition::{CONDITIONAL, ConditionEntry};
 use dsi_engine::image::{
-    AccessEntry, HostingEntry, NetworkEntry, SocketLabelEntry, SystemEntry, TransitionEntry,
+    AccessEntry, Entry, HostingEntry, NetworkEntry, SocketLabelEntry, SystemEntry, TransitionEntry,
 };
 use dsi_engine::outside::{Address, IPV4_PREFIX, OutsideEntry};
 use dsi_engine::policy::Tuple;
 use dsi_engine::{Mode, ScId, SnId, SystemPermission};
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -54,19 +56,17 @@ fn contents(dsp: &Dsp, input: &CompileInput) -> Contents {
     let mut outsides = Merged::default();
     let mut processes = Merged::default();
     let mut systems = Merged::default();
-    let mut transitions: BTreeMap<(ScId, ScId), (ScId, u32)> = BTreeMap::new();
+    let mut transitions = Vec::new();
     let mut instances: BTreeMap<(ScId, ScId, Whose), (ScId, u32)> = BTreeMap::new();
-    let mut hostings: BTreeMap<(SnId, ScId), u32> = BTreeMap::new();
-    let clock_is_granted = dsp.rules.iter().any(|rule| {
+    let mut hostings = Vec::new();
+    let clock_is_granted = LazyCell::new(|| {
+        dsp.rules.iter().any(|rule| {
         matches!(&rule.body, RuleBody::SystemPermission { permissions, .. } if permissions.grant & CLOCK != 0)
+    })
     });
-    for (rule, body) in delegation::effects(dsp) {
-        let number = match dsp.condition(rule).is_none() {
-            true => rule,
-            false => rule | CONDITIONAL,
-        };
-        let rule = &number;
-        match &*body {
+    let mut conditions = Vec::new();
+    let mut add = |rule: u32, body: &RuleBody| {
+        match body {
             RuleBody::SocketLabel {
                 protocol,
                 first,
@@ -76,7 +76,7 @@ fn contents(dsp: &Dsp, input: &CompileInput) -> Contents {
                 for (prefix, port) in prefixes(*first, *last) {
                     labels
                         .entry((*protocol, prefix, port))
-                        .or_insert((*new, *rule));
+                        .or_insert((*new, rule));
                 }
             }
             RuleBody::SocketPermission {
@@ -85,18 +85,16 @@ fn contents(dsp: &Dsp, input: &CompileInput) -> Contents {
                 target,
                 permissions,
             } => {
-                for key in accesses(source, source_nodes, target) {
-                    sockets.add(key, *permissions, *rule);
-                }
+                accesses(source, source_nodes, target, |key| {
+                    sockets.add(key, *permissions, rule)
+                });
             }
             RuleBody::NetworkPermission {
                 ends,
                 place: None,
                 permissions,
             } => {
-                for tuple in tuples(ends) {
-                    networks.add(tuple, *permissions, *rule);
-                }
+                tuples(ends, |tuple| networks.add(tuple, *permissions, rule));
             }
             RuleBody::NetworkPermission {
                 ends,
@@ -104,11 +102,11 @@ fn contents(dsp: &Dsp, input: &CompileInput) -> Contents {
                 permissions,
             } => {
                 let ports = place.ports.unwrap_or((0, u16::MAX));
-                for tuple in tuples(ends) {
+                tuples(ends, |tuple| {
                     for network in networks_of(place) {
-                        outsides.add((tuple, network, ports), *permissions, *rule);
+                        outsides.add((tuple, network, ports), *permissions, rule);
                     }
-                }
+                });
             }
             RuleBody::ProcessPermission {
                 source,
@@ -116,9 +114,9 @@ fn contents(dsp: &Dsp, input: &CompileInput) -> Contents {
                 target,
                 permissions,
             } => {
-                for key in accesses(source, source_nodes, target) {
-                    processes.add(key, *permissions, *rule);
-                }
+                accesses(source, source_nodes, target, |key| {
+                    processes.add(key, *permissions, rule)
+                });
             }
             RuleBody::SystemPermission {
                 source,
@@ -128,12 +126,12 @@ fn contents(dsp: &Dsp, input: &CompileInput) -> Contents {
                 let mut permissions = *permissions;
                 // Who denies everything denies `sys_admin`, which decides where none says who may set the clock. Modules that
                 // are older than that permission take the image then.
-                if permissions.deny == SystemPermission::MASK && !clock_is_granted {
+                if permissions.deny == SystemPermission::MASK && !*clock_is_granted {
                     permissions.deny &= !CLOCK;
                 }
                 for source in source.iter() {
                     for node in source_nodes.iter() {
-                        systems.add((source, node), permissions, *rule);
+                        systems.add((source, node), permissions, rule);
                     }
                 }
             }
@@ -146,23 +144,40 @@ fn contents(dsp: &Dsp, input: &CompileInput) -> Contents {
                 for parent in parent.iter() {
                     for binary in binary.iter() {
                         if whose.is_any() {
-                            transitions.entry((parent, binary)).or_insert((*new, *rule));
+                            transitions.push(TransitionEntry {
+                                parent,
+                                binary,
+                                new: *new,
+                                rule,
+                            });
                         } else {
                             let key = (parent, binary, whose.clone());
-                            instances.entry(key).or_insert((*new, *rule));
+                            instances.entry(key).or_insert((*new, rule));
                         }
                     }
                 }
             }
             RuleBody::Hosting { nodes, zones } => {
                 for scid in zones.iter() {
-                    hostings.entry((SnId::NONE, scid)).or_insert(*rule);
-                    for node in nodes.iter() {
-                        hostings.entry((node, scid)).or_insert(*rule);
+                    for node in std::iter::once(SnId::NONE).chain(nodes.iter()) {
+                        hostings.push(HostingEntry {
+                            scid,
+                            node,
+                            reserved: 0,
+                            rule,
+                        });
                     }
                 }
             }
         }
+    };
+    for (rule, bodies) in delegation::effects(dsp) {
+        let mut number = rule.id;
+        if !rule.condition.is_none() {
+            number |= CONDITIONAL;
+            conditions.push(ConditionEntry::of(rule.id, &rule.condition));
+        }
+        bodies.iter().for_each(|body| add(number, body));
     }
     Contents {
         version: input.version,
@@ -189,7 +204,7 @@ fn contents(dsp: &Dsp, input: &CompileInput) -> Contents {
             .collect(),
         sockets: sockets.access(),
         networks: networks
-            .entries
+            .entries(NetworkEntry::words)
             .into_iter()
             .map(|(tuple, p, rule)| {
                 let Tuple {
@@ -210,7 +225,13 @@ fn contents(dsp: &Dsp, input: &CompileInput) -> Contents {
             })
             .collect(),
         outsides: outsides
-            .entries
+            .entries(|(tuple, (address, _), (port, _))| {
+                let (a, b) = NetworkEntry::words(tuple);
+                (
+                    a ^ address.0,
+                    b ^ address.1.rotate_left(16) ^ u64::from(*port),
+                )
+            })
             .into_iter()
             .map(
                 |((tuple, (address, prefix), (first, last)), p, rule)| OutsideEntry {
@@ -232,27 +253,11 @@ fn contents(dsp: &Dsp, input: &CompileInput) -> Contents {
                 },
             )
             .collect(),
-        transitions: transitions
-            .into_iter()
-            .map(|((parent, binary), (new, rule))| TransitionEntry {
-                parent,
-                binary,
-                new,
-                rule,
-            })
-            .collect(),
-        hostings: hostings
-            .into_iter()
-            .map(|((node, scid), rule)| HostingEntry {
-                scid,
-                node,
-                reserved: 0,
-                rule,
-            })
-            .collect(),
+        transitions: firsts(transitions),
+        hostings: firsts(hostings),
         processes: processes.access(),
         systems: systems
-            .entries
+            .entries(|(subject, node)| SystemEntry::words(*subject, *node))
             .into_iter()
             .map(|((subject, node), p, rule)| SystemEntry {
                 subject,
@@ -263,12 +268,7 @@ fn contents(dsp: &Dsp, input: &CompileInput) -> Contents {
                 rule,
             })
             .collect(),
-        conditions: dsp
-            .rules
-            .iter()
-            .filter(|rule| !rule.condition.is_none())
-            .map(|rule| ConditionEntry::of(rule.id, &rule.condition))
-            .collect(),
+        conditions,
         instances: instances
             .into_iter()
             .map(|((parent, binary, whose), (new, rule))| Named {
@@ -284,90 +284,111 @@ fn contents(dsp: &Dsp, input: &CompileInput) -> Contents {
 }
 
 /// Each process zone, on each node, with each target.
+#[inline]
 fn accesses(
     source: &Zones,
     nodes: &Nodes,
     target: &Zones,
-) -> impl Iterator<Item = (ScId, SnId, ScId)> {
-    source.iter().flat_map(move |source| {
-        nodes
-            .iter()
-            .flat_map(move |node| target.iter().map(move |target| (source, node, target)))
-    })
+    mut each: impl FnMut((ScId, SnId, ScId)),
+) {
+    source.each(|source| nodes.each(|node| target.each(|target| each((source, node, target)))));
 }
 
 /// Each source, on each of its nodes, with each target on each of its.
-fn tuples(ends: &Ends) -> impl Iterator<Item = Tuple> {
-    accesses(&ends.source, &ends.source_nodes, &ends.target).flat_map(
+#[inline]
+fn tuples(ends: &Ends, mut each: impl FnMut(Tuple)) {
+    accesses(
+        &ends.source,
+        &ends.source_nodes,
+        &ends.target,
         |(source, source_node, target)| {
-            ends.target_nodes.iter().map(move |target_node| Tuple {
-                source,
-                source_node,
-                target,
-                target_node,
-            })
+            ends.target_nodes.each(|target_node| {
+                each(Tuple {
+                    source,
+                    source_node,
+                    target,
+                    target_node,
+                })
+            });
         },
-    )
+    );
 }
 
 /// Permissions of tuples, each said by the first rule that says it: what later rules repeat takes no room and no
 /// time of a look-up. What a rule with conditions says, the others have to say all the same.
-struct Merged<K> {
-    said: BTreeMap<K, Permissions>,
-    said_conditionally: BTreeMap<(K, u32), Permissions>,
-    entries: Vec<(K, Permissions, u32)>,
-}
+struct Merged<K>(Vec<(K, Permissions, u32)>);
 
 impl<K> Default for Merged<K> {
     fn default() -> Self {
-        Self {
-            said: BTreeMap::new(),
-            said_conditionally: BTreeMap::new(),
-            entries: Vec::new(),
-        }
+        Self(Vec::new())
     }
 }
 
 impl<K: Ord + Copy> Merged<K> {
-    /// `rule` has the bit of conditions if it has any.
+    /// `rule` has the bit of conditions if it has any. All of a rule comes before anything of the next.
     fn add(&mut self, key: K, permissions: Permissions, rule: u32) {
+        self.0.push((key, permissions, rule));
+    }
+
+    /// What is new of all that was added, in that order. `words` should tell most keys apart.
+    fn entries(self, words: impl Fn(&K) -> (u64, u64)) -> Vec<(K, Permissions, u32)> {
         const NOTHING: Permissions = Permissions { grant: 0, deny: 0 };
-        let new = |said: &Permissions, permissions: Permissions| Permissions {
-            grant: permissions.grant & !said.grant,
-            deny: permissions.deny & !said.deny,
-        };
-        let (said, permissions) = if rule & CONDITIONAL == 0 {
-            (self.said.entry(key).or_insert(NOTHING), permissions)
-        } else {
-            let always = self.said.get(&key).unwrap_or(&NOTHING);
-            let own = self.said_conditionally.entry((key, rule));
-            (own.or_insert(NOTHING), new(always, permissions))
-        };
-        let new = new(said, permissions);
-        said.grant |= new.grant;
-        said.deny |= new.deny;
-        if new.grant | new.deny != 0 {
-            self.entries.push((key, new, rule));
+        let mut entries = self.0;
+        let alike = sieve::alike(&entries, |(key, ..)| *key, words);
+        for same in alike.chunk_by(|(key, _), (other, _)| key == other) {
+            // What is said without conditions, and what that and the latest rule with conditions say.
+            let mut always = NOTHING;
+            let mut conditionally = (0, NOTHING);
+            for (_, n) in same {
+                let (_, permissions, rule) = &mut entries[*n as usize];
+                let said = if *rule & CONDITIONAL == 0 {
+                    &mut always
+                } else {
+                    if conditionally.0 != *rule {
+                        conditionally = (*rule, always);
+                    }
+                    &mut conditionally.1
+                };
+                permissions.grant &= !said.grant;
+                permissions.deny &= !said.deny;
+                said.grant |= permissions.grant;
+                said.deny |= permissions.deny;
+            }
         }
+        entries.retain(|(_, permissions, _)| *permissions != NOTHING);
+        entries
     }
 }
 
 impl Merged<(ScId, SnId, ScId)> {
     /// The entries of socket or of process permissions.
     fn access<const PROCESS: bool>(self) -> Vec<AccessEntry<PROCESS>> {
-        self.entries
-            .into_iter()
-            .map(|((subject, node, target), p, rule)| AccessEntry {
-                subject,
-                target,
-                node,
-                allow: p.grant,
-                deny: p.deny,
-                reserved: 0,
-                rule,
-            })
-            .collect()
+        self.entries(|(subject, node, target)| {
+            AccessEntry::<PROCESS>::words(*subject, *node, *target)
+        })
+        .into_iter()
+        .map(|((subject, node, target), p, rule)| AccessEntry {
+            subject,
+            target,
+            node,
+            allow: p.grant,
+            deny: p.deny,
+            reserved: 0,
+            rule,
+        })
+        .collect()
     }
+}
+
+/// Of the entries of each key the first one.
+fn firsts<E: Entry>(mut entries: Vec<E>) -> Vec<E> {
+    let mut repeated = vec![false; entries.len()];
+    for pair in sieve::alike(&entries, E::key, |key| *key).windows(2) {
+        repeated[pair[1].1 as usize] = pair[0].0 == pair[1].0;
+    }
+    let mut repeated = repeated.into_iter();
+    entries.retain(|_| repeated.next() == Some(false));
+    entries
 }
 
 /// Networks as the image keeps them; of no network, the two that are all addresses of a family.

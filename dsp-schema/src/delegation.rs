@@ -111,26 +111,24 @@ fn between(
     })
 }
 
-/// What a rule comes to, between whom it holds.
-type Effect<'d> = (u32, Cow<'d, RuleBody>);
-
 /// What the rules of a document come to: those of the main document what they say, those of parts what they say of
 /// their own, and of zones of other parts what the other part says too. Made one rule after the other as they are asked
 /// for, so that whoever counts them can stop.
-pub(crate) fn effects(dsp: &Dsp) -> impl Iterator<Item = Effect<'_>> {
+pub(crate) fn effects(dsp: &Dsp) -> impl Iterator<Item = (&Rule, Cow<'_, [RuleBody]>)> {
     let sides = Sides::of(dsp);
-    let effects = move |rule| effects_of(dsp, &sides, rule);
-    dsp.rules.iter().flat_map(effects)
+    dsp.rules.iter().map(move |rule| {
+        let whole = Cow::Borrowed(std::slice::from_ref(&rule.body));
+        let narrowed = dsp.part(rule).and_then(|_| narrowed(dsp, &sides, rule));
+        (rule, narrowed.map_or(whole, Cow::Owned))
+    })
 }
 
-fn effects_of<'d>(dsp: &'d Dsp, sides: &Sides, rule: &'d Rule) -> Vec<Effect<'d>> {
-    let whole = || vec![(rule.id, Cow::Borrowed(&rule.body))];
-    let Some(said) = Said::of(&rule.body).filter(|_| rule.part != 0) else {
-        return whole();
-    };
+/// What a rule of a part comes to that needs another part's consent; `None` of one that holds as it is said.
+fn narrowed(dsp: &Dsp, sides: &Sides, rule: &Rule) -> Option<Vec<RuleBody>> {
+    let said = Said::of(&rule.body)?;
     let met = sides.met(rule, &said);
     if met.is_empty() {
-        return whole();
+        return None;
     }
     let mut effects = Vec::new();
     // Denies hold without anybody's consent.
@@ -139,7 +137,7 @@ fn effects_of<'d>(dsp: &'d Dsp, sides: &Sides, rule: &'d Rule) -> Vec<Effect<'d>
             grant: 0,
             deny: said.permissions.deny,
         };
-        effects.push((rule.id, Cow::Owned(said.with(said.ends.clone(), denies))));
+        effects.push(said.with(said.ends.clone(), denies));
     }
     let alone = |zones: &Zones| {
         met.iter().fold(zones.clone(), |zones, n| {
@@ -156,13 +154,12 @@ fn effects_of<'d>(dsp: &'d Dsp, sides: &Sides, rule: &'d Rule) -> Vec<Effect<'d>
         ..said.ends.clone()
     };
     if grants.grant != 0 && !ends.source.is_empty() && !ends.target.is_empty() {
-        effects.push((rule.id, Cow::Owned(said.with(ends, grants))));
+        effects.push(said.with(ends, grants));
     }
     for (ends, grant) in sides.agreements(rule, &said) {
-        let body = said.with(ends, Permissions { grant, deny: 0 });
-        effects.push((rule.id, Cow::Owned(body)));
+        effects.push(said.with(ends, Permissions { grant, deny: 0 }));
     }
-    effects
+    Some(effects)
 }
 
 /// What the rules of each part grant to others, to be held against those of the parts that they meet.
@@ -176,7 +173,9 @@ impl Sides {
     pub(crate) fn of(dsp: &Dsp) -> Self {
         let owners = Owners::of(dsp);
         let mut sides: HashMap<(usize, Kind), United> = HashMap::new();
-        for rule in dsp.rules.iter().filter(|rule| rule.part != 0) {
+        // Those of the main document come first.
+        let main = dsp.rules.partition_point(|rule| rule.part == 0);
+        for rule in &dsp.rules[main..] {
             let Some(said) = Said::of(&rule.body).filter(|said| said.permissions.grant != 0) else {
                 continue;
             };

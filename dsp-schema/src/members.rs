@@ -2,15 +2,45 @@
 //! What a rule names: one zone or node, or those of a group. Numbers only; what people call them is the parser's matter.
 
 use dsi_engine::{ScId, SnId};
+use std::ops::Deref;
 use std::sync::Arc;
 
-/// Runs of numbers, rising and apart. Shared, as many rules name one group.
+/// Runs of numbers, rising and apart. The same ones are always kept in the same way.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Runs(Arc<[(u32, u32)]>);
+enum Runs {
+    /// One, or [`Runs::NONE`]. Nearly all are such, and a pass over the rules follows no pointer for them.
+    Few((u32, u32)),
+    /// Two or more. Shared, as many rules name one group.
+    Many(Arc<[(u32, u32)]>),
+}
+
+impl Deref for Runs {
+    type Target = [(u32, u32)];
+
+    #[inline]
+    fn deref(&self) -> &Self::Target {
+        match self {
+            Self::Few((first, last)) if first > last => &[],
+            Self::Few(run) => std::slice::from_ref(run),
+            Self::Many(runs) => runs,
+        }
+    }
+}
 
 impl Runs {
-    fn one(number: u32) -> Self {
-        Self(Arc::new([(number, number)]))
+    const NONE: Self = Self::Few((1, 0));
+
+    const fn one(number: u32) -> Self {
+        Self::Few((number, number))
+    }
+
+    /// Of runs that are rising and apart.
+    fn new(runs: Vec<(u32, u32)>) -> Self {
+        match runs[..] {
+            [] => Self::NONE,
+            [run] => Self::Few(run),
+            _ => Self::Many(runs.into()),
+        }
     }
 
     fn of(mut runs: Vec<(u32, u32)>) -> Self {
@@ -22,32 +52,32 @@ impl Runs {
                 _ => joined.push((first, last)),
             }
         }
-        Self(joined.into())
+        Self::new(joined)
     }
 
     fn contains(&self, number: u32) -> bool {
-        let after = self.0.partition_point(|(first, _)| *first <= number);
-        after.checked_sub(1).is_some_and(|n| number <= self.0[n].1)
+        let after = self.partition_point(|(first, _)| *first <= number);
+        after.checked_sub(1).is_some_and(|n| number <= self[n].1)
     }
 
     /// Whether all of a run is in one of these.
     fn covers_run(&self, (first, last): (u32, u32)) -> bool {
-        let after = self.0.partition_point(|(start, _)| *start <= first);
-        after.checked_sub(1).is_some_and(|n| last <= self.0[n].1)
+        let after = self.partition_point(|(start, _)| *start <= first);
+        after.checked_sub(1).is_some_and(|n| last <= self[n].1)
     }
 
     fn covers(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0) || other.0.iter().all(|run| self.covers_run(*run))
+        std::ptr::eq(&**self, &**other) || other.iter().all(|run| self.covers_run(*run))
     }
 
     /// The runs from the first one on that others can meet.
     fn from(&self, others: &Self) -> std::slice::Iter<'_, (u32, u32)> {
-        let first = others.0.first().map_or(0, |(first, _)| *first);
-        self.0[self.0.partition_point(|(_, last)| *last < first)..].iter()
+        let first = others.first().map_or(0, |(first, _)| *first);
+        self[self.partition_point(|(_, last)| *last < first)..].iter()
     }
 
     fn intersection(&self, other: &Self) -> Self {
-        let (mut a, mut b) = (self.0.iter().peekable(), other.from(self).peekable());
+        let (mut a, mut b) = (self.iter().peekable(), other.from(self).peekable());
         let mut found = Vec::new();
         while let (Some((from, to)), Some((start, end))) = (a.peek(), b.peek()) {
             let (first, last) = (*from.max(start), *to.min(end));
@@ -60,13 +90,13 @@ impl Runs {
                 b.next();
             }
         }
-        Self(found.into())
+        Self::new(found)
     }
 
     fn minus(&self, other: &Self) -> Self {
         let mut left = Vec::new();
         let mut holes = other.from(self).peekable();
-        for (first, last) in self.0.iter() {
+        for (first, last) in self.iter() {
             let mut next = Some(*first);
             while holes.next_if(|(_, end)| end < first).is_some() {}
             let mut ahead = holes.clone();
@@ -84,18 +114,29 @@ impl Runs {
                 left.push((from, *last));
             }
         }
-        Self(left.into())
+        Self::new(left)
     }
 
     fn count(&self) -> u64 {
-        self.0
-            .iter()
-            .map(|(first, last)| u64::from(last - first) + 1)
-            .sum()
+        let len = |(first, last): &(u32, u32)| u64::from(*last) + 1 - u64::from(*first);
+        match self {
+            Self::Few(run) => len(run),
+            Self::Many(runs) => runs.iter().map(len).sum(),
+        }
     }
 
-    fn iter(&self) -> impl Iterator<Item = u32> {
-        self.0.iter().flat_map(|(first, last)| *first..=*last)
+    fn numbers(&self) -> impl Iterator<Item = u32> {
+        self.iter().flat_map(|(first, last)| *first..=*last)
+    }
+
+    #[inline]
+    fn each(&self, mut each: impl FnMut(u32)) {
+        for (first, last) in self.iter() {
+            for number in u64::from(*first)..u64::from(*last) + 1 {
+                // It is at most `last`.
+                each(number as u32);
+            }
+        }
     }
 }
 
@@ -116,7 +157,7 @@ impl Zones {
 
     /// First and last ScID of each run of them, rising.
     pub(crate) fn runs(&self) -> &[(u32, u32)] {
-        &self.0.0
+        &self.0
     }
 
     /// Whether this one is among them.
@@ -180,7 +221,13 @@ impl Zones {
 
     /// Each of them, rising.
     pub fn iter(&self) -> impl Iterator<Item = ScId> {
-        self.0.iter().map(ScId)
+        self.0.numbers().map(ScId)
+    }
+
+    /// As [`Self::iter`], where it counts that nested loops begin quickly.
+    #[inline]
+    pub(crate) fn each(&self, mut each: impl FnMut(ScId)) {
+        self.0.each(|number| each(ScId(number)));
     }
 }
 
@@ -191,7 +238,7 @@ pub struct Nodes(Runs);
 impl Nodes {
     /// Any node: the rule names none.
     pub fn any() -> Self {
-        Self(Runs::of(Vec::new()))
+        Self(Runs::NONE)
     }
 
     /// One node, or any if it is none.
@@ -210,7 +257,7 @@ impl Nodes {
 
     /// First and last SnID of each run of them, rising.
     pub(crate) fn runs(&self) -> &[(u32, u32)] {
-        &self.0.0
+        &self.0
     }
 
     /// Whether they are not restricted.
@@ -235,7 +282,7 @@ impl Nodes {
             (_, true) => Some(self.clone()),
             _ => {
                 let both = self.0.intersection(&others.0);
-                (!both.0.is_empty()).then_some(Self(both))
+                (!both.is_empty()).then_some(Self(both))
             }
         }
     }
@@ -256,7 +303,18 @@ impl Nodes {
     /// Each of them, rising; none if it is any.
     pub fn iter(&self) -> impl Iterator<Item = SnId> {
         let any = self.is_any().then_some(SnId::NONE);
-        any.into_iter().chain(self.0.iter().filter_map(SnId::node))
+        any.into_iter()
+            .chain(self.0.numbers().filter_map(SnId::node))
+    }
+
+    /// As [`Self::iter`], where it counts that nested loops begin quickly.
+    #[inline]
+    pub(crate) fn each(&self, mut each: impl FnMut(SnId)) {
+        if self.is_any() {
+            return each(SnId::NONE);
+        }
+        self.0
+            .each(|number| SnId::node(number).into_iter().for_each(&mut each));
     }
 }
 

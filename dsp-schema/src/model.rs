@@ -320,6 +320,7 @@ impl RuleBody {
 
     /// What it is about, as a product: the number of zones and nodes of each of its parts, and of what each
     /// combination takes in an image, and the bytes of one entry.
+    #[inline]
     pub(crate) fn product(&self) -> ([u64; 4], u64, usize) {
         match self {
             // No group is in it, and there are not more ports than fit.

@@ -39,3 +39,25 @@ impl Sieve {
         ((hash / 64) & (self.0.len() - 1), 1 << (hash % 64))
     }
 }
+
+/// Key and place of each item whose key another one has, and of a few more, rising. `words` should tell most keys apart.
+pub(crate) fn alike<T, K: Ord>(
+    items: &[T],
+    key: impl Fn(&T) -> K,
+    words: impl Fn(&K) -> (u64, u64),
+) -> Vec<(K, u32)> {
+    let (mut once, mut twice) = (Sieve::new(items.len()), Sieve::new(items.len()));
+    for item in items {
+        let words = words(&key(item));
+        if once.add(words) {
+            twice.add(words);
+        }
+    }
+    // There are no more than an image has bytes.
+    let places = items.iter().map(key).zip(0..);
+    let mut alike: Vec<_> = places
+        .filter(|(key, _)| twice.may_have(words(key)))
+        .collect();
+    alike.sort_unstable();
+    alike
+}

@@ -61,7 +61,7 @@ fn checked(name: &str, bytes: &[u8]) -> Result<(Dsp, Setting), Faults> {
     };
     let mut draft = draft(name, &files)?;
     if let Some(dsp) = draft.dsp {
-        check::policy(&dsp, dsp.rules.iter(), &mut draft.faults);
+        check::policy(&dsp, &mut draft.faults);
         if draft.faults.is_empty() {
             return Ok((dsp, draft.setting));
         }

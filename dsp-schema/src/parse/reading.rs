@@ -147,7 +147,7 @@ impl Reading {
         dsp.rules = self.dsp.rules;
         let suspects = splice(&mut dsp.rules, read, &moves)?;
         let mut faults = Found::default();
-        check::policy(&dsp, suspects.iter().map(|n| &dsp.rules[*n]), &mut faults);
+        check::expanded(&dsp, suspects.iter().map(|n| &dsp.rules[*n]), &mut faults);
         faults.is_empty().then_some(Self {
             dsp,
             setting,
@@ -448,14 +448,17 @@ fn take_uses(old: Declared, new: &mut Declared, read: &[Rule], moves: &[Move]) -
 }
 
 /// Makes the new rules of the former ones, in their place: they are too many to be copied. Gives the places, rising, of those that
-/// may contradict another; two that stay do not, as they did not. `None` if an `id` is there twice.
+/// may contradict another; two that stay do not, as they did not. `None` if an `id` is there twice, or the rules are too
+/// large. All in one pass: fetching them from memory is most of the time.
 fn splice(rules: &mut Vec<Rule>, read: Vec<Rule>, moves: &[Move]) -> Option<Vec<usize>> {
     let len = read.len() + moves.iter().map(|(rules, _)| rules.len()).sum::<usize>();
     rules.resize(len.max(rules.len()), VACANT);
     let mut topics = Sieve::new(read.len());
     let mut ids = BTreeSet::new();
     let mut suspects = Vec::new();
+    let mut size = check::Size::default();
     for rule in &read {
+        size.admits(&rule.body).then_some(())?;
         topics.add(check::topic(&rule.body));
         ids.extend(rule.xml_id.as_deref().map(|id| (rule.part, id)));
         suspects.push(Spot::of(rule).index);
@@ -468,6 +471,7 @@ fn splice(rules: &mut Vec<Rule>, read: Vec<Rule>, moves: &[Move]) -> Option<Vec<
         {
             return None;
         }
+        size.admits(&rule.body).then_some(())?;
         if topics.may_have(check::topic(&rule.body)) {
             suspects.push(spot.index);
         }
