@@ -149,31 +149,28 @@ impl Compiled {
 
     /// A document with the image that was made from it, as a server keeps the two.
     pub fn with_image(dsp: Dsp, bytes: Vec<u8>) -> Result<Self, ForesightError> {
-        Self::about(dsp, bytes, |_| true)
-    }
-
-    /// What the image says of some zones among themselves, and nothing of others.
-    fn about(
-        dsp: Dsp,
-        bytes: Vec<u8>,
-        zones: impl Fn(ScId) -> bool,
-    ) -> Result<Self, ForesightError> {
         let image = Image::validate(&bytes).map_err(ForesightError::Image)?;
-        let meta = image.meta();
-        if *meta.source_sha256() != dsp.source_sha256 {
+        if *image.meta().source_sha256() != dsp.source_sha256 {
             return Err(ForesightError::OtherDocument);
         }
-        let (claims, hostings) = (survey::claims(&image, zones), survey::hostings(&image));
-        let transitions = Transitions::of(&image);
-        Ok(Self {
+        Ok(Self::about(dsp, &image, |_| true).holding(bytes))
+    }
+
+    /// What an image says of some zones among themselves, and nothing of others. It lacks the image's bytes yet.
+    fn about(dsp: Dsp, image: &Image<'_>, zones: impl Fn(ScId) -> bool) -> Self {
+        Self {
             names: Names::of(&dsp),
             dsp,
-            image: bytes,
-            meta,
-            claims,
-            hostings,
-            transitions,
-        })
+            image: Vec::new(),
+            meta: image.meta(),
+            claims: survey::claims(image, zones),
+            hostings: survey::hostings(image),
+            transitions: Transitions::of(image),
+        }
+    }
+
+    fn holding(self, image: Vec<u8>) -> Self {
+        Self { image, ..self }
     }
 
     /// An image whose document was not read, which takes a hundred times as long, for [`cut_off`] and these ports alone: it
@@ -183,7 +180,7 @@ impl Compiled {
         let meta = image.meta();
         let zones: Vec<ScId> = access::zones(&image.policy(), ports).collect();
         let unread = Dsp::unread(*meta.source_sha256());
-        Self::about(unread, bytes, |zone| zones.contains(&zone))
+        Ok(Self::about(unread, &image, |zone| zones.contains(&zone)).holding(bytes))
     }
 
     /// The document.
