@@ -25,6 +25,14 @@ pub fn tag(told: &[u8]) -> Tag {
     told.try_into().unwrap_or_default()
 }
 
+/// What one manager is told of the nodes.
+pub struct Told {
+    /// All but the keys.
+    pub peers: v1::Peers,
+    /// Its keys, encoded.
+    pub keys: Vec<Bytes>,
+}
+
 /// The newest node map, and what has changed in the last ones.
 #[derive(Default)]
 pub struct Changes(Mutex<Known>);
@@ -45,7 +53,7 @@ struct Known {
 impl Changes {
     /// What a node has to be told that has what this tag names; everything, if it is not known any more what that was. None if
     /// it is no member.
-    pub fn since(&self, state: &State, snid: SnId, base: &Tag) -> Option<v1::Peers> {
+    pub fn since(&self, state: &State, snid: SnId, base: &Tag) -> Option<Told> {
         let mut known = self.0.lock();
         known.look_at(state);
         let tag = known.tag.to_vec();
@@ -62,10 +70,9 @@ impl Changes {
             let nodes = nodes.clone();
             drop(known);
             let all: Vec<_> = state.admitted().collect();
-            return Some(v1::Peers {
-                nodes,
+            return Some(Told {
+                peers: v1::Peers { nodes, ..own },
                 keys: keys::keys_of(state, snid, &all)?,
-                ..own
             });
         };
         drop(known);
@@ -74,13 +81,14 @@ impl Changes {
         for node in &nodes {
             gone.remove(&node.snid);
         }
-        Some(v1::Peers {
+        let peers = v1::Peers {
             base: base.to_vec(),
             nodes: encode(state, nodes.iter().copied()),
             gone: gone.into_iter().collect(),
-            keys: keys::keys_of(state, snid, &nodes)?,
             ..own
-        })
+        };
+        let keys = keys::keys_of(state, snid, &nodes)?;
+        Some(Told { peers, keys })
     }
 }
 
@@ -222,7 +230,7 @@ mod tests {
     impl Manager {
         /// Takes in what it is told now; of how many nodes.
         fn look(&mut self, changes: &Changes, state: &State) -> usize {
-            let told = changes.since(state, 1, &tag(&self.tag)).unwrap();
+            let Told { peers: told, keys } = changes.since(state, 1, &tag(&self.tag)).unwrap();
             let nodes = told.map().unwrap().nodes;
             let number = nodes.len() + told.gone.len();
             if told.base.is_empty() {
@@ -234,7 +242,7 @@ mod tests {
             self.nodes.retain(|node| stays(node.snid));
             self.nodes.extend(nodes);
             self.nodes.sort_by_key(|node| node.snid);
-            let former = std::mem::replace(&mut self.keys, told.keys);
+            let former = std::mem::replace(&mut self.keys, keys::read(&keys));
             for (keys, former) in self.keys.iter_mut().zip(former) {
                 let others = former.send.into_iter().filter(|key| stays(key.snid));
                 keys.send.extend(others);

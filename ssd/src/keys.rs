@@ -7,10 +7,18 @@ use std::hash::Hasher as _;
 use dsi_engine::SnId as EngineSnId;
 use dsi_engine::label::{Prf, pair_key};
 use dsi_proto::v1;
+use prost::Message as _;
+use prost::bytes::Bytes;
 use siphasher::sip::SipHasher24;
-use zeroize::Zeroizing;
+use zeroize::{Zeroize as _, Zeroizing};
 
 use crate::state::{Node, NodeSecret, SnId, State};
+
+/// The number of the field `Keys.send`.
+const SEND: u32 = 3;
+
+/// Most bytes of one of its entries: two for it and for each of its two fields, 16 of key, and two more of SnID.
+const PAIR_KEY: usize = 24;
 
 /// SipHash-2-4 over little-endian words, as the kernel's `siphash_1u64` and `siphash_3u64` compute it.
 #[derive(Clone, Copy, Debug)]
@@ -62,31 +70,51 @@ pub fn draw() -> Result<NodeSecret, getrandom::Error> {
 ///
 /// It sends to another node with the keys in use once that node is known to verify them, and with the former ones
 /// until then: so a change of keys loses no packet, whoever is away meanwhile.
-pub fn keys_of(state: &State, snid: SnId, others: &[&Node]) -> Option<Vec<v1::Keys>> {
+///
+/// Each is an encoded [`v1::Keys`], which is wiped when it has been sent. It is written key by key: 10,000 managers that come
+/// at once get 10^8 keys, and memory for each of these would take longer than deriving it.
+pub fn keys_of(state: &State, snid: SnId, others: &[&Node]) -> Option<Vec<Bytes>> {
     let own = state.nodes().get(&snid)?;
     let sender = EngineSnId::node(snid)?;
     let active = state.key_epochs().active;
     let of_epoch = |(&epoch, secret): (&u32, &NodeSecret)| {
-        let receivers = others.iter().filter(|receiver| {
-            // The kernel derives the key to itself from its own secret.
-            receiver.snid != snid && (epoch < active || epoch == active && receiver.takes(epoch))
-        });
-        let send = receivers.filter_map(|receiver| {
-            let secret = receiver.secrets.get(&epoch)?;
-            let key = pair_key::<SipHash>(secret.as_bytes(), sender).to_vec();
-            Some(v1::PairKey {
-                snid: receiver.snid,
-                key,
-            })
-        });
-        v1::Keys {
+        let mut head = v1::Keys {
             epoch,
             receive_secret: secret.as_bytes().to_vec(),
-            send: send.collect(),
+            send: Vec::new(),
             active: epoch == active,
+        };
+        // Never more, so that growing leaves no copy.
+        let room = head.encoded_len() + others.len() * PAIR_KEY;
+        let mut keys = Zeroizing::new(Vec::with_capacity(room));
+        head.encode_raw(&mut *keys);
+        let mut pair = v1::PairKey {
+            snid: 0,
+            key: vec![0; 16],
+        };
+        for receiver in others {
+            // The kernel derives the key to itself from its own secret.
+            if receiver.snid != snid
+                && (epoch < active || epoch == active && receiver.takes(epoch))
+                && let Some(secret) = receiver.secrets.get(&epoch)
+            {
+                pair.snid = receiver.snid;
+                let key = pair_key::<SipHash>(secret.as_bytes(), sender);
+                pair.key.copy_from_slice(&key);
+                prost::encoding::message::encode(SEND, &pair, &mut *keys);
+            }
         }
+        head.receive_secret.zeroize();
+        pair.key.zeroize();
+        Bytes::from_owner(keys)
     };
-    let mut keys: Vec<_> = own.secrets.iter().map(of_epoch).collect();
-    keys.sort_by_key(|keys| !keys.active);
-    Some(keys)
+    let (first, others): (Vec<_>, Vec<_>) = own.secrets.iter().partition(|it| *it.0 == active);
+    Some(first.into_iter().chain(others).map(of_epoch).collect())
+}
+
+/// What a manager reads of them.
+#[cfg(test)]
+pub fn read(keys: &[Bytes]) -> Vec<v1::Keys> {
+    let read = |keys: &Bytes| v1::Keys::decode(keys.clone()).unwrap();
+    keys.iter().map(read).collect()
 }

@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 use tonic::Status;
 use tonic::codegen::http;
 
+use crate::changes::Told;
 use crate::delivery::Delivery;
 use crate::store::PolicyFiles;
 
@@ -24,11 +25,13 @@ use crate::store::PolicyFiles;
 mod number {
     /// In `ToManager`.
     pub const POLICY: u32 = 1;
+    pub const KEYS: u32 = 3;
     pub const TRIAL: u32 = 5;
     pub const POLICY_DELTA: u32 = 7;
     pub const PEERS: u32 = 8;
     /// In `Peers`.
     pub const PEERS_NODES: u32 = 3;
+    pub const PEERS_KEYS: u32 = 5;
     /// In `Trial`.
     pub const TRIAL_POLICY: u32 = 1;
     pub const TRIAL_WAY_BACK: u32 = 2;
@@ -53,10 +56,19 @@ impl Encoded {
     }
 
     /// What a manager is told of the nodes; the map is shared.
-    pub fn peers(mut peers: v1::Peers) -> Self {
+    pub fn peers(Told { mut peers, keys }: Told) -> Self {
         let nodes = std::mem::take(&mut peers.nodes);
         let nodes = Self(vec![nodes]).in_field(number::PEERS_NODES);
-        Self::alone(&peers).and(nodes).in_field(number::PEERS)
+        let keys = keys
+            .into_iter()
+            .map(|keys| Self(vec![keys]).in_field(number::PEERS_KEYS));
+        let all = keys.fold(Self::alone(&peers).and(nodes), Self::and);
+        all.in_field(number::PEERS)
+    }
+
+    /// The keys of one epoch, for a manager that is told of nodes and keys apart.
+    pub fn keys(keys: Bytes) -> Self {
+        Self(vec![keys]).in_field(number::KEYS)
     }
 
     /// A policy.
@@ -273,8 +285,19 @@ mod tests {
             self_snid: 4,
             ..v1::Peers::default()
         };
-        let read = Encoded::peers(peers.clone()).read();
-        assert_eq!(read, to_manager::Body::Peers(peers));
+        let keys = [1, 2].map(|epoch| v1::Keys {
+            epoch,
+            ..v1::Keys::default()
+        });
+        let told = Told {
+            peers: peers.clone(),
+            keys: keys.iter().map(|it| it.encode_to_vec().into()).collect(),
+        };
+        let read = Encoded::keys(told.keys[0].clone()).read();
+        assert_eq!(read, to_manager::Body::Keys(keys[0].clone()));
+        let keys = keys.into();
+        let read = Encoded::peers(told).read();
+        assert_eq!(read, to_manager::Body::Peers(v1::Peers { keys, ..peers }));
     }
 
     #[test]

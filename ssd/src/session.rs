@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, watch};
 use tonic::{Code, Status, Streaming};
 
 use crate::audit::Audit;
-use crate::changes::{self, Changes, Tag};
+use crate::changes::{self, Changes, Tag, Told};
 use crate::clock::Clock;
 use crate::delivery::Deliveries;
 use crate::hub::{Hub, Report, Session};
@@ -118,16 +118,19 @@ impl Sent {
     }
 
     /// The messages that tell a manager of the nodes.
-    fn peers_sent(&mut self, version: u64, peers: v1::Peers) -> Vec<Encoded> {
+    fn peers_sent(&mut self, version: u64, told: Told) -> Vec<Encoded> {
         self.node_map_version = Some(version);
         if let Some(tag) = &mut self.peers {
-            *tag = changes::tag(&peers.tag);
-            return vec![Encoded::peers(peers)];
+            *tag = changes::tag(&told.peers.tag);
+            return vec![Encoded::peers(told)];
         }
-        let nodes = peers.map().map(to_manager::Body::Nodes);
-        let keys = peers.keys.into_iter().map(to_manager::Body::Keys);
-        let bodies = nodes.into_iter().chain(keys);
-        bodies.map(Encoded::message).collect()
+        let nodes = told.peers.map().map(to_manager::Body::Nodes);
+        let keys = told.keys.into_iter().map(Encoded::keys);
+        nodes
+            .map(Encoded::message)
+            .into_iter()
+            .chain(keys)
+            .collect()
     }
 
     /// The version that a delta can be from.
@@ -818,7 +821,7 @@ mod tests {
 
     fn keys_of(state: &State, snid: u32) -> Option<Vec<v1::Keys>> {
         let all: Vec<_> = state.admitted().collect();
-        keys::keys_of(state, snid, &all)
+        Some(keys::read(&keys::keys_of(state, snid, &all)?))
     }
 
     #[test]

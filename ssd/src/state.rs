@@ -2576,6 +2576,7 @@ mod tests {
         let all: Vec<_> = state.admitted().collect();
         let nodes = all.iter().map(|node| {
             let keys = crate::keys::keys_of(state, node.snid, &all);
+            let keys = keys.as_deref().map(crate::keys::read);
             (node.name.clone(), node.addresses.clone(), node.phase, keys)
         });
         (
