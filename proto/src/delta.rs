@@ -1,9 +1,12 @@
-//! A policy as what changes it from another one: a server makes it ([`make`]), a manager applies it ([`apply`]).
+//! A policy as what changes it from another one: an administrator or a server makes it ([`make`]), servers and managers apply it
+//! ([`apply`]). Servers store deltas, so what comes of one must stay the same in every release.
 //! `docs/policy-delta.md` tells how.
 //!
 //! Nothing that comes of a delta is believed here: [`crate::policy::verify`] looks at it as at any policy. A delta can only
 //! cost what is bounded by [`MAX_IMAGE`], by its own length and by its base's, each section of which is read once. The kernel
 //! knows no deltas.
+
+use std::time::Duration;
 
 use dsi_engine::condition::{CONDITIONAL, ConditionEntry};
 use dsi_engine::image::{
@@ -12,13 +15,25 @@ use dsi_engine::image::{
 };
 use dsi_engine::outside::OutsideEntry;
 use dsi_engine::table;
+use prost::Message as _;
 
 use crate::policy::MAX_IMAGE;
 use crate::v1::{PolicyBundle, PolicyDelta, SectionDelta};
 
 mod make;
+mod request;
 
 pub use make::make;
+pub use request::shortened;
+
+/// Longest delta that is kept and sent, in bytes.
+pub const MAX_DELTA: usize = 8 << 20;
+
+/// A policy of no more bytes goes to servers whole, and is stored so: in the form that every release reads.
+pub const SHORT_POLICY: usize = 64 << 10;
+
+/// How long deltas are looked for. A new policy is not held up for the sake of a few megabytes.
+pub const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Why nothing comes of a delta.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -54,6 +69,19 @@ pub struct Parts<'a> {
     pub signature: &'a [u8],
 }
 
+impl Parts<'_> {
+    /// Bytes of all of them.
+    pub fn size(&self) -> usize {
+        self.image.len() + self.source.len() + self.signature.len()
+    }
+}
+
+/// Whether a delta is better than the whole policy that comes of it.
+pub fn is_worth_it(delta: &PolicyDelta, whole: Parts<'_>) -> bool {
+    let len = delta.encoded_len();
+    len < whole.size() && len <= MAX_DELTA
+}
+
 impl<'a> From<&'a PolicyBundle> for Parts<'a> {
     fn from(bundle: &'a PolicyBundle) -> Self {
         Self {
@@ -73,25 +101,30 @@ pub fn apply(base: Parts<'_>, delta: &PolicyDelta) -> Result<PolicyBundle, Delta
     Ok(PolicyBundle {
         version: delta.version,
         image: image(base.image, delta)?,
-        source: source(base.source, delta)?,
+        source: source(base.source, delta)?.concat(),
         signature: delta.signature.to_vec(),
     })
 }
 
-fn source(base: &[u8], delta: &PolicyDelta) -> Result<Vec<u8>, DeltaFault> {
+/// The pieces that the new source is made of.
+pub(crate) fn source<'a>(
+    base: &'a [u8],
+    delta: &'a PolicyDelta,
+) -> Result<Vec<&'a [u8]>, DeltaFault> {
     const FAULT: DeltaFault = DeltaFault::Malformed("edits within the source");
     let (mut old, mut added) = (base, &*delta.added_source);
-    let mut source = Vec::with_capacity(old.len().saturating_add(added.len()));
+    let mut pieces = Vec::new();
     for [stay, go, come] in edits(&delta.source)? {
-        source.extend_from_slice(old.split_off(..*stay as usize).ok_or(FAULT)?);
+        let stays = old.split_off(..*stay as usize).ok_or(FAULT)?;
         old.split_off(..*go as usize).ok_or(FAULT)?;
-        source.extend_from_slice(added.split_off(..*come as usize).ok_or(FAULT)?);
+        let comes = added.split_off(..*come as usize).ok_or(FAULT)?;
+        pieces.extend([stays, comes].into_iter().filter(|it| !it.is_empty()));
     }
-    source.extend_from_slice(old);
-    Ok(source)
+    pieces.push(old);
+    Ok(pieces)
 }
 
-fn image(base: &[u8], delta: &PolicyDelta) -> Result<Vec<u8>, DeltaFault> {
+pub(crate) fn image(base: &[u8], delta: &PolicyDelta) -> Result<Vec<u8>, DeltaFault> {
     const HEADER: DeltaFault = DeltaFault::Malformed("a header with a descriptor of each section");
     let header = &*delta.header;
     if header.len() != body(delta.sections.len()) {
@@ -272,7 +305,10 @@ impl Renumbering {
 }
 
 /// How many stay, go and are new, edit by edit.
-fn edits(numbers: &[u32]) -> Result<&[[u32; 3]], DeltaFault> {
+///
+/// # Errors
+/// The numbers are not three for each.
+pub fn edits(numbers: &[u32]) -> Result<&[[u32; 3]], DeltaFault> {
     match numbers.as_chunks() {
         (edits, []) => Ok(edits),
         _ => Err(DeltaFault::Malformed("edits of three numbers each")),

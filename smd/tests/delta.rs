@@ -4,20 +4,24 @@
 
 mod common;
 
-use common::{Cluster, Node, bundle, next, source, until};
-use dsi_proto::tls;
+use common::{Cluster, Node, assert_refused, bundle, long_source, next, source, until};
 use dsi_proto::v1::manager_client::ManagerClient;
 use dsi_proto::v1::{self, ToManager, from_manager, to_manager};
+use dsi_proto::{delta, signature, tls};
 use smd::persist::Directory;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
+use tonic::{Code, Streaming};
 
 /// How many policies the server has sent whole, and how many as deltas.
 async fn sent(cluster: &Cluster) -> (u32, u32) {
+    by_form(cluster, "sent").await
+}
+
+async fn by_form(cluster: &Cluster, what: &str) -> (u32, u32) {
     let metrics = cluster.metrics().await;
     let count = |form: &str| {
-        let name = format!("dsi_ssd_policies_sent_total{{form=\"{form}\"}} ");
+        let name = format!("dsi_ssd_policies_{what}_total{{form=\"{form}\"}} ");
         let line = metrics.lines().find_map(|line| line.strip_prefix(&name));
         line.map_or(0, |count| count.parse().unwrap())
     };
@@ -99,6 +103,110 @@ async fn policy_on_trial_its_way_back_and_what_follows_are_deltas() {
     cluster.apply(cluster.policy(4)).await.unwrap();
     assert_eq!(node.kernel.state().policy_version, 4);
     assert_eq!(sent(&cluster).await, (1, 4));
+}
+
+/// A request as `dsictl` sends it.
+async fn shortened(
+    cluster: &Cluster,
+    policy: v1::PolicyBundle,
+    way_back: Option<v1::PolicyBundle>,
+) -> Option<v1::ApplyPolicyRequest> {
+    let request = v1::ApplyPolicyRequest {
+        policy: Some(policy),
+        confirm_within_ms: way_back.as_ref().map_or(0, |_| 60 * 60 * 1000),
+        way_back,
+        wait: true,
+        ..v1::ApplyPolicyRequest::default()
+    };
+    delta::shortened(&mut cluster.admin().await, &request).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn change_of_a_long_policy_is_a_delta_all_the_way_and_only_it_is_read() {
+    let (mut cluster, node) = started().await;
+    assert_eq!(shortened(&cluster, cluster.policy(2), None).await, None);
+    cluster.apply(cluster.long_policy(2)).await.unwrap();
+    assert_eq!(by_form(&cluster, "read").await, (2, 0));
+
+    let next = cluster.long_policy(3);
+    let request = shortened(&cluster, next.clone(), None).await.unwrap();
+    assert!(prost::Message::encoded_len(&request) < 2048);
+    cluster.request(request).await.unwrap();
+    assert_eq!(node.kernel.state().image, next.image);
+    assert_eq!(by_form(&cluster, "read").await, (2, 1));
+
+    let way_back = bundle(&cluster.signer, cluster.uuid(), 5, &long_source(3));
+    let trial = shortened(&cluster, cluster.long_policy(4), Some(way_back.clone())).await;
+    cluster.request(trial.unwrap()).await.unwrap();
+    assert_eq!(node.kernel.state().policy_version, 4);
+    assert_eq!(by_form(&cluster, "read").await, (2, 3));
+    let back = v1::TakePolicyBackRequest {
+        version: 4,
+        ..v1::TakePolicyBackRequest::default()
+    };
+    cluster.admin().await.take_policy_back(back).await.unwrap();
+
+    // What was read last is not what the next one changes.
+    let request = shortened(&cluster, cluster.long_policy(6), None).await;
+    cluster.request(request.unwrap()).await.unwrap();
+    assert_eq!(by_form(&cluster, "read").await, (3, 3));
+
+    // Of what is on the disk a node is served that has nothing.
+    cluster.stop_server().await;
+    cluster.start_server().await;
+    let new = cluster.node("colby", "192.0.2.2").await;
+    let has_it = |node: &v1::Node| node.policy_version == 6;
+    cluster.until_node("colby", "it has it", has_it).await;
+    assert_eq!(new.kernel.state().image, cluster.long_policy(6).image);
+    let asked = v1::GetPolicyRequest { version: 5 };
+    let found = cluster.admin().await.get_policy(asked).await.unwrap();
+    assert!(found.into_inner().policy == Some(way_back));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn delta_of_an_administrator_is_believed_in_nothing() {
+    let (cluster, node) = started().await;
+    cluster.apply(cluster.long_policy(2)).await.unwrap();
+    let good = shortened(&cluster, cluster.long_policy(3), None).await;
+    let good = good.unwrap();
+
+    // A signer shows one text, and has the image of another one signed.
+    let mut lie = bundle(&cluster.signer, cluster.uuid(), 3, &long_source(22));
+    lie.source = long_source(3).into();
+    let shown = dsp_schema::parse("shown.xml", &lie.source).unwrap();
+    lie.image[dsi_engine::image::header::SOURCE..][..32].copy_from_slice(&shown.source_sha256);
+    lie.signature = signature::sign_detached(&cluster.signer, &lie.image).unwrap();
+    let lie = shortened(&cluster, lie, None).await.unwrap();
+    let refused = cluster.request(lie).await;
+    assert_refused(refused, Code::InvalidArgument, "not what its source");
+
+    type Spoil = fn(&mut v1::PolicyDelta);
+    let spoilt: [(Spoil, &str); 6] = [
+        (|it| it.base_version = 9, "there is no policy 9"),
+        (|it| it.base_version = 1, "malformed"),
+        (|it| it.source.push(1), "three numbers"),
+        (|it| it.added_source = vec![b'7'].into(), "SHA-256"),
+        (|it| it.signature = vec![0].into(), "signature"),
+        (|it| it.version = 4, "image says version 3"),
+    ];
+    for (spoil, why) in spoilt {
+        let mut request = good.clone();
+        spoil(&mut request.deltas[0]);
+        assert_refused(cluster.request(request).await, Code::Aborted, why);
+    }
+    let both = v1::ApplyPolicyRequest {
+        policy: Some(cluster.long_policy(3)),
+        ..good.clone()
+    };
+    assert_refused(
+        cluster.request(both).await,
+        Code::InvalidArgument,
+        "both whole",
+    );
+    assert_eq!(cluster.newest_policy().await, 2);
+
+    cluster.request(good).await.unwrap();
+    assert_eq!(node.kernel.state().image, cluster.long_policy(3).image);
 }
 
 /// A manager by hand, of a node that has joined.

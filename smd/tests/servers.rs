@@ -198,6 +198,51 @@ async fn token_of_a_server_is_good_for_a_day_at_most() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn policies_that_came_as_deltas_are_whole_with_the_next_leader() {
+    let mut cluster = Cluster::start().await;
+    cluster.apply(cluster.long_policy(1)).await.unwrap();
+    let change = async |cluster: &Cluster, known: &[SocketAddr], version| {
+        let request = v1::ApplyPolicyRequest {
+            policy: Some(cluster.long_policy(version)),
+            ..v1::ApplyPolicyRequest::default()
+        };
+        until("the change is stored", async || {
+            let mut admin = admin(cluster, known).await?;
+            let request = dsi_proto::delta::shortened(&mut admin, &request).await?;
+            match admin.apply_policy(request).await {
+                Ok(_) => Some(()),
+                Err(status) => status.message().contains("does not rise").then_some(()),
+            }
+        })
+        .await;
+    };
+    // One gets to the others with the whole state, the next one by the log.
+    change(&cluster, &[cluster.address], 2).await;
+    let mut others = [
+        Other::join(&cluster, "b").await,
+        Other::join(&cluster, "c").await,
+    ];
+    let known = [cluster.address, others[0].address, others[1].address];
+    for other in &mut others {
+        other.start().await;
+    }
+    until_vote(&cluster, &known, 3).await;
+    change(&cluster, &known, 3).await;
+    cluster.stop_server().await;
+    change(&cluster, &known[1..], 4).await;
+    for version in 1..=4 {
+        let found = until("a server leads", async || {
+            let mut admin = admin(&cluster, &known[1..]).await?;
+            let found = admin.get_policy(v1::GetPolicyRequest { version }).await;
+            found.ok()?.into_inner().policy
+        })
+        .await;
+        let applied = cluster.long_policy(version);
+        assert!((found.image, found.source) == (applied.image, applied.source));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn acknowledged_policy_survives_the_loss_of_the_leader_and_managers_go_on() {
     let mut cluster = Cluster::start().await;
     let node = cluster.node("munster", "192.0.2.1").await;

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsi_proto::delta::{self, Parts};
+use dsi_proto::delta;
 use dsi_proto::v1::{PolicyAnnounced, to_manager};
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -24,12 +24,6 @@ const BASES: usize = 8;
 
 /// Deltas that are kept, or being looked for.
 const PLACES: usize = 8;
-
-/// How long a manager waits for all deltas of one message. A new policy is not held up for the sake of a few megabytes.
-pub const PATIENCE: Duration = Duration::from_secs(5);
-
-/// Longest delta that is kept and sent, in bytes.
-const MAX_DELTA: usize = 8 << 20;
 
 /// From which version to which.
 type Pair = (u64, u64);
@@ -185,20 +179,25 @@ impl Deliveries {
     }
 }
 
-/// Looks for the delta of a pair when it is its turn. Files are read only then, so that those of one pair at most are in
+/// Takes the delta as which a policy was stored, or looks for one when it is its turn. Files are read only then, so that those of one pair at most are in
 /// memory for this. Nothing is known afterwards if they cannot be.
 async fn look_for(store: &dyn Store, turn: Arc<Semaphore>, (base, version): Pair) -> Found {
+    if let Ok(Some(stored)) = store.policy_delta(version).await
+        && stored.base_version == base
+    {
+        return Some(Some(stored.encode_to_vec().into()));
+    }
     let turn = turn.acquire_owned().await.ok()?;
     let old = read(store, base).await?;
     let new = read(store, version).await?;
     let made = tokio::task::spawn_blocking(move || {
         // Held until the work is done, whoever still waits for it.
         let _turn = turn;
-        let delta = delta::make(parts(base, &old), parts(version, &new))?;
-        let whole = new.image.len() + new.source.len() + new.signature.len();
-        let len = delta.encoded_len();
+        let new = new.parts(version);
+        let delta = delta::make(old.parts(base), new)?;
+        let (len, whole) = (delta.encoded_len(), new.size());
         tracing::debug!(base, version, len, whole, "a policy's delta was made");
-        (len < whole && len <= MAX_DELTA).then(|| delta.encode_to_vec().into())
+        delta::is_worth_it(&delta, new).then(|| delta.encode_to_vec().into())
     });
     match made.await {
         Ok(made) => Some(made),
@@ -224,19 +223,11 @@ async fn read(store: &dyn Store, version: u64) -> Option<Arc<PolicyFiles>> {
     }
 }
 
-fn parts(version: u64, files: &PolicyFiles) -> Parts<'_> {
-    Parts {
-        version,
-        image: &files.image,
-        source: &files.source,
-        signature: &files.signature,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::Ordering;
 
+    use dsi_proto::delta::MAX_DELTA;
     use dsi_proto::v1::PolicyDelta;
 
     use super::*;

@@ -64,6 +64,8 @@ pub struct Metrics {
     pub policies: Counter,
     /// Policies refused, by cause.
     pub policies_refused: Family<Cause, Counter>,
+    /// Sources of policies that were found good, by how much of them had to be read.
+    pub policies_read: Family<Form, Counter>,
     /// Policies sent to managers, by form.
     pub policies_sent: Family<Form, Counter>,
     /// Version of the newest policy.
@@ -166,6 +168,11 @@ impl Metrics {
             "policies_refused",
             "Policies refused",
             metrics.policies_refused.clone(),
+        );
+        registry.register(
+            "policies_read",
+            "Sources of policies that were found good, read whole or only where a delta changes them",
+            metrics.policies_read.clone(),
         );
         registry.register(
             "policies_sent",

@@ -1,15 +1,18 @@
 //! When a server takes a policy: it is signed, it is for this cluster, and its image is what its source says.
 //!
 //! The source is compiled again here and must give the same bytes: nobody, the signer included, can show one text
-//! and enforce another.
+//! and enforce another. That holds for one that comes as a delta, too.
 
 use std::sync::Arc;
 
+use dsi_engine::image::header;
+use dsi_proto::delta;
 use dsi_proto::policy::{self, PolicyFault, VerifiedPolicy};
 use dsi_proto::signers::Signers;
-use dsi_proto::v1::PolicyBundle;
+use dsi_proto::v1::{PolicyBundle, PolicyDelta};
 use dsp_schema::foresight::{Compiled, CutOff, ForesightError, cut_off};
-use dsp_schema::{CompileError, CompileInput, Dsp};
+use dsp_schema::{CompileError, CompileInput, Faults, Reading};
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::state::{PolicyRecord, Standing};
@@ -40,6 +43,9 @@ pub enum Refusal {
     /// It is not believed.
     #[error(transparent)]
     Fault(#[from] PolicyFault),
+    /// Nothing that is believed comes of a delta. The whole policy may be fine.
+    #[error("no policy comes of the delta: {0}; send it whole")]
+    Delta(String),
     /// The source is no policy.
     #[error("the policy's source is not valid:\n{0}")]
     Source(String),
@@ -91,10 +97,16 @@ pub enum Refusal {
 pub struct AcceptedPolicy {
     verified: VerifiedPolicy,
     label: String,
-    document: Dsp,
+    quarantine: bool,
+    read_in_part: bool,
 }
 
 impl AcceptedPolicy {
+    /// Whether only the changes of its source had to be read.
+    pub fn was_read_in_part(&self) -> bool {
+        self.read_in_part
+    }
+
     /// What is known about it, once it is applied.
     pub fn record(&self, comment: &str, applied_by: &str, applied_unix_ms: i64) -> PolicyRecord {
         let meta = self.verified.meta();
@@ -110,7 +122,7 @@ impl AcceptedPolicy {
             source_sha256: *meta.source_sha256(),
             signers_version: self.verified.signers_version(),
             standing: Standing::Plain,
-            quarantine: self.document.quarantine,
+            quarantine: self.quarantine,
         }
     }
 
@@ -121,17 +133,7 @@ impl AcceptedPolicy {
 
     /// Its files.
     pub fn into_files(self) -> PolicyFiles {
-        let PolicyBundle {
-            image,
-            source,
-            signature,
-            ..
-        } = self.verified.into_bundle();
-        PolicyFiles {
-            image,
-            source,
-            signature,
-        }
+        self.verified.into_bundle().into()
     }
 }
 
@@ -161,48 +163,114 @@ pub fn follows(offered: u64, newest: u64, lost: Option<u64>) -> Result<(), Refus
     Ok(())
 }
 
-/// Checks everything about a policy that one server can check alone. Takes a while for a large one.
-///
-/// # Errors
-/// See [`Refusal`].
-pub fn check(
-    bundle: PolicyBundle,
-    signers: &Signers,
-    cluster: Uuid,
-) -> Result<AcceptedPolicy, Refusal> {
-    let verified = policy::verify(bundle, signers, cluster)?;
-    let document = dsp_schema::parse(SOURCE_NAME, &verified.bundle().source).map_err(|faults| {
-        let mut report = dsp_schema::report::render(&faults, false);
-        if report.len() > MAX_REPORT {
-            report.truncate(
-                (0..=MAX_REPORT)
-                    .rev()
-                    .find(|&end| report.is_char_boundary(end))
-                    .unwrap_or(0),
-            );
-            report.push_str("\n…");
+/// A policy as an administrator has sent it.
+#[derive(Debug)]
+pub enum Offer {
+    /// All of it.
+    Whole(PolicyBundle),
+    /// What changes a stored one into it, and the files of that one.
+    Delta(PolicyDelta, Arc<PolicyFiles>),
+}
+
+/// Checks policies, and remembers what the last document said: of one that changes it only the changes have to be read.
+#[derive(Debug, Default)]
+pub struct Checker(Mutex<Option<Reading>>);
+
+impl Checker {
+    /// Checks everything about a policy that one server can check alone. Takes a while for a large one.
+    ///
+    /// # Errors
+    /// See [`Refusal`].
+    pub fn check(
+        &self,
+        offer: Offer,
+        signers: &Signers,
+        cluster: Uuid,
+    ) -> Result<AcceptedPolicy, Refusal> {
+        let compile = |reading: Result<Reading, Faults>, version| {
+            let reading = reading.map_err(|faults| invalid(&faults))?;
+            let input = CompileInput {
+                cluster_uuid: *cluster.as_bytes(),
+                version,
+            };
+            Ok::<_, Refusal>((dsp_schema::compile(reading.dsp(), &input)?, reading))
+        };
+        let (verified, compiled) = match offer {
+            Offer::Whole(bundle) => {
+                let verified = policy::verify(bundle, signers, cluster)?;
+                // The memory of one is enough.
+                drop(self.0.lock().take());
+                let reading = Reading::new(SOURCE_NAME, &verified.bundle().source);
+                let compiled = compile(reading, verified.version());
+                (verified, compiled)
+            }
+            Offer::Delta(delta, base) => {
+                let work = |source: &[u8]| compile(self.read(&base, &delta, source), delta.version);
+                let base = base.parts(delta.base_version);
+                policy::verify_delta(base, &delta, signers, cluster, work)
+                    .map_err(|fault| Refusal::Delta(fault.to_string()))?
+            }
+        };
+        let (compiled, reading) = compiled?;
+        let image = &verified.bundle().image;
+        if compiled != *image {
+            let same = compiled
+                .iter()
+                .zip(image)
+                .take_while(|(ours, theirs)| ours == theirs)
+                .count();
+            return Err(Refusal::OtherImage { at: same });
         }
-        Refusal::Source(report)
-    })?;
-    let input = CompileInput {
-        cluster_uuid: *cluster.as_bytes(),
-        version: verified.version(),
-    };
-    let compiled = dsp_schema::compile(&document, &input)?;
-    let image = &verified.bundle().image;
-    if compiled != *image {
-        let same = compiled
-            .iter()
-            .zip(image)
-            .take_while(|(ours, theirs)| ours == theirs)
-            .count();
-        return Err(Refusal::OtherImage { at: same });
+        let accepted = AcceptedPolicy {
+            verified,
+            label: reading.dsp().version_label.clone().unwrap_or_default(),
+            quarantine: reading.dsp().quarantine,
+            read_in_part: reading.was_partial(),
+        };
+        *self.0.lock() = Some(reading);
+        Ok(accepted)
     }
-    Ok(AcceptedPolicy {
-        verified,
-        label: document.version_label.clone().unwrap_or_default(),
-        document,
-    })
+
+    /// Reads the source that has come of a delta. Its hash is taken from the delta's header: it is compiled into the image, and
+    /// nothing is accepted or remembered unless that is the image which was verified with this source.
+    fn read(
+        &self,
+        base: &PolicyFiles,
+        delta: &PolicyDelta,
+        source: &[u8],
+    ) -> Result<Reading, Faults> {
+        let last = self.0.lock().take();
+        let of_base = last.filter(|last| Some(last.dsp().source_sha256) == source_of(&base.image));
+        match (
+            of_base,
+            delta::edits(&delta.source),
+            source_of(&delta.header),
+        ) {
+            (Some(last), Ok(edits), Some(sha256)) => {
+                last.change(SOURCE_NAME, &base.source, source, edits, sha256)
+            }
+            _ => Reading::new(SOURCE_NAME, source),
+        }
+    }
+}
+
+/// The SHA-256 of the source that an image names.
+fn source_of(image: &[u8]) -> Option<[u8; 32]> {
+    image.get(header::SOURCE..)?.first_chunk().copied()
+}
+
+fn invalid(faults: &Faults) -> Refusal {
+    let mut report = dsp_schema::report::render(faults, false);
+    if report.len() > MAX_REPORT {
+        report.truncate(
+            (0..=MAX_REPORT)
+                .rev()
+                .find(|&end| report.is_char_boundary(end))
+                .unwrap_or(0),
+        );
+        report.push_str("\n…");
+    }
+    Refusal::Source(report)
 }
 
 /// What a policy would cut off of ports that none may, compared with the one in force, which is given with its version. `now`:
@@ -227,7 +295,9 @@ pub fn hold_open(
     if cut_off((&decides, SOURCE_NAME), before, ports, now).is_empty() {
         return Ok(());
     }
-    let policy = Compiled::with_image(accepted.document.clone(), image.clone());
+    let document = dsp_schema::parse(SOURCE_NAME, &accepted.verified.bundle().source);
+    let document = document.map_err(|faults| invalid(&faults))?;
+    let policy = Compiled::with_image(document, image.clone());
     let policy = policy.map_err(unreadable)?;
     // Without the one in force, or with one that is not read any more, all is held open.
     let before = in_force.and_then(|(version, files)| {

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dsi_proto::delta::PATIENCE;
 use dsi_proto::files::FileError;
 use dsi_proto::peers::peers_server::PeersServer;
 use dsi_proto::pki::{Identity, PkiError};
@@ -31,7 +32,7 @@ use crate::ca::{self, Ca};
 use crate::clock::Clock;
 use crate::config::{self, Config};
 use crate::credentials;
-use crate::delivery::{Deliveries, PATIENCE};
+use crate::delivery::Deliveries;
 use crate::hub::Hub;
 use crate::leadership;
 use crate::metrics::Metrics;
@@ -248,6 +249,7 @@ impl Server {
             context: context.clone(),
             metrics: metrics.clone(),
             ca: ca.subscribe(),
+            checker: Arc::default(),
             fail_safe_ports,
             started_unix_ms: context.clock.unix_ms(),
             shutdown: shutdown.clone(),
@@ -337,6 +339,8 @@ impl Server {
         tasks.spawn(async move { members.keep_members().await });
         let members = store.clone();
         tasks.spawn(async move { members.keep_arbiter().await });
+        let policies = store.clone();
+        tasks.spawn(async move { policies.keep_chains_short().await });
         let stop = shutdown.clone();
         // What is too long never reaches a service.
         let count_too_long = move |answer: http::Response<Body>| {

@@ -410,6 +410,8 @@ pub enum Command {
         /// The version that it confirms.
         confirms: Option<u64>,
     },
+    /// This one, whose policies come as deltas. A release that would lose these does not know the name, and refuses it.
+    WithDeltas(Box<Command>),
     /// Has others sign the policies.
     ChangeSigners {
         /// The new signers, signed by those in force.
@@ -1056,6 +1058,7 @@ impl State {
     /// Says what a command changes, or why it may not be carried out.
     pub fn decide(&self, command: &Command) -> Result<(Outcome, Vec<Change>), Rejection> {
         match command {
+            Command::WithDeltas(command) => self.decide(command),
             Command::CreateToken {
                 name,
                 snid,

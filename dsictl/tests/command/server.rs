@@ -1928,3 +1928,27 @@ fn quorum_is_enough_and_names_the_others() {
     );
     apply("101%").ends(2);
 }
+
+#[test]
+fn a_change_of_a_long_policy_is_sent_and_stored_as_a_delta() {
+    let mut world = World::start();
+    let file = world.cluster.file("long.xml");
+    let text = fs::read_to_string(example("two-operators.xml")).unwrap();
+    let text = |last: &str| format!("{text}<!--\n{}{last} -->\n", "a long story\n".repeat(9000));
+    for last in ["begins", "ends"] {
+        fs::write(&file, text(last)).unwrap();
+        let apply = ["policy", "apply", file.to_str().unwrap()];
+        world.dsictl(&apply).ends(0);
+    }
+    world.restart(|cluster| {
+        Runtime::new().unwrap().block_on(async {
+            let path = cluster.data.join(config::STORE);
+            let store = GroupStore::open(&path, None, None).await.unwrap();
+            assert_eq!(store.policy_delta(1).await.unwrap(), None);
+            assert!(store.policy_delta(2).await.unwrap().is_some());
+            let files = store.policy_files(2).await.unwrap().unwrap();
+            assert!(files.source == text("ends").as_bytes());
+            store.close().await;
+        });
+    });
+}

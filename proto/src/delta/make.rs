@@ -1,4 +1,4 @@
-//! The server's side: finds what changes one policy into another. It may take seconds for a policy of a million rules, and
+//! The sender's side: finds what changes one policy into another. It may take seconds for a policy of a million rules, and
 //! never as many steps as the square of what is compared.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};

@@ -354,6 +354,11 @@ impl Cluster {
         bundle(&self.signer, self.uuid(), version, &source("enforcing"))
     }
 
+    /// The same of a long one, of which each version has another rule.
+    pub fn long_policy(&self, version: u64) -> PolicyBundle {
+        bundle(&self.signer, self.uuid(), version, &long_source(version))
+    }
+
     /// Applies a policy and waits for the nodes; the last message.
     pub async fn apply(&self, policy: PolicyBundle) -> Result<ApplyPolicyProgress, Status> {
         Ok(self
@@ -482,6 +487,17 @@ pub fn source(mode: &str) -> String {
 </DSP>
 "#
     )
+}
+
+/// The text of a policy that is too long to be sent whole, and in which one rule names this port.
+pub fn long_source(port: u64) -> String {
+    let rule = |port| {
+        format!(
+            "<socket_label><protocol>tcp</protocol><port>{port}</port><new_ScID>10</new_ScID></socket_label>\n"
+        )
+    };
+    let rules: String = (20_000..21_000).chain([port]).map(rule).collect();
+    source("enforcing").replace("</rules>", &format!("{rules}</rules>"))
 }
 
 /// A policy, compiled and signed.

@@ -28,8 +28,8 @@ use crate::ca;
 use crate::clock::Clock;
 use crate::hub::Progress;
 use crate::journal::hex;
-use crate::metrics::{Cause, Metrics};
-use crate::policies::{self, AcceptedPolicy};
+use crate::metrics::{Cause, Form, Metrics};
+use crate::policies::{self, AcceptedPolicy, Checker, Offer, Refusal};
 use crate::rotation::{self, BeginError};
 use crate::session::Context;
 use crate::state::{
@@ -74,6 +74,8 @@ pub struct AdminService {
     pub metrics: Arc<Metrics>,
     /// Who certifies.
     pub ca: ca::Current,
+    /// Who checks policies.
+    pub checker: Arc<Checker>,
     /// TCP ports that no policy may cut off.
     pub fail_safe_ports: Vec<u16>,
     /// When the server started.
@@ -150,17 +152,71 @@ fn life_of_token(seconds: i64, most: Duration) -> Result<Duration, Status> {
     })
 }
 
+/// A policy in a request.
+enum Sent {
+    Whole(v1::PolicyBundle),
+    Delta(v1::PolicyDelta),
+}
+
+impl Sent {
+    /// The policy of a request, and its way back.
+    fn of(
+        policy: Option<v1::PolicyBundle>,
+        way_back: Option<v1::PolicyBundle>,
+        deltas: &[v1::PolicyDelta],
+    ) -> Result<(Self, Option<Self>), Status> {
+        let delta = |delta: &v1::PolicyDelta| Self::Delta(delta.clone());
+        match (policy, way_back, deltas) {
+            (Some(policy), way_back, []) => Ok((Self::Whole(policy), way_back.map(Self::Whole))),
+            (None, None, [policy]) => Ok((delta(policy), None)),
+            (None, None, [policy, way_back]) => Ok((delta(policy), Some(delta(way_back)))),
+            (None, _, []) => Err(Status::invalid_argument("the request holds no policy")),
+            _ => Err(Status::invalid_argument(
+                "a policy and its way back come both whole, or as one delta each",
+            )),
+        }
+    }
+
+    fn version(&self) -> u64 {
+        match self {
+            Self::Whole(bundle) => bundle.version,
+            Self::Delta(delta) => delta.version,
+        }
+    }
+}
+
 impl AdminService {
-    /// Checks policies, beside what else the server does; a refusal is counted.
-    async fn check(&self, bundle: v1::PolicyBundle) -> Result<AcceptedPolicy, Status> {
+    /// Checks a policy, beside what else the server does.
+    async fn check(&self, sent: Sent) -> Result<AcceptedPolicy, Status> {
+        let offer = match sent {
+            Sent::Whole(bundle) => Offer::Whole(bundle),
+            Sent::Delta(delta) => {
+                let version = delta.base_version;
+                let base = self.context.store.policy_files(version).await;
+                let base = base.map_err(|error| error.to_string());
+                let base =
+                    base.and_then(|base| base.ok_or(format!("there is no policy {version}")));
+                Offer::Delta(
+                    delta,
+                    base.map_err(|why| status_of_refusal(&Refusal::Delta(why)))?,
+                )
+            }
+        };
         let (signers, cluster) = {
             let state = self.context.store.state();
             (state.signers().clone(), state.cluster().uuid)
         };
-        tokio::task::spawn_blocking(move || policies::check(bundle, &signers, cluster))
+        let checker = self.checker.clone();
+        let accepted = tokio::task::spawn_blocking(move || checker.check(offer, &signers, cluster))
             .await
             .map_err(|error| Status::internal(error.to_string()))?
-            .map_err(|refusal| status_of_refusal(&refusal))
+            .map_err(|refusal| status_of_refusal(&refusal))?;
+        let form = match accepted.was_read_in_part() {
+            true => Form::DELTA,
+            false => Form::WHOLE,
+        };
+        self.metrics.policies_read.get_or_create(&form).inc();
+        Ok(accepted)
     }
 
     /// Refuses a policy that cuts off a port that none may, and gives another one back.
@@ -502,11 +558,11 @@ impl Admin for AdminService {
             canary,
             abandon_after,
             force,
+            deltas,
         } = request.into_inner();
-        let bundle =
-            policy.ok_or_else(|| Status::invalid_argument("the request holds no policy"))?;
+        let (policy, way_back) = Sent::of(policy, way_back, &deltas)?;
         let act = act
-            .saying("version", bundle.version)
+            .saying("version", policy.version())
             .saying("comment", &comment)
             .saying("confirm_within_ms", confirm_within_ms)
             .saying("confirms", confirms)
@@ -546,7 +602,12 @@ impl Admin for AdminService {
         let canary = self.canary(&canary, abandon_after)?;
         let now_unix_ms = self.context.clock.unix_ms();
         let check = |status| refused("check", status);
-        let mut accepted = self.check(bundle).await.map_err(check)?;
+        // In the order in which they change the document that was read last: not at all, and then for what is to come.
+        let way_back = match way_back {
+            Some(way_back) => Some(self.check(way_back).await.map_err(check)?),
+            None => None,
+        };
+        let mut accepted = self.check(policy).await.map_err(check)?;
         if !force && !self.fail_safe_ports.is_empty() {
             accepted = self.hold_open(accepted).await.map_err(check)?;
         }
@@ -559,9 +620,9 @@ impl Admin for AdminService {
             .map_err(|refusal| refused("version", status_of_refusal(&refusal)))?;
         let cluster = accepted.cluster();
         let mut files = NewFiles::from(accepted.into_files());
+        files.deltas = deltas;
         let mut trial = None;
-        if let Some(way_back) = way_back {
-            let accepted = self.check(way_back).await.map_err(check)?;
+        if let Some(accepted) = way_back {
             let way_back = accepted.record("", &administrator, now_unix_ms);
             files.way_back = Some(Arc::new(accepted.into_files()));
             // From when all has been checked: a large policy takes its time.
@@ -673,6 +734,7 @@ impl Admin for AdminService {
         Ok(Response::new(v1::GetPolicyResponse {
             info: Some(info),
             policy: Some(policy),
+            takes_deltas: true,
         }))
     }
 

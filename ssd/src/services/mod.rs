@@ -120,6 +120,7 @@ fn status_of_refusal(refusal: &Refusal) -> Status {
         | Refusal::CutsOff(_)
         | Refusal::LeavesOut { .. }
         | Refusal::Passed { .. } => Status::failed_precondition(message),
+        Refusal::Delta(_) => Status::aborted(message),
         Refusal::Fault(_)
         | Refusal::Source(_)
         | Refusal::Compile(_)

@@ -9,11 +9,10 @@ use std::fs::{File, OpenOptions};
 use std::ops::RangeBounds;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use dsi_proto::peers;
 use openraft::{EntryPayload, LeaderId};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use prost::Message as _;
 use redb::{
     Database, Durability, ReadTransaction, ReadableDatabase as _, ReadableTable as _,
@@ -24,6 +23,7 @@ use tokio::sync::watch;
 
 use super::image::{Image, ImageError, Received};
 use super::kept::Sealed;
+use super::policies::{Brought, Kept};
 use super::records::{
     ADMINISTRATORS, CLUSTER, Damage, KEY_EPOCHS, NODE_MAP_VERSION, PENDING, ROOTS, Records,
     SERVERS, SIGNERS, record,
@@ -32,7 +32,7 @@ use super::wire::{
     self, Answer, Entry, LogId, Membership, PIECE, Proposal, StateMeta, StoredMembership, Vote,
     WireError,
 };
-use super::{PolicyFiles, Revision, StoreError};
+use super::{Revision, StoreError};
 use crate::journal::{self, Line};
 use crate::state::servers::{FIRST_SERVER, Server, ServerId, Servers};
 use crate::state::{Change, Cluster, Command, State};
@@ -53,6 +53,8 @@ pub const IMAGES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("policy
 pub const SOURCES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("policy-sources");
 /// Over the images.
 pub const SIGNATURES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("policy-signatures");
+/// Beside these three or instead of them: what changes an earlier policy into it. The table is made with its first row.
+pub const DELTAS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("policy-deltas");
 /// The beginning of what a command brings that has not come yet.
 pub const PARTS: TableDefinition<'_, u32, &[u8]> = TableDefinition::new("file-parts");
 /// What administrators did, by number: [`crate::journal`].
@@ -81,6 +83,9 @@ pub(super) const MEMBERSHIP: &str = "membership";
 /// Layout of the tables; a file of another one is refused, not guessed at. 1 had no group.
 const FORMAT_VERSION: u32 = 2;
 
+/// The same with [`DELTAS`].
+pub(super) const FORMAT_WITH_DELTAS: u32 = 3;
+
 /// Name of the file that a state is received into; it has the name for a moment only.
 const SCRATCH: &str = "receiving.tmp";
 
@@ -92,13 +97,13 @@ pub struct Disk {
     arbiter: bool,
     state: RwLock<State>,
     /// Files that managers are sent: of the newest policy, and of its way back if it has to be confirmed.
-    kept: RwLock<Kept>,
+    pub(super) kept: RwLock<Kept>,
+    /// Held while a policy is read from the file.
+    pub(super) reading: Mutex<()>,
     changed: watch::Sender<Revision>,
     /// The same, when it concerns managers.
     news: watch::Sender<Revision>,
 }
-
-type Kept = BTreeMap<u64, Arc<PolicyFiles>>;
 
 /// How a store begins.
 pub enum Beginning<'a> {
@@ -174,7 +179,7 @@ impl Disk {
                 meta.insert(CLUSTER, json(cluster).as_slice())?;
                 meta.insert(NODE_MAP_VERSION, json(&0).as_slice())?;
             }
-            put_format(&transaction)?;
+            put_format(&transaction, FORMAT_VERSION)?;
             open_state_tables(&transaction)?;
             transaction.open_table(LOG)?;
             match beginning {
@@ -190,7 +195,7 @@ impl Disk {
                     let (id, servers) = state.servers().anew((*server).clone());
                     let gap = state.skip_snids().map(|snid| Change::UseSnId { snid });
                     for change in [Change::Servers(servers)].into_iter().chain(gap) {
-                        persist(&transaction, &change, &Kept::new())?;
+                        persist(&transaction, &change, &Brought::default())?;
                     }
                     lead_alone(&transaction, 1, id, server, 0)?;
                 }
@@ -252,8 +257,9 @@ impl Disk {
         }
         let reader = Reader::new(path, &transaction);
         let format = reader.format()?;
-        if format != FORMAT_VERSION {
-            let fault = format!("format {format} is not {FORMAT_VERSION}");
+        if ![FORMAT_VERSION, FORMAT_WITH_DELTAS].contains(&format) {
+            let fault =
+                format!("format {format} is neither {FORMAT_VERSION} nor {FORMAT_WITH_DELTAS}");
             return Err(reader.damaged("meta", FORMAT, fault));
         }
         let state = reader.state()?;
@@ -269,6 +275,7 @@ impl Disk {
             arbiter,
             state: RwLock::new(state),
             kept: RwLock::default(),
+            reading: Mutex::default(),
             changed: watch::channel(0).0,
             news: watch::channel(0).0,
         })
@@ -371,45 +378,6 @@ impl Disk {
             });
             rows.collect()
         })
-    }
-
-    /// A kept policy's files, or those on the disk.
-    pub fn policy_files(&self, version: u64) -> Result<Option<Arc<PolicyFiles>>, StoreError> {
-        if let Some(kept) = self.kept_files(version) {
-            return Ok(Some(kept));
-        }
-        let read = self.read(|transaction| {
-            let part = |table: TableDefinition<'_, u64, &'static [u8]>| -> Result<Option<Vec<u8>>, redb::Error> {
-                Ok(transaction.open_table(table)?.get(version)?.map(|value| value.value().to_vec()))
-            };
-            let (Some(image), Some(source), Some(signature)) =
-                (part(IMAGES)?, part(SOURCES)?, part(SIGNATURES)?)
-            else {
-                return Ok(None);
-            };
-            Ok(Some(PolicyFiles {
-                image,
-                source,
-                signature,
-            }))
-        });
-        let Some(files) = read? else {
-            return Ok(None);
-        };
-        let files = Arc::new(files);
-        let state = self.state.read();
-        let way_back = state.pending().map(|pending| pending.way_back);
-        if version == state.newest_policy() || Some(version) == way_back {
-            let mut kept = self.kept.write();
-            kept.retain(|known, _| *known == state.newest_policy() || Some(*known) == way_back);
-            kept.insert(version, files.clone());
-        }
-        Ok(Some(files))
-    }
-
-    /// A policy's files if they are in memory.
-    pub fn kept_files(&self, version: u64) -> Option<Arc<PolicyFiles>> {
-        self.kept.read().get(&version).cloned()
     }
 }
 
@@ -654,9 +622,7 @@ impl Disk {
         if changes.is_empty() {
             return Ok(Answer::Command(Ok(outcome)));
         }
-        if !files.is_empty() {
-            *self.kept.write() = files;
-        }
+        self.keep(files.whole);
         let concerns_managers = changes.iter().any(Change::concerns_managers);
         {
             let mut state = self.state.write();
@@ -667,7 +633,7 @@ impl Disk {
     }
 
     /// What comes with a command, and it itself if it is long; none if parts are missing.
-    fn files(&self, parts: u32, rest: Vec<u8>) -> Result<Option<(Vec<u8>, Kept)>, StoreError> {
+    fn files(&self, parts: u32, rest: Vec<u8>) -> Result<Option<(Vec<u8>, Brought)>, StoreError> {
         let mut bytes = Vec::new();
         if parts > 0 {
             let found = self.read(|transaction| {
@@ -686,18 +652,11 @@ impl Disk {
             }
         }
         bytes.extend_from_slice(&rest);
-        let Ok(peers::Files { policies, command }) = peers::Files::decode(bytes.as_slice()) else {
+        let Ok(files) = peers::Files::decode(bytes.as_slice()) else {
             return Ok(None);
         };
-        let files = policies.into_iter().map(|policy| {
-            let files = PolicyFiles {
-                image: policy.image,
-                source: policy.source,
-                signature: policy.signature,
-            };
-            (policy.version, Arc::new(files))
-        });
-        Ok(Some((command, files.collect())))
+        let brought = Brought::from_wire(files.policies, &files.deltas);
+        Ok(brought.map(|brought| (files.command, brought)))
     }
 
     /// Makes this server the only one, and all that it has heard of the cluster's decision. Gives it back.
@@ -716,7 +675,7 @@ impl Disk {
         let term = term.max(last.leader_id.term) + 1;
         self.write(Durability::Immediate, |transaction| {
             lead_alone(transaction, term, self.own, &own, last.index)?;
-            persist(transaction, &Change::Servers(servers), &Kept::new())
+            persist(transaction, &Change::Servers(servers), &Brought::default())
         })?;
         Ok(own)
     }
@@ -793,8 +752,8 @@ impl Disk {
         };
         self.write(Durability::Immediate, |transaction| {
             clear_state_tables(transaction)?;
+            put_format(transaction, FORMAT_VERSION)?;
             received.put(transaction)?;
-            put_format(transaction)?;
             let members = wire::stored_members(&meta.last_membership).encode_to_vec();
             put(transaction, MEMBERSHIP, &members)?;
             applied(transaction, upto)?;
@@ -850,6 +809,7 @@ fn clear_state_tables(transaction: &WriteTransaction) -> Result<(), redb::Error>
     transaction.delete_table(IMAGES)?;
     transaction.delete_table(SOURCES)?;
     transaction.delete_table(SIGNATURES)?;
+    transaction.delete_table(DELTAS)?;
     transaction.delete_table(PARTS)?;
     transaction.delete_table(JOURNAL)?;
     open_state_tables(transaction)
@@ -861,14 +821,14 @@ fn found_in_place(database: &Database, own: &Server) -> Result<(), redb::Error> 
     open_state_tables(&transaction)?;
     transaction.open_table(LOG)?;
     found_group(&transaction, own)?;
-    put_format(&transaction)?;
+    put_format(&transaction, FORMAT_VERSION)?;
     transaction.commit()?;
     Ok(())
 }
 
-fn put_format(transaction: &WriteTransaction) -> Result<(), redb::Error> {
+pub(super) fn put_format(transaction: &WriteTransaction, format: u32) -> Result<(), redb::Error> {
     let mut meta = transaction.open_table(META)?;
-    meta.insert(FORMAT, json(&FORMAT_VERSION).as_slice())?;
+    meta.insert(FORMAT, json(&format).as_slice())?;
     Ok(())
 }
 
@@ -933,7 +893,7 @@ pub(super) fn purge(transaction: &WriteTransaction, upto: &LogId) -> Result<(), 
 fn persist(
     transaction: &WriteTransaction,
     change: &Change,
-    files: &Kept,
+    files: &Brought,
 ) -> Result<(), redb::Error> {
     let meta = |key: &str, value: Vec<u8>| -> Result<(), redb::Error> {
         transaction
@@ -967,17 +927,7 @@ fn persist(
             transaction
                 .open_table(POLICIES)?
                 .insert(record.version, json(record).as_slice())?;
-            if let Some(files) = files.get(&record.version) {
-                transaction
-                    .open_table(IMAGES)?
-                    .insert(record.version, files.image.as_slice())?;
-                transaction
-                    .open_table(SOURCES)?
-                    .insert(record.version, files.source.as_slice())?;
-                transaction
-                    .open_table(SIGNATURES)?
-                    .insert(record.version, files.signature.as_slice())?;
-            }
+            files.put(transaction, record.version)?;
         }
         Change::Pending(pending) => meta(PENDING, json(pending))?,
         Change::Signers(signers) => meta(SIGNERS, json(&signers.after(0)))?,
@@ -993,25 +943,6 @@ fn persist(
         }
     }
     Ok(())
-}
-
-/// The files of a command, by the versions that they are of, as they travel.
-pub fn by_version(command: &Command, files: Option<super::NewFiles>) -> peers::Files {
-    let mut policies = Vec::new();
-    let command = match command {
-        Command::Act { command, .. } => command,
-        command => command,
-    };
-    if let (Command::AddPolicy { record, trial, .. }, Some(files)) = (command, files) {
-        policies.push(wire::policy_files(record.version, &files.policy));
-        if let (Some(trial), Some(way_back)) = (trial, files.way_back) {
-            policies.push(wire::policy_files(trial.way_back.version, &way_back));
-        }
-    }
-    peers::Files {
-        policies,
-        ..peers::Files::default()
-    }
 }
 
 /// As records are kept.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use dsi_proto::address::ServerAddress;
 use dsi_proto::tls::ClientConfig;
+use dsi_proto::v1::PolicyDelta;
 use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
 use openraft::{RaftMetrics, ServerState, SnapshotPolicy};
 use parking_lot::RwLockReadGuard;
@@ -20,6 +21,7 @@ use super::arbiter;
 use super::disk::{self, Beginning, Disk};
 use super::image::Received;
 use super::peers::{Certifier, Credentials, Network, PeersService};
+use super::policies::Brought;
 use super::raft::Storage;
 use super::wire::{Answer, Member, PIECE, Proposal, Types};
 use super::{
@@ -237,14 +239,10 @@ impl Drop for GroupStore {
     }
 }
 
-#[tonic::async_trait]
-impl Store for GroupStore {
-    async fn propose(
-        &self,
-        command: Command,
-        files: Option<NewFiles>,
-    ) -> Result<Outcome, ProposeError> {
-        let mut files = disk::by_version(&command, files);
+impl GroupStore {
+    /// Has a command carried out, in as many entries as it takes.
+    async fn commit(&self, command: Command, files: &Brought) -> Result<Outcome, ProposeError> {
+        let mut files = files.to_wire();
         let text = disk::json(&command);
         let mut command = Some(Box::new(command));
         if text.len() + files.encoded_len() > PIECE {
@@ -288,6 +286,29 @@ impl Store for GroupStore {
             }
         }
     }
+}
+
+#[tonic::async_trait]
+impl Store for GroupStore {
+    async fn propose(
+        &self,
+        command: Command,
+        files: Option<NewFiles>,
+    ) -> Result<Outcome, ProposeError> {
+        let Some(files) = files else {
+            return self.commit(command, &Brought::default()).await;
+        };
+        let whole = Brought::by(&command, &files);
+        match whole.as_deltas(files.deltas) {
+            Some(deltas) if self.all_take_deltas().await => {
+                let command = Command::WithDeltas(Box::new(command));
+                let outcome = self.commit(command, &deltas).await?;
+                self.disk.keep(whole.whole);
+                Ok(outcome)
+            }
+            _ => self.commit(command, &whole).await,
+        }
+    }
 
     fn state(&self) -> RwLockReadGuard<'_, State> {
         self.disk.state().read()
@@ -308,6 +329,13 @@ impl Store for GroupStore {
         }
         let disk = self.disk.clone();
         tokio::task::spawn_blocking(move || disk.policy_files(version))
+            .await
+            .map_err(|_| StoreError::Stopped)?
+    }
+
+    async fn policy_delta(&self, version: u64) -> Result<Option<PolicyDelta>, StoreError> {
+        let disk = self.disk.clone();
+        tokio::task::spawn_blocking(move || disk.policy_delta(version))
             .await
             .map_err(|_| StoreError::Stopped)?
     }

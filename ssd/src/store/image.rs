@@ -1,7 +1,7 @@
 //! The whole state on its way between servers: rows of the store's tables, in pieces. What came is read and understood to its
 //! end before anything of it is put into a store.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read as _, Seek as _, SeekFrom, Write as _};
 
@@ -9,9 +9,11 @@ use redb::{ReadTransaction, ReadableTable as _, WriteTransaction};
 use uuid::Uuid;
 
 use super::disk::{
-    FORMAT, IMAGES, JOURNAL, META, NODES, PARTS, POLICIES, SIGNATURES, SNIDS, SOURCES, TOKENS,
+    DELTAS, FORMAT, IMAGES, JOURNAL, META, NODES, PARTS, POLICIES, SIGNATURES, SNIDS, SOURCES,
+    TOKENS,
 };
 use super::kept::Sealed;
+use super::policies;
 use super::records::{Damage, Records};
 use super::wire::PIECE;
 use crate::journal::Line;
@@ -113,6 +115,9 @@ impl Image {
         table!(8, SIGNATURES, long, same);
         table!(9, PARTS, short, same);
         table!(10, JOURNAL, long, same);
+        if policies::has_deltas(transaction)? {
+            table!(11, DELTAS, long, same);
+        }
         write(&[&[0]])?;
         pieces.flush().map_err(redb::Error::Io)
     }
@@ -141,6 +146,7 @@ impl Received {
         let mut rows = Rows::new(&file, begins)?;
         let mut records = Records::default();
         let [mut images, mut sources, mut signatures] = [const { BTreeSet::new() }; 3];
+        let mut bases = BTreeMap::new();
         while let Some(row) = rows.next()? {
             match row {
                 Row::Meta(key, value) => drop(records.meta.insert(key, value)),
@@ -151,6 +157,11 @@ impl Received {
                 Row::Image(version, _) => drop(images.insert(version)),
                 Row::Source(version, _) => drop(sources.insert(version)),
                 Row::Signature(version, _) => drop(signatures.insert(version)),
+                Row::Delta(version, delta) => {
+                    let delta = policies::delta_to(version, &delta);
+                    let delta = delta.ok_or(ImageError::Policy(version))?;
+                    bases.insert(version, delta.base_version);
+                }
                 Row::Part(..) => {}
                 // In their order, as they were sent: the last one stays.
                 Row::Entry(number, text) => records.journal = Some(Line::kept(number, &text)),
@@ -159,9 +170,11 @@ impl Received {
         rows.end()?;
         let state = records.state()?;
         let whole = |version: &u64| {
-            [&images, &sources, &signatures]
-                .iter()
-                .all(|files| files.contains(version))
+            let files = [&images, &sources, &signatures].map(|files| files.contains(version));
+            // A base is an earlier one, which is looked at itself.
+            let base = bases.get(version);
+            let has_base = base.is_some_and(|base| records.policies.contains_key(base));
+            files == [true; 3] || files == [false; 3] && has_base
         };
         match records.policies.keys().find(|version| !whole(version)) {
             Some(version) => Err(ImageError::Policy(*version)),
@@ -211,6 +224,7 @@ enum Row {
     Signature(u64, Vec<u8>),
     Part(u32, Vec<u8>),
     Entry(u64, Vec<u8>),
+    Delta(u64, Vec<u8>),
 }
 
 impl<'a> Rows<'a> {
@@ -248,6 +262,7 @@ impl<'a> Rows<'a> {
             (8, _, _, Ok(key)) => Row::Signature(key, value),
             (9, _, Some(key), _) => Row::Part(key, value),
             (10, _, _, Ok(key)) => Row::Entry(key, value),
+            (11, _, _, Ok(key)) => Row::Delta(key, value),
             _ => return Err(ImageError::Row(table)),
         };
         Ok(Some(row))
@@ -295,6 +310,7 @@ impl Row {
             }
             Self::Part(key, value) => drop(to.open_table(PARTS)?.insert(key, &value[..])?),
             Self::Entry(key, value) => drop(to.open_table(JOURNAL)?.insert(key, &value[..])?),
+            Self::Delta(key, value) => policies::put_delta(to, *key, value)?,
         }
         Ok(())
     }

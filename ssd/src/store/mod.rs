@@ -8,6 +8,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use dsi_proto::address::ServerAddress;
+use dsi_proto::delta::Parts;
+use dsi_proto::v1::{PolicyBundle, PolicyDelta};
 use parking_lot::RwLockReadGuard;
 use tokio::sync::{mpsc, watch};
 
@@ -30,6 +32,7 @@ mod members;
 #[cfg(test)]
 mod memory;
 mod peers;
+mod policies;
 mod raft;
 mod records;
 #[cfg(test)]
@@ -64,6 +67,28 @@ pub struct PolicyFiles {
     pub signature: Vec<u8>,
 }
 
+impl PolicyFiles {
+    /// As those of the policy of this version.
+    pub fn parts(&self, version: u64) -> Parts<'_> {
+        Parts {
+            version,
+            image: &self.image,
+            source: &self.source,
+            signature: &self.signature,
+        }
+    }
+}
+
+impl From<PolicyBundle> for PolicyFiles {
+    fn from(bundle: PolicyBundle) -> Self {
+        Self {
+            image: bundle.image,
+            source: bundle.source,
+            signature: bundle.signature,
+        }
+    }
+}
+
 /// The files that a command brings.
 #[derive(Clone, Debug)]
 pub struct NewFiles {
@@ -71,6 +96,8 @@ pub struct NewFiles {
     pub policy: Arc<PolicyFiles>,
     /// Of its way back, if it has to be confirmed.
     pub way_back: Option<Arc<PolicyFiles>>,
+    /// None, or for each of these what was seen to make it of a stored policy. The store may keep these instead.
+    pub deltas: Vec<PolicyDelta>,
 }
 
 impl From<PolicyFiles> for NewFiles {
@@ -78,6 +105,7 @@ impl From<PolicyFiles> for NewFiles {
         Self {
             policy: Arc::new(policy),
             way_back: None,
+            deltas: Vec::new(),
         }
     }
 }
@@ -223,6 +251,11 @@ pub trait Store: Send + Sync + 'static {
 
     /// The files of a policy; none if there is no such version.
     async fn policy_files(&self, version: u64) -> Result<Option<Arc<PolicyFiles>>, StoreError>;
+
+    /// The delta as which a policy was stored, if it was.
+    async fn policy_delta(&self, _version: u64) -> Result<Option<PolicyDelta>, StoreError> {
+        Ok(None)
+    }
 
     /// Entries of the journal from this number on, but not more than `most` at once.
     async fn journal(&self, _from: u64, _most: usize) -> Result<Vec<Line>, StoreError> {

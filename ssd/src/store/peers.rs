@@ -84,6 +84,8 @@ struct Contact {
     heard: Option<Instant>,
     /// It is an arbiter whose log has become long.
     wants_state: bool,
+    /// Its release can be sent policies as deltas, by its last answer.
+    takes_deltas: bool,
 }
 
 impl Network {
@@ -110,6 +112,12 @@ impl Network {
         let contacts = self.0.lock();
         let heard = contacts.servers.get(&id).and_then(|contact| contact.heard);
         heard.map(|at| at.elapsed())
+    }
+
+    /// Whether a server has said that it can be sent policies as deltas.
+    pub fn takes_deltas(&self, id: ServerId) -> bool {
+        let contacts = self.0.lock();
+        contacts.servers.get(&id).is_some_and(|it| it.takes_deltas)
     }
 
     /// An arbiter that has said that it wants the state, since this was asked last.
@@ -147,10 +155,14 @@ impl Network {
         contacts.servers.entry(id).or_default().heard = Some(Instant::now());
     }
 
-    /// Notes whether it wants the state.
-    fn wants_state(&self, id: ServerId, wants: bool) {
+    /// Notes what it has said of itself.
+    pub(super) fn note(&self, id: ServerId, answer: &AppendResponse) {
         let mut contacts = self.0.lock();
-        contacts.servers.entry(id).or_default().wants_state = wants;
+        let contact = contacts.servers.entry(id).or_default();
+        contact.takes_deltas = answer.takes_deltas;
+        if let Some(append_response::Outcome::Done(done)) = answer.outcome {
+            contact.wants_state = done.wants_state;
+        }
     }
 
     /// A server, to be called.
@@ -250,13 +262,11 @@ impl Peer {
             entries: request.entries.iter().map(wire::entry_to_wire).collect(),
         };
         let answer = self.client()?.append(request).await?.into_inner();
+        self.network.note(self.id, &answer);
         use append_response::Outcome;
         let outcome = answer.outcome.ok_or(WireError::Missing("outcome"))?;
         let outcome = match outcome {
-            Outcome::Done(peers::Done { wants_state }) => {
-                self.network.wants_state(self.id, wants_state);
-                AppendEntriesResponse::Success
-            }
+            Outcome::Done(_) => AppendEntriesResponse::Success,
             Outcome::Partly(peers::Partly { upto }) => {
                 AppendEntriesResponse::PartialSuccess(upto.map(wire::log_id))
             }
@@ -543,6 +553,7 @@ impl Peers for PeersService {
         };
         Ok(Response::new(AppendResponse {
             outcome: Some(outcome),
+            takes_deltas: true,
         }))
     }
 

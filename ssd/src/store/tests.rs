@@ -5,16 +5,18 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
+use dsi_proto::{delta, peers};
 use prost::Message as _;
 use redb::{Database, ReadableDatabase as _, ReadableTable as _, TableDefinition};
 use uuid::Uuid;
 
 use super::disk::Disk;
 use super::image::{Image, ImageError};
+use super::policies::LONG_CHAIN;
 use super::wire::{self, StateMeta};
 use super::{GroupStore, NewFiles, PolicyFiles, ProposeError, Stopped, Store as _, StoreError};
 use crate::journal::{Act, Head};
-use crate::state::servers::{FIRST_SERVER, Server};
+use crate::state::servers::{FIRST_SERVER, NewToken, Server, ServersCommand};
 use crate::state::{
     Cluster, Command, Deadline, KeyEpochs, Node, NodeSecret, Outcome, PolicyRecord, Rejection,
     Standing, Trial,
@@ -143,6 +145,7 @@ fn trial(version: u64) -> (Command, NewFiles) {
     let files = NewFiles {
         policy: Arc::new(files(version)),
         way_back: Some(Arc::new(files(version + 1))),
+        deltas: Vec::new(),
     };
     (command, files)
 }
@@ -601,6 +604,13 @@ fn sent(store: &GroupStore) -> (StateMeta, Vec<Vec<u8>>) {
     (meta, pieces)
 }
 
+/// A state with one more row as it is sent, after all others.
+fn with_row(state: &[u8], table: u8, key: &[u8], value: &[u8]) -> Vec<u8> {
+    let lengths = [key, value].map(|part| (part.len() as u64).to_le_bytes());
+    let row = [&[table][..], &lengths[0], &lengths[1], key, value, &[0]];
+    [&state[..state.len() - 1], &row.concat()].concat()
+}
+
 fn received(store: &GroupStore, bytes: &[u8]) -> Result<Image, ImageError> {
     let mut file = store.disk.scratch().unwrap();
     file.write_all(bytes).unwrap();
@@ -625,12 +635,7 @@ async fn whole_state_goes_in_small_pieces_and_what_is_damaged_is_not_taken() {
     GroupStore::create_joined(&path("b.redb"), &cluster(), 2).unwrap();
     let other = open(&path("b.redb")).await.unwrap();
     let before = other.state().clone();
-    // Rows as they are sent, after all others.
-    let with = |table: u8, key: &[u8], value: &[u8]| {
-        let lengths = [key, value].map(|part| (part.len() as u64).to_le_bytes());
-        let row = [&[table][..], &lengths[0], &lengths[1], key, value, &[0]];
-        [&whole[..whole.len() - 1], &row.concat()].concat()
-    };
+    let with = |table: u8, key: &[u8], value: &[u8]| with_row(&whole, table, key, value);
     let two = 2_u64.to_le_bytes();
     let unknown = serde_json::to_vec(&record(2)).unwrap();
     let foreign = Cluster {
@@ -664,6 +669,154 @@ async fn whole_state_goes_in_small_pieces_and_what_is_damaged_is_not_taken() {
     assert_eq!(*crashed.state().read(), *store.state());
     let found = other.policy_files(1).await.unwrap().unwrap();
     assert!(found == new.policy);
+}
+
+/// A real policy, with so many bytes of comment.
+fn compiled(version: u64, comment: usize) -> PolicyFiles {
+    let source = format!(
+        "<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"enforcing\"><!--{}-->\n<rules><socket_label><protocol>tcp</protocol>\
+         <port>{version}</port><new_ScID>2</new_ScID></socket_label></rules></DSP>",
+        "x".repeat(comment)
+    );
+    let input = dsp_schema::CompileInput {
+        cluster_uuid: [1; 16],
+        version,
+    };
+    let document = dsp_schema::parse("t.xml", source.as_bytes()).unwrap();
+    PolicyFiles {
+        image: dsp_schema::compile(&document, &input).unwrap(),
+        source: source.into(),
+        signature: vec![version as u8],
+    }
+}
+
+/// The length of a comment with which a policy is worth a delta.
+const LONG: usize = delta::SHORT_POLICY;
+
+/// Adds such a policy, and gives the store what changes the one before into it; whether it has kept that.
+async fn change(store: &GroupStore, version: u64, comment: usize) -> bool {
+    let (base, new) = (
+        compiled(version.max(2) - 1, comment),
+        compiled(version, comment),
+    );
+    let delta = delta::make(base.parts(version - 1), new.parts(version));
+    let files = NewFiles {
+        deltas: delta.filter(|_| version > 1).into_iter().collect(),
+        ..new.into()
+    };
+    store.propose(policy(version).0, Some(files)).await.unwrap();
+    store.policy_delta(version).await.unwrap().is_some()
+}
+
+fn format_of(store: &GroupStore) -> Vec<u8> {
+    let view = store.disk.view().unwrap();
+    let format = view.open_table(super::disk::META).unwrap().get("format");
+    format.unwrap().unwrap().value().to_vec()
+}
+
+#[tokio::test]
+async fn policies_that_are_kept_as_deltas_come_back_whole_here_and_on_another_server() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
+    create(&path("a.redb")).unwrap();
+    let store = open(&path("a.redb")).await.unwrap();
+    let last = LONG_CHAIN as u64 + 2;
+    for version in 1..=last {
+        assert_eq!(change(&store, version, LONG).await, version > 1);
+        let is_long = version == LONG_CHAIN as u64 + 1;
+        // The server's own task does not run here.
+        assert_eq!(store.disk.shorten_chain().unwrap(), is_long, "{version}");
+    }
+    let store = reopen(store, &path("a.redb")).await;
+    let (meta, pieces) = sent(&store);
+    let state = pieces.concat();
+    assert!(state.len() < 4 * LONG, "two of them are there whole");
+
+    GroupStore::create_joined(&path("b.redb"), &cluster(), 2).unwrap();
+    let other = open(&path("b.redb")).await.unwrap();
+    let of = |base_version| dsi_proto::v1::PolicyDelta {
+        version: 3,
+        base_version,
+        ..Default::default()
+    };
+    // Of a policy that is not there, of itself, and no delta at all.
+    for delta in [of(0).encode_to_vec(), of(3).encode_to_vec(), vec![0xff]] {
+        let state = with_row(&state, 11, &3_u64.to_le_bytes(), &delta);
+        assert!(matches!(
+            received(&other, &state),
+            Err(ImageError::Policy(3))
+        ));
+    }
+    assert_eq!(format_of(&other), b"2");
+    let image = received(&other, &state).unwrap();
+    other.disk.import(&meta, image).unwrap();
+    for store in [&store, &other] {
+        assert_eq!(format_of(store), b"3", "earlier releases refuse it");
+        for version in 1..=last {
+            let found = store.policy_files(version).await.unwrap().unwrap();
+            assert!(*found == compiled(version, LONG), "policy {version}");
+        }
+        assert_eq!(store.policy_files(last + 1).await.unwrap(), None);
+    }
+}
+
+#[tokio::test]
+async fn no_delta_is_kept_of_a_short_policy_nor_before_every_server_takes_them() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
+    create(&path("short.redb")).unwrap();
+    let store = open(&path("short.redb")).await.unwrap();
+    assert!(!change(&store, 1, LONG / 2).await && !change(&store, 2, LONG / 2).await);
+    assert_eq!(format_of(&store), b"2");
+
+    create(&path("long.redb")).unwrap();
+    let store = open(&path("long.redb")).await.unwrap();
+    let token = ServersCommand::CreateToken(NewToken {
+        name: "b".into(),
+        hash: [7; 32],
+        expires_unix_ms: 100,
+        created_by: "anna".into(),
+        now_unix_ms: 0,
+    });
+    let join = ServersCommand::Join {
+        name: "b".into(),
+        hash: [7; 32],
+        address: "b.example".parse().unwrap(),
+        now_unix_ms: 1,
+    };
+    for command in [token, join] {
+        store
+            .propose(Command::Servers(command), None)
+            .await
+            .unwrap();
+    }
+    let says = |takes_deltas| peers::AppendResponse {
+        outcome: None,
+        takes_deltas,
+    };
+    assert!(!change(&store, 1, LONG).await);
+    assert!(!change(&store, 2, LONG).await, "it has said nothing");
+    store.network.note(2, &says(false));
+    assert!(
+        !change(&store, 3, LONG).await,
+        "it is of an earlier release"
+    );
+    assert_eq!(format_of(&store), b"2");
+    store.network.note(2, &says(true));
+    assert!(change(&store, 4, LONG).await);
+    let last = store.disk.entries(.., false).unwrap().pop().unwrap();
+    let Some(peers::entry::Payload::Proposal(last)) = wire::entry_to_wire(&last).payload else {
+        panic!("it is a command")
+    };
+    assert!(
+        last.command.starts_with(b"{\"WithDeltas\":"),
+        "earlier releases refuse it"
+    );
+    let store = reopen(store, &path("long.redb")).await;
+    assert!(
+        change(&store, 5, LONG).await,
+        "it is away, and has to be of this release"
+    );
 }
 
 #[tokio::test]

@@ -7,7 +7,6 @@ use dsi_proto::address::AddressError;
 use dsi_proto::peers::{self, entry};
 use openraft::{EntryPayload, LeaderId};
 
-use super::PolicyFiles;
 use crate::state::Command;
 use crate::state::servers::{Server, ServerId};
 
@@ -271,14 +270,4 @@ pub fn entry_from_wire(entry: peers::Entry) -> Result<Entry, WireError> {
         payload,
         sealed: entry.sealed,
     })
-}
-
-/// To bytes.
-pub fn policy_files(version: u64, files: &PolicyFiles) -> peers::PolicyFiles {
-    peers::PolicyFiles {
-        version,
-        image: files.image.clone(),
-        source: files.source.clone(),
-        signature: files.signature.clone(),
-    }
 }

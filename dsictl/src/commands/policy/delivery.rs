@@ -11,7 +11,7 @@ use std::{
 
 use dsi_engine::Image;
 use dsi_proto::{
-    files,
+    delta, files,
     policy::VerifiedPolicy,
     signature::{self, Signer},
     v1,
@@ -414,8 +414,17 @@ impl Sending<'_> {
                 canary: canary.clone(),
             }),
         };
+        let shortened = delta::shortened(client, &self.request).await;
         let begun = Instant::now();
-        let answer = client.apply_policy(self.request).await;
+        let answer = match shortened {
+            Some(shortened) => match client.apply_policy(shortened).await {
+                Err(status) if status.code() == Code::Aborted => {
+                    client.apply_policy(self.request).await
+                }
+                answer => answer,
+            },
+            None => client.apply_policy(self.request).await,
+        };
         let mut progress = begin(answer).await?;
         self.output.line(&self.stored)?;
         remind(within)?;

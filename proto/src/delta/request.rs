@@ -1,0 +1,43 @@
+//! An administrator's side: a request whose policies are long is sent as what changes the policy in force. The servers then read,
+//! send each other and store only that.
+//!
+//! Nothing here is a reason for a policy not to be applied: where anything fails, the request goes as it is. Nor is the policy in
+//! force believed: if the server gives another one than it has, nothing signed comes of the delta.
+
+use std::thread;
+
+use tokio::sync::oneshot;
+use tonic::transport::Channel;
+
+use super::{PATIENCE, Parts, SHORT_POLICY, is_worth_it, make};
+use crate::v1::admin_client::AdminClient;
+use crate::v1::{ApplyPolicyRequest, GetPolicyRequest, PolicyBundle};
+
+/// The same request with deltas instead of its policies; none if it is better sent whole, or the server knows no deltas. Fetches
+/// the policy in force, and compares for [`PATIENCE`] at most. If the server answers it with `ABORTED`, send the other.
+pub async fn shortened(
+    client: &mut AdminClient<Channel>,
+    request: &ApplyPolicyRequest,
+) -> Option<ApplyPolicyRequest> {
+    if Parts::from(request.policy.as_ref()?).size() <= SHORT_POLICY {
+        return None;
+    }
+    let in_force = client.get_policy(GetPolicyRequest { version: 0 }).await;
+    let in_force = in_force.ok()?.into_inner();
+    let base = in_force.policy.filter(|_| in_force.takes_deltas)?;
+    let mut request = request.clone();
+    let policies = [request.policy.take(), request.way_back.take()];
+    let (tell, found) = oneshot::channel();
+    let compare = move || {
+        let delta = |policy: &PolicyBundle| {
+            let delta = make((&base).into(), policy.into())?;
+            is_worth_it(&delta, policy.into()).then_some(delta)
+        };
+        // Whoever has waited may have given up.
+        let _ = tell.send(policies.iter().flatten().map(delta).collect::<Option<_>>());
+    };
+    // None of the runtime's, for which a program would wait before it ends.
+    thread::Builder::new().spawn(compare).ok()?;
+    request.deltas = tokio::time::timeout(PATIENCE, found).await.ok()?.ok()??;
+    Some(request)
+}

@@ -1,0 +1,297 @@
+//! The files of policies in a store: whole, or as what changes an earlier one (`docs/policy-delta.md`).
+//!
+//! Who asks for a policy never learns in which form it is kept. That is each server's own affair, too: it writes one whole now
+//! and then, so that none is made of many deltas. Nothing is ever deleted that another policy is made of.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsi_proto::delta;
+use dsi_proto::peers;
+use dsi_proto::v1::PolicyDelta;
+use prost::Message as _;
+use redb::{Durability, ReadTransaction, WriteTransaction};
+
+use super::disk::{self, DELTAS, Disk, IMAGES, SIGNATURES, SOURCES};
+use super::group::GroupStore;
+use super::raft::Storage;
+use super::{NewFiles, PolicyFiles, Store as _, StoreError};
+use crate::state::Command;
+
+/// A policy that is made of so many deltas is written whole. Each takes some milliseconds for 100,000 rules, when a server that
+/// begins to lead reads the policy in force.
+pub(super) const LONG_CHAIN: usize = 32;
+
+/// Writing it waits so long for the managers to have it.
+const AFTERWARDS: Duration = Duration::from_secs(3);
+
+/// Whole policies by their versions.
+pub(super) type Kept = BTreeMap<u64, Arc<PolicyFiles>>;
+
+/// The policies that come with a command.
+#[derive(Default)]
+pub(super) struct Brought {
+    pub whole: Kept,
+    deltas: Vec<PolicyDelta>,
+}
+
+impl Brought {
+    /// Those of a command, whole.
+    pub fn by(command: &Command, files: &NewFiles) -> Self {
+        let command = match command {
+            Command::Act { command, .. } => command,
+            command => command,
+        };
+        let mut brought = Self::default();
+        if let Command::AddPolicy { record, trial, .. } = command {
+            brought.whole.insert(record.version, files.policy.clone());
+            let way_back = trial.as_ref().map(|trial| trial.way_back.version);
+            brought.whole.extend(way_back.zip(files.way_back.clone()));
+        }
+        brought
+    }
+
+    /// The same as these deltas, if they are of the same versions and it is worth it.
+    pub fn as_deltas(&self, deltas: Vec<PolicyDelta>) -> Option<Self> {
+        let versions = deltas.iter().map(|delta| &delta.version);
+        let is_worth = |(delta, files): (&PolicyDelta, &Arc<PolicyFiles>)| {
+            let whole = files.parts(delta.version);
+            whole.size() > delta::SHORT_POLICY
+                && delta.base_version < delta.version
+                && delta::is_worth_it(delta, whole)
+        };
+        let fit = !deltas.is_empty()
+            && versions.eq(self.whole.keys())
+            && deltas.iter().zip(self.whole.values()).all(is_worth);
+        fit.then(|| Self {
+            whole: Kept::new(),
+            deltas,
+        })
+    }
+
+    /// As they travel.
+    pub fn to_wire(&self) -> peers::Files {
+        let whole = self.whole.iter();
+        let policies = whole.map(|(version, files)| peers::PolicyFiles {
+            version: *version,
+            image: files.image.clone(),
+            source: files.source.clone(),
+            signature: files.signature.clone(),
+        });
+        peers::Files {
+            policies: policies.collect(),
+            deltas: self.deltas.iter().map(|it| it.encode_to_vec()).collect(),
+            command: Vec::new(),
+        }
+    }
+
+    /// As they have travelled; none if they cannot be read.
+    pub fn from_wire(policies: Vec<peers::PolicyFiles>, deltas: &[Vec<u8>]) -> Option<Self> {
+        let whole = policies.into_iter().map(|policy| {
+            let files = PolicyFiles {
+                image: policy.image,
+                source: policy.source,
+                signature: policy.signature,
+            };
+            (policy.version, Arc::new(files))
+        });
+        let deltas = deltas.iter().map(|it| PolicyDelta::decode(&it[..]).ok());
+        Some(Self {
+            whole: whole.collect(),
+            deltas: deltas.collect::<Option<_>>()?,
+        })
+    }
+
+    /// Stores the one of this version, if it is among them.
+    pub fn put(&self, to: &WriteTransaction, version: u64) -> Result<(), redb::Error> {
+        if let Some(files) = self.whole.get(&version) {
+            put_whole(to, version, files)?;
+        }
+        match self.deltas.iter().find(|delta| delta.version == version) {
+            Some(delta) => put_delta(to, version, &delta.encode_to_vec()),
+            None => Ok(()),
+        }
+    }
+}
+
+fn put_whole(to: &WriteTransaction, version: u64, files: &PolicyFiles) -> Result<(), redb::Error> {
+    for (table, file) in [
+        (IMAGES, &files.image),
+        (SOURCES, &files.source),
+        (SIGNATURES, &files.signature),
+    ] {
+        to.open_table(table)?.insert(version, file.as_slice())?;
+    }
+    Ok(())
+}
+
+/// Stores an encoded delta. Releases that know none refuse the file from then on.
+pub(super) fn put_delta(
+    to: &WriteTransaction,
+    version: u64,
+    delta: &[u8],
+) -> Result<(), redb::Error> {
+    to.open_table(DELTAS)?.insert(version, delta)?;
+    disk::put_format(to, disk::FORMAT_WITH_DELTAS)
+}
+
+/// Whether any policy was ever stored as a delta.
+pub(super) fn has_deltas(from: &ReadTransaction) -> Result<bool, redb::Error> {
+    match from.open_table(DELTAS) {
+        Ok(_) => Ok(true),
+        Err(redb::TableError::TableDoesNotExist(_)) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// An encoded delta, if it is one that gives this version of an earlier one.
+pub(super) fn delta_to(version: u64, bytes: &[u8]) -> Option<PolicyDelta> {
+    let delta = PolicyDelta::decode(bytes).ok()?;
+    (delta.version == version && delta.base_version < version).then_some(delta)
+}
+
+fn delta(from: &ReadTransaction, version: u64) -> Result<Option<PolicyDelta>, redb::Error> {
+    if !has_deltas(from)? {
+        return Ok(None);
+    }
+    let row = from.open_table(DELTAS)?.get(version)?;
+    let damaged = || redb::Error::Corrupted(format!("the delta of policy {version} is none"));
+    row.map(|row| delta_to(version, row.value()).ok_or_else(damaged))
+        .transpose()
+}
+
+/// The deltas that lead to a version, the last one first, and the version that they begin with: one that is there whole, or of
+/// which nothing is.
+fn chain(from: &ReadTransaction, mut version: u64) -> Result<(Vec<PolicyDelta>, u64), redb::Error> {
+    let signatures = from.open_table(SIGNATURES)?;
+    let mut chain = Vec::new();
+    while signatures.get(version)?.is_none()
+        && let Some(delta) = delta(from, version)?
+    {
+        version = delta.base_version;
+        chain.push(delta);
+    }
+    Ok((chain, version))
+}
+
+fn whole(from: &ReadTransaction, version: u64) -> Result<Option<PolicyFiles>, redb::Error> {
+    let file = |table| -> Result<Option<Vec<u8>>, redb::Error> {
+        let table: redb::ReadOnlyTable<u64, &[u8]> = from.open_table(table)?;
+        Ok(table.get(version)?.map(|file| file.value().to_vec()))
+    };
+    let (Some(image), Some(source), Some(signature)) =
+        (file(IMAGES)?, file(SOURCES)?, file(SIGNATURES)?)
+    else {
+        return Ok(None);
+    };
+    Ok(Some(PolicyFiles {
+        image,
+        source,
+        signature,
+    }))
+}
+
+/// All of this blocks, but [`Disk::kept_files`] and [`Disk::keep`].
+impl Disk {
+    /// A kept policy's files, or those on the disk.
+    pub fn policy_files(&self, version: u64) -> Result<Option<Arc<PolicyFiles>>, StoreError> {
+        // Of thousands who want the same, one reads it.
+        let _turn = self.reading.lock();
+        if let Some(kept) = self.kept_files(version) {
+            return Ok(Some(kept));
+        }
+        let Some(files) = self.make_files(version)?.map(Arc::new) else {
+            return Ok(None);
+        };
+        let state = self.state().read();
+        let way_back = state.pending().map(|pending| pending.way_back);
+        let is_needed = |version| version == state.newest_policy() || Some(version) == way_back;
+        if is_needed(version) {
+            let mut kept = self.kept.write();
+            kept.retain(|known, _| is_needed(*known));
+            kept.insert(version, files.clone());
+        }
+        Ok(Some(files))
+    }
+
+    fn make_files(&self, version: u64) -> Result<Option<PolicyFiles>, StoreError> {
+        let (chain, mut files) = self.read(|from| {
+            let (chain, first) = chain(from, version)?;
+            Ok((chain, whole(from, first)?))
+        })?;
+        for delta in chain.iter().rev() {
+            let damaged = |fault: &dyn ToString| {
+                self.damaged("policy-deltas", delta.version, fault.to_string())
+            };
+            let base = files.ok_or_else(|| damaged(&"the policy that it changes is missing"))?;
+            let made = delta::apply(base.parts(delta.base_version), delta);
+            files = Some(made.map_err(|fault| damaged(&fault))?.into());
+        }
+        Ok(files)
+    }
+
+    /// The delta as which a policy was stored, if it was.
+    pub fn policy_delta(&self, version: u64) -> Result<Option<PolicyDelta>, StoreError> {
+        self.read(|from| delta(from, version))
+    }
+
+    /// A policy's files if they are in memory.
+    pub fn kept_files(&self, version: u64) -> Option<Arc<PolicyFiles>> {
+        self.kept.read().get(&version).cloned()
+    }
+
+    /// Has the files of these policies in memory, which are stored, instead of those before.
+    pub(super) fn keep(&self, files: Kept) {
+        if !files.is_empty() {
+            // Giving back megabytes takes its time, for which nobody is to wait.
+            let former = std::mem::replace(&mut *self.kept.write(), files);
+            drop(former);
+        }
+    }
+
+    /// Writes the policy in force whole, if it is made of many deltas; whether it did.
+    pub(super) fn shorten_chain(&self) -> Result<bool, StoreError> {
+        let version = self.state().read().newest_policy();
+        if self.read(|from| chain(from, version))?.0.len() < LONG_CHAIN {
+            return Ok(false);
+        }
+        let Some(files) = self.policy_files(version)? else {
+            return Ok(false);
+        };
+        // A version means the same in every state that comes after this one.
+        self.write(Durability::Immediate, |to| put_whole(to, version, &files))?;
+        Ok(true)
+    }
+}
+
+impl GroupStore {
+    /// Whether every server can be sent deltas. Once one is stored, each has to be of such a release, also one that is away.
+    pub(super) async fn all_take_deltas(&self) -> bool {
+        let all_say_so = {
+            let state = self.state();
+            let mut servers = state.servers().members().iter();
+            servers.all(|(id, server)| {
+                *id == self.disk.own() || server.arbiter || self.network.takes_deltas(*id)
+            })
+        };
+        let disk = Storage(self.disk.clone());
+        all_say_so || matches!(disk.on_disk(|disk| disk.read(has_deltas)).await, Ok(true))
+    }
+
+    /// Sees to it that the policy in force is made of few deltas, as long as the server runs.
+    pub async fn keep_chains_short(&self) {
+        let (disk, mut news) = (Storage(self.disk.clone()), self.news());
+        loop {
+            tokio::time::sleep(AFTERWARDS).await;
+            news.mark_unchanged();
+            // A failure is logged, and loses nothing.
+            if let Ok(true) = disk.on_disk(Disk::shorten_chain).await {
+                tracing::info!("the policy in force is stored whole, after many deltas");
+            }
+            if news.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+}
