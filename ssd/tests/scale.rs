@@ -15,7 +15,8 @@ async fn a_few_managers_get_all_that_thousands_do() {
         directory: directory.path().to_owned(),
         pair: false,
         managers: 20,
-        rules: 100,
+        // So many that a change goes to the server as a delta.
+        rules: 1000,
         changes: 2,
         idle: Duration::ZERO,
     };

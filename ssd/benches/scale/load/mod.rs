@@ -261,15 +261,31 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
     ]);
 
     let mut author = Author::new(&profile, &admin, load.rules).await?;
-    let mut changes = Vec::new();
-    for _ in 0..load.changes {
+    // Nothing is in the server's memory for the first one.
+    let (mut changes, mut preparing) = (Vec::new(), Vec::new());
+    for _ in 0..=load.changes {
         say("the policy changes");
         version += 1;
-        let request = author.request(version)?;
+        let source = policy::document(load.rules, version);
+        let begun = Instant::now();
+        let request = author.request(version, source)?;
+        let request = author.shortened(request).await;
+        preparing.push(begun.elapsed());
         let since = Since::now(&server)?;
         let reached = author.apply(request, load.managers).await?;
         changes.push((reached, since.took(&server)?));
     }
+    preparing.sort();
+    figures.extend([
+        (
+            "before apply: compiled and compared, ms",
+            1e3 * preparing[preparing.len() / 2].as_secs_f64(),
+        ),
+        (
+            "first apply: enforced by 99 %, ms",
+            1e3 * changes.remove(0).0.most,
+        ),
+    ]);
     type Change = (Reached, Took);
     let mut median = |name, of: fn(&Change) -> f64| {
         let mut values: Vec<f64> = changes.iter().map(of).collect();
@@ -283,6 +299,18 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
     median("apply: server's processor, s", |(_, t)| t.server);
     median("apply: managers' processor, s", |(_, t)| t.managers);
     median("apply: KiB in all", |(_, t)| t.bytes / 1024.0);
+
+    let slowest = changes.iter().map(|(reached, _)| 1e3 * reached.most);
+    figures.push((
+        "slowest apply: enforced by 99 %, ms",
+        slowest.fold(0.0, f64::max),
+    ));
+
+    say("the policy changes, and is sent whole");
+    version += 1;
+    let request = author.request(version, policy::document(load.rules, version))?;
+    let reached = author.apply(request, load.managers).await?;
+    figures.push(("sent whole: enforced by 99 %, ms", 1e3 * reached.most));
 
     say("one more node joins");
     let since = Since::now(&server)?;

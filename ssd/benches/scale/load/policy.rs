@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Instant;
 
+use dsi_proto::delta;
 use dsi_proto::profile::Profile;
 use dsi_proto::signature::{self, Signer};
 use dsi_proto::v1::admin_client::AdminClient;
@@ -63,9 +64,8 @@ impl Author {
         }
     }
 
-    /// What applies the policy of a version.
-    pub fn request(&self, version: u64) -> Result<ApplyPolicyRequest, Failure> {
-        let source = document(self.rules, version);
+    /// What applies a document as the policy of a version.
+    pub fn request(&self, version: u64, source: String) -> Result<ApplyPolicyRequest, Failure> {
         let input = CompileInput {
             cluster_uuid: self.cluster,
             version,
@@ -86,10 +86,17 @@ impl Author {
         })
     }
 
+    /// The same as `dsictl` sends it.
+    pub async fn shortened(&mut self, request: ApplyPolicyRequest) -> ApplyPolicyRequest {
+        let shortened = delta::shortened(&mut self.admin, &request).await;
+        shortened.unwrap_or(request)
+    }
+
     /// Applies the first policy of a cluster, or of another number of rules, while no manager is connected.
     pub async fn apply_first(&mut self) -> Result<(), Failure> {
         let status = self.admin.get_status(GetStatusRequest {}).await?;
-        let mut request = self.request(status.into_inner().highest_policy_version + 1)?;
+        let version = status.into_inner().highest_policy_version + 1;
+        let mut request = self.request(version, document(self.rules, version))?;
         // It lets nobody through to the ports of administrators. The next ones change nothing there.
         request.force = true;
         self.apply(request, 0).await?;
@@ -130,7 +137,7 @@ impl Author {
 }
 
 /// So many pairs of zones that may talk. A few of them, spread over the document, may do more in every second version.
-fn document(rules: u32, version: u64) -> String {
+pub fn document(rules: u32, version: u64) -> String {
     let zones = rules.isqrt() + 1;
     let mut text = format!(
         "<DSP xmlns=\"{}\" mode=\"enforcing\">\n<contexts>\n",

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::time::Instant;
 
 use dsi_proto::profile::Profile;
 use dsi_proto::token::{JoinToken, Joining};
@@ -13,7 +14,7 @@ use dsi_proto::v1::{CreateServerTokenRequest, ListServersRequest};
 use procfs::process::Process;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::{Failure, LOOK, until};
+use super::{Failure, LOOK, PATIENCE, until};
 
 /// The file in a server's directory that says where it listens.
 pub const ADDRESS: &str = "address";
@@ -74,7 +75,10 @@ impl Server {
                 .arg(directory.join(name))
                 .args(["--listen", &address, "--metrics", "127.0.0.1:0"])
                 // As ssd.service has it.
-                .env("GLIBC_TUNABLES", "glibc.malloc.mmap_threshold=131072")
+                .env(
+                    "GLIBC_TUNABLES",
+                    "glibc.malloc.mmap_threshold=131072:glibc.malloc.hugetlb=1",
+                )
                 .stdin(Stdio::null())
                 .stderr(
                     File::options()
@@ -84,7 +88,8 @@ impl Server {
                 );
             all.0.insert(address, command.spawn()?);
         }
-        loop {
+        let given_up = Instant::now() + PATIENCE;
+        while Instant::now() < given_up {
             if let Ok((votes, leader)) = votes(profile).await
                 && votes == all.0.len()
             {
@@ -99,6 +104,7 @@ impl Server {
             }
             tokio::time::sleep(LOOK).await;
         }
+        Err("waited in vain: one server leads, and the others have everything".into())
     }
 
     /// What the one has used that leads.
