@@ -101,30 +101,25 @@ pub fn apply(base: Parts<'_>, delta: &PolicyDelta) -> Result<PolicyBundle, Delta
     Ok(PolicyBundle {
         version: delta.version,
         image: image(base.image, delta)?,
-        source: source(base.source, delta)?.concat(),
+        source: source(base.source, delta)?,
         signature: delta.signature.to_vec(),
     })
 }
 
-/// The pieces that the new source is made of.
-pub(crate) fn source<'a>(
-    base: &'a [u8],
-    delta: &'a PolicyDelta,
-) -> Result<Vec<&'a [u8]>, DeltaFault> {
+fn source(base: &[u8], delta: &PolicyDelta) -> Result<Vec<u8>, DeltaFault> {
     const FAULT: DeltaFault = DeltaFault::Malformed("edits within the source");
     let (mut old, mut added) = (base, &*delta.added_source);
-    let mut pieces = Vec::new();
+    let mut source = Vec::with_capacity(old.len().saturating_add(added.len()));
     for [stay, go, come] in edits(&delta.source)? {
-        let stays = old.split_off(..*stay as usize).ok_or(FAULT)?;
+        source.extend_from_slice(old.split_off(..*stay as usize).ok_or(FAULT)?);
         old.split_off(..*go as usize).ok_or(FAULT)?;
-        let comes = added.split_off(..*come as usize).ok_or(FAULT)?;
-        pieces.extend([stays, comes].into_iter().filter(|it| !it.is_empty()));
+        source.extend_from_slice(added.split_off(..*come as usize).ok_or(FAULT)?);
     }
-    pieces.push(old);
-    Ok(pieces)
+    source.extend_from_slice(old);
+    Ok(source)
 }
 
-pub(crate) fn image(base: &[u8], delta: &PolicyDelta) -> Result<Vec<u8>, DeltaFault> {
+fn image(base: &[u8], delta: &PolicyDelta) -> Result<Vec<u8>, DeltaFault> {
     const HEADER: DeltaFault = DeltaFault::Malformed("a header with a descriptor of each section");
     let header = &*delta.header;
     if header.len() != body(delta.sections.len()) {

@@ -5,17 +5,15 @@
 //! cluster and version once more for itself.
 
 use std::fmt;
-use std::thread;
 use std::time::Duration;
 
 use dsi_engine::image::{Image, ImageError, PolicyMeta};
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
-use crate::delta::{self, DeltaFault, Parts};
 use crate::signature::{SignatureError, SignerInfo};
 use crate::signers::{Belief, Signers};
-use crate::v1::{PolicyBundle, PolicyDelta};
+use crate::v1::PolicyBundle;
 
 /// Longest image that is taken: 10^6 rules need less.
 pub const MAX_IMAGE: usize = 32 << 20;
@@ -97,7 +95,7 @@ impl PolicyFault {
 ///
 /// # Invariants
 ///
-/// Made by [`verify`], [`verify_delta`] and [`verify_former`] only: the image is sound, signed by the signers it was checked against, for
+/// Made by [`verify`] and [`verify_former`] only: the image is sound, signed by the signers it was checked against, for
 /// the cluster it was checked for, and made from the source.
 #[derive(Clone)]
 pub struct VerifiedPolicy {
@@ -167,55 +165,8 @@ pub fn verify(
     signers: &Signers,
     cluster: Uuid,
 ) -> Result<VerifiedPolicy, PolicyFault> {
-    check_whole(bundle, cluster, |image, signature| {
+    check(bundle, cluster, |image, signature| {
         signers.verify(image, signature)
-    })
-}
-
-/// Why no policy that is believed comes of a delta.
-#[derive(Debug, thiserror::Error)]
-pub enum Unusable {
-    /// None comes of it.
-    #[error(transparent)]
-    Delta(#[from] DeltaFault),
-    /// What comes of it is not believed.
-    #[error(transparent)]
-    Policy(#[from] PolicyFault),
-}
-
-/// As [`delta::apply`] and then [`verify`], on another thread, while this one does `work` with the source. That is not believed
-/// yet; what comes of the work is given only if it is in the end.
-///
-/// # Errors
-/// See [`Unusable`].
-pub fn verify_delta<T>(
-    base: Parts<'_>,
-    delta: &PolicyDelta,
-    signers: &Signers,
-    cluster: Uuid,
-    work: impl FnOnce(&[u8]) -> T,
-) -> Result<(VerifiedPolicy, T), Unusable> {
-    let pieces = delta::source(base.source, delta)?;
-    bounded("source", pieces.iter().map(|it| it.len()).sum(), MAX_SOURCE)?;
-    let believe = || {
-        let bundle = PolicyBundle {
-            version: delta.version,
-            image: delta::image(base.image, delta)?,
-            source: Vec::new(),
-            signature: delta.signature.to_vec(),
-        };
-        let believe = |image: &[u8], signature: &[u8]| signers.verify(image, signature);
-        Ok::<_, Unusable>(check(bundle, &pieces, cluster, believe)?)
-    };
-    thread::scope(|scope| {
-        let believing = thread::Builder::new().spawn_scoped(scope, believe);
-        let source = pieces.concat();
-        let done = work(&source);
-        // Without a thread it is done here.
-        let believed = believing.ok().and_then(|thread| thread.join().ok());
-        let mut verified = believed.unwrap_or_else(believe)?;
-        verified.bundle.source = source;
-        Ok((verified, done))
     })
 }
 
@@ -229,32 +180,19 @@ pub fn verify_former(
     signers: &Signers,
     cluster: Uuid,
 ) -> Result<VerifiedPolicy, PolicyFault> {
-    check_whole(bundle, cluster, |image, signature| {
+    check(bundle, cluster, |image, signature| {
         signers.verify_former(image, signature)
     })
 }
 
-fn check_whole(
-    mut bundle: PolicyBundle,
-    cluster: Uuid,
-    believe: impl FnOnce(&[u8], &[u8]) -> Result<Belief, SignatureError>,
-) -> Result<VerifiedPolicy, PolicyFault> {
-    let source = std::mem::take(&mut bundle.source);
-    let mut verified = check(bundle, &[&source], cluster, believe)?;
-    verified.bundle.source = source;
-    Ok(verified)
-}
-
-/// Of a bundle whose source is these pieces, and has yet to be put into it.
 fn check(
     bundle: PolicyBundle,
-    source: &[&[u8]],
     cluster: Uuid,
     believe: impl FnOnce(&[u8], &[u8]) -> Result<Belief, SignatureError>,
 ) -> Result<VerifiedPolicy, PolicyFault> {
-    bounded("image", bundle.image.len(), MAX_IMAGE)?;
-    bounded("source", source.iter().map(|it| it.len()).sum(), MAX_SOURCE)?;
-    bounded("signature", bundle.signature.len(), MAX_SIGNATURE)?;
+    bounded("image", &bundle.image, MAX_IMAGE)?;
+    bounded("source", &bundle.source, MAX_SOURCE)?;
+    bounded("signature", &bundle.signature, MAX_SIGNATURE)?;
     let belief = believe(&bundle.image, &bundle.signature)?;
     let meta = Image::validate(&bundle.image)
         .map_err(PolicyFault::Image)?
@@ -272,10 +210,7 @@ fn check(
             signed: meta.version(),
         });
     }
-    let source = source
-        .iter()
-        .fold(Sha256::new(), Sha256::chain_update)
-        .finalize();
+    let source = Sha256::digest(&bundle.source);
     if source[..] != meta.source_sha256()[..] {
         return Err(PolicyFault::SourceMismatch {
             found: hex(&source),
@@ -289,9 +224,13 @@ fn check(
     })
 }
 
-fn bounded(part: &'static str, found: usize, limit: usize) -> Result<(), PolicyFault> {
-    if found > limit {
-        return Err(PolicyFault::TooLarge { part, found, limit });
+fn bounded(part: &'static str, bytes: &[u8], limit: usize) -> Result<(), PolicyFault> {
+    if bytes.len() > limit {
+        return Err(PolicyFault::TooLarge {
+            part,
+            found: bytes.len(),
+            limit,
+        });
     }
     Ok(())
 }

@@ -170,9 +170,18 @@ async fn delta_of_an_administrator_is_believed_in_nothing() {
     let good = shortened(&cluster, cluster.long_policy(3), None).await;
     let good = good.unwrap();
 
+    // Nothing is read of what is not signed, so that what was read last is there yet.
+    let mut unsigned = good.clone();
+    unsigned.deltas[0].signature = vec![0].into();
+    assert_refused(cluster.request(unsigned).await, Code::Aborted, "signature");
+    cluster.request(good).await.unwrap();
+    assert_eq!(by_form(&cluster, "read").await, (2, 1));
+    let good = shortened(&cluster, cluster.long_policy(4), None).await;
+    let good = good.unwrap();
+
     // A signer shows one text, and has the image of another one signed.
-    let mut lie = bundle(&cluster.signer, cluster.uuid(), 3, &long_source(22));
-    lie.source = long_source(3).into();
+    let mut lie = bundle(&cluster.signer, cluster.uuid(), 4, &long_source(22));
+    lie.source = long_source(4).into();
     let shown = dsp_schema::parse("shown.xml", &lie.source).unwrap();
     lie.image[dsi_engine::image::header::SOURCE..][..32].copy_from_slice(&shown.source_sha256);
     lie.signature = signature::sign_detached(&cluster.signer, &lie.image).unwrap();
@@ -181,13 +190,12 @@ async fn delta_of_an_administrator_is_believed_in_nothing() {
     assert_refused(refused, Code::InvalidArgument, "not what its source");
 
     type Spoil = fn(&mut v1::PolicyDelta);
-    let spoilt: [(Spoil, &str); 6] = [
+    let spoilt: [(Spoil, &str); 5] = [
         (|it| it.base_version = 9, "there is no policy 9"),
         (|it| it.base_version = 1, "malformed"),
         (|it| it.source.push(1), "three numbers"),
         (|it| it.added_source = vec![b'7'].into(), "SHA-256"),
-        (|it| it.signature = vec![0].into(), "signature"),
-        (|it| it.version = 4, "image says version 3"),
+        (|it| it.version = 5, "image says version 4"),
     ];
     for (spoil, why) in spoilt {
         let mut request = good.clone();
@@ -195,7 +203,7 @@ async fn delta_of_an_administrator_is_believed_in_nothing() {
         assert_refused(cluster.request(request).await, Code::Aborted, why);
     }
     let both = v1::ApplyPolicyRequest {
-        policy: Some(cluster.long_policy(3)),
+        policy: Some(cluster.long_policy(4)),
         ..good.clone()
     };
     assert_refused(
@@ -203,10 +211,10 @@ async fn delta_of_an_administrator_is_believed_in_nothing() {
         Code::InvalidArgument,
         "both whole",
     );
-    assert_eq!(cluster.newest_policy().await, 2);
+    assert_eq!(cluster.newest_policy().await, 3);
 
     cluster.request(good).await.unwrap();
-    assert_eq!(node.kernel.state().image, cluster.long_policy(3).image);
+    assert_eq!(node.kernel.state().image, cluster.long_policy(4).image);
 }
 
 /// A manager by hand, of a node that has joined.

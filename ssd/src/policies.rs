@@ -187,31 +187,32 @@ impl Checker {
         signers: &Signers,
         cluster: Uuid,
     ) -> Result<AcceptedPolicy, Refusal> {
-        let compile = |reading: Result<Reading, Faults>, version| {
-            let reading = reading.map_err(|faults| invalid(&faults))?;
-            let input = CompileInput {
-                cluster_uuid: *cluster.as_bytes(),
-                version,
-            };
-            Ok::<_, Refusal>((dsp_schema::compile(reading.dsp(), &input)?, reading))
-        };
-        let (verified, compiled) = match offer {
+        // No XML is read before it is known to be signed: a few lines of it can cost seconds, and hundreds of megabytes.
+        let (verified, reading) = match offer {
             Offer::Whole(bundle) => {
                 let verified = policy::verify(bundle, signers, cluster)?;
                 // The memory of one is enough.
                 drop(self.0.lock().take());
                 let reading = Reading::new(SOURCE_NAME, &verified.bundle().source);
-                let compiled = compile(reading, verified.version());
-                (verified, compiled)
+                (verified, reading)
             }
             Offer::Delta(delta, base) => {
-                let work = |source: &[u8]| compile(self.read(&base, &delta, source), delta.version);
-                let base = base.parts(delta.base_version);
-                policy::verify_delta(base, &delta, signers, cluster, work)
-                    .map_err(|fault| Refusal::Delta(fault.to_string()))?
+                let unusable = |fault: &dyn ToString| Refusal::Delta(fault.to_string());
+                let bundle = delta::apply(base.parts(delta.base_version), &delta);
+                let verified =
+                    policy::verify(bundle.map_err(|it| unusable(&it))?, signers, cluster);
+                let verified = verified.map_err(|it| unusable(&it))?;
+                let edits = delta::edits(&delta.source).map_err(|it| unusable(&it))?;
+                let reading = self.read(&base, edits, &verified);
+                (verified, reading)
             }
         };
-        let (compiled, reading) = compiled?;
+        let reading = reading.map_err(|faults| invalid(&faults))?;
+        let input = CompileInput {
+            cluster_uuid: *cluster.as_bytes(),
+            version: verified.version(),
+        };
+        let compiled = dsp_schema::compile(reading.dsp(), &input)?;
         let image = &verified.bundle().image;
         if compiled != *image {
             let same = compiled
@@ -231,32 +232,25 @@ impl Checker {
         Ok(accepted)
     }
 
-    /// Reads the source that has come of a delta. Its hash is taken from the delta's header: it is compiled into the image, and
-    /// nothing is accepted or remembered unless that is the image which was verified with this source.
+    /// Reads a source that these edits have made of that of a stored policy.
     fn read(
         &self,
         base: &PolicyFiles,
-        delta: &PolicyDelta,
-        source: &[u8],
+        edits: &[[u32; 3]],
+        new: &VerifiedPolicy,
     ) -> Result<Reading, Faults> {
+        let (source, sha256) = (&new.bundle().source, *new.meta().source_sha256());
+        // A stored image names its source.
+        let of_base = base
+            .image
+            .get(header::SOURCE..)
+            .and_then(<[u8]>::first_chunk);
         let last = self.0.lock().take();
-        let of_base = last.filter(|last| Some(last.dsp().source_sha256) == source_of(&base.image));
-        match (
-            of_base,
-            delta::edits(&delta.source),
-            source_of(&delta.header),
-        ) {
-            (Some(last), Ok(edits), Some(sha256)) => {
-                last.change(SOURCE_NAME, &base.source, source, edits, sha256)
-            }
-            _ => Reading::new(SOURCE_NAME, source),
+        match last.filter(|last| Some(&last.dsp().source_sha256) == of_base) {
+            Some(last) => last.change(SOURCE_NAME, &base.source, source, edits, sha256),
+            None => Reading::new(SOURCE_NAME, source),
         }
     }
-}
-
-/// The SHA-256 of the source that an image names.
-fn source_of(image: &[u8]) -> Option<[u8; 32]> {
-    image.get(header::SOURCE..)?.first_chunk().copied()
 }
 
 fn invalid(faults: &Faults) -> Refusal {
