@@ -7,6 +7,7 @@
 use std::thread;
 
 use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
 use tonic::transport::Channel;
 
 use super::{PATIENCE, Parts, SHORT_POLICY, is_worth_it, make};
@@ -14,7 +15,7 @@ use crate::v1::admin_client::AdminClient;
 use crate::v1::{ApplyPolicyRequest, GetPolicyRequest, PolicyBundle};
 
 /// The same request with deltas instead of its policies; none if it is better sent whole, or the server knows no deltas. Fetches
-/// the policy in force, and compares for [`PATIENCE`] at most. If the server answers it with `ABORTED`, send the other.
+/// the policy in force and compares, for [`PATIENCE`] at most. If the server answers it with `ABORTED`, send the other.
 pub async fn shortened(
     client: &mut AdminClient<Channel>,
     request: &ApplyPolicyRequest,
@@ -22,8 +23,13 @@ pub async fn shortened(
     if Parts::from(request.policy.as_ref()?).size() <= SHORT_POLICY {
         return None;
     }
-    let in_force = client.get_policy(GetPolicyRequest { version: 0 }).await;
-    let in_force = in_force.ok()?.into_inner();
+    let given_up = Instant::now() + PATIENCE;
+    let in_force = client.get_policy(GetPolicyRequest { version: 0 });
+    let in_force = timeout_at(given_up, in_force)
+        .await
+        .ok()?
+        .ok()?
+        .into_inner();
     let base = in_force.policy.filter(|_| in_force.takes_deltas)?;
     let mut request = request.clone();
     let policies = [request.policy.take(), request.way_back.take()];
@@ -38,6 +44,6 @@ pub async fn shortened(
     };
     // None of the runtime's, for which a program would wait before it ends.
     thread::Builder::new().spawn(compare).ok()?;
-    request.deltas = tokio::time::timeout(PATIENCE, found).await.ok()?.ok()??;
+    request.deltas = timeout_at(given_up, found).await.ok()?.ok()??;
     Some(request)
 }

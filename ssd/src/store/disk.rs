@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use dsi_proto::peers;
 use openraft::{EntryPayload, LeaderId};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 use prost::Message as _;
 use redb::{
     Database, Durability, ReadTransaction, ReadableDatabase as _, ReadableTable as _,
@@ -98,8 +98,6 @@ pub struct Disk {
     state: RwLock<State>,
     /// Files that managers are sent: of the newest policy, and of its way back if it has to be confirmed.
     pub(super) kept: RwLock<Kept>,
-    /// Held while a policy is read from the file.
-    pub(super) reading: Mutex<()>,
     changed: watch::Sender<Revision>,
     /// The same, when it concerns managers.
     news: watch::Sender<Revision>,
@@ -275,7 +273,6 @@ impl Disk {
             arbiter,
             state: RwLock::new(state),
             kept: RwLock::default(),
-            reading: Mutex::default(),
             changed: watch::channel(0).0,
             news: watch::channel(0).0,
         })

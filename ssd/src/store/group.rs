@@ -86,6 +86,8 @@ pub struct GroupStore {
     confirmed: Confirmed,
     /// One after the other: a part belongs to the command that follows.
     files: Mutex<()>,
+    /// Held while a policy is read from the disk.
+    reading: Arc<Mutex<()>>,
     watcher: AbortHandle,
 }
 
@@ -134,6 +136,7 @@ impl GroupStore {
             standing: standing.clone(),
             confirmed: Confirmed::default(),
             files: Mutex::default(),
+            reading: Arc::default(),
             watcher: watcher.abort_handle(),
         };
         if alone {
@@ -328,9 +331,13 @@ impl Store for GroupStore {
             return Ok(kept);
         }
         let disk = self.disk.clone();
-        tokio::task::spawn_blocking(move || disk.policy_files(version))
-            .await
-            .map_err(|_| StoreError::Stopped)?
+        // Of thousands who want the same one reads it, and the others hold no thread that the log needs.
+        let turn = self.reading.clone().lock_owned().await;
+        let read = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            disk.policy_files(version)
+        });
+        read.await.map_err(|_| StoreError::Stopped)?
     }
 
     async fn policy_delta(&self, version: u64) -> Result<Option<PolicyDelta>, StoreError> {

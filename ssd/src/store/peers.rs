@@ -150,7 +150,7 @@ impl Network {
     }
 
     /// It has answered, and as a server does: that a connection takes what is sent says nothing.
-    fn heard(&self, id: ServerId) {
+    pub(super) fn heard(&self, id: ServerId) {
         let mut contacts = self.0.lock();
         contacts.servers.entry(id).or_default().heard = Some(Instant::now());
     }

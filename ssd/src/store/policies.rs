@@ -16,7 +16,7 @@ use redb::{Durability, ReadTransaction, WriteTransaction};
 use super::disk::{self, DELTAS, Disk, IMAGES, SIGNATURES, SOURCES};
 use super::group::GroupStore;
 use super::raft::Storage;
-use super::{NewFiles, PolicyFiles, Store as _, StoreError};
+use super::{NewFiles, PolicyFiles, ServerStatus, Store as _, StoreError};
 use crate::state::Command;
 
 /// A policy that is made of so many deltas is written whole. Each takes some milliseconds for 100,000 rules, when a server that
@@ -196,8 +196,6 @@ fn whole(from: &ReadTransaction, version: u64) -> Result<Option<PolicyFiles>, re
 impl Disk {
     /// A kept policy's files, or those on the disk.
     pub fn policy_files(&self, version: u64) -> Result<Option<Arc<PolicyFiles>>, StoreError> {
-        // Of thousands who want the same, one reads it.
-        let _turn = self.reading.lock();
         if let Some(kept) = self.kept_files(version) {
             return Ok(Some(kept));
         }
@@ -268,13 +266,10 @@ impl Disk {
 impl GroupStore {
     /// Whether every server can be sent deltas. Once one is stored, each has to be of such a release, also one that is away.
     pub(super) async fn all_take_deltas(&self) -> bool {
-        let all_say_so = {
-            let state = self.state();
-            let mut servers = state.servers().members().iter();
-            servers.all(|(id, server)| {
-                *id == self.disk.own() || server.arbiter || self.network.takes_deltas(*id)
-            })
-        };
+        // One that is away may come back with another release.
+        let says_so = |it: &ServerStatus| !it.away && self.network.takes_deltas(it.id);
+        let is_other = |it: &&ServerStatus| it.id != self.disk.own() && !it.server.arbiter;
+        let all_say_so = self.servers().iter().filter(is_other).all(says_so);
         let disk = Storage(self.disk.clone());
         all_say_so || matches!(disk.on_disk(|disk| disk.read(has_deltas)).await, Ok(true))
     }

@@ -796,14 +796,21 @@ async fn no_delta_is_kept_of_a_short_policy_nor_before_every_server_takes_them()
     };
     assert!(!change(&store, 1, LONG).await);
     assert!(!change(&store, 2, LONG).await, "it has said nothing");
-    store.network.note(2, &says(false));
+    store.network.note(2, &says(true));
     assert!(
         !change(&store, 3, LONG).await,
+        "it has not been heard lately"
+    );
+    store.network.note(2, &says(false));
+    store.network.heard(2);
+    assert!(
+        !change(&store, 4, LONG).await,
         "it is of an earlier release"
     );
     assert_eq!(format_of(&store), b"2");
     store.network.note(2, &says(true));
-    assert!(change(&store, 4, LONG).await);
+    store.network.heard(2);
+    assert!(change(&store, 5, LONG).await);
     let last = store.disk.entries(.., false).unwrap().pop().unwrap();
     let Some(peers::entry::Payload::Proposal(last)) = wire::entry_to_wire(&last).payload else {
         panic!("it is a command")
@@ -814,7 +821,7 @@ async fn no_delta_is_kept_of_a_short_policy_nor_before_every_server_takes_them()
     );
     let store = reopen(store, &path("long.redb")).await;
     assert!(
-        change(&store, 5, LONG).await,
+        change(&store, 6, LONG).await,
         "it is away, and has to be of this release"
     );
 }
