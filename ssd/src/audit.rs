@@ -2,7 +2,7 @@
 //!
 //! Everything here is bounded: a reader who is slow loses his own events, never another's, and is told how many. The
 //! file loses none: while it cannot be written, managers get no answer and keep what they have. An answer means that
-//! the disk has it. A manager says what happened on its node and cannot speak for another.
+//! the disk has it. A manager says what happened on its node and cannot speak for another, nor for a server.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -15,6 +15,7 @@ use std::time::{Duration, SystemTime};
 
 use dsi_engine::Reason;
 use dsi_proto::AUDIT_WINDOW;
+use dsi_proto::audit::CERTIFICATE;
 use dsi_proto::v1::{AuditBatch, AuditEvent, TailAuditRequest};
 use dsp_schema::text::is_unprintable;
 use parking_lot::Mutex;
@@ -228,6 +229,10 @@ impl Audit {
         for event in &mut events {
             event.node_snid = snid;
             event.node_name = name.to_owned();
+            // No kernel has this class: it would pass for what a server has found out.
+            if event.class == CERTIFICATE {
+                event.class = format!("claimed-{CERTIFICATE}");
+            }
             for text in [
                 &mut event.id,
                 &mut event.reason,
@@ -675,6 +680,35 @@ mod tests {
         );
         assert_eq!(alarms.try_recv().unwrap().reason, "bad-mac");
         assert_eq!((zone.len(), zone.try_recv().unwrap().tscid), (1, 20));
+    }
+
+    #[tokio::test]
+    async fn only_a_server_raises_the_alarms_of_a_server() {
+        let directory = tempfile::tempdir().unwrap();
+        let limits = AuditLimits {
+            ring: 2,
+            file_bytes: 1 << 20,
+        };
+        let audit = Audit::start(directory.path(), &limits, Arc::default()).unwrap();
+        let mut all = audit.subscribe(tail(0, 0)).unwrap();
+        let alarm = AuditEvent {
+            class: CERTIFICATE.into(),
+            reason: "replaced-certificate".into(),
+            ..AuditEvent::default()
+        };
+        let batch = AuditBatch {
+            events: vec![alarm.clone()],
+            sequence: 1,
+            ..AuditBatch::default()
+        };
+        audit.take(1, "munster", batch).await.unwrap();
+        audit.note(alarm);
+        let [claimed, own] = [(); 2].map(|()| all.try_recv().unwrap());
+        assert_eq!(
+            (&*claimed.class, claimed.is_alarm()),
+            ("claimed-certificate", false)
+        );
+        assert!(own.is_alarm());
     }
 
     fn event(id: usize) -> AuditEvent {
