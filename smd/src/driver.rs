@@ -284,11 +284,13 @@ impl<F: FnOnce()> Driver<F> {
             self.start_metrics();
         }
         let anew = new.servers != old.servers || new.relay.is_some() != old.relay.is_some();
-        if let Some(servers) = new
-            .servers
-            .filter(|servers| Some(servers) != old.servers.as_ref())
-        {
-            self.servers.send_replace(servers);
+        if new.servers != old.servers {
+            // Without the setting, those that a start would go by.
+            let stored = || self.directory.identity().map(|it| it.node.servers);
+            match new.servers.map_or_else(stored, Ok) {
+                Ok(servers) => drop(self.servers.send_replace(servers)),
+                Err(error) => tracing::error!(%error, "the servers stay those that were set"),
+            }
         }
         anew.then(|| Event::Disconnected("the configuration has changed".to_owned()))
     }

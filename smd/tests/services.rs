@@ -75,24 +75,45 @@ async fn services_that_die_are_started_again_and_others_are_replaced() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn servers_that_are_taken_out_of_the_settings_give_way_to_those_that_the_node_knows() {
+    let cluster = Cluster::start().await;
+    let munster = cluster.node("munster", "192.0.2.1").await;
+    let (_port, nobody) = reserve();
+    for servers in [Some(vec![nobody.to_string().parse().unwrap()]), None] {
+        let connected = servers.is_none();
+        munster
+            .config
+            .send_modify(|config| config.servers = servers);
+        cluster
+            .until_node("munster", "it goes by the settings", |node| {
+                node.connected == connected
+            })
+            .await;
+    }
+}
+
 /// Makes one manager the relay of another.
 async fn relay(cluster: &Cluster, from: &Node, to: &mut Node) -> (TcpSocket, SocketAddr) {
     let ((port, address), snid) = (reserve(), from.description.snid);
     from.config
         .send_modify(|config| config.relay_listen = Some(address));
     listens(address).await;
+    fetch_from(cluster, Upstream { snid, address }, to).await;
+    (port, address)
+}
+
+async fn fetch_from(cluster: &Cluster, relay: Upstream, to: &mut Node) {
     to.stop().await;
     let name = to.description.name.clone();
     cluster
         .until_node(&name, "it is away", |node| !node.connected)
         .await;
-    to.config
-        .send_modify(|config| config.relay = Some(Upstream { snid, address }));
+    to.config.send_modify(|config| config.relay = Some(relay));
     to.start().await;
     cluster
         .until_node(&name, "it is back", |node| node.connected)
         .await;
-    (port, address)
 }
 
 #[tokio::test(flavor = "multi_thread")]
