@@ -41,6 +41,9 @@ const REFRESH: Duration = Duration::from_secs(60);
 /// How long that is good.
 const VALIDITY: Duration = Duration::from_secs(24 * 60 * 60);
 
+/// Longest pause of a relay that the servers give no CA that is of use.
+const LONGEST: Duration = Duration::from_secs(30 * 60);
+
 /// Bytes of image and of source in one message.
 const PIECE: usize = 32 << 10;
 
@@ -120,15 +123,17 @@ pub(crate) struct Relay {
 impl Relay {
     /// Answers, for ever.
     pub async fn run(self) {
-        let mut told = String::new();
+        let (mut told, mut pause) = (String::new(), self.pause);
         loop {
-            if let Err(error) = self.serve().await
+            let failure = self.serve().await.err();
+            if let Some(error) = &failure
                 && told != error.to_string()
             {
                 told = error.to_string();
                 tracing::warn!(address = %self.address, %error, "this manager cannot be a relay; it is tried again and again");
             }
-            sleep(self.pause).await;
+            pause = longer(pause, failure.as_ref()).unwrap_or(self.pause);
+            sleep(pause).await;
         }
     }
 
@@ -159,6 +164,13 @@ impl Relay {
         let roots = self.directory.credentials()?.ca_der;
         Ok(tls::server_config(&roots, &[own], move || clock())?)
     }
+}
+
+/// The next pause, if a server was asked for a CA and has refused, or has given one that is of no use, as under an issuing CA
+/// of path length 0: it would do the same again.
+fn longer(pause: Duration, failure: Option<&Failure>) -> Option<Duration> {
+    let error = failure?.downcast_ref()?;
+    matches!(error, RenewalError::Pki(_) | RenewalError::Refused(_)).then(|| LONGEST.min(pause * 2))
 }
 
 impl AcceptObserver for Relay {
@@ -217,4 +229,26 @@ fn piece(whole: &PolicyBundle, number: usize) -> Option<PolicyBundle> {
         signature: of(&whole.signature),
     };
     (piece.encoded_len() > 0).then_some(piece)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn relay_asks_ever_less_often_for_a_ca_that_it_cannot_have() {
+        let first = Duration::from_secs(5);
+        let useless = RenewalError::Pki(pki::PkiError::Certificate("path length".into()));
+        for error in [useless, Status::resource_exhausted("").into()] {
+            let failure = Some(Failure::from(error));
+            let next = |pause: &Duration| longer(*pause, failure.as_ref());
+            let pauses: Vec<_> = std::iter::successors(Some(first), next).take(12).collect();
+            assert_eq!((pauses[1], pauses[11]), (first * 2, LONGEST));
+        }
+        let no_server = RenewalError::Connect(tls::ConnectError::Unreachable(Vec::new()));
+        let no_port = io::Error::from(io::ErrorKind::AddrInUse);
+        for passing in [no_server.into(), no_port.into()] {
+            assert_eq!(longer(LONGEST, Some(&passing)), None);
+        }
+    }
 }

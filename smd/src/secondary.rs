@@ -1,6 +1,7 @@
 //! Certificates for the programs of this node, by its secondary CA. The CA is asked for when it is needed first, and again from
 //! half of its life on; its key never leaves the node.
 
+use std::fs::{File, TryLockError};
 use std::time::{Duration, SystemTime};
 
 use dsi_proto::address::ServerAddress;
@@ -33,8 +34,17 @@ pub async fn certify(
         })
     };
     // One that cannot be read or used is replaced.
-    let kept = directory.secondary().ok();
-    let made = kept.as_ref().and_then(|ca| issue(ca).ok());
+    let by_the_kept_one = || {
+        let kept = directory.secondary().ok();
+        (kept.as_ref().and_then(|ca| issue(ca).ok()), kept)
+    };
+    let (mut made, mut kept) = by_the_kept_one();
+    let mut _turn = None;
+    if made.is_none() {
+        // A node gets few CAs: of programs that start together one asks, and the others use what it has got.
+        _turn = turn(directory).await;
+        (made, kept) = by_the_kept_one();
+    }
     let is_fresh = kept.is_some_and(|ca| is_fresh(&ca, &credentials, now));
     let by_a_new_one = async {
         let ca = ask(servers, &credentials).await?;
@@ -54,6 +64,15 @@ pub async fn certify(
             (Err(error), None) => Err(error),
         },
     }
+}
+
+/// Waits until nobody else on this node has his turn, which lasts until the file is closed. None where there are no locks.
+async fn turn(directory: &Directory) -> Option<File> {
+    let file = File::open(directory.path()).ok()?;
+    while let Err(TryLockError::WouldBlock) = file.try_lock() {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    Some(file)
 }
 
 /// Whether it is young, and under the root that the manager is under.

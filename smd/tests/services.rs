@@ -15,6 +15,7 @@ use smd::persist::Directory;
 use smd::relay::Upstream;
 use smd::secondary;
 use tokio::net::{TcpSocket, TcpStream};
+use tokio::task::JoinSet;
 use tonic::Code;
 
 async fn listens(address: SocketAddr) {
@@ -239,6 +240,37 @@ async fn program_gets_a_certificate_that_openssl_takes_and_no_server_does() {
     certify().await.unwrap();
     cluster.advance(2 * day);
     certify().await.unwrap_err();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_gets_few_secondary_cas_and_many_programs_need_one() {
+    let cluster = Cluster::start().await;
+    let token = cluster.token("munster").await;
+    cluster.join(&token, "munster", "192.0.2.1").await.unwrap();
+    let directory = Directory::new(&cluster.node_directory("munster"));
+    let (clock, day) = (cluster.clock(), Duration::from_secs(24 * 60 * 60));
+    let certify = || {
+        let (directory, servers, now) = (directory.clone(), token.servers.clone(), clock());
+        async move { secondary::certify(&directory, &servers, 10, (now, day)).await }
+    };
+    for made in JoinSet::from_iter((0..20).map(|_| certify()))
+        .join_all()
+        .await
+    {
+        made.unwrap();
+    }
+    let forget = || std::fs::remove_file(directory.path().join("secondary.key")).unwrap();
+    for _ in 1..10 {
+        forget();
+        certify().await.unwrap();
+    }
+    forget();
+    let refusal = certify().await.unwrap_err().to_string();
+    assert!(refusal.contains("10 certificates lately"), "{refusal}");
+    let credentials = directory.credentials().unwrap();
+    smd::renewal::renew(&directory, &token.servers, &credentials)
+        .await
+        .unwrap();
 }
 
 struct Killed(Child);

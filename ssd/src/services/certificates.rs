@@ -26,7 +26,7 @@ use crate::store::ProposeError;
 /// How often it is looked which certificates have ended. By the time of day: a timer stands still while the machine sleeps.
 const LOOK: Duration = Duration::from_secs(5);
 
-/// So many certificates a node gets in each [`WINDOW`]: one that asks without end costs nobody anything.
+/// So many certificates a node gets in each [`WINDOW`], and as many for its secondary CA: one that asks without end costs nobody anything.
 const MOST: u32 = 10;
 
 /// See [`MOST`]; shorter if certificates live shorter.
@@ -67,10 +67,18 @@ pub struct Certificates {
 /// What a node has had, or was told of it. Kept for members only, so there are not more than those.
 #[derive(Default)]
 struct Lately {
-    since: Option<Instant>,
-    made: u32,
+    renewals: Quota,
+    /// Apart from those: who asks for too many can still renew.
+    secondaries: Quota,
     /// When it was put in quarantine last.
     held: Option<Instant>,
+}
+
+/// How many certificates were asked for in a [`WINDOW`].
+#[derive(Default)]
+struct Quota {
+    since: Option<Instant>,
+    made: u32,
 }
 
 fn not_issued(error: PkiError) -> Status {
@@ -155,12 +163,7 @@ impl Certificates {
     pub async fn renew(&self, caller: &CallingNode, request_der: &[u8]) -> Result<Vec<u8>, Status> {
         self.admit(caller).await?;
         let (snid, former) = (caller.snid, &caller.certificate);
-        if !self.has_room(snid) {
-            self.count("too-many");
-            return Err(Status::resource_exhausted(format!(
-                "this node has had {MOST} certificates lately"
-            )));
-        }
+        self.spend(snid, |lately| &mut lately.renewals)?;
         let made = moment(&self.context.clock, Some(former))?;
         let (name, cluster) = {
             let state = self.context.store.state();
@@ -193,13 +196,14 @@ impl Certificates {
     /// The certificate of a manager's secondary CA.
     ///
     /// # Errors
-    /// See [`Certificates::admit`]; or the key cannot be certified.
+    /// See [`Certificates::admit`]; or the key cannot be certified, or the node has had too many.
     pub async fn secondary(
         &self,
         caller: &CallingNode,
         request_der: &[u8],
     ) -> Result<Vec<u8>, Status> {
         self.admit(caller).await?;
+        self.spend(caller.snid, |lately| &mut lately.secondaries)?;
         let node = (self.context.store.state().cluster().uuid, caller.snid);
         let (ca, now) = (self.ca.borrow().clone(), self.context.clock.now());
         let issued = ca
@@ -244,16 +248,23 @@ impl Certificates {
         refused.get_or_create(&Cause { cause }).inc();
     }
 
-    fn has_room(&self, snid: SnId) -> bool {
+    /// Takes one from a node's quota, or refuses.
+    fn spend(&self, snid: SnId, of: fn(&mut Lately) -> &mut Quota) -> Result<(), Status> {
         let window = WINDOW.min(self.valid_for);
         let mut all = self.lately.lock();
-        let lately = all.entry(snid).or_default();
-        if lately.since.is_none_or(|since| since.elapsed() >= window) {
-            lately.since = Some(Instant::now());
-            lately.made = 0;
+        let quota = of(all.entry(snid).or_default());
+        if quota.since.is_none_or(|since| since.elapsed() >= window) {
+            quota.since = Some(Instant::now());
+            quota.made = 0;
         }
-        lately.made += 1;
-        lately.made <= MOST
+        if quota.made == MOST {
+            self.count("too-many");
+            return Err(Status::resource_exhausted(format!(
+                "this node has had {MOST} certificates lately"
+            )));
+        }
+        quota.made += 1;
+        Ok(())
     }
 
     /// Whether who comes by the former certificate of a node may well be the node itself, which has just got another one.
