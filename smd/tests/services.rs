@@ -6,6 +6,7 @@ mod common;
 
 use std::net::SocketAddr;
 use std::process::{Child, Command};
+use std::sync::Arc;
 use std::time::Duration;
 
 use common::{Cluster, Node, assert_refused, bundle, collect, figure, reserve, source, until};
@@ -14,9 +15,12 @@ use dsi_proto::{pki, tls, v1};
 use smd::persist::Directory;
 use smd::relay::Upstream;
 use smd::secondary;
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tonic::Code;
+use tonic::body::Body;
+use tonic::codegen::http;
 
 async fn listens(address: SocketAddr) {
     until("it listens", async || {
@@ -172,6 +176,49 @@ async fn policy_goes_down_a_tree_of_relays_and_around_one_that_is_gone() {
     assert_refused(fetch(&who).await, Code::PermissionDenied, "node map");
     who.own = None;
     assert_refused(fetch(&who).await, Code::Unauthenticated, "certificate");
+}
+
+struct Unobserved;
+
+impl tls::AcceptObserver for Unobserved {
+    fn accepted(&self) {}
+
+    fn refused(&self, _: &std::io::Error) {}
+}
+
+/// tonic panics on such an answer.
+#[tokio::test(flavor = "multi_thread")]
+async fn relay_whose_status_is_not_base64_keeps_no_policy_from_a_node() {
+    let cluster = Cluster::start().await;
+    let munster = cluster.node("munster", "192.0.2.1").await;
+    let mut colby = cluster.node("colby", "192.0.2.2").await;
+    let (directory, clock) = (Directory::new(&munster.directory), cluster.clock());
+    let (servers, life) = (&munster.description.servers, Duration::from_secs(3600));
+    let own = secondary::certify(&directory, servers, 1, (clock(), life)).await;
+    let roots = directory.credentials().unwrap().ca_der;
+    let config = tls::server_config(&roots, &[own.unwrap()], move || clock()).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (snid, address) = (munster.description.snid, listener.local_addr().unwrap());
+    let (_config, config) = watch::channel(config);
+    let incoming = tls::accept(listener, config, Arc::new(Unobserved));
+    let (ask, asked) = mpsc::unbounded_channel();
+    let hostile = tower::service_fn(move |_: http::Request<Body>| {
+        ask.send(()).unwrap();
+        let answer = http::Response::builder()
+            .header("content-type", "application/grpc")
+            .header("grpc-status", "5")
+            .header("grpc-status-details-bin", "!");
+        std::future::ready(answer.body(Body::empty()))
+    });
+    tokio::spawn(tls::server_builder().serve_with_incoming(hostile, incoming));
+
+    fetch_from(&cluster, Upstream { snid, address }, &mut colby).await;
+    cluster.apply(cluster.policy(1)).await.unwrap();
+    until("it has the policy", async || {
+        (colby.kernel.state().policy_version == 1).then_some(())
+    })
+    .await;
+    assert!(!asked.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
