@@ -7,12 +7,13 @@ CYCLES ?= 500
 MINUTES ?= 60
 SECONDS ?= 60
 SCHEDULES ?= 10000
+TURNS ?= 0 1 2 3 4 5 6 7
 # Of what takes long by nature: how long in all, and for one test.
 LONG = QEMU_LIMIT=43200 TEST_LIMIT=43200
 export DSI_CACHE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo check check-host check-qemu check-attack check-programs check-schedules check-selftests check-upgrade check-kernels check-debug soak fuzz build package module guest bench-kernel bench-policy bench-scale bench-wire kernels reference fmt clean
+.PHONY: help setup demo check check-host check-qemu check-attack check-faults check-programs check-schedules check-selftests check-upgrade check-kernels check-debug soak fuzz build package module guest bench-kernel bench-policy bench-scale bench-wire kernels reference fmt clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -32,6 +33,12 @@ check-qemu: setup ## only the QEMU suites (FILTER=<part of a name> for some of t
 
 check-attack: setup ## a million forged packets (PACKETS=<number>) against a node
 	@DSI_ATTACK_PACKETS=$(PACKETS) $(LONG) FILTER=attack/ scripts/check qemu
+
+# One suite a run: those of a run share their programs, and upgrade brings former ones.
+check-faults: setup ## every fault (or TURNS="0 3") at every step of apply, election, replacement and upgrade (FROM); hours
+	@failed=; for turn in $(TURNS); do for suite in failover upgrade; do \
+	  DSI_FAULT_TURN=$$turn FILTER=$$suite/ scripts/check qemu || failed="$$failed $$suite:$$turn"; \
+	done; done; [ -z "$$failed" ] || { echo "FAILED: suites and turns$$failed"; exit 1; }
 
 check-programs: setup ## Redis, nginx and PostgreSQL, unchanged, each in its zone under load
 	@$(LONG) FILTER=programs/ scripts/check qemu

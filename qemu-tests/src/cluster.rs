@@ -18,7 +18,7 @@ use crate::vm::{Phase, Vm, VmSpec, disk_of};
 const BOOT_PATIENCE: Duration = Duration::from_secs(600);
 
 /// Size of a node's own disk.
-const DISK: &str = "64M";
+const DISK: &str = "128M";
 /// The same of one that bears all that an installed node writes.
 const ROOT_DISK: &str = "2G";
 
