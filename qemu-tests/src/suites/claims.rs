@@ -5,10 +5,11 @@ use super::{ALL, LONG};
 use std::path::Path;
 
 /// The documents that name tests, and how many at least.
-const DOCUMENTS: [(&str, usize); 3] = [
+const DOCUMENTS: [(&str, usize); 4] = [
     ("docs/enforcement.md", 20),
     ("docs/threat-model.md", 20),
     ("docs/servers.md", 3),
+    ("docs/managers.md", 3),
 ];
 /// Heading of the columns in which each row must name a test of either kind.
 const TWINS: &str = "tests (refused / allowed)";

@@ -1,5 +1,5 @@
 //! Proves that a cluster is had by the Debian packages alone, as docs/install.md says: systemd starts module, manager and server,
-//! gives back whichever is killed, and puts the policy in force before the services that it is for.
+//! reloads a manager, gives back whichever is killed, and puts the policy in force before the services that it is for.
 //!
 //! These nodes are machines as others have them: systemd is process 1, and what they write is on their disks. Two instances of a
 //! template unit run one program, and get the zones of their units.
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::cluster::{Cluster, NodeSpec, address6};
 use crate::control::{PORT, wait_connected, without_fail_safe};
-use crate::enrol::status;
+use crate::enrol::{in_zone, status};
 use crate::fault::Failure;
 use crate::images::{GUEST_BIN, GUEST_PACKAGES};
 use crate::node::{Node, PATIENCE};
@@ -33,6 +33,8 @@ pub const SUITE: Suite = Suite {
         "service-has-the-zone-of-its-unit-ok" => |c| in_the_zone_of_its_unit(c),
         "request-of-another-zone-denied" => |c| asks(c, DENIED),
         "request-of-its-own-zone-ok" => |c| asks(c, ALLOWED),
+        "reload-makes-a-relay-and-a-whole-policy-goes-through-it-ok" => relayed,
+        "whole-policy-goes-around-a-relay-that-is-gone-ok" => not_relayed,
         "manager-that-is-killed-comes-back-ok" => |c| killed(c, "colby", "smd"),
         "server-that-is-killed-comes-back-ok" => |c| killed(c, "munster", "ssd"),
         "upgrade-loses-no-request-ok" => upgraded,
@@ -228,6 +230,93 @@ fn asks(cluster: &Cluster, who: Asked) -> TestResult {
             .says("reason", "no-permission")?;
     }
     Ok(())
+}
+
+/// Where Prometheus asks a server, and a manager.
+const METRICS: &str = "http://127.0.0.1:7431/metrics http://127.0.0.1:7432/metrics";
+const IS_RELAY: &str = "dsi_smd_service_up{service=\"relay\"}";
+
+/// Figures of a node's server and manager; 0 of those that are not shown.
+fn figures<const N: usize>(node: &Node, names: [&str; N]) -> Result<[u64; N], Failure> {
+    // As the management: its answers bear no label, and this policy lets nothing from outside in.
+    let scrape = in_zone(1, &format!("busybox wget -qO- {METRICS}"));
+    let shown = node.sh(&scrape)?.ok()?.stdout;
+    let figure = |name| {
+        let mut lines = shown.lines();
+        lines.find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
+    };
+    Ok(names.map(|name| figure(name).unwrap_or(0)))
+}
+
+/// Gives a manager other settings, while it runs.
+fn reload(node: &Node, settings: &str) -> TestResult {
+    node.write("/var/lib/dsi/node/smd.toml", settings)?;
+    node.run(&["systemctl", "reload", "smd"])?.ok().map(drop)
+}
+
+/// Applies a policy that no delta leads to. How often the server has announced it, has sent it whole, and munster handed it on.
+fn goes_whole(cluster: &Cluster, file: &str) -> Result<[u64; 3], Failure> {
+    let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
+    let names = [
+        "dsi_ssd_policies_sent_total{form=\"announced\"}",
+        "dsi_ssd_policies_sent_total{form=\"whole\"}",
+        "dsi_smd_policies_relayed_total",
+    ];
+    let (before, mark) = (figures(munster, names)?, colby.kernel_mark());
+    check_eq!(status(colby)?["mode"], "enforcing", "mode of colby");
+    munster
+        .run(&["dsictl", "policy", "apply", "--timeout", "170s", file])?
+        .ok()?;
+    colby.wait_kernel_line(mark, " in force")?;
+    let after = figures(munster, names)?;
+    Ok(std::array::from_fn(|at| after[at] - before[at]))
+}
+
+fn relayed(cluster: &mut Cluster) -> TestResult {
+    let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
+    let pids = || {
+        Ok::<_, Failure>([
+            show(munster, "smd", "MainPID")?,
+            show(colby, "smd", "MainPID")?,
+        ])
+    };
+    let before = pids()?;
+    let address = format!("\"{}:7434\"", munster.ip);
+    reload(munster, &format!("relay_listen = {address}"))?;
+    munster.poll(&["ss", "-tln"], ":7434")?;
+    check_eq!(figures(munster, [IS_RELAY])?, [1], "relays");
+    // A manager tells of its relay when it connects.
+    let connections = || {
+        let log = colby.run(&["journalctl", "--no-pager", "-u", "smd"])?;
+        let (_, since) = log.stdout.split_once("was read anew").unwrap_or_default();
+        Ok(since.contains("connected to a server"))
+    };
+    reload(
+        colby,
+        &format!("relay = {{ snid = 1, address = {address} }}"),
+    )?;
+    until("colby to connect anew", connections)?;
+    check_eq!(pids()?, before, "processes of the managers");
+
+    // Of so many lines no delta is made, to it or from it.
+    let long =
+        format!("{{ cat {POLICY}; head -c 1100000 /dev/zero | tr '\\0' '\\n'; }} >/root/long.xml");
+    munster.sh(&long)?.ok()?;
+    let sent = goes_whole(cluster, "/root/long.xml")?;
+    check_eq!(sent, [1, 1, 1], "announced, sent whole, relayed");
+    Ok(())
+}
+
+/// Goes on from [`relayed`].
+fn not_relayed(cluster: &mut Cluster) -> TestResult {
+    let munster = cluster.node("munster")?;
+    reload(munster, "")?;
+    until("the relay to be gone", || {
+        Ok(figures(munster, [IS_RELAY])? == [0])
+    })?;
+    let sent = goes_whole(cluster, POLICY)?;
+    check_eq!(sent, [1, 2, 0], "announced, sent whole, relayed");
+    reload(cluster.node("colby")?, "")
 }
 
 /// Waits until systemd runs another process for a service, which is ready.
