@@ -43,11 +43,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a caller may take for his part of the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A caller asks a silent server for a sign of life so often: he has another one to go to.
+/// A silent connection is asked for a sign of life so often.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);
-
-/// A server asks its silent callers less often. It has thousands, and this is most of what it does when nothing happens.
-const CALLERS_KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(40);
 
 /// It is given up when no sign came for so long.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -394,7 +391,7 @@ pub fn accept(
 /// The server builder's settings that go with [`accept`].
 pub fn server_builder() -> tonic::transport::Server {
     tonic::transport::Server::builder()
-        .http2_keepalive_interval(Some(CALLERS_KEEP_ALIVE_INTERVAL))
+        .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
         .max_concurrent_streams(Some(64))
 }
