@@ -46,8 +46,9 @@ impl Link {
         };
         // There is room: the queue is new.
         let _ = outgoing.try_send(first);
+        let answer = outgoing.downgrade();
         let task = tokio::spawn(async move {
-            let why = match run(&directory, &servers, to_server, &tell).await {
+            let why = match run(&directory, &servers, to_server, &answer, &tell).await {
                 Ok(()) => "the server has ended the stream".to_owned(),
                 Err(why) => why,
             };
@@ -73,6 +74,7 @@ async fn run(
     directory: &Directory,
     servers: &[ServerAddress],
     to_server: mpsc::Receiver<FromManager>,
+    answer: &mpsc::WeakSender<FromManager>,
     tell: &mpsc::Sender<Heard>,
 ) -> Result<(), String> {
     // Read for each connection: a renewed certificate needs no restart.
@@ -99,6 +101,14 @@ async fn run(
             Some(to_manager::Body::Servers(told)) => {
                 known = servers::merged(&known, servers::parsed(&told.addresses));
                 Heard::Servers(known.clone())
+            }
+            Some(to_manager::Body::Heartbeat(heartbeat)) => {
+                let body = Some(from_manager::Body::Heartbeat(*heartbeat));
+                // Without room something else is on its way, which says as much.
+                if let Some(answer) = answer.upgrade() {
+                    let _ = answer.try_send(FromManager { body });
+                }
+                continue;
             }
             _ => Heard::Message(message),
         };

@@ -921,6 +921,7 @@ impl Machine {
             Some(
                 to_manager::Body::Lease(_)
                 | to_manager::Body::Roots(_)
+                | to_manager::Body::Heartbeat(_)
                 | to_manager::Body::Servers(_),
             )
             | None => {}
@@ -1285,6 +1286,8 @@ impl Machine {
                 takes_deltas: true,
                 // The driver knows.
                 has_relay: false,
+                // The link does.
+                answers_heartbeats: true,
                 peers: Some(self.stored_peers.tag.clone()),
             }));
         }

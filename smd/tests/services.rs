@@ -408,3 +408,16 @@ async fn sighup_has_the_file_read_anew_and_a_faulty_one_changes_nothing() {
     until("the line is named", async || is_named().then_some(())).await;
     TcpStream::connect(address).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn manager_answers_the_heartbeats_of_its_server() {
+    let cluster = Cluster::start().await;
+    let _node = cluster.node("munster", "192.0.2.1").await;
+    until("a heartbeat is answered", async || {
+        let shown = cluster.metrics().await;
+        let mut lines = shown.lines();
+        let answered = lines.find_map(|line| line.strip_prefix("dsi_ssd_heartbeats_total "));
+        (answered.expect("it is shown") != "0").then_some(())
+    })
+    .await;
+}

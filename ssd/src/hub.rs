@@ -162,6 +162,11 @@ impl Hub {
         self.metrics.managers_ahead.inc();
     }
 
+    /// Counts a manager's answer to a heartbeat.
+    pub fn count_heartbeat(&self) {
+        self.metrics.heartbeats.inc();
+    }
+
     /// Counts what a manager does against the protocol.
     pub fn count_bad_input(&self, cause: &'static str) {
         self.metrics.count_bad_input(cause);

@@ -46,6 +46,8 @@ pub struct Metrics {
     pub managers: Gauge,
     /// Managers that connected and knew newer policies or signers than the server.
     pub managers_ahead: Counter,
+    /// Heartbeats that managers have answered.
+    pub heartbeats: Counter,
     /// Nodes that joined since the start.
     pub joins: Counter,
     /// Certificates that managers have got for new keys.
@@ -127,6 +129,11 @@ impl Metrics {
             "bad_input",
             "Connections and messages beyond the bounds or against the protocol",
             metrics.bad_input.clone(),
+        );
+        registry.register(
+            "heartbeats",
+            "Heartbeats that managers have answered",
+            metrics.heartbeats.clone(),
         );
         registry.register("joins", "Nodes that joined", metrics.joins.clone());
         registry.register(

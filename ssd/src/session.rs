@@ -16,6 +16,7 @@ use crate::audit::Audit;
 use crate::changes::{self, Changes, Tag, Told};
 use crate::clock::Clock;
 use crate::delivery::Deliveries;
+use crate::heartbeats;
 use crate::hub::{Hub, Report, Session};
 use crate::notices::{self, Notices};
 use crate::outgoing::Encoded;
@@ -249,6 +250,7 @@ pub async fn start(
         has_relay: hello.has_relay,
         missed: false,
     };
+    let answers_heartbeats = hello.answers_heartbeats;
     let (missed, misses) = watch::channel(0);
     let (audit, batches) = mpsc::channel(AUDIT_WINDOW);
     tokio::spawn(async move {
@@ -269,6 +271,7 @@ pub async fn start(
             () = audited(&context, snid, &name, batches, &outgoing) => {}
             () = send(&context, snid, sent, misses, &outgoing) => {}
             () = notices::send(notices, &outgoing) => {}
+            () = heartbeats::send(context.turns.began, snid, &outgoing), if answers_heartbeats => {}
         }
         drop(session);
         tracing::info!(node = name, snid, "manager disconnected");
@@ -359,6 +362,7 @@ async fn receive(
                     );
                     missed.send_replace(version);
                 }
+                from_manager::Body::Heartbeat(_) => context.hub.count_heartbeat(),
                 from_manager::Body::Hello(_) => {
                     return Err(("protocol", Status::invalid_argument("a second Hello")));
                 }

@@ -347,6 +347,7 @@ impl Temper {
                 | to_manager::Body::Roots(_)
                 | to_manager::Body::Servers(_)
                 | to_manager::Body::Announced(_)
+                | to_manager::Body::Heartbeat(_)
                 | to_manager::Body::Revocations(_),
             ) => return false,
             (Self::Willing, to_manager::Body::Policy(policy)) => {

@@ -37,6 +37,8 @@ struct ToManager {
     policy_delta: Option<PolicyDelta>,
     #[prost(message, optional, tag = "8")]
     peers: Option<Peers>,
+    #[prost(message, optional, tag = "14")]
+    heartbeat: Option<v1::Heartbeat>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -250,6 +252,7 @@ impl Manager {
             module_version: "simulated".into(),
             policy_version: self.policy,
             takes_deltas: true,
+            answers_heartbeats: true,
             peers: Some(self.tag.clone()),
             ..v1::Hello::default()
         }))
@@ -285,6 +288,13 @@ impl Manager {
                 } => {
                     self.told(peers, &mut state)?;
                     known = self.nodes;
+                }
+                ToManager {
+                    heartbeat: Some(heartbeat),
+                    ..
+                } => {
+                    say(from_manager::Body::Heartbeat(heartbeat)).await?;
+                    continue;
                 }
                 // The answer to events, of which there are none, or something newer.
                 _ => continue,
