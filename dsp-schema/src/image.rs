@@ -9,9 +9,15 @@ use dsi_engine::image::{
     MAGIC_INSTANCES, MAX_BUCKET_BITS, MAX_BUCKET_LEN, MAX_LEN, NAMES, NetworkEntry, ProcessEntry,
     SECTIONS, SocketEntry, SocketLabelEntry, SystemEntry, TransitionEntry, body, flags, header,
 };
+use dsi_engine::image::{MAGIC_WORKLOADS, TEXTS, Text};
 use dsi_engine::instance::{InstanceEntry, Name};
 use dsi_engine::outside::OutsideEntry;
+use dsi_engine::policy::{CHROOT, REQUEST};
+use dsi_engine::ports::PortEntry;
 use dsi_engine::table::{self, bucket_of};
+use dsi_engine::unix::{UnixEntry, canonical};
+use dsi_engine::workload::WorkloadEntry;
+use std::collections::{HashMap, HashSet};
 
 /// A bucket length that nearly every seed achieves; the search for a seed ends there.
 const GOOD_BUCKET_LEN: u32 = 16;
@@ -53,7 +59,7 @@ pub struct Contents {
     pub processes: Vec<ProcessEntry>,
     /// System permissions, no key twice with the same rule.
     pub systems: Vec<SystemEntry>,
-    /// Network permissions for addresses outside, no key twice with the same rule.
+    /// Network permissions for addresses outside.
     pub outsides: Vec<OutsideEntry>,
     /// Conditions, one for each rule whose entries have the bit of conditions.
     pub conditions: Vec<ConditionEntry>,
@@ -76,6 +82,100 @@ pub struct Named {
     pub name: String,
     /// Rule id.
     pub rule: u32,
+}
+
+/// What version 6 adds to [`Contents`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Extensions {
+    /// Network permissions between zones for some ports.
+    pub ports: Vec<PortEntry>,
+    /// Workload selectors, one for each rule at most.
+    pub workloads: Vec<Workload>,
+    /// Permissions on AF_UNIX sockets by name; no two with the same zones, path and rule.
+    pub unix: Vec<UnixRule>,
+    /// The kernel's own sockets count as the default zone's.
+    pub kernel_as_default: bool,
+}
+
+/// A workload selector.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Workload {
+    /// The zone of the processes that it selects.
+    pub zone: ScId,
+    /// Their real uid, or [`ANY_USER`](dsi_engine::instance::ANY_USER).
+    pub user: u32,
+    /// Their unit, template or cgroup; empty for any.
+    pub name: String,
+    /// The absolute path of their program, of at most 512 bytes; empty for any.
+    pub path: String,
+    /// Rule id.
+    pub rule: u32,
+}
+
+/// What a zone may do with the AF_UNIX sockets of one name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnixRule {
+    /// The client's zone.
+    pub subject: ScId,
+    /// The zone that owns the socket.
+    pub target: ScId,
+    /// An absolute path, a directory followed by `/*`, or `@` and an abstract name.
+    pub path: String,
+    /// Process permissions granted.
+    pub allow: u16,
+    /// Process permissions denied.
+    pub deny: u16,
+    /// Rule id.
+    pub rule: u32,
+}
+
+/// The entries of [`Extensions`] that refer to texts, and the section of texts, which holds each once.
+struct Texts {
+    workloads: Vec<WorkloadEntry>,
+    unix: Vec<UnixEntry>,
+    bytes: Vec<u8>,
+}
+
+impl Texts {
+    fn of<'e>(extensions: &'e Extensions) -> Self {
+        let mut bytes = Vec::new();
+        let mut known: HashMap<&[u8], Text> = HashMap::from([(&[][..], Text::default())]);
+        let mut text = |text: &'e [u8]| {
+            *known.entry(text).or_insert_with(|| {
+                // Lengths that do not fit in 32 bits are refused once the whole is known.
+                let (offset, len) = (bytes.len() as u32, text.len() as u32);
+                bytes.extend(text);
+                Text { offset, len }
+            })
+        };
+        let workloads = extensions.workloads.iter().map(|one| WorkloadEntry {
+            zone: one.zone,
+            user: one.user,
+            hash: WorkloadEntry::hash_of(one.name.as_bytes(), one.path.as_bytes()),
+            name: text(one.name.as_bytes()),
+            path: text(one.path.as_bytes()),
+            rule: one.rule,
+        });
+        let workloads = workloads.collect();
+        let unix = extensions.unix.iter().map(|one| {
+            let path = canonical(one.path.as_bytes());
+            UnixEntry {
+                subject: one.subject,
+                target: one.target,
+                allow: one.allow,
+                deny: one.deny,
+                hash: Name::whole(path).hash(),
+                path: text(path),
+                rule: one.rule,
+            }
+        });
+        let unix = unix.collect();
+        Self {
+            workloads,
+            unix,
+            bytes,
+        }
+    }
 }
 
 /// Why contents do not fit in an image.
@@ -225,6 +325,46 @@ impl Write for InstanceEntry {
     }
 }
 
+impl Write for PortEntry {
+    #[inline]
+    fn write(&self, out: &mut Place<'_>) {
+        out.put(self.source.0.to_le_bytes());
+        out.put(self.target.0.to_le_bytes());
+        out.put(node16(self.source_node));
+        out.put(node16(self.target_node));
+        for field in [self.allow, self.deny, self.first, self.last] {
+            out.put(field.to_le_bytes());
+        }
+        out.put(self.rule.to_le_bytes());
+    }
+}
+
+impl Write for WorkloadEntry {
+    fn write(&self, out: &mut Place<'_>) {
+        out.put(self.zone.0.to_le_bytes());
+        out.put(self.user.to_le_bytes());
+        out.put(self.hash.to_le_bytes());
+        for text in [self.name, self.path] {
+            out.put(text.offset.to_le_bytes());
+            out.put(text.len.to_le_bytes());
+        }
+        out.put(self.rule.to_le_bytes());
+    }
+}
+
+impl Write for UnixEntry {
+    fn write(&self, out: &mut Place<'_>) {
+        out.put(self.subject.0.to_le_bytes());
+        out.put(self.target.0.to_le_bytes());
+        out.put(self.allow.to_le_bytes());
+        out.put(self.deny.to_le_bytes());
+        out.put(self.hash.to_le_bytes());
+        for field in [self.path.offset, self.path.len, self.rule] {
+            out.put(field.to_le_bytes());
+        }
+    }
+}
+
 /// A SnID in an entry; it never has more than 16 bits.
 fn node16(node: dsi_engine::SnId) -> [u8; 2] {
     let [low, high, ..] = node.get().to_le_bytes();
@@ -249,10 +389,19 @@ fn fullest<E: Entry>(entries: &[E], seed: u32) -> u32 {
 impl Contents {
     /// The image. The same contents give the same bytes, in whatever order they come.
     pub fn write(&self) -> Result<Vec<u8>, WriteError> {
+        self.write_with(&Extensions::default())
+    }
+
+    /// The image with extensions, in the oldest version of the format that can hold it. Texts, and a rule's entries for
+    /// the same ends, stay in the order in which they come.
+    pub fn write_with(&self, extensions: &Extensions) -> Result<Vec<u8>, WriteError> {
+        let texts = Texts::of(extensions);
+        let extended = self.needs_version_6() || *extensions != Extensions::default();
         let instances: Vec<(InstanceEntry, &str)> = self.instances.iter().map(named).collect();
-        let seed = self.seed(&instances)?;
+        let seed = self.seed(&instances, &extensions.ports, &texts)?;
         let conditional = !self.conditions.is_empty();
         let (magic, sections) = match (instances.is_empty(), conditional) {
+            _ if extended => (MAGIC_WORKLOADS, TEXTS as usize),
             (false, _) => (MAGIC_INSTANCES, SECTIONS + 3),
             (true, true) => (MAGIC_CONDITIONS, SECTIONS + 1),
             (true, false) => (MAGIC, SECTIONS),
@@ -273,8 +422,14 @@ impl Contents {
         if sections > SECTIONS {
             out.add(&self.conditions);
         }
-        if !instances.is_empty() {
+        if extended || !instances.is_empty() {
             out.add_named(instances);
+        }
+        if extended {
+            out.add(&extensions.ports);
+            out.add(&texts.workloads);
+            out.add(&texts.unix);
+            out.add_plain(TEXTS, texts.bytes);
         }
 
         let len = out.image.len();
@@ -290,7 +445,7 @@ impl Contents {
         put(header::VERSION, &self.version.to_le_bytes());
         put(header::CLUSTER, &self.cluster);
         put(header::SOURCE, &self.source_sha256);
-        put(header::FLAGS, &self.flags().to_le_bytes());
+        put(header::FLAGS, &self.flags(extensions).to_le_bytes());
         put(header::SEED, &seed.to_le_bytes());
         put(header::RULES, &self.rules.to_le_bytes());
         put(header::SECTIONS, &(sections as u32).to_le_bytes());
@@ -303,24 +458,40 @@ impl Contents {
         Ok(image)
     }
 
-    fn flags(&self) -> u32 {
+    fn needs_version_6(&self) -> bool {
+        let networks = self.networks.iter().map(|e| e.allow | e.deny);
+        let outsides = self.outsides.iter().map(|e| e.allow | e.deny);
+        let mut systems = self.systems.iter().map(|e| e.allow | e.deny);
+        // Earlier versions have one range of ports for each rule and key.
+        let mut seen = HashSet::new();
+        self.outsides.iter().any(|e| !seen.insert(e.order()))
+            || networks.chain(outsides).any(|bits| bits & REQUEST != 0)
+            || systems.any(|bits| bits & CHROOT != 0)
+    }
+
+    fn flags(&self, extensions: &Extensions) -> u32 {
+        let ports = &extensions.ports;
         let flag = |set: bool, bit: u32| if set { bit } else { 0 };
         flag(self.enforcing, flags::ENFORCING)
             | flag(self.default_allow, flags::DEFAULT_ALLOW)
             | flag(self.reject, flags::REJECT)
+            | flag(extensions.kernel_as_default, flags::KERNEL_AS_DEFAULT)
             | flag(self.unload, flags::UNLOAD)
             | flag(self.every_packet, flags::EVERY_PACKET)
             | flag(
-                self.networks.iter().any(|e| !e.source_node.is_none()),
+                self.networks.iter().any(|e| !e.source_node.is_none())
+                    || ports.iter().any(|e| !e.source_node.is_none()),
                 flags::SOURCE_NODES,
             )
             | flag(
-                self.networks.iter().any(|e| !e.target_node.is_none()),
+                self.networks.iter().any(|e| !e.target_node.is_none())
+                    || ports.iter().any(|e| !e.target_node.is_none()),
                 flags::TARGET_NODES,
             )
             | flag(
                 self.networks.iter().any(|e| e.deny != 0)
-                    || self.outsides.iter().any(|e| e.deny != 0),
+                    || self.outsides.iter().any(|e| e.deny != 0)
+                    || ports.iter().any(|e| e.deny != 0),
                 flags::NETWORK_DENIES,
             )
             | flag(
@@ -330,7 +501,12 @@ impl Contents {
     }
 
     /// The first seed with short buckets, else the one with the shortest.
-    fn seed(&self, instances: &[(InstanceEntry, &str)]) -> Result<u32, WriteError> {
+    fn seed(
+        &self,
+        instances: &[(InstanceEntry, &str)],
+        ports: &[PortEntry],
+        texts: &Texts,
+    ) -> Result<u32, WriteError> {
         let instances: Vec<InstanceEntry> = instances.iter().map(|(entry, _)| *entry).collect();
         let mut best = (u32::MAX, 0);
         for seed in 0..SEEDS {
@@ -343,7 +519,10 @@ impl Contents {
                 .max(fullest(&self.systems, seed))
                 .max(fullest(&self.outsides, seed))
                 .max(fullest(&self.conditions, seed))
-                .max(fullest(&instances, seed));
+                .max(fullest(&instances, seed))
+                .max(fullest(ports, seed))
+                .max(fullest(&texts.workloads, seed))
+                .max(fullest(&texts.unix, seed));
             best = best.min((len, seed));
             if len <= GOOD_BUCKET_LEN {
                 break;
@@ -399,11 +578,16 @@ impl Sections {
         }
         let entries: Vec<InstanceEntry> = instances.into_iter().map(|(entry, _)| entry).collect();
         self.add(&entries);
+        self.add_plain(NAMES, names);
+    }
+
+    /// A section that is no table.
+    fn add_plain(&mut self, kind: u32, bytes: Vec<u8>) {
         let start = self.image.len();
-        for field in [NAMES, start as u32, names.len() as u32, 0] {
+        for field in [kind, start as u32, bytes.len() as u32, 0] {
             self.descriptors.extend(field.to_le_bytes());
         }
-        self.image.extend(names);
+        self.image.extend(bytes);
         let padded = self.image.len().next_multiple_of(8);
         self.image.resize(padded, 0);
     }

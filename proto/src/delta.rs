@@ -249,7 +249,9 @@ impl Descriptor {
             Kind::SystemPermission => table::write::<SystemEntry>,
             Kind::OutsidePermission => table::write::<OutsideEntry>,
             Kind::Condition => table::write::<ConditionEntry>,
-            Kind::Instance => return Err(NOT_WHOLE),
+            Kind::Instance | Kind::PortPermission | Kind::Workload | Kind::UnixPermission => {
+                return Err(NOT_WHOLE);
+            }
         };
         write(&entries, seed, self.bits, image);
         Ok(())

@@ -10,9 +10,12 @@ use super::instance::Instance;
 use super::outside::Remote;
 use super::policy::{
     Finding, NetworkPermission, Policy, ProcessPermission, SocketPermission, SystemPermission,
-    Tuple,
+    Tuple, CHROOT, REQUEST,
 };
 use super::reason::{Mode, Reason};
+
+const SEND: u16 = NetworkPermission::Send.bit();
+const RECEIVE: u16 = NetworkPermission::Receive.bit();
 
 /// The answer to a question.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -270,17 +273,11 @@ impl Policy<'_> {
 
     /// What the network permissions say of a source and a target; if one of them is outside, also those for where it is.
     #[inline]
-    fn find_between(
-        &self,
-        source: Peer,
-        target: Peer,
-        permission: NetworkPermission,
-        remote: &Remote,
-    ) -> Finding {
+    fn find_between(&self, source: Peer, target: Peer, bits: u16, remote: &Remote) -> Finding {
         let tuple = tuple(source, target);
-        let mut finding = self.find_network(&tuple, permission);
+        let mut finding = self.find_network(&tuple, remote.own_port, bits);
         if source == Peer::OUTSIDE || target == Peer::OUTSIDE {
-            self.find_outside(&tuple, remote, permission, &mut finding);
+            self.find_outside(&tuple, remote, bits, &mut finding);
         }
         finding
     }
@@ -289,18 +286,49 @@ impl Policy<'_> {
     ///
     /// It may if the sender may send to the receiver, or the receiver may receive from the sender; a deny of either
     /// refuses it. Asked by the sender's node it is the question of egress: `receiver` is then [`Peer::OUTSIDE`].
-    /// `remote` is where the end is that is outside; it matters only if one is.
+    /// `remote` is where the end is that is outside. If both are zones, its own port is the receiver's.
     #[inline]
     pub fn network_datagram(&self, sender: Peer, receiver: Peer, remote: &Remote) -> Decision {
         if let Some(decision) = self.exempt_ends(sender, receiver) {
             return decision;
         }
-        let forth = self.find_between(sender, receiver, NetworkPermission::Send, remote);
+        let forth = self.find_between(sender, receiver, SEND | REQUEST, remote);
         if forth.is_granted() && !self.has_network_denies() {
             return self.settle(forth, false);
         }
-        let back = self.find_between(receiver, sender, NetworkPermission::Receive, remote);
+        let back = self.find_between(receiver, sender, RECEIVE, &remote.back(sender, receiver));
         self.settle(forth.with(back), false)
+    }
+
+    /// The same of a datagram that reverses the addresses and ports of one that `receiver` has sent.
+    ///
+    /// If that request is allowed, a grant of [`REQUEST`] covers the reply, and a deny of it does not apply.
+    pub fn network_reply(&self, sender: Peer, receiver: Peer, remote: &Remote) -> Decision {
+        let alone = self.network_datagram(sender, receiver, remote);
+        if alone.is_by_right() || !self.meta().has_requests() || sender.scid.is_exempt() {
+            return alone;
+        }
+        let back = remote.back(sender, receiver);
+        let request = self.network_datagram(receiver, sender, &back);
+        if request.is_refusal() {
+            // Permissive mode has logged the request, and the rule that it needs covers the reply.
+            let is_covered = request.permit && alone.reason == Reason::NoPermission;
+            return Decision {
+                audit: !is_covered,
+                ..alone
+            };
+        }
+        // A staged grant is logged for the request, not again for its reply.
+        let grant = |finding: Finding| Finding {
+            grant: finding.grant & !CONDITIONAL,
+            deny: 0,
+        };
+        let finding = self
+            .find_between(sender, receiver, SEND, remote)
+            .with(self.find_between(receiver, sender, RECEIVE, &back))
+            .with(grant(self.find_between(receiver, sender, REQUEST, &back)))
+            .with(grant(self.find_between(sender, receiver, REQUEST, remote)));
+        self.settle(finding, false)
     }
 
     /// May `initiator` have a TCP connection to `listener`? The packets of such a flow pass in both directions: the
@@ -310,10 +338,8 @@ impl Policy<'_> {
         if let Some(decision) = self.exempt_ends(initiator, listener) {
             return decision;
         }
-        self.settle(
-            self.find_between(initiator, listener, NetworkPermission::Connect, remote),
-            false,
-        )
+        let bit = NetworkPermission::Connect.bit();
+        self.settle(self.find_between(initiator, listener, bit, remote), false)
     }
 
     /// May a datagram to a group or broadcast address leave its sender, or reach a member?
@@ -324,10 +350,8 @@ impl Policy<'_> {
         if source.scid.is_exempt() || target.scid.is_exempt() {
             return Decision::PERMIT;
         }
-        self.settle(
-            self.find_between(source, target, NetworkPermission::Multicast, remote),
-            false,
-        )
+        let bit = NetworkPermission::Multicast.bit();
+        self.settle(self.find_between(source, target, bit, remote), false)
     }
 
     /// May a process of ScID `subject` on this node do this to a process of ScID `target` on the same node?
@@ -357,6 +381,51 @@ impl Policy<'_> {
         )
     }
 
+    /// The same for connecting or sending to an AF_UNIX socket of `target`, which is bound to `path`: rules for that
+    /// name count beside the process permissions.
+    pub fn unix(
+        &self,
+        subject: ScId,
+        own_node: SnId,
+        target: ScId,
+        permission: ProcessPermission,
+        path: &[u8],
+    ) -> Decision {
+        if subject.is_exempt() || target.is_exempt() {
+            return self.process(subject, own_node, target, permission);
+        }
+        let by_zone = self.find_process(subject, own_node, target, permission);
+        let by_path = self.find_unix(subject, Some(target), permission, path);
+        self.settle(by_zone.with(by_path), subject == target)
+    }
+
+    /// The same for a socket that systemd holds for a service that has not started. It still belongs to the default
+    /// zone, and rules for its name count whichever zone they name as the owner.
+    pub fn unix_activated(
+        &self,
+        subject: ScId,
+        own_node: SnId,
+        permission: ProcessPermission,
+        path: &[u8],
+    ) -> Decision {
+        if subject.is_exempt() {
+            return Decision::PERMIT;
+        }
+        let by_zone = self.find_process(subject, own_node, ScId::DEFAULT, permission);
+        let by_path = self.find_unix(subject, None, permission, path);
+        self.settle(by_zone.with(by_path), subject == ScId::DEFAULT)
+    }
+
+    /// May a process of ScID `subject` on this node change its root directory? `sys_admin` includes that.
+    pub fn chroot(&self, subject: ScId, own_node: SnId) -> Decision {
+        if subject.is_exempt() {
+            return Decision::PERMIT;
+        }
+        let bits = SystemPermission::SysAdmin.bit() | CHROOT;
+        let finding = self.find_system(subject, own_node, bits);
+        self.settle(finding, subject == ScId::DEFAULT)
+    }
+
     /// May a process of ScID `subject` on this node use this part of the machine, for which it has the capability?
     ///
     /// The default zone may, unless a rule denies it.
@@ -365,9 +434,9 @@ impl Policy<'_> {
             return Decision::PERMIT;
         }
         let implied = subject == ScId::DEFAULT;
-        let finding = self.find_system(subject, own_node, permission);
+        let finding = self.find_system(subject, own_node, permission.bit());
         if matches!(permission, SystemPermission::SetTime) && !finding.is_enforced() {
-            let administers = self.find_system(subject, own_node, SystemPermission::SysAdmin);
+            let administers = self.find_system(subject, own_node, SystemPermission::SysAdmin.bit());
             return Self::younger(finding, self.settle(administers, implied));
         }
         self.settle(finding, implied)
@@ -445,6 +514,19 @@ impl Policy<'_> {
             Decision::PERMIT
         } else {
             self.refuse(Reason::NotHosted)
+        }
+    }
+}
+
+impl Remote {
+    /// The same flow, for a question in which its ends have changed places. An end outside stays the remote one.
+    #[inline]
+    #[must_use]
+    pub fn back(self, one: Peer, other: Peer) -> Self {
+        if one == Peer::OUTSIDE || other == Peer::OUTSIDE {
+            self
+        } else {
+            self.reversed()
         }
     }
 }

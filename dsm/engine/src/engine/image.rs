@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! The policy image, versions 3 to 5: its layout and its validation. Normative together with `docs/policy-image.md`.
+//! The policy image, versions 3 to 6: its layout. Normative together with `docs/policy-image.md`.
 //!
 //! An image is a header, eight section descriptors and eight hash tables (bucket index, then the entries sorted by
 //! bucket), all little-endian; of a policy with conditions of permissions, which is what version 4 is for, there are nine,
-//! and eleven in version 5, of one with conditions of transitions. Validation walks it once and accepts exactly one
+//! eleven in version 5, of one with conditions of transitions, and fifteen in version 6, of one with workloads, ports between
+//! zones or socket paths. Validation walks it once and accepts exactly one
 //! spelling of each policy: padding is zero, sections lie back to back, entries are sorted, the flags say what is there. Afterwards look-ups need no
 //! checks of meaning, and reads beyond the end are impossible (and would still be harmless).
 
@@ -12,7 +13,10 @@ use super::condition::{ConditionEntry, CONDITIONAL};
 use super::ids::{ScId, SnId};
 use super::instance::{InstanceEntry, Name};
 use super::outside::{OutsideEntry, Prefixes};
-use super::policy::{Policy, Tuple};
+use super::policy::{Policy, Tuple, CHROOT, REQUEST};
+use super::ports::PortEntry;
+use super::unix::UnixEntry;
+use super::workload::WorkloadEntry;
 use core::fmt;
 
 /// First bytes of an image; the last one is the format's version.
@@ -21,6 +25,10 @@ pub const MAGIC: [u8; 8] = *b"DSIPOL\0\x03";
 pub const MAGIC_CONDITIONS: [u8; 8] = *b"DSIPOL\0\x04";
 /// The same of one whose transitions have conditions.
 pub const MAGIC_INSTANCES: [u8; 8] = *b"DSIPOL\0\x05";
+/// The same of one that needs anything that version 6 adds.
+pub const MAGIC_WORKLOADS: [u8; 8] = *b"DSIPOL\0\x06";
+/// The newest version of the format that this release reads.
+pub const FORMAT: u32 = 6;
 /// Bytes of the header.
 pub const HEADER_LEN: usize = 128;
 /// Bytes of one section descriptor.
@@ -30,6 +38,8 @@ pub const DESCRIPTOR_LEN: usize = 16;
 pub const SECTIONS: usize = 8;
 /// Kind of the section of names, which is no table: bytes that the entries of [`Kind::Instance`] point into.
 pub const NAMES: u32 = 11;
+/// Kind of the last section of version 6, which is no table either: the bytes that each [`Text`] points into.
+pub const TEXTS: u32 = 15;
 
 /// Where the first of so many sections starts.
 pub const fn body(sections: usize) -> usize {
@@ -91,8 +101,10 @@ pub mod flags {
     pub const UNLOAD: u32 = 1 << 7;
     /// Each TCP segment carries a label; otherwise those of the handshake do.
     pub const EVERY_PACKET: u32 = 1 << 8;
+    /// The kernel's own sockets count as the default zone's; from version 6 on.
+    pub const KERNEL_AS_DEFAULT: u32 = 1 << 9;
     /// All bits that are known.
-    pub const KNOWN: u32 = (1 << 9) - 1;
+    pub const KNOWN: u32 = (1 << 10) - 1;
 }
 
 /// Kinds of section.
@@ -119,10 +131,16 @@ pub enum Kind {
     Condition = 9,
     /// (parent, binary, unit or cgroup, user) → new ScID.
     Instance = 10,
+    /// (sender, its node, receiver, its node) → ports and permissions.
+    PortPermission = 12,
+    /// (unit or cgroup, user, name of the program) → zone.
+    Workload = 13,
+    /// (subject, name of an AF_UNIX socket) → its owner and permissions.
+    UnixPermission = 14,
 }
 
 impl Kind {
-    /// All kinds in the order of their sections.
+    /// The kinds of version 5, in the order of their sections.
     pub const ALL: [Self; SECTIONS + 2] = [
         Self::SocketLabel,
         Self::SocketPermission,
@@ -137,7 +155,7 @@ impl Kind {
     ];
 
     /// Whether rules of its entries may have conditions.
-    const fn takes_conditions(self) -> bool {
+    pub(super) const fn takes_conditions(self) -> bool {
         matches!(
             self,
             Self::SocketPermission
@@ -145,6 +163,8 @@ impl Kind {
                 | Self::ProcessPermission
                 | Self::SystemPermission
                 | Self::OutsidePermission
+                | Self::PortPermission
+                | Self::UnixPermission
         )
     }
 
@@ -162,6 +182,9 @@ impl Kind {
             Self::OutsidePermission => OutsideEntry::LEN,
             Self::Condition => ConditionEntry::LEN,
             Self::Instance => InstanceEntry::LEN,
+            Self::PortPermission => PortEntry::LEN,
+            Self::Workload => WorkloadEntry::LEN,
+            Self::UnixPermission => UnixEntry::LEN,
         }
     }
 }
@@ -190,6 +213,32 @@ pub trait Entry: Copy {
     fn order(&self) -> (u64, u64, u32);
     /// What is wrong with its values: offset in the entry, what was expected, what was found.
     fn fault(&self) -> Option<(usize, &'static str, u64)>;
+}
+
+/// A name or path in the section of texts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Text {
+    /// Where it starts in that section.
+    pub offset: u32,
+    /// Its bytes.
+    pub len: u32,
+}
+
+impl Text {
+    #[inline]
+    pub(super) fn read(bytes: &[u8], at: usize) -> Self {
+        Self {
+            offset: u32_at(bytes, at),
+            len: u32_at(bytes, at.wrapping_add(4)),
+        }
+    }
+
+    /// Its bytes in an image whose texts start at `section`; empty if they are not there.
+    pub(super) fn within(self, image: &[u8], section: u32) -> &[u8] {
+        let start = (section as usize).wrapping_add(self.offset as usize);
+        let text = image.get(start..start.wrapping_add(self.len as usize));
+        text.unwrap_or_default()
+    }
 }
 
 /// Socket label: the sockets bound to the ports of a prefix get a ScID.
@@ -453,7 +502,7 @@ impl Entry for NetworkEntry {
             12,
             self.allow,
             self.deny,
-            super::policy::NetworkPermission::MASK,
+            super::policy::NetworkPermission::MASK | REQUEST,
         )
     }
 }
@@ -641,7 +690,7 @@ impl Entry for SystemEntry {
                     6,
                     self.allow,
                     self.deny,
-                    super::policy::SystemPermission::MASK,
+                    super::policy::SystemPermission::MASK | CHROOT,
                 )
             })
             .or_else(|| {
@@ -699,18 +748,6 @@ impl fmt::Display for ImageError {
 
 impl core::error::Error for ImageError {}
 
-fn check(ok: bool, offset: usize, expected: &'static str, found: u64) -> Result<(), ImageError> {
-    if ok {
-        Ok(())
-    } else {
-        Err(ImageError {
-            offset,
-            expected,
-            found,
-        })
-    }
-}
-
 /// Where a section's table lies. Offsets are from the start of the image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Table {
@@ -766,6 +803,14 @@ pub struct PolicyMeta {
     pub(super) instances: Table,
     /// Where the names of instances start.
     pub(super) names: u32,
+    pub(super) ports: Table,
+    pub(super) workloads: Table,
+    pub(super) unix: Table,
+    /// Where the texts of workloads and socket paths start.
+    pub(super) texts: u32,
+    pub(super) format: u8,
+    /// Whether some entry has the bit [`REQUEST`].
+    pub(super) requests: bool,
     pub(super) outside_prefixes: Prefixes,
     pub(super) version: u64,
     pub(super) cluster: [u8; 16],
@@ -790,6 +835,12 @@ pub(super) static REFUSE_ALL: PolicyMeta = PolicyMeta {
     conditions: Table::EMPTY,
     instances: Table::EMPTY,
     names: 0,
+    ports: Table::EMPTY,
+    workloads: Table::EMPTY,
+    unix: Table::EMPTY,
+    texts: 0,
+    format: 3,
+    requests: false,
     outside_prefixes: Prefixes::NONE,
     version: 0,
     cluster: [0; 16],
@@ -852,6 +903,33 @@ impl PolicyMeta {
         self.instances.count != 0
     }
 
+    /// Version of the image's format: the oldest that can hold this policy.
+    pub const fn format(&self) -> u32 {
+        self.format as u32
+    }
+
+    /// Whether the policy selects processes for zones by itself.
+    pub const fn has_workloads(&self) -> bool {
+        self.workloads.count != 0
+    }
+
+    /// Whether some permission between two zones depends on ports.
+    #[inline(always)]
+    pub const fn has_port_rules(&self) -> bool {
+        self.ports.count != 0
+    }
+
+    /// Whether it matters that a datagram is a reply.
+    #[inline(always)]
+    pub const fn has_requests(&self) -> bool {
+        self.requests
+    }
+
+    /// Whether the kernel's own sockets count as the default zone's; otherwise they are exempt.
+    pub const fn kernel_as_default(&self) -> bool {
+        self.flags & flags::KERNEL_AS_DEFAULT != 0
+    }
+
     /// Rules of the document.
     pub const fn rules(&self) -> u32 {
         self.rules
@@ -868,7 +946,7 @@ pub struct Image<'a> {
 impl<'a> Image<'a> {
     /// Checks every byte once. O(length); may run long on a large image, so not under a lock.
     pub fn validate(bytes: &'a [u8]) -> Result<Self, ImageError> {
-        validate(bytes).map(|meta| Self { bytes, meta })
+        super::validate::validate(bytes).map(|meta| Self { bytes, meta })
     }
 
     /// What to keep beside the bytes, for [`Policy::from_validated`].
@@ -895,8 +973,16 @@ impl<'a> Image<'a> {
             Kind::OutsidePermission => self.meta.outsides,
             Kind::Condition => self.meta.conditions,
             Kind::Instance => self.meta.instances,
+            Kind::PortPermission => self.meta.ports,
+            Kind::Workload => self.meta.workloads,
+            Kind::UnixPermission => self.meta.unix,
         };
         (0..table.count).map(move |n| E::read(bytes, entry_at::<E>(&table, n)))
+    }
+
+    /// A name or path that an entry refers to.
+    pub fn text(&self, text: Text) -> &'a [u8] {
+        text.within(self.bytes, self.meta.texts)
     }
 
     /// The name of an instance.
@@ -912,468 +998,7 @@ pub(super) fn name_of<'a>(bytes: &'a [u8], names: u32, entry: &InstanceEntry) ->
     name.unwrap_or_default()
 }
 
-fn validate(bytes: &[u8]) -> Result<PolicyMeta, ImageError> {
-    use header as h;
-    let len = bytes.len();
-    check(len >= body(SECTIONS), 0, "at least 256 bytes", len as u64)?;
-    check(len <= MAX_LEN, 0, "at most 67108864 bytes", len as u64)?;
-    let magic = array_at::<8>(bytes, h::MAGIC);
-    let named = magic == MAGIC_INSTANCES;
-    let conditional = named || magic == MAGIC_CONDITIONS;
-    check(
-        conditional || magic == MAGIC,
-        h::MAGIC,
-        "the magic of a DSI policy image, version 3 to 5",
-        u64_at(bytes, h::MAGIC),
-    )?;
-    let total_len = u32_at(bytes, h::TOTAL_LEN);
-    check(
-        total_len as usize == len,
-        h::TOTAL_LEN,
-        "the number of bytes handed over",
-        total_len as u64,
-    )?;
-    let header_len = u32_at(bytes, h::HEADER_LEN);
-    check(
-        header_len as usize == HEADER_LEN,
-        h::HEADER_LEN,
-        "a header of 128 bytes",
-        header_len as u64,
-    )?;
-    let version = u64_at(bytes, h::VERSION);
-    check(
-        version != 0,
-        h::VERSION,
-        "a policy version of 1 or more",
-        version,
-    )?;
-    let flags = u32_at(bytes, h::FLAGS);
-    check(
-        flags & !flags::KNOWN == 0,
-        h::FLAGS,
-        "known flags only",
-        flags as u64,
-    )?;
-    let sections = u32_at(bytes, h::SECTIONS) as usize;
-    let expected = if named {
-        (SECTIONS.wrapping_add(3), "11 sections in version 5")
-    } else if conditional {
-        (SECTIONS.wrapping_add(1), "9 sections in version 4")
-    } else {
-        (SECTIONS, "8 sections in version 3")
-    };
-    check(
-        sections == expected.0,
-        h::SECTIONS,
-        expected.1,
-        sections as u64,
-    )?;
-    zeros(bytes, h::RESERVED, HEADER_LEN, "reserved bytes of zero")?;
-
-    let seed = u32_at(bytes, h::SEED);
-    let rules = u32_at(bytes, h::RULES);
-    check(
-        rules & CONDITIONAL == 0,
-        h::RULES,
-        "fewer than 2147483648 rules",
-        rules.into(),
-    )?;
-    let mut reader = Reader {
-        bytes,
-        seed,
-        rules,
-        conditional,
-        next: body(sections),
-    };
-    let labels = reader.section::<SocketLabelEntry>(0)?;
-    let sockets = reader.section::<SocketEntry>(1)?;
-    let networks = reader.section::<NetworkEntry>(2)?;
-    let transitions = reader.section::<TransitionEntry>(3)?;
-    let hostings = reader.section::<HostingEntry>(4)?;
-    let processes = reader.section::<ProcessEntry>(5)?;
-    let systems = reader.section::<SystemEntry>(6)?;
-    let outsides = reader.section::<OutsideEntry>(7)?;
-    let conditions = if conditional {
-        reader.section::<ConditionEntry>(8)?
-    } else {
-        Table::EMPTY
-    };
-    check(
-        !conditional || named || conditions.count > 0,
-        h::MAGIC,
-        "version 3 of a policy without conditions",
-        u64_at(bytes, h::MAGIC),
-    )?;
-    let (instances, names) = if named {
-        let instances = reader.section::<InstanceEntry>(9)?;
-        (instances, reader.names(10, &instances)?)
-    } else {
-        (Table::EMPTY, 0)
-    };
-    check(
-        !named || instances.count > 0,
-        h::MAGIC,
-        "version 3 or 4 of a policy without conditions of transitions",
-        u64_at(bytes, h::MAGIC),
-    )?;
-    check(
-        reader.next == len,
-        h::TOTAL_LEN,
-        "the end of the last section",
-        total_len as u64,
-    )?;
-
-    let mut seen = 0;
-    let mut prefixes = 0;
-    each(bytes, &labels, |_, e: SocketLabelEntry| {
-        prefixes |= 1_u32.wrapping_shl(e.prefix as u32);
-        Ok(())
-    })?;
-    each(bytes, &sockets, |_, e: SocketEntry| {
-        if !e.node.is_none() {
-            seen |= flags::SOCKET_NODES;
-        }
-        Ok(())
-    })?;
-    each(bytes, &networks, |_, e: NetworkEntry| {
-        if !e.source_node.is_none() {
-            seen |= flags::SOURCE_NODES;
-        }
-        if !e.target_node.is_none() {
-            seen |= flags::TARGET_NODES;
-        }
-        if e.deny != 0 {
-            seen |= flags::NETWORK_DENIES;
-        }
-        Ok(())
-    })?;
-    let mut outside_prefixes = Prefixes::NONE;
-    each(bytes, &outsides, |_, e: OutsideEntry| {
-        outside_prefixes.add(e.prefix);
-        if e.deny != 0 {
-            seen |= flags::NETWORK_DENIES;
-        }
-        Ok(())
-    })?;
-    let derived =
-        flags::SOCKET_NODES | flags::SOURCE_NODES | flags::TARGET_NODES | flags::NETWORK_DENIES;
-    check(
-        flags & derived == seen,
-        h::FLAGS,
-        "flags that say what the rules hold",
-        flags as u64,
-    )?;
-    let port_prefixes = u32_at(bytes, h::PORT_PREFIXES);
-    check(
-        port_prefixes == prefixes,
-        h::PORT_PREFIXES,
-        "the port prefixes of the socket labels",
-        port_prefixes as u64,
-    )?;
-
-    let meta = PolicyMeta {
-        total_len,
-        flags,
-        seed,
-        rules,
-        port_prefixes,
-        labels,
-        sockets,
-        networks,
-        transitions,
-        hostings,
-        processes,
-        systems,
-        outsides,
-        conditions,
-        instances,
-        names,
-        outside_prefixes,
-        version,
-        cluster: array_at(bytes, h::CLUSTER),
-        source: array_at(bytes, h::SOURCE),
-    };
-    let policy = Policy::from_validated(bytes, &meta);
-    each(bytes, &hostings, |at, e: HostingEntry| {
-        check(
-            policy.has_hosting(SnId::NONE, e.scid),
-            at,
-            "the mark of node 0 beside a hosting",
-            e.scid.0 as u64,
-        )
-    })?;
-    if conditional {
-        conditioned::<SocketEntry>(&policy, bytes, &sockets)?;
-        conditioned::<NetworkEntry>(&policy, bytes, &networks)?;
-        conditioned::<ProcessEntry>(&policy, bytes, &processes)?;
-        conditioned::<SystemEntry>(&policy, bytes, &systems)?;
-        conditioned::<OutsideEntry>(&policy, bytes, &outsides)?;
-    }
-    Ok(meta)
-}
-
-/// Checks that the entries whose rules have conditions, and no others, are of rules that have some.
-fn conditioned<E: Entry>(
-    policy: &Policy<'_>,
-    bytes: &[u8],
-    table: &Table,
-) -> Result<(), ImageError> {
-    each(bytes, table, |at, e: E| {
-        let rule = e.rule();
-        check(
-            (rule & CONDITIONAL != 0) == policy.condition(rule).is_some(),
-            at.wrapping_add(E::LEN).wrapping_sub(4),
-            "the bit of conditions on rules that have some, and no others",
-            rule as u64,
-        )
-    })
-}
-
-fn zeros(bytes: &[u8], from: usize, to: usize, expected: &'static str) -> Result<(), ImageError> {
-    let Some(range) = bytes.get(from..to) else {
-        return Err(ImageError {
-            offset: from,
-            expected,
-            found: bytes.len() as u64,
-        });
-    };
-    for (at, byte) in range.iter().enumerate() {
-        check(*byte == 0, from.wrapping_add(at), expected, *byte as u64)?;
-    }
-    Ok(())
-}
-
-/// Walks over the sections; `next` is where the next one has to start.
-struct Reader<'a> {
-    bytes: &'a [u8],
-    seed: u32,
-    rules: u32,
-    /// Whether rules may have conditions.
-    conditional: bool,
-    next: usize,
-}
-
-impl Reader<'_> {
-    /// Checks the `n`th section, which has to hold entries of type `E`, from its descriptor to its padding.
-    fn section<E: Entry>(&mut self, n: usize) -> Result<Table, ImageError> {
-        let bytes = self.bytes;
-        let descriptor = HEADER_LEN.wrapping_add(n.wrapping_mul(DESCRIPTOR_LEN));
-        let field = |which: usize| {
-            let at = descriptor.wrapping_add(which.wrapping_mul(4));
-            (at, u32_at(bytes, at))
-        };
-        let (at, kind) = field(0);
-        check(
-            kind == E::KIND as u32,
-            at,
-            "the section kinds in order, from 1",
-            kind as u64,
-        )?;
-        let (at, offset) = field(1);
-        check(
-            offset as usize == self.next,
-            at,
-            "a section right behind the one before it",
-            offset as u64,
-        )?;
-        let (at, bits) = field(3);
-        check(
-            bits <= MAX_BUCKET_BITS,
-            at,
-            "at most 22 bits of bucket number",
-            bits as u64,
-        )?;
-        let (at, count) = field(2);
-
-        // 64-bit sums of 32-bit numbers times small constants: they cannot overflow.
-        let buckets = 1_u64.wrapping_shl(bits);
-        let index_len = buckets.wrapping_add(1).wrapping_mul(4);
-        let entries = (offset as u64).wrapping_add(index_len);
-        let end = entries.wrapping_add((count as u64).wrapping_mul(E::LEN as u64));
-        let next = end.wrapping_add(7) & !7;
-        check(
-            next <= bytes.len() as u64,
-            at,
-            "a section within the image",
-            count as u64,
-        )?;
-        // Both lie within the image, whose length is at most MAX_LEN.
-        let table = Table {
-            index: offset,
-            entries: entries as u32,
-            count,
-            mask: (buckets as u32).wrapping_sub(1),
-        };
-
-        let first = u32_at(bytes, offset as usize);
-        check(
-            first == 0,
-            offset as usize,
-            "a bucket index that starts at 0",
-            first as u64,
-        )?;
-        let mut start = 0_u32;
-        for bucket in 0..buckets as u32 {
-            let at =
-                (offset as usize).wrapping_add((bucket as usize).wrapping_add(1).wrapping_mul(4));
-            let end = u32_at(bytes, at);
-            check(
-                end >= start && end <= count,
-                at,
-                "a bucket index that rises up to the number of entries",
-                end as u64,
-            )?;
-            let len = end.wrapping_sub(start);
-            check(
-                len <= MAX_BUCKET_LEN,
-                at,
-                "at most 64 entries in a bucket",
-                len as u64,
-            )?;
-            self.bucket::<E>(&table, bucket, start, end)?;
-            start = end;
-        }
-        check(
-            start == count,
-            at,
-            "as many entries as the buckets hold",
-            count as u64,
-        )?;
-        zeros(bytes, end as usize, next as usize, "padding of zero")?;
-        self.next = next as usize;
-        Ok(table)
-    }
-
-    /// Checks the `n`th section, which has to hold the names of these instances: each one's own, back to back in the order
-    /// of the entries. Where it starts.
-    fn names(&mut self, n: usize, instances: &Table) -> Result<u32, ImageError> {
-        let bytes = self.bytes;
-        let descriptor = HEADER_LEN.wrapping_add(n.wrapping_mul(DESCRIPTOR_LEN));
-        let field = |which: usize| {
-            let at = descriptor.wrapping_add(which.wrapping_mul(4));
-            (at, u32_at(bytes, at))
-        };
-        let (at, kind) = field(0);
-        check(kind == NAMES, at, "the section of names", kind as u64)?;
-        let (at, start) = field(1);
-        check(
-            start as usize == self.next,
-            at,
-            "a section right behind the one before it",
-            start as u64,
-        )?;
-        let (at, bits) = field(3);
-        check(bits == 0, at, "no buckets of names", bits as u64)?;
-        let (at, len) = field(2);
-        // Neither sum can overflow: an image has less than 2^32 bytes.
-        let end = (start as u64).wrapping_add(len as u64);
-        let next = end.wrapping_add(7) & !7;
-        check(
-            next <= bytes.len() as u64,
-            at,
-            "a section within the image",
-            len as u64,
-        )?;
-        let mut used = 0_u32;
-        let mut before: Option<InstanceEntry> = None;
-        each(bytes, instances, |at, e: InstanceEntry| {
-            check(
-                e.name == used && e.len <= len.wrapping_sub(used),
-                at.wrapping_add(24),
-                "a name right behind the one before it",
-                e.name as u64,
-            )?;
-            used = used.wrapping_add(e.len);
-            check(
-                e.hash == Name::whole(name_of(bytes, start, &e)).hash(),
-                at.wrapping_add(16),
-                "the hash of the name",
-                e.hash,
-            )?;
-            // Those of one key follow each other. Few have one and are not the same: names of one hash can be made.
-            let rises = |b: InstanceEntry| {
-                b.key() != e.key()
-                    || b.told_apart_by(name_of(bytes, start, &b))
-                        < e.told_apart_by(name_of(bytes, start, &e))
-            };
-            check(
-                before.is_none_or(rises),
-                at,
-                "instances in rising order, none twice",
-                e.rule as u64,
-            )?;
-            before = Some(e);
-            Ok(())
-        })?;
-        check(used == len, at, "no more than the names", len as u64)?;
-        zeros(bytes, end as usize, next as usize, "padding of zero")?;
-        self.next = next as usize;
-        Ok(start)
-    }
-
-    /// Checks the entries of one bucket.
-    fn bucket<E: Entry>(
-        &self,
-        table: &Table,
-        bucket: u32,
-        start: u32,
-        end: u32,
-    ) -> Result<(), ImageError> {
-        let mut before: Option<(u64, u64, u32)> = None;
-        for n in start..end {
-            let at = entry_at::<E>(table, n);
-            let entry = E::read(self.bytes, at);
-            if let Some((within, expected, found)) = entry.fault() {
-                return Err(ImageError {
-                    offset: at.wrapping_add(within),
-                    expected,
-                    found,
-                });
-            }
-            let rule = if self.conditional && E::KIND.takes_conditions() {
-                entry.rule() & !CONDITIONAL
-            } else {
-                entry.rule()
-            };
-            check(
-                rule >= 1 && rule <= self.rules,
-                at.wrapping_add(E::LEN).wrapping_sub(4),
-                "the id of a rule of the document",
-                rule as u64,
-            )?;
-            let home = table.bucket_of(self.seed, entry.key());
-            check(
-                home == bucket,
-                at,
-                "an entry in the bucket of its key",
-                bucket as u64,
-            )?;
-            let order = entry.order();
-            check(
-                before.is_none_or(|b| b < order || (E::KIND == Kind::Instance && b == order)),
-                at,
-                "entries in rising order, no key twice",
-                n as u64,
-            )?;
-            before = Some(order);
-        }
-        Ok(())
-    }
-}
-
-fn entry_at<E: Entry>(table: &Table, n: u32) -> usize {
+/// Where the `n`th entry of a table starts.
+pub(super) fn entry_at<E: Entry>(table: &Table, n: u32) -> usize {
     (table.entries as usize).wrapping_add((n as usize).wrapping_mul(E::LEN))
-}
-
-/// Calls `f` with the offset and the value of each entry of a table.
-fn each<E: Entry>(
-    bytes: &[u8],
-    table: &Table,
-    mut f: impl FnMut(usize, E) -> Result<(), ImageError>,
-) -> Result<(), ImageError> {
-    for n in 0..table.count {
-        let at = entry_at::<E>(table, n);
-        f(at, E::read(bytes, at))?;
-    }
-    Ok(())
 }

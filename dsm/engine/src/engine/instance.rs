@@ -80,6 +80,11 @@ impl<'a> Name<'a> {
         Self([name, b"", b""])
     }
 
+    /// The name that these pieces spell.
+    pub(super) const fn of(pieces: [&'a [u8]; 3]) -> Self {
+        Self(pieces)
+    }
+
     /// What stands for all instances of a unit's template: `shop@*.service` for `shop@north.service`.
     fn template(unit: &'a [u8]) -> Option<Self> {
         let at = unit.iter().position(|byte| *byte == b'@')?;

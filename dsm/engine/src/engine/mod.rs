@@ -21,9 +21,13 @@ pub mod instance;
 pub mod label;
 pub mod outside;
 pub mod policy;
+pub mod ports;
 pub mod reason;
 pub mod signers;
 pub mod told;
+pub mod unix;
+mod validate;
+pub mod workload;
 pub mod xattr;
 
 pub use condition::{Condition, Moment};

@@ -8,7 +8,7 @@ use super::condition::CONDITIONAL;
 use super::ids::{ScId, SnId};
 use super::image::{mask_fault, Entry, Kind};
 use super::label::Flow;
-use super::policy::{NetworkPermission, Tuple};
+use super::policy::{NetworkPermission, Tuple, REQUEST};
 use core::net::IpAddr;
 
 /// Bits of an address, and so of the longest prefix.
@@ -77,7 +77,7 @@ impl Prefixes {
     }
 }
 
-/// Where a flow goes if its other end is outside.
+/// The other end of a flow, and the own port. In a question about two zones the target is the own end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Remote {
     /// Address of the other end.
@@ -89,6 +89,17 @@ pub struct Remote {
 }
 
 impl Remote {
+    /// The same flow between two zones, as seen from its other end.
+    #[inline]
+    #[must_use]
+    pub const fn reversed(self) -> Self {
+        Self {
+            port: self.own_port,
+            own_port: self.port,
+            ..self
+        }
+    }
+
     /// Of a packet on its way in: its sender.
     #[inline]
     pub const fn sender_of(flow: &Flow) -> Self {
@@ -213,6 +224,7 @@ impl Entry for OutsideEntry {
         self.rule
     }
 
+    /// A rule with a list of ports has several entries of one key, in any order.
     fn order(&self) -> (u64, u64, u32) {
         let (a, b) = self.key();
         (a, b, self.rule & !CONDITIONAL)
@@ -228,7 +240,7 @@ impl Entry for OutsideEntry {
             (source, ScId::OUTSIDE) => zone(0, source),
             (_, target) => Some((4, "outside as one end", target.0 as u64)),
         };
-        ends.or_else(|| mask_fault(10, self.allow, self.deny, NetworkPermission::MASK))
+        ends.or_else(|| mask_fault(10, self.allow, self.deny, NetworkPermission::MASK | REQUEST))
             .or_else(|| {
                 (self.prefix > MAX_PREFIX).then_some((
                     14,

@@ -6,10 +6,11 @@ use super::condition::{Condition, ConditionEntry, Moment, CONDITIONAL};
 use super::ids::{ScId, SnId};
 use super::image::{
     flags, name_of, port_mask, AccessEntry, Entry, HostingEntry, NetworkEntry, PolicyMeta,
-    SocketLabelEntry, SystemEntry, Table, TransitionEntry, REFUSE_ALL,
+    SocketLabelEntry, SystemEntry, Table, Text, TransitionEntry, REFUSE_ALL,
 };
 use super::instance::{Instance, InstanceEntry, Name, ANY_USER};
 use super::outside::{OutsideEntry, Remote, IPV4_PREFIX, MAX_PREFIX};
+use super::ports::PortEntry;
 
 /// Defines a set of permissions: one bit and one name each.
 macro_rules! permissions {
@@ -121,6 +122,12 @@ permissions! {
         SetTime = 8, "set_time";
     }
 }
+
+/// A bit beside those of [`NetworkPermission`], from image version 6 on: datagrams from source to target, and their
+/// replies. Denying it never blocks a reply.
+pub const REQUEST: u16 = 1 << 4;
+/// A bit beside those of [`SystemPermission`], from image version 6 on: `chroot` without `sys_admin`.
+pub const CHROOT: u16 = 1 << 9;
 
 /// What a network permission is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -283,9 +290,19 @@ impl<'a> Policy<'a> {
         self.meta
     }
 
+    /// The bytes of a name or path that an entry refers to.
+    pub(super) fn text(&self, text: Text) -> &'a [u8] {
+        text.within(self.bytes, self.meta.texts)
+    }
+
     /// Calls `f` with each entry of the bucket of a key until it says stop (true).
     #[inline(always)]
-    fn scan<E: Entry>(&self, table: &Table, words: (u64, u64), mut f: impl FnMut(&E) -> bool) {
+    pub(super) fn scan<E: Entry>(
+        &self,
+        table: &Table,
+        words: (u64, u64),
+        mut f: impl FnMut(&E) -> bool,
+    ) {
         if table.count == 0 {
             return;
         }
@@ -372,14 +389,8 @@ impl<'a> Policy<'a> {
     }
 
     /// What the system permissions say: those for any node and those for this one.
-    pub(super) fn find_system(
-        &self,
-        subject: ScId,
-        node: SnId,
-        permission: SystemPermission,
-    ) -> Finding {
+    pub(super) fn find_system(&self, subject: ScId, node: SnId, bit: u16) -> Finding {
         let mut finding = Finding::default();
-        let bit = permission.bit();
         self.probe_system(subject, SnId::NONE, bit, &mut finding);
         if !node.is_none() {
             self.probe_system(subject, node, bit, &mut finding);
@@ -388,7 +399,7 @@ impl<'a> Policy<'a> {
     }
 
     #[inline(always)]
-    fn probe_network(&self, tuple: &Tuple, bit: u16, finding: &mut Finding) {
+    fn probe_network(&self, tuple: &Tuple, port: u16, bit: u16, finding: &mut Finding) {
         self.scan(
             &self.meta.networks,
             NetworkEntry::words(tuple),
@@ -403,20 +414,33 @@ impl<'a> Policy<'a> {
                 false
             },
         );
+        if self.meta.has_port_rules() {
+            self.probe_ports(tuple, port, bit, finding);
+        }
     }
 
-    /// What the network permissions say: those for any node and those for these ones. One probe, and three more only
-    /// where the policy names nodes.
+    #[inline(never)]
+    fn probe_ports(&self, tuple: &Tuple, port: u16, bit: u16, finding: &mut Finding) {
+        let words = NetworkEntry::words(tuple);
+        self.scan(&self.meta.ports, words, |e: &PortEntry| {
+            if e.tuple() == *tuple && e.first <= port && port <= e.last {
+                finding.note(self, bit, e.allow, e.deny, e.rule);
+            }
+            false
+        });
+    }
+
+    /// What the network permissions say of any of these bits, at a port of the target: those for any node and those for
+    /// these ones. One probe, and three more only where the policy names nodes.
     #[inline]
-    pub(super) fn find_network(&self, tuple: &Tuple, permission: NetworkPermission) -> Finding {
+    pub(super) fn find_network(&self, tuple: &Tuple, port: u16, bit: u16) -> Finding {
         let mut finding = Finding::default();
-        let bit = permission.bit();
         let any = Tuple {
             source_node: SnId::NONE,
             target_node: SnId::NONE,
             ..*tuple
         };
-        self.probe_network(&any, bit, &mut finding);
+        self.probe_network(&any, port, bit, &mut finding);
         let by_source = self.meta.flags & flags::SOURCE_NODES != 0 && !tuple.source_node.is_none();
         let by_target = self.meta.flags & flags::TARGET_NODES != 0 && !tuple.target_node.is_none();
         if by_source {
@@ -425,6 +449,7 @@ impl<'a> Policy<'a> {
                     target_node: SnId::NONE,
                     ..*tuple
                 },
+                port,
                 bit,
                 &mut finding,
             );
@@ -435,12 +460,13 @@ impl<'a> Policy<'a> {
                     source_node: SnId::NONE,
                     ..*tuple
                 },
+                port,
                 bit,
                 &mut finding,
             );
         }
         if by_source && by_target {
-            self.probe_network(tuple, bit, &mut finding);
+            self.probe_network(tuple, port, bit, &mut finding);
         }
         finding
     }
@@ -451,13 +477,12 @@ impl<'a> Policy<'a> {
         &self,
         tuple: &Tuple,
         remote: &Remote,
-        permission: NetworkPermission,
+        bit: u16,
         finding: &mut Finding,
     ) {
         if self.meta.outsides.count == 0 {
             return;
         }
-        let bit = permission.bit();
         let (node, port) = if tuple.source == ScId::OUTSIDE {
             (tuple.target_node, remote.own_port)
         } else {
