@@ -866,14 +866,14 @@ pub struct PolicyLearn {
 /// `dsictl policy validate`
 #[derive(Debug, Args)]
 pub struct PolicyValidate {
-    /// The policy (XML)
+    /// The policy (XML); - for standard input
     pub file: PathBuf,
 }
 
 /// `dsictl policy compile`
 #[derive(Debug, Args)]
 pub struct PolicyCompile {
-    /// The policy (XML)
+    /// The policy (XML); - for standard input
     pub file: PathBuf,
     /// Where to write the image; its signature goes beside it, with .sig appended
     #[arg(long, value_name = "IMAGE")]
@@ -892,7 +892,7 @@ pub struct PolicyCompile {
 /// `dsictl policy apply`
 #[derive(Debug, Args)]
 pub struct PolicyApply {
-    /// The policy (XML)
+    /// The policy (XML); - for standard input
     pub file: PathBuf,
     /// Apply it although it would cut off the SSH session that this is typed in, or a fail-safe port of the cluster, or
     /// although nodes have newer policies than the server, as after an old backup: above theirs
@@ -1077,7 +1077,7 @@ pub struct PolicyCan {
 /// `dsictl policy test`
 #[derive(Debug, Args)]
 pub struct PolicyTest {
-    /// Files of expectations
+    /// Files of expectations; - for standard input
     #[arg(required = true, value_name = "FILE")]
     pub files: Vec<PathBuf>,
     /// Policy that is tested; the newest that the server holds if it is left out

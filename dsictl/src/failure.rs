@@ -213,6 +213,9 @@ pub enum Failure {
         /// The gravest of their exit codes.
         exit: Exit,
     },
+    /// Two arguments are `-`.
+    #[error("`-` is given twice, and standard input can be read only once")]
+    StdinTwice,
     /// An included file is somewhere else.
     #[error("{}: leads out of the directory of the policy that includes it", path.display())]
     IncludeOutside {
@@ -524,7 +527,7 @@ impl Failure {
                 TokenError::WrongPin { .. } | TokenError::NoPin { .. } => Exit::NotPermitted,
                 _ => Exit::Failed,
             },
-            Self::KeyInToken | Self::OtherKey => Exit::Usage,
+            Self::KeyInToken | Self::OtherKey | Self::StdinTwice => Exit::Usage,
             Self::RootExists { .. } => Exit::Failed,
             Self::Label(error) => error.exit(),
             Self::SomeFiles { exit, .. } => *exit,

@@ -9,6 +9,7 @@ mod commands;
 mod event;
 mod failure;
 mod infer;
+mod input;
 mod label;
 mod lines;
 mod management;
@@ -20,6 +21,7 @@ mod reasons;
 mod recorded;
 mod scid;
 mod session;
+mod terminal;
 mod token;
 
 use std::process::ExitCode;

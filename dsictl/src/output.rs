@@ -1,12 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Where results and failures go: text for people, JSON for programs. Results to the standard output only,
-//! everything else to the standard error.
+//! everything else to the standard error. All but [`Output::raw`] goes through the [filter](crate::terminal).
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, BufWriter, IsTerminal, Write};
 
 use serde::Serialize;
 
-use crate::failure::{Exit, Failure};
+use crate::{
+    event::printable,
+    failure::{Exit, Failure},
+    terminal::{Filter, is_filtered},
+};
 
 /// A result: the same facts, as JSON by `Serialize`, as text by `text`.
 pub trait Report: Serialize {
@@ -51,6 +55,7 @@ impl Output {
     /// Prints the result of a command.
     pub fn report(&self, report: &impl Report) -> Result<(), Failure> {
         self.write(|out| {
+            let out = &mut Filter::new(out, self.json);
             if self.json {
                 serde_json::to_writer_pretty(&mut *out, report)?;
                 writeln!(out)
@@ -63,6 +68,7 @@ impl Output {
     /// Prints one of many results as one line.
     pub fn line(&self, report: &impl Report) -> Result<(), Failure> {
         self.write(|out| {
+            let out = &mut Filter::new(out, self.json);
             if self.json {
                 serde_json::to_writer(&mut *out, report)?;
                 writeln!(out)
@@ -72,14 +78,14 @@ impl Output {
         })
     }
 
-    /// Prints bytes as they are.
+    /// Prints bytes as they are: for a document that the user redirects to a file.
     pub fn raw(&self, bytes: &[u8]) -> Result<(), Failure> {
         self.write(|out| out.write_all(bytes))
     }
 
     /// A reader that has gone away is not a failure: it has seen what it wanted.
     fn write(&self, print: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Result<(), Failure> {
-        let mut out = io::stdout().lock();
+        let mut out = BufWriter::new(io::stdout().lock());
         match print(&mut out).and_then(|()| out.flush()) {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
             written => written.map_err(|source| Failure::System {
@@ -92,14 +98,14 @@ impl Output {
     /// Remarks for people, beside the result.
     pub fn note(&self, note: &str) {
         if !self.json {
-            let _ = writeln!(io::stderr(), "note: {note}");
+            let _ = writeln!(Filter::new(io::stderr(), false), "note: {note}");
         }
     }
 
     /// Tells people of what a policy is to be warned of; machines find it in the result.
     pub fn warnings(&self, found: &dsp_schema::Faults) {
         if !self.json {
-            let _ = io::stderr().write_all(dsp_schema::report::render(found, color()).as_bytes());
+            let _ = diagnostics(&mut io::stderr(), found);
         }
     }
 
@@ -113,7 +119,7 @@ impl Output {
         };
         // With the standard error gone there is nobody left to tell.
         let _ = if self.json {
-            json_failure(&mut err, failure, exit)
+            json_failure(&mut Filter::new(&mut err, true), failure, exit)
         } else {
             text_failure(&mut err, failure)
         };
@@ -153,13 +159,24 @@ fn color() -> bool {
     io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }
 
+/// Prints errors or warnings with their source lines. Colours cannot pass the filter, so a report has them only if it
+/// needs no filtering.
+fn diagnostics(err: &mut dyn Write, faults: &dsp_schema::Faults) -> io::Result<()> {
+    let plain = dsp_schema::report::render(faults, false);
+    if color() && !plain.contains(is_filtered) {
+        return err.write_all(dsp_schema::report::render(faults, true).as_bytes());
+    }
+    Filter::new(err, false).write_all(plain.as_bytes())
+}
+
 fn text_failure(err: &mut dyn Write, failure: &Failure) -> io::Result<()> {
     if let Failure::Faults(faults) | Failure::Questions(faults) = failure {
-        return err.write_all(dsp_schema::report::render(faults, color()).as_bytes());
+        return diagnostics(err, faults);
     }
     if let Failure::NoLongerCompiles { cause, .. } = failure {
         text_failure(err, cause)?;
     }
+    let mut err = Filter::new(err, false);
     writeln!(err, "error: {failure}")?;
     match failure.help() {
         Some(help) => writeln!(err, "help: {help}"),
@@ -167,7 +184,7 @@ fn text_failure(err: &mut dyn Write, failure: &Failure) -> io::Result<()> {
     }
 }
 
-/// Lines up columns; the last one runs free.
+/// Lines up columns; the last one runs free. A row is one line, whatever its cells contain.
 pub fn table(out: &mut dyn Write, heads: &[&str], rows: &[Vec<String>]) -> io::Result<()> {
     let width = |column: usize| {
         let cells = rows
@@ -188,7 +205,7 @@ pub fn table(out: &mut dyn Write, heads: &[&str], rows: &[Vec<String>]) -> io::R
         let line = row
             .iter()
             .zip(&widths)
-            .map(|(cell, width)| format!("{cell:width$}"))
+            .map(|(cell, width)| format!("{:width$}", printable(cell)))
             .collect::<Vec<_>>()
             .join("  ");
         writeln!(out, "{}", line.trim_end())?;

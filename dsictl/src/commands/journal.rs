@@ -3,7 +3,7 @@
 //! the profile, out of the servers' reach.
 
 use std::{
-    io::{self, Write},
+    io::{self, IsTerminal, Write},
     path::Path,
 };
 
@@ -16,6 +16,7 @@ use crate::{
     failure::Failure,
     output::{Output, Report, moment_ms},
     session::Session,
+    terminal::Filter,
 };
 
 /// File of the last entry that was verified, in a profile.
@@ -62,7 +63,13 @@ impl Report for Shown {
 pub fn ls(arguments: &cli::JournalLs, profile: &Path, output: &Output) -> Result<(), Failure> {
     read(&Session::open(profile)?, arguments.from, |line| {
         if output.is_json() {
-            return output.raw(format!("{line}\n").as_bytes());
+            // The hash chain covers these bytes, so a copy gets them unchanged.
+            let mut bytes = Vec::new();
+            let _ = match io::stdout().is_terminal() {
+                true => writeln!(Filter::new(&mut bytes, true), "{line}"),
+                false => writeln!(bytes, "{line}"),
+            };
+            return output.raw(&bytes);
         }
         let entry = serde_json::from_str(&line).map_err(|error| Failure::Protocol {
             detail: format!("an entry of the journal: {error}"),

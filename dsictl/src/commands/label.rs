@@ -16,6 +16,7 @@ use uzers::{get_group_by_gid, get_user_by_uid};
 use crate::{
     cli::{LabelFiles, LabelLs, LabelSet},
     commands::policy,
+    event::printable,
     failure::{Exit, Failure},
     label::{LabelError, Labelled},
     output::{Output, Report},
@@ -36,7 +37,8 @@ impl Report for Change {
         writeln!(
             out,
             "{}: Changing from {from} to ScID {}",
-            self.file, self.to
+            printable(&self.file),
+            self.to
         )
     }
 }
@@ -93,7 +95,7 @@ struct Label {
 
 impl Report for Label {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
-        writeln!(out, "{}: {}", self.file, self.scid)
+        writeln!(out, "{}: {}", printable(&self.file), self.scid)
     }
 }
 
@@ -200,7 +202,8 @@ impl Report for Listing {
             } = entry;
             writeln!(
                 out,
-                "{mode} {user:>owner$} {team:<group$} {label:<width$} {name}"
+                "{mode} {user:>owner$} {team:<group$} {label:<width$} {}",
+                printable(name)
             )?;
         }
         Ok(())

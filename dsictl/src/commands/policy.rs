@@ -43,7 +43,9 @@ pub use self::{
 };
 use crate::{
     cli::{PolicyCompile, PolicyShow, PolicyValidate},
+    event::printable,
     failure::Failure,
+    input,
     output::{self, Output, Report, moment_ms},
     session::{self, Session},
 };
@@ -57,11 +59,11 @@ pub fn parse_file(file: &Path) -> Result<Dsp, Failure> {
 }
 
 /// A policy with the files that it includes, as one. A file that is not there is left out: the parser says where it is
-/// included.
+/// included. `-` is standard input, and its includes are relative to the current directory.
 fn read(file: &Path) -> Result<Vec<u8>, Failure> {
     // One byte more than is ever parsed, so that the parser is the one to say that it is too large.
     let mut left = MAX_SOURCE_LEN as u64 + 1;
-    let main = files::read(file, left)?;
+    let main = input::read(file, left)?;
     let includes = dsp_schema::files::includes(&main);
     if includes.is_empty() {
         return Ok(main);
@@ -70,7 +72,7 @@ fn read(file: &Path) -> Result<Vec<u8>, Failure> {
     let name = file.file_name().map(|name| name.to_string_lossy());
     let mut parts = vec![File {
         name: name
-            .filter(|name| !name.contains('\n'))
+            .filter(|name| !name.contains('\n') && !input::is_stdin(file))
             .map_or_else(|| ALONE.to_owned(), |name| name.into_owned()),
         bytes: main,
     }];
@@ -109,13 +111,13 @@ fn within(main: &Path, path: &Path) -> Result<(), Failure> {
 }
 
 fn parse(file: &Path, source: &[u8]) -> Result<Dsp, Failure> {
-    dsp_schema::parse(&file.display().to_string(), source)
+    dsp_schema::parse(&input::name(file), source)
         .map_err(|faults| Failure::Faults(Box::new(faults)))
 }
 
 /// Tells people what a policy is to be warned of, and returns it for machines.
 fn warn(file: &Path, source: &[u8], document: &Dsp, output: &Output) -> Option<Box<Faults>> {
-    let name = file.display().to_string();
+    let name = input::name(file);
     let found = dsp_schema::warnings(&name, source, document, output::now())?;
     output.warnings(&found);
     Some(Box::new(found))
@@ -155,7 +157,7 @@ impl Report for Valid {
         writeln!(
             out,
             "{}: valid, {}, {} rules, what no rule names is {}",
-            self.file,
+            printable(&self.file),
             self.mode,
             self.rules,
             if self.default == "allow" {
@@ -175,7 +177,7 @@ pub fn validate(arguments: &PolicyValidate, output: &Output) -> Result<(), Failu
     image(&arguments.file, &document, 1, Uuid::nil())?;
     let warnings = warn(&arguments.file, &source, &document, output);
     output.report(&Valid {
-        file: arguments.file.display().to_string(),
+        file: input::name(&arguments.file),
         valid: true,
         mode: mode_name(&document),
         default: if document.default_allow {
@@ -417,18 +419,18 @@ impl Report for Shown {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         let policy = &self.policy;
         writeln!(out, "version    {}", policy.version)?;
-        writeln!(out, "label      {}", policy.version_label)?;
+        writeln!(out, "label      {}", printable(&policy.version_label))?;
         writeln!(out, "mode       {}", policy.mode)?;
         writeln!(out, "rules      {}", policy.rules)?;
         writeln!(out, "image      {} bytes", policy.image_bytes)?;
         writeln!(out, "source     SHA-256 {}", policy.source_sha256)?;
-        writeln!(out, "signed by  {} (verified)", self.signed_by)?;
+        writeln!(out, "signed by  {} (verified)", printable(&self.signed_by))?;
         writeln!(
             out,
             "applied    {} by {}",
             policy.applied, policy.applied_by
         )?;
-        writeln!(out, "comment    {}", policy.comment)?;
+        writeln!(out, "comment    {}", printable(&policy.comment))?;
         match policy.state.as_str() {
             "" => Ok(()),
             state => writeln!(out, "state      {state}"),

@@ -11,4 +11,5 @@ mod infer;
 mod journal;
 mod server;
 mod signer;
+mod text;
 mod token;

@@ -10,7 +10,7 @@ use super::{
     foresight::Asked,
     lifeline, parse, read, warn,
 };
-use crate::{cli::PolicyApply, failure::Failure, output::Output, session::Session};
+use crate::{cli::PolicyApply, failure::Failure, input, output::Output, session::Session};
 
 /// `dsictl policy apply`
 pub fn apply(arguments: &PolicyApply, profile: &Path, output: &Output) -> Result<(), Failure> {
@@ -19,7 +19,7 @@ pub fn apply(arguments: &PolicyApply, profile: &Path, output: &Output) -> Result
     // For machines the step that tells of the server has them.
     warn(&arguments.file, &source, &document, output);
     let content = Content {
-        name: arguments.file.display().to_string(),
+        name: input::name(&arguments.file),
         source,
         document,
     };

@@ -84,6 +84,9 @@ pub fn infer(arguments: &PolicyInfer, output: &Output) -> Result<(), Failure> {
             output.note("--labels FILE writes the script of the labels, with why what has none")
         }
     }
+    if !output.is_json() {
+        return output.raw(written.text.as_bytes());
+    }
     output.report(&Inferred {
         zones: proposal.zones,
         left: proposal.left,

@@ -1,0 +1,93 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Control characters in a policy never reach the terminal, and `-` is standard input.
+
+use std::{fs, path::Path};
+
+use crate::{
+    common::{Run, command, dsictl, example},
+    server::World,
+};
+
+const HOSTILE: &str = "one\nFORGED\r\u{9b}31m\u{202e}\u{2028}two";
+const HOSTILE_XML: &str = "one&#10;FORGED&#13;&#x9b;31m&#x202e;&#x2028;two";
+
+fn write(directory: &Path, name: &str, text: &str) -> String {
+    let path = directory.join(name);
+    fs::write(&path, text).unwrap();
+    path.display().to_string()
+}
+
+#[track_caller]
+fn assert_harmless(run: &Run) {
+    for text in [&run.stdout, &run.stderr] {
+        assert!(
+            !text.contains(['\r', '\u{9b}', '\u{202e}', '\u{2028}']) && !text.contains("\nFORGED"),
+            "{run:?}"
+        );
+    }
+}
+
+#[test]
+fn labels_and_comments_are_shown_without_control_characters() {
+    let world = World::start();
+    let directory = tempfile::tempdir().unwrap();
+    let text = format!(
+        "<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"permissive\" version_label=\"{HOSTILE_XML}\">\r\n\
+         <!-- \u{9b}\u{202e} --><contexts><context ScID=\"10\" name=\"unused\"/></contexts><rules/></DSP>\r\n"
+    );
+    let file = write(directory.path(), "policy.xml", &text);
+    let apply = ["policy", "apply", &file, "--comment", "a\u{202e}b"];
+    assert_harmless(&world.dsictl(&apply).ends(0));
+    for arguments in [
+        &["policy", "validate", &file][..],
+        &["policy", "show"],
+        &["policy", "history"],
+        &["status"],
+    ] {
+        assert_harmless(&world.dsictl(arguments).ends(0));
+        assert_harmless(&world.dsictl(&[&["--json"], arguments].concat()).ends(0));
+    }
+    assert_harmless(&world.dsictl(&["journal", "ls"]).ends(0));
+
+    // Nothing is lost: people see the letters, programs get the original, and the document keeps its bytes.
+    let shown = world.dsictl(&["policy", "show"]).stdout;
+    assert!(shown.contains("one?FORGED??31m??two"), "{shown}");
+    let json = world.dsictl(&["--json", "policy", "show"]).json();
+    assert_eq!(json["version_label"], HOSTILE);
+    assert_eq!(json["comment"], "a\u{202e}b");
+    assert_eq!(world.dsictl(&["policy", "show", "--xml"]).stdout, text);
+}
+
+#[test]
+fn errors_quote_a_document_without_control_characters() {
+    let directory = tempfile::tempdir().unwrap();
+    let text = "<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"a\u{9b}31m\u{202e}b\"><rules/></DSP>";
+    let file = write(directory.path(), "policy.xml", text);
+    let run = dsictl(&["policy", "validate", &file]).ends(4);
+    assert_harmless(&run);
+    assert!(run.stderr.contains("a?31m"), "{run:?}");
+    assert_harmless(&dsictl(&["--json", "policy", "validate", &file]).ends(4));
+}
+
+/// Runs `dsictl` in the directory of a file, with that file as its standard input.
+fn piped(file: &str, arguments: &[&str]) -> Run {
+    let mut dsictl = command(arguments);
+    dsictl.current_dir(Path::new(file).parent().unwrap());
+    let output = dsictl.stdin(fs::File::open(file).unwrap()).output();
+    output.unwrap().into()
+}
+
+#[test]
+fn a_dash_is_standard_input_and_its_includes_are_in_the_current_directory() {
+    let main = example("three-operators/main.xml");
+    let validate = ["--json", "policy", "validate"];
+    let from_file = dsictl(&[&validate[..], &[&main]].concat()).ends(0).json();
+    let from_stdin = piped(&main, &[&validate[..], &["-"]].concat());
+    let from_stdin = from_stdin.ends(0).json();
+    assert_eq!(from_stdin["file"], "<stdin>");
+    assert_eq!(from_stdin["rules"], from_file["rules"]);
+    piped(&main, &["policy", "diff", "-", &main]).ends(0);
+
+    let twice = piped(&main, &["policy", "diff", "-", "-"]).ends(2);
+    assert!(twice.stderr.contains("standard input"), "{twice:?}");
+}
