@@ -674,6 +674,10 @@ pub struct SetId {
 #[derive(Debug, Subcommand)]
 pub enum Label {
     /// Label files (SetSID)
+    ///
+    /// A <workload> in the policy puts a service in a zone without any label, and is the only way for scripts. A label
+    /// needs a <transition>. It works under systemd's hardening options, and survives package upgrades while the module
+    /// is loaded.
     #[command(
         after_help = "Examples:\n  dsictl label set PhoneManiaEP PhoneManiaBE --scid 10\n  dsictl label set PhoneManiaEP --scid phonemania --policy telecom.xml"
     )]
@@ -1235,7 +1239,7 @@ pub struct Status {
 /// `dsictl ps`
 #[derive(Debug, Args)]
 pub struct Ps {
-    /// Policy whose names are shown
+    /// Policy whose names are shown; by default the one that this node has stored
     #[arg(long, value_name = "FILE")]
     pub policy: Option<PathBuf>,
 }

@@ -11,7 +11,7 @@ use std::{
 use dsi_engine::{ScId, XattrError, xattr};
 use rustix::{
     fs::{FileType, Mode, OFlags, XattrFlags, fgetxattr, fremovexattr, fsetxattr, fstat, open},
-    io::Errno,
+    io::{Errno, pread},
 };
 
 use crate::failure::Exit;
@@ -179,6 +179,12 @@ impl Labelled {
             path: self.path.clone(),
             fault,
         })
+    }
+
+    /// Whether it is a script. The kernel goes by the label of the interpreter then.
+    pub fn is_script(&self) -> bool {
+        let mut magic = [0; 2];
+        pread(&self.file, &mut magic, 0).is_ok() && magic == *b"#!"
     }
 
     /// Labels it.

@@ -50,7 +50,25 @@ pub fn set(arguments: &LabelSet, output: &Output) -> Result<(), Failure> {
         let from = mendable(file.get())?;
         file.set(scid)?;
         Ok((from, scid))
-    })
+    })?;
+    let files = &arguments.files;
+    let (scripts, programs): (Vec<_>, Vec<_>) = files.files.iter().partition(|path| {
+        Labelled::open(path, files.dereference).is_ok_and(|file| file.is_script())
+    });
+    for script in scripts {
+        output.note(&format!(
+            "{} is a script, so its label has no effect; select it in the policy with <workload path=\"...\"/> or \
+             <workload unit=\"...\"/>",
+            printable(&script.display().to_string())
+        ));
+    }
+    if !programs.is_empty() {
+        output.note(
+            "a label takes effect when the program next starts, and needs a <transition> in the policy. It works under \
+             systemd's hardening options, and survives package upgrades while the module is loaded",
+        );
+    }
+    Ok(())
 }
 
 /// `dsictl label rm`

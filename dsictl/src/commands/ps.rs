@@ -4,10 +4,12 @@
 use std::{
     fs,
     io::{self, Write},
+    path::Path,
 };
 
-use dsi_proto::netlink::Netlink;
+use dsi_proto::{files, netlink::Netlink, policy::MAX_MESSAGE, v1::PolicyBundle};
 use dsp_schema::Names;
+use prost::Message as _;
 use serde::Serialize;
 
 use crate::{
@@ -17,6 +19,9 @@ use crate::{
     failure::Failure,
     output::{self, Output, Report},
 };
+
+/// Where `smd` keeps the policy in force, unless it is given another directory. Only root can read it.
+const STORED_POLICY: &str = "/var/lib/dsi/node/policy.bin";
 
 #[derive(Serialize)]
 struct Process {
@@ -55,7 +60,7 @@ impl Report for Processes {
 pub fn ps(arguments: &Ps, output: &Output) -> Result<(), Failure> {
     let names = match &arguments.policy {
         Some(file) => Names::of(&policy::parse_file(file)?),
-        None => Names::default(),
+        None => stored_names(Path::new(STORED_POLICY)).unwrap_or_default(),
     };
     let mut tasks = Netlink::open()?.task_list()?;
     tasks.sort_by_key(|task| task.pid);
@@ -70,6 +75,15 @@ pub fn ps(arguments: &Ps, output: &Output) -> Result<(), Failure> {
         })
         .collect();
     output.report(&Processes { processes })
+}
+
+/// The names in the policy that the manager has stored. They are only shown, so the signature is not checked.
+fn stored_names(file: &Path) -> Option<Names> {
+    let bytes = files::read(file, MAX_MESSAGE as u64).ok()?;
+    let bundle = PolicyBundle::decode(bytes.as_slice()).ok()?;
+    Some(Names::of(
+        &dsp_schema::parse("policy", &bundle.source).ok()?,
+    ))
 }
 
 /// The command line of a process, its name in brackets if it has none, or `-` once it is gone.
@@ -95,6 +109,21 @@ fn command_line(pid: u32) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_come_from_the_stored_policy_if_there_is_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("policy.bin");
+        assert!(stored_names(&file).is_none());
+        let source = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
+            <contexts><context ScID="10" name="web"/></contexts><rules/></DSP>"#;
+        let bundle = PolicyBundle {
+            source: source.into(),
+            ..PolicyBundle::default()
+        };
+        fs::write(&file, bundle.encode_to_vec()).unwrap();
+        assert_eq!(stored_names(&file).unwrap().context(10), Some("web"));
+    }
 
     #[test]
     fn command_lines_are_those_of_proc() {

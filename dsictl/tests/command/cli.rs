@@ -504,6 +504,7 @@ fn labels_are_set_shown_and_taken_off() {
         eprintln!("labels cannot be set here: {}", set.stderr);
         return;
     }
+    assert!(set.stderr.contains("is a script"), "{set:?}");
     assert_eq!(
         set.ends(0).stdout,
         format!("{program}: Changing from ScID 0 to ScID 10\n")
@@ -517,11 +518,13 @@ fn labels_are_set_shown_and_taken_off() {
         json!({ "file": program, "scid": 10 })
     );
 
+    fs::write(&program, "\x7fELF").unwrap();
     let policy = example("two-operators.xml");
     let run = dsictl(&[
         "label", "set", &program, "--scid", "ringbell", "--policy", &policy,
     ])
     .ends(0);
+    assert!(!run.stderr.contains("is a script"), "{run:?}");
     assert_eq!(
         run.stdout,
         format!("{program}: Changing from ScID 10 to ScID 20\n")
