@@ -60,6 +60,9 @@ pub struct Refusal {
     pub hook: String,
     /// Phase of the node's life when it decided; empty if nobody said.
     pub phase: String,
+    /// Name of the AF_UNIX socket, with `\` and bytes outside of `!` to `~` as `\xNN`; empty if there is none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub path: String,
 }
 
 /// A text that is no refusal.
@@ -258,6 +261,7 @@ impl From<v1::AuditEvent> for Refusal {
             suppressed: event.suppressed,
             hook: event.hook,
             phase: event.phase,
+            path: event.path,
         }
     }
 }

@@ -73,6 +73,7 @@ attribute-sets:
       - {name: instance, type: u64, doc: "Drawn at random when the module was loaded, never 0: another number, another load"}
       - {name: phase, type: u32, enum: phase}
       - {name: signers-version, type: u64, doc: "Changes of the policy signers since the anchor"}
+      - {name: image-format, type: u32, doc: "Newest policy image version that the module reads; absent means 5"}
   -
     name: counter
     attributes:
@@ -111,6 +112,7 @@ attribute-sets:
     attributes:
       - {name: pid, type: u32, doc: "In the caller's pid namespace; absent means the caller"}
       - {name: scid, type: u32}
+      - {name: adopt, type: u8, doc: "1 with task-set: only move a process of the default zone (else EBUSY), with its sockets that are not established TCP connections"}
   -
     name: event
     attributes:
@@ -138,11 +140,12 @@ attribute-sets:
       - {name: mode, type: u32, enum: mode}
       - {name: instance, type: u64, doc: "That of the status: serials count from 1 in each load"}
       - {name: phase, type: u32, enum: phase, doc: "Of the node's life, when it decided"}
+      - {name: path, type: string, doc: 'Name of the AF_UNIX socket of a unix_connect or unix_send denial; a backslash and bytes outside of "!" to "~" as \xNN'}
 
 operations:
   enum-model: unified
   list:
-    - {name: status-get, doc: "State and counters of the module; version and mode alone for who lacks CAP_MAC_ADMIN", attribute-set: status, do: {reply: {attributes: [module-version, mode, policy-version, policy-epoch, snid, cluster, key-epoch, nodes, tasks, sockets, anchor, hooks, counter, instance, phase, signers-version]}}}
+    - {name: status-get, doc: "State and counters of the module; version and mode alone for who lacks CAP_MAC_ADMIN", attribute-set: status, do: {reply: {attributes: [module-version, mode, policy-version, policy-epoch, snid, cluster, key-epoch, nodes, tasks, sockets, anchor, hooks, counter, instance, phase, signers-version, image-format]}}}
     - {name: config-set, doc: "Give the node its id, cluster, anchor or phase; another id than before drops node map and keys", attribute-set: config, do: {request: {attributes: [snid, cluster, anchor, phase]}}}
     - {name: policy-begin, doc: "Open a transaction for an image of size bytes; replaces an open one of the same caller", attribute-set: policy, do: {request: {attributes: [size]}}}
     - {name: policy-data, doc: "One chunk of the image", attribute-set: policy, do: {request: {attributes: [offset, data]}}}
@@ -153,8 +156,8 @@ operations:
     - {name: node-get, doc: "The node map; keys are never shown", attribute-set: node, dump: {reply: {attributes: [snid, address, key-epoch]}}}
     - {name: key-set, doc: "Set this node's receive secret of an epoch, or the epoch to stamp with; two epochs are kept", attribute-set: key, do: {request: {attributes: [epoch, secret, active]}}}
     - {name: task-get, doc: "ScID of a task; dumped, of all that are not in the default zone", attribute-set: task, do: {request: {attributes: [pid]}, reply: {attributes: [pid, scid]}}, dump: {reply: {attributes: [pid, scid]}}}
-    - {name: task-set, doc: 'Give a process, all its threads, a ScID; by default the caller', attribute-set: task, do: {request: {attributes: [pid, scid]}}}
-    - {name: denial, doc: "A refusal", attribute-set: event, event: {attributes: [id, time-ns, enforced, reason, class, permission, sscid, ssnid, tscid, tsnid, protocol, saddr, daddr, sport, dport, pid, comm, rule, policy-version, suppressed, hook, instance, phase]}, mcgrp: audit}
+    - {name: task-set, doc: 'Give a process, all its threads, a ScID; by default the caller', attribute-set: task, do: {request: {attributes: [pid, scid, adopt]}}}
+    - {name: denial, doc: "A refusal", attribute-set: event, event: {attributes: [id, time-ns, enforced, reason, class, permission, sscid, ssnid, tscid, tsnid, protocol, saddr, daddr, sport, dport, pid, comm, rule, policy-version, suppressed, hook, instance, phase, path]}, mcgrp: audit}
     - {name: policy-changed, doc: "A policy was installed", attribute-set: event, event: {attributes: [id, time-ns, mode, policy-version]}, mcgrp: audit}
     - {name: signers-set, doc: "Who signs policies from now on (docs/signers.md): data is the next set, signed by the signers in force and by those it names", attribute-set: policy, do: {request: {attributes: [data, signature]}}}
 

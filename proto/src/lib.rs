@@ -50,6 +50,9 @@ pub mod peers {
 /// Version of the manager protocol spoken by this build (`Hello.protocol`).
 pub const PROTOCOL: u32 = 4;
 
+/// Newest policy image version of a module, manager or server that does not report one.
+pub const UNREPORTED_IMAGE_FORMAT: u32 = 5;
+
 /// Batches of audit events that a manager may have sent and no server answered.
 pub const AUDIT_WINDOW: usize = 4;
 

@@ -144,6 +144,17 @@ impl Netlink {
         self.one(Payload::new(operation::STATUS_GET), read_status)
     }
 
+    /// The newest policy image version that the module reads. Needs `CAP_MAC_ADMIN`.
+    ///
+    /// # Errors
+    /// See [`NetlinkError`].
+    pub fn image_format(&mut self) -> Result<u32, NetlinkError> {
+        self.one(Payload::new(operation::STATUS_GET), |a| {
+            Ok(a.u32(status::IMAGE_FORMAT)?
+                .unwrap_or(crate::UNREPORTED_IMAGE_FORMAT))
+        })
+    }
+
     /// Gives the node its id, its cluster and, once, the anchor of the policy signers (DER).
     ///
     /// # Errors
@@ -308,6 +319,18 @@ impl Netlink {
             request = request.u32(task::PID, pid);
         }
         self.order(request.u32(task::SCID, scid))
+    }
+
+    /// Moves a running process from `default` into a zone, together with its sockets that are not established TCP
+    /// connections. A module that reads no image newer than version 5 does not support this.
+    ///
+    /// # Errors
+    /// As for [`Self::task_set`], and `EBUSY` if the process is not in `default`.
+    pub fn task_adopt(&mut self, pid: u32, scid: u32) -> Result<(), NetlinkError> {
+        let request = Payload::new(operation::TASK_SET)
+            .u32(task::PID, pid)
+            .u32(task::SCID, scid);
+        self.order(request.u8(task::ADOPT, 1))
     }
 
     /// The ScIDs of the processes that have one of their own.

@@ -79,6 +79,7 @@ pub fn message(event: &Event, snid: u32, boot: &str) -> AuditEvent {
         suppressed: event.suppressed,
         hook: event.hook.clone(),
         phase: event.phase.map_or("", |phase| phase.name()).to_owned(),
+        path: String::new(),
     }
 }
 

@@ -139,6 +139,6 @@ impl Kernel for Netlink {
 
 impl Events for AuditSubscription {
     fn receive(&mut self, timeout: Duration) -> Result<Option<Notice>, NetlinkError> {
-        AuditSubscription::receive(self, Some(timeout))
+        self.receive_with_path(Some(timeout))
     }
 }

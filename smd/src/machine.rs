@@ -795,6 +795,10 @@ impl Machine {
                 self.queue
                     .push(audit::message(&event, self.identity.node.snid, &self.boot))
             }
+            Notice::UnixDenial(event, path) => self.queue.push(v1::AuditEvent {
+                path,
+                ..audit::message(&event, self.identity.node.snid, &self.boot)
+            }),
             Notice::PolicyChanged { .. } => self.poll_wanted = true,
             Notice::Lost => self.queue.lose(1),
             // A kind of notice that a newer module sends.

@@ -28,6 +28,9 @@ use crate::state::SnId;
 /// Longest text in an event; the kernel sends shorter ones.
 const MAX_TEXT: usize = 96;
 
+/// Longest path in an event: the 108 bytes of an AF_UNIX name, each escaped as `\xNN`.
+const MAX_PATH: usize = 4 * 108;
+
 /// Events that wait for one reader.
 const READER_QUEUE: usize = 1024;
 
@@ -245,8 +248,9 @@ impl Audit {
                 &mut event.hook,
                 &mut event.phase,
             ] {
-                tame(text);
+                tame(text, MAX_TEXT);
             }
+            tame(&mut event.path, MAX_PATH);
         }
         if let Some(first) = events.first_mut() {
             first.suppressed = first.suppressed.saturating_add(dropped);
@@ -422,11 +426,11 @@ fn loss(id: String) -> AuditEvent {
 }
 
 /// Bounds a text from outside and takes out what could steer an administrator's terminal.
-fn tame(text: &mut String) {
-    if text.len() > MAX_TEXT || text.chars().any(is_unprintable) {
+fn tame(text: &mut String, longest: usize) {
+    if text.len() > longest || text.chars().any(is_unprintable) {
         *text = text
             .chars()
-            .take(MAX_TEXT)
+            .take(longest)
             .map(|c| if is_unprintable(c) { '\u{fffd}' } else { c })
             .collect();
     }
@@ -481,6 +485,8 @@ struct Line<'a> {
     /// Lines of earlier releases have none.
     #[serde(borrow, default)]
     phase: Cow<'a, str>,
+    #[serde(borrow, default, skip_serializing_if = "str::is_empty")]
+    path: Cow<'a, str>,
 }
 
 impl<'a> From<&'a AuditEvent> for Line<'a> {
@@ -510,6 +516,7 @@ impl<'a> From<&'a AuditEvent> for Line<'a> {
             suppressed: event.suppressed,
             hook: event.hook.as_str().into(),
             phase: event.phase.as_str().into(),
+            path: event.path.as_str().into(),
         }
     }
 }
@@ -541,6 +548,7 @@ impl From<Line<'_>> for AuditEvent {
             suppressed: line.suppressed,
             hook: line.hook.into_owned(),
             phase: line.phase.into_owned(),
+            path: line.path.into_owned(),
         }
     }
 }
@@ -902,6 +910,7 @@ mod tests {
             suppressed: 5,
             hook: "socket_sock_rcv_skb".into(),
             phase: "installation".into(),
+            path: r"/run/a\x20b".into(),
         };
         let line = serde_json::to_vec(&Line::from(&event)).unwrap();
         let read: AuditEvent = serde_json::from_slice::<Line<'_>>(&line).unwrap().into();
@@ -949,13 +958,13 @@ mod tests {
     #[test]
     fn text_cannot_steer_a_terminal_or_grow() {
         let mut text = "a\u{1b}[2J\nb".to_owned();
-        tame(&mut text);
+        tame(&mut text, MAX_TEXT);
         assert_eq!(text, "a\u{fffd}[2J\u{fffd}b");
         let mut turned = "a\u{202e}b\u{200b}\u{feff}".to_owned();
-        tame(&mut turned);
+        tame(&mut turned, MAX_TEXT);
         assert_eq!(turned, "a\u{fffd}b\u{fffd}\u{fffd}");
         let mut long = "x".repeat(10_000);
-        tame(&mut long);
+        tame(&mut long, MAX_TEXT);
         assert_eq!(long.len(), MAX_TEXT);
     }
 

@@ -83,6 +83,9 @@ impl Report for Event {
                 endpoint(&it.target_address, it.target_port),
             )?;
         }
+        if !it.path.is_empty() {
+            write!(out, ", socket {}", printable(&it.path))?;
+        }
         if it.pid != 0 {
             write!(out, ", {}[{}]", printable(&it.comm), it.pid)?;
         }
@@ -208,6 +211,7 @@ mod tests {
                 policy_version: 3,
                 suppressed: 4,
                 phase: "installation".to_owned(),
+                path: String::new(),
                 hook: "socket_sock_rcv_skb".to_owned(),
                 ..Refusal::default()
             },

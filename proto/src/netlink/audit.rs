@@ -78,6 +78,9 @@ pub struct Event {
 pub enum Notice {
     /// A refusal.
     Denial(Box<Event>),
+    /// A refusal to reach an AF_UNIX socket, and the socket's name as the module escaped it. Only
+    /// [`AuditSubscription::receive_with_path`] returns this.
+    UnixDenial(Box<Event>, String),
     /// A policy was installed.
     PolicyChanged {
         /// Serial of the event.
@@ -143,6 +146,20 @@ impl AuditSubscription {
     /// # Errors
     /// The socket failed, or the module sent what this build does not understand. The subscription stays usable.
     pub fn receive(&mut self, timeout: Option<Duration>) -> Result<Option<Notice>, NetlinkError> {
+        Ok(self.receive_with_path(timeout)?.map(|notice| match notice {
+            Notice::UnixDenial(event, _) => Notice::Denial(event),
+            other => other,
+        }))
+    }
+
+    /// Like [`Self::receive`], but a refusal that names an AF_UNIX socket is a [`Notice::UnixDenial`].
+    ///
+    /// # Errors
+    /// As for [`Self::receive`].
+    pub fn receive_with_path(
+        &mut self,
+        timeout: Option<Duration>,
+    ) -> Result<Option<Notice>, NetlinkError> {
         let deadline = timeout.map(|t| Instant::now() + t);
         let fail = |source| NetlinkError::Socket {
             operation: OPERATION,
@@ -195,7 +212,13 @@ pub(super) fn decode(datagram: &[u8]) -> Result<Vec<Notice>, NetlinkError> {
 pub(super) fn notice(payload: &Payload) -> Result<Option<Notice>, DecodeError> {
     let a = payload.attributes();
     Ok(match payload.command {
-        operation::DENIAL => Some(Notice::Denial(Box::new(denial(a)?))),
+        operation::DENIAL => {
+            let event = Box::new(denial(a)?);
+            Some(match a.string(event::PATH)? {
+                Some(path) => Notice::UnixDenial(event, path),
+                None => Notice::Denial(event),
+            })
+        }
         operation::POLICY_CHANGED => Some(Notice::PolicyChanged {
             id: a.u64(event::ID)?.unwrap_or_default(),
             time_ns: a.u64(event::TIME_NS)?.unwrap_or_default(),
@@ -276,6 +299,15 @@ mod tests {
         assert_eq!((event.source_port, event.target_port), (4000, 0));
         assert_eq!(event.comm, "PhoneManiaEP");
         assert_eq!(event.phase, Some(Phase::Installation));
+    }
+
+    #[test]
+    fn the_path_of_a_unix_socket_is_read() {
+        let payload = Payload::new(operation::DENIAL).bytes(event::PATH, b"/run/a\\x20b\0");
+        let Some(Notice::UnixDenial(_, path)) = notice(&payload).unwrap() else {
+            panic!("no path")
+        };
+        assert_eq!(path, r"/run/a\x20b");
     }
 
     #[test]

@@ -171,6 +171,7 @@ numbers! {
         INSTANCE = 14 "instance",
         PHASE = 15 "phase",
         SIGNERS_VERSION = 16 "signers-version",
+        IMAGE_FORMAT = 17 "image-format",
     }
 }
 
@@ -221,6 +222,7 @@ numbers! {
     task: u16 {
         PID = 1 "pid",
         SCID = 2 "scid",
+        ADOPT = 3 "adopt",
     }
 }
 
@@ -250,6 +252,7 @@ numbers! {
         MODE = 22 "mode",
         INSTANCE = 23 "instance",
         PHASE = 24 "phase",
+        PATH = 25 "path",
     }
 }
 
