@@ -5,6 +5,7 @@
 //! never sleeps, never decides, and never says more of a packet than addresses, ports and labels.
 
 use crate::counters::{self, Event};
+use crate::engine::unix::MAX_SOCKET_PATH;
 use crate::engine::{Class, Peer, Phase, Reason, ScId};
 use crate::netlink::text::Text;
 use crate::state::{nodes, policy};
@@ -47,6 +48,8 @@ pub(crate) struct Denial<'a> {
     pub(crate) rule: u32,
     /// Hook that asked.
     pub(crate) hook: &'a str,
+    /// Name of the AF_UNIX socket; empty if it is about none.
+    pub(crate) path: &'a [u8],
     /// Number of the system call that needed a part of the machine; 0 if none did.
     pub(crate) call: u32,
     /// Whether those who listen can be told: it wakes them, and may signal a process group.
@@ -61,6 +64,9 @@ pub(crate) struct By {
     /// Phase of the node's life.
     pub(crate) phase: Phase,
 }
+
+/// Bytes of the longest name of an AF_UNIX socket, escaped.
+const ESCAPED_PATH: usize = 4 * MAX_SOCKET_PATH;
 
 /// Serial number of the last event.
 static LAST_ID: AtomicU64 = AtomicU64::new(0);
@@ -97,9 +103,15 @@ pub(crate) fn denial(denial: &Denial<'_>) {
         return;
     }
     let held = EVENTS_HELD.swap(0, Ordering::Relaxed);
-    if !sys::send_denial(id, denial, by, held) {
+    if !send_event(id, denial, by, held) {
         EVENTS_HELD.fetch_add(held + 1, Ordering::Relaxed);
     }
+}
+
+#[inline(never)] // The text takes room on the stack.
+fn send_event(id: u64, denial: &Denial<'_>, by: By, held: u64) -> bool {
+    let path = Text::<ESCAPED_PATH>::of(&Name(denial.path));
+    sys::send_denial(id, denial, path.as_str(), by, held)
 }
 
 /// A refusal is told to nobody, because the same one was told lately; the next that is told says how
@@ -187,12 +199,12 @@ impl fmt::Display for Zone {
     }
 }
 
-/// A process' name, which its owner chose: nothing in it may look like another field or line.
-struct Name<'a>(&'a Comm);
+/// The name of a process or socket, which its owner chose: nothing in it may look like another field or line.
+struct Name<'a>(&'a [u8]);
 
 impl fmt::Display for Name<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for byte in self.0.iter().take_while(|byte| **byte != 0) {
+        for byte in self.0 {
             if byte.is_ascii_graphic() && *byte != b'\\' && *byte != b'"' {
                 write!(f, "{}", char::from(*byte))?;
             } else {
@@ -244,13 +256,15 @@ impl fmt::Display for Id {
     }
 }
 
+#[inline(never)] // The line takes room on the stack.
 fn write_line(id: u64, denial: &Denial<'_>, by: By, held: u64) {
-    let mut line = Text::<600>::new();
+    let mut line = Text::<{ 600 + ESCAPED_PATH }>::new();
+    let comm = denial.comm.split(|byte| *byte == 0).next().unwrap_or_default();
     // The buffer holds the longest line; a cut one would still be told.
     let _ = fmt::write(
         &mut line,
         format_args!(
-            "{} sscid={} ssnid={} tscid={} tsnid={}{} perm={} reason={} hook={} pid={} comm={} rule={} policy={} class={} id={}",
+            "{} sscid={} ssnid={} tscid={} tsnid={}{} perm={} reason={} hook={} pid={} comm={} rule={} policy={} class={}{}{} id={}",
             if denial.enforced { "denied" } else { "would-deny" },
             Zone(denial.source.scid),
             denial.source.snid,
@@ -261,10 +275,12 @@ fn write_line(id: u64, denial: &Denial<'_>, by: By, held: u64) {
             denial.reason.name(),
             denial.hook,
             denial.pid,
-            Name(&denial.comm),
+            Name(comm),
             denial.rule,
             by.version,
             denial.class.name(),
+            if denial.path.is_empty() { "" } else { " path=" },
+            Name(denial.path),
             Id(id),
         ),
     );

@@ -44,12 +44,14 @@ struct Tables;
 impl Tables {
     fn new() -> Self {
         sys::lsm::prepare();
+        state::replies::init();
         Self
     }
 }
 
 impl Drop for Tables {
     fn drop(&mut self) {
+        state::launch::exit();
         state::owners::exit();
         state::sockets::exit();
         state::tasks::exit();

@@ -10,10 +10,11 @@ pub(crate) mod transfer;
 
 use crate::audit;
 use crate::engine::{Mode, Phase, ScId, SnId};
-use crate::hooks::revoke;
+use crate::hooks::{revoke, workload};
 use crate::state::{
     self,
     keys::Key,
+    launch,
     nodes::{self, Map, NodeSet, Shown, MOST_ADDRESSES},
     policy, signers, sockets, tasks,
 };
@@ -250,6 +251,7 @@ pub(crate) fn policy_commit(port: Port, signature: Option<&[u8]>) -> Result<u64,
     let image = transfer.ok_or(Refusal::NoTransfer)?.complete()?;
     let signature = need(signature, attribute::POLICY_SIGNATURE, "signature")?;
     let version = policy::install(image, signature)?;
+    workload::assign_unit_sockets();
     revoke::what_is_forbidden();
     audit::policy_changed();
     Ok(version)
@@ -355,9 +357,17 @@ pub(crate) fn task_get(task: TaskRef<'_>) -> ScId {
     ptrmap::read(|held| tasks::scid(task, held))
 }
 
-/// `task-set`: all threads of the task's process.
-pub(crate) fn task_set(task: TaskRef<'_>, scid: ScId) -> Result {
+/// `task-set`: all threads of the task's process. With `adopt` it has to be in the default zone, and its sockets follow.
+pub(crate) fn task_set(task: TaskRef<'_>, scid: ScId, adopt: bool) -> Result {
+    if adopt && task_get(task) != ScId::DEFAULT {
+        return Err(EBUSY);
+    }
     tasks::set_process(task, scid)?;
+    launch::forget(task);
+    let adopted = match adopt {
+        true => workload::adopt_sockets(task, scid),
+        false => Ok(()),
+    };
     revoke::connections_of(task, scid);
-    Ok(())
+    adopted
 }

@@ -6,7 +6,7 @@
 //! sure. Without a policy everything is delivered, on an enrolled node only what is for the
 //! management.
 
-use super::{as_unmapped, carry_out, decide, is_open, note_unmapped, refuse, Question, Verdict};
+use super::{as_unmapped, carry_out, decide, is_open, note_unmapped, refuse, reply, Object, Question, Verdict};
 use crate::counters::{self, Event};
 use crate::engine::{
     header6, label, Class, Decision, Label, Peer, Policy, Reason, Remote, ScId, Start,
@@ -188,6 +188,9 @@ fn datagram(
 ) -> Decision {
     if packet.to_group() && source == Peer::OUTSIDE {
         policy.network_multicast(source, target, remote)
+    } else if packet.is_raw() && packet.is_icmp_reply() {
+        // ICMP has no ports to record; a ping socket gets only the replies with its own identifier.
+        policy.network_reply(source, target, remote)
     } else {
         policy.network_datagram(source, target, remote)
     }
@@ -207,7 +210,7 @@ fn told(decision: Decision, packet: &Packet<'_>, source: Peer, target: Peer) -> 
             hook: HOOK,
             source,
             target,
-            flow: Some(&packet.flow()),
+            object: Object::Flow(&packet.flow()),
         },
     )
     .map(drop)
@@ -489,6 +492,12 @@ fn judge(
     } else {
         weigh(policy, socket, packet, &shown, [scid, owner], generation)
     };
+    let decision = match source {
+        Peer::OUTSIDE if !lost && shown.fault.is_none() => {
+            unlabelled(decision, policy, (socket, owner), packet, held, incoming)
+        }
+        _ => decision,
+    };
     // What a staged rule decides is told each time, so it is not remembered.
     let by_right = decision.is_by_right();
     if !decision.is_refusal() {
@@ -527,6 +536,41 @@ fn judge(
         snid: nodes::own(),
     };
     told(decision, packet, source, target)
+}
+
+/// The final decision on a packet without a label, of which the rules for outside have said `decision`.
+///
+/// The management sends without labels, so that no key or policy can cut it off. On its own node it is recognized by its
+/// socket. It may reach any socket there, such as a resolver's, and it answers those who may connect to the default zone.
+#[inline(never)]
+fn unlabelled(
+    decision: Decision,
+    policy: Option<&Policy<'_>>,
+    (socket, owner): (Option<&Socket>, ScId),
+    packet: &Packet<'_>,
+    held: &Held<'_>,
+    incoming: &Incoming<'_>,
+) -> Decision {
+    let flow = packet.flow();
+    if decision.permit {
+        reply::receiving(policy, socket, &flow);
+    }
+    let Some(policy) = policy.filter(|_| !decision.is_by_right()) else {
+        return decision;
+    };
+    let sender = incoming.local_sender();
+    if !sender.is_some_and(|key| sockets::is_management(key, held)) {
+        return decision;
+    }
+    let is_client = packet.protocol() == TCP && socket.is_some_and(|s| s.role() == Role::Active);
+    if !is_client || owner == ScId::DEFAULT {
+        return Decision::PERMIT;
+    }
+    let [client, server] = [owner, ScId::DEFAULT].map(|scid| Peer {
+        scid,
+        snid: nodes::own(),
+    });
+    decision.or(|| policy.network_connect(client, server, &Remote::sender_of(&flow).reversed()))
 }
 
 /// Notes who is behind the connection whose handshake a segment ends that is let in: its socket is made
@@ -628,12 +672,20 @@ fn weigh(
         Some(socket) => Some(socket.role()),
         None => Some(Role::Unknown),
     };
-    let asked = Asked::of_packet(source, targets, role);
+    // Only the server's port of a connection counts, so clients share an entry of the cache.
+    let ports = match role {
+        _ if !policy.is_some_and(|policy| policy.meta().has_port_rules()) => 0,
+        Some(Role::Passive) => packet.ports() & 0xFFFF,
+        Some(Role::Active) => packet.ports() & !0xFFFF,
+        _ => packet.ports(),
+    };
+    let asked = Asked::of_packet(source, targets, role, ports);
     // For an end outside it counts where that is.
     let decision = if source != Peer::OUTSIDE && asked.was_granted(generation) {
         Decision::PERMIT
     } else {
-        let remote = Remote::sender_of(&packet.flow());
+        let ends = packet.flow();
+        let remote = Remote::sender_of(&ends);
         let decision = reach(policy, source, targets, |policy, target| match role {
             None => datagram(policy, packet, source, target, &remote),
             Some(role) => flow(policy, role, source, target, &remote),
@@ -641,7 +693,14 @@ fn weigh(
         if source != Peer::OUTSIDE && decision.is_by_right() {
             asked.grant(generation);
         }
-        decision
+        // That it is a reply holds for this socket and peer alone, so that is not cached for the zones.
+        if !decision.is_by_right() && !packet.to_group() && reply::arrives(policy, socket, &ends) {
+            reach(policy, source, targets, |policy, target| {
+                policy.network_reply(source, target, &remote)
+            })
+        } else {
+            decision
+        }
     };
     if decision.is_refusal() || packet.protocol() != TCP || packet.is_listening() {
         return decision;
@@ -708,14 +767,14 @@ pub(super) fn flow(
         Role::Active => match source.scid {
             // As a listener they are exempt; what they send to a zone is not.
             ScId::KERNEL | ScId::MANAGEMENT => policy.network_connect(source, target, remote),
-            _ => policy.network_connect(target, source, remote),
+            _ => policy.network_connect(target, source, &remote.back(source, target)),
         },
         Role::Unknown => {
             let decision = policy.network_connect(source, target, remote);
             if source.scid.is_exempt() {
                 return decision;
             }
-            decision.or(|| policy.network_connect(target, source, remote))
+            decision.or(|| policy.network_connect(target, source, &remote.back(source, target)))
         }
     }
 }

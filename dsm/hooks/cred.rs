@@ -7,7 +7,7 @@
 //! into the layers, those that were registered with a ring. Credentials belong to the zone that made
 //! them, copies of lent ones to the zone that lent them. Process context; making them may sleep.
 
-use super::{carry_out, is_open, refuse, Question, Verdict};
+use super::{carry_out, is_open, refuse, Object, Question, Verdict};
 use crate::engine::{Class, Peer, Reason, ScId};
 use crate::state::owners::CREDS;
 use crate::state::{self, nodes, policy, tasks};
@@ -86,7 +86,7 @@ pub(crate) fn borrow(cred: CredRef<'_>) -> Verdict {
             hook: "uring_override_creds",
             source: peer(current),
             target: peer(owner),
-            flow: None,
+            object: Object::None,
         },
     )
     .map(drop)

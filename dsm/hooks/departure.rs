@@ -6,7 +6,7 @@
 //! policy has no say: labels tell who sends, from the first key on.
 
 use super::socket::{egress, may_leave, told_egress, Way};
-use super::{as_unmapped, carry_out, decide, is_open, note_unmapped, refuse, Question};
+use super::{as_unmapped, carry_out, decide, is_open, note_unmapped, refuse, Object, Question};
 use crate::counters::{self, Event};
 use crate::engine::{header6, Class, Label, Peer, Reason, ScId, SocketPermission, Start};
 use crate::state::sockets::{self, Socket, Turn};
@@ -38,7 +38,8 @@ pub(crate) fn departure(
         None => ScId::KERNEL,
         Some(sock) => {
             let owner = sockets::owner_of(socket);
-            if owner.is_exempt() {
+            // The kernel's datagrams are mostly those of tunnels, whose inner packets have the labels.
+            if owner.is_exempt() || packet.protocol() == UDP && socket.is_some_and(Socket::is_kernel) {
                 return Departure::Bare;
             }
             if socket.is_none() && sock.is_lost() {
@@ -129,7 +130,7 @@ pub(crate) fn known_label(sock: SockRef<'_>, ends: Ends, held: &Held<'_>) -> Opt
 pub(crate) fn recent_label(sock: SockRef<'_>, ends: Ends, held: &Held<'_>) -> Option<LabelWords> {
     let socket = sockets::get(sock, held)?;
     // The table is of all sockets: another one may have sent to there from the same port.
-    if socket.owner().is_exempt() {
+    if socket.creator().is_exempt() {
         return None;
     }
     let scid = socket.speaker(|| tasks::current(held), |_| false)?;
@@ -252,7 +253,7 @@ fn refused(reason: Reason, scid: ScId, packet: &Packet<'_>, generation: u64) -> 
             snid: nodes::own(),
         },
         target: Peer::OUTSIDE,
-        flow: Some(&flow),
+        object: Object::Flow(&flow),
     };
     let verdict = policy::with(|policy, _| carry_out(refuse(policy, reason), &question));
     verdict.is_err().then(|| {
@@ -395,10 +396,10 @@ fn unlabelled(
         (Unlabelled::NoKey, Some(socket))
             if packet.is_sent() && !is_asked(socket, packet, scid, generation) =>
         {
-            overtaken(packet, scid, generation, held)
+            overtaken(socket, packet, scid, generation, held)
         }
         (Unlabelled::NoKey | Unlabelled::NoStart, _) => Departure::Bare,
-        (Unlabelled::Unmapped, _) => unmapped(packet, scid, generation),
+        (Unlabelled::Unmapped, _) => unmapped(socket, packet, scid, generation),
     }
 }
 
@@ -425,7 +426,13 @@ fn is_asked(socket: &Socket, packet: &Packet<'_>, scid: ScId, generation: u64) -
 /// (sendmmsg), of which the kernel asks about the first, and a datagram that was begun before (UDP_CORK)
 /// goes out without a call to send. Or its socket has sent elsewhere meanwhile.
 #[cold]
-fn overtaken(packet: &Packet<'_>, scid: ScId, generation: u64, held: &Held<'_>) -> Departure {
+fn overtaken(
+    socket: &Socket,
+    packet: &Packet<'_>,
+    scid: ScId,
+    generation: u64,
+    held: &Held<'_>,
+) -> Departure {
     if scid.is_exempt() || is_open(generation) {
         return Departure::Bare;
     }
@@ -439,6 +446,7 @@ fn overtaken(packet: &Packet<'_>, scid: ScId, generation: u64, held: &Held<'_>) 
         Way::Datagram
     };
     let verdict = policy::with(|policy, _| {
+        let way = way.or_reply(policy, Some(socket), &flow);
         let decision = may_leave(policy, scid, way, &flow);
         // Nothing is remembered of what is tolerated, which was told when it was asked about.
         if decision.permit {
@@ -455,7 +463,7 @@ fn overtaken(packet: &Packet<'_>, scid: ScId, generation: u64, held: &Held<'_>) 
 }
 
 #[cold]
-fn unmapped(packet: &Packet<'_>, scid: ScId, generation: u64) -> Departure {
+fn unmapped(socket: Option<&Socket>, packet: &Packet<'_>, scid: ScId, generation: u64) -> Departure {
     if scid.is_exempt() || is_open(generation) {
         return Departure::Bare;
     }
@@ -467,6 +475,7 @@ fn unmapped(packet: &Packet<'_>, scid: ScId, generation: u64) -> Departure {
     };
     let flow = packet.flow();
     let verdict = policy::with(|policy, _| {
+        let way = way.or_reply(policy, socket, &flow);
         let decision = as_unmapped(may_leave(policy, scid, way, &flow), Reason::UnknownNode);
         told_egress(decision, scid, way, &flow, HOOK)
     });

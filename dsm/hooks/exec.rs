@@ -1,23 +1,31 @@
 // SPDX-License-Identifier: GPL-2.0
 
 //! What is a process after it has executed a binary, made a child, or ended? Corresponds to
-//! `security_bprm_creds_from_file()`, `security_bprm_committed_creds()`, `security_task_alloc()`
-//! and `security_task_free()`.
+//! `security_bprm_creds_from_file()`, `security_bprm_committed_creds()`, `security_task_alloc()`,
+//! `security_task_free()` and `security_inode_rename()`.
 //!
-//! Exec and clone: process context, may sleep. Free: any context. It is the binary that is loaded
-//! that counts, never a script: what a script's interpreter reads can be changed on its way.
+//! Exec and clone: process context, may sleep. Free: any context. It is the label of the binary that is loaded
+//! that counts, never a script's: what a script's interpreter reads can be changed on its way.
 
-use super::{carry_out, refuse, Question, Refused, Verdict};
+use super::workload::{self, Match};
+use super::{carry_out, refuse, Object, Question, Refused, Verdict};
 use crate::engine::instance::MAX_PATH;
-use crate::engine::{xattr, Class, Decision, Peer, Policy, Reason, ScId, Transition};
+use crate::engine::{
+    xattr, Class, Decision, Peer, Policy, Reason, ScId, SystemPermission, Transition,
+};
+use crate::state::launch::{self, Launch};
 use crate::state::{nodes, owners, policy, tasks};
 use crate::sys::net::Sleeper;
 use crate::sys::params;
 use crate::sys::ptrmap::{self, Context};
-use crate::sys::task::{self, Program, TaskRef};
+use crate::sys::task::{self, Image, Program, Replacement, TaskRef};
 use kernel::prelude::*;
 
 const HOOK: &str = "bprm_creds_from_file";
+
+/// The program that systemd prepares a unit's command in. It already runs in the unit's cgroup, and needs the rights of
+/// the default zone to build the sandbox.
+const EXECUTOR: &[u8] = b"systemd-executor";
 
 /// May the process execute the program? Notes what it is afterwards. Without a policy it stays
 /// what it is; on an enrolled node that has none yet, labelled binaries are refused, other than
@@ -30,52 +38,93 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
         return Ok(());
     };
     let parent = ptrmap::read(|held| tasks::scid(task, held));
+    let launch = launch::current().filter(|_| parent == ScId::DEFAULT);
     let mut buffer = [0; xattr::MAX_LEN + 1];
-    let binary = match program.label(&mut buffer) {
+    // systemd remounts everything nosuid for a unit with NoNewPrivileges=.
+    let on_nosuid = launch.is_some() && task::is_sandboxed();
+    let binary = match program.label(on_nosuid, &mut buffer) {
         Ok(None) => Ok(ScId::KERNEL),
         Ok(Some(value)) => xattr::parse(value).map_err(|_| ()),
         Err(_) => Err(()),
     };
-    let transition = policy::with(|policy, _| {
-        let unchanged = |decision| Transition {
-            decision,
-            scid: parent,
-        };
-        match (binary, policy) {
-            (Ok(binary), _) if binary == ScId::KERNEL || binary == parent => {
-                unchanged(Decision::PERMIT)
-            }
-            (Err(()), policy) => unchanged(refuse(policy, Reason::BadLabel)),
-            (Ok(binary), Some(policy)) => {
-                let transition = transition(policy, parent, binary);
-                if transition.decision.permit && transition.scid != parent && program.is_unsafe() {
-                    Transition {
-                        decision: policy.refuse(Reason::UnsafeExec),
-                        ..transition
-                    }
-                } else {
-                    transition
-                }
-            }
-            (Ok(ScId::MANAGEMENT), None) => unchanged(Decision::PERMIT),
-            (Ok(_), None) if parent.is_exempt() || !params::enrolled() => {
-                unchanged(Decision::PERMIT)
-            }
-            (Ok(_), None) => unchanged(Decision::refused(Reason::NoPolicy, 0)),
+    let mut transition = by_label(parent, binary);
+    let mut target = binary.unwrap_or(ScId::OUTSIDE);
+    let stays_launcher = launch == Some(Launch::Launcher) && is_executor(&program.image());
+    let is_undecided = transition.decision.rule == 0
+        && matches!(transition.decision.reason, Reason::None | Reason::NoTransition);
+    let may_be_selected = parent == ScId::DEFAULT && is_undecided && !stays_launcher;
+    let mut selected = None;
+    if may_be_selected && workload::are_selected() && !task::is_init() {
+        if let Some((zone, by)) = workload::select(program) {
+            (transition.decision, transition.scid) = (Decision::PERMIT, zone);
+            (target, selected) = (zone, Some(by));
         }
-    });
-    conclude(
-        transition.decision,
-        (parent, binary.unwrap_or(ScId::OUTSIDE)),
-        HOOK,
-    )?;
-    if transition.scid != parent {
+    }
+    let changes = transition.decision.permit && transition.scid != parent;
+    if changes && is_unsafe(program, parent, launch, selected) {
+        transition.decision = policy::with(|policy, _| refuse(policy, Reason::UnsafeExec));
+    }
+    conclude(transition.decision, (parent, target), HOOK)?;
+    // A service keeps the environment that its unit gives it, LD_LIBRARY_PATH and the like too.
+    let keeps_environment = selected.is_some_and(|by| by == Match::Process || launch.is_some());
+    if changes && !keeps_environment {
         program.secure();
     }
     owners::CREDS
         .try_set(program.credentials().key(), transition.scid, Context::Process)
         .and_then(|()| tasks::prepare(task, parent, transition.scid))
         .map_err(|_| Refused)
+}
+
+fn is_executor(image: &Image<'_>) -> bool {
+    image.name(&mut [0; EXECUTOR.len() + 1]) == EXECUTOR
+}
+
+/// What the label of a binary makes of a process; `Err` is a label that cannot be read.
+fn by_label(parent: ScId, binary: core::result::Result<ScId, ()>) -> Transition {
+    let unchanged = |decision| Transition {
+        decision,
+        scid: parent,
+    };
+    policy::with(|policy, _| match (binary, policy) {
+        (Ok(binary), _) if binary == ScId::KERNEL || binary == parent => unchanged(Decision::PERMIT),
+        (Err(()), policy) => unchanged(refuse(policy, Reason::BadLabel)),
+        (Ok(binary), Some(policy)) => transition(policy, parent, binary),
+        (Ok(ScId::MANAGEMENT), None) => unchanged(Decision::PERMIT),
+        (Ok(_), None) if parent.is_exempt() || !params::enrolled() => unchanged(Decision::PERMIT),
+        (Ok(_), None) => unchanged(Decision::refused(Reason::NoPolicy, 0)),
+    })
+}
+
+/// Whether the caller could steer the program in its new zone. `selected`: by what a workload selects it; otherwise its
+/// label does. Sleeps.
+fn is_unsafe(
+    program: &Program<'_>,
+    parent: ScId,
+    launch: Option<Launch>,
+    selected: Option<Match>,
+) -> bool {
+    if program.is_watched() {
+        return true;
+    }
+    match selected {
+        _ if launch.is_some() => false,
+        Some(Match::Process) => false,
+        // An interpreter loads what its caller's environment names, so any user could run anything in the zone.
+        Some(Match::Program) if program.interpreter().is_some() && !task::is_root() => true,
+        _ => task::is_sandboxed() || chroots_without_sys_admin(parent) && task::is_chrooted(),
+    }
+}
+
+/// Whether a zone can choose the loader of a program, by `chroot`, and is not trusted with the machine's mounts anyway.
+fn chroots_without_sys_admin(zone: ScId) -> bool {
+    let own = nodes::own();
+    policy::with(|policy, _| {
+        policy.is_some_and(|policy| {
+            !policy.chroot(zone, own).is_refusal()
+                && policy.system(zone, own, SystemPermission::SysAdmin).is_refusal()
+        })
+    })
 }
 
 /// What the policy makes of the running process. Where it matters also by whose it is.
@@ -99,7 +148,7 @@ fn conclude(decision: Decision, (from, to): (ScId, ScId), hook: &'static str) ->
             hook,
             source: peer(from),
             target: peer(to),
-            flow: None,
+            object: Object::None,
         },
     )
     .map(drop)
@@ -110,7 +159,7 @@ fn conclude(decision: Decision, (from, to): (ScId, ScId), hook: &'static str) ->
 /// zone's memory into a file of its caller's. Root of the default zone can do without. Who has begun to
 /// measure the process since [`execute`] would go on doing so in the new zone: it ends here. What it asks of
 /// an io_uring whose maker's thread takes requests up (SQPOLL) would be done in its maker's name: it loses those.
-pub(crate) fn executed() {
+pub(crate) fn executed(image: &Image<'_>) {
     // Descriptors may have to be closed.
     let inside = ptrmap::read(|_| Sleeper::enter());
     let Some(task) = task::current() else {
@@ -118,11 +167,21 @@ pub(crate) fn executed() {
     };
     let [from, to] = tasks::commit(task);
     ptrmap::read(|held| owners::CREDS.set(task.credentials(held).key(), to));
+    let launch = launch::current();
     if from == to {
+        if launch == Some(Launch::Launcher) && !is_executor(image) {
+            launch::leave(task);
+        }
         return;
     }
-    if !(from == ScId::DEFAULT && task::is_root()) {
+    launch::forget(task);
+    if !(from == ScId::DEFAULT && (launch.is_some() || task::is_root())) {
         task::drop_core();
+    }
+    // What is still open, systemd has passed on purpose.
+    let is_activated = launch == Some(Launch::Launcher) && workload::are_selected();
+    if is_activated && workload::adopt_sockets(task, to).is_err() {
+        pr_warn!("no memory to give a service's sockets to ScID {}; restart it\n", to.0);
     }
     let may_keep = || {
         let decision = policy::with(|policy, _| refuse(policy, Reason::UnsafeExec));
@@ -140,10 +199,19 @@ pub(crate) fn executed() {
 pub(crate) fn cloned(child: TaskRef<'_>) -> Result {
     // Memory may have to be waited for.
     let _inside = ptrmap::read(|_| Sleeper::enter());
-    tasks::inherit(child)
+    launch::inherit(child)?;
+    tasks::inherit(child).inspect_err(|_| launch::forget(child))
 }
 
 /// A task is no more.
 pub(crate) fn ended(task: TaskRef<'_>) {
     tasks::forget(task);
+    launch::forget(task);
+}
+
+/// A new file is about to replace a program, as in a package upgrade: it keeps the label. If the label cannot be
+/// written the rename fails, because the program would otherwise run unconfined.
+pub(crate) fn replaced(replacement: &Replacement<'_>) -> Result {
+    let inside = ptrmap::read(|_| Sleeper::enter());
+    replacement.carry_label(&inside)
 }

@@ -8,7 +8,7 @@
 //! a policy everything goes ahead; on an enrolled node what the default zone and the management
 //! do: a node has to be able to start.
 
-use super::{carry_out, cred, is_open, unless_told, Question, Verdict};
+use super::{carry_out, cred, is_open, unless_told, Object, Question, Verdict};
 use crate::engine::{decide, Class, Decision, Peer, ScId, SystemPermission, Told};
 use crate::state::{self, nodes, policy, tasks};
 use crate::sys::params;
@@ -24,26 +24,33 @@ pub(crate) fn access(permission: SystemPermission, hook: &'static str) -> Verdic
     conclude(decide(subject, permission), subject, permission, hook)
 }
 
+/// What a capability takes besides itself.
+#[derive(Clone, Copy)]
+pub(crate) enum Capability {
+    /// This permission.
+    Of(SystemPermission),
+    /// `sys_admin`, or a zone of the short form.
+    Chroot,
+}
+
 /// May these credentials' capability be used for it? `quiet`: nobody has asked to, the kernel wonders
 /// what he may. It asks aloud, too, in the course of calls that go on without, so a refusal is counted
 /// each time, but told once in a while.
-pub(crate) fn capability(
-    permission: SystemPermission,
-    cred: CredRef<'_>,
-    quiet: bool,
-) -> Verdict {
-    let generation = state::generation();
-    if is_open(generation) {
+pub(crate) fn capability(capability: Capability, cred: CredRef<'_>, quiet: bool) -> Verdict {
+    if is_open(state::generation()) {
         return Ok(());
     }
     let subject = ptrmap::read(|held| cred::actor(cred, held));
     static TOLD: Told<256> = Told::new();
-    let mut decision = decide(subject, permission);
+    let (permission, mut decision) = match capability {
+        Capability::Of(permission) => (permission, decide(subject, permission)),
+        Capability::Chroot => (SystemPermission::SysAdmin, decide_chroot(subject)),
+    };
     if quiet {
         decision.audit = false;
     }
     let what = u32::from(permission.bit());
-    let decision = unless_told(decision, &TOLD, (subject, what), generation);
+    let decision = unless_told(decision, &TOLD, (subject, what));
     conclude(decision, subject, permission, "capable")
 }
 
@@ -54,6 +61,13 @@ fn decide(subject: ScId, permission: SystemPermission) -> Decision {
     let own = nodes::own();
     policy::with(|policy, _| match policy {
         Some(policy) => policy.system(subject, own, permission),
+        None => decide::system_without_policy(params::enrolled(), subject),
+    })
+}
+
+fn decide_chroot(subject: ScId) -> Decision {
+    policy::with(|policy, _| match policy {
+        Some(policy) => policy.chroot(subject, nodes::own()),
         None => decide::system_without_policy(params::enrolled(), subject),
     })
 }
@@ -77,7 +91,7 @@ fn conclude(
             hook,
             source: peer(subject),
             target: peer(ScId::KERNEL),
-            flow: None,
+            object: Object::None,
         },
     )
     .map(drop)

@@ -12,9 +12,11 @@ pub(crate) mod exec;
 pub(crate) mod machine;
 pub(crate) mod option;
 pub(crate) mod process;
+mod reply;
 pub(crate) mod revoke;
 pub(crate) mod socket;
 pub(crate) mod unix;
+pub(crate) mod workload;
 
 use crate::audit::{self, Comm, Denial};
 use crate::counters::{self, Event};
@@ -49,7 +51,17 @@ struct Question<'a> {
     hook: &'static str,
     source: Peer,
     target: Peer,
-    flow: Option<&'a Flow>,
+    object: Object<'a>,
+}
+
+/// What a question is about, beside its two zones.
+#[derive(Clone, Copy)]
+enum Object<'a> {
+    None,
+    /// A packet, or a call on a TCP or UDP socket.
+    Flow(&'a Flow),
+    /// The name of an AF_UNIX socket.
+    Path(&'a [u8]),
 }
 
 /// Carries a decision out: counts and tells of a refusal, and says whether it goes ahead.
@@ -85,13 +97,18 @@ fn tell(decision: Decision, question: &Question<'_>, heard: bool) {
     } else {
         (0, Comm::default())
     };
-    let flow = question.flow.copied().unwrap_or(Flow {
+    let none = Flow {
         protocol: 0,
         saddr: NOWHERE,
         daddr: NOWHERE,
         sport: 0,
         dport: 0,
-    });
+    };
+    let (flow, path) = match question.object {
+        Object::None => (none, &[][..]),
+        Object::Flow(flow) => (*flow, &[][..]),
+        Object::Path(path) => (none, path),
+    };
     audit::denial(&Denial {
         enforced: !decision.permit,
         reason: decision.reason,
@@ -108,6 +125,7 @@ fn tell(decision: Decision, question: &Question<'_>, heard: bool) {
         comm,
         rule: decision.rule,
         hook: question.hook,
+        path,
         call: if question.class == Class::System {
             task::system_call()
         } else {
@@ -128,10 +146,9 @@ fn unless_told<const SLOTS: usize>(
     mut decision: Decision,
     told: &Told<SLOTS>,
     (subject, what): (ScId, u32),
-    generation: u64,
 ) -> Decision {
     if decision.audit {
-        let period = (audit::seconds() / PERIOD) << 8 | generation & 0xFF;
+        let period = (audit::seconds() / PERIOD) << 8 | policy::epoch() & 0xFF;
         if !told.is_due(subject, what, task::system_call(), period as u16) {
             decision.audit = false;
             counters::add_refusal(decision.reason, !decision.permit);

@@ -8,7 +8,7 @@
 //! kernel itself does, and the node's first process, which has to be able to end every service,
 //! goes ahead. Without a policy everything does; on an enrolled node zones are left to themselves.
 
-use super::{carry_out, carry_out_to, is_open, refuse, unless_told, Question, Refused, Verdict};
+use super::{carry_out, carry_out_to, is_open, refuse, unless_told, Object, Question, Refused, Verdict};
 use crate::engine::{decide, Class, Decision, Peer, ProcessPermission, Reason, ScId, Told};
 use crate::state::{self, nodes, owners, policy, tasks};
 use crate::sys::params;
@@ -32,30 +32,11 @@ pub(super) fn access(
     conclude(decide(ends, permission), ends, permission, hook)
 }
 
-fn decide((subject, target): (ScId, ScId), permission: ProcessPermission) -> Decision {
+pub(super) fn decide((subject, target): (ScId, ScId), permission: ProcessPermission) -> Decision {
     policy::with(|policy, _| match policy {
         Some(policy) => policy.process(subject, nodes::own(), target, permission),
         None => decide::process_without_policy(params::enrolled(), subject, target, permission),
     })
-}
-
-/// The same, if neither may do it to the other.
-pub(super) fn either(
-    ends: (ScId, ScId),
-    permission: ProcessPermission,
-    hook: &'static str,
-) -> Verdict {
-    let decision = decide(ends, permission);
-    if decision.is_by_right() {
-        return Ok(());
-    }
-    let turned = (ends.1, ends.0);
-    let other = decide(turned, permission);
-    if decision.or(|| other) == decision {
-        conclude(decision, ends, permission, hook)
-    } else {
-        conclude(other, turned, permission, hook)
-    }
 }
 
 /// Refuses what would be done to something whose owner could not be kept.
@@ -74,7 +55,7 @@ fn conclude(
     carry_out(decision, &question(ends, permission, hook)).map(drop)
 }
 
-fn question(
+pub(super) fn question(
     (subject, target): (ScId, ScId),
     permission: ProcessPermission,
     hook: &'static str,
@@ -87,7 +68,7 @@ fn question(
         hook,
         source: peer(subject),
         target: peer(target),
-        flow: None,
+        object: Object::None,
     }
 }
 
@@ -165,17 +146,20 @@ pub(crate) enum Look {
 /// May the running process look into the task?
 pub(crate) fn trace(target: TaskRef<'_>, look: Look) -> Verdict {
     static TOLD: Told<1024> = Told::new();
-    let generation = state::generation();
-    if is_open(generation) || task::is_init() {
+    if is_open(state::generation()) || task::is_init() {
         return Ok(());
     }
     let ends = ptrmap::read(|held| (tasks::current(held), scid(target, held)));
     let mut decision = decide(ends, ProcessPermission::Trace);
     match look {
         Look::Unasked => decision.audit = false,
+        // journald, logind and `ps` look at every process, and do without what they are refused.
+        Look::Reading if ends.0 == ScId::DEFAULT && decision.reason == Reason::NoPermission => {
+            decision.audit = false;
+        }
         Look::Reading => {
             let (subject, target) = ends;
-            decision = unless_told(decision, &TOLD, (subject, target.0), generation);
+            decision = unless_told(decision, &TOLD, (subject, target.0));
         }
         Look::Attaching => {}
     }

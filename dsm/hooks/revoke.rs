@@ -9,15 +9,15 @@
 //! Process context, no locks held; sleeps. In permissive mode every connection goes on.
 
 use super::arrival::{flow, reach};
-use super::{decide, refuse};
+use super::{decide, refuse, workload};
 use crate::engine::outside::Address;
 use crate::engine::{Peer, Policy, Reason, Remote, ScId, SocketPermission};
 use crate::state::sockets::{self, Socket};
-use crate::state::{self, nodes, policy};
-use crate::sys::lock;
+use crate::state::{self, nodes, policy, replies};
+use crate::sys::{clock, lock};
 use crate::sys::net::{HeldSock, TCP};
 use crate::sys::ptrmap::{self, Held};
-use crate::sys::revoke::{self, Established, Sweep};
+use crate::sys::revoke::{self, Established, Holders, Sweep};
 use crate::sys::task::TaskRef;
 use kernel::prelude::*;
 
@@ -56,6 +56,8 @@ pub(crate) fn as_time_passes() {
     if policy::take_time() {
         what_is_forbidden();
     }
+    replies::age(clock::now());
+    workload::assign_unit_sockets();
 }
 
 /// Ends the connections that a process alone holds, and may not use as the ScID that it now has.
@@ -63,7 +65,7 @@ pub(crate) fn connections_of(task: TaskRef<'_>, scid: ScId) {
     let generation = state::generation();
     let mut sweep = Sweep::begin();
     let mut any_ended = false;
-    revoke::for_each_socket(task, |sock| {
+    revoke::for_each_socket(task, Holders::One, |sock| {
         any_ended |= end(&mut sweep, sock, generation, Some(scid));
     });
     settle(sweep, any_ended);
@@ -115,6 +117,7 @@ fn may_go_on(sock: &HeldSock, generation: u64, user: Option<ScId>) -> bool {
         policy::with(|policy, _| {
             let scid = socket.scid(policy, generation, TCP, flow.port);
             let (sender, receiver) = match user {
+                _ if socket.is_kernel() => (None, None),
                 Some(user) => (Some(user), Some(user)),
                 None => socket.users(),
             };

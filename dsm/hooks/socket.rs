@@ -7,12 +7,12 @@
 //! policy everything goes ahead, on an enrolled node only what the management does.
 
 use super::arrival::remember_opened;
-use super::{carry_out, decide, is_open, refuse, Grant, Question, Refused, Verdict};
+use super::{carry_out, decide, is_open, refuse, reply, Grant, Object, Question, Refused, Verdict};
 use crate::counters::{self, Event};
 use crate::engine::{Class, Decision, Flow, Peer, Policy, Reason, Remote, ScId, SocketPermission};
 use crate::state::recent::{self, Asked, Handshake};
 use crate::state::sockets::{self, Role, Socket, Turn};
-use crate::state::{self, nodes, policy, tasks};
+use crate::state::{self, launch, nodes, policy, tasks};
 use crate::sys::net::{Cloned, Destination, Family, Sleeper, SockRef, SockView, TCP, UDP};
 use crate::sys::ptrmap::{self, Context, Held};
 use crate::sys::task::TaskRef;
@@ -62,7 +62,7 @@ fn access(
             hook,
             source: peer(subject),
             target: peer(target),
-            flow,
+            object: flow.map_or(Object::None, Object::Flow),
         },
     )
 }
@@ -74,6 +74,8 @@ pub(super) enum Way {
     Connection,
     /// By a datagram.
     Datagram,
+    /// By a datagram to where its socket has received one from.
+    Reply,
     /// By a datagram to a multicast or broadcast address.
     Group,
 }
@@ -86,6 +88,20 @@ impl Way {
             Self::Group
         } else {
             Self::Datagram
+        }
+    }
+
+    /// The same, but [`Self::Reply`] if it is one.
+    #[inline(always)]
+    pub(super) fn or_reply(
+        self,
+        policy: Option<&Policy<'_>>,
+        socket: Option<&Socket>,
+        flow: &Flow,
+    ) -> Self {
+        match self {
+            Self::Datagram if reply::leaves(policy, socket, flow) => Self::Reply,
+            way => way,
         }
     }
 }
@@ -102,6 +118,7 @@ pub(super) fn may_leave(
     decide(policy, subject, |policy| match way {
         Way::Connection => policy.network_connect(source, Peer::OUTSIDE, &remote),
         Way::Datagram => policy.network_datagram(source, Peer::OUTSIDE, &remote),
+        Way::Reply => policy.network_reply(source, Peer::OUTSIDE, &remote),
         Way::Group => policy.network_multicast(source, Peer::OUTSIDE, &remote),
     })
 }
@@ -120,13 +137,13 @@ pub(super) fn told_egress(
             class: Class::Network,
             permission: match way {
                 Way::Connection => "connect",
-                Way::Datagram => "send",
+                Way::Datagram | Way::Reply => "send",
                 Way::Group => "multicast",
             },
             hook,
             source: peer(subject),
             target: Peer::OUTSIDE,
-            flow: Some(flow),
+            object: Object::Flow(flow),
         },
     )
 }
@@ -461,15 +478,24 @@ impl Call<'_> {
                 hook: self.hook,
                 source: peer(self.subject),
                 target: peer(ScId::DEFAULT),
-                flow: Some(flow),
+                object: Object::Flow(flow),
             },
         )
+    }
+
+    /// Whether systemd uses a socket that it holds for a workload, as to accept a connection for it.
+    fn is_service_manager(&self, policy: Option<&Policy<'_>>, target: ScId) -> bool {
+        self.subject == ScId::DEFAULT
+            && target != ScId::DEFAULT
+            && policy.is_some_and(|policy| policy.meta().has_workloads())
+            && launch::is_service_manager()
     }
 
     /// Asks for a permission on the socket that it is on a port; for `egress_too`, also whether
     /// the call's destination may be outside.
     fn ask(&self, permission: SocketPermission, port: u16, egress_too: bool) -> Answer {
-        if is_open(self.generation) {
+        // A process that reads a file on NFS sends on the kernel's socket, and has no say in what or where to.
+        if is_open(self.generation) || self.socket.is_some_and(Socket::is_kernel) {
             return Ok(Grant::ByRight);
         }
         let view = self.view;
@@ -485,6 +511,9 @@ impl Call<'_> {
         let asked = Asked::of_call(self.subject, target, permission);
         let on_socket = if asked.was_granted(self.generation) {
             Grant::ByRight
+        } else if self.is_service_manager(policy, target) {
+            // Not cached: other processes of the default zone may not.
+            Grant::Tolerated
         } else {
             let (subject, flow) = (self.subject, view.flow());
             let grant = access(policy, subject, target, permission, self.hook, Some(&flow))?;
@@ -496,7 +525,9 @@ impl Call<'_> {
         if !egress_too || goes_outside(view.destination(), self.held) != Some(true) {
             return Ok(on_socket);
         }
-        let outside = egress(policy, self.subject, Way::of(view), &view.flow(), self.hook)?;
+        let flow = view.flow();
+        let way = Way::of(view).or_reply(policy, self.socket, &flow);
+        let outside = egress(policy, self.subject, way, &flow, self.hook)?;
         Ok(if on_socket == Grant::ByRight {
             outside
         } else {
@@ -747,6 +778,8 @@ pub(crate) fn send(view: &SockView<'_>) -> Verdict {
         let grant = call.ask(SocketPermission::Send, view.local_port(), !passive)?;
         if let Some(socket) = call.socket {
             socket.sends_for(call.subject);
+            let flow = || (view.flow(), view.to_group());
+            reply::sending(policy::get(call.held).as_ref(), socket, view.protocol(), flow);
         }
         if let (Some(socket), Some(era), Grant::ByRight) = (call.socket, era, grant) {
             if view.is_stream() && !view.opening() {

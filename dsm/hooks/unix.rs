@@ -7,11 +7,12 @@
 //! Process context, that of who sends; some under spinlocks, so nothing here sleeps. Without a policy
 //! everything goes ahead, on an enrolled node only what stays within a zone, and the management's.
 
-use super::{is_open, process, Refused, Verdict};
-use crate::engine::{ProcessPermission, ScId};
-use crate::state::{self, sockets, tasks};
+use super::{carry_out, is_open, process, workload, Object, Question, Refused, Verdict};
+use crate::engine::{Decision, ProcessPermission, ScId};
+use crate::state::{self, nodes, policy, sockets, tasks};
 use crate::sys::net::SockRef;
 use crate::sys::ptrmap::{self, Context};
+use crate::sys::{local::UnixName, task};
 
 /// Asks whether the running process may do something to the owner of a socket, which is not known
 /// where it could not be kept.
@@ -26,11 +27,70 @@ fn ask(target: Option<ScId>, permission: ProcessPermission, hook: &'static str) 
     }
 }
 
+/// A client's use of a server's AF_UNIX socket, and the decision on it.
+struct Access {
+    ends: (ScId, ScId),
+    permission: ProcessPermission,
+    name: UnixName,
+    decision: Decision,
+}
+
+impl Access {
+    /// `server` is the listener, the receiver, or the server's end of a connection. `is_activated` says whether systemd
+    /// set it up.
+    fn check(
+        ends @ (subject, target): (ScId, ScId),
+        permission: ProcessPermission,
+        server: SockRef<'_>,
+        is_activated: impl FnOnce() -> bool,
+    ) -> Self {
+        let (name, own) = (server.unix_name(), nodes::own());
+        let path = name.as_bytes();
+        let decision = policy::with(|policy, _| {
+            policy.map(|policy| match target == ScId::DEFAULT && is_activated() {
+                true => policy.unix_activated(subject, own, permission, path),
+                false => policy.unix(subject, own, target, permission, path),
+            })
+        });
+        Self {
+            ends,
+            permission,
+            name,
+            decision: decision.unwrap_or_else(|| process::decide(ends, permission)),
+        }
+    }
+
+    fn conclude(&self, hook: &'static str) -> Verdict {
+        if self.decision.is_by_right() {
+            return Ok(());
+        }
+        let question = Question {
+            object: Object::Path(self.name.as_bytes()),
+            ..process::question(self.ends, self.permission, hook)
+        };
+        carry_out(self.decision, &question).map(drop)
+    }
+}
+
+/// As [`ask`], of an AF_UNIX socket, whose name counts too.
+fn ask_by_name(
+    (server, owner): (SockRef<'_>, Option<ScId>),
+    permission: ProcessPermission,
+    hook: &'static str,
+) -> Verdict {
+    let (Some(owner), false) = (owner, is_open(state::generation())) else {
+        return ask(owner, permission, hook);
+    };
+    let subject = ptrmap::read(tasks::current);
+    let is_activated = || permission == ProcessPermission::UnixConnect && server.init_listens();
+    Access::check((subject, owner), permission, server, is_activated).conclude(hook)
+}
+
 /// May the process connect to a socket that waits for connections? The other end of the connection
 /// is then whose that one is.
 pub(crate) fn connect(listener: SockRef<'_>, end: SockRef<'_>) -> Verdict {
     let owner = ptrmap::read(|held| sockets::owner(listener, held));
-    ask(owner, ProcessPermission::UnixConnect, "unix_stream_connect")?;
+    ask_by_name((listener, owner), ProcessPermission::UnixConnect, "unix_stream_connect")?;
     let owner = owner.unwrap_or(ScId::DEFAULT);
     sockets::own(end, owner, Context::Atomic).map_err(|_| Refused)
 }
@@ -48,25 +108,47 @@ pub(crate) fn go_on(own: SockRef<'_>, peer: SockRef<'_>, hook: &'static str) -> 
     if is_open(state::generation()) {
         return Ok(());
     }
-    let (subject, own, peer) = ptrmap::read(|held| {
+    let (subject, ours, theirs) = ptrmap::read(|held| {
         (
             tasks::current(held),
             sockets::owner(own, held),
             sockets::owner(peer, held),
         )
     });
-    match (own, peer) {
-        (Some(own), Some(peer)) if subject == own && peer != own => {
-            process::either((subject, peer), ProcessPermission::UnixConnect, hook)
+    match (ours, theirs) {
+        (Some(ours), Some(theirs)) if subject == ours && theirs != ours => {
+            either([(own, ours), (peer, theirs)], hook)
         }
         _ => Ok(()),
+    }
+}
+
+/// May the owner of either end of a connection connect to the other end? Which one did is not recorded.
+#[inline(never)] // The names take room on the stack.
+fn either([own, peer]: [(SockRef<'_>, ScId); 2], hook: &'static str) -> Verdict {
+    let check = |(client, subject): (SockRef<'_>, ScId), (server, target)| {
+        let permission = ProcessPermission::UnixConnect;
+        Access::check((subject, target), permission, server, || client.init_listens())
+    };
+    let forth = check(own, peer);
+    if forth.decision.is_by_right() {
+        return Ok(());
+    }
+    let back = check(peer, own);
+    // Where the decisions are alike, the end that has a name is the server.
+    let is_server = forth.name.as_bytes().is_empty() && !back.name.as_bytes().is_empty();
+    let (first, second) = if is_server { (back, forth) } else { (forth, back) };
+    if first.decision.or(|| second.decision) == first.decision {
+        first.conclude(hook)
+    } else {
+        second.conclude(hook)
     }
 }
 
 /// May the process send datagrams to a socket?
 pub(crate) fn send(to: SockRef<'_>) -> Verdict {
     let owner = ptrmap::read(|held| sockets::owner(to, held));
-    ask(owner, ProcessPermission::UnixSend, "unix_may_send")
+    ask_by_name((to, owner), ProcessPermission::UnixSend, "unix_may_send")
 }
 
 /// May the process send a message to a netlink socket, which is not the kernel's?
@@ -76,7 +158,12 @@ pub(crate) fn message(to: SockRef<'_>) -> Verdict {
 }
 
 /// May the process have a socket that another one hands to it, or that it takes from another one?
+/// PID 1 holds sockets for the services of all workloads.
 pub(crate) fn take(sock: SockRef<'_>) -> Verdict {
+    if task::is_init() && workload::are_selected() {
+        workload::assign_unit_socket(sock);
+        return Ok(());
+    }
     let owner = ptrmap::read(|held| sockets::owner(sock, held));
     ask(owner, ProcessPermission::UseFd, "file_receive")
 }

@@ -5,10 +5,12 @@
 #![forbid(unsafe_code)]
 
 pub(crate) mod keys;
+pub(crate) mod launch;
 pub(crate) mod nodes;
 pub(crate) mod owners;
 pub(crate) mod policy;
 pub(crate) mod recent;
+pub(crate) mod replies;
 pub(crate) mod signers;
 pub(crate) mod sockets;
 pub(crate) mod tasks;

@@ -41,6 +41,14 @@ pub(crate) fn handshake() -> bool {
     HANDSHAKE.load(Ordering::Relaxed)
 }
 
+static KERNEL_AS_DEFAULT: AtomicBool = AtomicBool::new(false);
+
+/// Whether the kernel's own sockets count as the default zone's; otherwise they are exempt.
+#[inline(always)]
+pub(crate) fn kernel_as_default() -> bool {
+    KERNEL_AS_DEFAULT.load(Ordering::Relaxed)
+}
+
 /// Shows the policy in force, if there is one, and its epoch to `f`. A verdict may be kept with
 /// that epoch for as long as [`epoch`] says the same. Any context; `f` must not sleep.
 #[inline]
@@ -103,11 +111,14 @@ pub(crate) fn take_time() -> bool {
     differs
 }
 
-/// Has the clock looked at when the next rule ends. Does nothing if none ever does.
+/// Has the clock looked at when the next rule ends, and once a minute if the policy has replies to expire or socket
+/// units to assign.
 fn watch(now: u64) {
     let (any, next) = with(|policy, _| {
         let end = |after| policy.and_then(|policy| policy.next_end(after));
-        (end(0).is_some(), end(now))
+        let meta = policy.map(Policy::meta);
+        let is_periodic = meta.is_some_and(|meta| meta.has_requests() || meta.has_workloads());
+        (is_periodic || end(0).is_some(), end(now))
     });
     if any {
         let left = next.map_or(LONGEST_SLEEP, |next| next - now);
@@ -182,6 +193,7 @@ pub(crate) fn install(image: KVVec<u8>, signature: &[u8]) -> Result<u64, Refusal
     IN_FORCE.replace(Some(next));
     EPOCH.store(epoch, Ordering::Release);
     HANDSHAKE.store(!meta.every_packet(), Ordering::Relaxed);
+    KERNEL_AS_DEFAULT.store(meta.kernel_as_default(), Ordering::Relaxed);
     super::changed();
     watch(now);
     if !stays {

@@ -78,22 +78,28 @@ pub(crate) fn note_label(ports: u32, [g, a, p]: [u64; 3], [x, y, z]: [u64; 3]) {
     line(&DEPARTED, ports, a).set([g, a, p, x, y, z]);
 }
 
-/// What the policy grants without a word to the audit, by generation, zones, node and what is asked.
-static GRANTED: [SeqCell<3>; 1 << BITS] = [const { SeqCell::new() }; 1 << BITS];
+/// What the policy grants without a word to the audit, by generation, zones, node, what is asked, and ports.
+static GRANTED: [SeqCell<4>; 1 << BITS] = [const { SeqCell::new() }; 1 << BITS];
 
-/// A question to the policy, whose answer depends on zones and nodes alone.
-pub(crate) struct Asked([u64; 2]);
+/// A question to the policy, whose answer depends on zones, nodes and ports alone.
+pub(crate) struct Asked([u64; 3]);
 
 impl Asked {
     /// May a node's packet reach a socket of one ScID, owned by a process of another or the same? `role` is the
-    /// socket's in its connection; a datagram has none.
+    /// socket's in its connection; a datagram has none. `ports`: those that rules can depend on.
     #[inline(always)]
-    pub(crate) fn of_packet(source: Peer, [scid, owner]: [ScId; 2], role: Option<Role>) -> Self {
+    pub(crate) fn of_packet(
+        source: Peer,
+        [scid, owner]: [ScId; 2],
+        role: Option<Role>,
+        ports: u32,
+    ) -> Self {
         let kind = role.map_or(0, |role| 1 + role as u64);
         let node = u64::from(source.snid.get());
         Self([
             u64::from(source.scid.0) << 32 | u64::from(scid.0),
             u64::from(owner.0) << 32 | node << 16 | kind,
+            u64::from(ports),
         ])
     }
 
@@ -102,20 +108,20 @@ impl Asked {
     pub(crate) fn of_call(subject: ScId, target: ScId, permission: SocketPermission) -> Self {
         // Above the kinds of packets.
         let kind = 1 << 8 | u64::from(permission.bit());
-        Self([u64::from(subject.0) << 32 | u64::from(target.0), kind])
+        Self([u64::from(subject.0) << 32 | u64::from(target.0), kind, 0])
     }
 
     /// Whether that was granted in a generation.
     #[inline(always)]
     pub(crate) fn was_granted(&self, generation: u64) -> bool {
-        let [zones, kind] = self.0;
-        line(&GRANTED, kind as u32, zones).is(&[generation, zones, kind])
+        let [zones, kind, ports] = self.0;
+        line(&GRANTED, (kind ^ ports) as u32, zones).is(&[generation, zones, kind, ports])
     }
 
     /// It is granted.
     pub(crate) fn grant(&self, generation: u64) {
-        let [zones, kind] = self.0;
-        line(&GRANTED, kind as u32, zones).set([generation, zones, kind]);
+        let [zones, kind, ports] = self.0;
+        line(&GRANTED, (kind ^ ports) as u32, zones).set([generation, zones, kind, ports]);
     }
 }
 

@@ -4,6 +4,7 @@
 //! decided last. A socket without an entry is older than the module and of the default zone.
 
 use crate::counters::{self, Event};
+use super::policy;
 use crate::engine::{Peer, Policy, ScId, SnId};
 use crate::sys::net::{Family, HeldSock, SockRef};
 use crate::sys::params;
@@ -132,6 +133,17 @@ struct Other {
     swept: AtomicU64,
 }
 
+impl Other {
+    const fn new(owner: ScId, live: bool) -> Self {
+        Self {
+            owner,
+            lent: Lent::new(),
+            live,
+            swept: AtomicU64::new(0),
+        }
+    }
+}
+
 /// Which other zones than its owner's have ever been let send through a socket.
 struct Lent(AtomicU32);
 
@@ -254,7 +266,7 @@ pub(crate) fn clone(parent: SockRef<'_>, child: SockRef<'_>) -> Result {
         }
         // IPv6 hands a listener's own room down.
         let reserved = entry.map_or(0, |parent| parent.reserved.load(Ordering::Relaxed));
-        Ok((owner_of(entry), reserved))
+        Ok((entry.map_or(ScId::DEFAULT, Socket::creator), reserved))
     })?;
     room(owner)?;
     SOCKETS.insert(child.key(), Context::Atomic, || {
@@ -283,11 +295,8 @@ pub(crate) fn own(sock: SockRef<'_>, owner: ScId, context: Context) -> Result {
         return Ok(());
     }
     room(owner)?;
-    OTHERS.insert(sock.key(), context, || Other {
-        owner,
-        lent: Lent::new(),
-        live: context == Context::Process,
-        swept: AtomicU64::new(0),
+    OTHERS.insert(sock.key(), context, || {
+        Other::new(owner, context == Context::Process)
     })
 }
 
@@ -318,6 +327,32 @@ pub(crate) fn owner(sock: SockRef<'_>, held: &Held<'_>) -> Option<ScId> {
             None => (!sock.is_lost()).then_some(ScId::DEFAULT),
         },
     }
+}
+
+/// The same, for a caller outside an RCU read section.
+pub(crate) fn owner_now(sock: SockRef<'_>) -> Option<ScId> {
+    ptrmap::read(|held| owner(sock, held))
+}
+
+/// Whether the TCP or UDP socket at this address is the management's.
+pub(crate) fn is_management(key: usize, held: &Held<'_>) -> bool {
+    owner_of(SOCKETS.get(key, held)) == ScId::MANAGEMENT
+}
+
+/// Gives a socket without a connection to a zone: a TCP or UDP socket of any owner, or another kind of the default
+/// zone. The caller then invalidates the cached verdicts. Does not sleep.
+pub(crate) fn give(sock: SockRef<'_>, zone: ScId) -> Result {
+    if !sock.is_mediated() {
+        room(zone)?;
+        return OTHERS.insert(sock.key(), Context::Atomic, || Other::new(zone, true));
+    }
+    let set = || ptrmap::read(|held| get(sock, held).map(|socket| socket.give_to(zone)));
+    if set().is_none() {
+        // It is older than the module. A call on it may create its entry first.
+        insert(sock, zone, Context::Atomic)?;
+        set();
+    }
+    Ok(())
 }
 
 /// Whose a socket is.
@@ -450,27 +485,42 @@ impl Socket {
         again
     }
 
-    /// The ScID of the process that made it.
+    /// The zone whose socket it is to the policy, which may count the kernel's as the default zone's.
     #[inline(always)]
     pub(crate) fn owner(&self) -> ScId {
+        match self.creator() {
+            ScId::KERNEL if policy::kernel_as_default() => ScId::DEFAULT,
+            owner => owner,
+        }
+    }
+
+    /// The ScID of the process that made it, or that it was given to.
+    #[inline(always)]
+    pub(crate) fn creator(&self) -> ScId {
         ScId(self.owner.load(Ordering::Relaxed))
     }
 
-    /// Makes it somebody else's: a part of another socket.
+    /// Whether the kernel made it for its own use, as for an NFS mount.
+    #[inline(always)]
+    pub(crate) fn is_kernel(&self) -> bool {
+        self.creator() == ScId::KERNEL
+    }
+
+    /// Gives it to another zone.
     pub(crate) fn give_to(&self, owner: ScId) {
         self.owner.store(owner.0, Ordering::Relaxed);
     }
 
     /// A process of a zone was let send through it, and is about to.
     pub(crate) fn sends_for(&self, subject: ScId) {
-        self.lent.note(self.owner(), subject);
+        self.lent.note(self.creator(), subject);
     }
 
     /// Who speaks through it, for datagrams, whoever runs; `None` if other zones may, too.
     #[inline(always)]
     pub(crate) fn sole_speaker(&self) -> Option<ScId> {
         let lent = self.lent.0.load(Ordering::Relaxed);
-        (lent == Lent::NONE).then(|| self.owner())
+        (lent == Lent::NONE).then(|| self.creator())
     }
 
     /// Who speaks through it, for datagrams, where a process of a zone runs; `None` if nobody knows.
@@ -481,7 +531,7 @@ impl Socket {
         running: impl FnOnce() -> ScId,
         may: impl FnOnce(ScId) -> bool,
     ) -> Option<ScId> {
-        self.lent.speaker(self.owner(), running, may)
+        self.lent.speaker(self.creator(), running, may)
     }
 
     /// Which side it is.

@@ -104,7 +104,7 @@ pub(super) fn address(address: IpAddr) -> dsm_nl_address {
 }
 
 /// Sends a denial to those who listen; false if it did not get out.
-pub(crate) fn send_denial(id: u64, denial: &Denial<'_>, by: By, suppressed: u64) -> bool {
+pub(crate) fn send_denial(id: u64, denial: &Denial<'_>, path: &str, by: By, suppressed: u64) -> bool {
     let event = dsm_nl_event {
         id,
         time_ns: now(),
@@ -128,6 +128,7 @@ pub(crate) fn send_denial(id: u64, denial: &Denial<'_>, by: By, suppressed: u64)
         comm: denial.comm,
         permission: blob(denial.permission),
         hook: blob(denial.hook),
+        path: blob(path),
         ..Default::default()
     };
     // SAFETY: the event and the text that it points at are valid for the call.

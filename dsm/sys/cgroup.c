@@ -9,31 +9,46 @@
 #include <linux/sched.h>
 #include <linux/string.h>
 #include <linux/uidgid.h>
+#include <net/sock.h>
 
 #include "shim.h"
 
 /*
- * The path of its cgroup in the unified hierarchy, from the root of all, whatever the name space that it sees; its
+ * The path of a cgroup in the unified hierarchy, from the root of all, whatever the name space that it sees; its
  * length. Who was given a cgroup may nest others in it without end: what lies deeper than `levels` is left out, and so
  * is a name that does not fit, which would be another one if it were cut. There nothing is ever renamed.
  */
-size_t dsm_cgroup_path(u8 *path, size_t size, u32 levels)
+static size_t path_of(struct cgroup *cgroup, u8 *path, size_t size, u32 levels)
 {
-	struct cgroup *cgroup;
 	size_t len;
 
 	path[0] = '\0';
-	rcu_read_lock();
-	cgroup = task_dfl_cgroup(current);
 	if (cgroup->level > (int)levels)
 		cgroup = cgroup_ancestor(cgroup, levels);
 	cgroup_path(cgroup, (char *)path, size);
-	rcu_read_unlock();
 	len = strnlen((const char *)path, size);
 	if (len + 1 >= size)
 		while (len > 0 && path[--len] != '/')
 			;
 	return len;
+}
+
+/* That of the running process. */
+size_t dsm_cgroup_path(u8 *path, size_t size, u32 levels)
+{
+	guard(rcu)();
+	return path_of(task_dfl_cgroup(current), path, size, levels);
+}
+
+/* That of the process that created a socket; the socket holds a reference on the cgroup. */
+size_t dsm_sock_cgroup(const struct sock *sk, u8 *path, size_t size, u32 levels)
+{
+#ifdef CONFIG_SOCK_CGROUP_DATA
+	guard(rcu)();
+	return path_of(sk->sk_cgrp_data.cgroup, path, size, levels);
+#else
+	return 0;
+#endif
 }
 
 /* Its real uid: who started it, whatever a program's file makes of it. As the first user name space numbers it. */

@@ -7,7 +7,7 @@ use super::{bindings, errors};
 use super::net::{self, Departure, Ends, Incoming, LabelWords, Packet, SockRef, SockView};
 use super::ptrmap::{self, Context, Held};
 use super::system::{self, Part};
-use super::task::{CredRef, Program, TaskRef};
+use super::task::{CredRef, Image, Program, Replacement, TaskRef};
 use crate::engine::{ScId, SystemPermission};
 use crate::hooks::socket::{Errors, Left};
 use crate::hooks::{arrival, cred, departure, exec, machine, option, process, socket, unix, Verdict};
@@ -254,8 +254,22 @@ entries! {
         errno(exec::execute(&unsafe { Program::from_raw(bprm, file) }), EACCES)
     }
 
-    fn dsm_hook_bprm_committed_creds(_bprm: *const bindings::linux_binprm) {
-        exec::executed();
+    fn dsm_hook_bprm_committed_creds(bprm: *const bindings::linux_binprm) {
+        // SAFETY: the hook's argument.
+        exec::executed(&unsafe { Image::from_raw(bprm) });
+    }
+
+    fn dsm_hook_inode_rename(
+        _from: *mut bindings::inode,
+        source: *mut bindings::dentry,
+        _to: *mut bindings::inode,
+        target: *mut bindings::dentry,
+    ) -> c_int {
+        // SAFETY: the hook's arguments.
+        match unsafe { Replacement::of(source, target) } {
+            Some(replacement) => status(exec::replaced(&replacement)),
+            None => 0,
+        }
     }
 
     fn dsm_hook_inode_setxattr(

@@ -188,7 +188,8 @@ static int put_status(struct sk_buff *skb, const struct dsm_nl_status *status)
 	    nla_put_u8(skb, DSI_A_STATUS_ANCHOR, status->anchor) ||
 	    put_u64(skb, DSI_A_STATUS_INSTANCE, instance) ||
 	    nla_put_u32(skb, DSI_A_STATUS_PHASE, status->phase) ||
-	    put_u64(skb, DSI_A_STATUS_SIGNERS_VERSION, status->signers_version))
+	    put_u64(skb, DSI_A_STATUS_SIGNERS_VERSION, status->signers_version) ||
+	    nla_put_u32(skb, DSI_A_STATUS_IMAGE_FORMAT, status->image_format))
 		return -EMSGSIZE;
 	for (i = 0; i < dsm_slots_count(); i++)
 		if (put_hook(skb, i))
@@ -435,6 +436,7 @@ static int dump_nodes(struct sk_buff *skb, struct netlink_callback *cb)
 static const struct nla_policy task_policy[] = {
 	[DSI_A_TASK_PID] = { .type = NLA_U32 },
 	[DSI_A_TASK_SCID] = { .type = NLA_U32 },
+	[DSI_A_TASK_ADOPT] = NLA_POLICY_MAX(NLA_U8, 1),
 };
 
 #define DEFAULT_SCID 2
@@ -498,6 +500,7 @@ static int do_task_get(struct sk_buff *skb, struct genl_info *info)
 
 static int do_task_set(struct sk_buff *skb, struct genl_info *info)
 {
+	const bool adopt = nla_get_u8_default(info->attrs[DSI_A_TASK_ADOPT], 0);
 	struct task_struct *task;
 	u32 scid;
 	int ret;
@@ -521,12 +524,14 @@ static int do_task_set(struct sk_buff *skb, struct genl_info *info)
 		NL_SET_BAD_ATTR(info->extack, info->attrs[DSI_A_TASK_PID]);
 		ret = -EINVAL;
 	} else {
-		ret = dsm_nl_on_task_set(task, scid);
+		ret = dsm_nl_on_task_set(task, scid, adopt);
 		if (ret == -ENOMEM)
 			NL_SET_ERR_MSG(info->extack, "no memory for the task's entry: try again");
 		else if (ret == -EBUSY && dsm_shares_memory(task))
 			NL_SET_ERR_MSG(info->extack,
 				       "another process shares its memory (vfork): end that one first");
+		else if (ret == -EBUSY && adopt && !dsm_watched(task))
+			NL_SET_ERR_MSG(info->extack, "only a process in the default zone can be adopted");
 		else if (ret == -EBUSY)
 			NL_SET_ERR_MSG(info->extack,
 				       "somebody traces or measures it: end strace, gdb or perf on it first");
@@ -653,7 +658,8 @@ static int put_denial(struct sk_buff *skb, const struct dsm_nl_event *event)
 	    put_u64(skb, DSI_A_EVENT_SUPPRESSED, event->suppressed) ||
 	    put_text(skb, DSI_A_EVENT_HOOK, event->hook.data, event->hook.len) ||
 	    put_u64(skb, DSI_A_EVENT_INSTANCE, instance) ||
-	    nla_put_u32(skb, DSI_A_EVENT_PHASE, event->phase))
+	    nla_put_u32(skb, DSI_A_EVENT_PHASE, event->phase) ||
+	    (event->path.len && put_text(skb, DSI_A_EVENT_PATH, event->path.data, event->path.len)))
 		return -EMSGSIZE;
 	return 0;
 }

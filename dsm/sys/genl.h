@@ -51,6 +51,7 @@ enum { /* dsi_a_status */
 	DSI_A_STATUS_INSTANCE,
 	DSI_A_STATUS_PHASE,
 	DSI_A_STATUS_SIGNERS_VERSION,
+	DSI_A_STATUS_IMAGE_FORMAT,
 };
 
 enum { /* dsi_a_counter */
@@ -89,6 +90,7 @@ enum { /* dsi_a_key */
 enum { /* dsi_a_task */
 	DSI_A_TASK_PID = 1,
 	DSI_A_TASK_SCID,
+	DSI_A_TASK_ADOPT,
 };
 
 enum { /* dsi_a_event */
@@ -116,6 +118,7 @@ enum { /* dsi_a_event */
 	DSI_A_EVENT_MODE,
 	DSI_A_EVENT_INSTANCE,
 	DSI_A_EVENT_PHASE,
+	DSI_A_EVENT_PATH,
 };
 
 #define DSM_NL_KEY 16
@@ -171,6 +174,7 @@ struct dsm_nl_status {
 	bool anchor;
 	u32 phase;
 	u64 signers_version;
+	u32 image_format;
 };
 
 struct dsm_nl_counter {
@@ -232,6 +236,7 @@ struct dsm_nl_event {
 	u8 comm[DSM_NL_COMM]; /* zero-padded, not necessarily terminated */
 	struct dsm_nl_blob permission; /* text without terminating zero */
 	struct dsm_nl_blob hook;
+	struct dsm_nl_blob path; /* escaped; empty if there is none */
 };
 
 /* genl.c */
@@ -291,7 +296,7 @@ int dsm_nl_on_key_set(const struct dsm_nl_key *request, struct dsm_nl_fault *fau
 /* May be called under rcu_read_lock. */
 u32 dsm_nl_on_task_get(const struct task_struct *task);
 /* Sets it for all threads of the task's process; the caller holds a reference on the task. */
-int dsm_nl_on_task_set(const struct task_struct *task, u32 scid);
+int dsm_nl_on_task_set(const struct task_struct *task, u32 scid, bool adopt);
 /* An IPv4 address, in host order, came to or went from an interface of the initial netns. */
 void dsm_addrs_on_change(u32 address, bool here);
 /* All IPv6 addresses, 16 bytes each, of the interfaces of the initial netns as they are now. */

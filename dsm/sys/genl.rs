@@ -134,6 +134,7 @@ commands! {
         to.anchor = from.anchor;
         to.phase = from.phase.number();
         to.signers_version = from.signers_version;
+        to.image_format = crate::engine::image::FORMAT;
     }
 
     /// # Safety
@@ -288,9 +289,9 @@ commands! {
     /// # Safety
     ///
     /// The caller holds a reference on the task.
-    fn dsm_nl_on_task_set(task: *const bindings::task_struct, scid: u32) -> c_int {
+    fn dsm_nl_on_task_set(task: *const bindings::task_struct, scid: u32, adopt: bool) -> c_int {
         // SAFETY: as promised.
-        let set = netlink::task_set(unsafe { TaskRef::from_raw(task) }, ScId(scid));
+        let set = netlink::task_set(unsafe { TaskRef::from_raw(task) }, ScId(scid), adopt);
         set.map_or_else(|error| error.to_errno(), |()| 0)
     }
 }

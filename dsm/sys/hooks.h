@@ -13,6 +13,7 @@ struct dentry;
 struct file;
 struct fown_struct;
 struct iattr;
+struct inode;
 struct kernel_siginfo;
 struct linux_binprm;
 struct mnt_idmap;
@@ -38,6 +39,7 @@ struct user_namespace;
 	H(capable)						\
 	H(uring_override_creds)					\
 	H(inode_setattr)					\
+	H(inode_rename)						\
 	H(inode_setxattr)					\
 	H(inode_removexattr)					\
 	H(inode_xattr_skipcap)					\
@@ -90,6 +92,8 @@ void dsm_hook_cred_transfer(struct cred *new, const struct cred *old);
 int dsm_hook_bprm_creds_from_file(struct linux_binprm *bprm, const struct file *file);
 void dsm_hook_bprm_committed_creds(const struct linux_binprm *bprm);
 int dsm_hook_inode_setattr(struct mnt_idmap *idmap, struct dentry *dentry, struct iattr *attr);
+int dsm_hook_inode_rename(struct inode *old_dir, struct dentry *old_dentry, struct inode *new_dir,
+			  struct dentry *new_dentry);
 int dsm_hook_inode_setxattr(struct mnt_idmap *idmap, struct dentry *dentry, const char *name,
 			    const void *value, size_t size, int flags);
 int dsm_hook_inode_removexattr(struct mnt_idmap *idmap, struct dentry *dentry, const char *name);

@@ -7,6 +7,7 @@
  */
 #include <linux/mm.h>
 #include <linux/percpu.h>
+#include <linux/random.h>
 #include <linux/rcupdate.h>
 #include <linux/sched.h>
 #include <linux/slab.h>
@@ -137,4 +138,10 @@ void dsm_sleeper_leave(void)
 void dsm_sleepers_wait(void)
 {
 	wait_event(no_sleeper, !atomic_read(&sleepers));
+}
+
+/* A number that nobody can predict. Any context. */
+u64 dsm_random(void)
+{
+	return get_random_u64();
 }

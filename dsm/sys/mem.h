@@ -14,6 +14,7 @@ struct file;
 struct fown_struct;
 struct iattr;
 struct linux_binprm;
+struct sock;
 struct task_struct;
 struct user_namespace;
 
@@ -48,6 +49,7 @@ void dsm_resched(void);		/* sleeps */
 void dsm_count(u32 counter);
 u32 dsm_processor(void);
 u64 dsm_count_sum(u32 counter);
+u64 dsm_random(void);
 
 /* Hooks that sleep are counted while they do. */
 void dsm_sleeper_enter(void);
@@ -58,9 +60,11 @@ void dsm_sleepers_wait(void);	/* sleeps */
 const struct task_struct *dsm_current(void);
 bool dsm_in_task(void);
 int dsm_threads(const struct task_struct *task, u32 scid);
-int dsm_file_label(const struct file *file, u8 *value, size_t size);
+int dsm_file_label(const struct file *file, bool on_nosuid, u8 *value, size_t size);
+bool dsm_replaces_program(const struct dentry *new, const struct dentry *old);
+int dsm_carry_label(struct dentry *new, struct dentry *old);	/* sleeps */
 void dsm_bprm_secure(struct linux_binprm *bprm);
-bool dsm_bprm_unsafe(const struct linux_binprm *bprm);
+bool dsm_bprm_watched(const struct linux_binprm *bprm);
 bool dsm_watched(const struct task_struct *task);
 bool dsm_shares_memory(const struct task_struct *task);
 bool dsm_hold(const struct task_struct *task);	/* sleeps */
@@ -82,7 +86,18 @@ bool dsm_cred_lent(const struct cred *cred);
 u32 dsm_system_call(void);
 bool dsm_receives_many(void);
 
+/* program.c */
+const struct task_struct *dsm_init_task(void);
+bool dsm_is_chrooted(void);	/* sleeps */
+bool dsm_is_sandboxed(void);
+u64 dsm_sandbox(void);
+const char *dsm_bprm_filename(const struct linux_binprm *bprm);
+const char *dsm_bprm_interpreter(const struct linux_binprm *bprm);
+size_t dsm_bprm_name(const struct linux_binprm *bprm, u8 *name, size_t size);
+bool dsm_bprm_is(const struct linux_binprm *bprm, const char *path);	/* sleeps */
+
 /* cgroup.c */
+size_t dsm_sock_cgroup(const struct sock *sk, u8 *path, size_t size, u32 levels);
 size_t dsm_cgroup_path(u8 *path, size_t size, u32 levels);
 u32 dsm_real_user(void);
 
@@ -105,6 +120,7 @@ enum dsm_part {
 	DSM_PART_LABEL,
 	DSM_PART_SYS_ADMIN,
 	DSM_PART_SET_TIME,
+	DSM_PART_CHROOT,	/* a part of DSM_PART_SYS_ADMIN that a zone may have alone */
 	DSM_PART_NETWORK,	/* a device that talks past the sockets: no system permission */
 	DSM_PART_PROCESS,	/* what a process shows of itself: likewise */
 };

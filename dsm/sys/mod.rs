@@ -21,6 +21,7 @@ pub(crate) mod count;
 mod entry;
 pub(crate) mod errors;
 pub(crate) mod genl;
+pub(crate) mod local;
 pub(crate) mod lock;
 pub(crate) mod lsm;
 pub(crate) mod net;

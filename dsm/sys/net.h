@@ -145,6 +145,13 @@ u32 dsm_before_nat(const struct sk_buff *skb, u8 *address, u16 *port);
 int dsm_out_register(void);
 void dsm_out_unregister(void);
 
+/* local.c */
+#define DSM_UNIX_PATH 108
+size_t dsm_unix_name(const struct sock *sk, u8 *name);
+bool dsm_init_listens(const struct sock *sk);
+bool dsm_sock_movable(const struct sock *sk);
+unsigned long dsm_local_sender(const struct sock *sk, const struct sk_buff *skb);
+
 /* stream.c */
 bool dsm_peer_start(const struct sock *sk, u32 *start);
 void dsm_request_starts(const struct request_sock *req, u32 *theirs, u32 *ours);

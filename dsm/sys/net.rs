@@ -49,6 +49,11 @@ impl SockRef<'_> {
         unsafe { bindings::dsm_peer_start(self.0, &mut start) }.then_some(start)
     }
 
+    /// For the shim.
+    pub(super) fn as_raw(self) -> *const bindings::sock {
+        self.0
+    }
+
     /// What its state is found by.
     #[inline(always)]
     pub(crate) fn key(self) -> usize {
@@ -767,6 +772,13 @@ impl Incoming<'_> {
             skb,
             hook: PhantomData,
         }
+    }
+
+    /// The key of the socket that sent it, if it came over loopback.
+    pub(crate) fn local_sender(&self) -> Option<usize> {
+        // SAFETY: by the promise of `from_raw`; only TCP and UDP sockets are asked about this.
+        let key = unsafe { bindings::dsm_local_sender(self.sk, self.skb) };
+        (key != 0).then_some(key)
     }
 
     /// Answers it with 'administratively prohibited'.

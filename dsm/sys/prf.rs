@@ -16,6 +16,12 @@ extern "C" {
     fn __siphash_unaligned(data: *const c_void, len: usize, key: *const Key) -> u64;
 }
 
+/// A number that nobody can predict, for a key.
+pub(crate) fn random() -> u64 {
+    // SAFETY: any context.
+    unsafe { super::bindings::dsm_random() }
+}
+
 /// [`Prf`] by the kernel.
 pub(crate) struct KernelPrf;
 

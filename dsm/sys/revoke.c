@@ -156,15 +156,15 @@ struct found {
 	struct dsm_task_socks *out;
 };
 
-/* A TCP socket that nobody else holds: what is ended is then nobody else's. */
+/* Takes a reference on the descriptor's socket, if it has one that is wanted. */
 static int on_fd(const void *p, struct file *file, unsigned int fd)
 {
 	const struct found *found = p;
 	struct dsm_task_socks *out = found->out;
 	struct socket *socket = sock_from_file(file);
-	const struct sock *sk = socket ? dsm_sock_mediated(socket->sk) : NULL;
+	const struct sock *sk = socket ? socket->sk : NULL;
 
-	if (!sk || sk->sk_protocol != IPPROTO_TCP || file_count(file) != 1)
+	if (!sk || (!out->shared && file_count(file) != 1))
 		return 0;
 	out->sock[out->n++] = dsm_sock_get(sk);
 	if (!out->sock[out->n - 1])
@@ -174,7 +174,7 @@ static int on_fd(const void *p, struct file *file, unsigned int fd)
 }
 
 /*
- * The next TCP sockets of a process, from descriptor out->next on, each with a reference. False
+ * The next sockets of a process, from descriptor out->next on, each with a reference. False
  * if these are the last.
  */
 bool dsm_task_socks(const struct task_struct *ctask, struct dsm_task_socks *out)

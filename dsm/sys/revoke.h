@@ -18,9 +18,10 @@ struct dsm_flow {
 	bool ipv4;
 };
 
-/* TCP sockets of one process. */
+/* Sockets of one process. */
 struct dsm_task_socks {
 	u32 next;		/* descriptor to go on with */
+	bool shared;		/* also those that other descriptors refer to */
 	u32 n;
 	struct sock *sock[16];
 };

@@ -96,9 +96,21 @@ pub(crate) fn established(sock: &HeldSock) -> Option<Established> {
     })
 }
 
-/// Calls `f` with each TCP socket that this process alone holds. Process context; `f` may sleep.
-pub(crate) fn for_each_socket(task: TaskRef<'_>, mut f: impl FnMut(HeldSock)) {
-    let mut found = bindings::dsm_task_socks::default();
+/// How many descriptors may refer to a socket.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Holders {
+    /// One: what is done to it affects no other process.
+    One,
+    /// Any number.
+    Any,
+}
+
+/// Calls `f` with each such socket of a process. Process context; `f` may sleep.
+pub(crate) fn for_each_socket(task: TaskRef<'_>, holders: Holders, mut f: impl FnMut(HeldSock)) {
+    let mut found = bindings::dsm_task_socks {
+        shared: holders == Holders::Any,
+        ..Default::default()
+    };
     loop {
         // SAFETY: the task is not freed, by the type's promise.
         let more = unsafe { bindings::dsm_task_socks(task.as_raw(), &mut found) };

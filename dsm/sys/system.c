@@ -65,8 +65,9 @@ u32 dsm_part_of_capability(const struct user_namespace *ns, int cap)
 	case CAP_MAC_OVERRIDE:
 		return DSM_PART_LABEL;
 	case CAP_SYS_ADMIN:
-	case CAP_SYS_CHROOT:
 		return DSM_PART_SYS_ADMIN;
+	case CAP_SYS_CHROOT:
+		return DSM_PART_CHROOT;
 	case CAP_SYS_TIME:
 		return DSM_PART_SET_TIME;
 	default:

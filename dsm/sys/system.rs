@@ -6,6 +6,7 @@ use super::bindings;
 use super::ptrmap::Held;
 use super::task::TaskRef;
 use crate::engine::SystemPermission;
+use crate::hooks::machine::Capability;
 use crate::hooks::process::Look;
 
 fn permission(part: u32) -> Option<SystemPermission> {
@@ -32,9 +33,12 @@ fn permission(part: u32) -> Option<SystemPermission> {
 pub(super) unsafe fn of_capability(
     ns: *const bindings::user_namespace,
     capability: i32,
-) -> Option<SystemPermission> {
+) -> Option<Capability> {
     // SAFETY: by the caller's promise.
-    permission(unsafe { bindings::dsm_part_of_capability(ns, capability) })
+    match unsafe { bindings::dsm_part_of_capability(ns, capability) } {
+        bindings::DSM_PART_CHROOT => Some(Capability::Chroot),
+        part => permission(part).map(Capability::Of),
+    }
 }
 
 /// What a file belongs to.

@@ -12,6 +12,7 @@
 #include <linux/io_uring_types.h>
 #include <linux/jiffies.h>
 #include <linux/magic.h>
+#include <linux/mnt_idmapping.h>
 #include <linux/mount.h>
 #include <linux/mutex.h>
 #include <linux/perf_event.h>
@@ -32,6 +33,8 @@
 
 #include "known.h"
 #include "shim.h"
+
+#define LABEL "security.dsi"
 
 /* That of fs/orangefs/protocol.h. */
 #define ORANGEFS_SUPER_MAGIC 0x20030528
@@ -101,19 +104,51 @@ static bool is_trusted(const struct super_block *sb)
 
 /*
  * The value of a file's label: its length, or a negative errno; -ENODATA if it has none. Sleeps.
- * A file system that a user mounted, a remote one, or one mounted nosuid says nothing about
+ * A file system that a user mounted, or a remote one, says nothing about
  * labels: whoever mounted or serves it could have written any. An overlay shows the attributes of
  * the layer that the file lies in.
  */
-int dsm_file_label(const struct file *file, u8 *value, size_t size)
+static int label_of(struct dentry *dentry, u8 *value, size_t size)
 {
-	struct dentry *dentry = file_dentry(file);
 	struct inode *inode = d_backing_inode(dentry);
 
-	if (file->f_path.mnt->mnt_flags & MNT_NOSUID || !is_trusted(inode->i_sb) ||
-	    !is_trusted(d_real(dentry, D_REAL_METADATA)->d_sb))
+	if (!is_trusted(inode->i_sb) || !is_trusted(d_real(dentry, D_REAL_METADATA)->d_sb))
 		return -ENODATA;
-	return __vfs_getxattr(dentry, inode, "security.dsi", value, size);
+	return __vfs_getxattr(dentry, inode, LABEL, value, size);
+}
+
+/* The same of an open file. A nosuid mount says nothing about labels either, unless `on_nosuid`. */
+int dsm_file_label(const struct file *file, bool on_nosuid, u8 *value, size_t size)
+{
+	if (file->f_path.mnt->mnt_flags & MNT_NOSUID && !on_nosuid)
+		return -ENODATA;
+	return label_of(file_dentry(file), value, size);
+}
+
+/* Whether renaming `new` over `old` replaces a program with a fresh file of the same owner, as package managers do. */
+bool dsm_replaces_program(const struct dentry *new, const struct dentry *old)
+{
+	return d_is_reg(old) && d_is_reg(new) && d_inode(old)->i_mode & S_IXUGO &&
+	       d_inode(new)->i_nlink == 1 && uid_eq(d_inode(new)->i_uid, d_inode(old)->i_uid);
+}
+
+/*
+ * Gives `new` the label of `old`, if it has none and the running process could have set it. Returns 0 or the error of
+ * the file system. The caller holds the locks of both directories, and of neither file. Sleeps.
+ */
+int dsm_carry_label(struct dentry *new, struct dentry *old)
+{
+	struct inode *inode = d_inode(new);
+	u8 value[16];
+	int len = label_of(old, value, sizeof(value));
+	int error;
+
+	if (len <= 0 || label_of(new, NULL, 0) != -ENODATA || !dsm_may_label())
+		return 0;
+	inode_lock(inode);
+	error = __vfs_setxattr(&nop_mnt_idmap, new, inode, LABEL, value, len, XATTR_CREATE);
+	inode_unlock(inode);
+	return error;
 }
 
 /* The credentials that the process has after the exec. */
@@ -247,15 +282,10 @@ void dsm_release(const struct task_struct *task)
 	mutex_unlock(&task->signal->cred_guard_mutex);
 }
 
-/*
- * Whether somebody else has a hold on the program: a tracer, who measures it, a task that shares root
- * and working directory, whoever set no_new_privs, or a user who owns the name space that it sees, and
- * may have put a loader of his own there.
- */
-bool dsm_bprm_unsafe(const struct linux_binprm *bprm)
+/* Whether another process has a hold on the program: a tracer, a profiler, or one that shares its root directory. */
+bool dsm_bprm_watched(const struct linux_binprm *bprm)
 {
-	return bprm->unsafe & (LSM_UNSAFE_SHARE | LSM_UNSAFE_PTRACE | LSM_UNSAFE_NO_NEW_PRIVS) ||
-	       is_measured(current) || current_user_ns() != &init_user_ns;
+	return bprm->unsafe & (LSM_UNSAFE_SHARE | LSM_UNSAFE_PTRACE) || is_measured(current);
 }
 
 /*

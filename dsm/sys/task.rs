@@ -9,7 +9,12 @@ use crate::engine::instance::{Instance, MAX_LEVELS, MAX_PATH};
 use crate::engine::ScId;
 use core::marker::PhantomData;
 use kernel::error::to_result;
+use kernel::sync::aref::ARef;
 use kernel::prelude::*;
+use kernel::str::CStrExt;
+
+/// Bytes of the longest name of a file.
+pub(crate) const NAME_MAX: usize = 255;
 
 /// A task that is not freed while the value lives.
 #[derive(Clone, Copy)]
@@ -68,6 +73,34 @@ pub(crate) fn in_task() -> bool {
 pub(crate) fn is_init() -> bool {
     // SAFETY: may be asked in any context.
     unsafe { bindings::dsm_is_init() }
+}
+
+/// Shows PID 1 to `f`, which may sleep.
+pub(crate) fn with_init<R>(f: impl FnOnce(TaskRef<'_>) -> R) -> R {
+    // SAFETY: under the RCU read lock the task is not freed, so a reference can be taken.
+    let init = super::ptrmap::read(|_| unsafe {
+        ARef::from(&*bindings::dsm_init_task().cast::<kernel::task::Task>())
+    });
+    // SAFETY: the reference is held until `f` has returned.
+    f(unsafe { TaskRef::from_raw(init.as_ptr().cast_const().cast()) })
+}
+
+/// Whether the running process has `no_new_privs`, or is in a user namespace.
+pub(crate) fn is_sandboxed() -> bool {
+    // SAFETY: called in process context.
+    unsafe { bindings::dsm_is_sandboxed() }
+}
+
+/// A number that changes when the running process adds to its sandbox.
+pub(crate) fn sandbox() -> u64 {
+    // SAFETY: called in process context.
+    unsafe { bindings::dsm_sandbox() }
+}
+
+/// Whether the running process has another root directory than PID 1. Sleeps.
+pub(crate) fn is_chrooted() -> bool {
+    // SAFETY: called in process context, by a process that executes a program and so has a root directory.
+    unsafe { bindings::dsm_is_chrooted() }
 }
 
 /// Whether the running task may change labels.
@@ -212,6 +245,54 @@ pub(crate) fn for_each_thread(task: TaskRef<'_>, scid: ScId) -> Result {
     to_result(unsafe { bindings::dsm_threads(task.0, scid.0) })
 }
 
+/// A file that is being renamed over a program.
+pub(crate) struct Replacement<'a> {
+    new: *mut bindings::dentry,
+    old: *mut bindings::dentry,
+    hook: PhantomData<&'a ()>,
+}
+
+impl Replacement<'_> {
+    /// `None` for any other rename.
+    ///
+    /// # Safety
+    ///
+    /// Source and target are the arguments of `inode_rename`, which runs as long as the value lives.
+    pub(super) unsafe fn of(new: *mut bindings::dentry, old: *mut bindings::dentry) -> Option<Self> {
+        // SAFETY: by the caller's promise.
+        unsafe { bindings::dsm_replaces_program(new, old) }.then_some(Self {
+            new,
+            old,
+            hook: PhantomData,
+        })
+    }
+
+    /// Gives the new file the program's label, if the running process could have set it. Sleeps.
+    pub(crate) fn carry_label(&self, _inside: &Sleeper) -> Result {
+        // SAFETY: by the promise of `of`: the hook's caller has locked the directories, and not the files.
+        to_result(unsafe { bindings::dsm_carry_label(self.new, self.old) })
+    }
+}
+
+/// The file that an exec loads.
+pub(crate) struct Image<'a>(*const bindings::linux_binprm, PhantomData<&'a ()>);
+
+impl Image<'_> {
+    /// # Safety
+    ///
+    /// It is the argument of a hook of exec, which runs as long as the value lives.
+    pub(super) unsafe fn from_raw(bprm: *const bindings::linux_binprm) -> Self {
+        Self(bprm, PhantomData)
+    }
+
+    /// Its name, or as much of it as fits.
+    pub(crate) fn name<'b>(&self, buffer: &'b mut [u8]) -> &'b [u8] {
+        // SAFETY: the parameters hold the file while the hook runs; the buffer is as long as it says.
+        let len = unsafe { bindings::dsm_bprm_name(self.0, buffer.as_mut_ptr(), buffer.len()) };
+        buffer.get(..len).unwrap_or_default()
+    }
+}
+
 /// A program about to be executed.
 pub(crate) struct Program<'a> {
     bprm: *mut bindings::linux_binprm,
@@ -234,10 +315,16 @@ impl Program<'_> {
         }
     }
 
-    /// The value of its label: so many bytes of the buffer, or none if it has no label. Sleeps.
-    pub(crate) fn label<'b>(&self, buffer: &'b mut [u8]) -> Result<Option<&'b [u8]>> {
+    /// The value of its label: so many bytes of the buffer, or none if it has no label. On a nosuid mount it has
+    /// none, unless `on_nosuid`. Sleeps.
+    pub(crate) fn label<'b>(
+        &self,
+        on_nosuid: bool,
+        buffer: &'b mut [u8],
+    ) -> Result<Option<&'b [u8]>> {
+        let (value, size) = (buffer.as_mut_ptr(), buffer.len());
         // SAFETY: the file is open while the hook runs; the buffer is as long as it says.
-        let len = unsafe { bindings::dsm_file_label(self.file, buffer.as_mut_ptr(), buffer.len()) };
+        let len = unsafe { bindings::dsm_file_label(self.file, on_nosuid, value, size) };
         if let Ok(len) = usize::try_from(len) {
             return Ok(buffer.get(..len));
         }
@@ -247,10 +334,35 @@ impl Program<'_> {
         }
     }
 
-    /// Whether somebody else has a hold on it, whatever it is after the exec.
-    pub(crate) fn is_unsafe(&self) -> bool {
+    /// Whether another process traces or measures it, or shares its root directory.
+    pub(crate) fn is_watched(&self) -> bool {
         // SAFETY: the program's parameters do not change while the hook runs.
-        unsafe { bindings::dsm_bprm_unsafe(self.bprm) }
+        unsafe { bindings::dsm_bprm_watched(self.bprm) }
+    }
+
+    /// The path that was passed to `execve`.
+    pub(crate) fn path(&self) -> &[u8] {
+        // SAFETY: a string among the program's parameters, which do not change while the hook runs.
+        unsafe { CStr::from_char_ptr(bindings::dsm_bprm_filename(self.bprm)) }.to_bytes()
+    }
+
+    /// The path of its interpreter, if it is a script.
+    pub(crate) fn interpreter(&self) -> Option<&[u8]> {
+        // SAFETY: the program's parameters do not change while the hook runs.
+        let path = unsafe { bindings::dsm_bprm_interpreter(self.bprm) };
+        // SAFETY: as above; it is a string if it is not null.
+        (!path.is_null()).then(|| unsafe { CStr::from_char_ptr(path) }.to_bytes())
+    }
+
+    /// The file that is loaded.
+    pub(crate) fn image(&self) -> Image<'_> {
+        Image(self.bprm, PhantomData)
+    }
+
+    /// Whether a path in PID 1's mount namespace leads to it, or to its interpreter. Sleeps.
+    pub(crate) fn is(&self, path: &CStr) -> bool {
+        // SAFETY: the parameters hold the file while the hook runs; process context.
+        unsafe { bindings::dsm_bprm_is(self.bprm, path.as_char_ptr()) }
     }
 
     /// The credentials that the process has afterwards.

@@ -395,12 +395,12 @@ impl Policy<'_> {
             return self.process(subject, own_node, target, permission);
         }
         let by_zone = self.find_process(subject, own_node, target, permission);
-        let by_path = self.find_unix(subject, Some(target), permission, path);
+        let by_path = self.find_unix(subject, (target, false), permission, path);
         self.settle(by_zone.with(by_path), subject == target)
     }
 
     /// The same for a socket that systemd holds for a service that has not started. It still belongs to the default
-    /// zone, and rules for its name count whichever zone they name as the owner.
+    /// zone, and grants of its name with [`ACTIVATION`](super::unix::ACTIVATION) count whichever zone they name as the owner.
     pub fn unix_activated(
         &self,
         subject: ScId,
@@ -412,7 +412,7 @@ impl Policy<'_> {
             return Decision::PERMIT;
         }
         let by_zone = self.find_process(subject, own_node, ScId::DEFAULT, permission);
-        let by_path = self.find_unix(subject, None, permission, path);
+        let by_path = self.find_unix(subject, (ScId::DEFAULT, true), permission, path);
         self.settle(by_zone.with(by_path), subject == ScId::DEFAULT)
     }
 

@@ -13,6 +13,10 @@ pub const MAX_SOCKET_PATH: usize = 108;
 /// The permissions that an entry may name.
 pub const UNIX_MASK: u16 = ProcessPermission::UnixConnect.bit() | ProcessPermission::UnixSend.bit();
 
+/// Beside the permissions that an entry grants: it also covers the socket while systemd holds it for a service that has
+/// not started, and so its owner is not known. Only for rules that may grant access to the default zone's sockets anyway.
+pub const ACTIVATION: u16 = 1 << 15;
+
 /// A socket's name as rules spell it: `/var/run` is a link to `/run`.
 pub fn canonical(path: &[u8]) -> &[u8] {
     match path.strip_prefix(b"/var") {
@@ -81,7 +85,7 @@ impl Entry for UnixEntry {
     fn fault(&self) -> Option<(usize, &'static str, u64)> {
         zone_fault(0, self.subject)
             .or_else(|| zone_fault(4, self.target))
-            .or_else(|| mask_fault(8, self.allow, self.deny, UNIX_MASK))
+            .or_else(|| mask_fault(8, self.allow & !ACTIVATION, self.deny, UNIX_MASK))
             .or_else(|| {
                 let len = self.path.len as usize;
                 (len == 0 || len > MAX_SOCKET_PATH).then_some((
@@ -94,11 +98,12 @@ impl Entry for UnixEntry {
 }
 
 impl Policy<'_> {
-    /// What the entries for a socket's name, and for each directory above it, say. Without a `target`, of any owner.
+    /// What the entries for a socket's name, and for each directory above it, say. `activated`: grants of this very
+    /// name with [`ACTIVATION`] count whichever owner they name.
     pub(super) fn find_unix(
         &self,
         subject: ScId,
-        target: Option<ScId>,
+        (target, activated): (ScId, bool),
         permission: ProcessPermission,
         path: &[u8],
     ) -> Finding {
@@ -107,11 +112,11 @@ impl Policy<'_> {
         if table.count == 0 || path.len() > MAX_SOCKET_PATH {
             return finding;
         }
-        let mut probe = |name: Name<'_>| {
+        let mut probe = |name: Name<'_>, activated: bool| {
             let words = UnixEntry::words(subject, name.hash());
             self.scan(table, words, |e: &UnixEntry| {
                 if e.key() == words
-                    && target.is_none_or(|target| e.target == target)
+                    && (e.target == target || activated && e.allow & ACTIVATION != 0)
                     && name.is(self.text(e.path))
                 {
                     finding.note(self, permission.bit(), e.allow, e.deny, e.rule);
@@ -120,10 +125,10 @@ impl Policy<'_> {
             });
         };
         let path = canonical(path);
-        probe(Name::whole(path));
+        probe(Name::whole(path), activated);
         for (at, byte) in path.iter().enumerate() {
             if let (b'/', Some(directory)) = (byte, path.get(..=at)) {
-                probe(Name::of([directory, b"*", b""]));
+                probe(Name::of([directory, b"*", b""]), false);
             }
         }
         finding

@@ -1,0 +1,117 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Workloads: which zone the policy selects a process of the default zone for, and how its sockets follow it there.
+//!
+//! Process context, no locks held; sleeps unless it says otherwise.
+
+use crate::engine::instance::{MAX_NAME, MAX_PATH};
+use crate::engine::workload::file_name;
+use crate::engine::ScId;
+use crate::state::{self, policy, sockets};
+use crate::sys::net::SockRef;
+use crate::sys::revoke::{self, Holders};
+use crate::sys::task::{self, Program, TaskRef, NAME_MAX};
+use kernel::prelude::*;
+
+/// What a selector has matched a process by.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Match {
+    /// Its unit, cgroup or user. Whatever it executes is in the zone, so steering one program gains nothing.
+    Process,
+    /// These, and its program.
+    ProcessAndProgram,
+    /// Its program alone, whoever executes it.
+    Program,
+}
+
+/// Whether the policy in force selects workloads. Any context.
+#[inline]
+pub(super) fn are_selected() -> bool {
+    policy::with(|policy, _| policy.is_some_and(|policy| policy.meta().has_workloads()))
+}
+
+/// The zone that the policy selects the running process for, if it executes this program.
+#[inline(never)] // The paths take room on the stack.
+pub(super) fn select(program: &Program<'_>) -> Option<(ScId, Match)> {
+    let (mut cgroup, mut name) = ([0; MAX_PATH], [0; NAME_MAX]);
+    let who = task::whose(&mut cgroup);
+    // A script's own path takes precedence over its interpreter's.
+    let names = [
+        program.image().name(&mut name),
+        program.interpreter().map_or(&[][..], file_name),
+        file_name(program.path()),
+    ];
+    let (mut below, mut epoch) = (u32::MAX, 0);
+    // Resolving a path sleeps, so the policy is asked for one candidate at a time. Ranks fall, or the policy is new.
+    loop {
+        let mut path = [0; MAX_NAME + 1];
+        let (zone, by_path_alone) = policy::with(|policy, now| {
+            if core::mem::replace(&mut epoch, now) != now {
+                below = u32::MAX;
+            }
+            let selected = policy?.workload_below(&who, &names, below)?;
+            below = selected.rank;
+            for (to, from) in path.iter_mut().zip(selected.path) {
+                *to = *from;
+            }
+            Some((selected.zone, selected.by_path_alone))
+        })?;
+        let path = core::ffi::CStr::from_bytes_until_nul(&path).ok()?;
+        if path.is_empty() {
+            return Some((zone, Match::Process));
+        }
+        if program.is(path) {
+            let by = if by_path_alone {
+                Match::Program
+            } else {
+                Match::ProcessAndProgram
+            };
+            return Some((zone, by));
+        }
+    }
+}
+
+/// Gives the default zone's sockets of a process to the zone that it has entered. Connections stay what they are.
+pub(crate) fn adopt_sockets(task: TaskRef<'_>, zone: ScId) -> Result {
+    let (mut any, mut result) = (false, Ok(()));
+    revoke::for_each_socket(task, Holders::Any, |sock| {
+        let sock = sock.sock();
+        if sock.is_movable() && sockets::owner_now(sock) == Some(ScId::DEFAULT) {
+            any = true;
+            result = result.and(sockets::give(sock, zone));
+        }
+    });
+    if any {
+        state::changed();
+    }
+    result
+}
+
+/// Gives a TCP or UDP socket of a socket unit to the zone of the unit's service, so that the connection which starts
+/// the service is checked as one to that zone. systemd creates such sockets in the unit's cgroup. Does not sleep.
+#[inline(never)] // The path takes room on the stack.
+pub(super) fn assign_unit_socket(sock: SockRef<'_>) {
+    if !sock.is_mediated() || !sock.is_movable() {
+        return;
+    }
+    let mut path = [0; MAX_PATH];
+    let cgroup = sock.cgroup(&mut path);
+    if !cgroup.ends_with(b".socket") {
+        return;
+    }
+    let zone = policy::with(|policy, _| policy?.socket_unit_zone(cgroup)).unwrap_or(ScId::DEFAULT);
+    if sockets::owner_now(sock) == Some(zone) {
+        return;
+    }
+    match sockets::give(sock, zone) {
+        Ok(()) => state::changed(),
+        Err(_) => pr_warn!("no memory to give a socket unit's socket to ScID {}; retrying\n", zone.0),
+    }
+}
+
+/// The same for all that PID 1 holds for services that are not running. A running service keeps its sockets.
+pub(crate) fn assign_unit_sockets() {
+    task::with_init(|init| {
+        revoke::for_each_socket(init, Holders::One, |sock| assign_unit_socket(sock.sock()));
+    });
+}

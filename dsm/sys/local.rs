@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Sockets of this node: AF_UNIX names, and what it takes to give a socket to another zone.
+
+use super::bindings;
+use super::net::SockRef;
+use crate::engine::instance::{MAX_LEVELS, MAX_PATH};
+
+/// The name that an AF_UNIX socket is bound to.
+pub(crate) struct UnixName {
+    bytes: [u8; bindings::DSM_UNIX_PATH as usize],
+    len: usize,
+}
+
+impl UnixName {
+    /// A path, or `@` and an abstract name; empty if the socket has none.
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        self.bytes.get(..self.len).unwrap_or_default()
+    }
+}
+
+impl SockRef<'_> {
+    /// Its name, if it is an AF_UNIX socket; an accepted one has its listener's.
+    pub(crate) fn unix_name(self) -> UnixName {
+        let mut bytes = [0; bindings::DSM_UNIX_PATH as usize];
+        // SAFETY: the socket is not freed meanwhile, by the type's promise; there is room for the longest name.
+        let len = unsafe { bindings::dsm_unix_name(self.as_raw(), bytes.as_mut_ptr()) };
+        UnixName { bytes, len }
+    }
+
+    /// Whether PID 1 set up this AF_UNIX listener, or the one that this client has connected to.
+    pub(crate) fn init_listens(self) -> bool {
+        // SAFETY: the socket is not freed meanwhile, by the type's promise.
+        unsafe { bindings::dsm_init_listens(self.as_raw()) }
+    }
+
+    /// Whether it can be given to another zone: it has no connection.
+    pub(crate) fn is_movable(self) -> bool {
+        // SAFETY: the socket is not freed meanwhile, by the type's promise.
+        unsafe { bindings::dsm_sock_movable(self.as_raw()) }
+    }
+
+    /// Whether it is a TCP or UDP socket.
+    pub(crate) fn is_mediated(self) -> bool {
+        // SAFETY: the socket is not freed meanwhile, by the type's promise.
+        !unsafe { bindings::dsm_sock_mediated(self.as_raw()) }.is_null()
+    }
+
+    /// The path of the cgroup in which it was created.
+    pub(crate) fn cgroup(self, path: &mut [u8; MAX_PATH]) -> &[u8] {
+        let (to, size) = (path.as_mut_ptr(), path.len());
+        // SAFETY: the socket is not freed meanwhile, by the type's promise; the path has as much room as is said.
+        let len = unsafe { bindings::dsm_sock_cgroup(self.as_raw(), to, size, MAX_LEVELS as u32) };
+        path.get(..len).unwrap_or_default()
+    }
+}

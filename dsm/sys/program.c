@@ -1,0 +1,124 @@
+// SPDX-License-Identifier: GPL-2.0
+/*
+ * Which program a process executes, by name and by path, and what it is sandboxed by. Reads only; whether that selects
+ * it for a zone is decided in Rust.
+ */
+#include <linux/binfmts.h>
+#include <linux/cred.h>
+#include <linux/dcache.h>
+#include <linux/fs.h>
+#include <linux/fs_struct.h>
+#include <linux/namei.h>
+#include <linux/pid.h>
+#include <linux/pid_namespace.h>
+#include <linux/sched.h>
+#include <linux/sched/task.h>
+#include <linux/string.h>
+#include <linux/user_namespace.h>
+
+#include "shim.h"
+
+/* PID 1, which lives as long as the machine runs. */
+const struct task_struct *dsm_init_task(void)
+{
+	return READ_ONCE(init_pid_ns.child_reaper);
+}
+
+/* The root directory of PID 1, with a reference. */
+static bool get_init_root(struct path *root)
+{
+	struct task_struct *init;
+	bool found;
+
+	rcu_read_lock();
+	init = (struct task_struct *)dsm_init_task();
+	task_lock(init);
+	found = init->fs;
+	if (found)
+		get_fs_root(init->fs, root);
+	task_unlock(init);
+	rcu_read_unlock();
+	return found;
+}
+
+/* Whether the running process has another root directory than PID 1. Sleeps. */
+bool dsm_is_chrooted(void)
+{
+	struct path own, init;
+	bool differs;
+
+	if (!get_init_root(&init))
+		return true;
+	get_fs_root(current->fs, &own);
+	differs = own.dentry != init.dentry;
+	path_put(&own);
+	path_put(&init);
+	return differs;
+}
+
+/* Whether it runs under no_new_privs, which lets it add seccomp filters, or in a user namespace. */
+bool dsm_is_sandboxed(void)
+{
+	return task_no_new_privs(current) || current_user_ns() != &init_user_ns;
+}
+
+/* A number that changes when it adds a seccomp filter or enters another user namespace; never all ones. */
+u64 dsm_sandbox(void)
+{
+	u32 filters = 0;
+
+#ifdef CONFIG_SECCOMP
+	filters = atomic_read(&current->seccomp.filter_count);
+#endif
+	return (u64)filters << 32 | current_user_ns()->ns.inum;
+}
+
+/* The path that was passed to execve. */
+const char *dsm_bprm_filename(const struct linux_binprm *bprm)
+{
+	return bprm->filename;
+}
+
+/* The path of its interpreter if that was a script; else NULL. */
+const char *dsm_bprm_interpreter(const struct linux_binprm *bprm)
+{
+	return bprm->interp != bprm->filename ? bprm->interp : NULL;
+}
+
+/* Copies the name of the file that is loaded, which no symbolic link hides; returns its length. */
+size_t dsm_bprm_name(const struct linux_binprm *bprm, u8 *name, size_t size)
+{
+	struct name_snapshot snapshot;
+	size_t len;
+
+	take_dentry_name_snapshot(&snapshot, file_dentry(bprm->file));
+	len = min_t(size_t, snapshot.name.len, size);
+	memcpy(name, snapshot.name.name, len);
+	release_dentry_name_snapshot(&snapshot);
+	return len;
+}
+
+/*
+ * Whether a path, resolved in PID 1's mount namespace, leads to the file that is loaded or to the script that it
+ * interprets. The kernel has closed a script by now, and the interpreter opens it by name, as is done here. Sleeps.
+ */
+bool dsm_bprm_is(const struct linux_binprm *bprm, const char *path)
+{
+	struct path root, wanted, script;
+	bool same;
+	int error;
+
+	if (!get_init_root(&root))
+		return false;
+	error = vfs_path_lookup(root.dentry, root.mnt, path, LOOKUP_FOLLOW, &wanted);
+	path_put(&root);
+	if (error)
+		return false;
+	same = d_inode(wanted.dentry) == file_inode(bprm->file);
+	if (!same && dsm_bprm_interpreter(bprm) && !kern_path(bprm->filename, LOOKUP_FOLLOW, &script)) {
+		same = d_inode(wanted.dentry) == d_inode(script.dentry);
+		path_put(&script);
+	}
+	path_put(&wanted);
+	return same;
+}
