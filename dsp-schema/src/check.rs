@@ -1,11 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! What is wrong with rules together: their size, and contradictions. Each of these names both places, at the later one of the two.
 
-use crate::delegation;
 use crate::fault::{Fault, FaultKind, Found};
 use crate::members::Zones;
+use crate::merged::{Merged, Placed};
 use crate::model::{Dsp, Permissions, Rule, RuleBody};
-use dsi_engine::image::MAX_LEN;
+use crate::names::Names;
+use crate::{delegation, lower, workloads};
+use dsi_engine::condition::CONDITIONAL;
+use dsi_engine::image::{MAX_BUCKET_LEN, MAX_LEN};
 use dsi_engine::{NetworkPermission, ProcessPermission, SocketPermission, SystemPermission};
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
@@ -15,11 +18,9 @@ const OTHER: &str = "the other rule";
 /// The faults of a policy as a whole.
 pub(crate) fn policy(dsp: &Dsp, faults: &mut Found) {
     // What is too large to be expanded is looked at no further, as that would expand it.
-    match too_large(
-        dsp.rules
-            .iter()
-            .map(|rule| (rule, std::slice::from_ref(&rule.body))),
-    ) {
+    let mut size = Size::default();
+    let mut rules = dsp.rules.iter();
+    match rules.find_map(|rule| size.overflow(rule, &rule.body, None)) {
         Some(fault) => faults.push(fault),
         None => expanded(dsp, dsp.rules.iter(), faults),
     }
@@ -31,14 +32,59 @@ pub(crate) fn expanded<'d>(
     suspects: impl Iterator<Item = &'d Rule>,
     faults: &mut Found,
 ) {
+    let suspects: Vec<&Rule> = suspects.collect();
+    // First, because it also bounds the work of matching the grants of two parts.
+    if let Some(fault) = crowded(dsp, &suspects) {
+        return faults.push(fault);
+    }
     // Without parts, rules come to what they say.
     if !dsp.parts.is_empty() {
-        faults.extend(delegation::faults(dsp));
-        if let Some(fault) = too_large(delegation::effects(dsp)) {
-            return faults.push(fault);
+        delegation::faults(dsp, faults);
+        workloads::delegated(dsp, faults);
+        let (sides, mut size) = (delegation::Sides::of(dsp), Size::default());
+        for rule in &dsp.rules {
+            let mut overflow = None;
+            sides.effects(dsp, rule, |piece, path| {
+                overflow = overflow.take().or_else(|| size.overflow(rule, piece, path));
+            });
+            if let Some(fault) = overflow {
+                return faults.push(fault);
+            }
         }
     }
-    contradictions(&suspects.collect::<Vec<_>>(), faults);
+    contradictions(&suspects, faults);
+}
+
+/// The first rule with which one pair of ends has more ranges of ports than the kernel scans.
+fn crowded(dsp: &Dsp, rules: &[&Rule]) -> Option<Fault> {
+    let mut placed = Merged::default();
+    for rule in rules {
+        lower::pieces(&rule.body, |piece, _| {
+            if let RuleBody::NetworkPermission {
+                ends,
+                place: Some(place),
+                permissions,
+            } = piece
+            {
+                placed.add_placed(ends, place, *permissions, rule.number());
+            }
+        });
+    }
+    let mut entries = placed.entries(Placed::words);
+    let pair = |(placed, ..): &(Placed, Permissions, u32)| (placed.tuple, placed.network);
+    entries.sort_unstable_by_key(|entry| (pair(entry), entry.2 & !CONDITIONAL));
+    let (placed, _, rule) = entries
+        .chunk_by(|a, b| pair(a) == pair(b))
+        .filter_map(|same| same.get(MAX_BUCKET_LEN as usize))
+        .min_by_key(|(.., rule)| rule & !CONDITIONAL)?;
+    let names = Names::of(dsp);
+    let kind = FaultKind::TooManyPorts {
+        source: names.spell_context(placed.tuple.source.0),
+        target: names.spell_context(placed.tuple.target.0),
+    };
+    let id = rule & !CONDITIONAL;
+    let rule = rules.iter().find(|rule| rule.id == id)?;
+    Some(Fault::new(kind, rule.span.clone()))
 }
 
 /// Bytes of the entries of rules.
@@ -49,20 +95,37 @@ impl Size {
     /// Adds a rule's, and says whether an image has room for all so far.
     #[inline]
     pub(crate) fn admits(&mut self, body: &RuleBody) -> bool {
-        let (parts, times, len) = body.product();
-        let combinations: u128 = parts.into_iter().map(u128::from).product();
-        self.0 += combinations * u128::from(times * len as u64);
+        self.0 += body.size(None).1;
         self.0 <= MAX_LEN as u128
+    }
+
+    /// Adds a rule or a piece of it; a fault if the image has no room for it. A few lines that name groups or lists can say
+    /// more than any memory holds, so this is asked before anything is expanded.
+    #[inline]
+    fn overflow(&mut self, rule: &Rule, body: &RuleBody, path: Option<&str>) -> Option<Fault> {
+        let (factors, bytes) = body.size(path);
+        self.0 += bytes;
+        (self.0 > MAX_LEN as u128).then(|| {
+            let kind = FaultKind::TooManyEntries {
+                parts: factors.into_iter().filter(|factor| *factor > 1).collect(),
+                combinations: factors.into_iter().map(u128::from).product(),
+                bytes: self.0,
+            };
+            Fault::new(kind, rule.span.clone())
+        })
     }
 }
 
-/// Two words that are the same of any two rules that contradict each other, and of few others.
+/// Two words that are the same of any two rules that contradict each other or count toward one limit of ports, and of few
+/// others.
 #[inline]
 pub(crate) fn topic(body: &RuleBody) -> (u64, u64) {
     let first = |zones: &Zones| zones.first().map_or(0, |zone| u64::from(zone.0));
     match body {
         RuleBody::SocketLabel { .. } => (0, 0),
         RuleBody::Transition { .. } => (0, 1),
+        RuleBody::Zone { .. } | RuleBody::Workload { .. } => (0, 7),
+        RuleBody::Access(_) | RuleBody::NetworkPermission { place: Some(_), .. } => (0, 8),
         RuleBody::Hosting { zones, .. } => (first(zones), 2),
         RuleBody::SystemPermission { source, .. } => (first(source), 3),
         RuleBody::SocketPermission { source, target, .. } => {
@@ -77,24 +140,6 @@ pub(crate) fn topic(body: &RuleBody) -> (u64, u64) {
     }
 }
 
-/// The rule with which the image would grow too large. Where rules name groups a few lines can say more than any memory
-/// holds, so this is asked before anything is expanded.
-fn too_large<'r>(rules: impl Iterator<Item = (&'r Rule, impl AsRef<[RuleBody]>)>) -> Option<Fault> {
-    let mut size = Size::default();
-    for (rule, bodies) in rules {
-        if let Some(body) = bodies.as_ref().iter().find(|body| !size.admits(body)) {
-            let (parts, ..) = body.product();
-            let kind = FaultKind::TooManyEntries {
-                parts: parts.into_iter().filter(|part| *part > 1).collect(),
-                combinations: parts.into_iter().map(u128::from).product(),
-                bytes: size.0,
-            };
-            return Some(Fault::new(kind, rule.span.clone()));
-        }
-    }
-    None
-}
-
 /// All contradictions of a document's rules. Two rules contradict each other if they name exactly the same zones and
 /// nodes, by whatever names, under the same conditions and in one file; where one says less than the other it is an
 /// exception, and what two files say of the same is decided as ever, deny before grant: no author can make another's file
@@ -102,6 +147,8 @@ fn too_large<'r>(rules: impl Iterator<Item = (&'r Rule, impl AsRef<[RuleBody]>)>
 fn contradictions(rules: &[&Rule], faults: &mut Found) {
     transitions(rules, faults);
     labels(rules, faults);
+    workloads::ties(rules, faults);
+    accesses(rules, faults);
 
     let of_sockets = rules.iter().filter_map(|&rule| match &rule.body {
         RuleBody::SocketPermission {
@@ -160,6 +207,28 @@ fn contradictions(rules: &[&Rule], faults: &mut Found) {
         _ => None,
     });
     permissions(of_systems, SystemPermission::NAMED, faults);
+}
+
+/// An `<allow>` and a `<deny>` with the same lists. Where any list differs, the `<deny>` is an exception.
+fn accesses(rules: &[&Rule], faults: &mut Found) {
+    let mut seen = HashMap::new();
+    for &rule in rules {
+        let RuleBody::Access(access) = &rule.body else {
+            continue;
+        };
+        let key = (
+            rule.part,
+            rule.condition,
+            &access.from,
+            &access.to,
+            &access.traffic,
+        );
+        let (allow, first) = *seen.entry(key).or_insert((access.allow, rule));
+        if allow != access.allow {
+            let fault = Fault::new(FaultKind::AllowAndDeny, rule.span.clone());
+            faults.push(fault.with(first.span.clone(), OTHER));
+        }
+    }
 }
 
 /// For each tuple and permission the first rule that grants and the first that denies it.

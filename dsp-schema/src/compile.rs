@@ -3,20 +3,22 @@
 //! Deterministic: nothing but the model and the input goes in.
 
 use crate::delegation;
-use crate::image::{Contents, Named, WriteError};
-use crate::members::{Nodes, Zones};
-use crate::model::{Dsp, Ends, Permissions, Place, RuleBody, Whose};
+use crate::image::{Contents, Extensions, Named, UnixRule, Workload, WriteError};
+use crate::merged::{Merged, Placed, accesses, tuples};
+use crate::model::{Dsp, Permissions, RuleBody, Whose};
+use crate::short::Selector;
 use crate::sieve;
 use dsi_engine::condition::{CONDITIONAL, ConditionEntry};
 use dsi_engine::image::{
     AccessEntry, Entry, HostingEntry, NetworkEntry, SocketLabelEntry, SystemEntry, TransitionEntry,
 };
-use dsi_engine::outside::{Address, IPV4_PREFIX, OutsideEntry};
+use dsi_engine::instance::Name;
+use dsi_engine::outside::OutsideEntry;
 use dsi_engine::policy::Tuple;
+use dsi_engine::ports::PortEntry;
 use dsi_engine::{Mode, ScId, SnId, SystemPermission};
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// The youngest permission, that older modules do not know.
 const CLOCK: u16 = SystemPermission::SetTime.bit();
@@ -46,14 +48,17 @@ pub fn compile(dsp: &Dsp, input: &CompileInput) -> Result<Vec<u8>, CompileError>
     if input.version == 0 {
         return Err(CompileError::VersionZero);
     }
-    Ok(contents(dsp, input).write()?)
+    let (contents, extensions) = contents(dsp, input);
+    Ok(contents.write_with(&extensions)?)
 }
 
-fn contents(dsp: &Dsp, input: &CompileInput) -> Contents {
+fn contents<'d>(dsp: &'d Dsp, input: &CompileInput) -> (Contents, Extensions) {
     let mut labels: BTreeMap<(u8, u8, u16), (ScId, u32)> = BTreeMap::new();
     let mut sockets = Merged::default();
     let mut networks = Merged::default();
-    let mut outsides = Merged::default();
+    let mut placed = Merged::default();
+    let mut unix = Merged::default();
+    let mut workloads: BTreeMap<Selector, (ScId, u32)> = BTreeMap::new();
     let mut processes = Merged::default();
     let mut systems = Merged::default();
     let mut transitions = Vec::new();
@@ -65,7 +70,7 @@ fn contents(dsp: &Dsp, input: &CompileInput) -> Contents {
     })
     });
     let mut conditions = Vec::new();
-    let mut add = |rule: u32, body: &RuleBody| {
+    let mut add = |rule: u32, body: &RuleBody, path: Option<&'d str>| {
         match body {
             RuleBody::SocketLabel {
                 protocol,
@@ -101,12 +106,7 @@ fn contents(dsp: &Dsp, input: &CompileInput) -> Contents {
                 place: Some(place),
                 permissions,
             } => {
-                let ports = place.ports.unwrap_or((0, u16::MAX));
-                tuples(ends, |tuple| {
-                    for network in networks_of(place) {
-                        outsides.add((tuple, network, ports), *permissions, rule);
-                    }
-                });
+                placed.add_placed(ends, place, *permissions, rule);
             }
             RuleBody::ProcessPermission {
                 source,
@@ -114,8 +114,9 @@ fn contents(dsp: &Dsp, input: &CompileInput) -> Contents {
                 target,
                 permissions,
             } => {
-                accesses(source, source_nodes, target, |key| {
-                    processes.add(key, *permissions, rule)
+                accesses(source, source_nodes, target, |key| match path {
+                    Some(path) => unix.add((key.0, key.2, path), *permissions, rule),
+                    None => processes.add(key, *permissions, rule),
                 });
             }
             RuleBody::SystemPermission {
@@ -169,17 +170,40 @@ fn contents(dsp: &Dsp, input: &CompileInput) -> Contents {
                     }
                 }
             }
+            RuleBody::Workload { zone, selector } => {
+                workloads
+                    .entry((**selector).clone())
+                    .or_insert((*zone, rule));
+            }
+            // They arrive as their pieces.
+            RuleBody::Zone { .. } | RuleBody::Access(_) => {}
         }
     };
-    for (rule, bodies) in delegation::effects(dsp) {
-        let mut number = rule.id;
-        if !rule.condition.is_none() {
-            number |= CONDITIONAL;
+    let sides = delegation::Sides::of(dsp);
+    for rule in &dsp.rules {
+        let number = rule.number();
+        if number & CONDITIONAL != 0 {
             conditions.push(ConditionEntry::of(rule.id, &rule.condition));
         }
-        bodies.iter().for_each(|body| add(number, body));
+        sides.effects(dsp, rule, |piece, path| add(number, piece, path));
     }
-    Contents {
+    let (ports, outsides) = placed.split();
+    let extensions = Extensions {
+        ports,
+        workloads: workloads
+            .into_iter()
+            .map(|(Selector { whose, path }, (zone, rule))| Workload {
+                zone,
+                user: whose.user,
+                name: whose.name,
+                path,
+                rule,
+            })
+            .collect(),
+        unix: unix.rules(),
+        kernel_as_default: dsp.kernel_as_default,
+    };
+    let contents = Contents {
         version: input.version,
         cluster: input.cluster_uuid,
         source_sha256: dsp.source_sha256,
@@ -224,35 +248,7 @@ fn contents(dsp: &Dsp, input: &CompileInput) -> Contents {
                 }
             })
             .collect(),
-        outsides: outsides
-            .entries(|(tuple, (address, _), (port, _))| {
-                let (a, b) = NetworkEntry::words(tuple);
-                (
-                    a ^ address.0,
-                    b ^ address.1.rotate_left(16) ^ u64::from(*port),
-                )
-            })
-            .into_iter()
-            .map(
-                |((tuple, (address, prefix), (first, last)), p, rule)| OutsideEntry {
-                    source: tuple.source,
-                    target: tuple.target,
-                    node: if tuple.source == ScId::OUTSIDE {
-                        tuple.target_node
-                    } else {
-                        tuple.source_node
-                    },
-                    allow: p.grant,
-                    deny: p.deny,
-                    prefix,
-                    reserved: 0,
-                    address,
-                    first,
-                    last,
-                    rule,
-                },
-            )
-            .collect(),
+        outsides,
         transitions: firsts(transitions),
         hostings: firsts(hostings),
         processes: processes.access(),
@@ -280,83 +276,75 @@ fn contents(dsp: &Dsp, input: &CompileInput) -> Contents {
                 rule,
             })
             .collect(),
-    }
+    };
+    (contents, extensions)
 }
 
-/// Each process zone, on each node, with each target.
-#[inline]
-fn accesses(
-    source: &Zones,
-    nodes: &Nodes,
-    target: &Zones,
-    mut each: impl FnMut((ScId, SnId, ScId)),
-) {
-    source.each(|source| nodes.each(|node| target.each(|target| each((source, node, target)))));
-}
-
-/// Each source, on each of its nodes, with each target on each of its.
-#[inline]
-fn tuples(ends: &Ends, mut each: impl FnMut(Tuple)) {
-    accesses(
-        &ends.source,
-        &ends.source_nodes,
-        &ends.target,
-        |(source, source_node, target)| {
-            ends.target_nodes.each(|target_node| {
-                each(Tuple {
+impl Merged<Placed> {
+    /// The entries between two zones, and those with an end outside.
+    fn split(self) -> (Vec<PortEntry>, Vec<OutsideEntry>) {
+        let (mut ports, mut outsides) = (Vec::new(), Vec::new());
+        for (placed, Permissions { grant, deny }, rule) in self.entries(Placed::words) {
+            let Tuple {
+                source,
+                source_node,
+                target,
+                target_node,
+            } = placed.tuple;
+            let ((address, prefix), (first, last)) = (placed.network, placed.ports);
+            if placed.network == Placed::INSIDE {
+                ports.push(PortEntry {
                     source,
-                    source_node,
                     target,
+                    source_node,
                     target_node,
-                })
-            });
-        },
-    );
-}
-
-/// Permissions of tuples, each said by the first rule that says it: what later rules repeat takes no room and no
-/// time of a look-up. What a rule with conditions says, the others have to say all the same.
-struct Merged<K>(Vec<(K, Permissions, u32)>);
-
-impl<K> Default for Merged<K> {
-    fn default() -> Self {
-        Self(Vec::new())
-    }
-}
-
-impl<K: Ord + Copy> Merged<K> {
-    /// `rule` has the bit of conditions if it has any. All of a rule comes before anything of the next.
-    fn add(&mut self, key: K, permissions: Permissions, rule: u32) {
-        self.0.push((key, permissions, rule));
-    }
-
-    /// What is new of all that was added, in that order. `words` should tell most keys apart.
-    fn entries(self, words: impl Fn(&K) -> (u64, u64)) -> Vec<(K, Permissions, u32)> {
-        const NOTHING: Permissions = Permissions { grant: 0, deny: 0 };
-        let mut entries = self.0;
-        let alike = sieve::alike(&entries, |(key, ..)| *key, words);
-        for same in alike.chunk_by(|(key, _), (other, _)| key == other) {
-            // What is said without conditions, and what that and the latest rule with conditions say.
-            let mut always = NOTHING;
-            let mut conditionally = (0, NOTHING);
-            for (_, n) in same {
-                let (_, permissions, rule) = &mut entries[*n as usize];
-                let said = if *rule & CONDITIONAL == 0 {
-                    &mut always
-                } else {
-                    if conditionally.0 != *rule {
-                        conditionally = (*rule, always);
-                    }
-                    &mut conditionally.1
-                };
-                permissions.grant &= !said.grant;
-                permissions.deny &= !said.deny;
-                said.grant |= permissions.grant;
-                said.deny |= permissions.deny;
+                    allow: grant,
+                    deny,
+                    first,
+                    last,
+                    rule,
+                });
+            } else {
+                outsides.push(OutsideEntry {
+                    source,
+                    target,
+                    node: if source == ScId::OUTSIDE {
+                        target_node
+                    } else {
+                        source_node
+                    },
+                    allow: grant,
+                    deny,
+                    prefix,
+                    reserved: 0,
+                    address,
+                    first,
+                    last,
+                    rule,
+                });
             }
         }
-        entries.retain(|(_, permissions, _)| *permissions != NOTHING);
-        entries
+        (ports, outsides)
+    }
+}
+
+impl Merged<(ScId, ScId, &str)> {
+    /// The permissions on AF_UNIX sockets by path.
+    fn rules(self) -> Vec<UnixRule> {
+        self.entries(|(subject, target, path)| {
+            let zones = u64::from(subject.0) << 32 | u64::from(target.0);
+            (zones, Name::whole(path.as_bytes()).hash())
+        })
+        .into_iter()
+        .map(|((subject, target, path), p, rule)| UnixRule {
+            subject,
+            target,
+            path: path.to_owned(),
+            allow: p.grant,
+            deny: p.deny,
+            rule,
+        })
+        .collect()
     }
 }
 
@@ -389,18 +377,6 @@ fn firsts<E: Entry>(mut entries: Vec<E>) -> Vec<E> {
     let mut repeated = repeated.into_iter();
     entries.retain(|_| repeated.next() == Some(false));
     entries
-}
-
-/// Networks as the image keeps them; of no network, the two that are all addresses of a family.
-fn networks_of(place: &Place) -> Vec<(Address, u8)> {
-    match place.network {
-        Some((address @ IpAddr::V4(_), bits)) => vec![(Address::of(address), IPV4_PREFIX + bits)],
-        Some((address, bits)) => vec![(Address::of(address), bits)],
-        None => vec![
-            (Address::of(Ipv4Addr::UNSPECIFIED.into()), IPV4_PREFIX),
-            (Address::of(Ipv6Addr::UNSPECIFIED.into()), 0),
-        ],
-    }
 }
 
 /// The fewest prefixes (number of bits, first port) that cover a range of ports and nothing else.

@@ -6,16 +6,22 @@
 //! A grant that lacks the other part's is no fault, as an operator has to be able to withdraw his without asking: it has
 //! no effect, and a warning tells.
 
-use crate::fault::{Fault, FaultKind};
+use crate::fault::{Fault, FaultKind, Found};
+use crate::lower;
 use crate::members::{Nodes, Zones};
-use crate::model::{Dsp, Ends, Part, Permissions, Rule, RuleBody};
+use crate::model::{Dsp, Ends, Part, Permissions, Place, Rule, RuleBody};
+use dsi_engine::policy::REQUEST;
 use dsi_engine::{Condition, NetworkPermission, ScId, SnId};
-use std::borrow::Cow;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
+
+const SEND: u16 = NetworkPermission::Send.bit();
+const RECEIVE: u16 = NetworkPermission::Receive.bit();
+
+/// First and last port of the target; `None` for any.
+type Ports = Option<(u16, u16)>;
 
 /// Faults of rules that go beyond what their part was given.
-pub(crate) fn faults(dsp: &Dsp) -> Vec<Fault> {
-    let mut faults = Vec::new();
+pub(crate) fn faults(dsp: &Dsp, faults: &mut Found) {
     let parts = dsp.parts.iter().flat_map(|part| part.zones.runs());
     let given = Zones::of(parts.copied().collect());
     for rule in &dsp.rules {
@@ -25,7 +31,6 @@ pub(crate) fn faults(dsp: &Dsp) -> Vec<Fault> {
             faults.push(Fault::new(kind, rule.span.clone()).with(granted, "what it was given"));
         }
     }
-    faults
 }
 
 /// `given` is what all parts were given.
@@ -73,6 +78,18 @@ fn beyond(given: &Zones, part: &Part, body: &RuleBody) -> Option<FaultKind> {
         RuleBody::NetworkPermission {
             ends, permissions, ..
         } => between(given, part, &ends.source, &ends.target, permissions, true),
+        // A part declares only its own zones, and `workloads` checks their selectors.
+        RuleBody::Workload { .. } => None,
+        RuleBody::Zone { nodes, .. } => (!nodes.is_any()).then(|| FaultKind::NotDelegated {
+            what: "the attribute nodes of a <zone>".to_owned(),
+        }),
+        RuleBody::Access(_) => {
+            let mut first = None;
+            lower::pieces(body, |piece, _| {
+                first = first.take().or_else(|| beyond(given, part, piece));
+            });
+            first
+        }
     }
 }
 
@@ -111,105 +128,35 @@ fn between(
     })
 }
 
-/// What the rules of a document come to: those of the main document what they say, those of parts what they say of
-/// their own, and of zones of other parts what the other part says too. Made one rule after the other as they are asked
-/// for, so that whoever counts them can stop.
-pub(crate) fn effects(dsp: &Dsp) -> impl Iterator<Item = (&Rule, Cow<'_, [RuleBody]>)> {
-    let sides = Sides::of(dsp);
-    dsp.rules.iter().map(move |rule| {
-        let whole = Cow::Borrowed(std::slice::from_ref(&rule.body));
-        let narrowed = dsp.part(rule).and_then(|_| narrowed(dsp, &sides, rule));
-        (rule, narrowed.map_or(whole, Cow::Owned))
-    })
-}
-
-/// What a rule of a part comes to that needs another part's consent; `None` of one that holds as it is said.
-fn narrowed(dsp: &Dsp, sides: &Sides, rule: &Rule) -> Option<Vec<RuleBody>> {
-    let said = Said::of(&rule.body)?;
-    let met = sides.met(rule, &said);
-    if met.is_empty() {
-        return None;
-    }
-    let mut effects = Vec::new();
-    // Denies hold without anybody's consent.
-    if said.permissions.deny != 0 {
-        let denies = Permissions {
-            grant: 0,
-            deny: said.permissions.deny,
-        };
-        effects.push(said.with(said.ends.clone(), denies));
-    }
-    let alone = |zones: &Zones| {
-        met.iter().fold(zones.clone(), |zones, n| {
-            zones.minus(&dsp.parts[n - 1].zones)
-        })
-    };
-    let grants = Permissions {
-        grant: said.permissions.grant,
-        deny: 0,
-    };
-    let ends = Ends {
-        source: alone(&said.ends.source),
-        target: alone(&said.ends.target),
-        ..said.ends.clone()
-    };
-    if grants.grant != 0 && !ends.source.is_empty() && !ends.target.is_empty() {
-        effects.push(said.with(ends, grants));
-    }
-    for (ends, grant) in sides.agreements(rule, &said) {
-        effects.push(said.with(ends, Permissions { grant, deny: 0 }));
-    }
-    Some(effects)
-}
-
 /// What the rules of each part grant to others, to be held against those of the parts that they meet.
-pub(crate) struct Sides {
+pub(crate) struct Sides<'d> {
     owners: Owners,
-    /// By the number of the part and the kind of its rules.
-    granted: HashMap<(usize, Kind), (United, Places)>,
+    granted: HashMap<Side<'d>, (United, Places)>,
 }
 
-impl Sides {
-    pub(crate) fn of(dsp: &Dsp) -> Self {
+/// The number of a part, and the kind, condition and socket path of some of its rules.
+type Side<'d> = (usize, Kind, Condition, Option<&'d str>);
+
+impl<'d> Sides<'d> {
+    pub(crate) fn of(dsp: &'d Dsp) -> Self {
         let owners = Owners::of(dsp);
-        let mut sides: HashMap<(usize, Kind), United> = HashMap::new();
+        let mut sides: HashMap<_, United> = HashMap::new();
         // Those of the main document come first.
         let main = dsp.rules.partition_point(|rule| rule.part == 0);
         for rule in &dsp.rules[main..] {
-            let Some(said) = Said::of(&rule.body).filter(|said| said.permissions.grant != 0) else {
-                continue;
-            };
-            // What stays among its own zones concerns nobody.
-            if owners.met(rule.part, &said.ends).is_empty() {
-                continue;
-            }
-            let side = sides.entry((rule.part, said.kind)).or_default();
-            let grant = said.permissions.grant;
-            if said.kind == Kind::Network {
-                // That one sends to the other is that the other receives from it.
-                let (send, receive) = (
-                    NetworkPermission::Send.bit(),
-                    NetworkPermission::Receive.bit(),
-                );
-                let turned = Ends {
-                    source: said.ends.target.clone(),
-                    source_nodes: said.ends.target_nodes.clone(),
-                    target: said.ends.source.clone(),
-                    target_nodes: said.ends.source_nodes.clone(),
+            lower::pieces(&rule.body, |piece, path| {
+                let Some(said) = Said::of(piece, path) else {
+                    return;
                 };
-                let mut answered = 0;
-                if grant & send != 0 {
-                    answered |= receive;
+                // What stays among its own zones concerns nobody.
+                if said.permissions.grant != 0 && !owners.met(rule.part, &said.ends).is_empty() {
+                    let key = (rule.part, said.kind, rule.condition, path);
+                    sides.entry(key).or_default().consent(said);
                 }
-                if grant & receive != 0 {
-                    answered |= send;
-                }
-                side.add((turned, rule.condition), answered);
-            }
-            side.add((said.ends, rule.condition), grant);
+            });
         }
         let placed = |(key, side): (_, United)| {
-            let places = Places::of(&side.said);
+            let places = Places::of(&side);
             (key, (side, places))
         };
         Self {
@@ -218,59 +165,133 @@ impl Sides {
         }
     }
 
+    /// Calls `each` with the pieces that a rule comes to. Those of the main document hold as they are written, and so do those
+    /// of a part about its own zones; on zones of another part it grants only what that part grants too.
+    #[inline]
+    pub(crate) fn effects<'r>(
+        &self,
+        dsp: &Dsp,
+        rule: &'r Rule,
+        mut each: impl FnMut(&RuleBody, Option<&'r str>),
+    ) {
+        lower::pieces(&rule.body, |piece, path| {
+            match dsp
+                .part(rule)
+                .and_then(|_| self.narrowed(dsp, rule, piece, path))
+            {
+                Some(effects) => effects.iter().for_each(|effect| each(effect, path)),
+                None => each(piece, path),
+            }
+        });
+    }
+
+    /// What a piece of a part's rule comes to that needs another part's consent; `None` of one that holds as it is said.
+    fn narrowed(
+        &self,
+        dsp: &Dsp,
+        rule: &Rule,
+        piece: &RuleBody,
+        path: Option<&str>,
+    ) -> Option<Vec<RuleBody>> {
+        let said = Said::of(piece, path)?;
+        let met = self.met(rule, &said);
+        if met.is_empty() {
+            return None;
+        }
+        let mut effects = Vec::new();
+        let Permissions { grant, deny } = said.permissions;
+        // Denies hold without anybody's consent.
+        if deny != 0 {
+            effects.push(said.with(
+                said.ends.clone(),
+                said.ports,
+                Permissions { grant: 0, deny },
+            ));
+        }
+        let alone = |zones: &Zones| {
+            met.iter().fold(zones.clone(), |zones, n| {
+                zones.minus(&dsp.parts[n - 1].zones)
+            })
+        };
+        let ends = Ends {
+            source: alone(&said.ends.source),
+            target: alone(&said.ends.target),
+            ..said.ends.clone()
+        };
+        if !ends.source.is_empty() && !ends.target.is_empty() {
+            effects.push(said.with(ends, said.ports, Permissions { grant, deny: 0 }));
+        }
+        for part in met {
+            for (ends, grants) in self.agreements(rule, &said, part).said {
+                for (ports, grant) in grants {
+                    effects.push(said.with(ends.clone(), ports, Permissions { grant, deny: 0 }));
+                }
+            }
+        }
+        Some(effects)
+    }
+
     /// Numbers of the other parts on whose zones a rule of a part grants something, rising.
-    fn met(&self, rule: &Rule, said: &Said) -> Vec<usize> {
+    fn met(&self, rule: &Rule, said: &Said<'_>) -> Vec<usize> {
         match said.permissions.grant {
             0 => Vec::new(),
             _ => self.owners.met(rule.part, &said.ends),
         }
     }
 
-    /// Permissions that a rule of a part grants on zones of another one, which that one does not grant: the other part,
-    /// and the bits.
-    pub(crate) fn unanswered<'d>(&self, dsp: &'d Dsp, rule: &Rule) -> Vec<(&'d Part, u16)> {
-        let Some(said) = Said::of(&rule.body).filter(|_| rule.part != 0) else {
-            return Vec::new();
-        };
-        let agreed = self.agreements(rule, &said);
-        self.met(rule, &said)
-            .into_iter()
-            .map(|n| {
-                let other = &dsp.parts[n - 1];
-                let with = agreed
-                    .iter()
-                    .filter(|(ends, _)| {
-                        other.zones.covers(&ends.source) || other.zones.covers(&ends.target)
-                    })
-                    .fold(0, |bits, (_, grant)| bits | grant);
-                (other, said.permissions.grant & !with)
-            })
-            .filter(|(_, bits)| *bits != 0)
-            .collect()
+    /// What a rule of a part grants on zones of another part without that part's consent: by the other part's number and the
+    /// element of the long form, the bits.
+    pub(crate) fn unanswered(&self, rule: &Rule) -> BTreeMap<(usize, &'static str), u16> {
+        let mut unanswered = BTreeMap::new();
+        lower::pieces(&rule.body, |piece, path| {
+            let Some(said) = Said::of(piece, path) else {
+                return;
+            };
+            for part in self.met(rule, &said) {
+                let agreed = self.agreements(rule, &said, part).said;
+                let grants = agreed.iter().flat_map(|(_, grants)| grants.values());
+                let bits = grants.fold(said.permissions.grant, |bits, grant| bits & !grant);
+                if bits != 0 {
+                    *unanswered.entry((part, piece.kind())).or_default() |= bits;
+                }
+            }
+        });
+        unanswered
     }
 
-    /// Who may do what to whom by a rule of a part and one of another part, both.
-    fn agreements(&self, rule: &Rule, said: &Said) -> Vec<(Ends, u16)> {
+    /// What both a piece of a part's rule and the rules of another part grant.
+    fn agreements(&self, rule: &Rule, said: &Said<'_>, part: usize) -> United {
         let mut agreed = United::default();
-        for part in self.met(rule, said) {
-            let Some((theirs, places)) = self.granted.get(&(part, said.kind)) else {
-                continue;
-            };
-            for n in places.near(&said.ends) {
-                let ((ends, condition), grant) = &theirs.said[n];
-                let grant = grant & said.permissions.grant;
-                let answers = condition.is_none() || *condition == rule.condition;
-                if grant != 0
-                    && answers
-                    && let Some(ends) = both(&said.ends, ends)
-                {
-                    agreed.add((ends, Condition::NONE), grant);
+        // A grant without a condition answers any, and so does one without a path.
+        let own = Some(rule.condition).filter(|condition| !condition.is_none());
+        let conditions = std::iter::once(Condition::NONE).chain(own);
+        let paths = || std::iter::once(None).chain(said.path.map(Some));
+        let keys = conditions.flat_map(|c| paths().map(move |path| (part, said.kind, c, path)));
+        for (theirs, places) in keys.filter_map(|key| self.granted.get(&key)) {
+            for (ends, grants) in places.near(&said.ends).into_iter().map(|n| &theirs.said[n]) {
+                // An entry with a path cannot be limited to nodes.
+                let fits = |ends: &Ends| said.path.is_none() || ends.source_nodes.is_any();
+                let Some(ends) = both(&said.ends, ends).filter(fits) else {
+                    continue;
+                };
+                for (ports, grant) in grants {
+                    if let Some(ports) = common_ports(said.ports, *ports) {
+                        agreed.add(&ends, ports, grant & said.permissions.grant);
+                    }
                 }
             }
         }
-        let agreed = agreed.said.into_iter();
-        agreed.map(|((ends, _), grant)| (ends, grant)).collect()
+        agreed
     }
+}
+
+/// `None` if two ranges are disjoint.
+fn common_ports(a: Ports, b: Ports) -> Option<Ports> {
+    let (Some(a), Some(b)) = (a, b) else {
+        return Some(a.or(b));
+    };
+    let (first, last) = (a.0.max(b.0), a.1.min(b.1));
+    (first <= last).then_some(Some((first, last)))
 }
 
 /// Which part each zone was given to: first and last of each run, rising, and the part's number.
@@ -312,9 +333,9 @@ struct Places {
 }
 
 impl Places {
-    fn of(grants: &[((Ends, Condition), u16)]) -> Self {
+    fn of(grants: &United) -> Self {
         let (mut by_source, mut by_target) = (Vec::new(), Vec::new());
-        for (n, ((ends, _), _)) in (0..).zip(grants) {
+        for (n, (ends, _)) in (0..).zip(&grants.said) {
             for (source, target) in pairs(ends) {
                 for from in ends.source_nodes.iter() {
                     for to in ends.target_nodes.iter() {
@@ -379,20 +400,46 @@ fn within<'p>(places: &'p [[u32; 5]], begin: &[u32]) -> &'p [[u32; 5]] {
     &places[first..first + len]
 }
 
-/// Grants, those of the same ends and conditions as one, in the order in which they came.
+/// Grants, those of the same ends as one, in the order in which they came.
 #[derive(Default)]
 struct United {
-    said: Vec<((Ends, Condition), u16)>,
-    place: HashMap<(Ends, Condition), usize>,
+    said: Vec<(Ends, BTreeMap<Ports, u16>)>,
+    place: HashMap<Ends, usize>,
 }
 
 impl United {
-    fn add(&mut self, about: (Ends, Condition), grant: u16) {
-        let place = *self.place.entry(about).or_insert_with_key(|about| {
-            self.said.push((about.clone(), 0));
+    fn add(&mut self, ends: &Ends, ports: Ports, grant: u16) {
+        if grant == 0 {
+            return;
+        }
+        let place = *self.place.entry(ends.clone()).or_insert_with(|| {
+            self.said.push((ends.clone(), BTreeMap::new()));
             self.said.len() - 1
         });
-        self.said[place].1 |= grant;
+        *self.said[place].1.entry(ports).or_default() |= grant;
+    }
+
+    /// Adds a grant, and the other ways to say the same or less.
+    fn consent(&mut self, said: Said<'_>) {
+        let grant = said.permissions.grant;
+        if said.kind != Kind::Network {
+            return self.add(&said.ends, said.ports, grant);
+        }
+        let has = |bits: u16, then: u16| if grant & bits == bits { then } else { 0 };
+        // Requests are more than `send`, and less than `send` with `receive`.
+        let request = has(SEND | RECEIVE, REQUEST);
+        self.add(&said.ends, said.ports, grant | request | has(REQUEST, SEND));
+        // That one sends to the other is that the other receives from it. Ports are the target's, so they do not turn.
+        if said.ports.is_none() {
+            let turned = Ends {
+                source: said.ends.target,
+                source_nodes: said.ends.target_nodes,
+                target: said.ends.source,
+                target_nodes: said.ends.source_nodes,
+            };
+            let receive = has(SEND, RECEIVE) | has(REQUEST, RECEIVE);
+            self.add(&turned, None, receive | has(RECEIVE, SEND) | request);
+        }
     }
 }
 
@@ -414,20 +461,27 @@ enum Kind {
 }
 
 /// A rule between two zones of the cluster.
-struct Said {
+struct Said<'r> {
     kind: Kind,
     ends: Ends,
+    ports: Ports,
+    /// The AF_UNIX socket that a process permission is limited to.
+    path: Option<&'r str>,
     permissions: Permissions,
 }
 
-impl Said {
-    fn of(body: &RuleBody) -> Option<Self> {
+impl<'r> Said<'r> {
+    fn of(body: &RuleBody, path: Option<&'r str>) -> Option<Self> {
+        let mut ports = None;
         let (kind, ends, permissions) = match body {
             RuleBody::NetworkPermission {
                 ends,
-                place: None,
+                place,
                 permissions,
-            } => (Kind::Network, ends.clone(), permissions),
+            } if !ends.has_outside() => {
+                ports = place.and_then(|place| place.ports);
+                (Kind::Network, ends.clone(), permissions)
+            }
             RuleBody::SocketPermission {
                 source,
                 source_nodes,
@@ -453,11 +507,13 @@ impl Said {
         Some(Self {
             kind,
             ends,
+            ports,
+            path,
             permissions: *permissions,
         })
     }
 
-    fn with(&self, ends: Ends, permissions: Permissions) -> RuleBody {
+    fn with(&self, ends: Ends, ports: Ports, permissions: Permissions) -> RuleBody {
         let Ends {
             source,
             source_nodes,
@@ -467,7 +523,7 @@ impl Said {
         match self.kind {
             Kind::Network => RuleBody::NetworkPermission {
                 ends,
-                place: None,
+                place: Place::of(None, ports),
                 permissions,
             },
             Kind::Socket => RuleBody::SocketPermission {

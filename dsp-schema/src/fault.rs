@@ -2,9 +2,12 @@
 //! What can be wrong with a document. Every fault has a code for scripts, a sentence for people, a place, and a cure.
 
 use crate::source::Source;
+use crate::text::printable;
+use dsi_engine::image::MAX_BUCKET_LEN;
 use dsi_engine::{ScId, SnId};
 use serde::ser::{Serialize, SerializeStruct, Serializer};
 use std::fmt;
+use std::net::Ipv4Addr;
 use std::ops::Range;
 
 /// Most faults that one parse reports; the rest is only counted.
@@ -66,7 +69,7 @@ pub enum FaultKind {
         /// Its offset.
         offset: usize,
     },
-    /// A document that says that it is written in something else than UTF-8.
+    /// A document that declares an encoding which is not supported.
     Encoding {
         /// What it says.
         found: String,
@@ -237,7 +240,7 @@ pub enum FaultKind {
         /// The network that the prefix gives.
         network: String,
     },
-    /// A place for a rule without an end outside, or with two.
+    /// An address in a rule without an end outside, or an address or port in one with two.
     PlaceInside {
         /// The element.
         element: String,
@@ -446,6 +449,79 @@ pub enum FaultKind {
         /// New ScID of the other one.
         other: u32,
     },
+    /// A byte that is invalid in the document's encoding.
+    NotInEncoding {
+        /// Its offset.
+        offset: usize,
+        /// The encoding.
+        encoding: &'static str,
+    },
+    /// A document in UTF-8 that declares a single-byte encoding.
+    LooksLikeUtf8 {
+        /// What it declares.
+        found: String,
+    },
+    /// A no-break space where XML needs an ordinary one.
+    NoBreakSpace,
+    /// A time without a time zone.
+    NoTimeZone {
+        /// The time.
+        found: String,
+    },
+    /// A netmask that is not a prefix.
+    BadNetmask {
+        /// The mask.
+        mask: Ipv4Addr,
+    },
+    /// A netmask as an item of a list of addresses.
+    LoneNetmask {
+        /// The mask.
+        found: String,
+    },
+    /// A list attribute without items.
+    EmptyList {
+        /// Its name.
+        attribute: &'static str,
+    },
+    /// A `<zone>` with a range of ScIDs, or with that of `default`.
+    BadZone {
+        /// Whether it is a range.
+        range: bool,
+    },
+    /// A `<workload>` without a selector.
+    EmptyWorkload,
+    /// Not the path of a program, or not the name of an AF_UNIX socket.
+    BadPath {
+        /// What it is.
+        found: String,
+        /// Whether a socket was expected.
+        socket: bool,
+    },
+    /// A rule about AF_UNIX sockets that names peers outside.
+    UnixOutside,
+    /// Identical workloads in two zones.
+    WorkloadTie,
+    /// An `<allow>` and a `<deny>` of exactly the same traffic.
+    AllowAndDeny,
+    /// More ranges of ports for one pair than the kernel scans.
+    TooManyPorts {
+        /// The source of the pair.
+        source: String,
+        /// Its target.
+        target: String,
+    },
+    /// A workload of a part beyond what its `<include>` delegates.
+    WorkloadNotDelegated {
+        /// What it selects by.
+        found: String,
+        /// The part.
+        part: String,
+    },
+    /// Processes that are delegated to two parts.
+    DelegatedTwice {
+        /// Their unit, cgroup or user.
+        found: String,
+    },
     /// A question ends before it is one.
     MissingPart {
         /// What is missing.
@@ -552,6 +628,21 @@ impl FaultKind {
             Self::GrantAndDeny { .. } => "grant-and-deny",
             Self::TwoTransitions { .. } => "two-transitions",
             Self::TwoLabels { .. } => "two-labels",
+            Self::NotInEncoding { .. } => "not-in-encoding",
+            Self::LooksLikeUtf8 { .. } => "looks-like-utf8",
+            Self::NoBreakSpace => "no-break-space",
+            Self::NoTimeZone { .. } => "bad-time",
+            Self::BadNetmask { .. } | Self::LoneNetmask { .. } => "bad-netmask",
+            Self::EmptyList { .. } => "empty",
+            Self::BadZone { .. } => "bad-zone",
+            Self::EmptyWorkload => "empty-workload",
+            Self::BadPath { .. } => "bad-path",
+            Self::UnixOutside => "unix-outside",
+            Self::WorkloadTie => "workload-tie",
+            Self::AllowAndDeny => "grant-and-deny",
+            Self::TooManyPorts { .. } => "too-many-ports",
+            Self::WorkloadNotDelegated { .. } => "not-delegated",
+            Self::DelegatedTwice { .. } => "delegated-twice",
             Self::MissingPart { .. } => "missing-part",
             Self::StrayPart { .. } => "stray-part",
             Self::RepeatedPart { .. } => "repeated-part",
@@ -562,8 +653,17 @@ impl FaultKind {
         }
     }
 
-    /// What is wrong.
+    /// What is wrong. Unprintable characters of the document are escaped.
     pub fn message(&self) -> String {
+        printable(&self.raw_message()).into_owned()
+    }
+
+    /// How to fix it. Unprintable characters of the document are escaped.
+    pub fn help(&self) -> String {
+        printable(&self.raw_help()).into_owned()
+    }
+
+    fn raw_message(&self) -> String {
         match self {
             Self::TooLarge { len } => {
                 format!(
@@ -573,7 +673,9 @@ impl FaultKind {
             }
             Self::NotUtf8 { offset } => format!("byte {offset} is not UTF-8"),
             Self::Nul { offset } => format!("byte {offset} is 0, which no text has"),
-            Self::Encoding { found } => format!("the document says that it is written in {found}"),
+            Self::Encoding { found } => {
+                format!("the document declares the encoding {found}, which is not supported")
+            }
             Self::Dtd => "the document has a document type declaration (<!DOCTYPE)".into(),
             Self::TooMany { what, most } => format!("the document has more than {most} {what}"),
             Self::Syntax { message } => format!("not well-formed XML: {message}"),
@@ -737,6 +839,43 @@ impl FaultKind {
             } => format!(
                 "contradictory rules: sockets of {protocol} port {port} get ScID {new} here and {other} elsewhere"
             ),
+            Self::NotInEncoding { offset, encoding } => format!("byte {offset} is not {encoding}"),
+            Self::LooksLikeUtf8 { found } => {
+                format!("the document declares the encoding {found}, but its bytes look like UTF-8")
+            }
+            Self::NoBreakSpace => {
+                "a no-break space stands where XML needs an ordinary space".into()
+            }
+            Self::NoTimeZone { found } => format!("{found} has no time zone"),
+            Self::BadNetmask { mask } => {
+                format!("{mask} is not a netmask: its ones are not a prefix")
+            }
+            Self::LoneNetmask { found } => {
+                format!("{found} is a netmask, but stands in the list as an address")
+            }
+            Self::EmptyList { attribute } => format!("the list {attribute} is empty"),
+            Self::BadZone { range: true } => "a <zone> has one ScID, not a range".into(),
+            Self::BadZone { .. } => "ScID 2 is default, which cannot be a <zone>".into(),
+            Self::EmptyWorkload => "the <workload> has no unit, cgroup, user or path".into(),
+            Self::BadPath {
+                found,
+                socket: true,
+            } => format!("{found} is not the name of an AF_UNIX socket"),
+            Self::BadPath { found, .. } => format!("{found} is not the absolute path of a program"),
+            Self::UnixOutside => "the rule has unix sockets, and peers outside the cluster".into(),
+            Self::WorkloadTie => "two zones select the same processes".into(),
+            Self::AllowAndDeny => {
+                "contradictory rules: the same traffic is allowed and denied".into()
+            }
+            Self::TooManyPorts { source, target } => format!(
+                "with this rule, {source} -> {target} has more than {MAX_BUCKET_LEN} ranges of ports"
+            ),
+            Self::WorkloadNotDelegated { found, part } => {
+                format!("{part} may not select processes by {found}")
+            }
+            Self::DelegatedTwice { found } => {
+                format!("processes of {found} are delegated to two parts")
+            }
             Self::MissingPart { what } => format!("the {what} is missing"),
             Self::StrayPart { found } => format!("{found} has no place here"),
             Self::RepeatedPart { what } => format!("{what} stands here twice"),
@@ -760,12 +899,13 @@ impl FaultKind {
         }
     }
 
-    /// How to mend it.
-    pub fn help(&self) -> String {
+    fn raw_help(&self) -> String {
         match self {
             Self::TooLarge { .. } => "leave out what repeats, or use port ranges and named zones".into(),
-            Self::NotUtf8 { .. } => "save the file as UTF-8".into(),
-            Self::Nul { .. } => "save the file as UTF-8; this may be UTF-16".into(),
+            Self::NotUtf8 { .. } => {
+                "save the file as UTF-8, or declare its encoding: <?xml version=\"1.0\" encoding=\"windows-1252\"?>".into()
+            }
+            Self::Nul { .. } => "save the file as UTF-8; this may be UTF-32, or not a text file".into(),
             Self::Encoding { .. } => "save the file as UTF-8, and write encoding=\"UTF-8\" or leave that out".into(),
             Self::Dtd => "take it out, and write what its entities stand for; no policy needs one".into(),
             Self::TooMany { what, .. } => match *what {
@@ -779,6 +919,9 @@ impl FaultKind {
             }
             Self::WrongRoot { .. } | Self::WrongNamespace { .. } => {
                 format!("write <DSP xmlns=\"{}\" mode=\"enforcing\"> and leave elements without a prefix", crate::NAMESPACE)
+            }
+            Self::UnknownElement { found, parent, .. } if parent == "rules" && ["zone", "allow", "deny"].contains(&found.as_str()) => {
+                format!("move it out of <rules>: <{found}> is a child of <DSP> or <part>")
             }
             Self::UnknownElement { nearest, known, .. } => match nearest {
                 Some(name) => format!("did you mean <{name}>?"),
@@ -879,7 +1022,7 @@ impl FaultKind {
             Self::IncludedTwice { .. } => "keep one; it can be given several zones".into(),
             Self::BadFiles => "apply the main document with the `dsictl` of this release, which packs them".into(),
             Self::WrongPart { alone: true, .. } => "name the document that includes it".into(),
-            Self::WrongPart { .. } => format!("write <part xmlns=\"{}\"> with <contexts> and <rules>; a part includes nothing", crate::NAMESPACE),
+            Self::WrongPart { .. } => format!("write <part xmlns=\"{}\"> with zones and rules; a part includes nothing", crate::NAMESPACE),
             Self::NotGrantable { part: Some(_), .. } => "give each zone to one part".into(),
             Self::NotGrantable { .. } => "give numbers, or names of the main document; default and outside are everybody's".into(),
             Self::NotOwn { .. } => {
@@ -891,7 +1034,7 @@ impl FaultKind {
             Self::OutOfReach { network: true, .. } => {
                 "add it to the reach=\"...\" of the <include>, or have the main document say it".into()
             }
-            Self::OutOfReach { .. } => "move the rule to the main document; reach is about network permissions only".into(),
+            Self::OutOfReach { .. } => "move the rule to the main document; reach is about network traffic only".into(),
             Self::UnusedContext { .. } | Self::UnusedGroup { .. } => "take it out, or write the rule that is missing".into(),
             Self::Shadowed { .. } => "take the grant out, or narrow the deny: deny beats grant in whatever order".into(),
             Self::Ended { .. } => "take it out, or give it a later `until`".into(),
@@ -900,7 +1043,7 @@ impl FaultKind {
             Self::Across { .. } => "if it is meant, nothing has to be done; if not, name the zones one operator at a time".into(),
             Self::Unanswered { part, .. } => format!("have {part} grant the same, or the main document; or take it out"),
             Self::BadTime { .. } => {
-                "write it in UTC and to the second, like 2027-01-01T00:00:00Z; `date -u +%FT%TZ` says what time it is".into()
+                "write it in whole seconds, like 2027-01-01T00:00:00Z or 2027-01-01T01:00:00+01:00; `date -u +%FT%TZ` says what time it is".into()
             }
             Self::ConditionNotAllowed { element, .. } => format!(
                 "take it out: only rules of permissions have conditions, and a <{element}> says what is, always"
@@ -928,6 +1071,37 @@ impl FaultKind {
                 }
             }
             Self::TwoTransitions { .. } | Self::TwoLabels { .. } => "keep one of the two rules".into(),
+            Self::NotInEncoding { .. } => "save the file as UTF-8, and write encoding=\"UTF-8\"".into(),
+            Self::LooksLikeUtf8 { .. } => "write encoding=\"UTF-8\", or save the file in the encoding that it declares".into(),
+            Self::NoBreakSpace => "replace it with a space; it usually comes from text copied out of a web page".into(),
+            Self::NoTimeZone { found } => format!("write {found}Z for UTC, or add an offset like +01:00"),
+            Self::BadNetmask { mask } => match mask.to_bits().leading_zeros() {
+                bits if bits == mask.to_bits().count_zeros() => format!("if it is a wildcard mask, write /{bits}"),
+                _ => "write a prefix length like /24, or a netmask like /255.255.255.0".into(),
+            },
+            Self::LoneNetmask { found } => format!("join it to its address with a slash: ADDRESS/{found}"),
+            Self::EmptyList { attribute } => format!("list at least one item in {attribute}"),
+            Self::BadZone { range: true } => "write a <zone> for each ScID, or declare the range with a <context>".into(),
+            Self::BadZone { .. } => "choose a ScID from 3".into(),
+            Self::EmptyWorkload => "say which processes it selects: <workload unit=\"shop.service\"/>".into(),
+            Self::BadPath { socket: true, .. } => {
+                "write /run/shop/socket, /run/shop/* for all below a directory, or @name for an abstract socket; at most 108 \
+                 bytes, without spaces, commas, . or .."
+                    .into()
+            }
+            Self::BadPath { .. } => "write one like /usr/sbin/nginx: at most 512 bytes, without *, . or ..".into(),
+            Self::UnixOutside => "AF_UNIX sockets are local; write a separate rule for the peers outside".into(),
+            Self::WorkloadTie => "remove one of the two, or tell them apart by user or path".into(),
+            Self::AllowAndDeny => "remove one of the two, or narrow the <deny> to make it an exception".into(),
+            Self::TooManyPorts { .. } => {
+                "merge ports into ranges like 8000-8099; the ranges of all rules of the pair count together".into()
+            }
+            Self::WorkloadNotDelegated { .. } => {
+                "a part selects by a unit, cgroup or user that its <include> lists in units, cgroups or users, and that no \
+                 other file claims; add it there, or move the <zone> to the main document"
+                    .into()
+            }
+            Self::DelegatedTwice { .. } => "delegate each unit, cgroup and user to one part, and none inside another part's".into(),
             Self::MissingPart { .. } => {
                 "a question is SUBJECT PERMISSION OBJECT, as in: phonemania@munster network:send ringbell".into()
             }
@@ -1106,7 +1280,7 @@ impl fmt::Display for Faults {
             write!(
                 f,
                 "{}:{}:{}: {}",
-                self.source.file(fault.span.start),
+                printable(self.source.file(fault.span.start)),
                 at.line,
                 at.column,
                 fault.kind.message()
@@ -1117,7 +1291,7 @@ impl fmt::Display for Faults {
                     f,
                     "; {} at {}:{}:{}",
                     related.note,
-                    self.source.file(related.span.start),
+                    printable(self.source.file(related.span.start)),
                     at.line,
                     at.column
                 )?;
@@ -1125,7 +1299,12 @@ impl fmt::Display for Faults {
             write!(f, "; {}", fault.kind.help())?;
         }
         if self.omitted > 0 {
-            write!(f, "\n{}: {} more faults", self.source.name(), self.omitted)?;
+            write!(
+                f,
+                "\n{}: {} more faults",
+                printable(self.source.name()),
+                self.omitted
+            )?;
         }
         Ok(())
     }

@@ -8,8 +8,9 @@
 //!
 //! No document begins so, and there is one encoding of the same files. Nothing here reads a file.
 
-use crate::NAMESPACE;
 use crate::parse::document::{self, MAX_NODES};
+use crate::text::is_blank;
+use crate::{NAMESPACE, encoding};
 use std::ops::Range;
 use std::path::Path;
 
@@ -124,10 +125,10 @@ pub fn is_href(text: &str) -> bool {
 /// The files that a main document includes, for whoever has to read them; none if the document is faulty, which
 /// [`parse`](crate::parse()) tells.
 pub fn includes(bytes: &[u8]) -> Vec<String> {
-    let Ok(text) = std::str::from_utf8(bytes) else {
+    let Ok(text) = encoding::decode("", bytes) else {
         return Vec::new();
     };
-    let Ok(document) = document::read(text, MAX_NODES) else {
+    let Ok(document) = document::read(&text, MAX_NODES) else {
         return Vec::new();
     };
     let mut found: Vec<String> = Vec::new();
@@ -138,7 +139,10 @@ pub fn includes(bytes: &[u8]) -> Vec<String> {
         .flat_map(|section| section.children())
         .filter(|node| node.has_tag_name((NAMESPACE, "include")))
     {
-        let href = include.attribute("href").map_or("", str::trim);
+        let href = include
+            .attribute("href")
+            .unwrap_or("")
+            .trim_matches(is_blank);
         if is_href(href) && !found.iter().any(|other| other == href) {
             found.push(href.to_owned());
         }
@@ -148,6 +152,12 @@ pub fn includes(bytes: &[u8]) -> Vec<String> {
         }
     }
     found
+}
+
+/// What errors call each file of a policy whose main document has this name.
+pub(crate) fn labels(main: &str, files: &[File]) -> impl Iterator<Item = String> {
+    let included = files.iter().skip(1).map(|file| beside(main, &file.name));
+    std::iter::once(main.to_owned()).chain(included)
 }
 
 /// What a file is called that is included by a document of this name.

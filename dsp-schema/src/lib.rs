@@ -14,19 +14,24 @@
 mod check;
 pub mod compile;
 mod delegation;
+pub mod encoding;
 pub mod fault;
 pub mod files;
 pub mod foresight;
 pub mod image;
+mod lower;
 pub mod members;
+mod merged;
 pub mod model;
 pub mod names;
 mod parse;
 pub mod report;
+pub mod short;
 mod sieve;
 mod source;
 pub mod text;
 mod warnings;
+mod workloads;
 
 pub use compile::{CompileError, CompileInput, compile};
 pub use fault::{Fault, FaultKind, Faults};

@@ -5,6 +5,19 @@ use dsi_engine::{ScId, SnId};
 use std::ops::Deref;
 use std::sync::Arc;
 
+/// Sorts ranges, and merges those that overlap or are adjacent.
+pub(crate) fn join(mut runs: Vec<(u32, u32)>) -> Vec<(u32, u32)> {
+    runs.sort_unstable();
+    let mut joined: Vec<(u32, u32)> = Vec::new();
+    for (first, last) in runs {
+        match joined.last_mut() {
+            Some((_, end)) if first <= end.saturating_add(1) => *end = (*end).max(last),
+            _ => joined.push((first, last)),
+        }
+    }
+    joined
+}
+
 /// Runs of numbers, rising and apart. The same ones are always kept in the same way.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Runs {
@@ -43,16 +56,8 @@ impl Runs {
         }
     }
 
-    fn of(mut runs: Vec<(u32, u32)>) -> Self {
-        runs.sort_unstable();
-        let mut joined: Vec<(u32, u32)> = Vec::new();
-        for (first, last) in runs {
-            match joined.last_mut() {
-                Some((_, end)) if first <= end.saturating_add(1) => *end = (*end).max(last),
-                _ => joined.push((first, last)),
-            }
-        }
-        Self::new(joined)
+    fn of(runs: Vec<(u32, u32)>) -> Self {
+        Self::new(join(runs))
     }
 
     fn contains(&self, number: u32) -> bool {

@@ -1,12 +1,18 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The meaning of a document: names resolved, values in range, no rule against another. Only the parser makes one.
 
+use crate::lower;
 use crate::members::{Nodes, Zones};
+use crate::short::{Access, Selector};
+use dsi_engine::condition::CONDITIONAL;
 use dsi_engine::image::{
     Entry, HostingEntry, NetworkEntry, SocketEntry, SocketLabelEntry, SystemEntry, TransitionEntry,
 };
 use dsi_engine::instance::{ANY_USER, InstanceEntry};
 use dsi_engine::outside::OutsideEntry;
+use dsi_engine::ports::PortEntry;
+use dsi_engine::unix::UnixEntry;
+use dsi_engine::workload::WorkloadEntry;
 use dsi_engine::{Condition, Mode, ScId, SnId};
 use std::net::IpAddr;
 use std::ops::Range;
@@ -29,7 +35,9 @@ pub struct Dsp {
     /// Whether a node is put in quarantine when somebody proves to have a key that it had before. The servers' matter: the image
     /// does not say it.
     pub quarantine: bool,
-    /// Zones that it names.
+    /// Whether the kernel's own sockets, such as those of NFS, are checked as `default`; otherwise they are exempt.
+    pub kernel_as_default: bool,
+    /// Zones that it names, by `<context>` or by `<zone>`.
     pub contexts: Vec<Context>,
     /// Groups of zones.
     pub groups: Vec<Group<Zones>>,
@@ -56,6 +64,7 @@ impl Dsp {
             unload: false,
             every_packet: false,
             quarantine: false,
+            kernel_as_default: false,
             contexts: Vec::new(),
             groups: Vec::new(),
             nodes: Vec::new(),
@@ -64,6 +73,11 @@ impl Dsp {
             parts: Vec::new(),
             source_sha256,
         }
+    }
+
+    /// Whether any of its files has a `<zone>`, an `<allow>` or a `<deny>`.
+    pub fn uses_short_form(&self) -> bool {
+        self.rules.iter().any(|rule| rule.body.is_short())
     }
 
     /// The part whose file has a rule; none of the main document's.
@@ -88,8 +102,28 @@ pub struct Part {
     pub zones: Zones,
     /// Zones of no part that its network permissions may name, outside among them.
     pub reach: Option<Zones>,
+    /// The processes that its workloads may select.
+    pub workloads: Delegated,
     /// Its `href` in the main document, as a range of the document's bytes.
     pub span: Range<usize>,
+}
+
+/// The processes that an `<include>` delegates to its part.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Delegated {
+    /// Units, templates and cgroups.
+    pub names: Vec<String>,
+    /// Ranges of uids, sorted and disjoint.
+    pub users: Vec<(u32, u32)>,
+}
+
+impl Delegated {
+    pub(crate) fn has_user(&self, user: u32) -> bool {
+        let after = self.users.partition_point(|(first, _)| *first <= user);
+        self.users[..after]
+            .last()
+            .is_some_and(|(_, last)| user <= *last)
+    }
 }
 
 /// A named zone, or a range of zones with one name for all of them.
@@ -157,6 +191,16 @@ pub struct Rule {
     pub body: RuleBody,
 }
 
+impl Rule {
+    /// Its id as entries have it: with the bit of conditions if it has any.
+    pub(crate) fn number(&self) -> u32 {
+        match self.condition.is_none() {
+            true => self.id,
+            false => self.id | CONDITIONAL,
+        }
+    }
+}
+
 /// Permissions that a rule grants and denies, as bits of the image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Permissions {
@@ -166,7 +210,7 @@ pub struct Permissions {
     pub deny: u16,
 }
 
-/// Addresses outside of the cluster, and the ports of a rule's target.
+/// Addresses outside of the cluster, and the ports of a rule's target. Between two zones it has ports only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Place {
     /// The first address and the number of its bits that count; none is any address.
@@ -176,6 +220,11 @@ pub struct Place {
 }
 
 impl Place {
+    /// `None` if neither limits a rule.
+    pub(crate) fn of(network: Option<(IpAddr, u8)>, ports: Option<(u16, u16)>) -> Option<Self> {
+        (network.is_some() || ports.is_some()).then_some(Self { network, ports })
+    }
+
     /// In how many families of addresses it is.
     fn families(&self) -> u64 {
         if self.network.is_some() { 1 } else { 2 }
@@ -193,6 +242,13 @@ pub struct Ends {
     pub target: Zones,
     /// Their nodes.
     pub target_nodes: Nodes,
+}
+
+impl Ends {
+    /// Whether one of them is outside the cluster.
+    pub fn has_outside(&self) -> bool {
+        self.source.is_outside() || self.target.is_outside()
+    }
 }
 
 /// Whose processes a transition is about, beside their zone.
@@ -259,7 +315,7 @@ pub enum RuleBody {
     NetworkPermission {
         /// Which ones to which ones.
         ends: Ends,
-        /// Where the end is that is outside, if the rule is not about all of it.
+        /// The addresses and ports that it is limited to.
         place: Option<Place>,
         /// What it may and may not do.
         permissions: Permissions,
@@ -302,6 +358,22 @@ pub enum RuleBody {
         /// The ScIDs.
         zones: Zones,
     },
+    /// A `<zone>`: what an ordinary service needs to run in it.
+    Zone {
+        /// Its ScID.
+        zone: ScId,
+        /// The nodes that host it; any if it names none.
+        nodes: Nodes,
+    },
+    /// A `<workload>`: processes of `default` that enter a zone when they execute a program.
+    Workload {
+        /// The zone.
+        zone: ScId,
+        /// The processes.
+        selector: Box<Selector>,
+    },
+    /// An `<allow>` or a `<deny>`.
+    Access(Box<Access>),
 }
 
 impl RuleBody {
@@ -315,14 +387,35 @@ impl RuleBody {
             Self::SystemPermission { .. } => "system_permission",
             Self::Transition { .. } => "transition",
             Self::Hosting { .. } => "hosting",
+            Self::Zone { .. } => "zone",
+            Self::Workload { .. } => "workload",
+            Self::Access(access) if access.allow => "allow",
+            Self::Access(_) => "deny",
         }
     }
 
-    /// What it is about, as a product: the number of zones and nodes of each of its parts, and of what each
-    /// combination takes in an image, and the bytes of one entry.
+    /// Whether it is of the short form.
+    pub const fn is_short(&self) -> bool {
+        matches!(
+            self,
+            Self::Zone { .. } | Self::Workload { .. } | Self::Access(_)
+        )
+    }
+
+    /// The lengths of the lists that multiply in it, and the bytes of its entries. `path` is that of a lowered piece.
     #[inline]
-    pub(crate) fn product(&self) -> ([u64; 4], u64, usize) {
-        match self {
+    pub(crate) fn size(&self, path: Option<&str>) -> ([u64; 4], u128) {
+        // Each combination takes so many entries of so many bytes.
+        let (factors, entries, len) = match self {
+            Self::Access(access) => {
+                let [from, to, services] = access.factors();
+                return ([from, to, services, 1], access.bytes());
+            }
+            Self::Zone { nodes, .. } => return ([nodes.count(), 1, 1, 1], self.bytes_of_pieces()),
+            Self::Workload { selector, .. } => {
+                let texts = selector.whose.name.len() + selector.path.len();
+                ([1; 4], 1, WorkloadEntry::LEN + texts)
+            }
             // No group is in it, and there are not more ports than fit.
             Self::SocketLabel { .. } => ([1; 4], 0, SocketLabelEntry::LEN),
             Self::SocketPermission {
@@ -339,7 +432,7 @@ impl RuleBody {
             } => (
                 [source.count(), source_nodes.count(), target.count(), 1],
                 1,
-                SocketEntry::LEN,
+                path.map_or(SocketEntry::LEN, |path| UnixEntry::LEN + path.len()),
             ),
             Self::NetworkPermission { ends, place, .. } => {
                 let parts = [
@@ -350,6 +443,7 @@ impl RuleBody {
                 ];
                 match place {
                     None => (parts, 1, NetworkEntry::LEN),
+                    Some(_) if !ends.has_outside() => (parts, 1, PortEntry::LEN),
                     Some(place) => (parts, place.families(), OutsideEntry::LEN),
                 }
             }
@@ -379,6 +473,14 @@ impl RuleBody {
             Self::Hosting { nodes, zones } => {
                 ([nodes.count(), zones.count(), 1, 1], 2, HostingEntry::LEN)
             }
-        }
+        };
+        let combinations: u128 = factors.into_iter().map(u128::from).product();
+        (factors, combinations * u128::from(entries * len as u64))
+    }
+
+    fn bytes_of_pieces(&self) -> u128 {
+        let mut bytes = 0;
+        lower::pieces(self, |piece, path| bytes += piece.size(path).1);
+        bytes
     }
 }

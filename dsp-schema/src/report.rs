@@ -4,6 +4,7 @@
 
 use crate::fault::{Fault, Faults};
 use crate::source::{Position, Source};
+use crate::text::{is_unprintable, printable};
 use annotate_snippets::{AnnotationKind, Group, Level, Origin, Renderer, Snippet};
 use std::ops::Range;
 
@@ -31,7 +32,10 @@ pub fn render(faults: &Faults, color: bool) -> String {
         (true, 1) => "warning",
         (true, _) => "warnings",
     };
-    out.push_str(&format!("{}: {count} {noun}", faults.source().name()));
+    out.push_str(&format!(
+        "{}: {count} {noun}",
+        printable(faults.source().name())
+    ));
     if faults.omitted() > 0 {
         out.push_str(&format!(", the first {} shown", faults.iter().count()));
     }
@@ -60,17 +64,44 @@ fn place<'a>(
     note: Option<&'a str>,
 ) -> Group<'a> {
     let excerpt = source.excerpt(span);
-    let file = source.file(span.start);
-    let lines = Snippet::source(excerpt.text)
+    let file = printable(source.file(span.start));
+    let (text, marked) = escaped(excerpt.text, &excerpt.span);
+    let lines = Snippet::source(text)
         .line_start(excerpt.line)
-        .annotation(kind.span(excerpt.span).label(note));
-    if !excerpt.is_cut {
+        .annotation(kind.span(marked).label(note));
+    if !excerpt.is_cut && !excerpt.text[..excerpt.span.start].contains(is_escaped) {
         return group.element(lines.path(file));
     }
     // Its column is not that of what is shown.
     let Position { line, column } = source.position(span.start);
     let origin = Origin::path(file).line(line).char_column(column);
     group.element(origin).element(lines)
+}
+
+/// The renderer lays out line feeds and tabs itself.
+fn is_escaped(c: char) -> bool {
+    is_unprintable(c) && !matches!(c, '\n' | '\t')
+}
+
+/// Lines of a document with their unprintable characters escaped, and where a range of them is then.
+fn escaped(text: &str, span: &Range<usize>) -> (String, Range<usize>) {
+    let escape = |range: Range<usize>| {
+        let mut out = String::new();
+        for (at, c) in text[range.clone()].char_indices() {
+            let rest = &text[range.start + at + c.len_utf8()..];
+            match c {
+                '\r' if rest.is_empty() || rest.starts_with('\n') => {}
+                c if is_escaped(c) => out.extend(c.escape_default()),
+                c => out.push(c),
+            }
+        }
+        out
+    };
+    let parts = [0..span.start, span.clone(), span.end..text.len()].map(escape);
+    (
+        parts.concat(),
+        parts[0].len()..parts[0].len() + parts[1].len(),
+    )
 }
 
 #[cfg(test)]
@@ -86,14 +117,14 @@ mod tests {
         );
         let faults = crate::parse("one-line.xml", text.as_bytes()).unwrap_err();
         let shown = render(&faults, false);
-        // The last one that is kept is the 98th <a>: one is of the mode, one of the missing rules.
-        let column = text.lines().nth(1).unwrap().find("<a/>").unwrap() + 97 * 4 + 2;
+        // The last one that is kept is the 99th <a>: one is of the mode.
+        let column = text.lines().nth(1).unwrap().find("<a/>").unwrap() + 98 * 4 + 2;
         assert!(
             shown.contains(&format!("one-line.xml:2:{column}")),
             "{shown}"
         );
         assert!(
-            shown.contains("one-line.xml: 10003 errors, the first 100 shown"),
+            shown.contains("one-line.xml: 10002 errors, the first 100 shown"),
             "{shown}"
         );
         assert!(shown.len() < 100_000, "{}", shown.len());

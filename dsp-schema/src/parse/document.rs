@@ -189,7 +189,8 @@ fn declaration(text: &str) -> Option<(FaultKind, Range<usize>)> {
         let minor = value.strip_prefix("1.").unwrap_or("");
         let is_fine = match name {
             "version" => !minor.is_empty() && minor.bytes().all(|b| b.is_ascii_digit()),
-            "encoding" => value.eq_ignore_ascii_case("UTF-8"),
+            // Behind a byte order mark, nothing else has looked at it.
+            "encoding" => encoding_rs::Encoding::for_label(value.as_bytes()).is_some(),
             _ => ["yes", "no"].contains(&value),
         };
         if !is_fine {

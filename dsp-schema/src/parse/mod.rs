@@ -12,6 +12,7 @@ mod parts;
 mod questions;
 mod reading;
 mod rules;
+mod short;
 mod values;
 mod xml;
 
@@ -20,7 +21,8 @@ use crate::files::{self, File};
 use crate::members::{Nodes, Zones};
 use crate::model::{Context, Dsp, Group, Node as NamedNode};
 use crate::source::{Position, Source};
-use crate::{MAX_SOURCE_LEN, NAMESPACE, check};
+use crate::text::is_no_break_space;
+use crate::{MAX_SOURCE_LEN, NAMESPACE, check, encoding};
 use document::{MAX_NODES, Unread};
 use dsi_engine::{Mode, ScId, SnId};
 use groups::Written;
@@ -29,14 +31,20 @@ use roxmltree::{Document, Node};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
-use values::{Numeral, numeral, shown};
+use std::sync::OnceLock;
+use values::{Numeral, numeral};
 use xml::Value;
 
 pub(crate) use questions::{expectations, questions};
 pub use reading::Reading;
+pub(crate) use values::shown;
 
-const SECTIONS: &[&str] = &["includes", "contexts", "nodes", "rules"];
-const PART_SECTIONS: &[&str] = &["contexts", "rules"];
+/// The children of `<DSP>`: the sections, which occur once, and then the short form.
+const CHILDREN: &[&str] = &[
+    "includes", "contexts", "nodes", "rules", "zone", "allow", "deny",
+];
+/// The same of `<part>`.
+const PART_CHILDREN: &[&str] = &["contexts", "rules", "zone", "allow", "deny"];
 
 /// Reads and checks a document, or the files of one as [`files::pack`] makes one of them. `name` is what errors call it:
 /// usually the file's name. Included files are called by their place beside it.
@@ -95,31 +103,12 @@ type Namespaces = Vec<(Option<String>, String)>;
 /// Reads files. `Err` if one of them is no XML.
 fn draft(name: &str, files: &[File]) -> Result<Draft, Faults> {
     let mut texts = Vec::new();
-    for (n, file) in files.iter().enumerate() {
-        let label = match n {
-            0 => name.to_owned(),
-            _ => files::beside(name, &file.name),
-        };
-        match std::str::from_utf8(&file.bytes) {
-            Ok(text) if text.contains('\0') => {
-                let offset = text.find('\0').unwrap_or(0);
-                let kind = FaultKind::Nul { offset };
-                return Err(refuse(&label, &text[..offset], kind, offset..offset));
-            }
-            Ok(text) => texts.push((label, text)),
-            Err(error) => {
-                let offset = error.valid_up_to();
-                let valid = std::str::from_utf8(&file.bytes[..offset]).unwrap_or("");
-                return Err(refuse(
-                    &label,
-                    valid,
-                    FaultKind::NotUtf8 { offset },
-                    offset..offset,
-                ));
-            }
-        }
+    for (label, file) in files::labels(name, files).zip(files) {
+        let text = encoding::decode(&label, &file.bytes)?;
+        texts.push((label, text));
     }
-    let source = Source::of(texts);
+    let source = Source::of(texts.iter().map(|(label, text)| (label.clone(), &**text)));
+    drop(texts);
     let mut documents = Vec::new();
     let mut faults = Vec::new();
     let mut nodes_limit = MAX_NODES;
@@ -178,6 +167,9 @@ fn syntax_fault(source: &Source, file: usize, error: &roxmltree::Error) -> Fault
         .chars()
         .next()
         .map_or(start, |c| start + c.len_utf8());
+    if source.text()[start..].starts_with(is_no_break_space) {
+        return Fault::new(FaultKind::NoBreakSpace, start..end);
+    }
     let message = document::message(error);
     Fault::new(FaultKind::Syntax { message }, start..end)
 }
@@ -195,6 +187,10 @@ struct Declared {
     used: HashMap<(Id, String), Vec<u32>>,
     /// The id of the rule that is being read; 0 before the first.
     user: u32,
+    /// Cache of [`Self::all`].
+    all: OnceLock<Zones>,
+    /// Ranges that lists of the short form have copied out of groups.
+    copied: usize,
 }
 
 impl Declared {
@@ -242,6 +238,11 @@ impl Declared {
         for group in &mut dsp.node_groups {
             group.used |= used(Id::SnId, &group.name);
         }
+    }
+
+    /// [`Self::numbered`], for use after the last declaration.
+    fn all(&self) -> &Zones {
+        self.all.get_or_init(|| self.numbered())
     }
 
     /// Zones that may be named by number.
@@ -313,6 +314,7 @@ impl<'s> Reader<'s> {
                 "unload",
                 "tcp_labels",
                 "copied_key",
+                "kernel_sockets",
             ],
         );
         let version_label = root.attribute("version_label").map(str::to_owned);
@@ -336,11 +338,14 @@ impl<'s> Reader<'s> {
                 == Some("every-packet");
         let quarantine = self.keyword_attribute(root, "copied_key", &["alarm", "quarantine"])
             == Some("quarantine");
+        let kernel_as_default =
+            self.keyword_attribute(root, "kernel_sockets", &["exempt", "default"])
+                == Some("default");
 
-        let [includes, contexts, nodes, rules] =
-            self.children(root, SECTIONS, [false, false, false, true]);
+        let children = self.elements(root, CHILDREN);
+        let [includes, _, nodes, rules] = self.slots(root, &children, CHILDREN);
         let includes = includes.map_or_else(Vec::new, |section| self.includes(section));
-        let main = contexts.map_or_else(Read::default, |section| self.contexts(section));
+        let main = self.declarations(&children);
         let (nodes, node_groups) =
             nodes.map_or_else(Default::default, |section| self.nodes(section));
         let node_groups = self.node_groups(node_groups);
@@ -348,18 +353,19 @@ impl<'s> Reader<'s> {
 
         // All names are known before the first is looked up: what they stand for may be declared in another file.
         let mut read = vec![main];
-        let mut rules_of = vec![(0, rules)];
+        let mut rules_of = vec![(0, rules, children)];
         for (n, part) in parts.iter().enumerate() {
             let Some((file, root)) = part else {
                 read.push(Read::default());
-                rules_of.push((0, None));
+                rules_of.push((0, None, Vec::new()));
                 continue;
             };
             self.turn_to(n + 1, *file);
             self.attributes(*root, &[]);
-            let [contexts, rules] = self.children(*root, PART_SECTIONS, [false, true]);
-            read.push(contexts.map_or_else(Read::default, |section| self.contexts(section)));
-            rules_of.push((*file, rules));
+            let children = self.elements(*root, PART_CHILDREN);
+            let [_, rules] = self.slots(*root, &children, PART_CHILDREN);
+            read.push(self.declarations(&children));
+            rules_of.push((*file, rules, children));
         }
         self.turn_to(0, 0);
         let counts: Vec<usize> = read.iter().map(|read| read.groups.len()).collect();
@@ -379,16 +385,12 @@ impl<'s> Reader<'s> {
         }
         let mut rules = Vec::new();
         let mut namespaces = Vec::new();
-        let mut numbered = 0;
-        for (n, (file, section)) in rules_of.into_iter().enumerate() {
+        for (n, (file, section, children)) in rules_of.into_iter().enumerate() {
             self.turn_to(n, file);
             let holding = section.iter().flat_map(Node::namespaces);
             let holding = holding.map(|one| (one.name().map(str::to_owned), one.uri().to_owned()));
             namespaces.push(holding.collect());
-            if let Some(section) = section {
-                rules.extend(self.rules(section, numbered));
-                numbered += section.children().filter(Node::is_element).count();
-            }
+            self.rules(&children, section, &mut rules);
         }
         self.turn_to(0, 0);
         let contexts = read.into_iter().flat_map(|read| read.contexts).collect();
@@ -400,6 +402,7 @@ impl<'s> Reader<'s> {
             unload,
             every_packet,
             quarantine,
+            kernel_as_default,
             contexts,
             groups,
             nodes,
@@ -452,46 +455,70 @@ impl<'s> Reader<'s> {
         roots
     }
 
-    fn contexts(&mut self, section: Node<'_, '_>) -> Read {
-        self.attributes(section, &[]);
-        let (mut contexts, mut groups) = (Vec::new(), Vec::new());
-        let mut names = std::mem::take(&mut self.names);
-        let mut numbers = std::mem::take(&mut self.numbers);
-        for node in self.elements(section, &["context", "group"]) {
-            if node.tag_name().name() == "group" {
-                if let Some(group) = self.group(Id::ScId, node) {
-                    let span = group.name.span.clone();
-                    self.once(&mut names, group.name.text.clone(), "name", span);
-                    groups.push(group);
-                }
-                continue;
+    /// The contexts and groups that the children of a file's root declare, in their order.
+    fn declarations(&mut self, children: &[Node<'_, '_>]) -> Read {
+        let mut read = Read::default();
+        // A second one has been reported.
+        let section = children
+            .iter()
+            .find(|node| node.tag_name().name() == "contexts");
+        for node in children {
+            if node.tag_name().name() == "zone" {
+                read.contexts.extend(self.zone_context(*node));
+            } else if Some(node) == section {
+                self.contexts(*node, &mut read);
             }
-            let (name, number) = self.declaration(node, &["ScID", "name"]);
-            let scids = number.and_then(|value| self.scids(&value, &mut numbers, self.tag(node)));
-            let Some(name) = name.filter(|name| self.not_reserved(Id::ScId, name).is_some()) else {
-                continue;
-            };
-            let Some((first, last)) = scids else {
-                continue;
-            };
-            self.once(&mut names, name.text.clone(), "name", name.span.clone());
-            let context = Context {
-                scid: ScId(first),
-                last: ScId(last),
-                name: name.text,
-                span: name.span,
-            };
-            self.declared
-                .zones_of
-                .entry(context.name.clone())
-                .or_insert_with(|| context.zones());
-            self.declared
-                .scids
-                .insert(first, (last, context.name.clone()));
-            contexts.push(context);
         }
-        (self.names, self.numbers) = (names, numbers);
-        Read { contexts, groups }
+        read
+    }
+
+    fn contexts(&mut self, section: Node<'_, '_>, read: &mut Read) {
+        self.attributes(section, &[]);
+        for node in self.elements(section, &["context", "group"]) {
+            if node.tag_name().name() == "context" {
+                let (name, number) = self.declaration(node, &["ScID", "name"]);
+                read.contexts.extend(self.context(node, name, number));
+            } else if let Some(group) = self.group(Id::ScId, node) {
+                self.zone_name(&group.name);
+                read.groups.push(group);
+            }
+        }
+    }
+
+    /// Declares the context of a `<context>` or a `<zone>`.
+    fn context(
+        &mut self,
+        node: Node<'_, '_>,
+        name: Option<Value>,
+        number: Option<Value>,
+    ) -> Option<Context> {
+        let mut numbers = std::mem::take(&mut self.numbers);
+        let scids = number.and_then(|value| self.scids(&value, &mut numbers, self.tag(node)));
+        self.numbers = numbers;
+        let name = name.filter(|name| self.not_reserved(Id::ScId, name).is_some())?;
+        let (first, last) = scids?;
+        self.zone_name(&name);
+        let context = Context {
+            scid: ScId(first),
+            last: ScId(last),
+            name: name.text,
+            span: name.span,
+        };
+        self.declared
+            .zones_of
+            .entry(context.name.clone())
+            .or_insert_with(|| context.zones());
+        self.declared
+            .scids
+            .insert(first, (last, context.name.clone()));
+        Some(context)
+    }
+
+    /// Takes a name in the space that all files share for zones and their groups.
+    fn zone_name(&mut self, name: &Value) {
+        let mut names = std::mem::take(&mut self.names);
+        self.once(&mut names, name.text.clone(), "name", name.span.clone());
+        self.names = names;
     }
 
     /// The ScID of a context, or the first and the last one; each is declared once.

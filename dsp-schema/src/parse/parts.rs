@@ -7,8 +7,9 @@ use super::xml::Value;
 use super::{Read, Reader};
 use crate::fault::{Fault, FaultKind, Id};
 use crate::files::{MAX_INCLUDES, is_href};
-use crate::members::Zones;
-use crate::model::{Context, Group, Part};
+use crate::members::{Zones, join};
+use crate::model::{Context, Delegated, Group, Part};
+use crate::text::is_separator;
 use dsi_engine::ScId;
 use roxmltree::Node;
 use std::collections::HashMap;
@@ -21,6 +22,7 @@ pub(super) struct Include {
     reach: Option<Value>,
     /// What the main document calls all that it gives.
     name: Option<Value>,
+    workloads: Delegated,
 }
 
 impl Reader<'_> {
@@ -34,7 +36,12 @@ impl Reader<'_> {
                 self.fault(FaultKind::TooMany { what, most }, self.tag(node));
                 break;
             }
-            self.attributes(node, &["href", "contexts", "reach", "name"]);
+            self.attributes(
+                node,
+                &[
+                    "href", "contexts", "reach", "name", "units", "cgroups", "users",
+                ],
+            );
             self.children::<0>(node, &[], []);
             let href = self.required_attribute(node, "href");
             let contexts = self.required_attribute(node, "contexts");
@@ -43,15 +50,18 @@ impl Reader<'_> {
             let name = name.and_then(|name| self.name(name));
             let name = name.filter(|name| self.not_reserved(Id::ScId, name).is_some());
             if let Some(name) = &name {
-                let mut names = std::mem::take(&mut self.names);
-                self.once(&mut names, name.text.clone(), "name", name.span.clone());
-                self.names = names;
+                self.zone_name(name);
             }
             let lists = [contexts.as_ref(), reach.as_ref()];
-            for empty in lists.into_iter().flatten().filter(|v| v.text.is_empty()) {
+            for empty in lists
+                .into_iter()
+                .flatten()
+                .filter(|v| v.text.chars().all(is_separator))
+            {
                 let element = "include".to_owned();
                 self.fault(FaultKind::Empty { element }, empty.span.clone());
             }
+            let workloads = self.delegated(node);
             let (Some(href), Some(contexts)) = (href, contexts) else {
                 continue;
             };
@@ -74,9 +84,39 @@ impl Reader<'_> {
                 contexts,
                 reach,
                 name,
+                workloads,
             });
         }
         includes
+    }
+
+    /// The processes that an `<include>` delegates.
+    fn delegated(&mut self, node: Node<'_, '_>) -> Delegated {
+        let [units, cgroups, users] =
+            ["units", "cgroups", "users"].map(|name| self.attribute(node, name));
+        let units = units.and_then(|list| self.items("units", &list, Self::unit));
+        let cgroups = cgroups.and_then(|list| self.items("cgroups", &list, Self::cgroup));
+        let users = users.and_then(|list| self.items("users", &list, Self::users));
+        Delegated {
+            names: units.into_iter().chain(cgroups).flatten().collect(),
+            users: join(users.unwrap_or_default()),
+        }
+    }
+
+    /// A uid, or a range of uids.
+    fn users(&mut self, item: &Value) -> Option<(u32, u32)> {
+        let (first, last) = range_of(&item.text).unwrap_or((&item.text, &item.text));
+        let mut user = |text: &str| {
+            self.user(&Value {
+                text: text.to_owned(),
+                span: item.span.clone(),
+            })
+        };
+        let (first, last) = (user(first)?, user(last)?);
+        if first > last {
+            return self.none(FaultKind::RangeReversed { first, last }, item.span.clone());
+        }
+        Some((first, last))
     }
 
     /// What each part is given, and what the main document calls that. Names are those of the main document's contexts, and of its groups that no name of a
@@ -136,6 +176,7 @@ impl Reader<'_> {
                 name: include.href.text,
                 zones,
                 reach,
+                workloads: include.workloads,
                 span: include.href.span,
             });
         }

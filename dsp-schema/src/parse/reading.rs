@@ -8,6 +8,8 @@
 //! rest. If that finds a rule to begin just where a cut was, the parser of XML is there between two children of the section of
 //! rules, would read the cut as it did before, and be in the same state behind it. The rules of the cut then mean what they
 //! meant if their [`Setting`] is the same. What is bounded or checked over all of a document is so again.
+//!
+//! Only children of `<rules>` in UTF-8 are cut. The short form stands between declarations, and is always read again.
 
 use super::document::Tally;
 use super::{Declared, Draft, Setting, checked, draft};
@@ -16,7 +18,7 @@ use crate::files::{self, File};
 use crate::model::{Dsp, Rule, RuleBody};
 use crate::sieve::Sieve;
 use crate::source::Position;
-use crate::{MAX_SOURCE_LEN, check};
+use crate::{MAX_SOURCE_LEN, check, encoding};
 use dsi_engine::{Condition, ScId};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
@@ -169,6 +171,11 @@ struct Packed<'b> {
 impl<'b> Packed<'b> {
     fn of(name: &'b str, bytes: &'b [u8]) -> Option<Self> {
         let files = files::places(name, bytes).ok()?;
+        // Spans are offsets in the text, and cuts are made in the bytes.
+        let mut places = files.iter().map(|(_, place)| place.clone());
+        places
+            .all(|place| encoding::is_utf8(&bytes[place]))
+            .then_some(())?;
         let bases = files.iter().scan(0, |next, (_, place)| {
             Some(std::mem::replace(next, *next + place.len() + 1))
         });
@@ -228,6 +235,11 @@ fn cuts(
             // A span begins behind the `<`. Of the anchor the name has to stay, and the byte that ends it.
             let first = rules.partition_point(|rule| rule.span.start <= spanned(from));
             let behind = rules.partition_point(|rule| rule.span.end < spanned(end));
+            // A file has one `<rules>`, so its rules of the long form are adjacent.
+            let short = |rule: &&Rule| rule.body.is_short();
+            let stay = rules.get(first..behind).unwrap_or_default();
+            let first = first + stay.iter().take_while(short).count();
+            let behind = behind - stay.iter().rev().take_while(short).count();
             if first + 1 >= behind {
                 continue;
             }
@@ -296,7 +308,7 @@ impl Rest {
             let found = dsp
                 .rules
                 .binary_search_by_key(&(seam + 1), |rule| rule.span.start);
-            found.ok()
+            found.ok().filter(|n| !dsp.rules[*n].body.is_short())
         });
         Some(Self {
             anchors: anchors.collect(),

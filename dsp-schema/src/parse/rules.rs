@@ -8,7 +8,7 @@ use crate::members::Zones;
 use crate::model::{Ends, Place, Rule, RuleBody};
 use crate::source::Position;
 use dsi_engine::{
-    Condition, NetworkPermission, ProcessPermission, SocketPermission, SystemPermission,
+    Condition, NetworkPermission, ProcessPermission, ScId, SocketPermission, SystemPermission,
 };
 use roxmltree::Node;
 use std::collections::HashMap;
@@ -28,66 +28,113 @@ const RULE_ATTRIBUTES: &[&str] = &["id", "comment", "stage", "until", "phase"];
 const TRANSITION_ATTRIBUTES: &[&str] = &[
     "id", "comment", "unit", "cgroup", "user", "stage", "until", "phase",
 ];
-/// Those of them that only permissions may have.
+const ZONE_ATTRIBUTES: &[&str] = &["name", "ScID", "nodes", "id", "comment"];
+const WORKLOAD_ATTRIBUTES: &[&str] = &["unit", "cgroup", "user", "path", "id", "comment"];
+const ACCESS_ATTRIBUTES: &[&str] = &[
+    "from", "to", "tcp", "udp", "icmp", "unix", "id", "comment", "stage", "until", "phase",
+];
+/// The attributes that only permissions may have.
 const CONDITIONS: &[&str] = &["stage", "until", "phase"];
 
+/// Where each `id` of a file was first used.
+type Ids = HashMap<String, Range<usize>>;
+
 impl Reader<'_> {
-    /// The rules of a file; `before` is the number of those of the files before it.
-    pub(super) fn rules(&mut self, section: Node<'_, '_>, before: usize) -> Vec<Rule> {
-        self.attributes(section, &[]);
-        let mut rules = Vec::new();
-        let mut ids: HashMap<String, Range<usize>> = HashMap::new();
-        // Counts every rule element, faulty ones too; with a fault there will be no policy, so ids cannot differ.
-        // A document has fewer rules than bytes, and those are bounded far below 2^32.
-        for (id, node) in (before as u32 + 1..).zip(self.elements(section, RULES)) {
-            self.declared.user = id;
-            self.attributes(
-                node,
-                match node.tag_name().name() {
-                    "transition" => TRANSITION_ATTRIBUTES,
-                    _ => RULE_ATTRIBUTES,
-                },
-            );
-            let xml_id = self
-                .attribute(node, "id")
-                .and_then(|value| self.name(value));
-            if let Some(value) = &xml_id {
-                self.once(&mut ids, value.text.clone(), "id", value.span.clone());
-            }
-            let condition = self.condition(node);
-            let body = match node.tag_name().name() {
-                "socket_label" => self.socket_label(node),
-                "socket_permission" => self.socket_permission(node),
-                "network_permission" => self.network_permission(node),
-                "process_permission" => self.process_permission(node),
-                "system_permission" => self.system_permission(node),
-                "transition" => self.transition(node),
-                _ => self.hosting(node),
+    /// Appends the rules of a file, in the order of the document. `children` are those of its root, and `section` is its
+    /// `<rules>`.
+    pub(super) fn rules(
+        &mut self,
+        children: &[Node<'_, '_>],
+        section: Option<Node<'_, '_>>,
+        rules: &mut Vec<Rule>,
+    ) {
+        let mut ids = Ids::new();
+        for &child in children {
+            let inner = match child.tag_name().name() {
+                "rules" if Some(child) == section => {
+                    self.attributes(child, &[]);
+                    for node in self.elements(child, RULES) {
+                        rules.extend(self.rule(node, &mut ids, None));
+                    }
+                    continue;
+                }
+                "zone" => self.elements(child, &["workload"]),
+                "allow" | "deny" => Vec::new(),
+                _ => continue,
             };
-            if let (Some(body), Some(condition)) = (body, condition) {
-                let span = self.tag(node);
-                let Position { line, column } = self.source.position(span.start);
-                let comment = node.attribute("comment").map(str::to_owned);
-                rules.push(Rule {
-                    id,
-                    part: self.part,
-                    xml_id: xml_id.map(|v| v.text),
-                    comment,
-                    line,
-                    column,
-                    span,
-                    condition,
-                    body,
-                });
+            let rule = self.rule(child, &mut ids, None);
+            let zone = match rule {
+                Some(Rule {
+                    body: RuleBody::Zone { zone, .. },
+                    ..
+                }) => Some(zone),
+                _ => None,
+            };
+            rules.extend(rule);
+            for workload in inner {
+                rules.extend(self.rule(workload, &mut ids, zone));
             }
         }
-        rules
+    }
+
+    /// Reads the next rule. `zone` is that of a `<workload>`.
+    fn rule(&mut self, node: Node<'_, '_>, ids: &mut Ids, zone: Option<ScId>) -> Option<Rule> {
+        // Faulty rules count too; with a fault there will be no policy, so ids cannot differ.
+        // A document has fewer rules than bytes, and those are bounded far below 2^32.
+        self.declared.user += 1;
+        let element = node.tag_name().name();
+        self.attributes(
+            node,
+            match element {
+                "transition" => TRANSITION_ATTRIBUTES,
+                "zone" => ZONE_ATTRIBUTES,
+                "workload" => WORKLOAD_ATTRIBUTES,
+                "allow" | "deny" => ACCESS_ATTRIBUTES,
+                _ => RULE_ATTRIBUTES,
+            },
+        );
+        let xml_id = self
+            .attribute(node, "id")
+            .and_then(|value| self.name(value));
+        if let Some(value) = &xml_id {
+            self.once(ids, value.text.clone(), "id", value.span.clone());
+        }
+        let condition = self.condition(node);
+        let body = match element {
+            "socket_label" => self.socket_label(node),
+            "socket_permission" => self.socket_permission(node),
+            "network_permission" => self.network_permission(node),
+            "process_permission" => self.process_permission(node),
+            "system_permission" => self.system_permission(node),
+            "transition" => self.transition(node),
+            "zone" => self.zone(node),
+            "workload" => self.workload(node, zone),
+            "allow" | "deny" => self.access(node),
+            _ => self.hosting(node),
+        };
+        let span = self.tag(node);
+        let Position { line, column } = self.source.position(span.start);
+        Some(Rule {
+            id: self.declared.user,
+            part: self.part,
+            xml_id: xml_id.map(|v| v.text),
+            comment: node.attribute("comment").map(str::to_owned),
+            line,
+            column,
+            span,
+            condition: condition?,
+            body: body?,
+        })
     }
 
     /// When a rule holds, and whether it is enforced.
     fn condition(&mut self, node: Node<'_, '_>) -> Option<Condition> {
         let element = node.tag_name().name();
-        if !element.ends_with("_permission") {
+        // Conditions are not among their attributes.
+        if ["zone", "workload"].contains(&element) {
+            return Some(Condition::NONE);
+        }
+        if !element.ends_with("_permission") && !["allow", "deny"].contains(&element) {
             for attribute in CONDITIONS.iter().copied() {
                 if let Some(value) = node.attribute_node(attribute) {
                     let kind = FaultKind::ConditionNotAllowed {
@@ -196,7 +243,8 @@ impl Reader<'_> {
         if let (Some(source), Some(target)) = (outside(&source), outside(&target))
             && source == target
         {
-            for node in [address, port].into_iter().flatten() {
+            // Between two zones a port is fine.
+            for node in [address, port.filter(|_| source)].into_iter().flatten() {
                 let element = node.tag_name().name().to_owned();
                 self.fault(FaultKind::PlaceInside { element }, self.tag(node));
             }
@@ -210,9 +258,9 @@ impl Reader<'_> {
             Some(node) => self.value(node).and_then(|v| self.ports(&v)).map(Some),
             None => Some(None),
         };
-        let place = network.zip(ports).map(|(network, ports)| {
-            (network.is_some() || ports.is_some()).then_some(Place { network, ports })
-        });
+        let place = network
+            .zip(ports)
+            .map(|(network, ports)| Place::of(network, ports));
         let permissions =
             self.permissions(grant, deny, "network permission", NetworkPermission::NAMED);
         Some(RuleBody::NetworkPermission {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! The values: numbers, names, ports, words and lists of permissions. Each is read in exactly one spelling, apart from
-//! the white space around it.
+//! The values: numbers, names, ports, words and lists of permissions. Beside the canonical spelling of `dsp.xsd` it accepts
+//! unambiguous variants: commas in lists, keywords in any letter case, netmasks and time zone offsets.
 
 use super::Reader;
 use super::xml::Value;
@@ -8,17 +8,21 @@ use crate::MAX_NAME;
 use crate::fault::{Fault, FaultKind, Id, MAX_FAULTS};
 use crate::members::{Nodes, Zones};
 use crate::model::Permissions;
+use crate::text::{is_blank, is_separator};
 use dsi_engine::{Phase, ScId, SnId};
 use roxmltree::Node;
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::Range;
-use std::time::UNIX_EPOCH;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 /// Most names among which the one is looked for that somebody probably meant.
 const MOST_SUGGESTED: usize = 100_000;
 /// Characters of a faulty value that a message shows.
 const SHOWN: usize = 40;
+/// The years 2000 to 9999, in seconds since 1970.
+const TIMES: Range<u64> = 946_684_800..253_402_300_800;
 
 /// Which ScIDs an element may name.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -67,7 +71,10 @@ impl Reader<'_> {
         let value = self.value(node)?;
         let mut bits = Some(0);
         for (word, span) in self.words(&value) {
-            match names.iter().find(|(name, _)| *name == word) {
+            match names
+                .iter()
+                .find(|(name, _)| name.eq_ignore_ascii_case(word))
+            {
                 Some((_, bit)) => bits = bits.map(|bits| bits | bit),
                 None => {
                     let known: Vec<&'static str> = names.iter().map(|(name, _)| *name).collect();
@@ -84,7 +91,11 @@ impl Reader<'_> {
         value: &'v Value,
     ) -> impl Iterator<Item = (&'v str, Range<usize>)> + use<'v> {
         let literal = self.source.text().get(value.span.clone()) == Some(value.text.as_str());
-        value.text.split_ascii_whitespace().map(move |word| {
+        let words = value
+            .text
+            .split(is_separator)
+            .filter(|word| !word.is_empty());
+        words.map(move |word| {
             let at = word.as_ptr() as usize - value.text.as_ptr() as usize;
             let span = if literal {
                 value.span.start + at..value.span.start + at + word.len()
@@ -122,7 +133,7 @@ impl Reader<'_> {
         }
     }
 
-    fn zones_of(&mut self, value: &Value, zone: Zone, what: &str) -> Option<Zones> {
+    pub(super) fn zones_of(&mut self, value: &Value, zone: Zone, what: &str) -> Option<Zones> {
         let zones = match numeral(&value.text) {
             Numeral::Not => match value.text.as_str() {
                 "default" => Zones::one(ScId::DEFAULT),
@@ -170,7 +181,7 @@ impl Reader<'_> {
         self.nodes_of(&value)
     }
 
-    fn nodes_of(&mut self, value: &Value) -> Option<Nodes> {
+    pub(super) fn nodes_of(&mut self, value: &Value) -> Option<Nodes> {
         match numeral(&value.text) {
             Numeral::Not => match self.declared.nodes_of.get(&value.text) {
                 Some(nodes) => {
@@ -292,7 +303,7 @@ impl Reader<'_> {
 
     /// The bits of phases that an attribute of an element names.
     pub(super) fn phases(&mut self, value: &Value, node: Node<'_, '_>) -> Option<u8> {
-        if value.text.is_empty() {
+        if value.text.chars().all(is_separator) {
             let kind = bad_word("phase", "", &phase_names());
             return self.none(kind, self.tag(node));
         }
@@ -311,7 +322,7 @@ impl Reader<'_> {
 
     /// One phase.
     pub(super) fn phase(&mut self, value: &Value) -> Option<Phase> {
-        match Phase::from_name(&value.text) {
+        match Phase::from_name(&value.text.to_ascii_lowercase()) {
             Some(phase) => Some(phase),
             None => {
                 let kind = bad_word("phase", &value.text, &phase_names());
@@ -320,21 +331,23 @@ impl Reader<'_> {
         }
     }
 
-    /// A time of this millennium in RFC 3339, to the second and in UTC, as seconds since 1970.
+    /// A time in RFC 3339, from the year 2000 on and in whole seconds, as seconds since 1970.
     pub(super) fn time(&mut self, value: &Value) -> Option<u64> {
-        let text = value.text.as_bytes();
-        // A 60th second is a leap second's, which the kernel's clock does not have.
-        let shape = text.len() == "2027-01-01T00:00:00Z".len()
-            && text
-                .first()
-                .is_some_and(|digit| (b'2'..=b'9').contains(digit))
-            && text.get(10) == Some(&b'T')
-            && text.get(17).is_some_and(|digit| *digit < b'6')
-            && text.ends_with(b"Z");
-        let time = humantime::parse_rfc3339(&value.text).ok();
-        let since = time.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-        match since.filter(|_| shape) {
-            Some(since) => Some(since.as_secs()),
+        let seconds = |text: &str| {
+            // A leap second, which the kernel's clock does not have, is parsed as a fraction.
+            let time = OffsetDateTime::parse(text, &Rfc3339)
+                .ok()
+                .filter(|time| time.nanosecond() == 0)?;
+            u64::try_from(time.unix_timestamp())
+                .ok()
+                .filter(|seconds| TIMES.contains(seconds))
+        };
+        match seconds(&value.text) {
+            None if seconds(&format!("{}Z", value.text)).is_some() => {
+                let found = shown(&value.text);
+                self.none(FaultKind::NoTimeZone { found }, value.span.clone())
+            }
+            Some(seconds) => Some(seconds),
             None => {
                 let found = shown(&value.text);
                 self.none(FaultKind::BadTime { found }, value.span.clone())
@@ -344,9 +357,22 @@ impl Reader<'_> {
 
     /// An address, or a network as its first address and the length of its prefix.
     pub(super) fn network(&mut self, value: &Value) -> Option<(IpAddr, u8)> {
-        let (address, bits) = match value.text.split_once('/') {
-            Some((address, bits)) => (address, Some(numeral(bits))),
-            None => (value.text.as_str(), None),
+        let text = value.text.as_str();
+        let spaced = || {
+            text.split_once(is_blank)
+                .filter(|(_, mask)| mask.contains('.'))
+        };
+        let (address, bits) = match text.split_once('/').or_else(spaced) {
+            Some((address, bits)) => match bits.trim_start_matches(is_blank).parse::<Ipv4Addr>() {
+                Ok(_) if address.contains(':') => return self.bad_address(value, None),
+                Ok(mask) if is_netmask(mask) => (
+                    address,
+                    Some(Numeral::Number(mask.to_bits().leading_ones().into())),
+                ),
+                Ok(mask) => return self.none(FaultKind::BadNetmask { mask }, value.span.clone()),
+                Err(_) => (address, Some(numeral(bits))),
+            },
+            None => (text, None),
         };
         let found = address.parse::<IpAddr>().ok().and_then(|address| {
             let most = if address.is_ipv4() { 32 } else { 128 };
@@ -393,7 +419,10 @@ impl Reader<'_> {
         what: &str,
         known: &[&'static str],
     ) -> Option<&'static str> {
-        match known.iter().find(|word| **word == value.text) {
+        match known
+            .iter()
+            .find(|word| word.eq_ignore_ascii_case(&value.text))
+        {
             Some(word) => Some(word),
             None => self.none(bad_word(what, &value.text, known), value.span.clone()),
         }
@@ -437,6 +466,11 @@ fn phase_names() -> Vec<&'static str> {
     Phase::ALL.iter().map(|phase| phase.name()).collect()
 }
 
+/// Whether all of its ones come before its zeros.
+pub(super) fn is_netmask(mask: Ipv4Addr) -> bool {
+    mask.to_bits().leading_ones() == mask.to_bits().count_ones()
+}
+
 /// The first address of the network that an address is in.
 fn first_address(address: IpAddr, bits: u8) -> IpAddr {
     let bits = u32::from(bits);
@@ -475,7 +509,7 @@ pub(super) fn numeral(text: &str) -> Numeral {
 }
 
 /// A value as messages show it: not more than a line of it.
-pub(super) fn shown(text: &str) -> String {
+pub(crate) fn shown(text: &str) -> String {
     if text.chars().count() <= SHOWN {
         text.to_owned()
     } else {

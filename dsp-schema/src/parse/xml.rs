@@ -5,6 +5,7 @@ use super::Reader;
 use super::values::{nearest, shown};
 use crate::NAMESPACE;
 use crate::fault::{Fault, FaultKind};
+use crate::text::{is_blank, is_separator};
 use roxmltree::Node;
 use std::ops::Range;
 
@@ -45,8 +46,8 @@ impl Reader<'_> {
                 span = Some(span.map_or(range.start, |s| s.start)..range.end);
             }
         }
-        let trimmed = text.trim_matches(is_space).to_owned();
-        if trimmed.is_empty() {
+        let trimmed = text.trim_matches(is_blank).to_owned();
+        if trimmed.chars().all(is_separator) {
             let element = node.tag_name().name().to_owned();
             return self.none(FaultKind::Empty { element }, self.tag(node));
         }
@@ -60,7 +61,7 @@ impl Reader<'_> {
 
     pub(super) fn attribute(&mut self, node: Node<'_, '_>, name: &str) -> Option<Value> {
         let attribute = node.attribute_node(name)?;
-        let text = attribute.value().trim_matches(is_space).to_owned();
+        let text = attribute.value().trim_matches(is_blank).to_owned();
         Some(Value {
             text,
             span: self.trim(self.place(attribute.range_value())),
@@ -174,7 +175,7 @@ impl Reader<'_> {
             }
         });
         let written = self.place(text.range().start..end.max(text.range().start));
-        !text.text().unwrap_or("").trim_matches(is_space).is_empty()
+        !text.text().unwrap_or("").trim_matches(is_blank).is_empty()
             || self.source.text()[written].contains("<![CDATA[")
     }
 
@@ -185,10 +186,33 @@ impl Reader<'_> {
         known: &'static [&'static str],
         required: [bool; N],
     ) -> [Option<Node<'a, 'i>>; N] {
-        let mut slots = [None; N];
         let parent_name = parent.tag_name().name();
         self.meant.clear();
-        for child in self.elements(parent, known) {
+        let children = self.elements(parent, known);
+        let slots = self.slots(parent, &children, known);
+        for (n, name) in known.iter().enumerate() {
+            let missing = required.get(n) == Some(&true) && slots.get(n) == Some(&None);
+            if missing && !self.meant.contains(name) {
+                let kind = FaultKind::MissingElement {
+                    name,
+                    parent: parent_name.to_owned(),
+                };
+                self.fault(kind, self.tag(parent));
+            }
+        }
+        slots
+    }
+
+    /// The children that have the first `N` of the known names, each at most once.
+    pub(super) fn slots<'a, 'i, const N: usize>(
+        &mut self,
+        parent: Node<'a, 'i>,
+        children: &[Node<'a, 'i>],
+        known: &[&str],
+    ) -> [Option<Node<'a, 'i>>; N] {
+        let mut slots = [None; N];
+        let parent_name = parent.tag_name().name();
+        for &child in children {
             let name = child.tag_name().name();
             let slot = known
                 .iter()
@@ -206,16 +230,6 @@ impl Reader<'_> {
                 } else {
                     *slot = Some(child);
                 }
-            }
-        }
-        for (n, name) in known.iter().enumerate() {
-            let missing = required.get(n) == Some(&true) && slots.get(n) == Some(&None);
-            if missing && !self.meant.contains(name) {
-                let kind = FaultKind::MissingElement {
-                    name,
-                    parent: parent_name.to_owned(),
-                };
-                self.fault(kind, self.tag(parent));
             }
         }
         slots
@@ -243,8 +257,8 @@ impl Reader<'_> {
         let Some(text) = self.source.text().get(span.clone()) else {
             return span;
         };
-        let start = span.start + (text.len() - text.trim_start_matches(is_space).len());
-        let end = start + text.trim_matches(is_space).len();
+        let start = span.start + (text.len() - text.trim_start_matches(is_blank).len());
+        let end = start + text.trim_matches(is_blank).len();
         if start < end { start..end } else { span }
     }
 
