@@ -790,10 +790,12 @@ pub enum Policy {
     /// outside, outside:192.0.2.7 or outside:192.0.2.0/24. PERMISSION is one of the policy language, with its class
     /// where several have it (network:send), else each is answered; `execute` asks for a transition of SUBJECT by a
     /// binary labelled OBJECT, `host` whether node SUBJECT may speak for zone OBJECT. System permissions have no OBJECT.
+    /// `reply` asks whether SUBJECT may answer a datagram of OBJECT, and `default start` which zone a workload gives to a
+    /// unit, cgroup, user or path.
     /// What is left open is asked of all nodes, addresses and ports there are; if the answer depends on it, each case
     /// is shown.
     #[command(
-        after_help = "Ends with 0 if it is allowed, with 1 if not or not always, with 2 or more if there is no answer.\n\nExamples:\n  dsictl policy can phonemania@munster network:send ringbell@colby\n  dsictl policy can --policy shop.xml outside:198.51.100.7 connect shop --port 443\n  dsictl policy can --policy telecom.xml default execute phonemania\n  dsictl policy can phonemania net_admin"
+        after_help = "Ends with 0 if it is allowed, with 1 if not or not always, with 2 or more if there is no answer.\n\nExamples:\n  dsictl policy can web connect db --port 5432\n  dsictl policy can web unix_connect default --path /run/systemd/private\n  dsictl policy can default start --unit nginx.service\n  dsictl policy can phonemania@munster network:send ringbell@colby\n  dsictl policy can --policy shop.xml outside:198.51.100.7 connect shop --port 443\n  dsictl policy can --policy telecom.xml default execute phonemania\n  dsictl policy can phonemania net_admin"
     )]
     Can(PolicyCan),
     /// Hold a policy against files of expectations, without a cluster
@@ -815,11 +817,12 @@ pub enum Policy {
     /// Propose rules for what kernels noted in permissive mode
     ///
     /// Each rule is the least one of the language: this permission, these nodes, and outside of the cluster this address
-    /// and port, unless an option says wider. Its comment says how often it was seen, when last, and by which programs.
+    /// and port, unless an option says wider. A policy that uses the short form gets <allow> with the server's ports, on
+    /// all nodes, wherever that can say it. A rule's comment says how often it was seen, when last, and by which programs.
     /// All of them have been tried: the policy with them allows what was seen, and changes nothing that they do not say.
     /// What a rule denies is named and not proposed; nor is anything proposed for packets that prove nothing (a wrong
     /// code, an unknown node), or for a node that does not host a zone. With --policy the whole document is printed, with
-    /// the rules at the end of <rules> and all else as it was. Remarks go to the standard error.
+    /// the rules added and all else as it was. Remarks go to the standard error.
     #[command(
         after_help = "Examples:\n  dsictl policy learn\n  dsictl policy learn --policy telecom.xml > learned.xml\n  dsictl policy learn --policy telecom.xml --any-port --ipv4-networks 24 events.jsonl\n  dsictl --json policy learn | jq '.left_out'"
     )]
@@ -856,7 +859,7 @@ pub struct PolicyLearn {
     /// Name no node: what was seen on one is proposed for all
     #[arg(long)]
     pub any_node: bool,
-    /// Name no port of the outside
+    /// Allow all ports instead of those that were seen
     #[arg(long)]
     pub any_port: bool,
     /// Instead of an IPv4 address outside, name its network of so many bits
@@ -1052,24 +1055,27 @@ pub struct PolicyCan {
     /// Policy that is asked; the newest that the server holds if it is left out
     #[arg(long, value_name = "FILE")]
     pub policy: Option<PathBuf>,
-    /// Port or range of the object, if one end is outside
+    /// Port or range of the object
     #[arg(long, value_name = "PORTS")]
     pub port: Option<String>,
-    /// Port or range of the subject, of datagrams to or from outside
+    /// Port or range of the subject, of datagrams and replies
     #[arg(long, value_name = "PORTS")]
     pub from_port: Option<String>,
-    /// Of `execute`: what the process has to become
+    /// Of `execute` and `start`: what the process has to become
     #[arg(long, value_name = "ZONE")]
     pub becomes: Option<String>,
-    /// Of `execute`: the unit that the process is of; any if it is left out
+    /// Of `execute` and `start`: the unit that the process is of; any if it is left out
     #[arg(long, value_name = "UNIT", conflicts_with = "cgroup")]
     pub unit: Option<String>,
-    /// Of `execute`: the cgroup that the process is in, or below
+    /// Of `execute` and `start`: the cgroup that the process is in, or below
     #[arg(long, value_name = "PATH")]
     pub cgroup: Option<String>,
-    /// Of `execute`: the number of the process' user
+    /// Of `execute` and `start`: the number of the process' user
     #[arg(long, value_name = "UID")]
     pub user: Option<String>,
+    /// Of `unix_connect` and `unix_send`: the socket's name; of `start`: the program; any if it is left out
+    #[arg(long, value_name = "PATH")]
+    pub path: Option<String>,
     /// Phase of the nodes' lives; any if it is left out
     #[arg(long)]
     pub phase: Option<String>,

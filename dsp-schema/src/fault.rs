@@ -546,7 +546,7 @@ pub enum FaultKind {
     },
     /// A port in a question whose answer does not depend on it.
     IdlePort {
-        /// Whether the question is about the world outside.
+        /// Whether the question is about packets, and the port is their source's.
         outside: bool,
     },
     /// A question that nobody asks, for want of an end that is a zone, or of one that is outside.
@@ -888,7 +888,7 @@ impl FaultKind {
             Self::IdlePort { outside: true } => {
                 "of a connection, and of multicast, no rule names this port".into()
             }
-            Self::IdlePort { .. } => "no rule names a port if both ends are in the cluster".into(),
+            Self::IdlePort { .. } => "no rule names a port for this permission".into(),
             Self::WrongEnds { multicast: true } => {
                 "multicast is a permission between a zone and outside".into()
             }

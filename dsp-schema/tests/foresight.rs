@@ -191,6 +191,11 @@ fn points(matter: &Matter) -> Vec<Point> {
         })
     };
     let of = |set: &dsp_schema::foresight::Set| -> Vec<u16> {
+        // The generator names no ports between zones.
+        let is_inside = matter.source != ScId::OUTSIDE && matter.target != ScId::OUTSIDE;
+        if is_inside {
+            return vec![u16::from(set.only().is_none())];
+        }
         PORTS
             .iter()
             .copied()
@@ -220,6 +225,21 @@ fn points(matter: &Matter) -> Vec<Point> {
     points
 }
 
+/// The same difference with a change for each pair of zones.
+fn one_by_one(list: &Difference) -> Difference {
+    let each = |change: &Change| match change.what.pairs() {
+        None => vec![change.clone()],
+        Some(pairs) => Vec::from_iter(pairs.iter().map(|(source, target)| Change {
+            what: change.what.between(source, target),
+            ..change.clone()
+        })),
+    };
+    Difference {
+        changes: list.changes.iter().flat_map(each).collect(),
+        ..list.clone()
+    }
+}
+
 /// Every decision of the small world, held against the list. Each entry of the list has to be met at least once.
 fn held_against_the_world(
     a: &Compiled,
@@ -238,6 +258,7 @@ fn held_against_the_world(
         list.settings.iter().any(|setting| setting.name == "mode"),
         mode
     );
+    let list = &one_by_one(list);
     let mut met = vec![false; list.changes.len()];
     let mut differs = mode || default;
     for asked in matters() {
@@ -416,7 +437,7 @@ proptest! {
     #[test]
     fn the_way_back_is_the_same_turned_round((a, b) in pair()) {
         let (a, b) = (written(&a), written(&b));
-        let (forth, back) = (difference(&a, &b), difference(&b, &a));
+        let (forth, back) = (one_by_one(&difference(&a, &b)), one_by_one(&difference(&b, &a)));
         prop_assert_eq!(forth.changes.len(), back.changes.len());
         for change in forth.changes {
             let what = match change.what {
@@ -427,6 +448,7 @@ proptest! {
                     What::Transition { parent, binary, before: after, after: before, jobs },
                 What::SocketLabel { protocol, ports, before, after } =>
                     What::SocketLabel { protocol, ports, before: after, after: before },
+                other => return Err(TestCaseError::fail(format!("{other:?}"))),
             };
             let turned = Change { what, before: change.after, after: change.before };
             prop_assert!(back.changes.contains(&turned), "{:?}\n{:?}", turned, back.changes);
@@ -443,7 +465,7 @@ proptest! {
     ) {
         let before = written(&(rules.clone(), allow, false));
         let after = written(&([rules, vec![more]].concat(), allow, false));
-        for change in difference(&before, &after).changes {
+        for change in one_by_one(&difference(&before, &after)).changes {
             prop_assert!(matches!(change.what, What::Permission { before, after, .. } if before < after), "{:?}", change);
         }
     }
@@ -837,7 +859,7 @@ fn refusals(policy: &Compiled, picks: &[(u16, u32, bool)]) -> Vec<(Question, Mat
                 })
                 .collect();
             let at = points[*point as usize % points.len()];
-            let question = question_at(&matter, &at, *receive);
+            let question = policy.in_its_terms(&question_at(&matter, &at, *receive));
             (policy.answer(&question).verdict() == Verdict::Denied)
                 .then_some((question, matter, at))
         })

@@ -289,7 +289,7 @@ fn a_question_that_is_none_ends_with_2_and_says_where() {
             "multicast is a permission between a zone and outside",
         ),
         (
-            &["shop", "connect", "shop", "--port", "1"],
+            &["shop", "signal", "shop", "--port", "1"],
             "no rule names a port",
         ),
         (

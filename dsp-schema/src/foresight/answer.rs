@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! One question. Where it leaves something open the answer may depend on it; then each case is told.
 
-use super::jobs::{Job, jobs, told};
+use super::claims::Claim;
+use super::jobs::{Job, conditions, jobs, told};
+use super::paths::{ByPath, covers};
 use super::survey::{
-    ADDRESS, Claim, Held, OWN_PORT, PHASE, REMOTE_PORT, SOURCE_NODE, Space, TARGET_NODE, TIME,
-    about, coalesce, cuts, network, survey,
+    ADDRESS, Family, Held, PHASE, Parts, SOURCE_NODE, Space, TARGET_NODE, TIME, network, survey,
 };
 use super::{Compiled, Deed, End, Matter, Question, Set};
 use crate::model::Whose;
@@ -46,6 +47,8 @@ pub enum Step {
     Permission,
     /// The transition.
     Transition,
+    /// The workload selectors.
+    Workload,
 }
 
 impl Step {
@@ -56,6 +59,7 @@ impl Step {
             Self::TargetHosting => "target-hosting",
             Self::Permission => "permission",
             Self::Transition => "transition",
+            Self::Workload => "workload",
         }
     }
 }
@@ -99,7 +103,7 @@ pub struct Case {
     pub space: Space,
     /// What the engine said there to each question, in the order in which the kernel asks.
     pub findings: Vec<Finding>,
-    /// Of a transition whose processes it is about, in words; empty if there are no others.
+    /// Whose processes, or which AF_UNIX sockets, it is about, in words; empty if there are no others.
     pub jobs: Vec<String>,
 }
 
@@ -154,7 +158,7 @@ pub struct When {
     pub phase: Option<Phase>,
     /// Seconds since 1970.
     pub time: Option<u64>,
-    /// Of a transition, whose process executes the binary.
+    /// Of a transition or workload, whose process executes the binary.
     pub whose: Whose,
 }
 
@@ -184,19 +188,22 @@ impl Compiled {
     /// Answers a question that is asked at some time.
     pub fn answer_at(&self, question: &Question, when: &When) -> Answer {
         match question {
-            Question::Permission {
-                deed,
-                source,
-                target,
-                ..
-            } => self.permission(*deed, source, target, when),
+            Question::Permission { .. } | Question::Unix { .. } => match question.scope() {
+                Some((matter, space)) => {
+                    self.permission(matter, when.within(space), question.path())
+                }
+                None => several(BTreeMap::new()),
+            },
+            Question::Start { program, becomes } => {
+                several(self.starts(*program, &when.whose, *becomes))
+            }
             Question::Execute {
                 parent,
                 binary,
                 becomes,
             } => {
-                let conditions = self.transitions.conditions((*parent, *binary));
-                let jobs = jobs(&[conditions], &when.whose);
+                let claims = self.claims.between(Family::Transition, *parent, *binary);
+                let jobs = jobs(&[conditions(claims)], &when.whose);
                 let found: Vec<(Job, Finding)> = jobs
                     .into_iter()
                     .map(|job| {
@@ -220,44 +227,64 @@ impl Compiled {
         }
     }
 
-    fn permission(&self, deed: Deed, source: &End, target: &End, when: &When) -> Answer {
-        let matter = Matter {
-            deed,
-            source: source.scid,
-            target: target.scid,
-        };
-        let asked = when.within(matter.domain().intersection(&wanted(source, target)));
-        let key = (deed.family(), matter.source, matter.target);
-        let claims = self.claims.get(&key).map_or(&[][..], Vec::as_slice);
-        let mut hostings: Vec<(Step, ScId)> = Vec::new();
-        if source.scid != ScId::OUTSIDE && target.scid != ScId::OUTSIDE {
-            match deed {
-                Deed::Datagram => hostings.push((Step::SourceHosting, source.scid)),
-                Deed::Connection => hostings.extend([
-                    (Step::SourceHosting, source.scid),
-                    (Step::TargetHosting, target.scid),
-                ]),
-                _ => {}
+    /// Without a path, or with one for a directory, the names within it that fare differently are cases of their own.
+    fn permission(&self, matter: Matter, asked: Space, path: Option<&str>) -> Answer {
+        let family = matter.deed.family();
+        let claims = self.claims.between(family, matter.source, matter.target);
+        let claims = ByPath::of(matter.deed, claims.map(|claim| (0, claim)));
+        let of = |path: &str| self.cases(matter, &asked, path, claims.at(path));
+        let general = of(path.unwrap_or_default());
+        let mut special: BTreeMap<(Vec<Finding>, Space), Vec<String>> = BTreeMap::new();
+        let within = |name: &&str| path.is_none_or(|path| covers(path, name));
+        for name in claims.paths().filter(within) {
+            for case in of(name).into_iter().filter(|case| !general.contains(case)) {
+                let paths = special.entry(case).or_default();
+                paths.push(format!("path {name}"));
             }
         }
-        let cut: Vec<Claim> = hostings
-            .iter()
-            .flat_map(|(step, scid)| {
-                let dimension = match step {
-                    Step::TargetHosting => TARGET_NODE,
-                    _ => SOURCE_NODE,
-                };
-                self.hostings
-                    .get(scid)
-                    .map_or_else(Vec::new, |nodes| cuts(nodes, dimension))
+        let others = Vec::from_iter((!special.is_empty()).then(|| "any other path".to_owned()));
+        let general = general.into_iter().map(|case| (case, others.clone()));
+        let mut cases: Vec<Case> = special
+            .into_iter()
+            .chain(general)
+            .map(|((findings, space), jobs)| Case {
+                space,
+                findings,
+                jobs,
             })
             .collect();
-        let held: Vec<Held<'_>> = about(claims, deed)
-            .chain(&cut)
-            .map(|claim| (0, claim))
-            .collect();
-        let mut parts = Vec::new();
-        survey(&held, &asked, &|_, _| false, &mut |space, _| {
+        cases.sort_by_key(|case| !case.is_allowed());
+        Answer { asked, cases }
+    }
+
+    /// What the engine says in each part of a space.
+    fn cases(
+        &self,
+        matter: Matter,
+        asked: &Space,
+        path: &str,
+        claims: Vec<Held<'_>>,
+    ) -> Vec<(Vec<Finding>, Space)> {
+        let Matter { source, target, .. } = matter;
+        let both = [(Step::SourceHosting, source), (Step::TargetHosting, target)];
+        let hostings = match matter.deed {
+            _ if source == ScId::OUTSIDE || target == ScId::OUTSIDE => &[],
+            Deed::Datagram | Deed::Reply => &both[..1],
+            Deed::Connection => &both[..],
+            _ => &[],
+        };
+        // They decide nothing here, and cut the space at the nodes that hosting rules name.
+        let mut cuts: Vec<Claim> = Vec::new();
+        for (step, scid) in hostings {
+            cuts.extend(self.hosting_claims(*scid).map(|claim| match step {
+                Step::TargetHosting => claim.turned(),
+                _ => claim.clone(),
+            }));
+        }
+        let cuts = cuts.iter().map(|claim| (0, claim));
+        let held: Vec<Held<'_>> = claims.into_iter().chain(cuts).collect();
+        let mut parts = Parts::new(|(), ()| ());
+        survey(&held, asked, &|_, _| false, &mut |space, _| {
             let Some(at) = space.point() else { return };
             let mut findings: Vec<Finding> = hostings
                 .iter()
@@ -266,34 +293,31 @@ impl Compiled {
                     _ => self.hosting(*step, at.source_node, *scid),
                 })
                 .collect();
-            findings.push(Finding::of(
-                Step::Permission,
-                matter.ask(&self.policy(), &at),
-            ));
-            parts.push((findings, space.clone(), ()));
+            let decision = matter.ask_of_path(&self.policy(), &at, path);
+            findings.push(Finding::of(Step::Permission, decision));
+            parts.push(findings, space, ());
         });
-        let mut cases: Vec<Case> = coalesce(parts, |(), ()| ())
-            .into_iter()
-            .map(|(findings, space, ())| Case {
-                space,
-                findings,
-                jobs: Vec::new(),
-            })
-            .collect();
-        cases.sort_by_key(|case| !case.is_allowed());
-        Answer { asked, cases }
+        let parts = parts.finish().into_iter();
+        parts
+            .map(|(findings, space, ())| (findings, space))
+            .collect()
     }
 
-    fn hosting(&self, step: Step, node: SnId, scid: ScId) -> Finding {
-        let mut finding = Finding::of(step, self.policy().hosting(node, scid));
-        finding.rule = self.hosting_rule(scid, node).unwrap_or(0);
-        finding
+    fn hosting_claims(&self, scid: ScId) -> impl Iterator<Item = &Claim> {
+        self.claims.between(Family::Hosting, scid, ScId::KERNEL)
     }
 
     /// The engine names no rule for hosting, as many make one answer: the one for this node, or the first of the zone's.
-    pub(super) fn hosting_rule(&self, scid: ScId, node: SnId) -> Option<u32> {
-        let nodes = self.hostings.get(&scid)?;
-        nodes.get(&node).or(nodes.values().min()).copied()
+    fn hosting(&self, step: Step, node: SnId, scid: ScId) -> Finding {
+        let names_it = |nodes: &Set| nodes.contains(node.get().into());
+        let rules = self.hosting_claims(scid).map(|claim| {
+            let is_another = !claim.sides[SOURCE_NODE].as_ref().is_some_and(names_it);
+            (is_another, claim.rule)
+        });
+        Finding {
+            rule: rules.min().map_or(0, |(_, rule)| rule),
+            ..Finding::of(step, self.policy().hosting(node, scid))
+        }
     }
 }
 
@@ -320,16 +344,18 @@ fn several(findings: BTreeMap<Finding, Vec<String>>) -> Answer {
 }
 
 /// What the ends of a question leave open.
-pub(super) fn wanted(source: &End, target: &End) -> Space {
+pub(super) fn wanted(matter: &Matter, source: &End, target: &End) -> Space {
     let mut space = Space(std::array::from_fn(|_| Set::range(0, u128::MAX)));
-    for (end, node) in [(source, SOURCE_NODE), (target, TARGET_NODE)] {
+    let [source_port, target_port] = matter.port_dimensions();
+    let ends = [
+        (source, SOURCE_NODE, source_port),
+        (target, TARGET_NODE, target_port),
+    ];
+    for (end, node, port) in ends {
         if !end.node.is_none() {
             space.0[node] = Set::one(u128::from(end.node.get()));
         }
-        let outside = end.scid == ScId::OUTSIDE;
-        if let (Some((first, last)), port) =
-            (end.ports, if outside { REMOTE_PORT } else { OWN_PORT })
-        {
+        if let Some((first, last)) = end.ports {
             space.0[port] = Set::range(u128::from(first), u128::from(last));
         }
         if let Some((address, bits)) = end.network {

@@ -1,152 +1,53 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Two policies, and every decision in which they differ: not lines of text, but who may now do what to whom.
 //!
-//! Only what some rule of either names can differ, apart from what no rule names: that is one decision, the default.
+//! Only what some rule of either names can differ, apart from what no rule names: that is one decision, the default. Zones
+//! that no rule of either policy distinguishes are compared once, by one pair that stands for all.
 
-use super::jobs::{jobs, told};
+use super::change::{Change, Difference, Setting, What};
+use super::claims::Claim;
+use super::jobs::{conditions, jobs, told};
+use super::pairs::{Pairing, Pairs, Targets, classes, unite};
+use super::paths::ByPath;
 use super::set::{Ranges, Set};
-use super::survey::{Held, Matter, Outcome, Space, about, agree, coalesce, survey};
-use super::{Compiled, Deed, Question, proposal};
+use super::survey::{Family, Held, Matter, Outcome, Parts, Space, agree, survey};
+use super::{Compiled, Deed, workloads};
 use crate::model::Whose;
 use dsi_engine::image::{Image, SocketLabelEntry, port_mask};
-use dsi_engine::{Decision, Policy, ScId, SnId};
+use dsi_engine::{Decision, Policy, ScId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// An attribute of the document, which is a decision about everything.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
-pub struct Setting {
-    /// Its name.
-    pub name: &'static str,
-    /// Its value in the policy before.
-    pub before: &'static str,
-    /// Its value in the policy after.
-    pub after: &'static str,
-}
-
-/// A decision that changes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum What {
-    /// A permission, in a part of the space.
-    Permission {
-        /// Who, what, to whom.
-        matter: Matter,
-        /// Where, and when.
-        space: Space,
-        /// What became of it.
-        before: Outcome,
-        /// What becomes of it.
-        after: Outcome,
-    },
-    /// What becomes of a process that executes a binary; `None` if it may not.
-    Transition {
-        /// ScID of the process.
-        parent: ScId,
-        /// Label of the binary.
-        binary: ScId,
-        /// ScID that it got.
-        before: Option<ScId>,
-        /// ScID that it gets.
-        after: Option<ScId>,
-        /// Whose processes, in words; empty if it is the same of all.
-        jobs: Vec<String>,
-    },
-    /// Whose the sockets of some ports are; `None` for their process'.
-    SocketLabel {
-        /// IP protocol number.
-        protocol: u8,
-        /// The ports.
-        ports: Set,
-        /// ScID that they got.
-        before: Option<ScId>,
-        /// ScID that they get.
-        after: Option<ScId>,
-    },
-    /// Whether nodes may speak for a zone.
-    Hosting {
-        /// The zone.
-        scid: ScId,
-        /// The nodes.
-        nodes: Set,
-        /// Whether they may now, and could not.
-        allowed: bool,
-    },
-}
-
-/// A decision that changes, and the rules that decide it in either policy; none is the default.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Change {
-    /// The decision.
-    pub what: What,
-    /// Rules of the policy before.
-    pub before: BTreeSet<u32>,
-    /// Rules of the policy after.
-    pub after: BTreeSet<u32>,
-}
-
-impl Change {
-    /// Whether a question is about this decision, wholly or in part.
-    pub fn concerns(&self, question: &Question) -> bool {
-        match (&self.what, question) {
-            (What::Permission { matter, space, .. }, question) => {
-                let about = proposal::space(question).filter(|(about, _)| about == matter);
-                about.is_some_and(|(_, within)| within.intersection(space).point().is_some())
-            }
-            (
-                What::Transition { parent, binary, .. },
-                Question::Execute {
-                    parent: from,
-                    binary: of,
-                    ..
-                },
-            ) => (parent, binary) == (from, of),
-            (What::Hosting { scid, nodes, .. }, question) => {
-                let speaks =
-                    |zone: ScId, node: SnId| zone == *scid && nodes.contains(node.get().into());
-                match question {
-                    Question::Host { node, scid } => speaks(*scid, *node),
-                    // Of a connection both ends speak.
-                    Question::Permission {
-                        deed: deed @ (Deed::Datagram | Deed::Connection),
-                        source,
-                        target,
-                        ..
-                    } => {
-                        speaks(source.scid, source.node)
-                            || (*deed == Deed::Connection && speaks(target.scid, target.node))
-                    }
-                    _ => false,
-                }
-            }
-            _ => false,
-        }
-    }
-}
-
-/// All that differs between two policies.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Difference {
-    /// Attributes of the document. If `default` is among them, then all that no rule of either policy names differs.
-    pub settings: Vec<Setting>,
-    /// Decisions that a rule of either policy makes.
-    pub changes: Vec<Change>,
-}
-
-impl Difference {
-    /// Whether no decision differs.
-    pub fn is_empty(&self) -> bool {
-        self.settings.is_empty() && self.changes.is_empty()
-    }
-}
+/// A change for up to this many pairs of zones is listed pair by pair.
+const FEW_PAIRS: u128 = 16;
+/// Most changes that are listed: this many, and [`CHANGES_PER_RULE`] for each rule of either document.
+const CHANGES: usize = 20_000;
+const CHANGES_PER_RULE: usize = 32;
 
 /// Compares two policies.
 pub fn difference(before: &Compiled, after: &Compiled) -> Difference {
-    let mut changes = permissions(before, after);
-    changes.extend(transitions(before, after));
+    let rules = before.dsp.rules.len() + after.dsp.rules.len();
+    let mut comparison = Comparison {
+        before,
+        after,
+        room: CHANGES + CHANGES_PER_RULE * rules,
+        incomplete: false,
+    };
+    let mut changes = workloads::changes(before, after);
+    for family in [
+        Family::Socket,
+        Family::Process,
+        Family::System,
+        Family::Network,
+        Family::Transition,
+    ] {
+        changes.extend(comparison.family(family));
+    }
     changes.extend(labels(before, after));
-    changes.extend(hostings(before, after));
+    changes.extend(comparison.family(Family::Hosting));
     Difference {
         settings: settings(before, after),
         changes,
+        incomplete: comparison.incomplete,
     }
 }
 
@@ -167,6 +68,10 @@ fn settings(before: &Compiled, after: &Compiled) -> Vec<Setting> {
             (
                 "copied_key",
                 word(policy.dsp.quarantine, "quarantine", "alarm"),
+            ),
+            (
+                "kernel_sockets",
+                word(meta.kernel_as_default(), "default", "exempt"),
             ),
         ]
     };
@@ -194,83 +99,218 @@ fn join((before, after): &mut Rules, others: Rules) {
     after.extend(others.1);
 }
 
-fn permissions(before: &Compiled, after: &Compiled) -> Vec<Change> {
-    let same_default = before.meta.default_allow() == after.meta.default_allow();
-    let (old, new) = (before.policy(), after.policy());
-    let keys: BTreeSet<_> = before
-        .claims
-        .keys()
-        .chain(after.claims.keys())
-        .copied()
-        .collect();
-    let mut changes = Vec::new();
-    for key @ (family, source, target) in keys {
-        let of = |policy: &'_ Compiled| policy.claims.get(&key).cloned().unwrap_or_default();
-        let (of_old, of_new) = (of(before), of(after));
+fn change(what: What, (before, after): Rules) -> Change {
+    Change {
+        what,
+        before,
+        after,
+    }
+}
+
+/// Two policies that are being compared.
+struct Comparison<'p> {
+    before: &'p Compiled,
+    after: &'p Compiled,
+    /// How many more changes are listed.
+    room: usize,
+    incomplete: bool,
+}
+
+impl Comparison<'_> {
+    /// The changes of one family, by source and target.
+    fn family(&mut self, family: Family) -> Vec<Change> {
+        let policies = [self.before, self.after].into_iter().enumerate();
+        let claims: Vec<Held<'_>> = policies
+            .flat_map(|(n, policy)| policy.claims.of_family(family).map(move |claim| (n, claim)))
+            .collect();
+        // The engine treats these two specially. And a transition to a zone is no change for that zone's processes.
+        let special = [ScId::DEFAULT, ScId::OUTSIDE];
+        let new_zones = claims.iter().filter_map(|(_, c)| Some(c.transition()?.1));
+        let apart: Vec<Set> = special
+            .into_iter()
+            .chain(new_zones.collect::<BTreeSet<_>>())
+            .map(|scid| Set::one(scid.0.into()))
+            .collect();
+        let mut found: BTreeMap<Change, Vec<Pairs>> = BTreeMap::new();
+        for (sources, claims) in classes(&claims, |claim| &claim.sources, &apart) {
+            if self.incomplete {
+                break;
+            }
+            let mut row: BTreeMap<Change, Targets> = BTreeMap::new();
+            let apart = &apart[..special.len()];
+            for (targets, claims) in classes(&claims, |claim| &claim.targets, apart) {
+                self.class(family, &sources, targets, &claims, &mut row);
+            }
+            for (change, targets) in row {
+                let pairs = targets.with(&sources);
+                let listed = pairs.iter().map(|pairs| match pairs.count() {
+                    count @ ..=FEW_PAIRS => count as usize,
+                    _ => 1,
+                });
+                match self.room.checked_sub(listed.sum()) {
+                    Some(room) => self.room = room,
+                    None => self.incomplete = true,
+                }
+                found.entry(change).or_default().extend(pairs);
+            }
+        }
+        let mut changes = Vec::new();
+        for (change, pairs) in found {
+            let whats = unite(pairs)
+                .into_iter()
+                .flat_map(|pairs| listed(&change.what, pairs));
+            changes.extend(whats.map(|what| Change {
+                what,
+                before: change.before.clone(),
+                after: change.after.clone(),
+            }));
+        }
+        changes.sort_by_key(|change| order(&change.what));
+        changes
+    }
+
+    /// Adds the changes between two classes to those of the sources, each with 0 for its zones.
+    fn class(
+        &self,
+        family: Family,
+        sources: &Set,
+        targets: Set,
+        claims: &[Held<'_>],
+        row: &mut BTreeMap<Change, Targets>,
+    ) {
+        let mut pairs = Pairs {
+            sources: sources.clone(),
+            targets,
+            pairing: Pairing::Others,
+        };
+        // A zone may do more to itself than to others, without any rule.
+        for pairing in [Pairing::Others, Pairing::Own] {
+            if pairing == Pairing::Own {
+                pairs.sources = sources.intersection(&pairs.targets);
+            }
+            pairs.pairing = pairing;
+            let Some((source, target)) = pairs.iter().next() else {
+                continue;
+            };
+            let changes = match family {
+                Family::Transition => self.transitions(source, target, claims),
+                Family::Hosting => self.hostings(source, claims),
+                _ => self.permissions(family, source, target, claims),
+            };
+            for mut change in changes {
+                change.what = change.what.between(ScId::KERNEL, ScId::KERNEL);
+                let targets = row.entry(change).or_default();
+                match pairing {
+                    Pairing::Own => targets.own.push(pairs.sources.clone()),
+                    _ => targets.others.push(pairs.targets.clone()),
+                }
+            }
+        }
+    }
+
+    fn permissions(
+        &self,
+        family: Family,
+        source: ScId,
+        target: ScId,
+        claims: &[Held<'_>],
+    ) -> Vec<Change> {
+        let mut changes = Vec::new();
         for deed in family.deeds() {
             let matter = Matter {
                 deed,
                 source,
                 target,
             };
-            if !matter.is_asked() {
+            let is_named = |bits| claims.iter().any(|(_, claim)| claim.names(bits));
+            if !matter.is_asked() || !is_named(deed.follows().map_or(deed.bits(), |f| f.1)) {
                 continue;
             }
-            let held: Vec<Held<'_>> = about(&of_old, deed)
-                .map(|claim| (0, claim))
-                .chain(about(&of_new, deed).map(|claim| (1, claim)))
-                .collect();
-            // Without a claim the default decides; with the same ones, nothing can differ.
-            let skip = |claims: &[Held<'_>], dimension: usize| {
-                claims.is_empty() || (same_default && agree(deed, claims, dimension))
-            };
-            let mut parts: Vec<([Outcome; 2], Space, Rules)> = Vec::new();
-            survey(&held, &matter.domain(), &skip, &mut |space, _| {
-                let Some(at) = space.point() else { return };
-                let (was, is) = (matter.ask(&old, &at), matter.ask(&new, &at));
-                let outcomes = [Outcome::of(&was), Outcome::of(&is)];
-                // What no rule decides differs by the default, which is told as one decision.
-                if outcomes[0] != outcomes[1] && (was.rule, is.rule) != (0, 0) {
-                    parts.push((outcomes, space.clone(), (rule(&was), rule(&is))));
+            let claims = ByPath::of(deed, claims.iter().copied());
+            for ([before, after], space, rules) in self.parts(matter, "", &claims.general) {
+                let what = What::Permission {
+                    matter,
+                    space,
+                    before,
+                    after,
+                };
+                changes.push(change(what, rules));
+            }
+            let mut alike: BTreeMap<([Outcome; 2], Space, Rules), Vec<String>> = BTreeMap::new();
+            for path in claims.paths() {
+                for part in self.parts(matter, path, &claims.at(path)) {
+                    alike.entry(part).or_default().push(path.to_owned());
                 }
-            });
-            changes.extend(coalesce(parts, join).into_iter().map(
-                |([before, after], space, rules)| Change {
-                    what: What::Permission {
-                        matter,
-                        space,
-                        before,
-                        after,
-                    },
-                    before: rules.0,
-                    after: rules.1,
-                },
-            ));
+            }
+            for (([before, after], space, rules), paths) in alike {
+                let what = What::Unix {
+                    matter,
+                    paths,
+                    space,
+                    before,
+                    after,
+                };
+                changes.push(change(what, rules));
+            }
         }
+        changes
     }
-    changes
-}
 
-fn transitions(before: &Compiled, after: &Compiled) -> Vec<Change> {
-    let (old, new) = (before.policy(), after.policy());
-    let (said, says) = (&before.transitions, &after.transitions);
-    let mut pairs: Vec<(ScId, ScId)> = said.pairs().chain(says.pairs()).collect();
-    pairs.sort_unstable();
-    pairs.dedup();
-    let mut changes = Vec::new();
-    for pair @ (parent, binary) in pairs {
+    /// Where a decision differs.
+    fn parts(
+        &self,
+        matter: Matter,
+        path: &str,
+        claims: &[Held<'_>],
+    ) -> Vec<([Outcome; 2], Space, Rules)> {
+        let policies = [self.before.policy(), self.after.policy()];
+        let same_default = self.before.meta.default_allow() == self.after.meta.default_allow();
+        // Without a claim the default decides; with the same ones, nothing can differ.
+        let skip = |claims: &[Held<'_>], dimension: usize| {
+            claims.is_empty() || (same_default && agree(matter.deed, claims, dimension))
+        };
+        // A change that a more general decision undergoes as well is listed there.
+        let general = match path {
+            "" => matter
+                .deed
+                .follows()
+                .map(|(deed, _)| Matter { deed, ..matter }),
+            _ => Some(matter),
+        };
+        let mut parts = Parts::new(join);
+        survey(claims, &matter.domain(), &skip, &mut |space, _| {
+            let Some(at) = space.point() else { return };
+            let [was, is] = policies.map(|policy| matter.ask_of_path(&policy, &at, path));
+            let outcomes = [Outcome::of(&was), Outcome::of(&is)];
+            let is_alike =
+                |general: Matter| outcomes == policies.map(|p| Outcome::of(&general.ask(&p, &at)));
+            // What no rule decides differs by the default, which is listed as one decision.
+            let by_rule = (was.rule, is.rule) != (0, 0);
+            if outcomes[0] != outcomes[1] && by_rule && !general.is_some_and(is_alike) {
+                parts.push(outcomes, space, (rule(&was), rule(&is)));
+            }
+        });
+        parts.finish()
+    }
+
+    fn transitions(&self, parent: ScId, binary: ScId, claims: &[Held<'_>]) -> Vec<Change> {
+        let (old, new) = (self.before.policy(), self.after.policy());
+        let of = |policy: usize| {
+            let held = claims.iter().filter(move |(n, _)| *n == policy);
+            held.map(|(_, claim)| *claim)
+        };
+        let said = |policy| of(policy).map(Claim::transition).collect::<BTreeSet<_>>();
         // With the same transitions nothing can differ but by the default.
-        if said.of_pair(pair).eq(says.of_pair(pair)) {
-            continue;
+        if said(0) == said(1) {
+            return Vec::new();
         }
-        let conditions = [said, says].map(|policy| policy.conditions(pair));
         let mut decided: BTreeMap<(Option<ScId>, Option<ScId>), Rules> = BTreeMap::new();
         let mut found = Vec::new();
-        for job in jobs(&conditions, &Whose::ANY) {
+        for job in jobs(&[conditions(of(0)), conditions(of(1))], &Whose::ANY) {
             let of = |policy: &Policy<'_>| policy.transition_of(&job.instance(), parent, binary);
             let (was, is) = (of(&old), of(&new));
             let became = |t: &dsi_engine::Transition| (!t.decision.is_refusal()).then_some(t.scid);
-            // What no rule decides differs by the default, which is told as one decision.
+            // What no rule decides differs by the default, which is listed as one decision.
             let by_rule = (was.decision.rule, is.decision.rule) != (0, 0);
             let outcome = (became(&was), became(&is));
             if by_rule && outcome.0 != outcome.1 {
@@ -280,21 +320,87 @@ fn transitions(before: &Compiled, after: &Compiled) -> Vec<Change> {
             found.push((job, (outcome, by_rule)));
         }
         let mut told = told(&found);
-        for ((before, after), rules) in decided {
-            changes.push(Change {
-                what: What::Transition {
-                    parent,
-                    binary,
-                    before,
-                    after,
-                    jobs: told.remove(&((before, after), true)).unwrap_or_default(),
-                },
-                before: rules.0,
-                after: rules.1,
-            });
-        }
+        let changes = decided.into_iter().map(|((before, after), rules)| {
+            let what = What::Transition {
+                parent,
+                binary,
+                before,
+                after,
+                jobs: told.remove(&((before, after), true)).unwrap_or_default(),
+            };
+            change(what, rules)
+        });
+        changes.collect()
     }
-    changes
+
+    fn hostings(&self, scid: ScId, claims: &[Held<'_>]) -> Vec<Change> {
+        // It depends on the node alone, as a system permission does.
+        let domain = Matter {
+            deed: Deed::Chroot,
+            source: scid,
+            target: ScId::KERNEL,
+        }
+        .domain();
+        let lowest = |claims: &[Held<'_>], policy: usize| {
+            let held = claims.iter().filter(|(n, _)| *n == policy);
+            held.map(|(_, claim)| claim.rule).min()
+        };
+        let firsts = [lowest(claims, 0), lowest(claims, 1)];
+        let mut parts = Parts::new(join);
+        survey(claims, &domain, &|_, _| false, &mut |space, covering| {
+            let Some(at) = space.point() else { return };
+            let [was, is] = [self.before, self.after]
+                .map(|policy| !policy.policy().hosting(at.source_node, scid).is_refusal());
+            if was != is {
+                // As in an answer: the rule for this node, or else the zone's first.
+                let rule = |n: usize| BTreeSet::from_iter(lowest(covering, n).or(firsts[n]));
+                parts.push(is, space, (rule(0), rule(1)));
+            }
+        });
+        let changes = parts.finish().into_iter().map(|(allowed, space, rules)| {
+            let nodes = space.source_nodes().clone();
+            let what = What::Hosting {
+                scid,
+                nodes,
+                allowed,
+            };
+            change(what, rules)
+        });
+        changes.collect()
+    }
+}
+
+/// Changes are listed by source, target, deed and outcomes.
+fn order(what: &What) -> impl Ord + use<> {
+    let decision = match what.first() {
+        What::Permission {
+            matter,
+            before,
+            after,
+            ..
+        }
+        | What::Unix {
+            matter,
+            before,
+            after,
+            ..
+        } => Some((matter.deed, *before, *after)),
+        _ => None,
+    };
+    (what.ends(), decision)
+}
+
+/// A change for some pairs: one for each if they are few, otherwise one for all.
+fn listed(what: &What, pairs: Pairs) -> Vec<What> {
+    let mut each = pairs
+        .iter()
+        .map(|(source, target)| what.between(source, target));
+    if pairs.count() <= FEW_PAIRS {
+        return each.collect();
+    }
+    let first = each.next().map(Box::new);
+    drop(each);
+    Vec::from_iter(first.map(|what| What::Group { pairs, what }))
 }
 
 /// The first ports from which on a label may be another.
@@ -342,59 +448,6 @@ fn labels(before: &Compiled, after: &Compiled) -> Vec<Change> {
                 ports: Set::of(ports),
                 before: was,
                 after: is,
-            },
-            before: rules.0,
-            after: rules.1,
-        }));
-    }
-    changes
-}
-
-fn hostings(before: &Compiled, after: &Compiled) -> Vec<Change> {
-    let zones: BTreeSet<ScId> = before
-        .hostings
-        .keys()
-        .chain(after.hostings.keys())
-        .copied()
-        .collect();
-    let (old, new) = (before.policy(), after.policy());
-    let mut changes = Vec::new();
-    for scid in zones {
-        let named: Set = Set::of(
-            [before, after]
-                .into_iter()
-                .filter_map(|policy| policy.hostings.get(&scid))
-                .flat_map(|nodes| nodes.keys())
-                .map(|node| (u128::from(node.get()), u128::from(node.get())))
-                .collect(),
-        );
-        let others = Set::range(1, u128::from(SnId::MAX)).minus(&named);
-        // Each node that is named, and all others by one of them.
-        let one_by_one = named
-            .ranges()
-            .iter()
-            .flat_map(|(first, last)| *first..=*last)
-            .map(Set::one);
-        let mut found: BTreeMap<bool, (Ranges, Rules)> = BTreeMap::new();
-        for nodes in one_by_one.chain([others]) {
-            let node = nodes
-                .first()
-                .and_then(|n| u32::try_from(n).ok())
-                .and_then(SnId::node);
-            let Some(node) = node else { continue };
-            let (was, is) = (old.hosting(node, scid), new.hosting(node, scid));
-            if was.is_refusal() != is.is_refusal() {
-                let (changed, rules) = found.entry(!is.is_refusal()).or_default();
-                changed.extend_from_slice(nodes.ranges());
-                rules.0.extend(before.hosting_rule(scid, node));
-                rules.1.extend(after.hosting_rule(scid, node));
-            }
-        }
-        changes.extend(found.into_iter().map(|(allowed, (nodes, rules))| Change {
-            what: What::Hosting {
-                scid,
-                nodes: Set::of(nodes),
-                allowed,
             },
             before: rules.0,
             after: rules.1,

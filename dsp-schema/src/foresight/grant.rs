@@ -1,23 +1,28 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The least rule of the language that allows what a question asks about, or what stands in its way. Never more than one
-//! permission, these nodes, this address and this port, unless the language cannot say so.
+//! permission, these nodes, this address and this port, unless the language cannot say so. A policy that uses the short
+//! form gets `<allow>` wherever that can say it.
 
+use super::allow::{self, Traffic};
 use super::{Compiled, Deed, End, Finding, Question, Step};
 use crate::model::{RuleBody, Whose, is_of_init};
 use crate::text::is_unprintable;
 use dsi_engine::instance::ANY_USER;
-use dsi_engine::{NetworkPermission, Reason, ScId, SystemPermission};
+use dsi_engine::{NetworkPermission, Reason, ScId, SnId, SystemPermission};
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 /// A rule that grants something. Rules of the same kind about the same ends can be united.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Grant {
     element: &'static str,
-    /// Its elements before the list of permissions, with their text.
+    /// Its elements before the list of permissions, with their text; of an `<allow>`, its attributes `from` and `to`.
     ends: Vec<(&'static str, String)>,
     permissions: BTreeSet<&'static str>,
     /// Of a transition, whose processes.
     whose: Whose,
+    /// Of an `<allow>`, its other attributes.
+    traffic: Option<Traffic>,
 }
 
 /// Why no rule more allows it.
@@ -59,6 +64,14 @@ impl Grant {
     pub fn xml(&self, prefix: &str, comment: Option<&str>) -> String {
         let element = self.element;
         let mut xml = format!("<{prefix}{element}");
+        if let Some(traffic) = &self.traffic {
+            let comment = comment.map(|text| ("comment", text.to_owned()));
+            let ends = self.ends.iter().cloned();
+            for (name, value) in ends.chain(traffic.attributes()).chain(comment) {
+                xml += &format!(" {name}=\"{}\"", attribute(&value));
+            }
+            return xml + "/>";
+        }
         let name = match self.whose.name.starts_with('/') {
             true => "cgroup",
             false => "unit",
@@ -83,14 +96,33 @@ impl Grant {
         xml + &format!("</{prefix}{element}>")
     }
 
-    /// Takes the permissions of another rule about the same ends; says whether it was one.
+    /// Whether it is an `<allow>`, which stands outside of `<rules>`.
+    pub fn is_short(&self) -> bool {
+        self.traffic.is_some()
+    }
+
+    fn new(element: &'static str, ends: Vec<(&'static str, String)>) -> Self {
+        Self {
+            element,
+            ends,
+            permissions: BTreeSet::new(),
+            whose: Whose::ANY,
+            traffic: None,
+        }
+    }
+
+    /// Takes the permissions, ports or paths of another rule about the same ends; says whether it was one.
     pub fn unite(&mut self, other: &Self) -> bool {
         let same =
             (self.element, &self.ends, &self.whose) == (other.element, &other.ends, &other.whose);
-        if same {
-            self.permissions.extend(&other.permissions);
+        match (&mut self.traffic, &other.traffic) {
+            _ if !same => false,
+            (Some(traffic), Some(more)) => traffic.unite(more),
+            _ => {
+                self.permissions.extend(&other.permissions);
+                true
+            }
         }
-        same
     }
 }
 
@@ -110,15 +142,32 @@ fn attribute(text: &str) -> String {
     value
 }
 
+/// An address, or a network, as rules spell it.
+fn network((address, bits): (IpAddr, u8)) -> String {
+    match bits == if address.is_ipv4() { 32 } else { 128 } {
+        true => address.to_string(),
+        false => format!("{address}/{bits}"),
+    }
+}
+
 /// A port of what has none.
 const NO_PORT: (u16, u16) = (0, 0);
 
 impl Question {
-    /// What a rule can say of it: it names no port of its source, and none that is no port.
+    /// What a rule in the long form can say of it: it names no port of its source, none that is no port, and neither
+    /// replies nor `chroot` alone.
     #[must_use]
     pub fn as_a_rule_says_it(mut self) -> Self {
         let turned = self.is_turned();
-        if let Self::Permission { source, target, .. } = &mut self {
+        if let Self::Permission {
+            deed,
+            receive,
+            source,
+            target,
+        } = &mut self
+        {
+            *receive |= *deed == Deed::Reply;
+            *deed = deed.follows().map_or(*deed, |(general, _)| general);
             let (from, to) = if turned {
                 (target, source)
             } else {
@@ -131,8 +180,11 @@ impl Question {
     }
 
     /// Whether a datagram is allowed as the permission to receive: then the sender is the rule's target.
-    fn is_turned(&self) -> bool {
+    pub(super) fn is_turned(&self) -> bool {
         match self {
+            Self::Permission {
+                deed: Deed::Reply, ..
+            } => true,
             Self::Permission {
                 deed: Deed::Datagram,
                 receive,
@@ -148,6 +200,63 @@ impl Question {
 }
 
 impl Compiled {
+    /// The question about a denial, in the terms that this policy uses.
+    ///
+    /// In the short form, what is asked as the permission to receive is a reply. A policy that older modules can enforce
+    /// has neither ports between zones nor paths, and rules that are proposed for it must not add any.
+    pub fn in_its_terms(&self, question: &Question) -> Question {
+        let is_old = !self.short_form && !self.meta.has_port_rules();
+        match *question {
+            Question::Permission {
+                deed: Deed::Datagram,
+                receive: true,
+                source,
+                target,
+            } if self.short_form => Question::Permission {
+                deed: Deed::Reply,
+                receive: false,
+                source,
+                target,
+            },
+            Question::Permission {
+                deed,
+                source,
+                target,
+                ..
+            } if is_old && source.scid != ScId::OUTSIDE && target.scid != ScId::OUTSIDE => {
+                Question::Permission {
+                    deed,
+                    receive: false,
+                    source: End::of(source.scid, source.node),
+                    target: End::of(target.scid, target.node),
+                }
+            }
+            Question::Unix {
+                permission,
+                source,
+                target,
+                ..
+            } if !self.short_form => Question::Permission {
+                deed: Deed::Process(permission),
+                receive: false,
+                source,
+                target: End::of(target, SnId::NONE),
+            },
+            question => question,
+        }
+    }
+
+    /// What the narrowest rule for a question is about, in the form that this policy uses.
+    pub fn narrowest(&self, question: &Question) -> Question {
+        self.short(question)
+            .unwrap_or_else(|| question.as_a_rule_says_it())
+    }
+
+    /// What the `<allow>` for a question is about, if it gets one. Only the short form can name a path.
+    fn short(&self, question: &Question) -> Option<Question> {
+        allow::narrowest(question).filter(|_| self.short_form || question.path().is_some())
+    }
+
     /// The rule that would allow what no rule grants.
     pub fn remedy(&self, question: &Question) -> Option<String> {
         self.grant(question).ok().map(|grant| grant.xml("", None))
@@ -177,27 +286,39 @@ impl Compiled {
             Some(name) => name.to_owned(),
             None => snid.to_string(),
         };
-        match question {
+        let short = self.short(question);
+        let allow = |question: &Question, from: &End, to: &End| {
+            let peer = |end: &End| end.network.map(network).map_or_else(|| zone(end.scid), Ok);
+            Ok(Grant {
+                traffic: Some(Traffic::of(question)),
+                ..Grant::new("allow", vec![("from", peer(from)?), ("to", peer(to)?)])
+            })
+        };
+        match short.as_ref().unwrap_or(question) {
             Question::Execute {
                 parent,
                 binary,
                 becomes,
-            } => Ok(Grant {
-                element: "transition",
-                ends: vec![
+            } => {
+                let ends = vec![
                     ("parent_ScID", zone(*parent)?),
                     ("binary_ScID", zone(*binary)?),
                     ("new_ScID", zone(becomes.unwrap_or(*binary))?),
-                ],
-                permissions: BTreeSet::new(),
-                whose: Whose::ANY,
-            }),
-            Question::Host { node: snid, scid } => Ok(Grant {
-                element: "hosting",
-                ends: vec![("SnID", node(snid.get())), ("ScID", zone(*scid)?)],
-                permissions: BTreeSet::new(),
-                whose: Whose::ANY,
-            }),
+                ];
+                Ok(Grant::new("transition", ends))
+            }
+            Question::Host { node: snid, scid } => {
+                let ends = vec![("SnID", node(snid.get())), ("ScID", zone(*scid)?)];
+                Ok(Grant::new("hosting", ends))
+            }
+            // A workload is part of its `<zone>`, not a rule that can be added.
+            Question::Start { .. } => Err(Obstacle::OfSome),
+            question @ Question::Unix { source, target, .. } => {
+                allow(question, source, &End::of(*target, SnId::NONE))
+            }
+            question @ Question::Permission { source, target, .. } if short.is_some() => {
+                allow(question, source, target)
+            }
             Question::Permission {
                 deed,
                 source,
@@ -205,6 +326,7 @@ impl Compiled {
                 ..
             } => {
                 let turned = question.is_turned();
+                let deed = deed.follows().map_or(*deed, |(general, _)| general);
                 let (from, to) = if turned {
                     (target, source)
                 } else {
@@ -213,20 +335,15 @@ impl Compiled {
                 let mut ends = vec![("source_ScID", zone(from.scid)?)];
                 let place = |end: &End| (!end.node.is_none()).then(|| node(end.node.get()));
                 ends.extend(place(from).map(|name| ("source_SnID", name)));
-                if !matches!(deed, Deed::System(_)) {
+                if !deed.is_system() {
                     ends.push(("target_ScID", zone(to.scid)?));
                 }
                 ends.extend(place(to).map(|name| ("target_SnID", name)));
-                if let Some((address, bits)) = from.network.or(to.network) {
-                    let whole = if address.is_ipv4() { 32 } else { 128 };
-                    ends.push((
-                        "address",
-                        match bits == whole {
-                            true => address.to_string(),
-                            false => format!("{address}/{bits}"),
-                        },
-                    ));
-                }
+                ends.extend(
+                    from.network
+                        .or(to.network)
+                        .map(|at| ("address", network(at))),
+                );
                 if let Some((first, last)) = to.ports {
                     ends.push((
                         "port",
@@ -236,19 +353,18 @@ impl Compiled {
                         },
                     ));
                 }
+                let element = match deed {
+                    Deed::Socket(_) => "socket_permission",
+                    Deed::Process(_) => "process_permission",
+                    deed if deed.is_system() => "system_permission",
+                    _ => "network_permission",
+                };
                 Ok(Grant {
-                    element: match deed {
-                        Deed::Socket(_) => "socket_permission",
-                        Deed::Process(_) => "process_permission",
-                        Deed::System(_) => "system_permission",
-                        Deed::Datagram | Deed::Connection | Deed::Multicast => "network_permission",
-                    },
-                    ends,
                     permissions: BTreeSet::from([match turned {
                         true => NetworkPermission::Receive.name(),
                         false => deed.permission(),
                     }]),
-                    whose: Whose::ANY,
+                    ..Grant::new(element, ends)
                 })
             }
         }
@@ -260,6 +376,17 @@ impl Compiled {
     /// # Errors
     /// What stands in the way, first of all a rule that denies it.
     pub fn missing(&self, question: &Question) -> Result<Vec<(Grant, Question)>, Obstacle> {
+        if let (
+            Question::Permission {
+                deed: Deed::Reply, ..
+            },
+            Some(request),
+        ) = (question, self.short(question))
+            && let Err(denied @ Obstacle::Denied { .. }) = self.missing(&request)
+            && !self.answer(question).goes_ahead()
+        {
+            return Err(denied);
+        }
         let mut refused: BTreeSet<(Step, Reason, u32)> = BTreeSet::new();
         for case in self.answer(question).cases {
             let lacks = |f: &&Finding| !f.is_allowed() || f.reason == Reason::StagedGrant;
@@ -290,7 +417,7 @@ impl Compiled {
                 }
                 (_, Reason::NotHosted, _)
                 | (Step::Permission, Reason::NoPermission | Reason::StagedGrant, _) => {
-                    question.as_a_rule_says_it()
+                    self.narrowest(question)
                 }
                 (Step::Transition, ..) if self.tells_jobs_apart(question) => {
                     return Err(Obstacle::OfSome);
@@ -306,6 +433,7 @@ impl Compiled {
         }
         Ok(rules)
     }
+
     /// Whether a rule itself denies that the clock is set. One that denies `sys_admin` alone does so as long as none says who
     /// may.
     fn denies_the_clock(&self, rule: u32) -> bool {

@@ -5,87 +5,19 @@
 //!
 //! This module says which kinds there are. It never says what becomes of them.
 
+use super::claims::Claim;
 use crate::model::Whose;
-use dsi_engine::ScId;
-use dsi_engine::image::{Image, TransitionEntry};
-use dsi_engine::instance::{ANY_USER, Instance, InstanceEntry, Name};
+use dsi_engine::instance::{ANY_USER, Instance, Name};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// Most processes that are asked about where conditions multiply: beyond it, no more units are put into slices, and of
 /// users only those count whom a condition names together with the place.
 const MOST: usize = 5000;
 
-/// What an image's transitions say. A policy can have millions, of groups of zones, but no more conditions than rules.
-#[derive(Debug)]
-pub(super) struct Transitions {
-    /// All conditions, in rising order.
-    whose: Vec<Whose>,
-    /// In rising order, too.
-    said: Vec<Said>,
-}
-
-/// One transition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Said {
-    pair: (ScId, ScId),
-    /// Its place among the conditions.
-    whose: u32,
-    new: ScId,
-}
-
-impl Transitions {
-    pub(super) fn of(image: &Image<'_>) -> Self {
-        let condition = |e: &InstanceEntry| (image.name(e), e.user);
-        let conditions: BTreeSet<(&[u8], u32)> = image
-            .entries::<InstanceEntry>()
-            .map(|e| condition(&e))
-            .chain([(&b""[..], ANY_USER)])
-            .collect();
-        let conditions: Vec<(&[u8], u32)> = conditions.into_iter().collect();
-        let said = |pair, whose: (&[u8], u32), new| Said {
-            pair,
-            // An image has fewer bytes than 2^32.
-            whose: conditions.binary_search(&whose).unwrap_or(0) as u32,
-            new,
-        };
-        let mut all: Vec<Said> = image
-            .entries::<TransitionEntry>()
-            .map(|e| said((e.parent, e.binary), (b"", ANY_USER), e.new))
-            .collect();
-        let of_some = image.entries::<InstanceEntry>();
-        all.extend(of_some.map(|e| said((e.parent, e.binary), condition(&e), e.new)));
-        all.sort_unstable();
-        let whose = |(name, user): &(&[u8], u32)| Whose {
-            name: String::from_utf8_lossy(name).into_owned(),
-            user: *user,
-        };
-        Self {
-            whose: conditions.iter().map(whose).collect(),
-            said: all,
-        }
-    }
-
-    /// Each parent and binary that there is a transition of.
-    pub(super) fn pairs(&self) -> impl Iterator<Item = (ScId, ScId)> {
-        self.said
-            .chunk_by(|a, b| a.pair == b.pair)
-            .map(|same| same[0].pair)
-    }
-
-    /// What becomes of whom.
-    pub(super) fn of_pair(&self, pair: (ScId, ScId)) -> impl Iterator<Item = (&Whose, ScId)> {
-        let first = self.said.partition_point(|said| said.pair < pair);
-        self.said[first..]
-            .iter()
-            .take_while(move |said| said.pair == pair)
-            .map(|said| (&self.whose[said.whose as usize], said.new))
-    }
-
-    /// The conditions of a parent and binary; none where there is but a rule without.
-    pub(super) fn conditions(&self, pair: (ScId, ScId)) -> Vec<&Whose> {
-        let whose = self.of_pair(pair).map(|(whose, _)| whose);
-        whose.filter(|whose| !whose.is_any()).collect()
-    }
+/// The conditions among claims about transitions; none where there is only a rule without.
+pub(super) fn conditions<'c>(claims: impl Iterator<Item = &'c Claim>) -> Vec<&'c Whose> {
+    let whose = claims.filter_map(|claim| Some(claim.transition()?.0));
+    whose.filter(|whose| !whose.is_any()).collect()
 }
 
 /// A process that stands for all of its kind.

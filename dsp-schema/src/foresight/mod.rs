@@ -7,35 +7,47 @@
 //! is here only knows which questions are worth asking (`survey`), and puts into words what came back.
 
 mod access;
+mod allow;
 mod answer;
+mod change;
+mod claims;
 mod difference;
 mod grant;
+mod insert;
 mod jobs;
+mod pairs;
+mod paths;
 mod proposal;
 mod set;
 mod survey;
 mod words;
+mod workloads;
 
 pub use access::{CutOff, Service, cut_off};
 pub use answer::{Answer, Case, Finding, Step, Verdict, When};
-pub use difference::{Change, Difference, Setting, What, difference};
+pub use change::{Change, Difference, Setting, What};
+pub use difference::difference;
 pub use grant::{Grant, Obstacle};
-pub use proposal::{Addition, Proposal, ProposalError, with_rules};
+pub use insert::with_rules;
+pub use pairs::{Pairing, Pairs};
+pub use paths::SocketPath;
+pub use proposal::{Addition, Proposal, ProposalError};
 pub use set::Set;
 pub use survey::{Deed, Matter, Outcome, Point, Space};
 pub(crate) use words::rfc3339;
 pub use words::{Brief, Span, Words};
+pub use workloads::Program;
 
 use crate::compile::{CompileError, CompileInput, compile};
 use crate::fault::Faults;
 use crate::model::{Dsp, Rule};
 use crate::names::Names;
 use crate::parse;
+use claims::Claims;
 use dsi_engine::image::ImageError;
-use dsi_engine::{Image, Policy, PolicyMeta, ScId, SnId};
-use jobs::Transitions;
+use dsi_engine::{Image, Policy, PolicyMeta, ProcessPermission, ScId, SnId};
 use std::net::IpAddr;
-use survey::{Claims, Hostings};
+use workloads::Workloads;
 
 /// One end of a question.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -46,7 +58,7 @@ pub struct End {
     pub node: SnId,
     /// Where outside: the first address of a network, and its bits that count; none for anywhere.
     pub network: Option<(IpAddr, u8)>,
-    /// Its ports, if the other end or this one is outside; none for any.
+    /// Its ports; none for any.
     pub ports: Option<(u16, u16)>,
 }
 
@@ -92,6 +104,67 @@ pub enum Question {
         /// The zone.
         scid: ScId,
     },
+    /// May a process connect or send to the AF_UNIX socket with this name?
+    Unix {
+        /// `unix_connect` or `unix_send`.
+        permission: ProcessPermission,
+        /// The client.
+        source: End,
+        /// The zone that owns the socket.
+        target: ScId,
+        /// The name that the server has bound.
+        path: SocketPath,
+    },
+    /// Does a workload selector move a process of the default zone when it starts a program? [`When`] says whose process.
+    Start {
+        /// The program.
+        program: Program,
+        /// The zone that it has to get; any that a selector gives if it is none.
+        becomes: Option<ScId>,
+    },
+}
+
+impl Question {
+    /// What a question about a permission is about: who does what to whom, and in which part of the space.
+    pub fn scope(&self) -> Option<(Matter, Space)> {
+        let (deed, source, target) = match *self {
+            Self::Permission {
+                deed,
+                source,
+                target,
+                ..
+            } => (deed, source, target),
+            Self::Unix {
+                permission,
+                source,
+                target,
+                ..
+            } => (
+                Deed::Process(permission),
+                source,
+                End::of(target, SnId::NONE),
+            ),
+            Self::Execute { .. } | Self::Host { .. } | Self::Start { .. } => return None,
+        };
+        let matter = Matter {
+            deed,
+            source: source.scid,
+            target: match deed.is_system() {
+                true => ScId::KERNEL,
+                false => target.scid,
+            },
+        };
+        let wanted = answer::wanted(&matter, &source, &target);
+        Some((matter, matter.domain().intersection(&wanted)))
+    }
+
+    /// The name of the AF_UNIX socket that it is about.
+    pub fn path(&self) -> Option<&str> {
+        match self {
+            Self::Unix { path, .. } => Some(path.as_str()),
+            _ => None,
+        }
+    }
 }
 
 /// What somebody expects of a policy.
@@ -131,8 +204,8 @@ pub struct Compiled {
     image: Vec<u8>,
     meta: PolicyMeta,
     claims: Claims,
-    hostings: Hostings,
-    transitions: Transitions,
+    workloads: Workloads,
+    short_form: bool,
 }
 
 impl Compiled {
@@ -160,12 +233,13 @@ impl Compiled {
     fn about(dsp: Dsp, image: &Image<'_>, zones: impl Fn(ScId) -> bool) -> Self {
         Self {
             names: Names::of(&dsp),
+            short_form: (dsp.rules.iter())
+                .any(|rule| ["zone", "allow", "deny"].contains(&rule.body.kind())),
             dsp,
             image: Vec::new(),
             meta: image.meta(),
-            claims: survey::claims(image, zones),
-            hostings: survey::hostings(image),
-            transitions: Transitions::of(image),
+            claims: Claims::of(image, zones),
+            workloads: Workloads::of(image),
         }
     }
 
@@ -213,11 +287,11 @@ impl Compiled {
     /// Reads a question, one of each class that has the permission, and when it is asked. `name` is what faults call the
     /// text.
     pub fn questions(&self, name: &str, text: &str) -> Result<(Vec<Question>, When), Faults> {
-        parse::questions(name, text, &self.dsp)
+        parse::questions(name, text, self)
     }
 
     /// Reads expectations of this policy.
     pub fn expectations(&self, name: &str, bytes: &[u8]) -> Result<Vec<Expectation>, Faults> {
-        parse::expectations(name, bytes, &self.dsp)
+        parse::expectations(name, bytes, self)
     }
 }

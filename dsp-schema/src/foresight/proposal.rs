@@ -2,13 +2,15 @@
 //! Rules that would allow what is refused, tried before they are shown to anybody: the document with them is compiled,
 //! asked, and compared. What is proposed allows what was asked for, and nothing that its rules do not say.
 
-use super::answer::wanted;
+use super::paths::covers;
+use super::survey::coalesce;
 use super::{
-    Compiled, Deed, ForesightError, Grant, Matter, Obstacle, Question, Space, What, difference,
+    Compiled, Deed, ForesightError, Grant, Matter, Obstacle, Question, Space, What, allow,
+    difference, with_rules,
 };
 use crate::fault::Faults;
 use crate::{files, parse};
-use dsi_engine::{ScId, SystemPermission};
+use dsi_engine::SystemPermission;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Rules that were tried.
@@ -41,8 +43,8 @@ pub enum ProposalError {
     /// No rule more would help.
     #[error(transparent)]
     Obstacle(#[from] Obstacle),
-    /// The document has no `<rules>` that can be added to.
-    #[error("the document has no <rules> to add a rule to")]
+    /// The document cannot be added to.
+    #[error("the document has no place to add a rule to")]
     NoPlace,
     /// The document with the rules is none.
     #[error("with the rules added it is no policy: {0}")]
@@ -111,11 +113,13 @@ impl Compiled {
         {
             return Err(ProposalError::Refused);
         }
-        let about: Vec<Question> = additions
-            .iter()
-            .flat_map(|addition| &addition.about)
-            .copied()
-            .collect();
+        let mut about = Vec::new();
+        for addition in additions {
+            match addition.grant.is_short() {
+                true => about.extend(addition.about.iter().flat_map(allow::includes)),
+                false => about.extend(&addition.about),
+            }
+        }
         match self.changes_beyond(&policy, &about) {
             0 => Ok(Proposal {
                 rules,
@@ -130,26 +134,50 @@ impl Compiled {
     /// How many decisions are others in `after` that none of these questions is about, or are not allowed there.
     pub fn changes_beyond(&self, after: &Self, about: &[Question]) -> usize {
         let difference = difference(self, after);
-        let mut permissions: BTreeMap<Matter, Vec<Space>> = BTreeMap::new();
-        for (matter, space) in about.iter().filter_map(space) {
+        let mut permissions: BTreeMap<Matter, Vec<_>> = BTreeMap::new();
+        for question in about {
+            let Some((matter, space)) = question.scope() else {
+                continue;
+            };
             // Who may administer may set the clock, where no rule says who may.
             if matter.deed == Deed::System(SystemPermission::SysAdmin) {
                 let deed = Deed::System(SystemPermission::SetTime);
                 let time = permissions.entry(Matter { deed, ..matter });
-                time.or_default().push(space.clone());
+                time.or_default().push((None, space.clone(), ()));
             }
-            permissions.entry(matter).or_default().push(space);
+            let asked = permissions.entry(matter).or_default();
+            asked.push((question.path(), space, ()));
         }
+        for asked in permissions.values_mut() {
+            *asked = coalesce(std::mem::take(asked), |(), ()| ());
+        }
+        let is_granted = |matter: &Matter, space: &Space, path: &str| {
+            // What allows a deed allows those that follow it.
+            let general = matter
+                .deed
+                .follows()
+                .map(|(deed, _)| Matter { deed, ..*matter });
+            let matters = [*matter].into_iter().chain(general);
+            let asked = matters
+                .filter_map(|matter| permissions.get(&matter))
+                .flatten();
+            let asked = asked.filter(|(name, ..)| name.is_none_or(|name| covers(name, path)));
+            is_covered(space, asked.map(|(_, space, ())| space))
+        };
         let beyond = |what: &What| match what {
             What::Permission {
                 matter,
                 space,
                 after,
                 ..
-            } => {
-                let same = permissions.get(matter).into_iter().flatten();
-                !after.is_allowed() || !is_covered(space, same)
-            }
+            } => !after.is_allowed() || !is_granted(matter, space, ""),
+            What::Unix {
+                matter,
+                paths,
+                space,
+                after,
+                ..
+            } => !after.is_allowed() || !paths.iter().all(|path| is_granted(matter, space, path)),
             What::Transition {
                 parent,
                 binary,
@@ -164,8 +192,10 @@ impl Compiled {
                 } => from == parent && label == binary && (becomes.is_none() || becomes == after),
                 _ => false,
             }),
-            What::Transition { .. } => true,
-            What::SocketLabel { .. } => true,
+            What::Transition { .. }
+            | What::SocketLabel { .. }
+            | What::Workload { .. }
+            | What::Group { .. } => true,
             What::Hosting {
                 scid,
                 nodes,
@@ -188,34 +218,12 @@ impl Compiled {
                 !allowed || !nodes.ranges().iter().all(named)
             }
         };
-        let changes = difference.changes.iter().filter(|c| beyond(&c.what));
-        difference.settings.len() + changes.count()
+        let changes = difference.changes.iter().filter(|c| match c.what.pairs() {
+            Some(pairs) => pairs.iter().any(|(s, t)| beyond(&c.what.between(s, t))),
+            None => beyond(&c.what),
+        });
+        difference.settings.len() + changes.count() + usize::from(difference.incomplete)
     }
-}
-
-/// What a question about a permission is about.
-pub(super) fn space(question: &Question) -> Option<(Matter, Space)> {
-    let Question::Permission {
-        deed,
-        source,
-        target,
-        ..
-    } = question
-    else {
-        return None;
-    };
-    let matter = Matter {
-        deed: *deed,
-        source: source.scid,
-        target: match deed {
-            Deed::System(_) => ScId::KERNEL,
-            _ => target.scid,
-        },
-    };
-    Some((
-        matter,
-        matter.domain().intersection(&wanted(source, target)),
-    ))
 }
 
 /// Whether every point of a space lies in one of the others.
@@ -247,68 +255,4 @@ fn minus(space: &Space, other: &Space) -> Vec<Space> {
         rest.0[dimension] = within.clone();
     }
     parts
-}
-
-/// A document with rules added at the end of `<rules>`, and these rules as they stand there; nothing else of it changes.
-/// `None` if it has no `<rules>`.
-pub fn with_rules(text: &str, additions: &[Addition]) -> Option<(String, Vec<String>)> {
-    let document = roxmltree::Document::parse(text).ok()?;
-    let rules = document
-        .root_element()
-        .children()
-        .find(|node| node.has_tag_name((crate::NAMESPACE, "rules")))?;
-    let range = rules.range();
-    let element = text.get(range.clone())?;
-    let prefix = element
-        .strip_prefix('<')?
-        .split_once("rules")
-        .map(|(prefix, _)| prefix)?;
-    let made: Vec<String> = additions
-        .iter()
-        .map(|addition| addition.grant.xml(prefix, addition.comment.as_deref()))
-        .collect();
-    if made.is_empty() {
-        return Some((text.to_owned(), made));
-    }
-    let newline = if text.contains("\r\n") { "\r\n" } else { "\n" };
-    let indent_at = |at: usize| {
-        let line = text[..at].rfind('\n').map_or(0, |end| end + 1);
-        let lead = &text[line..at];
-        lead.chars().all(|c| c == ' ' || c == '\t').then_some(lead)
-    };
-    let own = indent_at(range.start).unwrap_or("  ");
-    let indent = rules
-        .children()
-        .filter(|node| node.is_element())
-        .find_map(|rule| indent_at(rule.range().start))
-        .map_or_else(|| format!("{own}  "), str::to_owned);
-    let mut block = String::new();
-    for rule in &made {
-        block += &format!("{indent}{rule}{newline}");
-    }
-    let mut whole = String::with_capacity(text.len() + block.len() + 64);
-    match element.strip_suffix("/>") {
-        Some(open) => {
-            whole += &text[..range.start];
-            whole += open.trim_end();
-            whole += &format!(">{newline}{block}{own}</{prefix}rules>");
-        }
-        None => {
-            // The end tag is the last thing in it; what stands before it on its line is its own indent.
-            let end = range.start + element.rfind("</")?;
-            let (at, lead) = match indent_at(end) {
-                Some(lead) => (end - lead.len(), ""),
-                None => (end, newline),
-            };
-            whole += &text[..at];
-            whole += lead;
-            whole += &block;
-            if lead == newline {
-                whole += own;
-            }
-            whole += &text[at..range.end];
-        }
-    }
-    whole += &text[range.end..];
-    Some((whole, made))
 }

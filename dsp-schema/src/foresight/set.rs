@@ -24,7 +24,7 @@ impl Set {
     pub fn of(mut ranges: Vec<(u128, u128)>) -> Self {
         ranges.retain(|(first, last)| first <= last);
         ranges.sort_unstable();
-        let mut whole: Vec<(u128, u128)> = Vec::with_capacity(ranges.len());
+        let mut whole: Vec<(u128, u128)> = Vec::with_capacity(ranges.len().min(1));
         for (first, last) in ranges {
             match whole.last_mut() {
                 // Touching is enough: what follows the last number starts the next range.
@@ -45,6 +45,12 @@ impl Set {
     /// Whether there is no number in it.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// How many numbers are in it, or `u128::MAX` if there are more.
+    pub fn count(&self) -> u128 {
+        let len = |(first, last): &(u128, u128)| (last - first).saturating_add(1);
+        self.0.iter().map(len).fold(0, u128::saturating_add)
     }
 
     /// The lowest number.
@@ -83,10 +89,11 @@ impl Set {
             if first <= last {
                 common.push((first, last));
             }
+            // Skipping by search keeps one number cheap against a long list.
             if a_last < b_last {
-                a = a_rest;
+                a = &a_rest[a_rest.partition_point(|(_, last)| last < b_first)..];
             } else {
-                b = b_rest;
+                b = &b_rest[b_rest.partition_point(|(_, last)| last < a_first)..];
             }
         }
         // Parts of ranges that do not touch do not touch.
@@ -107,6 +114,13 @@ impl Set {
         }
         gaps.extend(next.map(|start| (start, u128::MAX)));
         self.intersection(&Self(gaps))
+    }
+}
+
+/// The union of sets.
+impl FromIterator<Self> for Set {
+    fn from_iter<I: IntoIterator<Item = Self>>(sets: I) -> Self {
+        Self::of(sets.into_iter().flat_map(|set| set.0).collect())
     }
 }
 

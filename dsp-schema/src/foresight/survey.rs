@@ -1,17 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Where decisions can differ. A decision between two zones depends on nodes, if one end is outside on an address and two
-//! ports, and on the moment: the phase of the node's life, and the time. That is a space of seven dimensions; each entry of an image is about a box in it. Cut along the sides
-//! of these boxes the space falls into few parts, within each of which nothing can make a difference: one question to
-//! the engine answers for a whole part.
+//! Where decisions can differ. A decision between two zones depends on their nodes, on two ports, on an address if one
+//! end is outside, and on the moment: the phase of the node's life, and the time. That is a space of seven dimensions, and
+//! each claim of an image is about a box in it. Cut along the sides of these boxes, the space falls into few parts within
+//! which nothing makes a difference: one question to the engine answers for a whole part.
 //!
 //! This module says which questions are worth asking. It never says what the answer is.
 
+use super::claims::{Claim, DATAGRAMS, reverse};
 use super::set::{Ranges, Set};
-use dsi_engine::condition::CONDITIONAL;
-use dsi_engine::image::{
-    HostingEntry, Image, NetworkEntry, ProcessEntry, SocketEntry, SystemEntry,
-};
-use dsi_engine::outside::{Address, IPV4_PREFIX, OutsideEntry};
+use dsi_engine::outside::{Address, IPV4_PREFIX};
+use dsi_engine::policy::{CHROOT, REQUEST};
 use dsi_engine::{
     Condition, Decision, Moment, NetworkPermission, Peer, Phase, Policy, ProcessPermission, Remote,
     ScId, SnId, SocketPermission, SystemPermission,
@@ -33,11 +31,15 @@ pub enum Deed {
     Connection,
     /// A datagram to a group: one end is outside.
     Multicast,
+    /// A datagram that reverses the addresses and ports of one that its target has sent.
+    Reply,
+    /// A process changes its root directory. `sys_admin` and `<zone>` allow it.
+    Chroot,
 }
 
 impl Deed {
     /// The bits in the masks of a claim on which it depends.
-    fn bits(self) -> u16 {
+    pub(super) fn bits(self) -> u16 {
         match self {
             Self::Socket(permission) => permission.bit(),
             Self::Process(permission) => permission.bit(),
@@ -46,18 +48,47 @@ impl Deed {
                 SystemPermission::SetTime.bit() | SystemPermission::SysAdmin.bit()
             }
             Self::System(permission) => permission.bit(),
-            Self::Datagram => NetworkPermission::Send.bit(),
+            Self::Chroot => SystemPermission::SysAdmin.bit() | CHROOT,
+            Self::Datagram => {
+                NetworkPermission::Send.bit() | REQUEST | reverse(NetworkPermission::Receive.bit())
+            }
+            Self::Reply => DATAGRAMS | reverse(DATAGRAMS),
             Self::Connection => NetworkPermission::Connect.bit(),
             Self::Multicast => NetworkPermission::Multicast.bit(),
         }
+    }
+
+    /// The deed that decides this one too, unless a rule has one of these bits.
+    pub(super) fn follows(self) -> Option<(Self, u16)> {
+        match self {
+            Self::Reply => Some((Self::Datagram, REQUEST | reverse(REQUEST))),
+            Self::Chroot => Some((Self::System(SystemPermission::SysAdmin), CHROOT)),
+            _ => None,
+        }
+    }
+
+    /// Whether it is done to the machine, and so has no target.
+    pub fn is_system(self) -> bool {
+        self.family() == Family::System
+    }
+
+    /// Whether it is about packets.
+    pub fn is_network(self) -> bool {
+        self.family() == Family::Network
+    }
+
+    /// Whether it is about an AF_UNIX socket, which may have a path.
+    pub fn is_unix(self) -> bool {
+        use ProcessPermission::{UnixConnect, UnixSend};
+        matches!(self, Self::Process(UnixConnect | UnixSend))
     }
 
     pub(super) fn family(self) -> Family {
         match self {
             Self::Socket(_) => Family::Socket,
             Self::Process(_) => Family::Process,
-            Self::System(_) => Family::System,
-            Self::Datagram | Self::Connection | Self::Multicast => Family::Network,
+            Self::System(_) | Self::Chroot => Family::System,
+            Self::Datagram | Self::Connection | Self::Multicast | Self::Reply => Family::Network,
         }
     }
 
@@ -68,6 +99,8 @@ impl Deed {
             Family::Process => "process",
             Family::System => "system",
             Family::Network => "network",
+            Family::Transition => "transition",
+            Family::Hosting => "hosting",
         }
     }
 
@@ -80,17 +113,21 @@ impl Deed {
             Self::Datagram => NetworkPermission::Send.name(),
             Self::Connection => NetworkPermission::Connect.name(),
             Self::Multicast => NetworkPermission::Multicast.name(),
+            Self::Reply => "reply",
+            Self::Chroot => "chroot",
         }
     }
 }
 
-/// Deeds whose entries lie in the same sections.
+/// Decisions whose entries lie in the same sections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Family {
     Socket,
     Process,
     System,
     Network,
+    Transition,
+    Hosting,
 }
 
 impl Family {
@@ -110,8 +147,15 @@ impl Family {
                 .iter()
                 .copied()
                 .map(Deed::System)
+                .chain([Deed::Chroot])
                 .collect(),
-            Self::Network => vec![Deed::Datagram, Deed::Connection, Deed::Multicast],
+            Self::Network => vec![
+                Deed::Datagram,
+                Deed::Connection,
+                Deed::Multicast,
+                Deed::Reply,
+            ],
+            Self::Transition | Self::Hosting => Vec::new(),
         }
     }
 }
@@ -169,7 +213,7 @@ impl Matter {
     pub fn is_asked(&self) -> bool {
         let outside = [self.source, self.target].map(|end| end == ScId::OUTSIDE);
         match self.deed {
-            Deed::Datagram | Deed::Connection => outside != [true, true],
+            Deed::Datagram | Deed::Connection | Deed::Reply => outside != [true, true],
             Deed::Multicast => outside == [true, false] || outside == [false, true],
             _ => true,
         }
@@ -177,6 +221,11 @@ impl Matter {
 
     /// Asks the engine.
     pub fn ask(&self, policy: &Policy<'_>, at: &Point) -> Decision {
+        self.ask_of_path(policy, at, "")
+    }
+
+    /// The same of an AF_UNIX socket with this name; the empty one is a name that no rule has.
+    pub fn ask_of_path(&self, policy: &Policy<'_>, at: &Point, path: &str) -> Decision {
         let policy = policy.at(at.moment);
         let end = |scid: ScId, snid: SnId| match scid {
             ScId::OUTSIDE => Peer::OUTSIDE,
@@ -195,6 +244,10 @@ impl Matter {
             Deed::Socket(permission) => {
                 policy.socket(self.source, at.source_node, self.target, permission)
             }
+            Deed::Process(permission) if !path.is_empty() => {
+                let path = path.as_bytes();
+                policy.unix(self.source, at.source_node, self.target, permission, path)
+            }
             Deed::Process(permission) => {
                 policy.process(self.source, at.source_node, self.target, permission)
             }
@@ -202,6 +255,8 @@ impl Matter {
             Deed::Datagram => policy.network_datagram(source, target, &remote),
             Deed::Connection => policy.network_connect(source, target, &remote),
             Deed::Multicast => policy.network_multicast(source, target, &remote),
+            Deed::Reply => policy.network_reply(source, target, &remote),
+            Deed::Chroot => policy.chroot(self.source, at.source_node),
         }
     }
 
@@ -226,7 +281,7 @@ impl Matter {
         if self.deed.family() != Family::Network {
             return space;
         }
-        let datagram = self.deed == Deed::Datagram;
+        let datagram = matches!(self.deed, Deed::Datagram | Deed::Reply);
         if self.source == ScId::OUTSIDE {
             space.0[SOURCE_NODE] = nothing();
         }
@@ -235,15 +290,22 @@ impl Matter {
         }
         if self.source == ScId::OUTSIDE || self.target == ScId::OUTSIDE {
             space.0[ADDRESS] = Set::range(0, u128::MAX);
-            // Rules name the port of their target. A datagram has two: a rule may be about its answers.
-            if datagram || self.target == ScId::OUTSIDE {
-                space.0[REMOTE_PORT] = ports();
-            }
-            if datagram || self.source == ScId::OUTSIDE {
-                space.0[OWN_PORT] = ports();
-            }
+        }
+        // Rules name the port of their target. Of a datagram both count: a rule may be about its replies.
+        let [source_port, target_port] = self.port_dimensions();
+        space.0[target_port] = ports();
+        if datagram {
+            space.0[source_port] = ports();
         }
         space
+    }
+
+    /// The dimensions of the source's port and of the target's.
+    pub(super) fn port_dimensions(&self) -> [usize; 2] {
+        match self.target {
+            ScId::OUTSIDE => [OWN_PORT, REMOTE_PORT],
+            _ => [REMOTE_PORT, OWN_PORT],
+        }
     }
 }
 
@@ -254,7 +316,7 @@ pub(super) const REMOTE_PORT: usize = 3;
 pub(super) const OWN_PORT: usize = 4;
 pub(super) const PHASE: usize = 5;
 pub(super) const TIME: usize = 6;
-const DIMENSIONS: usize = 7;
+pub(super) const DIMENSIONS: usize = 7;
 
 /// A box: all combinations of these nodes, addresses, ports and moments.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -276,12 +338,12 @@ impl Space {
         &self.0[ADDRESS]
     }
 
-    /// Ports of the end that is outside.
+    /// Ports of the end that is outside; between zones, of the source.
     pub fn remote_ports(&self) -> &Set {
         &self.0[REMOTE_PORT]
     }
 
-    /// Ports of the end that is a zone, if the other one is outside.
+    /// Ports of the end that is a zone; between zones, of the target.
     pub fn own_ports(&self) -> &Set {
         &self.0[OWN_PORT]
     }
@@ -348,9 +410,9 @@ pub struct Point {
     pub target_node: SnId,
     /// Address of the end that is outside.
     pub address: Address,
-    /// Its port.
+    /// Its port; between zones, the source's.
     pub remote_port: u16,
-    /// Port of the end that is a zone.
+    /// Port of the end that is a zone; between zones, the target's.
     pub own_port: u16,
     /// When.
     pub moment: Moment,
@@ -381,225 +443,19 @@ pub(super) fn network(address: Address, prefix: u8) -> Set {
     }
 }
 
-const ANY_PORT: (u16, u16) = (0, u16::MAX);
-
-/// What one entry of an image is about, as far as one matter goes.
-#[derive(Clone, Debug)]
-pub(super) struct Claim {
-    source_node: SnId,
-    target_node: SnId,
-    network: Option<(Address, u8)>,
-    remote_ports: (u16, u16),
-    own_ports: (u16, u16),
-    condition: Condition,
-    allow: u16,
-    deny: u16,
-}
-
-impl Claim {
-    pub(super) const ALL: Self = Self {
-        source_node: SnId::NONE,
-        target_node: SnId::NONE,
-        network: None,
-        remote_ports: ANY_PORT,
-        own_ports: ANY_PORT,
-        condition: Condition::NONE,
-        allow: 0,
-        deny: 0,
-    };
-
-    /// What does not depend on more than the node of the process.
-    fn on(node: SnId, condition: Condition, allow: u16, deny: u16) -> Self {
-        Self {
-            source_node: node,
-            condition,
-            allow,
-            deny,
-            ..Self::ALL
-        }
-    }
-
-    /// Its side of a dimension; `None` for all of it.
-    fn side(&self, dimension: usize) -> Option<Set> {
-        let node = |node: SnId| (!node.is_none()).then(|| Set::one(u128::from(node.get())));
-        let ports = |ports: (u16, u16)| {
-            (ports != ANY_PORT).then(|| Set::range(u128::from(ports.0), u128::from(ports.1)))
-        };
-        match dimension {
-            SOURCE_NODE => node(self.source_node),
-            TARGET_NODE => node(self.target_node),
-            ADDRESS => self
-                .network
-                .map(|(address, prefix)| network(address, prefix)),
-            REMOTE_PORT => ports(self.remote_ports),
-            OWN_PORT => ports(self.own_ports),
-            PHASE => (self.condition.phases != Condition::ANY_PHASE).then(|| {
-                let holds = |n: &u32| self.condition.phases >> n & 1 != 0;
-                let numbers = Phase::ALL.iter().map(|phase| phase.number());
-                let numbers = numbers.filter(holds).map(u128::from);
-                Set::of(numbers.map(|n| (n, n)).collect())
-            }),
-            _ => (self.condition.until != Condition::FOREVER)
-                .then(|| Set::range(0, u128::from(self.condition.until) - 1)),
-        }
-    }
-
-    /// All that matters of it for one deed once the dimensions before this one are settled; not the rule.
-    fn sense(&self, deed: u16, dimension: usize) -> impl Ord {
-        let rest = |own: usize| dimension <= own;
-        (
-            rest(SOURCE_NODE).then_some(self.source_node),
-            rest(TARGET_NODE).then_some(self.target_node),
-            rest(ADDRESS).then_some(self.network),
-            rest(REMOTE_PORT).then_some(self.remote_ports),
-            rest(OWN_PORT).then_some(self.own_ports),
-            rest(PHASE).then_some(self.condition.phases),
-            rest(TIME).then_some(self.condition.until),
-            self.condition.staged,
-            self.allow & deed,
-            self.deny & deed,
-        )
-    }
-}
-
 /// A claim, and which of two policies makes it.
 pub(super) type Held<'c> = (usize, &'c Claim);
 
-/// The claims of an image by family, source and target.
-pub(super) type Claims = BTreeMap<(Family, ScId, ScId), Vec<Claim>>;
-
-/// The claims of an image about some zones among themselves.
-pub(super) fn claims(image: &Image<'_>, zones: impl Fn(ScId) -> bool) -> Claims {
-    let mut claims = Claims::new();
-    let mut add = |family, source: ScId, target: ScId, claim: Claim| {
-        if claim.allow | claim.deny != 0 && zones(source) && zones(target) {
-            claims
-                .entry((family, source, target))
-                .or_default()
-                .push(claim);
-        }
-    };
-    let policy = image.policy();
-    let condition = |rule: u32| match rule & CONDITIONAL {
-        0 => Condition::NONE,
-        _ => policy.condition(rule).unwrap_or_default(),
-    };
-    for e in image.entries::<SocketEntry>() {
-        let claim = Claim::on(e.node, condition(e.rule), e.allow, e.deny);
-        add(Family::Socket, e.subject, e.target, claim);
-    }
-    for e in image.entries::<ProcessEntry>() {
-        let claim = Claim::on(e.node, condition(e.rule), e.allow, e.deny);
-        add(Family::Process, e.subject, e.target, claim);
-    }
-    for e in image.entries::<SystemEntry>() {
-        let claim = Claim::on(e.node, condition(e.rule), e.allow, e.deny);
-        add(Family::System, e.subject, ScId::KERNEL, claim);
-    }
-    let receive = NetworkPermission::Receive.bit();
-    // `receive` of source from target is about datagrams from target to source; all else goes the rule's way.
-    let forth = |bits: u16| bits & !receive;
-    let back = |bits: u16| {
-        if bits & receive != 0 {
-            NetworkPermission::Send.bit()
-        } else {
-            0
-        }
-    };
-    for e in image.entries::<NetworkEntry>() {
-        let claim = Claim {
-            source_node: e.source_node,
-            target_node: e.target_node,
-            condition: condition(e.rule),
-            allow: forth(e.allow),
-            deny: forth(e.deny),
-            ..Claim::ALL
-        };
-        let answer = Claim {
-            source_node: e.target_node,
-            target_node: e.source_node,
-            allow: back(e.allow),
-            deny: back(e.deny),
-            ..claim.clone()
-        };
-        add(Family::Network, e.source, e.target, claim);
-        add(Family::Network, e.target, e.source, answer);
-    }
-    for e in image.entries::<OutsideEntry>() {
-        let leaving = e.target == ScId::OUTSIDE;
-        let ports = (e.first, e.last);
-        let claim = Claim {
-            source_node: if leaving { e.node } else { SnId::NONE },
-            target_node: if leaving { SnId::NONE } else { e.node },
-            network: Some((e.address, e.prefix)),
-            // The port of the rule's target, whichever way the datagram goes.
-            remote_ports: if leaving { ports } else { ANY_PORT },
-            own_ports: if leaving { ANY_PORT } else { ports },
-            condition: condition(e.rule),
-            allow: forth(e.allow),
-            deny: forth(e.deny),
-        };
-        let answer = Claim {
-            source_node: claim.target_node,
-            target_node: claim.source_node,
-            allow: back(e.allow),
-            deny: back(e.deny),
-            ..claim.clone()
-        };
-        add(Family::Network, e.source, e.target, claim);
-        add(Family::Network, e.target, e.source, answer);
-    }
-    claims
-}
-
-/// By ScID the nodes that hosting rules name, each with its rule.
-pub(super) type Hostings = BTreeMap<ScId, BTreeMap<SnId, u32>>;
-
-/// All hostings of an image.
-pub(super) fn hostings(image: &Image<'_>) -> Hostings {
-    let mut hostings = Hostings::new();
-    for e in image.entries::<HostingEntry>() {
-        if !e.node.is_none() {
-            hostings.entry(e.scid).or_default().insert(e.node, e.rule);
-        }
-    }
-    hostings
-}
-
-/// Claims that decide nothing and cut the space at the nodes that hosting rules name.
-pub(super) fn cuts(nodes: &BTreeMap<SnId, u32>, dimension: usize) -> Vec<Claim> {
-    nodes
-        .keys()
-        .map(|node| {
-            let mut claim = Claim::ALL;
-            if dimension == SOURCE_NODE {
-                claim.source_node = *node;
-            } else {
-                claim.target_node = *node;
-            }
-            claim
-        })
-        .collect()
-}
-
-/// Those of the claims that are about a deed.
-pub(super) fn about(claims: &[Claim], deed: Deed) -> impl Iterator<Item = &Claim> {
-    let bits = deed.bits();
-    claims
-        .iter()
-        .filter(move |claim| (claim.allow | claim.deny) & bits != 0)
-}
-
-/// Whether two policies say the same of a deed in what is left of the space.
+/// Whether two policies say the same of a deed in what is left of the space once the dimensions before this one are
+/// settled, by whatever rules.
 pub(super) fn agree(deed: Deed, claims: &[Held<'_>], dimension: usize) -> bool {
     let of = |policy: usize| {
-        let mut said: Vec<_> = claims
-            .iter()
-            .filter(|(held, _)| *held == policy)
-            .map(|(_, claim)| claim.sense(deed.bits(), dimension))
-            .collect();
-        said.sort_unstable();
-        said
+        let held = claims.iter().filter(|(held, _)| *held == policy);
+        held.map(|(_, claim)| {
+            let bits = [claim.allow, claim.deny].map(|bits| bits & deed.bits());
+            (bits, claim.staged, &claim.sides[dimension..])
+        })
+        .collect::<BTreeSet<_>>()
     };
     of(0) == of(1)
 }
@@ -630,37 +486,33 @@ fn descend<'c>(
         leaf(part, claims);
         return;
     }
-    let sides: Vec<Option<Set>> = claims
-        .iter()
-        .map(|(_, claim)| claim.side(dimension))
-        .collect();
-    if sides.iter().all(Option::is_none) {
-        descend(claims, dimension + 1, part, skip, leaf);
-        return;
-    }
     let whole = part.0[dimension].clone();
-    for (covering, ranges) in slices(&sides) {
-        let slice = whole.intersection(&Set::of(ranges));
-        if slice.is_empty() {
-            continue;
+    let (mut everywhere, mut limited) = (Vec::new(), Vec::new());
+    for held @ (_, claim) in claims {
+        match &claim.sides[dimension] {
+            Some(side) => limited.push((*held, side.intersection(&whole))),
+            None => everywhere.push(*held),
         }
-        let kept: Vec<Held<'c>> = claims
-            .iter()
-            .enumerate()
-            .filter(|(n, _)| sides[*n].is_none() || covering.binary_search(n).is_ok())
-            .map(|(_, held)| *held)
-            .collect();
-        part.0[dimension] = slice;
-        descend(&kept, dimension + 1, part, skip, leaf);
+    }
+    if limited.is_empty() {
+        return descend(claims, dimension + 1, part, skip, leaf);
+    }
+    for (covering, ranges) in slices(limited.iter().map(|(_, side)| side)) {
+        part.0[dimension] = whole.intersection(&Set::of(ranges));
+        if !part.0[dimension].is_empty() {
+            let covering = covering.iter().map(|n| &limited[*n].0);
+            let kept: Vec<Held<'c>> = covering.chain(&everywhere).copied().collect();
+            descend(&kept, dimension + 1, part, skip, leaf);
+        }
     }
     part.0[dimension] = whole;
 }
 
 /// The numbers by which sides they lie in; the sides by their place, in rising order.
-fn slices(sides: &[Option<Set>]) -> BTreeMap<Vec<usize>, Ranges> {
+pub(super) fn slices<'s>(sides: impl Iterator<Item = &'s Set>) -> BTreeMap<Vec<usize>, Ranges> {
     let mut edges: BTreeMap<u128, Vec<usize>> = BTreeMap::from([(0, Vec::new())]);
-    for (n, side) in sides.iter().enumerate() {
-        for (first, last) in side.iter().flat_map(Set::ranges) {
+    for (n, side) in sides.enumerate() {
+        for (first, last) in side.ranges() {
             edges.entry(*first).or_default().push(n);
             if let Some(next) = last.checked_add(1) {
                 edges.entry(next).or_default().push(n);
@@ -684,6 +536,38 @@ fn slices(sides: &[Option<Set>]) -> BTreeMap<Vec<usize>, Ranges> {
     found
 }
 
+/// The parts that a survey finds. They are coalesced as they come, because rules along different dimensions can cut a
+/// space into far more parts than there are outcomes.
+pub(super) struct Parts<K, R> {
+    parts: Vec<(K, Space, R)>,
+    join: fn(&mut R, R),
+    room: usize,
+}
+
+impl<K: Ord + Clone, R> Parts<K, R> {
+    const ROOM: usize = 4096;
+
+    pub(super) fn new(join: fn(&mut R, R)) -> Self {
+        Self {
+            parts: Vec::new(),
+            join,
+            room: Self::ROOM,
+        }
+    }
+
+    pub(super) fn push(&mut self, kind: K, space: &Space, with: R) {
+        self.parts.push((kind, space.clone(), with));
+        if self.parts.len() >= self.room {
+            self.parts = coalesce(std::mem::take(&mut self.parts), self.join);
+            self.room = Self::ROOM + 2 * self.parts.len();
+        }
+    }
+
+    pub(super) fn finish(self) -> Vec<(K, Space, R)> {
+        coalesce(self.parts, self.join)
+    }
+}
+
 /// Puts parts of the same kind together wherever they make a larger box. What goes with them is put together by `join`.
 pub(super) fn coalesce<K: Ord + Clone, R>(
     mut parts: Vec<(K, Space, R)>,
@@ -691,6 +575,9 @@ pub(super) fn coalesce<K: Ord + Clone, R>(
 ) -> Vec<(K, Space, R)> {
     loop {
         let before = parts.len();
+        if before < 2 {
+            return parts;
+        }
         for dimension in (0..DIMENSIONS).rev() {
             let mut groups: BTreeMap<(K, Space), (Ranges, R)> = BTreeMap::new();
             for (kind, mut space, with) in parts {

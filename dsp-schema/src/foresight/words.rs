@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Zones, nodes, addresses, ports and rules as people write them.
 
+use super::jobs::conditions;
 use super::set::Set;
-use super::survey::{IPV4, Space};
+use super::survey::{Family, IPV4, Space};
 use super::{Compiled, Deed, Finding, Matter, Question, Step};
 use crate::model::{Rule, RuleBody};
 use crate::names::Names;
+use crate::text::is_unprintable;
 use dsi_engine::{NetworkPermission, Phase, Reason, ScId, SnId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -140,6 +142,20 @@ impl<'n> Words<'n> {
         }
     }
 
+    /// Zones: short runs of them by name, long ones by their numbers.
+    pub fn zones(&self, set: &Set) -> Brief {
+        let mut spelt = Vec::new();
+        for (first, last) in set.ranges() {
+            let run = (*first..=*last).filter_map(|n| u32::try_from(n).ok());
+            if last - first < SHOWN as u128 {
+                spelt.extend(run.map(|scid| self.zone(ScId(scid))));
+            } else {
+                spelt.push(format!("ScIDs {first}-{last}"));
+            }
+        }
+        Brief::Only(spelt)
+    }
+
     /// A node.
     pub fn node(&self, snid: u32) -> String {
         let name = self.names.node(snid);
@@ -214,32 +230,46 @@ impl<'n> Words<'n> {
 
     /// Source and target of a matter, in a part of the whole that it could be about.
     pub fn ends(&self, matter: &Matter, space: &Space, whole: &Space) -> (String, String) {
-        let remote = ports_text(self.ports(space.remote_ports(), whole.remote_ports()));
-        let own = ports_text(self.ports(space.own_ports(), whole.own_ports()));
-        let zone = |scid: ScId, nodes: &Set, all: &Set, ports: &str| {
-            let name = self.zone(scid);
-            let placed = match self.nodes(nodes, all) {
-                None => name,
-                Some(Brief::Only(only)) if only.len() == 1 => format!("{name}@{}", only[0]),
-                Some(brief) => format!("{name} on nodes {brief}"),
-            };
-            format!("{placed}{ports}")
-        };
-        let outside = || {
-            let place = match self.addresses(space.addresses(), whole.addresses()) {
+        let names = [matter.source, matter.target].map(|scid| self.zone(scid));
+        self.ends_called(names, matter, space, whole)
+    }
+
+    /// The same, with these words for the two zones.
+    pub fn ends_called(
+        &self,
+        [source, target]: [String; 2],
+        matter: &Matter,
+        space: &Space,
+        whole: &Space,
+    ) -> (String, String) {
+        let [from, to] = matter
+            .port_dimensions()
+            .map(|port| ports_text(self.ports(&space.0[port], &whole.0[port])));
+        let end = |scid: ScId, name: String, nodes: &Set, all: &Set| match scid {
+            ScId::OUTSIDE => match self.addresses(space.addresses(), whole.addresses()) {
                 None => "outside".to_owned(),
                 Some(Brief::Only(only)) if only.len() == 1 => format!("outside:{}", only[0]),
                 Some(brief) => format!("outside ({brief})"),
-            };
-            format!("{place}{remote}")
-        };
-        let end = |scid, nodes, all| match scid {
-            ScId::OUTSIDE => outside(),
-            scid => zone(scid, nodes, all, &own),
+            },
+            _ => match self.nodes(nodes, all) {
+                None => name,
+                Some(Brief::Only(only)) if only.len() == 1 => format!("{name}@{}", only[0]),
+                Some(brief) => format!("{name} on nodes {brief}"),
+            },
         };
         (
-            end(matter.source, space.source_nodes(), whole.source_nodes()),
-            end(matter.target, space.target_nodes(), whole.target_nodes()),
+            end(
+                matter.source,
+                source,
+                space.source_nodes(),
+                whole.source_nodes(),
+            ) + &from,
+            end(
+                matter.target,
+                target,
+                space.target_nodes(),
+                whole.target_nodes(),
+            ) + &to,
         )
     }
 }
@@ -319,7 +349,9 @@ impl Rule {
             .comment
             .as_ref()
             .map_or_else(String::new, |text| format!(": {text}"));
-        format!("{}{id} ({file}:{}){comment}", self.body.kind(), self.line)
+        let text = format!("{}{id} ({file}:{}){comment}", self.body.kind(), self.line);
+        // The comment is the author's, and may try to forge a line or to steer the terminal.
+        text.replace(is_unprintable, "?")
     }
 }
 
@@ -340,7 +372,22 @@ impl Compiled {
         let Question::Execute { parent, binary, .. } = question else {
             return false;
         };
-        !self.transitions.conditions((*parent, *binary)).is_empty()
+        !conditions(self.claims.between(Family::Transition, *parent, *binary)).is_empty()
+    }
+
+    /// The name of the group or range that has exactly these zones.
+    pub fn group_of(&self, zones: &Set) -> Option<&str> {
+        let is = |runs: &[(u32, u32)]| {
+            let runs = runs.iter().map(|(a, b)| (u128::from(*a), u128::from(*b)));
+            runs.eq(zones.ranges().iter().copied())
+        };
+        let range = self
+            .dsp
+            .contexts
+            .iter()
+            .find(|c| is(&[(c.scid.0, c.last.0)]));
+        let group = || self.dsp.groups.iter().find(|g| is(g.members.runs()));
+        (range.map(|range| &*range.name)).or_else(|| Some(&group()?.name))
     }
 
     /// What the engine said, in words.
@@ -352,7 +399,10 @@ impl Compiled {
                 let zone = match (question, finding.step) {
                     (Question::Host { scid, .. }, _) => *scid,
                     (Question::Permission { target, .. }, Step::TargetHosting) => target.scid,
-                    (Question::Permission { source, .. }, _) => source.scid,
+                    (Question::Permission { source, .. } | Question::Unix { source, .. }, _) => {
+                        source.scid
+                    }
+                    (Question::Start { .. }, _) => ScId::DEFAULT,
                     (Question::Execute { parent, .. }, _) => *parent,
                 };
                 let zone = words.zone(zone);
@@ -364,6 +414,10 @@ impl Compiled {
                     _ => format!("denied: only other nodes may speak for {zone}, as by {rule}"),
                 }
             }
+            (Step::Workload, _) => match finding.becomes.filter(|_| finding.rule != 0) {
+                Some(scid) => format!("it runs in {}, by {rule}", words.zone(scid)),
+                None => "no workload selects it, and it stays default".to_owned(),
+            },
             (Step::Transition, reason) => match (reason, finding.becomes) {
                 (Reason::None, Some(scid)) if finding.rule == 0 => {
                     format!(
@@ -404,6 +458,12 @@ impl Compiled {
 
     /// Of a datagram, which of the two permissions the rule is about.
     fn way(&self, question: &Question, finding: &Finding) -> String {
+        if let Question::Permission {
+            deed: Deed::Reply, ..
+        } = question
+        {
+            return " [as a reply]".to_owned();
+        }
         let (
             Question::Permission {
                 deed: Deed::Datagram,

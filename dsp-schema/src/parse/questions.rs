@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! [allow|deny] SUBJECT [CLASS:]PERMISSION [OBJECT] [port PORTS] [from port PORTS] [becomes ZONE]
-//!     [unit UNIT | cgroup PATH] [user UID] [phase PHASE] [at TIME]
+//!     [unit UNIT | cgroup PATH] [user UID] [path PATH] [phase PHASE] [at TIME]
 //! ```
 
 use super::values::{Zone, bad_word, nearest, shown};
@@ -11,7 +11,7 @@ use super::xml::Value;
 use super::{Declared, Reader};
 use crate::MAX_SOURCE_LEN;
 use crate::fault::{Fault, FaultKind, Faults, Found};
-use crate::foresight::{Deed, End, Expectation, Question, When};
+use crate::foresight::{Compiled, Deed, End, Expectation, Program, Question, SocketPath, When};
 use crate::model::Dsp;
 use crate::source::Source;
 use dsi_engine::instance::ANY_USER;
@@ -29,15 +29,18 @@ enum Verb {
     Receive,
     Execute,
     Host,
+    /// A process of the default zone starts a program, and a workload may select it.
+    Start,
 }
 
-const CLASSES: [&str; 6] = [
+const CLASSES: [&str; 7] = [
     "socket",
     "network",
     "process",
     "system",
     "transition",
     "hosting",
+    "workload",
 ];
 
 /// Every permission with its class.
@@ -73,6 +76,10 @@ fn verbs() -> Vec<(&'static str, &'static str, Verb)> {
             Verb::Deed(Deed::System(*permission)),
         ));
     }
+    for deed in [Deed::Reply, Deed::Chroot] {
+        verbs.push((deed.class(), deed.permission(), Verb::Deed(deed)));
+    }
+    verbs.push(("workload", "start", Verb::Start));
     verbs.push(("transition", "execute", Verb::Execute));
     verbs.push(("hosting", "host", Verb::Host));
     verbs
@@ -84,6 +91,7 @@ struct Tail {
     port: Option<((u16, u16), Range<usize>)>,
     from: Option<((u16, u16), Range<usize>)>,
     becomes: Option<(Option<ScId>, Range<usize>)>,
+    path: Option<Value>,
     when: When,
     /// Where the first word about the process stands.
     whose: Option<Range<usize>>,
@@ -93,13 +101,13 @@ struct Tail {
 pub(crate) fn questions(
     name: &str,
     text: &str,
-    dsp: &Dsp,
+    policy: &Compiled,
 ) -> Result<(Vec<Question>, When), Faults> {
     let source = Source::new(name, text);
-    let mut reader = reader(&source, dsp);
+    let mut reader = reader(&source, policy.document());
     let words = words(text, 0);
     let end = text.trim_end().len();
-    let found = reader.question(&words, end..end);
+    let found = reader.question(policy, &words, end..end);
     let faults = reader.faults;
     match found {
         Some(found) if faults.is_empty() => Ok(found),
@@ -111,7 +119,7 @@ pub(crate) fn questions(
 pub(crate) fn expectations(
     name: &str,
     bytes: &[u8],
-    dsp: &Dsp,
+    policy: &Compiled,
 ) -> Result<Vec<Expectation>, Faults> {
     let refuse = |text: &str, kind: FaultKind, span: Range<usize>| {
         Faults::new(Source::new(name, text), vec![Fault::new(kind, span)])
@@ -125,7 +133,7 @@ pub(crate) fn expectations(
         refuse(valid, FaultKind::NotUtf8 { offset }, offset..offset)
     })?;
     let source = Source::new(name, text);
-    let mut reader = reader(&source, dsp);
+    let mut reader = reader(&source, policy.document());
     let mut found = Vec::new();
     let mut offset = 0;
     for (line, whole) in (1..).zip(text.split('\n')) {
@@ -134,7 +142,7 @@ pub(crate) fn expectations(
         if let [first, question @ ..] = words.as_slice() {
             let end = offset + said.trim_end().len();
             let allowed = reader.keyword(first, "expectation", &["allow", "deny"]);
-            let asked = reader.question(question, end..end);
+            let asked = reader.question(policy, question, end..end);
             if let (Some(allowed), Some((asked, when))) = (allowed, asked) {
                 let (perhaps, span) = (asked.len() > 1, question[1].span.clone());
                 match asked.into_iter().next() {
@@ -214,7 +222,12 @@ fn part(word: &Value, range: Range<usize>) -> Value {
 
 impl Reader<'_> {
     /// One question, or one of each class that has the permission. `end` is where a missing word is missed.
-    fn question(&mut self, words: &[Value], end: Range<usize>) -> Option<(Vec<Question>, When)> {
+    fn question(
+        &mut self,
+        policy: &Compiled,
+        words: &[Value],
+        end: Range<usize>,
+    ) -> Option<(Vec<Question>, When)> {
         let Some(subject) = words.first() else {
             return self.none(FaultKind::MissingPart { what: "subject" }, end);
         };
@@ -233,9 +246,12 @@ impl Reader<'_> {
             }
             return None;
         };
-        let system = verbs
-            .iter()
-            .all(|verb| matches!(verb, Verb::Deed(Deed::System(_))));
+        let system = verbs.iter().all(|verb| {
+            matches!(
+                verb,
+                Verb::Start | Verb::Deed(Deed::System(_) | Deed::Chroot)
+            )
+        });
         let object = if system { None } else { words.get(2) };
         if !system && object.is_none() {
             return self.none(FaultKind::MissingPart { what: "object" }, end);
@@ -246,6 +262,9 @@ impl Reader<'_> {
             [Verb::Host] => self
                 .snid_of(subject)
                 .map(|node| End::of(ScId::KERNEL, node)),
+            [Verb::Start] => self
+                .keyword(subject, "subject of start", &["default"])
+                .map(|_| End::of(ScId::DEFAULT, SnId::NONE)),
             [Verb::Execute] => self
                 .scid_of(subject, Zone::Inside, "subject")
                 .map(|scid| End::of(scid, SnId::NONE)),
@@ -262,14 +281,18 @@ impl Reader<'_> {
         let (subject_end, object_end) = (subject_end?, object_end?);
         let tail = tail?;
         // Only who executes something is asked about by unit, cgroup or user.
-        if let Some(span) = tail.whose.clone().filter(|_| verbs != [Verb::Execute]) {
+        let executes = matches!(verbs[..], [Verb::Execute | Verb::Start]);
+        if let Some(span) = tail.whose.clone().filter(|_| !executes) {
             let found = self.source.text()[span.clone()].to_owned();
             self.fault(FaultKind::StrayPart { found }, span);
         }
         let questions = verbs
             .iter()
             .map(|verb| {
-                let question = self.put(*verb, subject_end, object_end, &tail, object)?;
+                let mut question = self.put(*verb, subject_end, object_end, &tail, object)?;
+                if let Some(path) = &tail.path {
+                    question = self.with_path(policy, question, path)?;
+                }
                 if let Question::Permission { source, target, .. } = &question {
                     self.check_ends(*verb, source, target, permission);
                 }
@@ -329,10 +352,7 @@ impl Reader<'_> {
     /// A zone, perhaps on a node, or outside, perhaps somewhere.
     fn end(&mut self, word: &Value, what: &str, verbs: &[Verb]) -> Option<End> {
         let network = verbs.iter().all(|verb| {
-            matches!(
-                verb,
-                Verb::Receive | Verb::Deed(Deed::Datagram | Deed::Connection | Deed::Multicast)
-            )
+            *verb == Verb::Receive || matches!(verb, Verb::Deed(deed) if deed.is_network())
         });
         let zone = if network {
             Zone::InsideOrOutside
@@ -371,7 +391,7 @@ impl Reader<'_> {
         let mut whole = true;
         while let Some(word) = rest.next() {
             let known = [
-                "port", "from", "becomes", "phase", "at", "unit", "cgroup", "user",
+                "port", "from", "becomes", "phase", "at", "unit", "cgroup", "user", "path",
             ];
             match word.text.as_str() {
                 "phase" => {
@@ -414,6 +434,15 @@ impl Reader<'_> {
                         _ => whose.user = self.user(value)?,
                     }
                     tail.whose.get_or_insert(word.span.clone());
+                }
+                "path" => {
+                    let what = "path";
+                    let Some(path) = rest.next() else {
+                        return self.none(FaultKind::MissingPart { what }, end);
+                    };
+                    if tail.path.replace(part(path, 0..path.text.len())).is_some() {
+                        self.fault(FaultKind::RepeatedPart { what }, word.span.clone());
+                    }
                 }
                 "becomes" => {
                     let Some(zone) = rest.next() else {
@@ -490,7 +519,7 @@ impl Reader<'_> {
             tail.from.as_ref().map(|(p, _)| *p),
         );
         let deed = match verb {
-            Verb::Execute | Verb::Host => {
+            Verb::Execute | Verb::Host | Verb::Start => {
                 for span in [stray(&tail.port), stray(&tail.from)].into_iter().flatten() {
                     self.fault(FaultKind::IdlePort { outside: false }, span);
                 }
@@ -512,6 +541,10 @@ impl Reader<'_> {
                     Some((scid, _)) => Some((*scid)?),
                     None => None,
                 };
+                if verb == Verb::Start {
+                    let program = Program::Any;
+                    return Some(Question::Start { program, becomes });
+                }
                 return Some(Question::Execute {
                     parent: subject.scid,
                     binary: object.scid,
@@ -529,13 +562,12 @@ impl Reader<'_> {
                 span.clone(),
             );
         }
-        let outside = subject.scid == ScId::OUTSIDE || object.scid == ScId::OUTSIDE;
-        if !outside {
+        if !deed.is_network() {
             for span in [stray(&tail.port), stray(&tail.from)].into_iter().flatten() {
-                self.fault(FaultKind::IdlePort { outside }, span);
+                self.fault(FaultKind::IdlePort { outside: false }, span);
             }
-        } else if let (Some((_, span)), true) = (&tail.from, deed != Deed::Datagram) {
-            self.fault(FaultKind::IdlePort { outside }, span.clone());
+        } else if let (Some((_, span)), Deed::Connection | Deed::Multicast) = (&tail.from, deed) {
+            self.fault(FaultKind::IdlePort { outside: true }, span.clone());
         }
         let local = matches!(deed, Deed::Socket(_) | Deed::Process(_));
         if let (Some(at), true, false) = (at, local, object.node.is_none()) {
@@ -569,6 +601,46 @@ impl Reader<'_> {
                 },
             }
         })
+    }
+
+    /// A question about the AF_UNIX socket, or the program, at a path.
+    fn with_path(
+        &mut self,
+        policy: &Compiled,
+        question: Question,
+        path: &Value,
+    ) -> Option<Question> {
+        match question {
+            Question::Start { becomes, .. } => Some(Question::Start {
+                program: policy.program(&path.text),
+                becomes,
+            }),
+            Question::Permission {
+                deed: deed @ Deed::Process(permission),
+                source,
+                target,
+                ..
+            } if deed.is_unix() => Some(Question::Unix {
+                permission,
+                source,
+                target: target.scid,
+                path: match SocketPath::new(&path.text) {
+                    Some(path) => path,
+                    None => {
+                        return self.none(
+                            FaultKind::StrayPart {
+                                found: shown(&path.text),
+                            },
+                            path.span.clone(),
+                        );
+                    }
+                },
+            }),
+            _ => {
+                let found = format!("path {}", shown(&path.text));
+                self.none(FaultKind::StrayPart { found }, path.span.clone())
+            }
+        }
     }
 
     fn check_ends(&mut self, verb: Verb, source: &End, target: &End, word: &Value) {

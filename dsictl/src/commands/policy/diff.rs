@@ -9,7 +9,7 @@ use std::{
 
 use dsi_engine::ScId;
 use dsp_schema::foresight::{
-    Change, Deed, Difference, Matter, Outcome, Setting, Space, What, Words, difference,
+    Change, Deed, Difference, Outcome, Pairing, Pairs, Set, Setting, What, Words, difference,
 };
 use serde::Serialize;
 
@@ -19,6 +19,7 @@ use super::{
 };
 use crate::{
     cli::PolicyDiff,
+    event::printable,
     failure::{Exit, Failure},
     output::{Output, Report},
     recorded,
@@ -34,6 +35,26 @@ struct End {
     name: Option<String>,
 }
 
+/// Several zones.
+#[derive(Serialize)]
+struct Zones {
+    /// First and last ScID of each run.
+    ranges: Vec<(u128, u128)>,
+    /// The group or range that has exactly these.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<String>,
+}
+
+/// All pairs that a change is about; its other keys name the first one.
+#[derive(Serialize)]
+struct Group {
+    sources: Zones,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    targets: Option<Zones>,
+    pairing: Pairing,
+    pairs: u128,
+}
+
 /// What a decision is about.
 #[derive(Serialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
@@ -46,6 +67,9 @@ enum About {
         target: Option<End>,
         #[serde(flatten)]
         place: Box<Where>,
+        /// Names of AF_UNIX sockets; all if it is empty.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        paths: Vec<String>,
         was: &'static str,
         /// `allowed`, `denied`, or `told`: allowed, and told to the audit for a staged rule.
         now: &'static str,
@@ -73,12 +97,24 @@ enum About {
         nodes: Option<dsp_schema::foresight::Brief>,
         now: &'static str,
     },
+    Workload {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        path: Option<String>,
+        /// Whose processes; all if it is empty.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        jobs: Vec<String>,
+        /// The zone that they got; the default one if it is none.
+        was: Option<End>,
+        now: Option<End>,
+    },
 }
 
 #[derive(Serialize)]
 struct ChangeReport {
     #[serde(flatten)]
     about: About,
+    #[serde(flatten)]
+    group: Option<Group>,
     before: Vec<RuleReport>,
     after: Vec<RuleReport>,
     /// Recorded flows that it would have met.
@@ -101,6 +137,9 @@ pub struct Differs {
     after: String,
     settings: Vec<Setting>,
     changes: Vec<ChangeReport>,
+    /// Whether more decisions differ than are listed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    incomplete: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     recorded: Option<Recorded>,
     #[serde(skip)]
@@ -122,7 +161,7 @@ impl Report for Differs {
             )?;
         }
         for line in &self.lines {
-            writeln!(out, "{}", line.text)?;
+            writeln!(out, "{}", printable(&line.text))?;
             writeln!(out, "    before: {}", listed(&line.before))?;
             writeln!(out, "    after:  {}", listed(&line.after))?;
             if let Some(flows) = line.flows {
@@ -154,6 +193,9 @@ pub struct Summary {
     denied: usize,
     otherwise: usize,
     settings: usize,
+    /// Whether more decisions differ than are counted.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    incomplete: bool,
 }
 
 impl Summary {
@@ -172,6 +214,7 @@ impl Summary {
             denied: of('-'),
             otherwise: of('~'),
             settings: differs.settings.len(),
+            incomplete: differs.incomplete,
         }
     }
 
@@ -186,7 +229,14 @@ impl Summary {
             out,
             "{} -> {}: {} allowed, {} denied, {} changed otherwise, {} settings",
             self.before, self.after, self.allowed, self.denied, self.otherwise, self.settings
-        )
+        )?;
+        if self.incomplete {
+            writeln!(
+                out,
+                "INCOMPLETE: more decisions differ than can be listed; compare the policies in smaller steps"
+            )?;
+        }
+        Ok(())
     }
 }
 
@@ -196,6 +246,10 @@ fn meaning(name: &str, after: &str) -> &'static str {
         ("mode", _) => ": what is denied is refused",
         ("default", "allow") => ": what no rule of either policy names was denied and is allowed",
         ("default", _) => ": what no rule of either policy names was allowed and is denied",
+        ("kernel_sockets", "default") => {
+            ": the kernel's own sockets, such as NFS, are checked as default"
+        }
+        ("kernel_sockets", _) => ": the kernel's own sockets, such as NFS, are not checked",
         _ => "",
     }
 }
@@ -233,23 +287,88 @@ impl Pair<'_> {
         }
     }
 
+    fn zones(&self, zones: &Set) -> Zones {
+        let name = |asked: &Asked| asked.policy.group_of(zones).map(str::to_owned);
+        Zones {
+            ranges: zones.ranges().to_vec(),
+            name: name(self.after).or_else(|| name(self.before)),
+        }
+    }
+
+    /// The words for the sources and the targets of a change. The name of a group comes with its members, as it may have
+    /// had others before.
+    fn called(&self, words: &Words<'_>, what: &What) -> [String; 2] {
+        let Some(pairs) = what.pairs() else {
+            let ends = what.ends().map(|(source, target)| [source, target]);
+            return ends.map_or_else(Default::default, |ends| ends.map(|scid| words.zone(scid)));
+        };
+        let called = |zones: &Set| match (zones.only(), self.zones(zones).name) {
+            (Some(_), _) => words.zones(zones).to_string(),
+            (None, Some(name)) => format!("{name} ({})", words.zones(zones)),
+            (None, None) => format!("({})", words.zones(zones)),
+        };
+        let (sources, targets) = (called(&pairs.sources), called(&pairs.targets));
+        match pairs.pairing {
+            Pairing::All => [sources, targets],
+            Pairing::Others => [sources, format!("other zones of {targets}")],
+            Pairing::Own => [sources, "the same zone".to_owned()],
+        }
+    }
+
     /// A change, for machines.
     fn report(&self, words: &Words<'_>, change: &Change, flows: Option<u64>) -> ChangeReport {
         let rules = |asked: &Asked, ids: &BTreeSet<u32>| {
             ids.iter().filter_map(|id| asked.rule(*id)).collect()
         };
-        let about = match &change.what {
+        let group = change.what.pairs().map(|pairs| Group {
+            sources: self.zones(&pairs.sources),
+            targets: (!pairs.targets.contains(ScId::KERNEL.0.into()))
+                .then(|| self.zones(&pairs.targets)),
+            pairing: pairs.pairing,
+            pairs: pairs.count(),
+        });
+        ChangeReport {
+            about: self.about(words, &change.what),
+            group,
+            before: rules(self.before, &change.before),
+            after: rules(self.after, &change.after),
+            flows,
+        }
+    }
+
+    fn about(&self, words: &Words<'_>, what: &What) -> About {
+        match what {
+            What::Group { what, .. } => self.about(words, what),
+            What::Workload {
+                path,
+                jobs,
+                before,
+                after,
+            } => About::Workload {
+                path: path.clone(),
+                jobs: jobs.clone(),
+                was: before.map(|scid| self.end(scid)),
+                now: after.map(|scid| self.end(scid)),
+            },
             What::Permission {
                 matter,
                 space,
                 before,
                 after,
+            }
+            | What::Unix {
+                matter,
+                space,
+                before,
+                after,
+                ..
             } => About::Permission {
                 class: matter.deed.class(),
                 permission: matter.deed.permission(),
                 source: self.end(matter.source),
-                target: (!matches!(matter.deed, Deed::System(_))).then(|| self.end(matter.target)),
+                target: (!matter.deed.is_system()).then(|| self.end(matter.target)),
                 place: Box::new(Where::of(words, space, &matter.domain())),
+                paths: paths(what).to_vec(),
                 was: before.name(),
                 now: after.name(),
             },
@@ -286,12 +405,6 @@ impl Pair<'_> {
                 nodes: words.all_nodes(nodes),
                 now: verdict(*allowed),
             },
-        };
-        ChangeReport {
-            about,
-            before: rules(self.before, &change.before),
-            after: rules(self.after, &change.after),
-            flows,
         }
     }
 
@@ -299,29 +412,40 @@ impl Pair<'_> {
     fn lines(&self, words: &Words<'_>, changes: &[Change]) -> Vec<Line> {
         type Rules = (BTreeSet<u32>, BTreeSet<u32>, Option<u64>);
         let mut lines: Vec<(Sentence, Rules)> = Vec::new();
-        type Alike = (&'static str, [Outcome; 2], String, String, String);
-        let mut known: BTreeMap<Alike, usize> = BTreeMap::new();
+        type Alike<'c> = (&'static str, [Outcome; 2], [String; 3], Option<&'c Pairs>);
+        let mut known: BTreeMap<Alike<'_>, usize> = BTreeMap::new();
         for (n, change) in changes.iter().enumerate() {
             let flows = self.hits.get(n).copied();
             let rules = (change.before.clone(), change.after.clone(), flows);
-            let What::Permission {
+            let called = self.called(words, &change.what);
+            let (What::Permission {
                 matter,
                 space,
                 before,
                 after,
-            } = &change.what
+            }
+            | What::Unix {
+                matter,
+                space,
+                before,
+                after,
+                ..
+            }) = change.what.first()
             else {
-                lines.push((Sentence::Whole(other(words, &change.what)), rules));
+                lines.push((Sentence::Whole(other(words, &change.what, called)), rules));
                 continue;
             };
-            let (source, target) = ends(words, matter, space);
+            let (source, mut target) = words.ends_called(called, matter, space, &matter.domain());
+            // All of them: one that is left out could be the one that commands systemd.
+            if let paths @ [_, ..] = paths(change.what.first()) {
+                target += &format!(" at {}", paths.join(", "));
+            }
             let when = words.when(space, &matter.domain());
             let key = (
                 matter.deed.class(),
                 [*before, *after],
-                source.clone(),
-                target.clone(),
-                when.clone(),
+                [source.clone(), target.clone(), when.clone()],
+                change.what.pairs(),
             );
             let verb = verb(matter.deed);
             match known.get(&key).and_then(|n| lines.get_mut(*n)) {
@@ -411,8 +535,11 @@ impl Sentence {
     }
 }
 
-fn ends(words: &Words<'_>, matter: &Matter, space: &Space) -> (String, String) {
-    words.ends(matter, space, &matter.domain())
+fn paths(what: &What) -> &[String] {
+    match what {
+        What::Unix { paths, .. } => paths,
+        _ => &[],
+    }
 }
 
 fn verb(deed: Deed) -> &'static str {
@@ -431,22 +558,40 @@ const fn protocol_name(protocol: u8) -> &'static str {
 }
 
 /// A change that is none of a permission.
-fn other(words: &Words<'_>, what: &What) -> String {
-    match what {
+fn other(words: &Words<'_>, what: &What, [source, target]: [String; 2]) -> String {
+    match what.first() {
+        What::Workload {
+            path,
+            jobs,
+            before,
+            after,
+        } => {
+            let program = path.as_ref().map(|path| format!(" of {path}"));
+            let whose = (!jobs.is_empty()).then(|| format!(" ({})", jobs.join("; ")));
+            let zone = |scid: &Option<ScId>| words.zone(scid.unwrap_or(ScId::DEFAULT));
+            format!(
+                "~ processes{}{} now run in {}, ran in {} (workload)",
+                program.unwrap_or_default(),
+                whose.unwrap_or_default(),
+                zone(after),
+                zone(before)
+            )
+        }
         What::Transition {
             parent,
-            binary,
             before,
             after,
             jobs,
+            ..
         } => {
             let whose = in_short(jobs).map_or_else(String::new, |jobs| format!(" ({jobs})"));
-            let who = format!(
-                "{}{whose} that executes a binary of {}",
-                words.zone(*parent),
-                words.zone(*binary)
-            );
-            let became = |scid: &ScId| words.zone(*scid);
+            let who = format!("{source}{whose} that executes a binary of {target}");
+            let became = |scid: &ScId| match what.pairs() {
+                Some(pairs) if scid == parent && pairs.sources.only().is_none() => {
+                    "its own zone".to_owned()
+                }
+                _ => words.zone(*scid),
+            };
             match (before, after) {
                 (Some(before), Some(after)) => {
                     format!(
@@ -484,11 +629,7 @@ fn other(words: &Words<'_>, what: &What) -> String {
                 whose(before)
             )
         }
-        What::Hosting {
-            scid,
-            nodes,
-            allowed,
-        } => {
+        What::Hosting { nodes, allowed, .. } => {
             let nodes = words
                 .all_nodes(nodes)
                 .map_or_else(|| "any node".to_owned(), |nodes| format!("node {nodes}"));
@@ -496,13 +637,10 @@ fn other(words: &Words<'_>, what: &What) -> String {
                 true => ('+', "may now"),
                 false => ('-', "may no longer"),
             };
-            format!(
-                "{sign} {nodes} {may} speak for {} (hosting)",
-                words.zone(*scid)
-            )
+            format!("{sign} {nodes} {may} speak for {source} (hosting)")
         }
         // Told with others of its kind.
-        What::Permission { .. } => String::new(),
+        What::Permission { .. } | What::Unix { .. } | What::Group { .. } => String::new(),
     }
 }
 
@@ -572,6 +710,7 @@ fn compare(pair: &Pair<'_>, found: Difference) -> Differs {
             .collect(),
         lines: pair.lines(&words, &found.changes),
         settings: found.settings,
+        incomplete: found.incomplete,
         recorded: None,
     }
 }

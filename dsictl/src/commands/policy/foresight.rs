@@ -10,8 +10,8 @@ use dsi_proto::{files, policy::VerifiedPolicy};
 use dsp_schema::{
     Dsp, MAX_SOURCE_LEN,
     foresight::{
-        Answer, Brief, Case, Compiled, Finding, ForesightError, Matter, Question, Space, Span,
-        Step, Verdict, When, Words,
+        Answer, Brief, Case, Compiled, Finding, ForesightError, Question, Space, Span, Step,
+        Verdict, When, Words,
     },
 };
 use serde::Serialize;
@@ -19,6 +19,7 @@ use serde::Serialize;
 use super::{fetch, parse, read};
 use crate::{
     cli::{PolicyCan, PolicyTest},
+    event::printable,
     failure::{Exit, Failure},
     output::{Output, Report},
 };
@@ -136,10 +137,10 @@ pub struct Where {
     target_nodes: Option<Brief>,
     #[serde(skip_serializing_if = "Option::is_none")]
     addresses: Option<Brief>,
-    /// Ports of the end that is outside.
+    /// Ports of the end that is outside; between zones, of the source.
     #[serde(skip_serializing_if = "Option::is_none")]
     remote_ports: Option<Brief>,
-    /// Ports of the end that is a zone.
+    /// Ports of the end that is a zone; between zones, of the target.
     #[serde(skip_serializing_if = "Option::is_none")]
     own_ports: Option<Brief>,
     /// Phases of the node's life.
@@ -182,7 +183,7 @@ struct CaseReport {
     #[serde(flatten)]
     place: Where,
     findings: Vec<FindingReport>,
-    /// Whose processes a transition is about; all if it is empty.
+    /// Whose processes, or which AF_UNIX sockets, it is about; all if it is empty.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     jobs: Vec<String>,
     /// Source and target, if there are several cases.
@@ -208,6 +209,8 @@ impl AnswerReport {
             Question::Permission { deed, .. } => (deed.class(), deed.permission()),
             Question::Execute { .. } => ("transition", "execute"),
             Question::Host { .. } => ("hosting", "host"),
+            Question::Unix { permission, .. } => ("process", permission.name()),
+            Question::Start { .. } => ("workload", "start"),
         };
         let words = Words::of(asked.policy.names());
         let case = |case: &Case| CaseReport {
@@ -226,7 +229,13 @@ impl AnswerReport {
                 })
                 .collect(),
             jobs: case.jobs.clone(),
-            ends: ends(&words, question, &case.space, answer).or_else(|| in_short(&case.jobs)),
+            ends: match (
+                ends(&words, question, &case.space, answer),
+                in_short(&case.jobs),
+            ) {
+                (Some(ends), Some(jobs)) => Some(format!("{ends}, {jobs}")),
+                (ends, jobs) => ends.or(jobs),
+            },
         };
         // A rule more helps where none grants, and not against one that denies.
         let helps = |finding: &Finding| {
@@ -270,7 +279,7 @@ impl AnswerReport {
                         writeln!(out, "{indent}{text}")?;
                     }
                 }
-                Some(ends) => writeln!(out, "{indent}{ends}: {}", told.join("; "))?,
+                Some(ends) => writeln!(out, "{indent}{}: {}", printable(ends), told.join("; "))?,
             }
         }
         if let more @ 1.. = self.cases.len().saturating_sub(SHOWN_CASES) {
@@ -295,28 +304,12 @@ pub fn in_short(jobs: &[String]) -> Option<String> {
 
 /// Where a case is, if there are others.
 fn ends(words: &Words<'_>, question: &Question, space: &Space, answer: &Answer) -> Option<String> {
-    let Question::Permission {
-        deed,
-        source,
-        target,
-        ..
-    } = question
-    else {
-        return None;
-    };
-    if answer.cases.len() < 2 {
-        return None;
-    }
-    let matter = Matter {
-        deed: *deed,
-        source: source.scid,
-        target: target.scid,
-    };
+    let (matter, _) = question.scope().filter(|_| answer.cases.len() > 1)?;
     let (source, target) = words.ends(&matter, space, &answer.asked);
     let when = words.when(space, &answer.asked);
-    Some(match deed {
-        dsp_schema::foresight::Deed::System(_) => format!("{source}{when}"),
-        _ => format!("{source} -> {target}{when}"),
+    Some(match matter.deed.is_system() {
+        true => format!("{source}{when}"),
+        false => format!("{source} -> {target}{when}"),
     })
 }
 
@@ -331,7 +324,7 @@ struct Can {
 
 impl Report for Can {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
-        writeln!(out, "{}: {}", self.verdict, self.question)?;
+        writeln!(out, "{}: {}", self.verdict, printable(&self.question))?;
         for answer in &self.answers {
             if self.answers.len() > 1 {
                 writeln!(
@@ -374,6 +367,7 @@ pub fn can(arguments: &PolicyCan, profile: &Path, output: &Output) -> Result<Exi
         ("unit ", &arguments.unit),
         ("cgroup ", &arguments.cgroup),
         ("user ", &arguments.user),
+        ("path ", &arguments.path),
         ("phase ", &arguments.phase),
         ("at ", &arguments.at),
     ];
@@ -434,7 +428,9 @@ impl Report for Tested {
             writeln!(
                 out,
                 "FAILED {}:{}: {}",
-                outcome.file, outcome.line, outcome.expectation
+                outcome.file,
+                outcome.line,
+                printable(&outcome.expectation)
             )?;
             if outcome.answer.verdict == Verdict::Depends.name() {
                 writeln!(out, "  it depends:")?;

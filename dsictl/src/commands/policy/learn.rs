@@ -59,13 +59,9 @@ impl Wider {
     /// What a rule is to be about instead of a question.
     fn of(self, question: &Question) -> Question {
         let mut wider = question.as_a_rule_says_it();
-        match &mut wider {
-            Question::Permission { source, target, .. } => {
-                for end in [source, target] {
-                    self.widen(end);
-                }
-            }
-            Question::Execute { .. } | Question::Host { .. } => {}
+        if let Question::Permission { source, target, .. } = &mut wider {
+            self.widen(source);
+            self.widen(target);
         }
         wider
     }

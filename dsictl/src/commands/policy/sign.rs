@@ -19,6 +19,7 @@ use super::{
 };
 use crate::{
     cli::PolicySign,
+    event::printable,
     failure::Failure,
     output::{Output, Report},
     session::Session,
@@ -42,9 +43,13 @@ impl Report for Plan {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         write!(out, "signing policy {}", self.version)?;
         if !self.comment.is_empty() {
-            write!(out, " ({})", self.comment)?;
+            write!(out, " ({})", printable(&self.comment))?;
         }
-        writeln!(out, ", signed by {} before", self.signed.join(", "))?;
+        writeln!(
+            out,
+            ", signed by {} before",
+            printable(&self.signed.join(", "))
+        )?;
         if self.force {
             writeln!(
                 out,
