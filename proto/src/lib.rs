@@ -18,6 +18,7 @@ mod nodes;
 pub mod pki;
 pub mod policy;
 pub mod profile;
+pub mod resolve;
 pub mod revocation;
 pub mod seal;
 pub mod secrets;

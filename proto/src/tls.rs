@@ -30,6 +30,7 @@ use uuid::Uuid;
 
 use crate::address::ServerAddress;
 use crate::pki::{self, ARBITER_HOST, Identity, PkiError, PrivateKey, Role};
+use crate::resolve;
 
 pub mod callers;
 mod choice;
@@ -295,11 +296,14 @@ fn connector(
     tower::service_fn(move |_: Uri| {
         let (server, name, config) = (server.clone(), name.clone(), config.clone());
         async move {
-            let connecting = async {
-                let tcp = TcpStream::connect((server.host(), server.port())).await?;
-                tcp.set_nodelay(true)?;
-                TlsConnector::from(config).connect(name, tcp).await
-            };
+            let connecting = resolve::connect(&server, |addresses| {
+                let (name, config) = (name.clone(), config.clone());
+                async move {
+                    let tcp = TcpStream::connect(addresses.as_slice()).await?;
+                    tcp.set_nodelay(true)?;
+                    TlsConnector::from(config).connect(name, tcp).await
+                }
+            });
             let connected = timeout(CONNECT_TIMEOUT, connecting).await;
             connected
                 .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))

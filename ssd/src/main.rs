@@ -250,6 +250,7 @@ fn run_server(arguments: &Arguments) -> Result<(), Failure> {
     };
     let config = Config::load(&arguments.dir, arguments.config.as_deref(), &overrides)?;
     claim_label();
+    dsi_proto::resolve::persist_in(&config.directory);
     if let Err(error) = secrets::seal_up(&config.directory, &PRIVATE_KEYS, MAX_FILE) {
         tracing::error!(%error, "keys stay on the disk unsealed");
     }
