@@ -6,6 +6,9 @@ use crate::v1::{AuditEvent, TailAuditRequest};
 /// The class of a server's own events, all of which are alarms.
 pub const CERTIFICATE: &str = "certificate";
 
+/// The reason of a manager's alarm about a process that runs outside its zone. It is not a denial.
+pub const UNCONFINED: &str = "unconfined";
+
 /// Why packets are refused in which somebody says of himself what he cannot prove, or may not be. All other refusals are what
 /// the policy wants, day in, day out.
 const ALARMING: [Reason; 5] = [
@@ -17,9 +20,10 @@ const ALARMING: [Reason; 5] = [
 ];
 
 impl AuditEvent {
-    /// Whether it tells of an attack: a forged label, or a copied key or token.
+    /// Whether it reports a forged label, a copied key or token, or an unconfined process.
     pub fn is_alarm(&self) -> bool {
         self.class == CERTIFICATE
+            || self.reason == UNCONFINED
             || ALARMING
                 .iter()
                 .any(|reason| reason.to_string() == self.reason)

@@ -20,6 +20,7 @@ pub mod policy;
 pub mod profile;
 pub mod resolve;
 pub mod revocation;
+mod scan;
 pub mod seal;
 pub mod secrets;
 pub mod servers;
@@ -59,6 +60,9 @@ pub const AUDIT_WINDOW: usize = 4;
 
 /// Events in one batch.
 pub const AUDIT_BATCH: usize = 256;
+
+/// Units that one process scan lists.
+pub const MAX_UNCONFINED_UNITS: usize = 32;
 
 /// Port on which a server answers all its services unless configured otherwise.
 pub const DEFAULT_PORT: u16 = 7430;

@@ -110,6 +110,11 @@ impl VerifiedPolicy {
         &self.meta
     }
 
+    /// Its image.
+    pub fn image(&self) -> Image<'_> {
+        Image::from_validated(&self.bundle.image, self.meta)
+    }
+
     /// Who has signed it.
     pub fn signed_by(&self) -> &[SignerInfo] {
         &self.belief.by

@@ -1,13 +1,17 @@
 //! The dull part of the manager: waits for whatever happens next, tells the machine, does what it says.
 
 use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::SystemTime;
 
 use dsi_daemon::boot;
 use dsi_proto::address::ServerAddress;
 use dsi_proto::files::FileError;
+use dsi_proto::policy::VerifiedPolicy;
+use dsi_proto::resolve;
 use dsi_proto::v1::{PolicyBundle, Revocations, Roots, ToManager, to_manager::Body};
 use prometheus_client::registry::Registry;
 use tokio::sync::{mpsc, watch};
@@ -17,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use crate::audit::Listener;
 use crate::config::Config;
 use crate::gossip::{Gossip, Known};
+use crate::guard::Selector;
 use crate::kernel::KernelAccess;
 use crate::link::{Heard, Link};
 use crate::machine::{Action, Event, Machine, Stored, Timing};
@@ -25,6 +30,7 @@ use crate::operations::{Operation, Operator, Outcome};
 use crate::persist::{Directory, Identity, PersistError};
 use crate::relay::{Relay, Stock};
 use crate::renewal::{Clock, Renewal};
+use crate::scan::Scanner;
 use crate::services::{Running, Service};
 use crate::storage::Kept;
 use crate::trial::Now;
@@ -48,6 +54,7 @@ pub struct Manager {
     access: Arc<dyn KernelAccess>,
     timing: Timing,
     clock: Clock,
+    marker: Option<PathBuf>,
 }
 
 impl Manager {
@@ -74,12 +81,19 @@ impl Manager {
             access,
             timing,
             clock: Arc::new(SystemTime::now),
+            marker: None,
         })
     }
 
     /// The same, with another clock for the time of day.
     pub fn by_clock(self, clock: Clock) -> Self {
         Self { clock, ..self }
+    }
+
+    /// Makes it create this file once the kernel has a policy; see [`crate::guard`].
+    pub fn with_marker(self, marker: &Path) -> Self {
+        let marker = Some(marker.to_owned());
+        Self { marker, ..self }
     }
 
     /// By which it is given another configuration while it runs: the services that this concerns are replaced.
@@ -109,16 +123,19 @@ impl Manager {
             access,
             timing,
             clock,
+            marker,
         } = self;
         let (metrics, registry) = Metrics::new();
         let announce = |name| Service::announce(name, &metrics);
         let (listener, notices) =
             Listener::start(access.clone(), announce("audit")).map_err(StartError::Thread)?;
-        let kernel = KernelThread::start(
-            Operator::new(access, identity.clone()),
-            announce("access-control"),
-        )
-        .map_err(StartError::Thread)?;
+        let snid = identity.node.snid;
+        let scanner = Scanner::start(access.clone(), snid, timing.poll, announce("process-scan"))
+            .map_err(StartError::Thread)?;
+        let operator = Operator::new(access, identity.clone());
+        let image_format = operator.image_format();
+        let kernel = KernelThread::start(operator, announce("access-control"))
+            .map_err(StartError::Thread)?;
         let mut reloads = config.subscribe();
         let config = reloads.borrow_and_update().clone();
         // Of two lives of a manager no server may take one for the other.
@@ -167,6 +184,10 @@ impl Manager {
             known,
             revoked,
             kernel,
+            image_format,
+            scanner,
+            marker,
+            prefetching: JoinSet::new(),
             listener,
             notices,
             link: None,
@@ -201,6 +222,12 @@ struct Driver<F> {
     known: watch::Sender<Known>,
     revoked: mpsc::Receiver<Revocations>,
     kernel: KernelThread,
+    image_format: Arc<AtomicU32>,
+    scanner: Scanner,
+    /// The file that is still to be created once the kernel has a policy.
+    marker: Option<PathBuf>,
+    /// Resolves the names of the other servers.
+    prefetching: JoinSet<()>,
     listener: Listener,
     notices: mpsc::Receiver<dsi_proto::netlink::Notice>,
     link: Option<Link>,
@@ -212,9 +239,14 @@ impl<F: FnOnce()> Driver<F> {
     async fn run(&mut self, shutdown: CancellationToken, mut reloads: watch::Receiver<Config>) {
         let stored = self.read_stored();
         self.take(Event::Started(stored));
+        // An earlier release has stored none.
+        if let Some(Err(error)) = self.machine.policy().map(|it| self.save_selectors(it)) {
+            tracing::error!(%error, "cannot store the policy's selectors for the boot guard");
+        }
         loop {
             self.metrics.show(&self.machine);
             self.tell_services();
+            self.scanner.follow(self.machine.scan_subject());
             let event = tokio::select! {
                 () = shutdown.cancelled() => return,
                 event = self.next() => event,
@@ -322,7 +354,8 @@ impl<F: FnOnce()> Driver<F> {
                 None => std::future::pending().await,
             }
         };
-        let has_outgoing = self.machine.has_outgoing();
+        // The server learns of a new policy together with the scan under it, so that `policy apply` can print that.
+        let has_outgoing = self.machine.has_outgoing() && !self.scanner.is_pending();
         let link = self.link.as_mut();
         let (heard, outgoing) = match link {
             Some(Link {
@@ -345,6 +378,7 @@ impl<F: FnOnce()> Driver<F> {
                     if let Err(error) = self.directory.save_servers(&servers) {
                         tracing::warn!(%error, "where the servers are could not be stored");
                     }
+                    self.prefetching = JoinSet::from_iter([resolve::prefetch(servers.clone())]);
                     self.servers.send_replace(servers);
                     return None;
                 }
@@ -369,6 +403,10 @@ impl<F: FnOnce()> Driver<F> {
                 }
                 None
             },
+            scanned = self.scanner.next() => {
+                self.metrics.adopted.inc_by(scanned.adopted);
+                Some(Event::Scanned(scanned))
+            },
             Some(revocations) = self.revoked.recv() => Some(Event::Revoked(revocations)),
             Some(fetched) = self.fetching.1.join_next() => {
                 // Connecting anew would only have the same relay asked again.
@@ -386,10 +424,32 @@ impl<F: FnOnce()> Driver<F> {
                 self.link = None;
                 self.roots.send_replace(Roots::default());
             }
-            for action in self.machine.on(event, Now::read()) {
+            let actions = self.machine.on(event, Now::read());
+            // Before systemd learns that this service is ready, and starts the guard.
+            self.create_marker();
+            for action in actions {
                 events.extend(self.act(action));
             }
         }
+    }
+
+    fn create_marker(&mut self) {
+        let has_policy = self
+            .machine
+            .status()
+            .is_some_and(|it| it.policy_version > 0);
+        // Without its directory, systemd does not run this manager or the guard.
+        if let Some(marker) = self.marker.take_if(|_| has_policy)
+            && let Err(error) = std::fs::write(&marker, "")
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::error!(%error, file = %marker.display(), "cannot release the zones' services");
+        }
+    }
+
+    fn save_selectors(&self, policy: &VerifiedPolicy) -> Result<(), FileError> {
+        self.directory
+            .save_selectors(&Selector::all(&policy.image()))
     }
 
     /// Does what the machine says; what came of it at once.
@@ -414,6 +474,7 @@ impl<F: FnOnce()> Driver<F> {
             }
             Action::Connect(mut hello) => {
                 hello.has_relay = self.config.relay.is_some();
+                hello.image_format = self.image_format.load(Ordering::Relaxed);
                 self.link = Some(Link::start(
                     self.directory.clone(),
                     self.servers.borrow().clone(),
@@ -423,6 +484,7 @@ impl<F: FnOnce()> Driver<F> {
             Action::Disconnect => self.link = None,
             Action::StorePolicy(policy) => {
                 let stored = self.directory.save_policy(policy.bundle());
+                let stored = stored.and_then(|()| self.save_selectors(&policy));
                 return Some(told(Kept::Policy, stored));
             }
             // On the disk before anything is done that the machine does when it hears of it.

@@ -8,10 +8,16 @@ use dsi_proto::netlink::{
     AuditSubscription, Netlink, NetlinkError, NodeEntry, Notice, Phase, Status, TxKey,
 };
 
+use crate::scan::{ProcFs, Processes};
+
 /// An open connection to the module. Calls block.
 pub trait Kernel: Send {
     /// State and counters.
     fn status(&mut self) -> Result<Status, NetlinkError>;
+    /// The newest policy image version that it reads.
+    fn image_format(&mut self) -> Result<u32, NetlinkError> {
+        Ok(dsi_engine::image::FORMAT)
+    }
     /// Gives this process the management's ScID; tells whether it had another one before.
     fn claim_management(&mut self) -> Result<bool, NetlinkError>;
     /// Tells the module which node of which cluster it is on, and whom it believes policies from.
@@ -59,6 +65,10 @@ pub trait KernelAccess: Send + Sync + 'static {
     fn open(&self) -> Result<Box<dyn Kernel>, NetlinkError>;
     /// Listens to its events.
     fn subscribe(&self) -> Result<Box<dyn Events>, NetlinkError>;
+    /// Gives access to the processes that it confines; none if there are none to scan.
+    fn processes(&self) -> Result<Option<Box<dyn Processes>>, NetlinkError> {
+        Ok(None)
+    }
 }
 
 /// The module of the running kernel.
@@ -73,11 +83,19 @@ impl KernelAccess for RunningKernel {
     fn subscribe(&self) -> Result<Box<dyn Events>, NetlinkError> {
         Ok(Box::new(Netlink::subscribe_audit()?))
     }
+
+    fn processes(&self) -> Result<Option<Box<dyn Processes>>, NetlinkError> {
+        Ok(Some(Box::new(ProcFs(Netlink::open()?))))
+    }
 }
 
 impl Kernel for Netlink {
     fn status(&mut self) -> Result<Status, NetlinkError> {
         Netlink::status(self)
+    }
+
+    fn image_format(&mut self) -> Result<u32, NetlinkError> {
+        Netlink::image_format(self)
     }
 
     fn claim_management(&mut self) -> Result<bool, NetlinkError> {

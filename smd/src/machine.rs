@@ -26,6 +26,7 @@ use crate::lease::Lease;
 use crate::operations::{BroughtUp, Fault, Operation, Outcome};
 use crate::peers::{Peers, StoredPeers, Taken};
 use crate::persist::Identity;
+use crate::scan::{Scanned, Subject};
 use crate::storage::{Kept, Storage};
 use crate::trial::{Now, StoredTrial, Trial};
 
@@ -97,6 +98,8 @@ pub enum Event {
     Stored(Kept, Result<(), String>),
     /// The way back is on the disk, or could not be stored.
     TrialStored(Result<(), String>),
+    /// The processes were scanned.
+    Scanned(Scanned),
     /// It is the time that was asked for.
     Tick,
 }
@@ -190,6 +193,7 @@ pub struct Machine {
     /// What is being fetched from the relay.
     announced: Option<v1::PolicyAnnounced>,
     queue: Queue,
+    scan: v1::ProcessScan,
 }
 
 impl Machine {
@@ -231,6 +235,7 @@ impl Machine {
             unusable: None,
             announced: None,
             queue,
+            scan: v1::ProcessScan::default(),
         }
     }
 
@@ -263,6 +268,7 @@ impl Machine {
             Event::Revoked(revocations) => self.revoked(revocations, &mut actions),
             Event::TrialStored(stored) => self.trial_stored(stored),
             Event::Stored(kept, result) => self.stored(kept, result, now),
+            Event::Scanned(scanned) => self.scanned(scanned),
             Event::Tick => {}
         }
         let length = Duration::from_secs(self.stored_peers.lease_s);
@@ -351,6 +357,23 @@ impl Machine {
         self.good.as_ref()
     }
 
+    /// The policy in force, if this manager has it, for the process scan.
+    pub(crate) fn scan_subject(&self) -> Option<Subject> {
+        let (status, policy) = self.status().zip(self.good.as_ref())?;
+        let version = status.policy_version;
+        (policy.version() == version).then(|| Subject {
+            policy: policy.clone(),
+            instance: status.instance,
+            unconfirmed: self.trial.as_ref().is_some_and(|it| it.version == version),
+        })
+    }
+
+    /// The last process scan under the policy in force.
+    pub fn scan(&self) -> Option<&v1::ProcessScan> {
+        let version = self.status()?.policy_version;
+        (version > 0 && version == self.scan.policy_version).then_some(&self.scan)
+    }
+
     /// What is passed on to other managers.
     pub fn revocations(&self) -> Option<&v1::Revocations> {
         self.stored_peers.revocations.as_ref()
@@ -398,6 +421,7 @@ impl Machine {
             newest_key_epoch: taken.newest_epoch,
             oldest_key_epoch: taken.oldest_epoch,
             signers_version: status.map_or(0, |status| status.signers_version),
+            scan: self.scan().cloned(),
         }
     }
 
@@ -787,6 +811,18 @@ impl Machine {
         self.module = Module::Absent {
             retry: now + self.timing.kernel_retry,
         };
+    }
+
+    fn scanned(&mut self, Scanned { report, alarms, .. }: Scanned) {
+        if !report.error.is_empty() && report.error != self.scan.error {
+            tracing::error!(
+                error = report.error,
+                "cannot check for unconfined processes"
+            );
+        }
+        self.report_due |= report != self.scan;
+        self.scan = report;
+        alarms.into_iter().for_each(|alarm| self.queue.push(alarm));
     }
 
     fn noticed(&mut self, notice: Notice) {
@@ -1290,6 +1326,7 @@ impl Machine {
                 takes_deltas: true,
                 // The driver knows.
                 has_relay: false,
+                image_format: 0,
                 // The link does.
                 answers_heartbeats: true,
                 peers: Some(self.stored_peers.tag.clone()),

@@ -11,7 +11,7 @@ use clap::{Args, Parser, Subcommand};
 use dsi_daemon::logs::{self, LogFormat};
 use dsi_daemon::{label, service};
 use dsi_proto::token::{JoinToken, Joining};
-use dsi_proto::{attestation, files, pki, secrets};
+use dsi_proto::{attestation, files, pki, resolve, secrets};
 use smd::addresses;
 use smd::config::{Config, DEFAULT_DIRECTORY};
 use smd::driver::Manager;
@@ -19,7 +19,7 @@ use smd::join::{Applicant, join};
 use smd::kernel::RunningKernel;
 use smd::machine::Timing;
 use smd::persist::Directory;
-use smd::{secondary, tpm};
+use smd::{guard, secondary, tpm};
 use tokio::signal::unix::{SignalKind, signal};
 use zeroize::Zeroizing;
 
@@ -59,6 +59,14 @@ enum Command {
     /// Have this node's keys kept sealed to this machine, by its TPM if it has one; best before it joins
     #[command(after_help = "Example:\n  smd seal && systemctl restart smd")]
     Seal {
+        /// The node's directory
+        #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
+        dir: PathBuf,
+    },
+    /// Keep the zones' services from starting until the kernel has a policy; dsi-guard.service runs this at boot
+    ///
+    /// Exits with 1 if it has held back any unit.
+    Guard {
         /// The node's directory
         #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
         dir: PathBuf,
@@ -142,6 +150,7 @@ fn main() -> ExitCode {
         Command::Certify(arguments) => run_certify(arguments),
         Command::Tpm(arguments) => run_tpm(arguments),
         Command::Seal { dir } => run_seal(dir),
+        Command::Guard { dir } => guard::hold(&Directory::new(dir)).map_err(Failure::from),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
@@ -155,6 +164,7 @@ fn main() -> ExitCode {
 fn run_certify(arguments: &Certify) -> Result<(), Failure> {
     let directory = Directory::new(&arguments.dir);
     let node = directory.identity()?.node;
+    resolve::persist_in(&arguments.dir);
     let servers = Config::load(&arguments.dir, None, None)?
         .servers
         .unwrap_or(node.servers);
@@ -199,6 +209,7 @@ fn run_join(arguments: &Join) -> Result<(), Failure> {
         certificate: arguments.certificate.clone().zip(arguments.key.clone()),
     };
     let node = runtime.block_on(join(&directory, &token, &applicant))?;
+    resolve::persist_in(&arguments.dir);
     tracing::info!(
         node = node.name,
         snid = node.snid,
@@ -245,6 +256,7 @@ fn run_manager(arguments: &Run) -> Result<(), Failure> {
         )
     };
     let config = load()?;
+    resolve::persist_in(&config.directory);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
@@ -253,6 +265,7 @@ fn run_manager(arguments: &Run) -> Result<(), Failure> {
         let shutdown = service::shutdown_signals()?;
         let mut hangups = signal(SignalKind::hangup())?;
         let manager = Manager::build(&config, Arc::new(RunningKernel), Timing::default()).await?;
+        let manager = manager.with_marker(Path::new(guard::MARKER));
         let node = manager.identity().node.clone();
         tracing::info!(node = node.name, snid = node.snid, cluster = %node.cluster, metrics = ?config.metrics, "smd starts");
         tokio::spawn(service::watchdog(shutdown.clone()));

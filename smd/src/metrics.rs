@@ -32,6 +32,10 @@ pub struct Metrics {
     sockets: Gauge,
     queued: Gauge,
     not_stored: Gauge,
+    unconfined: Gauge,
+    scan_failed: Gauge,
+    /// Running processes that were moved into their zones.
+    pub adopted: Counter,
     /// When the node's certificate ends, in seconds since 1970.
     pub certificate_ends: Gauge,
     /// Renewals of the node's certificate.
@@ -103,6 +107,21 @@ impl Metrics {
             metrics.not_stored.clone(),
         );
         registry.register(
+            "unconfined_processes",
+            "Processes that should be in a zone and are not",
+            metrics.unconfined.clone(),
+        );
+        registry.register(
+            "process_scan_failed",
+            "1 while the processes cannot be checked",
+            metrics.scan_failed.clone(),
+        );
+        registry.register(
+            "processes_adopted",
+            "Running processes that were moved into their zones",
+            metrics.adopted.clone(),
+        );
+        registry.register(
             "certificate_ends",
             "When the node's certificate ends, in seconds since 1970",
             metrics.certificate_ends.clone(),
@@ -146,6 +165,11 @@ impl Metrics {
         self.queued.set(signed(machine.queued_events() as u64));
         self.not_stored
             .set(signed(machine.not_stored().len() as u64));
+        let scan = machine.scan();
+        self.unconfined
+            .set(scan.map_or(0, |it| it.processes.into()));
+        self.scan_failed
+            .set(scan.is_some_and(|it| !it.error.is_empty()).into());
         let status = machine.status();
         self.module.set(status.is_some().into());
         self.enforcing

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
+use dsi_engine::image::FORMAT;
 use dsi_proto::netlink::{NetlinkError, Phase, Status, TxKey};
 use dsi_proto::policy::VerifiedPolicy;
 use dsi_proto::signers::Signers;
@@ -96,6 +98,7 @@ pub struct Operator {
     access: Arc<dyn KernelAccess>,
     kernel: Option<Box<dyn Kernel>>,
     identity: Identity,
+    image_format: Arc<AtomicU32>,
 }
 
 impl Operator {
@@ -105,7 +108,13 @@ impl Operator {
             access,
             kernel: None,
             identity,
+            image_format: Arc::new(FORMAT.into()),
         }
+    }
+
+    /// The newest policy image version that both this manager and the module that it brought up last can read.
+    pub(crate) fn image_format(&self) -> Arc<AtomicU32> {
+        self.image_format.clone()
     }
 
     /// What an operation has come to that the service died of. The module is brought up anew.
@@ -181,6 +190,8 @@ impl Operator {
             ..
         } = kernel.status()?;
         let relabelled = kernel.claim_management()?;
+        let format = kernel.image_format()?.min(FORMAT);
+        self.image_format.store(format, Ordering::Relaxed);
         let node = &self.identity.node;
         let configured = kernel.configure(
             node.snid,

@@ -3,6 +3,7 @@
 //! Everything is written whole or not at all. The last good policy is one that the kernel has taken; what is read
 //! back is verified again like anything from outside.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use dsi_proto::address::ServerAddress;
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 use zeroize::Zeroizing;
 
+use crate::guard::Selector;
 use crate::peers::StoredPeers;
 use crate::trial::StoredTrial;
 
@@ -32,6 +34,8 @@ const SECONDARY: &str = "secondary.key";
 const JOINING: &str = "joining.key";
 const ANCHOR: &str = "anchor.der";
 const POLICY: &str = "policy.bin";
+/// What selects processes for the zones of that policy, for the boot guard.
+const SELECTORS: &str = "selectors.json";
 const PEERS: &str = "peers.bin";
 const AUDIT: &str = "audit.bin";
 const TRIAL: &str = "trial.bin";
@@ -263,6 +267,25 @@ impl Directory {
     /// The last good policy, not verified yet.
     pub fn policy(&self) -> Result<Option<PolicyBundle>, PersistError> {
         self.load(POLICY, policy::MAX_MESSAGE as u64)
+    }
+
+    /// Stores the selectors of the last good policy, if they have changed.
+    pub fn save_selectors(&self, selectors: &BTreeSet<Selector>) -> Result<(), FileError> {
+        if self.selectors().ok().flatten().as_ref() == Some(selectors) {
+            return Ok(());
+        }
+        let json = serde_json::to_vec(selectors).expect("plain strings are always JSON");
+        files::write_private(&self.0.join(SELECTORS), &json)
+    }
+
+    /// The selectors of the last good policy.
+    pub fn selectors(&self) -> Result<Option<BTreeSet<Selector>>, PersistError> {
+        let path = self.0.join(SELECTORS);
+        let json = match files::read(&path, policy::MAX_MESSAGE as u64) {
+            Err(error) if error.is_not_found() => return Ok(None),
+            other => other?,
+        };
+        serde_json::from_slice(&json).map_err(|source| PersistError::Description { path, source })
     }
 
     /// Keeps the way back from a policy that the kernel is about to take.

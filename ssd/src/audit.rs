@@ -15,7 +15,7 @@ use std::time::{Duration, SystemTime};
 
 use dsi_engine::Reason;
 use dsi_proto::AUDIT_WINDOW;
-use dsi_proto::audit::CERTIFICATE;
+use dsi_proto::audit::{CERTIFICATE, UNCONFINED};
 use dsi_proto::v1::{AuditBatch, AuditEvent, TailAuditRequest};
 use dsp_schema::text::is_unprintable;
 use parking_lot::Mutex;
@@ -118,7 +118,8 @@ impl Counted {
             .iter()
             .any(|staged| staged.name() == event.reason);
         let of_these = |snid| self.nodes.is_empty() || self.nodes.contains(&snid);
-        event.policy_version == self.policy_version && !is_staged && of_these(event.node_snid)
+        let is_refusal = !is_staged && event.reason != UNCONFINED;
+        event.policy_version == self.policy_version && is_refusal && of_these(event.node_snid)
     }
 }
 

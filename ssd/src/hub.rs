@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use dsi_proto::v1;
+use dsi_engine::image::FORMAT;
+use dsi_proto::{MAX_UNCONFINED_UNITS, UNREPORTED_IMAGE_FORMAT, v1};
 use parking_lot::Mutex;
 use tokio::sync::broadcast;
 use tokio_util::sync::CancellationToken;
@@ -17,6 +18,10 @@ use crate::state::{Node, SnId, State};
 
 /// Longest text that is kept of a manager's.
 const MAX_TEXT: usize = 1024;
+
+/// Longest name of a systemd unit, and of a process.
+const MAX_UNIT: usize = 255;
+const MAX_COMM: usize = 16;
 
 /// Changes that a slow watcher may fall behind before it has to look at everything again.
 const CHANGES: usize = 1024;
@@ -87,6 +92,22 @@ struct Live {
     session: Option<(u64, CancellationToken)>,
     report: Report,
     last_seen_unix_ms: i64,
+    /// The newest policy image version that the node reads.
+    image_format: u32,
+    scan: Option<v1::ProcessScan>,
+}
+
+impl Live {
+    /// The fix for a node that has refused a policy and reads only older images than this server makes.
+    fn outdated(&self) -> Option<String> {
+        let has_refused = self.report.refused_policy_version > self.report.policy_version;
+        (has_refused && self.image_format < FORMAT).then(|| {
+            format!(
+                "the node reads policy images only up to version {}: upgrade the packages dsi and dsi-module on it and reboot it",
+                self.image_format
+            )
+        })
+    }
 }
 
 /// The managers of a cluster, as this server sees them.
@@ -146,6 +167,8 @@ impl Hub {
             }
             live.last_seen_unix_ms = now_unix_ms;
             live.report = hello.into();
+            live.image_format = hello.image_format.max(UNREPORTED_IMAGE_FORMAT);
+            live.scan = None;
             id
         };
         self.changed(snid);
@@ -195,6 +218,12 @@ impl Hub {
         let shared = self.shared.lock();
         let live = shared.nodes.get(&snid);
         live.is_some_and(|live| live.session.is_some())
+    }
+
+    /// The newest policy image version that a node reads; none if it has never connected to this server.
+    pub fn image_format(&self, snid: SnId) -> Option<u32> {
+        let shared = self.shared.lock();
+        shared.nodes.get(&snid).map(|live| live.image_format)
     }
 
     /// What the connected nodes last said.
@@ -256,6 +285,7 @@ impl Hub {
         let ahead = live.session.as_ref().and(live.report.ahead(state));
         let faults: Vec<String> = ahead
             .into_iter()
+            .chain(live.outdated())
             .chain(Some(live.report.error).filter(|error| !error.is_empty()))
             .collect();
         let certificate = node.certificate.as_ref();
@@ -279,6 +309,8 @@ impl Hub {
             certificate_ends_unix_ms: certificate.map_or(0, |it| it.ends.saturating_mul(1000)),
             certificate_overdue_unix_ms: certificate
                 .map_or(0, |it| it.overdue().saturating_mul(1000)),
+            image_format: live.image_format,
+            scan: live.session.and(live.scan),
         }
     }
 
@@ -304,7 +336,9 @@ impl Session {
 
     /// The manager has said something new about itself.
     pub fn report(&self, state: &v1::State, now_unix_ms: i64) {
-        self.update(now_unix_ms, |report| {
+        self.update(now_unix_ms, |live| {
+            live.scan = state.scan.as_ref().map(bounded);
+            let report = &mut live.report;
             report.policy_version = state.policy_version;
             report.mode = tame(&state.mode);
             report.key_epoch = state.key_epoch;
@@ -316,7 +350,7 @@ impl Session {
         });
     }
 
-    fn update(&self, now_unix_ms: i64, change: impl FnOnce(&mut Report)) {
+    fn update(&self, now_unix_ms: i64, change: impl FnOnce(&mut Live)) {
         {
             let mut shared = self.hub.shared.lock();
             let Some(live) = shared.nodes.get_mut(&self.snid) else {
@@ -326,7 +360,7 @@ impl Session {
                 return;
             }
             live.last_seen_unix_ms = now_unix_ms;
-            change(&mut live.report);
+            change(live);
         }
         self.hub.changed(self.snid);
     }
@@ -346,6 +380,25 @@ impl Drop for Session {
             self.hub.metrics.managers.dec();
         }
         self.hub.changed(self.snid);
+    }
+}
+
+/// A manager's process scan, within its bounds and with one printable line in each text.
+fn bounded(scan: &v1::ProcessScan) -> v1::ProcessScan {
+    let line = |text: &str, longest| -> String {
+        let tamed = tame(text).replace('\n', "\u{fffd}");
+        tamed.chars().take(longest).collect()
+    };
+    let units = scan.units.iter().take(MAX_UNCONFINED_UNITS);
+    let units = units.map(|unit| v1::UnconfinedUnit {
+        unit: line(&unit.unit, MAX_UNIT),
+        comm: line(&unit.comm, MAX_COMM),
+        ..*unit
+    });
+    v1::ProcessScan {
+        units: units.collect(),
+        error: line(&scan.error, MAX_TEXT),
+        ..*scan
     }
 }
 
@@ -431,6 +484,22 @@ mod tests {
         assert_eq!((progress(7).enforcing, progress(7).refused), (1, 1));
         assert_eq!((progress(6).enforcing, progress(6).refused), (0, 2));
         assert!(progress(6).is_done(), "nobody is waited for in vain");
+    }
+
+    #[test]
+    fn scan_of_a_manager_is_bounded_and_printable() {
+        let unit = v1::UnconfinedUnit {
+            unit: "a".repeat(10_000),
+            comm: "a\n\u{1b}b".to_owned(),
+            ..v1::UnconfinedUnit::default()
+        };
+        let scan = bounded(&v1::ProcessScan {
+            units: vec![unit; 100],
+            ..v1::ProcessScan::default()
+        });
+        assert_eq!(scan.units.len(), MAX_UNCONFINED_UNITS);
+        assert_eq!(scan.units[0].unit.len(), MAX_UNIT);
+        assert_eq!(scan.units[0].comm, "a\u{fffd}\u{fffd}b");
     }
 
     #[test]

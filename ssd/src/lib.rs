@@ -20,6 +20,7 @@ pub mod clock;
 pub mod config;
 pub mod credentials;
 mod delivery;
+mod formats;
 mod heartbeats;
 pub mod hub;
 pub mod join;

@@ -126,6 +126,17 @@ impl AcceptedPolicy {
         }
     }
 
+    /// The version of its image's format.
+    pub fn image_format(&self) -> u32 {
+        self.verified.meta().format()
+    }
+
+    /// Whether a stored policy's image has the same format.
+    pub fn has_format_of(&self, other: &PolicyFiles) -> bool {
+        let magic = ..header::TOTAL_LEN;
+        self.verified.bundle().image.get(magic) == other.image.get(magic)
+    }
+
     /// The cluster in its header.
     pub fn cluster(&self) -> Uuid {
         Uuid::from_bytes(*self.verified.meta().cluster())

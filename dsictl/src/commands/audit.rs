@@ -59,7 +59,9 @@ struct Event {
 impl Report for Event {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         let it = &self.refusal;
-        let verdict = if it.enforced {
+        let verdict = if it.reason == dsi_proto::audit::UNCONFINED {
+            "UNCONFINED"
+        } else if it.enforced {
             "REFUSED"
         } else {
             "would refuse"

@@ -32,6 +32,9 @@ pub struct NodeReport {
     policy_version: u64,
     mode: String,
     module_version: String,
+    /// The newest policy image version that it reads; absent if the server does not know.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    image_format: Option<u32>,
     key_epoch: u32,
     /// Of its life.
     phase: String,
@@ -107,6 +110,7 @@ impl NodeReport {
             policy_version: node.policy_version,
             mode: node.mode,
             module_version: node.module_version,
+            image_format: Some(node.image_format).filter(|format| *format != 0),
             key_epoch: node.key_epoch,
             last_seen: moment_ms(node.last_seen_unix_ms),
             last_error: Some(node.last_error).filter(|error| !error.is_empty()),

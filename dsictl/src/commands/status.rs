@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! `dsictl status`: the cluster as the server sees it, or this node as its kernel does.
 
+pub mod unconfined;
+
 use std::{
     io::{self, Write},
     path::Path,
@@ -10,6 +12,7 @@ use dsi_proto::{netlink::Netlink, v1};
 use serde::Serialize;
 use uuid::Uuid;
 
+use self::unconfined::Unconfined;
 use super::{
     node::{NodeReport, node_table},
     policy::{left_in_words, seconds},
@@ -43,6 +46,9 @@ struct ClusterStatus {
     connected: usize,
     lagging: usize,
     nodes: Vec<NodeReport>,
+    /// By node, the processes that run outside their zones.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unconfined: Vec<Unconfined>,
 }
 
 #[derive(Serialize)]
@@ -129,18 +135,23 @@ impl Report for ClusterStatus {
             return Ok(());
         }
         writeln!(out)?;
-        node_table(out, &self.nodes)
+        node_table(out, &self.nodes)?;
+        if !self.unconfined.is_empty() {
+            writeln!(out)?;
+        }
+        self.unconfined.iter().try_for_each(|node| node.text(out))
     }
 }
 
 /// `dsictl status`
 pub fn cluster(profile: &Path, output: &Output) -> Result<(), Failure> {
     let session = Session::open(profile)?;
-    let status = session.talk(async |mut client| {
+    let (status, unconfined) = session.talk(async |mut client| {
         let answer = client.get_status(v1::GetStatusRequest {}).await;
-        Ok(answer
-            .map_err(Failure::server("asking for the status"))?
-            .into_inner())
+        let status = answer.map_err(Failure::server("asking for the status"))?;
+        let status = status.into_inner();
+        let unconfined = Unconfined::of(&client, status.nodes.iter()).await?;
+        Ok((status, unconfined))
     })?;
     let newest = status.policy_version;
     // A canary is to have another policy than the others.
@@ -188,6 +199,7 @@ pub fn cluster(profile: &Path, output: &Output) -> Result<(), Failure> {
         connected: nodes.iter().filter(|node| node.is_connected()).count(),
         lagging: nodes.iter().filter(|node| node.lags()).count(),
         nodes,
+        unconfined,
     })
 }
 

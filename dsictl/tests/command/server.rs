@@ -262,6 +262,7 @@ impl Manager {
         let (out, queue) = mpsc::channel(16);
         let hello = v1::Hello {
             protocol: dsi_proto::PROTOCOL,
+            image_format: dsi_engine::image::FORMAT,
             ..v1::Hello::default()
         };
         out.send(FromManager {
@@ -413,6 +414,47 @@ pub fn refusal(serial: u32) -> v1::AuditEvent {
         hook: "socket_sock_rcv_skb".to_owned(),
         ..v1::AuditEvent::default()
     }
+}
+
+#[test]
+fn status_names_unconfined_units_with_their_zones_and_the_fix() {
+    let world = World::start();
+    let colby = world.join("colby", 1, Temper::Willing);
+    let file = example("two-operators.xml");
+    world.dsictl(&["policy", "apply", &file]).ends(0);
+    let status = world.dsictl(&["--json", "status"]).ends(0).json();
+    assert_eq!(status.get("unconfined"), None);
+
+    let unit = v1::UnconfinedUnit {
+        unit: "shop.service".to_owned(),
+        pid: 42,
+        comm: "a\nb".to_owned(),
+        scid: 10,
+        current_scid: 2,
+        processes: 2,
+        cause: v1::UnconfinedCause::Connected.into(),
+        rule: 1,
+    };
+    let state = Body::State(v1::State {
+        policy_version: 1,
+        scan: Some(v1::ProcessScan {
+            policy_version: 1,
+            processes: 5,
+            units: vec![unit],
+            error: String::new(),
+        }),
+        ..v1::State::default()
+    });
+    let sent = colby.out.send(FromManager { body: Some(state) });
+    world.runtime.block_on(sent).unwrap();
+    world.poll(&["--json", "status"], |run| {
+        run.json()["unconfined"][0]["units"][0]["cause"] == "connected"
+    });
+    let text = world.dsictl(&["status"]).ends(0).stdout;
+    let expected = "colby: UNCONFINED: shop.service (a\u{fffd}b[42] and 1 more) runs in default instead of phonemania: \
+                    it has established TCP connections; run `systemctl restart shop.service`\n\
+                    colby: UNCONFINED: 3 more processes\n";
+    assert!(text.ends_with(expected), "{text}");
 }
 
 #[test]

@@ -5,12 +5,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsi_engine::Image;
+use dsi_engine::image::FORMAT;
+use dsi_engine::{Image, ScId};
 use dsi_proto::netlink::{Event, Mode, NetlinkError, NodeEntry, Notice, Phase, Status, TxKey};
 use dsi_proto::signers::Signers;
 use dsi_proto::v1::SignerChange;
 use parking_lot::{Condvar, Mutex};
 use smd::kernel::{Events, Kernel, KernelAccess};
+use smd::scan::{Process, Processes, ScanError};
 use uuid::Uuid;
 
 #[derive(Clone, Default)]
@@ -80,8 +82,22 @@ fn keep(
     Ok(())
 }
 
+/// A process, and what `/proc` would say about it.
+#[derive(Clone)]
+pub struct FakeProcess {
+    pub process: Process,
+    pub program: &'static str,
+    pub label: Option<ScId>,
+    pub connected: bool,
+}
+
 #[derive(Default)]
 struct Shared {
+    /// The module reads only images up to version 5.
+    is_old: bool,
+    processes: BTreeMap<u32, FakeProcess>,
+    /// How often they were listed.
+    listings: u32,
     /// None while the module is not loaded.
     state: Option<State>,
     loads: u64,
@@ -116,6 +132,22 @@ impl FakeKernel {
             instance: shared.loads,
             ..State::default()
         });
+    }
+
+    /// Loads a module that reads only images up to version 5, or a current one, in place of the loaded one.
+    pub fn replace(&self, is_old: bool) {
+        self.shared.0.lock().is_old = is_old;
+        self.load();
+    }
+
+    /// Looks at the node's processes, by pid, or changes them.
+    pub fn with_processes<T>(&self, act: impl FnOnce(&mut BTreeMap<u32, FakeProcess>) -> T) -> T {
+        act(&mut self.shared.0.lock().processes)
+    }
+
+    /// How often the manager has listed the processes.
+    pub fn listings(&self) -> u32 {
+        self.shared.0.lock().listings
     }
 
     /// `rmmod dsm`
@@ -181,6 +213,55 @@ impl KernelAccess for FakeKernel {
             load: shared.loads,
         }))
     }
+
+    fn processes(&self) -> Result<Option<Box<dyn Processes>>, NetlinkError> {
+        Ok(Some(Box::new(self.clone())))
+    }
+}
+
+impl FakeKernel {
+    fn find(&self, process: &Process) -> Option<FakeProcess> {
+        self.with_processes(|all| all.get(&process.pid).cloned())
+    }
+}
+
+impl Processes for FakeKernel {
+    fn list(&mut self) -> Result<Vec<Process>, ScanError> {
+        self.shared.0.lock().listings += 1;
+        Ok(self.with_processes(|all| all.values().map(|it| it.process.clone()).collect()))
+    }
+
+    fn file_names(&self, process: &Process) -> Vec<Vec<u8>> {
+        let name =
+            |it: FakeProcess| dsi_engine::workload::file_name(it.program.as_bytes()).to_vec();
+        self.find(process).map(name).into_iter().collect()
+    }
+
+    fn runs(&self, process: &Process, path: &[u8]) -> bool {
+        self.find(process)
+            .is_some_and(|it| it.program.as_bytes() == path)
+    }
+
+    fn label(&self, process: &Process) -> Option<ScId> {
+        self.find(process)?.label
+    }
+
+    fn any_connected(&self, processes: &[&Process]) -> Result<bool, ScanError> {
+        Ok(processes
+            .iter()
+            .filter_map(|it| self.find(it))
+            .any(|it| it.connected))
+    }
+
+    fn adopt(&mut self, process: &Process, zone: ScId) -> Result<(), NetlinkError> {
+        self.with_processes(|all| match all.get_mut(&process.pid) {
+            Some(it) if it.process.zone == ScId::DEFAULT => {
+                it.process.zone = zone;
+                Ok(())
+            }
+            _ => Err(refused("task-set", 16, "not in the default zone")),
+        })
+    }
 }
 
 struct Handle {
@@ -240,6 +321,14 @@ impl Kernel for Handle {
         })
     }
 
+    fn image_format(&mut self) -> Result<u32, NetlinkError> {
+        Ok(if self.kernel.shared.0.lock().is_old {
+            5
+        } else {
+            FORMAT
+        })
+    }
+
     fn claim_management(&mut self) -> Result<bool, NetlinkError> {
         self.with(|state| Ok(std::mem::replace(&mut state.scid, 1) != 1))
     }
@@ -296,6 +385,7 @@ impl Kernel for Handle {
             "as the test wants"
         );
         let why = self.kernel.shared.0.lock().refuse_policies.clone();
+        let format = self.image_format()?;
         self.with(|state| {
             if let Some(why) = why {
                 return Err(refused("policy-commit", 22, &why));
@@ -310,6 +400,9 @@ impl Kernel for Handle {
             let meta = Image::validate(image)
                 .map_err(|error| refused("policy-commit", 22, &error.to_string()))?
                 .meta();
+            if meta.format() > format {
+                return Err(refused("policy-commit", 22, "unknown magic"));
+            }
             if Some(*meta.cluster()) != state.cluster {
                 return Err(refused(
                     "policy-commit",

@@ -26,6 +26,7 @@ use crate::audit::HistoryError;
 use crate::backup;
 use crate::ca;
 use crate::clock::Clock;
+use crate::formats;
 use crate::hub::Progress;
 use crate::journal::hex;
 use crate::metrics::{Cause, Form, Metrics};
@@ -233,6 +234,29 @@ impl AdminService {
         .await
         .map_err(|error| Status::internal(error.to_string()))?
         .map_err(|refusal| status_of_refusal(&refusal))
+    }
+
+    /// Refuses a policy that some of the nodes that would get it cannot read.
+    async fn check_format(
+        &self,
+        accepted: &AcceptedPolicy,
+        canary: Option<&Canary>,
+        force: bool,
+    ) -> Result<(), Status> {
+        let format = accepted.image_format();
+        if format <= dsi_proto::UNREPORTED_IMAGE_FORMAT {
+            return Ok(());
+        }
+        let version = self.context.store.state().newest_policy();
+        let in_force = self.context.store.policy_files(version).await;
+        let in_force = in_force.map_err(|error| Status::internal(error.to_string()))?;
+        // Offline nodes hold up only the first policy of a format.
+        let is_first = !in_force.is_some_and(|files| accepted.has_format_of(&files));
+        let state = self.context.store.state();
+        let nodes = state.admitted();
+        let nodes = nodes.filter(|node| canary.is_none_or(|it| it.nodes.contains(&node.snid)));
+        formats::check(format, nodes, &self.context.hub, is_first && !force)
+            .map_err(|refusal| Status::failed_precondition(refusal.to_string()))
     }
 
     /// Tells what becomes of a policy that is stored.
@@ -608,6 +632,9 @@ impl Admin for AdminService {
             None => None,
         };
         let mut accepted = self.check(policy).await.map_err(check)?;
+        self.check_format(&accepted, canary.as_ref(), force)
+            .await
+            .map_err(|status| refused("format", status))?;
         if !force && !self.fail_safe_ports.is_empty() {
             accepted = self.hold_open(accepted).await.map_err(check)?;
         }

@@ -27,6 +27,8 @@ use uuid::Uuid;
 use super::{fetch_from, image, left_in_words, mode_name, parse};
 use crate::{
     cli::Waiting,
+    commands::status::unconfined::Unconfined,
+    event::printable,
     failure::{APPLYING, Failure},
     output::{Output, Report, now},
     quorum::Quorum,
@@ -81,6 +83,8 @@ pub enum Step {
         enforcing: u32,
         expected: u32,
     },
+    /// A node has processes that run outside their zones under it.
+    Unconfined(Unconfined),
     /// All is said.
     Done {
         version: u64,
@@ -161,6 +165,7 @@ impl Report for Step {
                 ..
             } => writeln!(out, "{node}: refused: {error}"),
             Self::Node { node, .. } => writeln!(out, "{node}: not yet"),
+            Self::Unconfined(found) => found.text(out),
             Self::Done {
                 version,
                 in_force,
@@ -252,7 +257,7 @@ impl Content {
 
 /// Who applied a version, and when, for people.
 pub fn applied_in_words(applied: &str, by: &str, comment: &str) -> String {
-    match comment {
+    match printable(comment).as_str() {
         "" => format!("applied {applied} by {by}"),
         comment => format!("applied {applied} by {by} ({comment})"),
     }
@@ -667,6 +672,9 @@ impl Watch<'_> {
                 count(&in_force),
                 count(&in_force).saturating_add(count(&lagging)),
             )?;
+        }
+        for found in Unconfined::of(client, in_force.iter().copied()).await? {
+            self.output.line(&Step::Unconfined(found))?;
         }
         let names = |nodes: &[&v1::Node]| nodes.iter().map(|node| node.name.clone()).collect();
         self.output.line(&Step::Done {

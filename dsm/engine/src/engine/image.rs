@@ -949,6 +949,11 @@ impl<'a> Image<'a> {
         super::validate::validate(bytes).map(|meta| Self { bytes, meta })
     }
 
+    /// The image again, from the same bytes and the [`Self::meta`] that their validation gave.
+    pub const fn from_validated(bytes: &'a [u8], meta: PolicyMeta) -> Self {
+        Self { bytes, meta }
+    }
+
     /// What to keep beside the bytes, for [`Policy::from_validated`].
     pub const fn meta(&self) -> PolicyMeta {
         self.meta

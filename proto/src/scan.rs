@@ -1,0 +1,27 @@
+//! The report of a manager's process scan.
+
+use crate::v1::{ProcessScan, UnconfinedCause};
+
+impl ProcessScan {
+    /// Whether it succeeded and found every process in its zone.
+    pub fn is_clean(&self) -> bool {
+        self.processes == 0 && self.units.is_empty() && self.error.is_empty()
+    }
+}
+
+impl UnconfinedCause {
+    /// Its name in logs and JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Unspecified => "unspecified",
+            Self::Connected => "connected",
+            Self::Traced => "traced",
+            Self::PartlySelected => "partly-selected",
+            Self::NotAService => "not-a-service",
+            Self::Label => "label",
+            Self::OtherZone => "other-zone",
+            Self::Unconfirmed => "unconfirmed",
+            Self::Refused => "refused",
+        }
+    }
+}

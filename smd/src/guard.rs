@@ -1,0 +1,382 @@
+//! The boot guard: keeps the zones' services from starting while the kernel has no policy.
+//!
+//! `smd` creates [`MARKER`] once the kernel has a policy. If it is missing after smd's start, `dsi-guard.service` runs `smd guard`,
+//! which gives the zones' units a runtime drop-in that asserts the marker. A normal boot changes no unit, and since the assertion
+//! is only checked at a unit's start, nothing that happens to smd later stops a service.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Write as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use dsi_engine::image::TransitionEntry;
+use dsi_engine::instance::{ANY_USER, InstanceEntry};
+use dsi_engine::workload::WorkloadEntry;
+use dsi_engine::{Image, ScId};
+use serde::{Deserialize, Serialize};
+
+use crate::persist::{Directory, PersistError};
+use crate::scan::label_of;
+use crate::units::{is_within, unit_of};
+
+/// Exists once the kernel has had a policy in this boot.
+pub const MARKER: &str = "/run/dsi/policy-in-force";
+
+const OWN_UNITS: [&str; 3] = ["smd.service", "ssd.service", "dsi-guard.service"];
+const RUNTIME_UNITS: &str = "/run/systemd/system";
+/// The package's `postrm` removes files of this name.
+const DROP_IN: &str = "50-dsi-guard.conf";
+
+/// Why the guard could not do its work.
+#[derive(Debug, thiserror::Error)]
+pub enum GuardError {
+    /// Neither the list of selectors nor the policy is readable.
+    #[error("the zones' services are unknown and start UNCONFINED: {0}")]
+    Unknown(String),
+    /// A drop-in cannot be written.
+    #[error("{}: {source}", path.display())]
+    DropIn {
+        /// Its directory.
+        path: PathBuf,
+        /// Why.
+        source: io::Error,
+    },
+    /// systemd does not answer.
+    #[error("systemctl {command}: {why}")]
+    Systemctl {
+        /// What it was asked.
+        command: String,
+        /// What went wrong.
+        why: String,
+    },
+    /// The guard works, and has held units back.
+    #[error("{advice} Not started: {}", .units.join(" "))]
+    Held {
+        /// The cause and the fix.
+        advice: String,
+        /// The units.
+        units: Vec<String>,
+    },
+}
+
+/// One way from `default` into a zone. They are stored beside the policy, so that they survive damage to it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Selector {
+    /// Unit, template or cgroup; empty for any.
+    name: String,
+    user: Option<u32>,
+    /// Path of the program; empty for any.
+    path: String,
+    /// File label of the program.
+    label: Option<u32>,
+}
+
+impl Selector {
+    /// All of a policy.
+    pub fn all(image: &Image<'_>) -> BTreeSet<Self> {
+        let new = |name: &[u8], user: u32, path: &[u8], label: Option<ScId>| Self {
+            name: String::from_utf8_lossy(name).into_owned(),
+            user: (user != ANY_USER).then_some(user),
+            path: String::from_utf8_lossy(path).into_owned(),
+            label: label.map(|label| label.0),
+        };
+        let is_zone = |scid: ScId| scid != ScId::DEFAULT && !scid.is_exempt();
+        let workloads = image
+            .entries::<WorkloadEntry>()
+            .filter(|it| is_zone(it.zone))
+            .map(|it| new(image.text(it.name), it.user, image.text(it.path), None));
+        let plain = image
+            .entries::<TransitionEntry>()
+            .filter(|it| it.parent == ScId::DEFAULT && is_zone(it.new))
+            .map(|it| new(b"", ANY_USER, b"", Some(it.binary)));
+        let conditional = image
+            .entries::<InstanceEntry>()
+            .filter(|it| it.parent == ScId::DEFAULT && is_zone(it.new))
+            .map(|it| new(image.name(&it), it.user, b"", Some(it.binary)));
+        workloads.chain(plain).chain(conditional).collect()
+    }
+
+    /// The unit or template that it names, as systemd spells it.
+    fn unit(&self) -> Option<String> {
+        let unit = match self.name.starts_with('/') {
+            true => unit_of(&self.name),
+            false => &self.name,
+        };
+        (!unit.is_empty() && !unit.contains('/')).then(|| unit.replace("@*.", "@."))
+    }
+
+    /// The innermost slice of a cgroup that consists of slices.
+    fn slice(&self) -> Option<&str> {
+        let last = self.name.rsplit('/').next();
+        last.filter(|last| last.ends_with(".slice") && self.unit().is_none())
+    }
+
+    fn selects(&self, service: &Service) -> bool {
+        if let Some(unit) = self.unit() {
+            return unit == service.name || Some(unit) == template_of(&service.name);
+        }
+        let file = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
+        let is_program = |program: &PathBuf| {
+            let wanted = Path::new(&self.path);
+            (self.path.is_empty() || file(wanted).is_some_and(|it| Some(it) == file(program)))
+                && (self.label.is_none() || self.label == label_of(program).map(|it| it.0))
+        };
+        let in_slice = |slice| is_within(&service.slice, slice);
+        (self.name.is_empty() || self.slice().is_some_and(in_slice))
+            && (self.user.is_none() || self.user == service.user)
+            && service.programs.iter().any(is_program)
+    }
+}
+
+fn template_of(unit: &str) -> Option<String> {
+    let (prefix, kind) = (unit.split_once('@')?.0, unit.rsplit_once('.')?.1);
+    Some(format!("{prefix}@.{kind}"))
+}
+
+/// A service, as `systemctl show` describes it.
+#[derive(Debug, Default)]
+struct Service {
+    name: String,
+    slice: String,
+    user: Option<u32>,
+    programs: Vec<PathBuf>,
+    sockets: Vec<String>,
+}
+
+impl Service {
+    const PROPERTIES: &str = "--property=Id,Slice,User,ExecStart,TriggeredBy";
+
+    fn parse(shown: &str) -> Self {
+        let mut service = Self::default();
+        for (property, value) in shown.lines().filter_map(|line| line.split_once('=')) {
+            match property {
+                "Id" => value.clone_into(&mut service.name),
+                "Slice" => value.clone_into(&mut service.slice),
+                "User" if value.is_empty() => service.user = Some(0),
+                "User" => {
+                    let by_name = || uzers::get_user_by_name(value).map(|user| user.uid());
+                    service.user = value.parse().ok().or_else(by_name);
+                }
+                "ExecStart" => {
+                    let path = value.strip_prefix("{ path=");
+                    let path = path.and_then(|rest| rest.split(" ; ").next());
+                    service.programs.extend(path.map(PathBuf::from));
+                }
+                "TriggeredBy" => {
+                    let sockets = value.split(' ').filter(|unit| unit.ends_with(".socket"));
+                    service.sockets = sockets.map(str::to_owned).collect();
+                }
+                _ => {}
+            }
+        }
+        service
+    }
+}
+
+/// The units that must not start.
+fn selected(selectors: &BTreeSet<Selector>, services: &[Service]) -> BTreeSet<String> {
+    let mut units = BTreeSet::new();
+    for selector in selectors {
+        let is_whole = selector.user.is_none() && selector.path.is_empty();
+        let slice = selector.slice();
+        let slice = slice.filter(|_| is_whole && selector.label.is_none());
+        units.extend(selector.unit().or(slice.map(str::to_owned)));
+    }
+    for service in services {
+        if selectors.iter().any(|selector| selector.selects(service)) {
+            units.insert(service.name.clone());
+            units.extend(service.sockets.iter().cloned());
+        }
+    }
+    // With Accept=yes, foo.socket starts instances of foo@.service that do not exist yet.
+    let templates = units.iter().filter_map(|it| it.strip_suffix("@.service"));
+    let sockets: Vec<_> = templates.map(|stem| format!("{stem}.socket")).collect();
+    units.extend(sockets);
+    // Recovery depends on them.
+    units.retain(|unit| !OWN_UNITS.contains(&unit.as_str()));
+    units
+}
+
+/// Keeps the zones' units from starting until [`MARKER`] exists.
+///
+/// # Errors
+/// [`GuardError::Held`] if there are such units, so that the guard's own unit fails and shows the advice.
+pub fn hold(directory: &Directory) -> Result<(), GuardError> {
+    let mut selectors = stored(directory)?;
+    let closed = std::fs::read("/sys/module/dsm/parameters/enrolled").ok();
+    if closed.as_deref() == Some(b"Y\n") {
+        // This module refuses to execute labelled programs until it has a policy.
+        selectors.retain(|selector| selector.label.is_none());
+    }
+    if selectors.is_empty() {
+        return Ok(());
+    }
+    let services = services().unwrap_or_else(|error| {
+        tracing::error!(%error, "only the units that the policy names are held back");
+        Vec::new()
+    });
+    let units = selected(&selectors, &services);
+    if units.is_empty() {
+        return Ok(());
+    }
+    let advice = advice(closed.is_some());
+    let failures: BTreeMap<_, _> = units
+        .iter()
+        .map(|unit| Path::new(RUNTIME_UNITS).join(format!("{unit}.d")))
+        .filter_map(|path| Some((path.clone(), write_drop_in(&path, &advice).err()?)))
+        .collect();
+    systemctl(&["daemon-reload"])?;
+    if let Err(error) = log_for(&units, &advice) {
+        tracing::warn!(%error, "cannot write to the units' journals");
+    }
+    Err(match failures.into_iter().next() {
+        Some((path, source)) => GuardError::DropIn { path, source },
+        None => GuardError::Held {
+            advice,
+            units: units.into_iter().collect(),
+        },
+    })
+}
+
+/// The stored selectors or, failing that, those of the stored policy.
+fn stored(directory: &Directory) -> Result<BTreeSet<Selector>, GuardError> {
+    let unknown = |error: PersistError| GuardError::Unknown(error.to_string());
+    let listed = directory.selectors();
+    if let Ok(Some(selectors)) = listed {
+        return Ok(selectors);
+    }
+    let Some(policy) = directory.policy().map_err(unknown)? else {
+        // Without either file the node has never had a policy.
+        return listed.map(Option::unwrap_or_default).map_err(unknown);
+    };
+    let image = Image::validate(&policy.image);
+    let image = image.map_err(|error| GuardError::Unknown(error.to_string()))?;
+    Ok(Selector::all(&image))
+}
+
+fn advice(has_module: bool) -> String {
+    let cause = match has_module {
+        true => "the kernel has no DSI policy, because smd has failed or could not install the stored one. See `journalctl -b -u smd`; \
+                 a running smd fetches the policy from a server."
+            .to_owned(),
+        false => {
+            let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").ok();
+            format!(
+                "the kernel module dsm is not loaded. Install the package dsi-module-{}, or boot a kernel that has the module.",
+                release.as_deref().map_or("RELEASE", str::trim)
+            )
+        }
+    };
+    format!(
+        "DSI does not start the services of its zones: {cause} Then run `systemctl start sockets.target multi-user.target`. To start them \
+         unconfined instead, first run `touch {MARKER}`."
+    )
+}
+
+fn write_drop_in(directory: &Path, advice: &str) -> io::Result<()> {
+    std::fs::create_dir_all(directory)?;
+    let text = format!("# {advice}\n[Unit]\nAssertPathExists={MARKER}\n");
+    std::fs::write(directory.join(DROP_IN), text)
+}
+
+/// Logs the advice so that `systemctl status` shows it for each of the units.
+fn log_for(units: &BTreeSet<String>, advice: &str) -> io::Result<()> {
+    for unit in units {
+        let mut logger = Command::new("logger");
+        let mut logger = logger.arg("--journald").stdin(Stdio::piped()).spawn()?;
+        let entry = format!(
+            "MESSAGE={unit}: {advice}\nPRIORITY=3\nSYSLOG_IDENTIFIER=dsi-guard\nOBJECT_SYSTEMD_UNIT={unit}\n"
+        );
+        let stdin = logger.stdin.take();
+        let written = stdin.map_or(Ok(()), |mut stdin| stdin.write_all(entry.as_bytes()));
+        logger.wait()?;
+        written?;
+    }
+    Ok(())
+}
+
+/// All services that are loaded or installed.
+fn services() -> Result<Vec<Service>, GuardError> {
+    let files = systemctl(&["list-unit-files", "--type=service", "--no-legend", "--full"])?;
+    let installed = files.lines().filter_map(|line| line.split(' ').next());
+    let mut arguments = vec!["show", "--all", Service::PROPERTIES, "--", "*.service"];
+    arguments.extend(installed.filter(|name| !name.ends_with("@.service")));
+    let shown = systemctl(&arguments)?;
+    Ok(shown.split("\n\n").map(Service::parse).collect())
+}
+
+fn systemctl(arguments: &[&str]) -> Result<String, GuardError> {
+    let failed = |why: String| GuardError::Systemctl {
+        command: arguments.first().copied().unwrap_or_default().to_owned(),
+        why,
+    };
+    let output = Command::new("systemctl").args(arguments).output();
+    let output = output.map_err(|error| failed(error.to_string()))?;
+    let text = |bytes| String::from_utf8_lossy(bytes).trim().to_owned();
+    match output.status.success() {
+        true => Ok(text(&output.stdout)),
+        false => Err(failed(text(&output.stderr))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn held(name: &str, user: Option<u32>, path: &str) -> String {
+        let services = [
+            ("ssh.service", "system.slice", "", "/bin/sh", "ssh.socket"),
+            ("db@main.service", "system-db.slice", "70", "/bin/cat", ""),
+            (
+                "web.service",
+                "shop-eu.slice",
+                "33",
+                "/bin/ls",
+                "http.socket web.timer",
+            ),
+            ("smd.service", "system.slice", "", "/bin/cat", ""),
+            ("mall.service", "shops.slice", "root", "/bin/cat", ""),
+        ];
+        let services = services.map(|(id, slice, user, program, triggers)| {
+            Service::parse(&format!(
+                "ExecStart={{ path={program} ; argv[]={program} -a=b ; ignore_errors=no }}\nSlice={slice}\nUser={user}\n\
+                 Id={id}\nTriggeredBy={triggers}"
+            ))
+        });
+        let selector = Selector {
+            name: name.to_owned(),
+            user,
+            path: path.to_owned(),
+            label: None,
+        };
+        Vec::from_iter(selected(&[selector].into(), &services)).join(" ")
+    }
+
+    #[test]
+    fn units_are_held_by_name_with_their_sockets() {
+        assert_eq!(held("web.service", None, ""), "http.socket web.service");
+        assert_eq!(held("absent.service", None, ""), "absent.service");
+        assert_eq!(
+            held("db@*.service", None, ""),
+            "db.socket db@.service db@main.service"
+        );
+        assert_eq!(
+            held("/shops.slice/mall.service/a", None, ""),
+            "mall.service"
+        );
+    }
+
+    #[test]
+    fn units_are_held_by_slice_user_and_program() {
+        assert_eq!(
+            held("/shop.slice", None, ""),
+            "http.socket shop.slice web.service"
+        );
+        assert_eq!(held("/system.slice", Some(70), ""), "db@main.service");
+        assert_eq!(held("", None, "/bin/cat"), "db@main.service mall.service");
+        assert_eq!(held("", Some(0), "/bin/cat"), "mall.service");
+        assert_eq!(held("", None, "/nowhere/cat"), "");
+        assert_eq!(held("/docker", None, ""), "");
+    }
+}

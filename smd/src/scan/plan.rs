@@ -1,0 +1,187 @@
+//! Decides which processes are in the wrong zone, and whether it is safe to move them.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use dsi_engine::image::TransitionEntry;
+use dsi_engine::instance::{Instance, InstanceEntry};
+use dsi_engine::workload::WorkloadEntry;
+use dsi_engine::{Image, Policy, ScId};
+use dsi_proto::v1::{UnconfinedCause, UnconfinedUnit};
+
+use super::{Process, Processes, ScanError};
+use crate::units::unit_of;
+
+/// The parts of a policy that put processes into zones.
+pub(super) struct Selectors<'a> {
+    policy: Policy<'a>,
+    has_paths: bool,
+    /// The zones that some transition leads to.
+    targets: BTreeSet<ScId>,
+}
+
+/// A process that belongs in another zone.
+#[derive(Clone, Copy)]
+pub(super) struct Misplaced<'p> {
+    pub process: &'p Process,
+    pub zone: ScId,
+    rule: u32,
+    basis: Basis,
+}
+
+/// What selects a process for its zone.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Basis {
+    /// Its unit, cgroup or user, which it cannot forge.
+    Identity,
+    /// The path of its program.
+    Path,
+    /// The file label of its program.
+    Label,
+}
+
+/// A unit with misplaced processes. Outside of units, a process and its descendants count as one.
+#[derive(Default)]
+pub(super) struct Unit<'p> {
+    name: &'p str,
+    /// Oldest first.
+    pub misplaced: Vec<Misplaced<'p>>,
+    /// Some of its processes belong in `default`.
+    is_partial: bool,
+}
+
+impl<'a> Selectors<'a> {
+    /// Whether a policy has any workload or transition.
+    pub fn exist_in(image: &Image<'_>) -> bool {
+        image.entries::<WorkloadEntry>().next().is_some()
+            || image.entries::<TransitionEntry>().next().is_some()
+            || image.entries::<InstanceEntry>().next().is_some()
+    }
+
+    pub fn new(image: &'a Image<'a>) -> Self {
+        let plain = image.entries::<TransitionEntry>().map(|entry| entry.new);
+        let conditional = image.entries::<InstanceEntry>().map(|entry| entry.new);
+        let mut workloads = image.entries::<WorkloadEntry>();
+        Self {
+            policy: image.policy(),
+            has_paths: workloads.any(|entry| !image.text(entry.path).is_empty()),
+            targets: plain.chain(conditional).collect(),
+        }
+    }
+
+    /// The units that have misplaced processes, by name.
+    pub fn misplaced<'p>(&self, processes: &'p [Process], system: &dyn Processes) -> Vec<Unit<'p>> {
+        let mut oldest_first: Vec<_> = processes.iter().collect();
+        oldest_first.sort_by_key(|process| (process.started, process.pid));
+        // By pid: where a process belongs, and the oldest ancestor from which it inherits that.
+        let mut wanted = HashMap::<u32, (Misplaced<'p>, u32)>::new();
+        let mut units = BTreeMap::<(&str, u32), Unit<'p>>::new();
+        for process in oldest_first {
+            let name = unit_of(&process.cgroup);
+            // Had the parent started in its zone, the child would have stayed there, whatever it executes.
+            let parent = wanted.get(&process.parent).filter(|(parent, _)| {
+                parent.process.zone == process.zone && unit_of(&parent.process.cgroup) == name
+            });
+            let place = match parent {
+                Some((parent, root)) => Some((Misplaced { process, ..*parent }, *root)),
+                None => self.select(process, system).map(|it| (it, process.pid)),
+            };
+            let root = place.filter(|_| name.is_empty()).map_or(0, |it| it.1);
+            let unit = units.entry((name, root)).or_default();
+            unit.name = name;
+            match place {
+                Some((it, _)) if it.zone != process.zone => unit.misplaced.push(it),
+                Some(_) => {}
+                None => unit.is_partial |= process.zone == ScId::DEFAULT,
+            }
+            wanted.extend(place.map(|place| (process.pid, place)));
+        }
+        let units = units.into_values();
+        units.filter(|unit| !unit.misplaced.is_empty()).collect()
+    }
+
+    /// Where a process would be if it had been started from `default` under this policy.
+    fn select<'p>(&self, process: &'p Process, system: &dyn Processes) -> Option<Misplaced<'p>> {
+        let who = Instance {
+            cgroup: process.cgroup.as_bytes(),
+            user: process.user,
+        };
+        let place = |zone, rule, basis| Misplaced {
+            process,
+            zone,
+            rule,
+            basis,
+        };
+        if process.zone != ScId::DEFAULT && self.targets.contains(&process.zone) {
+            return None;
+        }
+        if process.zone == ScId::DEFAULT
+            && !self.targets.is_empty()
+            && let Some(label) = system.label(process)
+        {
+            let transition = self.policy.transition_of(&who, ScId::DEFAULT, label);
+            if transition.decision.rule != 0 {
+                let is_zone = transition.scid != ScId::DEFAULT && !transition.scid.is_exempt();
+                let rule = transition.decision.rule;
+                return is_zone.then(|| place(transition.scid, rule, Basis::Label));
+            }
+        }
+        let names = match self.has_paths {
+            true => system.file_names(process),
+            false => Vec::new(),
+        };
+        let names: Vec<&[u8]> = names.iter().map(Vec::as_slice).collect();
+        let runs = |path: &[u8]| system.runs(process, path);
+        let selected = self.policy.workload(&who, &names, runs)?;
+        let basis = match selected.path {
+            [] => Basis::Identity,
+            _ => Basis::Path,
+        };
+        (selected.zone != ScId::DEFAULT).then(|| place(selected.zone, selected.rule, basis))
+    }
+}
+
+impl Unit<'_> {
+    /// Why its processes must not be moved; none if they may.
+    pub fn obstacle(
+        &self,
+        unconfirmed: bool,
+        system: &dyn Processes,
+    ) -> Result<Option<UnconfinedCause>, ScanError> {
+        let any = |test: fn(&Misplaced<'_>) -> bool| self.misplaced.iter().any(test);
+        // Any user can start a program with their own code preloaded. Only root can start a system service.
+        let is_system_service = self.name.ends_with(".service") && !self.name.starts_with("user@");
+        let processes: Vec<_> = self.misplaced.iter().map(|it| it.process).collect();
+        Ok(Some(if any(|it| it.process.zone != ScId::DEFAULT) {
+            UnconfinedCause::OtherZone
+        } else if any(|it| it.basis == Basis::Label) {
+            UnconfinedCause::Label
+        } else if any(|it| it.basis == Basis::Path) && !is_system_service {
+            UnconfinedCause::NotAService
+        } else if self.is_partial {
+            UnconfinedCause::PartlySelected
+        } else if any(|it| it.process.traced) {
+            UnconfinedCause::Traced
+        } else if system.any_connected(&processes)? {
+            UnconfinedCause::Connected
+        } else if unconfirmed {
+            UnconfinedCause::Unconfirmed
+        } else {
+            return Ok(None);
+        }))
+    }
+
+    /// Its entry in a report; none if no process is misplaced any more.
+    pub fn report(&self, cause: UnconfinedCause) -> Option<UnconfinedUnit> {
+        let oldest = self.misplaced.first()?;
+        Some(UnconfinedUnit {
+            unit: self.name.to_owned(),
+            pid: oldest.process.pid,
+            comm: oldest.process.comm.clone(),
+            processes: u32::try_from(self.misplaced.len()).unwrap_or(u32::MAX),
+            scid: oldest.zone.0,
+            current_scid: oldest.process.zone.0,
+            rule: oldest.rule,
+            cause: cause.into(),
+        })
+    }
+}

@@ -1,0 +1,257 @@
+//! Policies that select processes: old modules are protected from them, and no process stays outside its zone unreported.
+
+#![allow(dead_code, reason = "the common module serves other tests, too")]
+
+mod common;
+
+use common::kernel::FakeProcess;
+use common::{Cluster, Node, assert_refused, bundle, next, until};
+use dsi_engine::ScId;
+use dsi_proto::v1::{self, PolicyBundle, UnconfinedCause as Cause};
+use smd::persist::Directory;
+use smd::scan::Process;
+use tonic::Code;
+
+const ZONES: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" default="deny">
+  <contexts><context ScID="30" name="labelled"/></contexts>
+  <zone name="web" ScID="10"><workload unit="web@*.service"/><workload path="/usr/bin/httpd"/></zone>
+  <zone name="db" ScID="20"><workload user="70"/></zone>
+  <rules>
+    <transition><parent_ScID>2</parent_ScID><binary_ScID>30</binary_ScID><new_ScID>30</new_ScID></transition>
+  </rules>
+</DSP>"#;
+
+fn zones(cluster: &Cluster, version: u64) -> PolicyBundle {
+    bundle(&cluster.signer, cluster.uuid(), version, ZONES)
+}
+
+/// A process of root in `default`, started by systemd.
+fn process(pid: u32, unit: &str) -> FakeProcess {
+    FakeProcess {
+        process: Process {
+            pid,
+            parent: 1,
+            started: pid.into(),
+            comm: format!("p{pid}"),
+            cgroup: format!("/system.slice/{unit}"),
+            user: 0,
+            zone: ScId::DEFAULT,
+            traced: false,
+        },
+        program: "/bin/other",
+        label: None,
+        connected: false,
+    }
+}
+
+fn start(node: &Node, pid: u32, unit: &str, change: impl FnOnce(&mut FakeProcess)) {
+    let mut new = process(pid, unit);
+    change(&mut new);
+    node.kernel.with_processes(|all| all.insert(pid, new));
+}
+
+fn zone_of(node: &Node, pid: u32) -> u32 {
+    node.kernel.with_processes(|all| all[&pid].process.zone.0)
+}
+
+/// What the server knows of the only node: unit, oldest pid, number of processes, zone and cause.
+async fn reported(cluster: &Cluster) -> Vec<(String, u32, u32, u32, Cause)> {
+    let scan = cluster
+        .nodes()
+        .await
+        .remove(0)
+        .scan
+        .expect("it has scanned");
+    let units = scan.units.iter();
+    units
+        .map(|it| (it.unit.clone(), it.pid, it.processes, it.scid, it.cause()))
+        .collect()
+}
+
+async fn started() -> (Cluster, Node) {
+    let cluster = Cluster::start().await;
+    let node = cluster.node("munster", "192.0.2.1").await;
+    (cluster, node)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn running_processes_are_moved_where_that_is_safe_and_reported_otherwise() {
+    let (cluster, node) = started().await;
+    let httpd = |it: &mut FakeProcess| it.program = "/usr/bin/httpd";
+    start(&node, 10, "ssh.service", |it| it.connected = true);
+    start(&node, 11, "web@idle.service", |_| {});
+    start(&node, 12, "httpd.service", httpd);
+    start(&node, 13, "httpd.service", |it| it.process.parent = 12);
+    start(&node, 14, "web@ok.service", |it| it.process.zone = ScId(10));
+    start(&node, 15, "web@by-transition.service", |it| {
+        it.process.zone = ScId(30);
+    });
+    start(&node, 20, "web@busy.service", |_| {});
+    start(&node, 21, "web@busy.service", |it| it.connected = true);
+    start(&node, 22, "web@debug.service", |it| {
+        it.process.traced = true
+    });
+    start(&node, 23, "web@old.service", |it| {
+        it.process.zone = ScId(20)
+    });
+    start(&node, 24, "cron.service", |_| {});
+    start(&node, 25, "cron.service", |it| it.process.user = 70);
+    start(&node, 26, "session-1.scope", httpd);
+    start(&node, 27, "old.service", |it| it.label = Some(ScId(30)));
+
+    cluster.apply(zones(&cluster, 1)).await.unwrap();
+
+    // No waiting: the node's answer to the policy carries the scan under it.
+    let expected = [
+        ("cron.service", 25, 1, 20, Cause::PartlySelected),
+        ("old.service", 27, 1, 30, Cause::Label),
+        ("session-1.scope", 26, 1, 10, Cause::NotAService),
+        ("web@busy.service", 20, 2, 10, Cause::Connected),
+        ("web@debug.service", 22, 1, 10, Cause::Traced),
+        ("web@old.service", 23, 1, 10, Cause::OtherZone),
+    ];
+    let expected = expected.map(|(unit, a, b, c, cause)| (unit.to_owned(), a, b, c, cause));
+    assert_eq!(reported(&cluster).await, expected);
+    let zones = |pids: &[u32]| Vec::from_iter(pids.iter().map(|pid| zone_of(&node, *pid)));
+    assert_eq!(zones(&[10, 11, 12, 13, 14, 15]), [2, 10, 10, 10, 10, 30]);
+    assert_eq!(zones(&[20, 21, 22, 23, 25, 26, 27]), [2, 2, 2, 20, 2, 2, 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unit_raises_one_alarm_and_is_moved_once_its_connections_have_ended() {
+    let (cluster, node) = started().await;
+    let request = v1::TailAuditRequest {
+        alarms: true,
+        ..v1::TailAuditRequest::default()
+    };
+    let alarms = cluster.admin().await.tail_audit(request).await;
+    let mut alarms = alarms.unwrap().into_inner();
+    start(&node, 10, "web@a.service", |it| it.connected = true);
+    cluster.apply(zones(&cluster, 1)).await.unwrap();
+    let alarm = next("the alarm", &mut alarms).await;
+    assert_eq!(
+        (alarm.reason.as_str(), alarm.pid, alarm.sscid, alarm.tscid),
+        ("unconfined", 10, 2, 10)
+    );
+
+    // Neither the next policy nor a periodic scan repeats it.
+    cluster.apply(zones(&cluster, 2)).await.unwrap();
+    start(&node, 11, "web@b.service", |it| it.connected = true);
+    assert_eq!(next("the next alarm", &mut alarms).await.pid, 11);
+
+    node.kernel
+        .with_processes(|all| all.values_mut().for_each(|it| it.connected = false));
+    until("nothing is reported", async || {
+        reported(&cluster).await.is_empty().then_some(())
+    })
+    .await;
+    assert_eq!([zone_of(&node, 10), zone_of(&node, 11)], [10, 10]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_moved_under_a_policy_that_may_be_rolled_back() {
+    let (cluster, node) = started().await;
+    start(&node, 10, "web@a.service", |_| {});
+    let plain = |version| {
+        let source =
+            r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" default="allow"><rules/></DSP>"#;
+        bundle(&cluster.signer, cluster.uuid(), version, source)
+    };
+    cluster.apply(plain(1)).await.unwrap();
+    assert_eq!(node.kernel.listings(), 0, "it selects no process");
+    let trial = v1::ApplyPolicyRequest {
+        policy: Some(zones(&cluster, 2)),
+        way_back: Some(plain(3)),
+        confirm_within_ms: 60 * 60 * 1000,
+        wait: true,
+        ..v1::ApplyPolicyRequest::default()
+    };
+    cluster.request(trial).await.unwrap();
+    assert_eq!(reported(&cluster).await[0].4, Cause::Unconfirmed);
+    assert_eq!(zone_of(&node, 10), 2);
+
+    let confirmation = v1::ApplyPolicyRequest {
+        policy: Some(zones(&cluster, 4)),
+        confirms: 2,
+        wait: true,
+        ..v1::ApplyPolicyRequest::default()
+    };
+    cluster.request(confirmation).await.unwrap();
+    assert_eq!(reported(&cluster).await, []);
+    assert_eq!(zone_of(&node, 10), 10);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn selectors_are_stored_for_the_boot_guard_also_after_an_upgrade() {
+    let (cluster, mut node) = started().await;
+    cluster.apply(zones(&cluster, 1)).await.unwrap();
+    let directory = Directory::new(&node.directory);
+    let stored = directory.selectors().unwrap().unwrap();
+    assert_eq!(stored.len(), 4, "{stored:?}");
+    node.stop().await;
+    std::fs::remove_file(node.directory.join("selectors.json")).unwrap();
+    node.start().await;
+    let again = until("they are stored", async || directory.selectors().unwrap()).await;
+    assert_eq!(again, stored);
+}
+
+async fn replace_module(cluster: &Cluster, node: &Node, is_old: bool) {
+    node.kernel.replace(is_old);
+    let format = if is_old { 5 } else { 6 };
+    let has_it = |it: &v1::Node| it.connected && it.image_format == format && it.key_epoch > 0;
+    let name = &node.description.name;
+    cluster
+        .until_node(name, "it reports its module", has_it)
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn policy_is_refused_until_every_node_can_enforce_it() {
+    let (cluster, munster) = started().await;
+    let colby = cluster.node("colby", "192.0.2.2").await;
+    replace_module(&cluster, &colby, true).await;
+    let refused = cluster.apply(zones(&cluster, 1)).await;
+    assert_refused(
+        refused,
+        Code::FailedPrecondition,
+        "cannot enforce it: colby.",
+    );
+    assert_eq!(munster.kernel.state().policy_version, 0);
+    assert_eq!(cluster.apply(cluster.policy(1)).await.unwrap().enforcing, 2);
+
+    replace_module(&cluster, &colby, false).await;
+    assert_eq!(
+        cluster.apply(zones(&cluster, 2)).await.unwrap().enforcing,
+        2
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn offline_node_holds_up_the_first_new_policy_and_is_shown_when_it_returns_old() {
+    let (mut cluster, mut node) = started().await;
+    replace_module(&cluster, &node, true).await;
+    cluster.apply(cluster.policy(1)).await.unwrap();
+    node.stop().await;
+    // The server then knows nothing of the node's module.
+    cluster.stop_server().await;
+    cluster.start_server().await;
+    let refused = cluster.apply(zones(&cluster, 2)).await;
+    assert_refused(refused, Code::FailedPrecondition, "support it: munster.");
+    let forced = v1::ApplyPolicyRequest {
+        policy: Some(zones(&cluster, 2)),
+        force: true,
+        ..v1::ApplyPolicyRequest::default()
+    };
+    cluster.request(forced).await.unwrap();
+    cluster.apply(zones(&cluster, 3)).await.unwrap();
+
+    node.start().await;
+    let names_the_fix = |it: &v1::Node| it.last_error.contains("only up to version 5: upgrade");
+    let shown = cluster.until_node("munster", "it is shown", names_the_fix);
+    assert_eq!(shown.await.policy_version, 1);
+    node.kernel.replace(false);
+    let is_well = |it: &v1::Node| it.policy_version == 3 && it.last_error.is_empty();
+    cluster
+        .until_node("munster", "it catches up", is_well)
+        .await;
+}
