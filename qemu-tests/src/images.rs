@@ -179,6 +179,8 @@ pub struct Payload {
 pub const GUEST_BIN: &str = "/opt/dsi/bin";
 /// Where the module is in the guest.
 pub const GUEST_MODULE: &str = "/opt/dsi/dsm.ko";
+/// Where the module of an earlier revision is.
+pub const GUEST_FORMER_MODULE: &str = "/opt/dsi/former/dsm.ko";
 /// Where the spec of the module's netlink family is in the guest.
 pub const GUEST_SPEC: &str = "/opt/ynl/specs/dsi.yaml";
 /// Where the policies of the tests and of the documentation are in the guest.
@@ -230,6 +232,7 @@ impl Payload {
         }
         if needs.contains(&Need::Former) {
             payload.add_dir("/usr/sbin", &made_by("former-release", &[])?)?;
+            payload.add(GUEST_FORMER_MODULE, made_by("former-release", &[release])?);
         }
         if needs.contains(&Need::Selftests) {
             payload.add_dir(GUEST_SELFTESTS, &made_by("selftests", &[release])?)?;

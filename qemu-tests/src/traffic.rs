@@ -16,7 +16,7 @@ use crate::{check, check_eq};
 /// Port of the datagram servers.
 pub const UDP: u16 = 7210;
 /// Port of the others.
-const TCP: u16 = 7211;
+pub const TCP: u16 = 7211;
 /// How long a client waits for what has to come.
 pub const ALLOWED_MS: &str = "170000";
 /// Shortest pause on a kernel with its checkers on: more requests leave it no time for anything else.

@@ -18,8 +18,8 @@ use crate::cluster::{Cluster, NodeSpec};
 use crate::control::{Control, Families, PORT, insmod, start_smd, start_ssd, without_fail_safe};
 use crate::enrol::status;
 use crate::fault::Failure;
-use crate::images::GUEST_BIN;
-use crate::node::{Node, PATIENCE, Process};
+use crate::images::{GUEST_BIN, GUEST_FORMER_MODULE};
+use crate::node::{Node, Output, PATIENCE, Process};
 use crate::pcap::Frame;
 use crate::regime::{document, kept, network, until};
 use crate::suite::{Need, Suite, TestResult};
@@ -52,10 +52,10 @@ pub const SUITE: Suite = Suite {
     },
 };
 
-/// The same cluster, made by the programs of an earlier revision (`scripts/former-release`). Each test goes on from the one before.
+/// The same cluster, made by the programs and module of an earlier revision (`scripts/former-release`). Each test goes on from the one before.
 pub const UPGRADE: Suite = Suite {
     name: "upgrade",
-    proves: "servers, managers and dsictl of two revisions work together, whichever leads and whatever fails",
+    proves: "servers, managers, modules and dsictl of two revisions work together, whichever leads and whatever fails",
     needs: &[Need::Module, Need::Servers, Need::Former],
     tests: tests! {
         "first-server-is-upgraded-ok" => |c| server_upgraded(c, turn(0)?, "limerick"),
@@ -64,8 +64,13 @@ pub const UPGRADE: Suite = Suite {
         "second-server-is-upgraded-ok" => |c| server_upgraded(c, turn(3)?, "colby"),
         "second-manager-is-upgraded-ok" => |c| manager_upgraded(c, turn(4)?, "colby"),
         "older-server-leads-newer-ones-ok" => |c| made_to_lead(c, turn(5)?, "munster"),
-        "last-server-is-upgraded-ok" => |c| server_upgraded(c, turn(6)?, "munster"),
         "last-manager-is-upgraded-ok" => |c| manager_upgraded(c, turn(7)?, "munster"),
+        "first-module-is-upgraded-ok" => |c| module_upgraded(c, "limerick"),
+        "short-form-while-modules-are-old-denied" => short_form_refused,
+        "second-module-is-upgraded-ok" => |c| module_upgraded(c, "colby"),
+        "last-module-is-upgraded-ok" => |c| module_upgraded(c, "munster"),
+        "short-form-once-all-modules-are-new-ok" => short_form_accepted,
+        "last-server-is-upgraded-ok" => |c| server_upgraded(c, turn(6)?, "munster"),
     },
     ..SUITE
 };
@@ -133,6 +138,8 @@ struct Running {
     _answering: [Process; 2],
     /// Its programs that are of this revision by now, where it began with others.
     upgraded: Vec<&'static str>,
+    /// Its module is of this revision by now, where it began with another.
+    has_new_module: bool,
 }
 
 /// What the tests share.
@@ -147,7 +154,7 @@ struct Kept {
 fn setup(cluster: &mut Cluster) -> TestResult {
     for node in cluster.nodes() {
         node.mount_disk(DISK)?;
-        insmod(node, &[])?;
+        load_module(node, false, &[])?;
     }
     let members = [("munster", 1), ("colby", 2), ("limerick", 3)];
     let control = Control::start(cluster, "munster", &members, Families::Both)?;
@@ -173,6 +180,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
             smd,
             _answering: traffic::serve(node)?,
             upgraded: Vec::new(),
+            has_new_module: false,
         };
         running.insert(name, now);
     }
@@ -185,6 +193,16 @@ fn setup(cluster: &mut Cluster) -> TestResult {
         acknowledged: BTreeMap::new(),
     }));
     Ok(())
+}
+
+/// Loads the earlier revision's module if the suite has one and the node is not upgraded yet, and otherwise this revision's.
+fn load_module(node: &Node, is_upgraded: bool, parameters: &[&str]) -> TestResult {
+    let has_former = node.run(&["test", "-e", GUEST_FORMER_MODULE])?.ok().is_ok();
+    if is_upgraded || !has_former {
+        return insmod(node, parameters).map(drop);
+    }
+    let argv = [&["insmod", GUEST_FORMER_MODULE], parameters].concat();
+    node.run(&argv)?.ok().map(drop)
 }
 
 /// Has a server join, which does not run yet.
@@ -498,13 +516,14 @@ impl Life {
         self.only_rose(cluster.node(name)?)?;
         cluster.power_on(name)?;
         let upgraded = of(cluster, name)?.upgraded.clone();
+        let has_new_module = of(cluster, name)?.has_new_module;
         let node = cluster.node(name)?;
         node.mount_disk(DISK)?;
         link(node, &upgraded)?;
         let started = node.kernel_mark();
         // What its kernel had in the moment of the power cut may not have been on its disk yet.
         self.marks.insert(name.clone(), started);
-        insmod(node, &["enrolled=1"])?;
+        load_module(node, has_new_module, &["enrolled=1"])?;
         let (smd, ssd) = (start_smd(node)?, Some(start_ssd(node)?));
         // Until then nobody may do anything there.
         node.wait_kernel_line(started, " in force")?;
@@ -515,6 +534,7 @@ impl Life {
             smd,
             _answering: traffic::serve(node)?,
             upgraded,
+            has_new_module,
         };
         check!(
             first >= had,
@@ -740,8 +760,70 @@ fn manager_upgraded(cluster: &mut Cluster, fault: Fault, name: &str) -> TestResu
     life.suffers(cluster, true, |_| Ok(()))
 }
 
-/// The fault strikes it when it has stored a policy and changed the keys.
-fn made_to_lead(cluster: &mut Cluster, fault: Fault, name: &str) -> TestResult {
+/// A new module is used from the machine's next start on.
+fn module_upgraded(cluster: &mut Cluster, name: &str) -> TestResult {
+    let life = Life::begin(cluster, Fault::PowerOff, name)?;
+    of(cluster, name)?.has_new_module = true;
+    life.suffers(cluster, true, |_| Ok(()))
+}
+
+/// Begins a step in which an upgraded server leads and all managers are connected to it.
+fn led_by_limerick(cluster: &mut Cluster) -> Result<Life, Failure> {
+    let life = leads(cluster, Fault::Kill, "limerick")?;
+    let at = cluster.node(life.at)?;
+    until("all managers to connect", || {
+        Ok(ask(at, &["status"])?["connected"] == NAMES.len())
+    })?;
+    Ok(life)
+}
+
+/// Applies the usual policy with a zone more, which selects the processes of one user.
+fn apply_short_form(node: &Node) -> Result<Output, Failure> {
+    let zone = r#"<zone name="jobs" ScID="30"><workload user="4711"/></zone><rules>"#;
+    let apply = format!("sed 's|<rules>|{zone}|' {POLICY} | dsictl policy apply --timeout 170s -");
+    Ok(node.sh(&apply)?)
+}
+
+fn short_form_refused(cluster: &mut Cluster) -> TestResult {
+    let life = led_by_limerick(cluster)?;
+    apply_short_form(cluster.node(life.at)?)?
+        .exits_with(1)?
+        .says("these nodes cannot enforce it: munster, colby.")?;
+    life.lost_nothing(cluster)
+}
+
+/// One server is still of the earlier revision, and replicates the policy. Of two processes that are older than the policy, the
+/// idle one is moved and the connected one is named.
+fn short_form_accepted(cluster: &mut Cluster) -> TestResult {
+    let life = led_by_limerick(cluster)?;
+    let node = cluster.node("colby")?;
+    let job = |name, first: &str| {
+        let script = format!("{first}; echo \"pid $$\"; exec sleep 3600");
+        let job = node.spawn(name, &["setpriv", "--reuid=4711", "bash", "-c", &script])?;
+        let pid = job.wait_line("pid ")?.replace("pid ", "");
+        Ok::<_, Failure>((job, pid.trim().to_owned()))
+    };
+    let (_idle, idle) = job("idle", "true")?;
+    let connect = format!("exec 3<>/dev/tcp/127.0.0.1/{}", traffic::TCP);
+    let (_busy, busy) = job("busy", &connect)?;
+    apply_short_form(node)?
+        .ok()?
+        .says("in force on 3 of 3")?
+        .says(&format!(
+            "colby: UNCONFINED: sleep[{busy}] runs in default instead of jobs: it has established TCP connections"
+        ))?
+        .says_not(&format!("[{idle}]"))?;
+    let listed = ask(node, &["ps"])?;
+    let mut processes = listed["processes"].as_array().into_iter().flatten();
+    check!(
+        processes.any(|it| it["pid"].as_u64() == idle.parse().ok() && it["scid"] == 30),
+        "{idle} is not in its zone: {listed}"
+    );
+    life.lost_nothing(cluster)
+}
+
+/// Begins a step in which this node's server leads and has stored a policy.
+fn leads(cluster: &mut Cluster, fault: Fault, name: &str) -> Result<Life, Failure> {
     let mut life = Life::begin(cluster, fault, name)?;
     let leader = next_leader(cluster)?;
     if leader != name {
@@ -751,6 +833,12 @@ fn made_to_lead(cluster: &mut Cluster, fault: Fault, name: &str) -> TestResult {
         start(cluster, &leader)?;
     }
     life.goes_on(cluster)?;
+    Ok(life)
+}
+
+/// The fault strikes it when it has stored a policy and changed the keys.
+fn made_to_lead(cluster: &mut Cluster, fault: Fault, name: &str) -> TestResult {
+    let life = leads(cluster, fault, name)?;
     life.on_victim(cluster, "dsictl key rotate --timeout 170s")?;
     life.suffers(cluster, true, |_| Ok(()))
 }
