@@ -122,6 +122,18 @@ impl Refusal {
         self.hook == "socket_sock_rcv_skb"
     }
 
+    /// The name of the AF_UNIX socket without its escapes; `None` if it is not UTF-8.
+    pub fn socket_path(&self) -> Option<String> {
+        let mut parts = self.path.split("\\x");
+        let mut bytes = Vec::from(parts.next()?);
+        for part in parts {
+            let (digits, rest) = part.split_at_checked(2)?;
+            bytes.push(u8::from_str_radix(digits, 16).ok()?);
+            bytes.extend(rest.as_bytes());
+        }
+        String::from_utf8(bytes).ok()
+    }
+
     /// Reads a line of the kernel's log or of JSON.
     pub fn read(text: &str) -> Result<Self, NotARefusal> {
         match Self::read_json(text) {
@@ -206,6 +218,7 @@ impl Refusal {
             Some(value) => number("suppressed", Ok(value))?,
             None => 0,
         };
+        event.path = text("path").unwrap_or_default().to_owned();
         // The kernel says it of the others only.
         let phase = fields.get("phase").copied();
         event.phase = phase.unwrap_or(Phase::Execution.name()).to_owned();
@@ -323,6 +336,11 @@ mod tests {
         let phase = earlier.odd_phase();
         assert_eq!(phase.as_deref(), Some("in phase installation"));
         assert_eq!(event.odd_phase(), None);
+        let unix = Refusal::read(&LINE.replace(" id=", r" path=/run/a\x20id=b id=")).unwrap();
+        assert_eq!(
+            (unix.socket_path().unwrap(), unix.id),
+            ("/run/a id=b".to_owned(), event.id)
+        );
         let six = LINE
             .replace("10.0.0.1:8800", "[2001:db8::1]:0")
             .replace("10.0.0.2:9001", "[2001:db8::2]:0")

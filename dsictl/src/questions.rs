@@ -7,12 +7,12 @@ use std::net::IpAddr;
 use dsi_engine::{
     NetworkPermission, ProcessPermission, Reason, ScId, SnId, SocketPermission, SystemPermission,
 };
-use dsp_schema::foresight::{Compiled, Deed, End, Question, Verdict};
+use dsp_schema::foresight::{Compiled, Deed, End, Question, SocketPath, Verdict};
 
 use crate::event::Refusal;
 
 /// The lowest port that a Linux kernel gives by itself to who asks for none.
-const FIRST_EPHEMERAL: u32 = 32768;
+pub const FIRST_EPHEMERAL: u32 = 32768;
 
 /// A question, and what was not told but taken to be so.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +21,22 @@ pub struct Asked {
     pub question: Question,
     /// What is taken to be so, for people.
     pub taken: Option<&'static str>,
+}
+
+impl Asked {
+    /// What is taken to be so, if it still matters once the question is in a policy's terms. Without ports, an answer is a
+    /// datagram like any other.
+    pub fn taken_in(&self, question: &Question) -> Option<&'static str> {
+        let is_plain = matches!(
+            question,
+            Question::Permission {
+                deed: Deed::Datagram,
+                receive: false,
+                ..
+            }
+        );
+        self.taken.filter(|_| !is_plain)
+    }
 }
 
 /// Whether it is for the rules of a policy that something was refused: then a rule can change it.
@@ -40,9 +56,31 @@ pub fn is_for_the_rules(refusal: &Refusal) -> bool {
     }
 }
 
+/// The same as [`asked`], of a packet that is known to go from the server to the client, or known not to.
+pub fn asked_of_packet(refusal: &Refusal, is_reply: bool) -> Option<Asked> {
+    let direction = match is_reply {
+        true => Direction::Reply,
+        false => Direction::Request,
+    };
+    question(refusal, direction)
+}
+
+/// Which way a packet goes.
+#[derive(Clone, Copy)]
+enum Direction<'p> {
+    Request,
+    Reply,
+    /// It is taken from the ports, and from the policy that refused it.
+    Unknown(Option<&'p Compiled>),
+}
+
 /// What the kernel asked; `None` if no rule is about it. `policy` is the one by which it was refused: where the event does
 /// not say which end opened a connection, it is the one that this policy refuses.
 pub fn asked(refusal: &Refusal, policy: Option<&Compiled>) -> Option<Asked> {
+    question(refusal, Direction::Unknown(policy))
+}
+
+fn question(refusal: &Refusal, direction: Direction<'_>) -> Option<Asked> {
     let (source, source_node) = refusal.source();
     let (target, target_node) = refusal.target();
     let plain = |question| {
@@ -64,10 +102,22 @@ pub fn asked(refusal: &Refusal, policy: Option<&Compiled>) -> Option<Asked> {
             Deed::Socket(SocketPermission::from_name(&refusal.permission)?),
             target,
         ),
-        "process" => local(
-            Deed::Process(ProcessPermission::from_name(&refusal.permission)?),
-            target,
-        ),
+        "process" => {
+            let permission = ProcessPermission::from_name(&refusal.permission)?;
+            let deed = Deed::Process(permission);
+            match socket_path(refusal).filter(|_| deed.is_unix()) {
+                Some(path) => plain(Question::Unix {
+                    permission,
+                    source: End::of(source, source_node),
+                    target,
+                    path,
+                }),
+                None => local(deed, target),
+            }
+        }
+        "system" if refusal.permission == Deed::Chroot.permission() => {
+            local(Deed::Chroot, ScId::KERNEL)
+        }
         "system" => local(
             Deed::System(SystemPermission::from_name(&refusal.permission)?),
             ScId::KERNEL,
@@ -86,14 +136,14 @@ pub fn asked(refusal: &Refusal, policy: Option<&Compiled>) -> Option<Asked> {
                 return None;
             }
             match NetworkPermission::from_name(&refusal.permission)? {
-                NetworkPermission::Connect => connection(refusal, ends, policy),
+                NetworkPermission::Connect => connection(refusal, ends, direction),
                 // A labelled packet to a group is a datagram like any other.
                 NetworkPermission::Multicast
                     if source == ScId::OUTSIDE || target == ScId::OUTSIDE =>
                 {
                     multicast(refusal, ends).and_then(plain)
                 }
-                _ => datagram(refusal, ends),
+                _ => datagram(refusal, ends, direction),
             }
         }
         _ => None,
@@ -101,7 +151,16 @@ pub fn asked(refusal: &Refusal, policy: Option<&Compiled>) -> Option<Asked> {
 }
 
 /// What the least rule about a question allows besides, because the language cannot say less.
-pub fn generalised(question: &Question) -> Option<&'static str> {
+pub fn generalised(question: &Question, policy: &Compiled) -> Option<&'static str> {
+    if policy.grant(question).is_ok_and(|grant| grant.is_short()) {
+        return match question {
+            Question::Permission {
+                deed: Deed::Datagram | Deed::Reply | Deed::Multicast,
+                ..
+            } => Some("the rule holds on every node, and covers requests and their replies"),
+            _ => Some("the rule holds on every node"),
+        };
+    }
     let rule = question.as_a_rule_says_it();
     let (Question::Permission { .. }, true) = (question, rule != *question) else {
         return None;
@@ -118,6 +177,51 @@ pub fn generalised(question: &Question) -> Option<&'static str> {
             "the rule is about every port of its source, as a rule names the port of its target alone",
         ),
     }
+}
+
+/// Why a rule for a question would undo the confinement of its zone.
+pub fn danger(question: &Question) -> Option<&'static str> {
+    /// Ends of the names of sockets that start programs on request: systemd, the buses, and container runtimes.
+    const COMMANDING: [&str; 7] = [
+        "/systemd/private",
+        "/system_bus_socket",
+        "/bus",
+        "/systemd/io.systemd.Manager",
+        "/docker.sock",
+        "/containerd.sock",
+        "/podman.sock",
+    ];
+    match question {
+        Question::Unix { path, .. } => {
+            let path = path.as_str();
+            let is_above = |directory: &str| {
+                ["/run/systemd/", "/run/dbus/"]
+                    .iter()
+                    .any(|at| at.starts_with(directory))
+            };
+            let commands = COMMANDING.iter().any(|end| path.ends_with(end))
+                || path.strip_suffix('*').is_some_and(is_above);
+            commands.then_some(
+                "through this socket the zone can ask systemd or a container runtime to start programs outside of the zone",
+            )
+        }
+        Question::Permission {
+            deed: Deed::Process(ProcessPermission::UnixConnect),
+            source,
+            target,
+            ..
+        } if target.scid == ScId::DEFAULT && source.scid != ScId::DEFAULT => Some(
+            "this opens every AF_UNIX socket of default, so the zone can ask systemd to start programs outside of the zone",
+        ),
+        _ => None,
+    }
+}
+
+/// The name of the socket in an event, if a rule can name it and no other. Its server chose it: a `*` must not become a
+/// wildcard, nor a comma or a space a list.
+fn socket_path(refusal: &Refusal) -> Option<SocketPath> {
+    let path = refusal.socket_path()?;
+    SocketPath::new(&path).filter(|_| !path.contains('*'))
 }
 
 fn end(scid: ScId, node: SnId, address: &str) -> Option<End> {
@@ -138,22 +242,27 @@ fn port(number: u32) -> Option<(u16, u16)> {
 }
 
 /// Whether packets from there to here look like answers: from a port that somebody chose to one that a kernel gave.
-fn is_answer(refusal: &Refusal) -> bool {
+pub fn is_answer(refusal: &Refusal) -> bool {
     (1..FIRST_EPHEMERAL).contains(&refusal.source_port) && refusal.target_port >= FIRST_EPHEMERAL
 }
 
 /// Whether they look like the other way round.
-fn is_request(refusal: &Refusal) -> bool {
+pub fn is_request(refusal: &Refusal) -> bool {
     (1..FIRST_EPHEMERAL).contains(&refusal.target_port) && refusal.source_port >= FIRST_EPHEMERAL
 }
 
-fn datagram(refusal: &Refusal, [mut source, mut target]: [End; 2]) -> Option<Asked> {
-    let outside = source.scid == ScId::OUTSIDE || target.scid == ScId::OUTSIDE;
-    if outside {
-        source.ports = Some(port(refusal.source_port)?);
-        target.ports = Some(port(refusal.target_port)?);
-    }
-    let receive = source.scid == ScId::OUTSIDE && is_answer(refusal);
+fn datagram(
+    refusal: &Refusal,
+    [mut source, mut target]: [End; 2],
+    direction: Direction<'_>,
+) -> Option<Asked> {
+    source.ports = Some(port(refusal.source_port)?);
+    target.ports = Some(port(refusal.target_port)?);
+    let receive = match direction {
+        Direction::Request => false,
+        Direction::Reply => true,
+        Direction::Unknown(_) => is_answer(refusal),
+    };
     Some(Asked {
         question: Question::Permission {
             deed: Deed::Datagram,
@@ -161,8 +270,9 @@ fn datagram(refusal: &Refusal, [mut source, mut target]: [End; 2]) -> Option<Ask
             source,
             target,
         },
-        taken: receive
-            .then_some("by its ports it is an answer, so the rule is to receive from there"),
+        taken: receive.then_some(
+            "by its ports it is an answer, so the rule names the port that it comes from",
+        ),
     })
 }
 
@@ -182,11 +292,12 @@ fn multicast(refusal: &Refusal, [mut source, mut target]: [End; 2]) -> Option<Qu
 fn connection(
     refusal: &Refusal,
     [source, target]: [End; 2],
-    policy: Option<&Compiled>,
+    direction: Direction<'_>,
 ) -> Option<Asked> {
     let question = |from: End, mut to: End, number: u32| {
+        to.ports = port(number).filter(|ports| ports.0 != 0);
         if from.scid == ScId::OUTSIDE || to.scid == ScId::OUTSIDE {
-            to.ports = Some(port(number).filter(|ports| ports.0 != 0)?);
+            to.ports?;
         }
         Some(Question::Permission {
             deed: Deed::Connection,
@@ -213,6 +324,11 @@ fn connection(
         taken: Some(
             "by its ports and the policy it is a packet of a connection that the target opened",
         ),
+    };
+    let policy = match direction {
+        Direction::Request => return Some(forth),
+        Direction::Reply => return Some(back),
+        Direction::Unknown(policy) => policy,
     };
     let refuses = |question: &Question| {
         policy.is_none_or(|policy| policy.answer(question).verdict() != Verdict::Allowed)
@@ -292,12 +408,15 @@ mod tests {
     }
 
     #[test]
-    fn datagrams_name_ports_only_where_an_end_is_outside() {
+    fn datagrams_name_both_ports() {
         let mut inside = refusal("network", "send");
         (inside.source_port, inside.target_port) = (8800, 9001);
         let (deed, receive, source, target) = ends(&inside);
         assert_eq!((deed, receive), (Deed::Datagram, false));
-        assert_eq!((source.ports, target.ports), (None, None));
+        assert_eq!(
+            (source.ports, target.ports),
+            (Some((8800, 8800)), Some((9001, 9001)))
+        );
 
         let (_, receive, source, target) = ends(&from_outside("send", "192.0.2.7", 40000, 443));
         assert!(!receive);
@@ -329,6 +448,34 @@ mod tests {
         (leaving.source_port, leaving.target_port) = (443, 40000);
         let (_, _, source, _) = ends(&leaving);
         assert_eq!(source.scid, ScId(10), "no packet yet, so nothing to answer");
+    }
+
+    #[test]
+    fn a_socket_cannot_name_itself_into_a_wildcard_or_a_list() {
+        let path = |path: &str| {
+            let event = Refusal {
+                path: path.into(),
+                ..refusal("process", "unix_connect")
+            };
+            asked(&event, None)
+                .unwrap()
+                .question
+                .path()
+                .map(str::to_owned)
+        };
+        assert_eq!(path("/var/run/db.sock").as_deref(), Some("/run/db.sock"));
+        assert_eq!(path(r"@caf\xc3\xa9").as_deref(), Some("@caf\u{e9}"));
+        for name in [
+            "",
+            "db.sock",
+            "/run/*",
+            "/a,/run/systemd/private",
+            r"/a\x20/b",
+            r"/\xff",
+            r"/\x0",
+        ] {
+            assert_eq!(path(name), None, "{name}");
+        }
     }
 
     #[test]

@@ -24,6 +24,10 @@ pub fn meaning(refusal: &Refusal) -> Meaning {
                     "the node's own log: `dmesg | grep dsm:`; a manager keeps 16,384 events while it has no server",
                 ),
             },
+            "unconfined" => Meaning {
+                says: "no refusal: the process runs outside of the zone that a workload selects it for",
+                check: Some("`dsictl status` names the unit; restart it"),
+            },
             "spent-token" => Meaning {
                 says: "somebody came with the node's token after it was used",
                 check: Some(
@@ -169,8 +173,8 @@ pub fn meaning(refusal: &Refusal) -> Meaning {
             "the program would get another zone while somebody else has a hold on the process: it is traced, shares \
              memory or its working directory, runs under no_new_privs or in a user namespace of its own",
             Some(
-                "start it without a debugger, and without NoNewPrivileges= or PrivateUsers= in its unit, or from a \
-                 process that is in the zone already",
+                "start it without a debugger, as a service of the node's systemd or from a process that is in the zone \
+                 already",
             ),
         ),
         Reason::SourceRoute => (
@@ -214,6 +218,7 @@ mod tests {
         }
         for reason in [
             "lost",
+            "unconfined",
             "replaced-certificate",
             "spent-token",
             "other-source",

@@ -4,7 +4,7 @@
 
 use std::{
     fs::File,
-    io::{self, BufReader, Read},
+    io::{BufReader, Read},
     path::{Path, PathBuf},
 };
 
@@ -14,6 +14,7 @@ use serde::{Serialize, Serializer};
 use crate::{
     event::{NotARefusal, Refusal},
     failure::Failure,
+    input,
     lines::Lines,
     naming::Naming,
     output::moment_ns,
@@ -106,8 +107,8 @@ fn of_file(file: &Path, node: Option<&str>, take: &mut dyn FnMut(&Refusal)) -> R
         path: file.to_owned(),
         source,
     };
-    let input: Box<dyn Read> = match file.as_os_str() == "-" {
-        true => Box::new(io::stdin()),
+    let input: Box<dyn Read> = match input::is_stdin(file) {
+        true => Box::new(input::stdin()?),
         false => Box::new(File::open(file).map_err(unreadable)?),
     };
     for line in Lines::of(BufReader::new(input)) {

@@ -23,6 +23,7 @@ use crate::{
     cli::Explain,
     event::{NotARefusal, Refusal, endpoint, printable},
     failure::{EXPLAINING, Failure},
+    input,
     lines::Lines,
     output::{Output, Report, moment_ns, now},
     questions::{self, asked, is_for_the_rules},
@@ -47,6 +48,9 @@ struct End {
     pid: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     binary: Option<String>,
+    /// Name of its AF_UNIX socket, with `\xNN` escapes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    path: Option<String>,
     /// Where the process can be asked for, if it is not known here.
     #[serde(skip_serializing_if = "Option::is_none")]
     ask: Option<String>,
@@ -69,6 +73,9 @@ impl End {
         if let Some(address) = &self.address {
             write!(out, ", {address}")?;
         }
+        if let Some(path) = &self.path {
+            write!(out, ", socket {}", printable(path))?;
+        }
         if let (Some(pid), Some(binary)) = (self.pid, &self.binary) {
             write!(out, ", process {pid} ({})", printable(binary))?;
         }
@@ -88,6 +95,9 @@ struct Said {
     #[serde(skip_serializing_if = "Option::is_none")]
     rule: Option<RuleReport>,
     text: String,
+    /// Whether it is allowed only if it is a reply.
+    #[serde(skip)]
+    is_reply: bool,
 }
 
 #[derive(Serialize)]
@@ -108,6 +118,9 @@ struct Allowing {
     rules: Vec<String>,
     /// What is taken to be so, and what the language cannot say more narrowly.
     remarks: Vec<&'static str>,
+    /// Why the rules would undo the zone's confinement.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<&'static str>,
 }
 
 #[derive(Serialize)]
@@ -144,6 +157,7 @@ struct Explained {
 impl Report for Explained {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         let verdict = match self.verdict {
+            _ if self.event.reason == "unconfined" => "UNCONFINED",
             "refused" => "REFUSED",
             "told" => "went ahead, and is told for a staged rule,",
             _ => "would be refused (only audited)",
@@ -184,7 +198,7 @@ impl Report for Explained {
             writeln!(out, "  rule   {}: {}", said.policy, said.text)?;
         }
         if let Some(remark) = &self.remark {
-            writeln!(out, "         {remark}")?;
+            writeln!(out, "         {}", printable(remark))?;
         }
         if let Some(said) = &self.now {
             let still = match (said.allowed, said.mode) {
@@ -209,6 +223,9 @@ impl Report for Explained {
             }
             for remark in &allow.remarks {
                 writeln!(out, "         {remark}")?;
+            }
+            if let Some(warning) = allow.warning {
+                writeln!(out, "         WARNING: {warning}")?;
             }
         }
         if let Some(why) = &self.no_rule {
@@ -294,7 +311,7 @@ pub fn explain(arguments: &Explain, profile: &Path, output: &Output) -> Result<(
 /// Explains each line of the standard input that is a refusal, as it comes. Others are passed over, unless there is none.
 fn explain_input(policies: &mut Policies<'_>, output: &Output) -> Result<(), Failure> {
     let mut last = NotARefusal::Neither;
-    let lines = Lines::of(io::stdin().lock()).filter_map(|line| {
+    let lines = Lines::of(input::stdin()?.lock()).filter_map(|line| {
         let text = match line {
             Ok((_, text)) => text,
             Err(source) => {
@@ -415,6 +432,7 @@ fn explained(refusal: Refusal, policies: &Policies<'_>) -> Explained {
                 allowed: refusal.is_staged(),
                 rule: by.rule(refusal.rule),
                 text: by.policy.rule_in_words(refusal.rule, &by.name),
+                is_reply: false,
             }),
             _ => None,
         };
@@ -429,14 +447,16 @@ fn explained(refusal: Refusal, policies: &Policies<'_>) -> Explained {
         };
         let said = say(newest, &asked.question, &today);
         if !said.allowed {
-            match newest.policy.propose(&newest.source, &[asked.question]) {
+            let question = newest.policy.in_its_terms(&asked.question);
+            match newest.policy.propose(&newest.source, &[question]) {
                 Ok(proposal) => {
-                    let mut remarks: Vec<&str> = asked.taken.into_iter().collect();
-                    remarks.extend(questions::generalised(&asked.question));
+                    let mut remarks: Vec<&str> = asked.taken_in(&question).into_iter().collect();
+                    remarks.extend(questions::generalised(&question, &newest.policy));
                     allow = Some(Allowing {
                         policy: newest.name.clone(),
                         rules: proposal.rules,
                         remarks,
+                        warning: questions::danger(&question),
                     });
                 }
                 Err(error) => no_rule = Some(stands_in_the_way(newest, &asked.question, &error)),
@@ -456,6 +476,7 @@ fn explained(refusal: Refusal, policies: &Policies<'_>) -> Explained {
         address: (!address.is_empty()).then(|| endpoint(address, port)),
         pid: None,
         binary: None,
+        path: None,
         ask: None,
         of,
     };
@@ -481,6 +502,7 @@ fn explained(refusal: Refusal, policies: &Policies<'_>) -> Explained {
     if refusal.class == "system" {
         whom.context = Some("the machine".to_owned());
     }
+    whom.path = Some(refusal.path.clone()).filter(|path| !path.is_empty());
     if refusal.is_arrival() {
         who.ask = ask(&refusal, &who, refusal.source_port);
         whom.ask = ask(&refusal, &whom, refusal.target_port);
@@ -522,8 +544,11 @@ fn explained(refusal: Refusal, policies: &Policies<'_>) -> Explained {
 
 /// What a policy says to a question, then.
 fn say(asked: &Asked, question: &Question, when: &When) -> Said {
+    let alone = asked.policy.answer_at(question, when);
+    let question = &asked.policy.in_its_terms(question);
     let answer: Answer = asked.policy.answer_at(question, when);
     let allowed = answer.goes_ahead();
+    let is_reply = allowed && !alone.goes_ahead();
     let decides = |case: &Case| {
         let refused = case.findings.iter().find(|finding| !finding.is_allowed());
         let permission =
@@ -542,6 +567,7 @@ fn say(asked: &Asked, question: &Question, when: &When) -> Said {
         policy: asked.name.clone(),
         mode: asked.policy.document().mode.name(),
         allowed,
+        is_reply,
         rule: finding.and_then(|finding| asked.rule(finding.rule)),
         text: finding.map_or_else(String::new, |finding| {
             asked.policy.in_words(question, &finding, &asked.name)
@@ -555,6 +581,9 @@ fn odd(refusal: &Refusal, said: &Said) -> Option<String> {
         return None;
     }
     let why = match (refusal.hook.as_str(), refusal.rule) {
+        _ if said.is_reply => {
+            "it is no reply to a recent datagram of that socket, and the policy allows only replies"
+        }
         ("socket_sock_rcv_skb", _) => {
             "the process that owns the socket is in another zone than the socket, and that zone may not have it"
         }

@@ -2,6 +2,7 @@
 //! Tests of the built command: alone, and against a server.
 
 mod admin;
+mod analysis;
 mod cli;
 mod common;
 mod foreign;

@@ -311,6 +311,32 @@ fn nothing_is_signed_that_the_signer_is_not_shown() {
 }
 
 #[test]
+fn the_review_shows_ranges_as_ranges_and_comments_as_text() {
+    let world = World::start();
+    let (anna, bert) = two_of_two(&world);
+    let file = anna.file("mesh.xml");
+    let text = r#"<DSP xmlns="urn:dsi:dsp:1" mode="permissive"><contexts><context ScID="1000-1099" name="t"/></contexts>
+        <allow from="t" to="t" tcp="80" comment="a&#10;+ FORGED&#13;&#x9b;31m&#x202e;b"/></DSP>"#;
+    fs::write(&file, text).unwrap();
+    anna.dsictl(&["policy", "apply", &file, "--comment", "c\u{202e}d"])
+        .ends(0);
+    let show = ["policy", "sign", &anna.file("policy-2.unsigned"), "--show"];
+    let run = bert.dsictl(&show).ends(0);
+    says(
+        &run,
+        "+ t (ScIDs 1000-1099) may now connect to t (ScIDs 1000-1099) port 80",
+    );
+    says(&run, "a?+ FORGED??31m?b");
+    for run in [run, bert.dsictl(&[&["--json"], &show[..]].concat()).ends(0)] {
+        assert!(
+            !run.stdout.contains(['\r', '\u{9b}', '\u{202e}']),
+            "{run:?}"
+        );
+        assert!(!run.stdout.contains("\n+ FORGED"), "{run:?}");
+    }
+}
+
+#[test]
 fn a_key_is_rotated_where_others_have_to_agree_and_after_it_was_stopped() {
     let world = World::start();
     let (anna, bert) = two_of_two(&world);

@@ -233,8 +233,7 @@ impl Compiled {
     fn about(dsp: Dsp, image: &Image<'_>, zones: impl Fn(ScId) -> bool) -> Self {
         Self {
             names: Names::of(&dsp),
-            short_form: (dsp.rules.iter())
-                .any(|rule| ["zone", "allow", "deny"].contains(&rule.body.kind())),
+            short_form: dsp.uses_short_form(),
             dsp,
             image: Vec::new(),
             meta: image.meta(),

@@ -2,6 +2,7 @@
 //! Names of AF_UNIX sockets in questions, and the claims that are about each name.
 
 use super::survey::{Deed, Held};
+use crate::short::is_socket_path;
 use dsi_engine::unix::{MAX_SOCKET_PATH, canonical};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,13 +16,16 @@ pub struct SocketPath {
 }
 
 impl SocketPath {
-    /// `None` if the name is relative or longer than a socket's can be.
+    /// `None` if no rule can have this name.
     pub fn new(name: &str) -> Option<Self> {
+        if !is_socket_path(name) {
+            return None;
+        }
         let name = canonical(name.as_bytes());
         let mut bytes = [0; MAX_SOCKET_PATH];
         bytes.get_mut(..name.len())?.copy_from_slice(name);
         let len = u8::try_from(name.len()).ok()?;
-        matches!(name, [b'/' | b'@', ..]).then_some(Self { bytes, len })
+        Some(Self { bytes, len })
     }
 
     /// The name.

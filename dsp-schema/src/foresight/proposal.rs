@@ -9,7 +9,7 @@ use super::{
     difference, with_rules,
 };
 use crate::fault::Faults;
-use crate::{files, parse};
+use crate::{encoding, files, parse};
 use dsi_engine::SystemPermission;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +24,17 @@ pub struct Proposal {
     pub source: Vec<u8>,
     /// The same, to be asked.
     pub policy: Compiled,
+}
+
+impl Proposal {
+    /// The main document with the rules, in the encoding that it had.
+    pub fn main_file(&self) -> Vec<u8> {
+        let files = files::unpack("proposal", &self.source).unwrap_or_default();
+        files
+            .into_iter()
+            .next()
+            .map_or_else(Vec::new, |main| main.bytes)
+    }
 }
 
 /// A rule to be added.
@@ -100,9 +111,9 @@ impl Compiled {
         // Of several files the rules go to the main one, which may say all.
         let mut files = files::unpack("proposal", source).map_err(|_| ProposalError::NoPlace)?;
         let main = files.first_mut().ok_or(ProposalError::NoPlace)?;
-        let text = std::str::from_utf8(&main.bytes).map_err(|_| ProposalError::NoPlace)?;
-        let (text, rules) = with_rules(text, additions).ok_or(ProposalError::NoPlace)?;
-        main.bytes = text.clone().into_bytes();
+        let text = encoding::decode("proposal", &main.bytes).map_err(|_| ProposalError::NoPlace)?;
+        let (text, rules) = with_rules(&text, additions).ok_or(ProposalError::NoPlace)?;
+        main.bytes = encoding::encode(&main.bytes, &text);
         let source = files::pack(&files);
         let document = parse::parse("proposal", &source)
             .map_err(|faults| ProposalError::Faults(Box::new(faults)))?;

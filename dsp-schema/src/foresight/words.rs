@@ -341,10 +341,11 @@ fn networks(set: &Set) -> Vec<String> {
 impl Rule {
     /// Element, id, place and comment; `file` is the one that it stands in.
     pub fn in_words(&self, file: &str) -> String {
-        let id = self
-            .xml_id
-            .as_ref()
-            .map_or_else(String::new, |id| format!(" \"{id}\""));
+        self.called(self.xml_id.as_deref(), file)
+    }
+
+    fn called(&self, name: Option<&str>, file: &str) -> String {
+        let id = name.map_or_else(String::new, |id| format!(" \"{id}\""));
         let comment = self
             .comment
             .as_ref()
@@ -358,12 +359,16 @@ impl Rule {
 impl Compiled {
     /// A rule in words. `file` is what the main document is called.
     pub fn rule_in_words(&self, id: u32, file: &str) -> String {
-        match self.rule(id) {
-            Some(rule) => match self.dsp.part(rule) {
-                Some(part) => rule.in_words(&crate::files::beside(file, &part.name)),
-                None => rule.in_words(file),
-            },
-            None => "no rule".to_owned(),
+        let Some(rule) = self.rule(id) else {
+            return "no rule".to_owned();
+        };
+        let name = match &rule.body {
+            RuleBody::Zone { zone, .. } => self.names.context(zone.0),
+            _ => rule.xml_id.as_deref(),
+        };
+        match self.dsp.part(rule) {
+            Some(part) => rule.called(name, &crate::files::beside(file, &part.name)),
+            None => rule.called(name, file),
         }
     }
 

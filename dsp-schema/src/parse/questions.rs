@@ -9,11 +9,13 @@
 use super::values::{Zone, bad_word, nearest, shown};
 use super::xml::Value;
 use super::{Declared, Reader};
-use crate::MAX_SOURCE_LEN;
 use crate::fault::{Fault, FaultKind, Faults, Found};
 use crate::foresight::{Compiled, Deed, End, Expectation, Program, Question, SocketPath, When};
 use crate::model::Dsp;
+use crate::short::is_program_path;
 use crate::source::Source;
+use crate::text::is_blank;
+use crate::{MAX_SOURCE_LEN, encoding};
 use dsi_engine::instance::ANY_USER;
 use dsi_engine::{
     NetworkPermission, ProcessPermission, ScId, SnId, SocketPermission, SystemPermission,
@@ -121,17 +123,12 @@ pub(crate) fn expectations(
     bytes: &[u8],
     policy: &Compiled,
 ) -> Result<Vec<Expectation>, Faults> {
-    let refuse = |text: &str, kind: FaultKind, span: Range<usize>| {
-        Faults::new(Source::new(name, text), vec![Fault::new(kind, span)])
-    };
     if bytes.len() > MAX_SOURCE_LEN {
-        return Err(refuse("", FaultKind::TooLarge { len: bytes.len() }, 0..0));
+        let fault = Fault::new(FaultKind::TooLarge { len: bytes.len() }, 0..0);
+        return Err(Faults::new(Source::new(name, ""), vec![fault]));
     }
-    let text = std::str::from_utf8(bytes).map_err(|error| {
-        let offset = error.valid_up_to();
-        let valid = std::str::from_utf8(&bytes[..offset]).unwrap_or("");
-        refuse(valid, FaultKind::NotUtf8 { offset }, offset..offset)
-    })?;
+    let text = encoding::decode(name, bytes)?;
+    let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
     let source = Source::new(name, text);
     let mut reader = reader(&source, policy.document());
     let mut found = Vec::new();
@@ -181,7 +178,7 @@ pub(crate) fn expectations(
 fn classes_of(word: &str) -> Vec<&'static str> {
     verbs()
         .into_iter()
-        .filter(|(_, name, _)| *name == word)
+        .filter(|(_, name, _)| name.eq_ignore_ascii_case(word))
         .map(|(class, ..)| class)
         .collect()
 }
@@ -201,7 +198,8 @@ fn reader<'s>(source: &'s Source, dsp: &Dsp) -> Reader<'s> {
 
 /// The words of a text that starts at an offset of the source.
 fn words(text: &str, offset: usize) -> Vec<Value> {
-    text.split_ascii_whitespace()
+    text.split(|c: char| is_blank(c) || c.is_ascii_whitespace())
+        .filter(|word| !word.is_empty())
         .map(|word| {
             let start = offset + (word.as_ptr() as usize - text.as_ptr() as usize);
             Value {
@@ -312,9 +310,8 @@ impl Reader<'_> {
         let (class, name) = match word.text.split_once(':') {
             Some((class, _)) => {
                 let class_part = part(word, 0..class.len());
-                self.keyword(&class_part, "class", &CLASSES)?;
                 (
-                    Some(class.to_owned()),
+                    Some(self.keyword(&class_part, "class", &CLASSES)?),
                     part(word, class.len() + 1..word.text.len()),
                 )
             }
@@ -322,9 +319,12 @@ impl Reader<'_> {
         };
         let known: Vec<_> = verbs()
             .into_iter()
-            .filter(|(of, ..)| class.as_deref().is_none_or(|class| class == *of))
+            .filter(|(of, ..)| class.is_none_or(|class| class == *of))
             .collect();
-        let mut meant: Vec<_> = known.iter().filter(|(_, of, _)| *of == name.text).collect();
+        let mut meant: Vec<_> = known
+            .iter()
+            .filter(|(_, of, _)| of.eq_ignore_ascii_case(&name.text))
+            .collect();
         let is_outside = |word: &Value| word.text.split([':', '@']).next() == Some("outside");
         if is_outside(subject) || object.is_some_and(is_outside) {
             let of_network: Vec<_> = meant
@@ -393,7 +393,7 @@ impl Reader<'_> {
             let known = [
                 "port", "from", "becomes", "phase", "at", "unit", "cgroup", "user", "path",
             ];
-            match word.text.as_str() {
+            match word.text.to_ascii_lowercase().as_str() {
                 "phase" => {
                     let Some(phase) = rest.next() else {
                         return self.none(FaultKind::MissingPart { what: "phase" }, end);
@@ -461,7 +461,7 @@ impl Reader<'_> {
                     let from = found == "from";
                     let number = if from {
                         match rest.next() {
-                            Some(port) if port.text == "port" => rest.next(),
+                            Some(port) if port.text.eq_ignore_ascii_case("port") => rest.next(),
                             Some(other) => {
                                 let kind = bad_word("part of a question", &other.text, &["port"]);
                                 return self.none(kind, other.span.clone());
@@ -611,6 +611,7 @@ impl Reader<'_> {
         path: &Value,
     ) -> Option<Question> {
         match question {
+            Question::Start { .. } if !is_program_path(&path.text) => self.bad_path(path, false),
             Question::Start { becomes, .. } => Some(Question::Start {
                 program: policy.program(&path.text),
                 becomes,
@@ -624,17 +625,7 @@ impl Reader<'_> {
                 permission,
                 source,
                 target: target.scid,
-                path: match SocketPath::new(&path.text) {
-                    Some(path) => path,
-                    None => {
-                        return self.none(
-                            FaultKind::StrayPart {
-                                found: shown(&path.text),
-                            },
-                            path.span.clone(),
-                        );
-                    }
-                },
+                path: SocketPath::new(&path.text).or_else(|| self.bad_path(path, true))?,
             }),
             _ => {
                 let found = format!("path {}", shown(&path.text));

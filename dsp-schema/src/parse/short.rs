@@ -143,7 +143,7 @@ impl Reader<'_> {
         Some(String::from_utf8_lossy(canonical).into_owned())
     }
 
-    fn bad_path<T>(&mut self, value: &Value, socket: bool) -> Option<T> {
+    pub(super) fn bad_path<T>(&mut self, value: &Value, socket: bool) -> Option<T> {
         let found = shown(&value.text);
         self.none(FaultKind::BadPath { found, socket }, value.span.clone())
     }

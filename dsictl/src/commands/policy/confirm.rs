@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     cli::PolicyConfirm,
+    event::printable,
     failure::Failure,
     output::{Output, Report, moment_ms},
     session::Session,
@@ -44,7 +45,11 @@ impl Report for Plan {
             out,
             "confirming version {}, {}",
             self.version,
-            applied_in_words(&self.applied, &self.applied_by, &self.comment)
+            printable(&applied_in_words(
+                &self.applied,
+                &self.applied_by,
+                &self.comment
+            ))
         )?;
         self.changes.text(out)
     }

@@ -6,7 +6,7 @@ use std::{
     path::Path,
 };
 
-use dsi_proto::{files, policy::VerifiedPolicy};
+use dsi_proto::policy::VerifiedPolicy;
 use dsp_schema::{
     Dsp, MAX_SOURCE_LEN,
     foresight::{
@@ -21,7 +21,9 @@ use crate::{
     cli::{PolicyCan, PolicyTest},
     event::printable,
     failure::{Exit, Failure},
+    input,
     output::{Output, Report},
+    questions::danger,
 };
 
 /// Cases of an answer that people are shown; machines get all of them.
@@ -46,7 +48,7 @@ impl Asked {
             Some(file) => {
                 let source = read(file)?;
                 let document = parse(file, &source)?;
-                Self::made(file.display().to_string(), source, Compiled::new(document))
+                Self::made(input::name(file), source, Compiled::new(document))
             }
             None => Self::version(profile, None),
         }
@@ -200,6 +202,9 @@ struct AnswerReport {
     /// The rule that would allow what no rule grants.
     #[serde(skip_serializing_if = "Option::is_none")]
     remedy: Option<String>,
+    /// Why that rule would undo the zone's confinement.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<&'static str>,
 }
 
 impl AnswerReport {
@@ -255,6 +260,7 @@ impl AnswerReport {
             permission,
             verdict: answer.verdict().name(),
             cases: answer.cases.iter().map(case).collect(),
+            warning: danger(question).filter(|_| remedy.is_some()),
             remedy,
         }
     }
@@ -285,8 +291,11 @@ impl AnswerReport {
         if let more @ 1.. = self.cases.len().saturating_sub(SHOWN_CASES) {
             writeln!(out, "{indent}and {more} more cases; --json shows all")?;
         }
-        match &self.remedy {
-            Some(rule) => writeln!(out, "{indent}this would allow it: {rule}"),
+        if let Some(rule) = &self.remedy {
+            writeln!(out, "{indent}this would allow it: {rule}")?;
+        }
+        match self.warning {
+            Some(warning) => writeln!(out, "{indent}WARNING: {warning}"),
             None => Ok(()),
         }
     }
@@ -468,8 +477,8 @@ pub fn test(arguments: &PolicyTest, profile: &Path, output: &Output) -> Result<E
 
 /// What becomes of the expectations of a file.
 fn hold(asked: &Asked, file: &Path) -> Result<Vec<Outcome>, Failure> {
-    let text = files::read(file, MAX_SOURCE_LEN as u64 + 1)?;
-    let name = file.display().to_string();
+    let text = input::read(file, MAX_SOURCE_LEN as u64 + 1)?;
+    let name = input::name(file);
     let expectations = asked
         .policy
         .expectations(&name, &text)

@@ -4,6 +4,8 @@
 //! zone did in its name, what the module could not prove of a labelled packet, or that a zone may go out because a packet
 //! from outside looks like an answer. What it proposes of `outside` rests on addresses and ports that packets claim.
 
+mod exchanges;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     io::{self, Write},
@@ -13,17 +15,20 @@ use std::{
 
 use dsi_engine::ScId;
 use dsp_schema::foresight::{
-    Addition, Compiled, End, Obstacle, Proposal, ProposalError, Question, Words,
+    Addition, Compiled, Deed, End, Obstacle, Proposal, ProposalError, Question, Words,
 };
 use serde::Serialize;
 
+use self::exchanges::{Exchanges, MAX_FLOWS};
 use super::Asked;
 use crate::{
     cli::PolicyLearn,
     event::{Refusal, printable},
     failure::Failure,
     output::{Output, Report, moment_ns},
-    questions::{asked, is_for_the_rules},
+    questions::{
+        self, FIRST_EPHEMERAL, asked, asked_of_packet, danger, is_answer, is_for_the_rules,
+    },
     recorded::{self, Account},
 };
 
@@ -32,6 +37,8 @@ const MAX_STRANGE_RULES: usize = 1000;
 /// Most that is remembered of what came from outside, and of everything.
 const MAX_STRANGE: usize = 10_000;
 const MAX_WANTED: usize = 50_000;
+/// Most ports that are proposed for one pair: an image has room for 64, with those that the policy has already.
+const MAX_PORTS: usize = 48;
 /// Most answers that are remembered so that they need not be asked for again.
 const MAX_KNOWN: usize = 100_000;
 /// Most kinds of things that are told apart of what is not proposed.
@@ -42,12 +49,16 @@ const MAX_BINARIES: usize = 100;
 /// What is left out that people are shown; machines get all of it.
 const SHOWN: usize = 12;
 
+/// Why no rule is proposed for a packet that looks like an answer.
+const UNASKED: &str = "by its ports it is an answer, which anybody can send unasked: what its target may open or receive is \
+                       learned only from the target's own requests";
+
 /// How much wider than what was seen the rules may be.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Wider {
     /// Name no node.
     pub any_node: bool,
-    /// Name no port of the outside.
+    /// Name no port.
     pub any_port: bool,
     /// Name the network of so many bits instead of an IPv4 address.
     pub ipv4: Option<u8>,
@@ -57,8 +68,8 @@ pub struct Wider {
 
 impl Wider {
     /// What a rule is to be about instead of a question.
-    fn of(self, question: &Question) -> Question {
-        let mut wider = question.as_a_rule_says_it();
+    fn of(self, question: &Question, policy: &Compiled) -> Question {
+        let mut wider = policy.narrowest(question);
         if let Question::Permission { source, target, .. } = &mut wider {
             self.widen(source);
             self.widen(target);
@@ -95,7 +106,7 @@ impl Wider {
             remarks.push("rules name no node: what was seen on one is proposed for all".to_owned());
         }
         if self.any_port {
-            remarks.push("rules about the outside name no port".to_owned());
+            remarks.push("rules name no port".to_owned());
         }
         for (family, bits) in [("IPv4", self.ipv4), ("IPv6", self.ipv6)] {
             if let Some(bits) = bits {
@@ -110,7 +121,7 @@ impl Wider {
 
 /// How often something was seen.
 #[derive(Clone, Debug, Default)]
-struct Seen {
+pub struct Seen {
     count: u64,
     last: i64,
     binaries: BTreeSet<String>,
@@ -118,6 +129,12 @@ struct Seen {
 }
 
 impl Seen {
+    fn of(refusal: &Refusal) -> Self {
+        let mut seen = Self::default();
+        seen.note(refusal);
+        seen
+    }
+
     fn note(&mut self, refusal: &Refusal) {
         self.count += 1;
         self.last = self.last.max(refusal.time_unix_ns);
@@ -131,7 +148,14 @@ impl Seen {
     fn add(&mut self, other: &Self) {
         self.count += other.count;
         self.last = self.last.max(other.last);
-        self.binaries.extend(other.binaries.iter().cloned());
+        let room = MAX_BINARIES.saturating_sub(self.binaries.len());
+        let new: Vec<String> = other
+            .binaries
+            .difference(&self.binaries)
+            .take(room)
+            .cloned()
+            .collect();
+        self.binaries.extend(new);
         self.unknown |= other.unknown;
     }
 
@@ -176,6 +200,9 @@ struct Learned {
     /// RFC 3339.
     last: String,
     binaries: Vec<String>,
+    /// Why it would undo the zone's confinement.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<&'static str>,
 }
 
 /// What no rule is proposed for, and why.
@@ -196,6 +223,8 @@ struct Counted {
     enforced: u64,
     /// What the policy allows already.
     allowed: u64,
+    /// Replies that the rules for their requests cover.
+    replies: u64,
 }
 
 #[derive(Serialize)]
@@ -207,15 +236,10 @@ struct Lesson {
     seen: Counted,
     #[serde(skip_serializing_if = "Option::is_none")]
     document: Option<String>,
-    #[serde(skip)]
-    whole: bool,
 }
 
 impl Report for Lesson {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
-        if let (true, Some(document)) = (self.whole, &self.document) {
-            return write!(out, "{document}");
-        }
         self.rules
             .iter()
             .try_for_each(|rule| writeln!(out, "{}", rule.xml))
@@ -225,7 +249,8 @@ impl Report for Lesson {
 /// What is made of events.
 struct Made {
     proposal: Proposal,
-    seen: Vec<Seen>,
+    /// Of each rule what it was made of, and the warning about it.
+    seen: Vec<(Seen, Option<&'static str>)>,
     left_out: Vec<LeftOut>,
     account: Counted,
 }
@@ -243,6 +268,12 @@ struct Learner<'p> {
     strange: BTreeMap<Question, Question>,
     /// How many questions there are of these.
     strangers: usize,
+    /// Flows whose server is not known before all events are read.
+    exchanges: Exchanges,
+    /// Replies that get no rule of their own, each in words and with its count.
+    replies: BTreeMap<Question, (String, u64)>,
+    /// The ports that rules name, by their ends.
+    ports: BTreeMap<[End; 2], BTreeSet<Question>>,
     /// What none is proposed for.
     left_out: BTreeMap<(String, String), u64>,
     /// What was asked before: whether the policy allows it.
@@ -260,6 +291,9 @@ impl<'p> Learner<'p> {
             wanted: BTreeMap::new(),
             strange: BTreeMap::new(),
             strangers: 0,
+            exchanges: Exchanges::default(),
+            replies: BTreeMap::new(),
+            ports: BTreeMap::new(),
             left_out: BTreeMap::new(),
             known: BTreeMap::new(),
         }
@@ -277,109 +311,172 @@ impl<'p> Learner<'p> {
             return;
         }
         if !is_for_the_rules(refusal) {
-            let why = format!("{}: not for want of a rule", refusal.reason);
-            return self.leave_out(refusal, why);
+            let why = format!("{}: not for want of a rule", printable(&refusal.reason));
+            return self.leave_out(self.what(refusal), why, 1);
         }
         if refusal.reason == "not-hosted" {
             let why = "the node does not host the zone; `<hosting>` says so on purpose".to_owned();
-            return self.leave_out(refusal, why);
+            return self.leave_out(self.what(refusal), why, 1);
         }
-        let Some(asked) = asked(refusal, Some(self.policy)) else {
-            return self.leave_out(refusal, "no rule of the language is about it".to_owned());
+        if Exchanges::is_ambiguous(refusal) {
+            if !self.exchanges.keep(refusal) {
+                let why = format!(
+                    "{MAX_FLOWS} other flows were seen whose ports do not show the server; learn from fewer events at a time"
+                );
+                self.leave_out(self.what(refusal), why, 1);
+            }
+            return;
+        }
+        // The events may be older than the policy, so an answer is one even if its connection is allowed by now.
+        let asked = match is_answer(refusal) {
+            true => asked_of_packet(refusal, true),
+            false => asked(refusal, Some(self.policy)),
         };
-        let question = asked.question;
-        // A stranger chooses his ports: he would choose what his victim is then allowed.
-        let turned_by_a_stranger = asked.taken.is_some() && refusal.source().0 == ScId::OUTSIDE;
-        if !turned_by_a_stranger && let Some(seen) = self.wanted.get_mut(&question) {
-            return seen.note(refusal);
+        self.learn(refusal, asked, &Seen::of(refusal));
+    }
+
+    /// Takes events that ask the same; `refusal` is one of them.
+    fn learn(&mut self, refusal: &Refusal, asked: Option<questions::Asked>, seen: &Seen) {
+        let outcome = match asked {
+            Some(asked) => self.consider(refusal, &asked, seen),
+            None => Err("no rule of the language is about it".to_owned()),
+        };
+        if let Err(why) = outcome {
+            self.leave_out(self.what(refusal), why, seen.count);
         }
+    }
+
+    /// Notes that a rule is wanted or that none is needed, or says why none is proposed.
+    fn consider(
+        &mut self,
+        refusal: &Refusal,
+        asked: &questions::Asked,
+        seen: &Seen,
+    ) -> Result<(), String> {
+        let question = from_any_client_port(self.policy.in_its_terms(&asked.question));
+        let is_stranger = refusal.source().0 == ScId::OUTSIDE;
+        // Whoever is outside chooses their ports, and so would choose what the zone is then allowed.
+        let turned_by_a_stranger = asked.taken.is_some() && is_stranger;
+        if !turned_by_a_stranger && let Some(all) = self.wanted.get_mut(&question) {
+            all.add(seen);
+            return Ok(());
+        }
+        if self.is_allowed(question) {
+            self.account.allowed += seen.count;
+            return Ok(());
+        }
+        let rules = self
+            .policy
+            .missing(&question)
+            .map_err(|obstacle| match obstacle {
+                Obstacle::Denied { rule } => format!(
+                    "denied on purpose by {}",
+                    self.policy.rule_in_words(rule, self.name)
+                ),
+                other => other.to_string(),
+            })?;
+        if rules
+            .iter()
+            .any(|(_, about)| matches!(about, Question::Host { .. }))
+        {
+            return Err("a node does not host its zone; `<hosting>` says so on purpose".to_owned());
+        }
+        // A reply never gets its request allowed: it only adds the replies to a request that is.
+        if matches!(
+            question,
+            Question::Permission {
+                deed: Deed::Reply,
+                ..
+            }
+        ) && (is_stranger || !self.is_allowed(self.policy.narrowest(&question)))
+        {
+            if self.replies.len() >= MAX_WANTED && !self.replies.contains_key(&question) {
+                return Err(UNASKED.to_owned());
+            }
+            let what = self.what(refusal);
+            self.replies.entry(question).or_insert((what, 0)).1 += seen.count;
+            return Ok(());
+        }
+        if turned_by_a_stranger {
+            return Err(UNASKED.to_owned());
+        }
+        let has_lost_its_path = !refusal.path.is_empty() && question.path().is_none();
+        if has_lost_its_path && self.policy.document().uses_short_form() {
+            return Err("no rule can name this socket alone".to_owned());
+        }
+        self.want(question, is_stranger, seen)
+    }
+
+    /// What a staged grant lets pass is learned as if it did not: the grant is there to see what is needed.
+    fn is_allowed(&mut self, question: Question) -> bool {
         if self.known.len() >= MAX_KNOWN {
             self.known.clear();
         }
-        // What a staged grant lets pass is to be learned as if it did not: it is there to see what is needed.
-        let allowed = *self.known.entry(question).or_insert_with(|| {
+        *self.known.entry(question).or_insert_with(|| {
             let answer = self.policy.answer(&question);
             answer.goes_ahead() && !answer.rests_on_a_staged_grant()
-        });
-        if allowed {
-            self.account.allowed += 1;
-            return;
-        }
-        match self.policy.missing(&question) {
-            Ok(rules)
-                if rules
-                    .iter()
-                    .any(|(_, about)| matches!(about, Question::Host { .. })) =>
-            {
-                let why =
-                    "a node does not host its zone; `<hosting>` says so on purpose".to_owned();
-                self.leave_out(refusal, why);
-            }
-            Ok(_) if turned_by_a_stranger => {
-                let why = "by its ports it is an answer, which anybody outside can send unasked: what the zone may open or \
-                           receive there is not taken from it";
-                self.leave_out(refusal, why.to_owned());
-            }
-            Ok(_) => self.want(question, refusal),
-            Err(Obstacle::Denied { rule }) => {
-                let why = format!(
-                    "denied on purpose by {}",
-                    self.policy.rule_in_words(rule, self.name)
-                );
-                self.leave_out(refusal, why);
-            }
-            Err(other) => self.leave_out(refusal, other.to_string()),
-        }
+        })
     }
 
     /// Notes what a rule could allow, as long as there is room.
-    fn want(&mut self, question: Question, refusal: &Refusal) {
-        let mut seen = question;
-        if refusal.source().0 == ScId::OUTSIDE {
-            let rule = self.wider.of(&question);
-            match self.strange.get(&rule) {
-                // The rule that is for this one is for that one, too.
-                Some(one) if self.strangers >= MAX_STRANGE => seen = *one,
-                None if self.strange.len() >= MAX_STRANGE_RULES => {
-                    let why = format!(
-                        "{MAX_STRANGE_RULES} rules are proposed already for what came from outside, where anybody can try \
-                         anything; --any-port and --ipv4-networks make fewer of them"
-                    );
-                    return self.leave_out(refusal, why);
-                }
-                known => {
-                    if known.is_none() {
-                        self.strange.insert(rule, question);
-                    }
-                    self.strangers += 1;
-                }
+    fn want(
+        &mut self,
+        mut question: Question,
+        is_stranger: bool,
+        seen: &Seen,
+    ) -> Result<(), String> {
+        let rule = self.wider.of(&question, self.policy);
+        if is_stranger
+            && self.strange.len() >= MAX_STRANGE_RULES
+            && !self.strange.contains_key(&rule)
+        {
+            return Err(format!(
+                "{MAX_STRANGE_RULES} rules are proposed already for what came from outside, where anybody can try \
+                 anything; --any-port and --ipv4-networks make fewer of them"
+            ));
+        }
+        if self.wanted.len() >= MAX_WANTED {
+            return Err(format!(
+                "{MAX_WANTED} other things were seen before; learn of one --node at a time"
+            ));
+        }
+        if let Question::Permission { source, target, .. } = rule
+            && source.ports.or(target.ports).is_some()
+        {
+            let ends = [source, target].map(|end| End { ports: None, ..end });
+            let ports = self.ports.entry(ends).or_default();
+            if ports.len() >= MAX_PORTS && !ports.contains(&rule) {
+                return Err(format!(
+                    "{MAX_PORTS} other ports are proposed for this pair already; write a range, or use --any-port"
+                ));
+            }
+            ports.insert(rule);
+        }
+        if is_stranger {
+            let first = *self.strange.entry(rule).or_insert(question);
+            match self.strangers >= MAX_STRANGE {
+                // The rule that is for the first one is for this one, too.
+                true => question = first,
+                false => self.strangers += 1,
             }
         }
-        if self.wanted.len() >= MAX_WANTED && !self.wanted.contains_key(&seen) {
-            let why = format!(
-                "{MAX_WANTED} other things were seen before; learn of one --node at a time"
-            );
-            return self.leave_out(refusal, why);
-        }
-        self.wanted.entry(seen).or_default().note(refusal);
+        self.wanted.entry(question).or_default().add(seen);
+        Ok(())
     }
 
-    fn leave_out(&mut self, refusal: &Refusal, why: String) {
+    /// What an event is about, in words.
+    fn what(&self, refusal: &Refusal) -> String {
         let words = Words::of(self.policy.names());
-        let what = match refusal.class.as_str() {
-            "system" => format!(
-                "{} {}",
-                words.zone(ScId(refusal.sscid)),
-                printable(&refusal.permission)
-            ),
-            class => format!(
-                "{} {}:{} {}",
-                words.zone(ScId(refusal.sscid)),
-                printable(class),
-                printable(&refusal.permission),
-                words.zone(ScId(refusal.tscid))
-            ),
-        };
+        let [source, target] = [refusal.sscid, refusal.tscid].map(|scid| words.zone(ScId(scid)));
+        let (permission, path) = (&refusal.permission, &refusal.path);
+        printable(&match refusal.class.as_str() {
+            "system" => format!("{source} {permission}"),
+            class if path.is_empty() => format!("{source} {class}:{permission} {target}"),
+            class => format!("{source} {class}:{permission} {target} path {path}"),
+        })
+    }
+
+    fn leave_out(&mut self, what: String, why: String, times: u64) {
         let mut key = (what, why);
         if self.left_out.len() >= MAX_LEFT_OUT && !self.left_out.contains_key(&key) {
             key = (
@@ -387,27 +484,26 @@ impl<'p> Learner<'p> {
                 "more kinds of it than are told apart".to_owned(),
             );
         }
-        *self.left_out.entry(key).or_default() += 1;
+        *self.left_out.entry(key).or_default() += times;
     }
 
-    /// Makes rules of what was taken, and tries them.
-    fn make(self, source: &[u8]) -> Result<Made, ProposalError> {
-        let mut additions: Vec<(Addition, Seen)> = Vec::new();
+    /// One rule for all that is wanted between the same ends. A dangerous one stays apart, so that it is easy to delete.
+    fn additions(&self) -> Result<Vec<(Addition, Seen, Option<&'static str>)>, Obstacle> {
         let mut by_rule: BTreeMap<Question, Seen> = BTreeMap::new();
         for (question, seen) in &self.wanted {
-            by_rule
-                .entry(self.wider.of(question))
-                .or_default()
-                .add(seen);
+            let rule = self.wider.of(question, self.policy);
+            by_rule.entry(rule).or_default().add(seen);
         }
         let mut made = Vec::new();
         for (about, seen) in by_rule {
-            made.push((self.policy.grant(&about)?, about, seen));
+            made.push((danger(&about), self.policy.grant(&about)?, about, seen));
         }
         // Those about the same ends follow each other.
-        made.sort_by(|(a, ..), (b, ..)| a.cmp(b));
-        for (grant, about, seen) in made {
-            if let Some((last, all)) = additions.last_mut()
+        made.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
+        let mut additions: Vec<(Addition, Seen, _)> = Vec::new();
+        for (warning, grant, about, seen) in made {
+            if let Some((last, all, warned)) = additions.last_mut()
+                && *warned == warning
                 && last.grant.unite(&grant)
             {
                 last.about.push(about);
@@ -418,18 +514,35 @@ impl<'p> Learner<'p> {
                     comment: None,
                     about: vec![about],
                 };
-                additions.push((addition, seen));
+                additions.push((addition, seen, warning));
             }
         }
-        let (additions, seen): (Vec<Addition>, Vec<Seen>) = additions
-            .into_iter()
-            .map(|(mut addition, seen)| {
-                addition.comment = Some(seen.comment());
-                (addition, seen)
-            })
-            .unzip();
+        Ok(additions)
+    }
+
+    /// Makes rules of what was taken, and tries them.
+    fn make(mut self, source: &[u8]) -> Result<Made, ProposalError> {
+        for flow in std::mem::take(&mut self.exchanges).settle() {
+            let asked = asked_of_packet(&flow.event, flow.is_reply);
+            self.learn(&flow.event, asked, &flow.seen);
+        }
+        let (mut additions, mut seen) = (Vec::new(), Vec::new());
+        for (mut addition, events, warning) in self.additions()? {
+            addition.comment = Some(match warning {
+                Some(warning) => format!("WARNING: {warning}; {}", events.comment()),
+                None => events.comment(),
+            });
+            additions.push(addition);
+            seen.push((events, warning));
+        }
         let questions: Vec<Question> = self.wanted.keys().copied().collect();
         let proposal = self.policy.try_out(source, &additions, &questions)?;
+        for (reply, (what, times)) in std::mem::take(&mut self.replies) {
+            match proposal.policy.answer(&reply).goes_ahead() {
+                true => self.account.replies += times,
+                false => self.leave_out(what, UNASKED.to_owned(), times),
+            }
+        }
         let mut left_out: Vec<LeftOut> = self
             .left_out
             .into_iter()
@@ -443,6 +556,29 @@ impl<'p> Learner<'p> {
             account: self.account,
         })
     }
+}
+
+/// A question about a datagram with all ephemeral ports in place of the client's, which is another one each time.
+fn from_any_client_port(mut question: Question) -> Question {
+    if let Question::Permission {
+        deed,
+        receive,
+        source,
+        target,
+    } = &mut question
+    {
+        let client = match *receive || *deed == Deed::Reply {
+            true => target,
+            false => source,
+        };
+        if client
+            .ports
+            .is_some_and(|(port, _)| u32::from(port) >= FIRST_EPHEMERAL)
+        {
+            client.ports = Some((FIRST_EPHEMERAL as u16, u16::MAX));
+        }
+    }
+    question
 }
 
 /// `dsictl policy learn`
@@ -467,7 +603,8 @@ pub fn learn(arguments: &PolicyLearn, profile: &Path, output: &Output) -> Result
     let lesson = Lesson {
         policy: base.name.clone(),
         rules: rules
-            .map(|(xml, seen)| Learned {
+            .map(|(xml, (seen, warning))| Learned {
+                warning: *warning,
                 xml: xml.clone(),
                 times: seen.count,
                 last: moment_ns(seen.last.into()),
@@ -477,10 +614,13 @@ pub fn learn(arguments: &PolicyLearn, profile: &Path, output: &Output) -> Result
         wider: wider.remarks(),
         left_out: made.left_out,
         seen: made.account,
-        document: arguments.policy.is_some().then_some(made.proposal.main),
-        whole: arguments.policy.is_some(),
+        document: (arguments.policy.is_some()).then(|| made.proposal.main.clone()),
     };
-    output.report(&lesson)?;
+    if lesson.document.is_some() && !output.is_json() {
+        output.raw(&made.proposal.main_file())?;
+    } else {
+        output.report(&lesson)?;
+    }
     remarks(&lesson)
         .iter()
         .for_each(|remark| output.note(remark));
@@ -516,6 +656,18 @@ fn remarks(lesson: &Lesson) -> Vec<String> {
             lesson.policy, seen.allowed
         ));
     }
+    if seen.replies > 0 {
+        remarks.push(format!(
+            "replies, which the rules for their requests cover: {}",
+            seen.replies
+        ));
+    }
+    remarks.extend(
+        lesson
+            .rules
+            .iter()
+            .filter_map(|rule| Some(format!("WARNING: {}: {}", rule.warning?, rule.xml))),
+    );
     remarks.extend(
         lesson
             .wider
@@ -888,7 +1040,6 @@ mod tests {
             left_out: vec![],
             seen: made.account,
             document: None,
-            whole: false,
         };
         let told = remarks(&lesson).join("\n");
         for text in [
@@ -931,11 +1082,13 @@ mod tests {
                 "2001:db8:0:1::1",
             ])
         };
-        let port = || prop::sample::select(vec![0_u32, 53, 443, 40000, 50000]);
+        // No event is the reverse of another.
+        let from = prop::sample::select(vec![0_u32, 53, 40000]);
+        let to = prop::sample::select(vec![0_u32, 443, 50000]);
         (
             (zone(), 1_u32..4, zone(), 1_u32..4),
             prop::sample::select(permissions),
-            (address(), address(), port(), port()),
+            (address(), address(), from, to),
             any::<bool>(),
         )
             .prop_map(
@@ -960,7 +1113,7 @@ mod tests {
                         source_address: if network { packet.0 } else { "" }.to_owned(),
                         target_address: if network { packet.1 } else { "" }.to_owned(),
                         source_port: if ports { packet.2 } else { 1 },
-                        target_port: if ports { packet.3 } else { 1 },
+                        target_port: if ports { packet.3 } else { 2 },
                         hook: if arrives {
                             "socket_sock_rcv_skb"
                         } else {
@@ -1065,7 +1218,7 @@ mod tests {
                 let allowed = after.answer(&asked.question).verdict() == Verdict::Allowed;
                 prop_assert_eq!(allowed, !obstacle, "{:?}", refusal);
                 if !obstacle {
-                    learned_of.push(asked.question);
+                    learned_of.push(before.in_its_terms(&asked.question));
                 }
             }
             for refusal in seen.iter().chain(&others) {
@@ -1074,7 +1227,7 @@ mod tests {
                 if verdict(&before) != verdict(after) {
                     prop_assert_eq!(verdict(after), Verdict::Allowed);
                     prop_assert!(
-                        learned_of.iter().any(|seen| is_within(&asked.question, seen, wider)),
+                        learned_of.iter().any(|seen| is_within(&before.in_its_terms(&asked.question), seen, wider)),
                         "{:?} is allowed by {:?}",
                         asked.question,
                         made.proposal.rules

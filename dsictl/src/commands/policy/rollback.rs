@@ -21,6 +21,7 @@ use super::{
 };
 use crate::{
     cli::{PolicyAbandon, PolicyRollback, Waiting},
+    event::printable,
     failure::Failure,
     output::{Output, Report, moment_ms},
     session::Session,
@@ -49,7 +50,11 @@ impl Report for Plan {
             out,
             "back to version {}, {}",
             self.to,
-            applied_in_words(&self.applied, &self.applied_by, &self.comment)
+            printable(&applied_in_words(
+                &self.applied,
+                &self.applied_by,
+                &self.comment
+            ))
         )?;
         self.changes.text(out)?;
         if self.goes_ahead {

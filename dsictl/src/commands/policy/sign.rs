@@ -7,7 +7,7 @@ use std::{
     path::Path,
 };
 
-use dsi_proto::{files, policy::MAX_TRIAL, signers::add_signature, v1};
+use dsi_proto::{policy::MAX_TRIAL, signers::add_signature, v1};
 use prost::Message as _;
 use serde::Serialize;
 
@@ -21,6 +21,7 @@ use crate::{
     cli::PolicySign,
     event::printable,
     failure::Failure,
+    input,
     output::{Output, Report},
     session::Session,
 };
@@ -63,6 +64,17 @@ impl Report for Plan {
     }
 }
 
+/// What the first policy is compared with.
+fn empty() -> Result<Asked, Failure> {
+    const NAME: &str = "an empty policy";
+    let source = format!(
+        "<DSP xmlns=\"{}\" mode=\"enforcing\"/>",
+        dsp_schema::NAMESPACE
+    );
+    let document = parse(Path::new(NAME), source.as_bytes())?;
+    Asked::unsigned(NAME, source.into_bytes(), document)
+}
+
 /// `dsictl policy sign`
 pub fn sign(arguments: &PolicySign, profile: &Path, output: &Output) -> Result<(), Failure> {
     let file = arguments.file.as_path();
@@ -70,7 +82,7 @@ pub fn sign(arguments: &PolicySign, profile: &Path, output: &Output) -> Result<(
         path: file.to_owned(),
         detail: detail.to_owned(),
     };
-    let bytes = files::read(file, MAX_TRIAL as u64)?;
+    let bytes = input::read(file, MAX_TRIAL as u64)?;
     let mut request = v1::ApplyPolicyRequest::decode(bytes.as_slice()).map_err(|_| {
         nothing("it is none of the files that `dsictl policy apply` writes for other signers")
     })?;
@@ -129,7 +141,8 @@ pub fn sign(arguments: &PolicySign, profile: &Path, output: &Output) -> Result<(
             changes: before.as_ref().map(|before| summary(before, &after)),
         })?;
         if arguments.show {
-            return before.map_or(Ok(()), |before| output.line(&differs(&before, &after)));
+            let before = before.map_or_else(empty, Ok)?;
+            return output.line(&differs(&before, &after));
         }
         let signer = session.signer()?;
         let own = signer.certificate_der();

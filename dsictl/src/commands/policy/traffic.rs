@@ -8,7 +8,7 @@ use std::{
     io::{self, Write},
 };
 
-use dsp_schema::foresight::{Change, Compiled, Question, Verdict, What, When};
+use dsp_schema::foresight::{Change, Compiled, Deed, Question, Verdict, What, When};
 use serde::Serialize;
 
 use crate::{
@@ -140,7 +140,7 @@ impl<'p> Traffic<'p> {
             _ => "",
         };
         self.hasher.hash_one((
-            (&refusal.class, &refusal.permission, comm),
+            (&refusal.class, &refusal.permission, comm, &refusal.path),
             (refusal.sscid, refusal.ssnid, refusal.tscid, refusal.tsnid),
             (
                 &refusal.protocol,
@@ -155,12 +155,28 @@ impl<'p> Traffic<'p> {
         if let Some(met) = self.known.get(question) {
             return met.clone();
         }
-        let verdict = |policy: &Compiled| policy.answer_at(question, &self.now).verdict();
+        let verdict = |policy: &Compiled| {
+            let question = policy.in_its_terms(question);
+            policy.answer_at(&question, &self.now).verdict()
+        };
+        let as_reply = [self.before, self.after].map(|policy| policy.in_its_terms(question));
+        let concerns = |change: &Change| {
+            let is_reply = |q: &&Question| {
+                matches!(
+                    q,
+                    Question::Permission {
+                        deed: Deed::Reply,
+                        ..
+                    }
+                )
+            };
+            change.concerns(as_reply.iter().find(is_reply).unwrap_or(question))
+        };
         let (was, is) = (verdict(self.before), verdict(self.after));
         let changes = self.changes.iter().enumerate();
         let met = Met {
             changes: changes
-                .filter(|(_, change)| change.concerns(question))
+                .filter(|(_, change)| concerns(change))
                 .map(|(n, _)| n)
                 .collect(),
             // What a phase decides is neither.
