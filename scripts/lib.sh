@@ -95,6 +95,18 @@ host_mirror() {
   echo "${uri:-http://deb.debian.org/debian}"
 }
 
+# digest TEXT...: a short name for what an image is made of.
+digest() { printf '%s\n' "$@" | sha256sum | cut -c1-16; }
+
+# to_ext4 TREE IMAGE: a read-only ext4 image of TREE with a little room, in place only when whole.
+to_ext4() {
+  local size
+  size=$(du -s --apparent-size --block-size=1M "$1" | cut -f1)
+  rm -f "$2.new"
+  quiet "$cache/log/mke2fs.log" mke2fs -q -t ext4 -O ^has_journal -E root_owner=0:0 -N 60000 -d "$1" "$2.new" "$((size + size / 4 + 64))M"
+  mv "$2.new" "$2"
+}
+
 # program NAME: builds the workspace's programs as they are shipped and prints the path of one. Always the whole
 # workspace: for one package, cargo builds most dependencies again, with that package's features.
 program() { built release "$1" --release; }
