@@ -13,17 +13,23 @@ LONG = QEMU_LIMIT=43200 TEST_LIMIT=43200
 export DSI_CACHE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo check check-host check-qemu check-attack check-faults check-programs check-schedules check-selftests check-upgrade check-kernels check-debug soak fuzz build package module guest bench-kernel bench-policy bench-scale bench-wire kernels reference fmt clean
+.PHONY: help setup demo check check-all check-host check-qemu check-attack check-faults check-programs check-schedules check-selftests check-services check-upgrade check-kernels check-debug soak fuzz build package module guest bench-kernel bench-policy bench-scale bench-wire kernels reference fmt clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 	@echo "  KERNEL=<release> picks another stock kernel (make kernels lists them); DSI_CACHE=<dir> another cache"
 
-demo: setup ## two nodes, two operators, one policy: the scenario of 2004, step by step
+demo: setup ## the two operators of 2004, then nginx and PostgreSQL under a short policy, step by step
 	@scripts/demo
 
 check: setup ## every test: format, lints, host tests, module, QEMU suites
 	@scripts/check
+
+# Goes on after a failure. The fault matrix, the soak test and other kernels take hours each, and stay on their own.
+check-all: setup ## check, and the long suites: services, programs, failover, upgrade, selftests
+	@failed=; for target in check check-services check-programs 'check-qemu FILTER=failover/' check-upgrade check-selftests; do \
+	  $(MAKE) --no-print-directory $$target || failed="$$failed '$$target'"; \
+	done; [ -z "$$failed" ] || { echo "FAILED:$$failed"; exit 1; }
 
 check-host: setup ## only what needs no QEMU: format, lints, host tests
 	@scripts/check host
@@ -48,6 +54,9 @@ check-schedules: setup ## 10,000 seeded runs (SCHEDULES=<number>) of three serve
 
 check-selftests: setup ## the kernel's own network selftests, with the module and without it
 	@$(LONG) FILTER=selftests/ scripts/check qemu
+
+check-services: setup ## Debian's services with their own units, on full machines, confined by one short policy
+	@$(LONG) FILTER=services/ scripts/check qemu
 
 check-upgrade: setup ## from an earlier revision (FROM, or the last tag) to this one, machine by machine, under traffic
 	@FILTER=upgrade/ scripts/check qemu

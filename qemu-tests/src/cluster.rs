@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::fault::Fault;
+use crate::fault::{Failure, Fault};
 use crate::images::{self, Images};
 use crate::node::{Guest, Node};
 use crate::switch::Switch;
@@ -255,6 +255,17 @@ impl Cluster {
             }
         }
         Ok(())
+    }
+
+    /// Shuts an installed node down in order, as an administrator does, and boots it again.
+    pub fn reboot(&mut self, name: &str) -> Result<(), Failure> {
+        let node = self.node(name)?;
+        let mark = node.kernel_mark();
+        node.run(&["systemctl", "start", "--no-block", "reboot.target"])?
+            .ok()?;
+        node.wait_kernel_line(mark, "reboot: Restarting system")?;
+        self.power_off(name);
+        Ok(self.power_on(name)?)
     }
 
     fn boot_once(

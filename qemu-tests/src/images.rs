@@ -116,6 +116,9 @@ impl Images {
         if needs.contains(&Need::Programs) {
             self.programs = Some(made_by("guest-programs", &[])?);
         }
+        if needs.contains(&Need::Machine) {
+            self.base = made_by("machine-image", &[])?;
+        }
         Ok(self)
     }
 }
@@ -187,6 +190,8 @@ pub const GUEST_SPEC: &str = "/opt/ynl/specs/dsi.yaml";
 pub const GUEST_POLICIES: &str = "/opt/dsi/policies";
 /// Where the packages of `scripts/package` are in the guest.
 pub const GUEST_PACKAGES: &str = "/opt/dsi/packages";
+/// Where the files of `qemu-tests/guest/services` are in the guest.
+pub const GUEST_SERVICES: &str = "/opt/dsi/services";
 /// Where the kernel's selftests are in the guest.
 pub const GUEST_SELFTESTS: &str = "/opt/selftests";
 
@@ -236,6 +241,12 @@ impl Payload {
         }
         if needs.contains(&Need::Selftests) {
             payload.add_dir(GUEST_SELFTESTS, &made_by("selftests", &[release])?)?;
+        }
+        if needs.contains(&Need::Machine) {
+            payload.add_dir(
+                GUEST_SERVICES,
+                &repository.join("qemu-tests/guest/services"),
+            )?;
         }
         if needs.contains(&Need::Packages) {
             payload.add(

@@ -13,12 +13,14 @@ const USAGE: &str =
 Boots nodes in QEMU and runs the suites on them. Logs go to target/qemu/SUITE/NODE/.
 --list            tells the tests
 --filter TEXT     only tests whose 'suite/test' contains TEXT, or one of TEXT,TEXT,...; 'failover', 'programs',
-                  'selftests', 'soak' and 'wire' only run if it begins so
+                  'selftests', 'services', 'soak' and 'wire' only run if it begins so
 --kernel RELEASE  the stock kernel to run on (newest); its logs go to target/qemu/RELEASE/
 --jobs N          suites at the same time (1)
 --bound SECONDS   ends the guests of a test that takes longer, and its suite with them (900)
 --no-build        takes the programs as they are
---shell NODES     boots the nodes (a,b,...) and runs lines 'NODE COMMAND' of standard input on them
+--shell NODES     boots the nodes (a,b,...) and runs lines 'NODE COMMAND', 'put NODE FILE PATH' and
+                  'reboot NODE' of standard input on them
+--shell SUITE/    the same on the nodes of a suite; also takes lines 'test NAME' ('test setup' first)
 --servers         with --shell: has smd, ssd and dsictl on them, too
 exit code: 0 all passed, 1 a test failed, 2 usage, 3 the harness failed";
 

@@ -94,7 +94,7 @@ pub struct Scenario {
 }
 
 /// Runs a command on a node and tells it.
-fn typed(teller: Teller, node: &Node, argv: &[&str]) -> Result<Output, Failure> {
+pub(crate) fn typed(teller: Teller, node: &Node, argv: &[&str]) -> Result<Output, Failure> {
     let output = node.run(argv)?;
     teller.typed(node, &output);
     Ok(output)

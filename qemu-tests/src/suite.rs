@@ -21,6 +21,8 @@ pub enum Need {
     Selftests,
     /// Redis, nginx and PostgreSQL as Debian ships them, on a disk.
     Programs,
+    /// A full Debian machine as every node's root filesystem, and the files of `qemu-tests/guest/services`.
+    Machine,
 }
 
 /// A test. Its name ends in what happens: `...-ok`, `...-denied`.

@@ -6,12 +6,13 @@
 
 use serde_json::Value;
 
-use crate::cluster::{Cluster, NodeSpec, address6};
+use crate::cluster::{Cluster, NodeSpec};
 use crate::control::{PORT, wait_connected, without_fail_safe};
 use crate::enrol::{in_zone, status};
 use crate::fault::Failure;
-use crate::images::{GUEST_BIN, GUEST_PACKAGES};
-use crate::node::{Node, PATIENCE};
+use crate::images::GUEST_BIN;
+use crate::installation::{MODULE, PROGRAMS, install, join, show};
+use crate::node::Node;
 use crate::regime::{Denial, WITHIN_10, ZONES, document, until};
 use crate::suite::{Need, Suite, TestResult};
 use crate::traffic::{self, ALLOWED_MS, Traffic};
@@ -79,17 +80,6 @@ const DENIED: Asked = Asked {
     says: "result=timeout",
 };
 
-/// Installs the packages whose names begin so.
-fn install(node: &Node, which: &str) -> TestResult {
-    let script = format!("dpkg --install {GUEST_PACKAGES}/{which}*.deb");
-    // depmod unpacks all modules of the kernel, and those for real machines have thousands.
-    let install = node.command(&["sh", "-c", &script]).timeout(PATIENCE * 4);
-    install.run()?.ok().map(drop)
-}
-
-const PROGRAMS: &str = "dsi_";
-const MODULE: &str = "dsi-module-";
-
 fn setup(cluster: &mut Cluster) -> TestResult {
     for node in cluster.nodes() {
         install(node, PROGRAMS)?;
@@ -111,14 +101,8 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     munster.poll(&["journalctl", "--no-pager", "-u", "ssd"], "beginning anew")?;
     munster.poll(&["dsictl", "status"], "telecom")?;
     install(cluster.node("colby")?, MODULE)?;
-    for (node, snid) in cluster.nodes().iter().zip(["1", "2"]) {
-        let token = ["dsictl", "node", "join-token", &node.name, "--snid", snid];
-        let token = munster.run(&token)?.ok()?;
-        node.write_mode("/root/join.token", token.stdout, 0o600)?;
-        let [v4, v6] = [node.ip.to_string(), address6(node.index).to_string()];
-        let join = ["smd", "join", "--token-file", "/root/join.token"];
-        node.run(&[&join[..], &["--address", &v4, "--address", &v6]].concat())?
-            .ok()?;
+    for node in cluster.nodes() {
+        join(munster, node)?;
         if node.name == "colby" {
             // As udev does where there is one.
             node.sh("chown tss:tss /dev/tpmrm0 && smd seal")?
@@ -142,14 +126,6 @@ fn setup(cluster: &mut Cluster) -> TestResult {
          systemctl enable --now {SERVICE} answer@7020"
     );
     colby.sh(&script)?.ok().map(drop)
-}
-
-/// A property of a unit.
-fn show(node: &Node, unit: &str, property: &str) -> Result<String, Failure> {
-    let output = node
-        .run(&["systemctl", "show", "--value", "--property", property, unit])?
-        .ok()?;
-    Ok(output.stdout.trim().to_owned())
 }
 
 fn services_run(cluster: &mut Cluster) -> TestResult {

@@ -23,6 +23,7 @@ pub mod revoke;
 pub mod rotation;
 pub mod routes;
 pub mod selftests;
+pub mod services;
 pub mod soak;
 pub mod sockets;
 pub mod trust;
@@ -72,6 +73,7 @@ pub const LONG: &[Suite] = &[
     failover::UPGRADE,
     programs::SUITE,
     selftests::SUITE,
+    services::SUITE,
     soak::SUITE,
     wire::SUITE,
 ];

@@ -1,0 +1,13 @@
+<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" refusal="reject">
+  <zone name="web" ScID="10">
+    <workload unit="nginx.service"/>
+    <workload unit="fcgiwrap.service"/>
+  </zone>
+  <zone name="db" ScID="11">
+    <workload unit="postgresql@*.service"/>
+  </zone>
+  <allow from="outside default" to="web" tcp="80"/>
+  <allow from="web" to="db" tcp="5432"/>
+  <allow from="default" to="default outside"/>
+  <allow from="outside" to="default" tcp="22"/>
+</DSP>
