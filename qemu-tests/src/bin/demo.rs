@@ -1,6 +1,5 @@
-//! The demonstration: tells the two-operator scenario on the terminal, step by step, and ends with
-//! exit code 0 only if everything that was expected was seen. Must do nothing that the suite
-//! `two-operators` does not do: the scenario is theirs together.
+//! The demonstration: the two-operator scenario, which the suite `two-operators` also runs, and then a web server and a
+//! database on full Debian machines. Exits with 0 only if everything that was expected was seen.
 
 use std::process::ExitCode;
 
@@ -8,6 +7,7 @@ use dsi_qemu_tests::cluster::Cluster;
 use dsi_qemu_tests::fault::Failure;
 use dsi_qemu_tests::runner::boot_for;
 use dsi_qemu_tests::scenario::{NODES, Scenario, Teller};
+use dsi_qemu_tests::shop;
 use dsi_qemu_tests::suite::Need;
 
 fn main() -> ExitCode {
@@ -30,13 +30,16 @@ fn tell() -> Result<(), Failure> {
          back end. No program can be changed. What can the owner of the cluster do?\n\n\
          (booting two nodes in QEMU)"
     );
-    boot_for("demo", NODES, &[Need::Module, Need::Servers], |cluster| {
-        let result = steps(cluster);
-        if let Err(failure) = &result {
-            cluster.collect_logs();
-            println!("{failure}\n{}", cluster.log_tails(15));
-        }
-        result
+    let needs = &[Need::Module, Need::Servers];
+    boot_for("demo", NODES, needs, |cluster| {
+        with_logs(cluster, steps(cluster))
+    })?;
+    println!(
+        "\nThe same for services of today, on two full Debian 13 machines with systemd.\n\n\
+         (booting two machines in QEMU, and installing DSI on them: a few minutes)"
+    );
+    boot_for("demo-shop", shop::NODES, shop::NEEDS, |cluster| {
+        with_logs(cluster, shop::tell(cluster, Teller::ALOUD))
     })?;
     println!("\n== What was shown\n");
     for line in [
@@ -45,13 +48,25 @@ fn tell() -> Result<(), Failure> {
         "(c) the same policy, enforcing, refuses it: the receiver's kernel does, to the same running processes",
         "(d) each operator's own traffic lost no request; maintenance reaches both",
         "(e) a changed policy took effect on both nodes while all of it ran",
+        "(f) without a policy, any process reads the database",
+        "(g) a short policy puts Debian's nginx and PostgreSQL in zones, unchanged, and the site still works",
+        "(h) a shell's connection to the database is denied, and `dsictl explain` says why",
     ] {
         println!("   {line}: as expected");
     }
     Ok(())
 }
 
-fn steps(cluster: &mut Cluster) -> Result<(), Failure> {
+/// Prints the nodes' logs if the result is a failure.
+fn with_logs(cluster: &Cluster, result: Result<(), Failure>) -> Result<(), Failure> {
+    if let Err(failure) = &result {
+        cluster.collect_logs();
+        println!("{failure}\n{}", cluster.log_tails(15));
+    }
+    result
+}
+
+fn steps(cluster: &Cluster) -> Result<(), Failure> {
     let mut scenario = Scenario::begin(cluster, Teller::ALOUD)?;
     scenario.fraud_without_policy(cluster)?;
     scenario.permissive_audits(cluster)?;
