@@ -246,6 +246,9 @@ impl Report for Lesson {
     }
 }
 
+/// A rule, the events that it is for, and the warning about it.
+type Draft = (Addition, Seen, Option<&'static str>);
+
 /// What is made of events.
 struct Made {
     proposal: Proposal,
@@ -488,7 +491,7 @@ impl<'p> Learner<'p> {
     }
 
     /// One rule for all that is wanted between the same ends. A dangerous one stays apart, so that it is easy to delete.
-    fn additions(&self) -> Result<Vec<(Addition, Seen, Option<&'static str>)>, Obstacle> {
+    fn additions(&self) -> Result<Vec<Draft>, Obstacle> {
         let mut by_rule: BTreeMap<Question, Seen> = BTreeMap::new();
         for (question, seen) in &self.wanted {
             let rule = self.wider.of(question, self.policy);
