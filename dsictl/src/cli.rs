@@ -746,7 +746,8 @@ pub enum Policy {
     Compile(PolicyCompile),
     /// Validate, sign and send a policy, and wait until every connected node has it (dsiUpdatePolicy)
     ///
-    /// A policy that would cut off the SSH session that this is typed in is refused, unless it has to be confirmed.
+    /// A policy that would cut off the SSH session that this is typed in is refused, unless it has to be confirmed. One that
+    /// puts a login service in a zone is refused without --force. Cutting off DHCP or NTP gives a warning.
     #[command(
         after_help = "Examples:\n  dsictl policy apply telecom.xml\n  dsictl policy apply telecom.xml --comment 'ticket 4711' --timeout 10s\n  dsictl policy apply telecom.xml --confirm-within 2m && dsictl policy confirm\n  dsictl policy apply telecom.xml --canary munster,colby --abandon-after 5"
     )]
@@ -829,11 +830,11 @@ pub enum Policy {
     Learn(PolicyLearn),
     /// Propose a policy to begin with, from the packages and services that are installed
     ///
-    /// A zone for each service that a package of dpkg or rpm brings, with the rules that its unit, its socket units and the ports
-    /// on which it listens now give reason for, in permissive mode. With --existing, that policy with new zones and
-    /// new ports in it, and no byte of it changed. Reads only; nothing is labelled or applied.
+    /// Prints a permissive policy with a zone for each systemd service, and rules for the ports and sockets that it listens
+    /// on. Run it as root while the services are running. With --existing, prints that policy with new zones and new ports
+    /// added and nothing else changed. Nothing is applied.
     #[command(
-        after_help = "Examples:\n  dsictl policy infer --labels labels.sh > policy.xml\n  dsictl policy infer --existing policy.xml > more.xml\n  dsictl policy infer --root /srv/image > image.xml\n  dsictl --json policy infer | jq '.zones[] | select(.held_back)'"
+        after_help = "Examples:\n  dsictl policy infer > policy.xml\n  dsictl policy infer --existing policy.xml > more.xml\n  dsictl policy infer --root /srv/image > image.xml\n  dsictl --json policy infer | jq '.left'"
     )]
     Infer(PolicyInfer),
     /// List the policies that the server holds, newest first
@@ -901,7 +902,7 @@ pub struct PolicyCompile {
 pub struct PolicyApply {
     /// The policy (XML); - for standard input
     pub file: PathBuf,
-    /// Apply it although it would cut off the SSH session that this is typed in, or a fail-safe port of the cluster, or
+    /// Apply it although it would put a login service in a zone, cut off this SSH session or a fail-safe port, or
     /// although nodes have newer policies than the server, as after an old backup: above theirs
     #[arg(long)]
     pub force: bool,
@@ -931,7 +932,7 @@ pub struct PolicySign {
     /// Only show what it changes, as `policy diff` does, and sign nothing
     #[arg(long, conflicts_with = "force")]
     pub show: bool,
-    /// Sign it although it would cut off the SSH session that this is typed in, or a fail-safe port of the cluster
+    /// Sign it although it would put a login service in a zone, or cut off this SSH session or a fail-safe port
     #[arg(long)]
     pub force: bool,
     /// How long to wait for the nodes
@@ -1014,8 +1015,8 @@ pub struct PolicyRollback {
     /// Why, for the history
     #[arg(long, default_value = "")]
     pub comment: String,
-    /// Apply it although it decides the same as the policy in force, or would cut off the SSH session that this is typed in
-    /// or a fail-safe port of the cluster
+    /// Apply it although it decides the same as the policy in force, or would put a login service in a zone, or cut
+    /// off this SSH session or a fail-safe port
     #[arg(long)]
     pub force: bool,
     /// Whether it has to be confirmed
@@ -1131,7 +1132,7 @@ pub struct PolicyInfer {
     /// First ScID of new zones
     #[arg(long, default_value_t = 1000, value_name = "SCID", value_parser = clap::value_parser!(u32).range(3..=4_294_967_294))]
     pub base: u32,
-    /// Write the script of the labels
+    /// Write a script that labels the programs which the existing policy has transitions for
     #[arg(long, value_name = "FILE")]
     pub labels: Option<PathBuf>,
 }

@@ -318,6 +318,14 @@ pub enum Failure {
         /// Rules that would give it.
         rules: Vec<String>,
     },
+    /// A policy would put login services in a zone.
+    #[error("{policy} would put a login service in a zone:\n  {}", .workloads.join("\n  "))]
+    ConfinesLogin {
+        /// What the policy is called.
+        policy: String,
+        /// The workloads that select one.
+        workloads: Vec<String>,
+    },
     /// A policy would cut off ports that none may.
     #[error(
         "{policy} would cut off a fail-safe port of the cluster:\n  {}",
@@ -570,6 +578,7 @@ impl Failure {
             | Self::NothingEarlier { .. }
             | Self::CutsOff { .. }
             | Self::CutsOffPorts { .. }
+            | Self::ConfinesLogin { .. }
             | Self::Unconfirmed { .. }
             | Self::TakenBack { .. }
             | Self::NothingToConfirm { .. }
@@ -704,6 +713,11 @@ impl Failure {
                     "{add}narrow what denies it; --force applies the policy all the same; which ports they are says \
                      fail_safe_ports in the server's ssd.toml"
                 )
+            }
+            Self::ConfinesLogin { .. } => {
+                "sessions inherit the zone of their login service, so administrators would lose `default`; remove or \
+                 narrow the workload, or apply the policy with --force"
+                    .to_owned()
             }
             Self::Unconfirmed { .. } => {
                 "`dsictl policy rollback` without a version takes it back, `dsictl policy confirm` keeps it".to_owned()

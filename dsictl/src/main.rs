@@ -21,6 +21,7 @@ mod reasons;
 mod recorded;
 mod scid;
 mod session;
+mod system_units;
 mod terminal;
 mod token;
 

@@ -2,7 +2,10 @@
 //! Where results and failures go: text for people, JSON for programs. Results to the standard output only,
 //! everything else to the standard error. All but [`Output::raw`] goes through the [filter](crate::terminal).
 
-use std::io::{self, BufWriter, IsTerminal, Write};
+use std::{
+    cell::RefCell,
+    io::{self, BufWriter, IsTerminal, Write},
+};
 
 use serde::Serialize;
 
@@ -21,6 +24,26 @@ pub trait Report: Serialize {
 /// The two forms of output.
 pub struct Output {
     json: bool,
+    /// Warnings that the next JSON line will carry.
+    pending: RefCell<Vec<Warning>>,
+}
+
+/// A warning about what a policy would do to this cluster.
+#[derive(Debug, Serialize)]
+pub struct Warning {
+    /// Its kind, for programs.
+    pub code: &'static str,
+    /// What would happen.
+    pub message: String,
+    /// What to do about it.
+    pub help: String,
+}
+
+#[derive(Serialize)]
+struct Warned<'a, R> {
+    #[serde(flatten)]
+    report: &'a R,
+    cluster_warnings: Vec<Warning>,
 }
 
 #[derive(Serialize)]
@@ -44,7 +67,10 @@ enum Detail<'a> {
 impl Output {
     /// Output in JSON or text.
     pub fn new(json: bool) -> Self {
-        Self { json }
+        Self {
+            json,
+            pending: RefCell::default(),
+        }
     }
 
     /// Whether it is JSON.
@@ -70,7 +96,16 @@ impl Output {
         self.write(|out| {
             let out = &mut Filter::new(out, self.json);
             if self.json {
-                serde_json::to_writer(&mut *out, report)?;
+                match self.pending.take() {
+                    none if none.is_empty() => serde_json::to_writer(&mut *out, report),
+                    cluster_warnings => serde_json::to_writer(
+                        &mut *out,
+                        &Warned {
+                            report,
+                            cluster_warnings,
+                        },
+                    ),
+                }?;
                 writeln!(out)
             } else {
                 report.text(out)
@@ -100,6 +135,22 @@ impl Output {
         if !self.json {
             let _ = writeln!(Filter::new(io::stderr(), false), "note: {note}");
         }
+    }
+
+    /// Prints a warning. In JSON it becomes part of the next [line](Self::line), so that scripts see no new kind of line.
+    pub fn warn(&self, warning: Warning) {
+        if self.json {
+            return self.pending.borrow_mut().push(warning);
+        }
+        let Warning {
+            code,
+            message,
+            help,
+        } = warning;
+        let _ = writeln!(
+            Filter::new(io::stderr(), false),
+            "warning[{code}]: {message}\nhelp: {help}"
+        );
     }
 
     /// Tells people of what a policy is to be warned of; machines find it in the result.

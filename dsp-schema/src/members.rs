@@ -161,7 +161,7 @@ impl Zones {
     }
 
     /// First and last ScID of each run of them, rising.
-    pub(crate) fn runs(&self) -> &[(u32, u32)] {
+    pub fn runs(&self) -> &[(u32, u32)] {
         &self.0
     }
 

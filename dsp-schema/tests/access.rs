@@ -136,3 +136,15 @@ fn a_grant_that_ends_or_holds_in_one_phase_only_cuts_off() {
     let staged = limited("stage=\"audit\"");
     assert_eq!(held(&staged, Some(FROM_OUTSIDE)), []);
 }
+
+#[test]
+fn a_hop_between_nodes_needs_the_port() {
+    let hop = |port: u16| {
+        let rule = AMONG_NODES.replace("<grant>", &format!("<port>{port}</port><grant>"));
+        at_the_gate() + &rule
+    };
+    let before = at_the_gate() + AMONG_NODES;
+    assert_eq!(held(&hop(22), Some(&before)), []);
+    let found = held(&hop(80), Some(&before));
+    assert_eq!(found.len(), 1, "{found:?}");
+}

@@ -1,14 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! `dsictl policy`: from the administrator's XML to what every kernel of the cluster enforces.
 
+mod addresses;
 mod apply;
 mod confirm;
 mod delivery;
 mod diff;
 mod foresight;
+mod housekeeping;
 mod infer;
 mod learn;
 mod lifeline;
+mod logins;
 mod rollback;
 mod sign;
 mod traffic;
@@ -539,7 +542,12 @@ pub fn show(arguments: &PolicyShow, profile: &Path, output: &Output) -> Result<(
     if let Some(directory) = &arguments.out {
         return write_files(&parts, directory, output);
     }
-    let text = |part: &File| String::from_utf8_lossy(&part.bytes).into_owned();
+    let text = |part: &File| {
+        let decoded = dsp_schema::encoding::decode(&part.name, &part.bytes);
+        decoded
+            .unwrap_or_else(|_| String::from_utf8_lossy(&part.bytes))
+            .into_owned()
+    };
     if arguments.xml && !output.is_json() {
         if let [_, others @ ..] = parts.as_slice()
             && !others.is_empty()

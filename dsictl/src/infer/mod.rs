@@ -11,6 +11,8 @@
 //! nothing goes in that changes from day to day, such as versions, process ids or ports that the kernel gave.
 
 mod document;
+mod existing;
+mod labels;
 mod packages;
 mod ports;
 mod propose;
@@ -21,11 +23,13 @@ mod units;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use dsp_schema::Dsp;
+use dsp_schema::foresight::Compiled;
 
-pub use document::{labels, written};
+pub use document::written;
+pub use labels::labels;
 pub use propose::{Left, Proposal, Zone};
 
+use existing::Existing;
 use packages::Packages;
 use root::Root;
 
@@ -118,10 +122,11 @@ impl InferError {
 
 /// What the system under a root directory gives reason to propose, beside an existing policy if there is one. New zones
 /// get ScIDs from `base` on.
-pub fn infer(root: &Path, existing: Option<&Dsp>, base: u32) -> Result<Proposal, InferError> {
+pub fn infer(root: &Path, existing: Option<&Compiled>, base: u32) -> Result<Proposal, InferError> {
     let root = Root::open(root)?;
     let packages = Packages::read(&root)?;
     let services = units::services(&root, &packages)?;
     let listening = ports::listening(&root);
-    propose::propose(&root, services, &listening, existing, base)
+    let existing = existing.map(|policy| Existing::new(policy, &root));
+    propose::propose(services, &listening, existing.as_ref(), base)
 }

@@ -1,14 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! On which ports services listen at this moment, by the tables in /proc of the root: of an image that does not run,
+//! On which ports and AF_UNIX sockets services listen at this moment, by the tables in /proc of the root: of an image that does not run,
 //! none. Never this machine's own for those of another root. A port that the kernel gave from its own range is left
 //! out: it is another one tomorrow.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
-use procfs::net::{TcpNetEntries, TcpState, UdpNetEntries};
+use dsp_schema::short::is_socket_path;
+use procfs::net::{TcpNetEntries, TcpState, UdpNetEntries, UnixNetEntries};
 use procfs::process::FDTarget;
 use procfs::{FromRead, FromReadSI, ProcessCGroups, current_system_info};
 
@@ -43,42 +44,62 @@ impl Port {
         }
     }
 
+    /// Whether it is a TCP port.
+    pub fn is_tcp(self) -> bool {
+        self.protocol == "tcp"
+    }
+
     /// Its IP protocol.
     pub fn ip_protocol(self) -> u8 {
-        if self.protocol == "tcp" { TCP } else { UDP }
+        if self.is_tcp() { TCP } else { UDP }
     }
 }
 
-/// How a port was found.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
-    /// Only this machine reaches it, by a loopback address.
-    pub loopback: bool,
-    /// Where it stands, for people.
-    pub by: String,
+/// What a service listens on.
+#[derive(Clone, Debug, Default)]
+pub struct Listeners {
+    /// Its ports, each with whether it is bound to loopback addresses only.
+    pub ports: BTreeMap<Port, bool>,
+    /// Its AF_UNIX sockets.
+    pub unix: BTreeSet<String>,
 }
 
-/// Ports, each once.
-pub type Ports = BTreeMap<Port, Found>;
+impl Listeners {
+    /// Adds a port, which may be there already with another address.
+    pub fn add_port(&mut self, port: Port, loopback: bool) {
+        *self.ports.entry(port).or_insert(loopback) &= loopback;
+    }
 
-/// A port is found once more: at another address, or elsewhere.
-pub fn note(ports: &mut Ports, port: Port, loopback: bool, by: &str) {
-    let found = ports.entry(port).or_insert_with(|| Found {
-        loopback,
-        by: by.to_owned(),
-    });
-    found.loopback &= loopback;
+    /// Adds an AF_UNIX socket, unless a rule could not name it.
+    pub fn add_unix(&mut self, path: &str) {
+        let plain = |c: char| c.is_ascii_alphanumeric() || "/@._-+:".contains(c);
+        let name = path.strip_suffix("/*").unwrap_or(path);
+        if is_socket_path(path) && name.chars().all(plain) {
+            self.unix.insert(match path.strip_prefix("/var/run/") {
+                Some(rest) => format!("/run/{rest}"),
+                None => path.to_owned(),
+            });
+        }
+    }
+
+    /// Adds all of another.
+    pub fn extend(&mut self, other: &Self) {
+        for (port, loopback) in &other.ports {
+            self.add_port(*port, *loopback);
+        }
+        self.unix.extend(other.unix.iter().cloned());
+    }
 }
 
-/// The ports of each running unit.
-pub fn listening(root: &Root) -> BTreeMap<String, Ports> {
-    let mut units = BTreeMap::new();
+/// What each running unit listens on.
+pub fn listening(root: &Root) -> BTreeMap<String, Listeners> {
+    let mut units: BTreeMap<String, Listeners> = BTreeMap::new();
     let proc = Path::new("/proc");
     // A /proc that is mounted in another root tells of the processes and the network of this machine.
     if root.path() != Path::new("/") && root.is_procfs(proc) {
         return units;
     }
-    let sockets = sockets(root, proc);
+    let (sockets, unix) = (sockets(root, proc), unix_sockets(root, proc));
     // What ends while it is looked at has no ports any more; what may not be looked at has none that we know of.
     for process in root.names(proc).unwrap_or_default() {
         if !process.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -92,11 +113,14 @@ pub fn listening(root: &Root) -> BTreeMap<String, Ports> {
         for descriptor in root.names(&descriptors).unwrap_or_default() {
             let target = root.link(&descriptors.join(descriptor)).ok().flatten();
             let target = target.and_then(|target| target.to_str()?.parse().ok());
-            if let Some(FDTarget::Socket(inode)) = target
-                && let Some((port, loopback)) = sockets.get(&inode)
-            {
-                let ports = units.entry(unit.clone()).or_default();
-                note(ports, *port, *loopback, "it listens there now");
+            let Some(FDTarget::Socket(inode)) = target else {
+                continue;
+            };
+            let listeners = units.entry(unit.clone()).or_default();
+            if let Some((port, loopback)) = sockets.get(&inode) {
+                listeners.add_port(*port, *loopback);
+            } else if let Some(path) = unix.get(&inode) {
+                listeners.add_unix(path);
             }
         }
     }
@@ -145,6 +169,25 @@ fn sockets(root: &Root, proc: &Path) -> HashMap<u64, (Port, bool)> {
         }
     }
     sockets
+}
+
+/// The AF_UNIX sockets with a lasting name, by inode. Abstract names and those in /tmp are often random.
+fn unix_sockets(root: &Root, proc: &Path) -> HashMap<u64, String> {
+    let table = root.read(&proc.join("net/unix")).ok().flatten();
+    let entries = UnixNetEntries::from_read(table.unwrap_or_default().as_bytes());
+    let entries = entries.map_or_else(|_| Vec::new(), |UnixNetEntries(entries)| entries);
+    let named = entries.into_iter().filter_map(|entry| {
+        let mut path = entry.path?;
+        if !path.starts_with("/run") && !path.starts_with("/var") {
+            return None;
+        }
+        // Rules match the name that was bound. HAProxy, for one, binds a name with its pid and then renames it.
+        if matches!(root.real(&path), Ok(None)) {
+            path.set_file_name("*");
+        }
+        Some((entry.inode, path.to_str()?.to_owned()))
+    });
+    named.collect()
 }
 
 /// Whether an address is this machine's alone.
@@ -228,12 +271,11 @@ mod tests {
 
     #[test]
     fn a_port_is_local_only_if_each_of_its_sockets_is() {
-        let mut ports = Ports::new();
-        note(&mut ports, Port::tcp(80), true, "here");
-        assert!(ports[&Port::tcp(80)].loopback);
-        note(&mut ports, Port::tcp(80), false, "there");
-        assert!(!ports[&Port::tcp(80)].loopback);
-        assert_eq!(ports[&Port::tcp(80)].by, "here");
+        let mut listeners = Listeners::default();
+        listeners.add_port(Port::tcp(80), true);
+        assert!(listeners.ports[&Port::tcp(80)]);
+        listeners.add_port(Port::tcp(80), false);
+        assert!(!listeners.ports[&Port::tcp(80)]);
         assert!(is_loopback("::ffff:127.0.0.1".parse().unwrap()));
         assert!(!is_loopback("::".parse().unwrap()));
     }

@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 
 use super::InferError;
 use super::packages::{Package, Packages};
-use super::ports::{Port, Ports, is_loopback, note, template};
+use super::ports::{Listeners, Port, is_loopback, template};
 use super::root::Root;
+use crate::system_units::{DHCP_CLIENTS, is_login_unit};
 
 /// Where units are, the first before the others. What is made at run time (/run) is no installation.
 const DIRECTORIES: [&str; 4] = [
@@ -20,6 +21,24 @@ const DIRECTORIES: [&str; 4] = [
 ];
 /// Where a program without a path is looked for.
 const PATH: [&str; 4] = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin"];
+
+/// Packages whose services serve the whole system, or start other people's programs, which would inherit their zone.
+const INFRASTRUCTURE: [&str; 14] = [
+    "containerd",
+    "containerd.io",
+    "dbus",
+    "dbus-broker",
+    "dbus-daemon",
+    "docker-ce",
+    "docker.io",
+    "kubelet",
+    "libvirt-daemon",
+    "nfs-common",
+    "nfs-kernel-server",
+    "nfs-utils",
+    "podman",
+    "rpcbind",
+];
 
 /// A unit file's settings, in order, as (section, name, value).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -105,16 +124,14 @@ pub struct Service {
     pub unit: String,
     /// The package that brings it; none if the administrator wrote it.
     pub package: Option<String>,
-    /// What it executes, or why that is not known.
-    pub program: Result<PathBuf, String>,
-    /// Why it stays where it is.
+    /// What it executes; as the unit writes it if that is only known at run time.
+    pub program: PathBuf,
+    /// Why it stays in the default zone.
     pub stays: Option<String>,
-    /// Why a label on its program would not move it into a zone.
-    pub immovable: Option<String>,
-    /// Ports of its socket units.
-    pub ports: Ports,
-    /// A socket unit listens on a local socket for it.
-    pub local: bool,
+    /// The socket units that start it.
+    pub socket_units: Vec<String>,
+    /// What those listen on.
+    pub listeners: Listeners,
     /// The capabilities that its unit asks for, by name.
     pub capabilities: BTreeSet<String>,
 }
@@ -148,15 +165,15 @@ pub fn services(root: &Root, packages: &Packages) -> Result<Vec<Service>, InferE
         let Some(unit) = effective(root, &name)? else {
             continue;
         };
-        let (ports, local) = sockets.get(&name).cloned().unwrap_or_default();
+        let (socket_units, listeners) = sockets.get(&name).cloned().unwrap_or_default();
+        let program = program(root, &unit)?;
         services.push(Service {
-            program: program(root, &unit)?,
-            stays: stays(root, &name, &unit, package)?,
-            immovable: immovable(&unit),
+            stays: stays(root, &name, &unit, package)?.or(program.clone().err()),
+            program: program.unwrap_or_default(),
             capabilities: capabilities(&unit),
             package: package.map(|package| package.name.clone()),
-            ports,
-            local,
+            socket_units,
+            listeners,
             unit: name,
         });
     }
@@ -208,12 +225,12 @@ fn effective(root: &Root, name: &str) -> Result<Option<Unit>, InferError> {
     Ok(Some(unit))
 }
 
-/// What the socket units listen on, by the service that they start: ports, and whether there is a local socket.
+/// The socket units and what they listen on, by the service that they start.
 fn sockets<'n>(
     root: &Root,
     names: impl Iterator<Item = &'n String>,
-) -> Result<BTreeMap<String, (Ports, bool)>, InferError> {
-    let mut sockets: BTreeMap<String, (Ports, bool)> = BTreeMap::new();
+) -> Result<BTreeMap<String, (Vec<String>, Listeners)>, InferError> {
+    let mut sockets: BTreeMap<String, (Vec<String>, Listeners)> = BTreeMap::new();
     for name in names {
         let Some(unit) = effective(root, name)? else {
             continue;
@@ -224,8 +241,9 @@ fn sockets<'n>(
             None if unit.on("Socket", "Accept") => format!("{stem}@.service"),
             None => format!("{stem}.service"),
         };
-        let (ports, local) = sockets.entry(service).or_default();
-        for setting in ["ListenStream", "ListenDatagram"] {
+        let (units, listeners) = sockets.entry(service).or_default();
+        units.push(name.clone());
+        for setting in ["ListenStream", "ListenDatagram", "ListenSequentialPacket"] {
             let port = if setting == "ListenStream" {
                 Port::tcp
             } else {
@@ -233,12 +251,11 @@ fn sockets<'n>(
             };
             for value in unit.list("Socket", setting) {
                 match listens(value) {
-                    Some((number, loopback)) => note(ports, port(number), loopback, name),
-                    None => *local |= value.starts_with(['/', '@', '%']),
+                    Some((number, loopback)) => listeners.add_port(port(number), loopback),
+                    None => listeners.add_unix(&value.replace("%t", "/run")),
                 }
             }
         }
-        *local |= !unit.list("Socket", "ListenSequentialPacket").is_empty();
     }
     Ok(sockets)
 }
@@ -252,20 +269,18 @@ fn listens(value: &str) -> Option<(u16, bool)> {
     Some((at.port(), is_loopback(at.ip())))
 }
 
-/// The file that a service executes first.
+/// The file that a service executes first, or why the service cannot start.
 fn program(root: &Root, unit: &Unit) -> Result<Result<PathBuf, String>, InferError> {
     let Some(command) = unit.list("Service", "ExecStart").first().copied() else {
         return Ok(Err("it executes nothing (ExecStart)".into()));
     };
     let Some(word) = first_word(command) else {
-        return Ok(Err(format!(
-            "what it executes is only known when it starts (ExecStart={command})"
-        )));
+        return Ok(Ok(command.into()));
     };
     if unit.last("Service", "RootDirectory").is_some()
         || unit.last("Service", "RootImage").is_some()
     {
-        return Ok(Err("it executes a file of another root directory".into()));
+        return Ok(Ok(word.into()));
     }
     let candidates: Vec<PathBuf> = if word.starts_with('/') {
         vec![word.clone().into()]
@@ -303,12 +318,27 @@ fn stays(
     if ["smd.service", "ssd.service"].contains(&name) {
         return Ok(Some("it is DSI's own: management".into()));
     }
+    if is_login_unit(name) || unit.last("Service", "PAMName").is_some() {
+        return Ok(Some(
+            "it is a login service: logins would be in its zone".into(),
+        ));
+    }
+    if DHCP_CLIENTS.contains(&name) {
+        return Ok(Some("it configures the network".into()));
+    }
+    if !name
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || ":_.-@\\".contains(c))
+    {
+        return Ok(Some("systemd does not accept its name".into()));
+    }
     let Some(package) = package else {
         return Ok(oneshot(unit));
     };
-    // The message bus is everybody's, as what every system has.
-    let bus = package.name == "dbus" || package.name.starts_with("dbus-");
-    if package.base || bus || package.name.starts_with("systemd") {
+    if package.base
+        || INFRASTRUCTURE.contains(&package.name.as_str())
+        || package.name.starts_with("systemd")
+    {
         let name = &package.name;
         return Ok(Some(format!(
             "the package {name} is part of the operating system"
@@ -317,12 +347,14 @@ fn stays(
     if let Some(reason) = oneshot(unit) {
         return Ok(Some(reason));
     }
-    for file in &package.files {
+    // The PAM configuration may come with another package, as Samba's does.
+    let namesake = Path::new("/etc/pam.d").join(&package.name);
+    for file in package.files.iter().chain([&namesake]) {
         if file.parent() == Some(Path::new("/etc/pam.d"))
             && root.read(file)?.is_some_and(|text| opens_sessions(&text))
         {
             return Ok(Some(format!(
-                "the package {} opens sessions ({}): who logs in would be in its zone",
+                "the package {} opens sessions ({}): they would be in its zone",
                 package.name,
                 file.display()
             )));
@@ -341,48 +373,6 @@ fn opens_sessions(text: &str) -> bool {
         line.trim_start_matches('-').starts_with("session")
             || line.starts_with("@include common-session")
     })
-}
-
-/// Why an exec in the unit's environment cannot change the zone: the kernel refuses that under no_new_privs, and in a
-/// user name space of the process' own.
-fn immovable(unit: &Unit) -> Option<String> {
-    for setting in ["NoNewPrivileges", "DynamicUser", "PrivateUsers"] {
-        if unit.on("Service", setting) {
-            return Some(format!("{setting}=yes"));
-        }
-    }
-    let user = unit
-        .last("Service", "User")
-        .filter(|user| *user != "root")?;
-    // What systemd can only do for an ordinary user under no_new_privs (systemd.exec(5)).
-    let filters = [
-        "SystemCallFilter",
-        "SystemCallArchitectures",
-        "SystemCallLog",
-        "RestrictAddressFamilies",
-        "RestrictNamespaces",
-    ];
-    let switches = [
-        "PrivateDevices",
-        "ProtectKernelTunables",
-        "ProtectKernelModules",
-        "ProtectKernelLogs",
-        "ProtectClock",
-        "ProtectHostname",
-        "MemoryDenyWriteExecute",
-        "RestrictRealtime",
-        "RestrictSUIDSGID",
-        "LockPersonality",
-    ];
-    let filter = filters.iter().find(|setting| {
-        unit.last("Service", setting)
-            .is_some_and(|value| !["no", "false", "0"].contains(&value))
-    });
-    let switch = switches.iter().find(|setting| unit.on("Service", setting));
-    let setting = filter.or(switch)?;
-    Some(format!(
-        "User={user} with {setting}= may mean NoNewPrivileges=yes"
-    ))
 }
 
 /// The capabilities that a unit asks for or is limited to. A list of what it is not to have says nothing.
@@ -444,22 +434,6 @@ mod tests {
         for none in ["/run/x", "@x", "%t/x", "vsock::7", "65536", ""] {
             assert_eq!(listens(none), None, "{none}");
         }
-    }
-
-    #[test]
-    fn what_keeps_a_process_in_its_zone_is_seen() {
-        let of = |text: &str| immovable(&Unit::parse(&format!("[Service]\n{text}\n")));
-        assert_eq!(
-            of("NoNewPrivileges=true").as_deref(),
-            Some("NoNewPrivileges=yes")
-        );
-        assert_eq!(of("NoNewPrivileges=true\nNoNewPrivileges=no"), None);
-        assert!(of("DynamicUser=1").is_some());
-        assert!(of("User=x\nRestrictNamespaces=yes").is_some());
-        assert!(of("User=x\nSystemCallFilter=@system-service").is_some());
-        assert_eq!(of("SystemCallFilter=@system-service"), None);
-        assert_eq!(of("User=x\nRestrictNamespaces=no"), None);
-        assert_eq!(of("User=x"), None);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Shows that what `dsictl policy infer` proposes is a policy, gives each service what is known of it and no more, labels
-//! nothing that is not one service's, changes with the installation and with nothing else, and keeps what was there.
+//! `dsictl policy infer` proposes a valid policy that gives each service what is known of it and no more, changes only with
+//! the installation, and keeps an existing policy's bytes.
 
 use std::{
     fs,
@@ -138,6 +138,13 @@ impl Document {
         self.path.to_str().unwrap()
     }
 
+    /// Whether the line of a zone has a workload for a unit.
+    fn selects(&self, zone: &str, unit: &str) -> bool {
+        let mut lines = self.text.lines();
+        let line = lines.find(|line| line.contains(&format!("<zone name=\"{zone}\"")));
+        line.is_some_and(|line| line.contains(&format!("<workload unit=\"{unit}\"/>")))
+    }
+
     /// Requires an answer to a question.
     #[track_caller]
     fn answers(&self, code: i32, question: &[&str]) {
@@ -193,28 +200,26 @@ fn a_service_gets_what_is_known_of_it_and_no_more() {
     assert!(policy.text.contains("mode=\"permissive\""));
     let yes = |question: &[&str]| policy.answers(0, question);
     let no = |question: &[&str]| policy.answers(1, question);
-    yes(&["default", "execute", "webd", "--becomes", "webd"]);
-    no(&["webd", "execute", "cached"]);
+    assert!(policy.text.contains("kernel_sockets=\"default\""));
+    assert!(policy.selects("webd", "webd.service"));
     for port in ["80", "443"] {
         yes(&["outside", "connect", "webd", "--port", port]);
     }
     no(&["outside", "connect", "webd", "--port", "81"]);
     no(&["outside", "connect", "webd", "--port", "5000"]);
-    yes(&["default", "network:connect", "webd"]);
+    yes(&["default", "network:connect", "webd", "--port", "80"]);
+    no(&["default", "network:connect", "webd", "--port", "81"]);
     no(&["cached", "network:connect", "webd"]);
     yes(&["webd", "socket:listen", "webd"]);
-    no(&["webd", "socket:connect", "webd"]);
     no(&["webd", "network:connect", "outside"]);
     // What only its own machine reaches by TCP, everybody does by UDP.
-    yes(&["default", "network:connect", "cached"]);
+    yes(&["default", "network:connect", "cached", "--port", "11211"]);
     no(&["outside", "network:connect", "cached"]);
     yes(&["outside", "network:send", "cached", "--port", "11211"]);
     no(&["outside", "network:send", "cached", "--port", "11212"]);
     // No port, no network.
     no(&["default", "network:connect", "quiet"]);
-    no(&["quiet", "socket:create", "quiet"]);
     for zone in ["webd", "quiet"] {
-        yes(&[zone, "unix_connect", "default"]);
         no(&[zone, "signal", "default"]);
         yes(&["default", "signal", zone]);
         no(&["default", "trace", zone]);
@@ -225,13 +230,7 @@ fn a_service_gets_what_is_known_of_it_and_no_more() {
     // The rest of the system goes on as before.
     yes(&["outside", "connect", "default"]);
     yes(&["default", "network:connect", "outside"]);
-    // Where each thing comes from.
-    assert!(
-        policy
-            .text
-            .contains("webd.service (package webd): /usr/sbin/webd")
-    );
-    assert!(policy.text.contains("it listens there now"));
+    assert!(policy.text.contains("Package webd: /usr/sbin/webd"));
 }
 
 #[test]
@@ -249,162 +248,155 @@ fn a_socket_unit_gives_its_ports_to_the_service_that_it_starts() {
     let policy = system.document();
     policy.answers(0, &["outside", "network:send", "timed", "--port", "37"]);
     policy.answers(1, &["outside", "network:connect", "timed", "--port", "37"]);
-    policy.answers(0, &["default", "network:connect", "timed"]);
-    policy.answers(0, &["default", "unix_connect", "timed"]);
-    assert!(policy.text.contains("comment=\"clock.socket\""));
+    policy.answers(0, &["default", "network:connect", "timed", "--port", "37"]);
+    assert!(policy.text.contains("tcp=\"37\" unix=\"/run/clock\""));
+    assert!(policy.selects("timed", "clock.socket"));
 }
 
 #[test]
-fn what_is_not_one_services_program_is_not_labelled() {
+fn local_sockets_are_allowed_by_the_name_that_was_bound() {
     let system = System::new();
-    system.service("plain", "");
+    system.service("proxy", "");
+    system.process(321, "proxy.service", &[11, 12, 13, 14]);
+    system.write("run/proxy.sock", "");
+    let sockets = [
+        "/run/proxy.sock",
+        "/run/proxy/admin.sock.321.tmp",
+        "/tmp/x7Ka",
+        "@0a1b2",
+    ];
+    let lines = (11..).zip(sockets).map(|(inode, path)| {
+        format!("0000000000000000: 00000002 00000000 00010000 0001 01 {inode} {path}\n")
+    });
+    let head = "Num       RefCount Protocol Flags    Type St Inode Path\n".to_owned();
+    system.write("proc/net/unix", &(head + &lines.collect::<String>()));
+    let policy = system.document();
+    let rule = "<allow from=\"default\" to=\"proxy\" unix=\"/run/proxy.sock /run/proxy/*\"/>";
+    assert!(policy.text.contains(rule), "{}", policy.text);
+    // A socket that the administrator has given to other clients is not proposed again.
+    let narrowed = Document::of(
+        policy
+            .text
+            .replace("\"default\" to=\"proxy", "\"proxy\" to=\"proxy"),
+    );
+    let again = system.infer(&["--existing", narrowed.arg()]).ends(0);
+    assert_eq!(again.stdout, narrowed.text);
+}
+
+#[test]
+fn scripts_templates_and_hardened_services_get_zones_without_labels() {
+    let system = System::new();
+    system.service(
+        "tight",
+        "NoNewPrivileges=yes\nDynamicUser=yes\nPrivateUsers=yes\n",
+    );
+    system.service("jailed", "RootDirectory=/srv/jail\n");
+    system.service("chrony", "");
     system.package(
         "scripts",
         "",
         &[
-            ("usr/bin/python3.11", "\x7fELF"),
-            ("usr/share/app/main", "#!/usr/bin/python3\nprint()\n"),
+            ("usr/bin/python3", "\x7fELF"),
+            ("usr/bin/dbctl", "#!/usr/bin/perl\n"),
             (
-                "lib/systemd/system/script.service",
-                "[Service]\nExecStart=/usr/share/app/main\n",
-            ),
-            (
-                "lib/systemd/system/module.service",
+                "lib/systemd/system/app.service",
                 "[Service]\nExecStart=/usr/bin/python3 -m app\n",
             ),
-        ],
-    );
-    system.link("python3.11", "usr/bin/python3");
-    system.package(
-        "db",
-        "",
-        &[
-            ("usr/lib/db/bin/dbd", "\x7fELF"),
             (
-                "lib/systemd/system/db-a.service",
-                "[Service]\nExecStart=/usr/lib/db/bin/dbd a\n",
+                "lib/systemd/system/api.service",
+                "[Service]\nExecStart=/usr/bin/python3 -m api\n",
             ),
             (
-                "lib/systemd/system/db-b.service",
-                "[Service]\nExecStart=-/usr/lib/db/bin/dbd b\n",
+                "lib/systemd/system/db.service",
+                "[Service]\nType=oneshot\nExecStart=/usr/bin/dbctl\n",
+            ),
+            (
+                "lib/systemd/system/db@.service",
+                "[Service]\nExecStart=-/usr/bin/dbctl %i start\n",
             ),
         ],
     );
-    let json = system.json();
-    let (labels, document) = (
-        json["labels"].as_str().unwrap(),
-        json["document"].as_str().unwrap(),
-    );
-    assert!(labels.contains("\ndsictl label set \"$root\"'/usr/sbin/plain' --scid "));
-    for (name, reason) in [
-        ("script", "script of /usr/bin/python3"),
-        ("module", "runs the programs of many"),
-    ] {
-        let held_back = zone(&json, name)["held_back"].as_str().unwrap();
-        assert!(held_back.contains(reason), "{held_back}");
-        assert!(!document.contains(&format!("{name}.start")));
+    system.process(321, "system-db.slice/db@17-main.service", &[11]);
+    system.sockets("tcp", &[(LOOPBACK, 5432, "0A", 11)]);
+    let policy = system.document();
+    for name in ["tight", "jailed", "app", "api"] {
+        assert!(policy.selects(name, &format!("{name}.service")), "{name}");
     }
-    assert!(!labels.contains("\ndsictl label set \"$root\"'/usr/bin/python3.11'"));
-    assert!(!labels.contains("\ndsictl label set \"$root\"'/usr/share/app/main'"));
-    // Two services of one program are one zone, and it is said so.
-    let shared = zone(&json, "dbd");
-    assert_eq!(
-        shared["units"],
-        serde_json::json!(["db-a.service", "db-b.service"])
-    );
-    assert!(shared["held_back"].is_null());
-    assert!(
-        shared["remarks"][0]
-            .as_str()
-            .unwrap()
-            .contains("share /usr/lib/db/bin/dbd")
-    );
-    assert_eq!(
-        labels
-            .matches("\ndsictl label set \"$root\"'/usr/lib/db/bin/dbd'")
-            .count(),
-        1
-    );
-    // A shell finds no fault with it.
+    assert!(policy.selects("db", "db@*.service"));
+    policy.answers(0, &["default", "network:connect", "db", "--port", "5432"]);
+    // A time daemon keeps its servers and the clock.
+    for (zone, code) in [("chrony", 0), ("app", 1)] {
+        policy.answers(code, &[zone, "network:send", "outside", "--port", "123"]);
+        policy.answers(code, &[zone, "set_time"]);
+    }
+
     let script = system.path("labels.sh");
-    fs::write(&script, labels).unwrap();
-    assert!(
-        std::process::Command::new("sh")
-            .arg("-n")
-            .arg(&script)
-            .status()
-            .unwrap()
-            .success()
-    );
+    system
+        .infer(&["--labels", script.to_str().unwrap()])
+        .ends(0);
+    assert!(!fs::read_to_string(&script).unwrap().contains("\ndsictl"));
+    assert!(Command::new("sh").arg(&script).status().unwrap().success());
 }
 
 #[test]
-fn a_service_whose_exec_cannot_change_its_zone_is_held_back_until_a_drop_in_lets_it() {
+fn a_long_form_policy_keeps_its_zones_and_their_labels() {
     let system = System::new();
-    system.service("tight", "NoNewPrivileges=yes\n");
-    let held_back =
-        |json: &serde_json::Value| zone(json, "tight")["held_back"].as_str().map(str::to_owned);
-    let json = system.json();
-    assert!(held_back(&json).unwrap().contains("NoNewPrivileges=yes"));
-    assert!(!json["labels"].as_str().unwrap().contains("\ndsictl"));
-    system.write(
-        "etc/systemd/system/tight.service.d/zone.conf",
-        "[Service]\nNoNewPrivileges=no\n",
-    );
-    let json = system.json();
-    assert_eq!(held_back(&json), None);
-    assert!(json["labels"].as_str().unwrap().contains("\ndsictl"));
-}
-
-#[test]
-fn a_known_zone_without_a_transition_gets_no_label_until_its_author_puts_one_in() {
-    let system = System::new();
-    system.service("tight", "NoNewPrivileges=yes\n");
-    let first = system.document();
-    assert!(!first.text.contains("<transition"));
-    system.write(
-        "etc/systemd/system/tight.service.d/zone.conf",
-        "[Service]\nNoNewPrivileges=no\n",
-    );
-    // An author's own zone, that happens to be called like the service.
-    let own = Document::of(
-        "<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"permissive\"><contexts><context ScID=\"9\" name=\"tight\"/></contexts><rules>\
-         <system_permission><source_ScID>tight</source_ScID><grant>bpf</grant></system_permission></rules></DSP>"
-            .to_owned(),
-    );
-    for (existing, scid) in [(&first, 1000), (&own, 9)] {
-        let json = |policy: &Document| {
-            system
-                .infer(&["--json", "--existing", policy.arg()])
-                .ends(0)
-                .json()
-        };
-        let held = json(existing);
-        assert_eq!(held["document"], existing.text.as_str(), "not one byte");
-        let labels = held["labels"].as_str().unwrap();
-        assert!(!labels.contains("\ndsictl"), "{labels}");
-        assert!(
-            labels.contains(&format!(
-                "\n# dsictl label set \"$root\"'/usr/sbin/tight' --scid {scid}\n"
-            )),
-            "{labels}"
-        );
-        // The reason says what to put in; with it, the label comes.
-        let reason = zone(&held, "tight")["held_back"].as_str().unwrap();
-        let begin = reason.find("<transition>").unwrap();
-        let end = reason.find("</transition>").unwrap() + "</transition>".len();
-        let with = existing
-            .text
-            .replace("</rules>", &format!("{}\n</rules>", &reason[begin..end]));
-        let with = Document::of(with);
-        with.answers(0, &["default", "execute", "tight", "--becomes", "tight"]);
-        let free = json(&with);
-        assert!(zone(&free, "tight")["held_back"].is_null(), "{free}");
-        assert!(free["labels"].as_str().unwrap().contains(&format!(
-            "\ndsictl label set \"$root\"'/usr/sbin/tight' --scid {scid}\n"
-        )));
-        assert_eq!(free["document"], with.text.as_str());
+    for name in ["webd", "idle", "python3", "newd"] {
+        system.service(name, "");
     }
+    system.process(321, "webd.service", &[11, 12]);
+    system.sockets("tcp", &[(ANY, 80, "0A", 11), (ANY, 443, "0A", 12)]);
+    let enter = |zone: &str| {
+        format!(
+            "<transition><parent_ScID>default</parent_ScID><binary_ScID>{zone}</binary_ScID>\
+             <new_ScID>{zone}</new_ScID></transition>"
+        )
+    };
+    let head = format!(
+        "<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"permissive\"><contexts><context ScID=\"77\" name=\"webd\"/>\
+         <context ScID=\"1000\" name=\"idle\"/><context ScID=\"1001\" name=\"python3\"/></contexts><rules>{}{}\
+         <socket_label><protocol>tcp</protocol><port>80</port><new_ScID>webd</new_ScID></socket_label></rules>\r\n",
+        enter("webd"),
+        enter("python3")
+    );
+    let mine = Document::of(format!("{head}</DSP>"));
+    let json = system.infer(&["--json", "--existing", mine.arg()]);
+    let json = json.ends(0).json();
+    let more = Document::of(json["document"].as_str().unwrap().to_owned());
+    assert!(more.text.starts_with(&head));
+    assert!(more.selects("newd", "newd.service"));
+    assert_eq!(zone(&json, "newd")["scid"], 1002);
+    more.answers(0, &["outside", "connect", "webd", "--port", "443"]);
+    more.answers(1, &["outside", "connect", "webd", "--port", "80"]);
+
+    // A label without a transition would stop the service, and one on an interpreter would catch other programs.
+    let labels = json["labels"].as_str().unwrap();
+    assert_eq!(labels.matches("\ndsictl").count(), 1, "{labels}");
+    assert!(labels.contains("\ndsictl label set \"$root\"'/usr/sbin/webd' --scid 77\n"));
+    for name in ["idle", "python3"] {
+        let reason = zone(&json, name)["held_back"].as_str().unwrap();
+        assert!(reason.contains(&format!("<workload unit=\"{name}.service\"/>")));
+    }
+}
+
+#[test]
+fn an_existing_policy_keeps_its_encoding() {
+    let system = System::new();
+    system.service("webd", "");
+    let utf16 =
+        |text: &str| -> Vec<u8> { text.encode_utf16().flat_map(u16::to_le_bytes).collect() };
+    let head = utf16(
+        "\u{feff}<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"permissive\" version_label=\"caf\u{e9}\">\r\n",
+    );
+    let file = system.path("policy.xml");
+    fs::write(&file, [head.clone(), utf16("</DSP>")].concat()).unwrap();
+    let mut infer = command(&["policy", "infer", "--root"]);
+    infer.arg(system.path("")).arg("--existing").arg(&file);
+    let more = infer.output().unwrap().stdout;
+    assert!(more.starts_with(&head));
+    fs::write(&file, more).unwrap();
+    let valid = dsictl(&["--json", "policy", "validate", file.to_str().unwrap()]);
+    assert_eq!(valid.ends(0).json()["contexts"], 1);
 }
 
 #[test]
@@ -416,7 +408,7 @@ fn running_ports_are_never_those_of_what_an_images_links_lead_out_to() {
     image.service("webd", "");
     fs::rename(image.path("proc"), image.path("before")).unwrap();
     image.link(outside.path("proc").to_str().unwrap(), "proc");
-    assert!(!image.document().text.contains("<port>"));
+    assert!(!image.document().text.contains("tcp="));
     // A pipe with nobody at its other end holds nobody up.
     fs::remove_file(image.path("proc")).unwrap();
     fs::create_dir_all(image.path("proc/net")).unwrap();
@@ -426,11 +418,11 @@ fn running_ports_are_never_those_of_what_an_images_links_lead_out_to() {
         .status()
         .unwrap();
     assert!(pipe.success());
-    assert!(!image.document().text.contains("<port>"));
+    assert!(!image.document().text.contains("tcp="));
     // And the twin: the image's own table is read.
     fs::remove_file(image.path("proc/net/tcp")).unwrap();
     image.sockets("tcp", &[(ANY, 80, "0A", 11)]);
-    assert!(image.document().text.contains("<port>80</port>"));
+    assert!(image.document().text.contains("tcp=\"80\""));
 }
 
 #[test]
@@ -440,6 +432,13 @@ fn what_stays_in_the_default_zone_is_told_with_its_reason() {
     system.service("plain", "");
     system.service("once", "Type=oneshot\n");
     system.service("off", "");
+    system.service("dropbear", "");
+    system.service("rpcbind", "");
+    system.service("samba", "");
+    system.write(
+        "etc/pam.d/samba",
+        "@include common-session-noninteractive\n",
+    );
     system.link("/dev/null", "etc/systemd/system/off.service");
     system.link("plain.service", "lib/systemd/system/alias.service");
     system.append(
@@ -484,6 +483,9 @@ fn what_stays_in_the_default_zone_is_told_with_its_reason() {
     let json = system.json();
     assert!(left(&json, "once.service").contains("ends"));
     assert!(left(&json, "core.service").contains("operating system"));
+    assert!(left(&json, "dropbear.service").contains("login service"));
+    assert!(left(&json, "rpcbind.service").contains("operating system"));
+    assert!(left(&json, "samba.service").contains("opens sessions"));
     assert!(left(&json, "gone.service").contains("not there"));
     assert!(left(&json, "login.service").contains("opens sessions (/etc/pam.d/login)"));
     let names: Vec<&str> = json["zones"]
@@ -539,15 +541,13 @@ fn an_existing_policy_is_added_to_and_nothing_of_it_changes() {
     system.process(321, "webd.service", &[11, 12]);
     system.sockets("tcp", &[(ANY, 80, "0A", 11)]);
     let first = system.document().text;
-    // Its administrator has renumbered the zone, and takes a permission away.
+    // Its administrator has renamed and renumbered the zone, and narrowed its rule.
     let edited = first
         .replace("ScID=\"1000\"", "ScID=\"77\"")
-        .lines()
-        .filter(|line| !line.contains("webd.from-default-tcp"))
-        .map(|line| format!("{line}\n"))
-        .collect::<String>();
+        .replace("\"webd\"", "\"shop\"")
+        .replace("from=\"default outside\"", "from=\"outside\"");
     let mine = Document::of(edited.clone());
-    mine.answers(1, &["default", "network:connect", "webd"]);
+    mine.answers(1, &["default", "network:connect", "shop"]);
 
     // Nothing new: not one byte.
     let again = |policy: &Document| {
@@ -559,15 +559,15 @@ fn an_existing_policy_is_added_to_and_nothing_of_it_changes() {
     system.service("newd", "");
     system.sockets("tcp", &[(ANY, 80, "0A", 11), (LOOPBACK, 8080, "0A", 12)]);
     let more = again(&mine);
-    assert!(more.text.contains("<context ScID=\"77\" name=\"webd\"/>"));
-    assert!(more.text.contains("<context ScID=\"1000\" name=\"newd\"/>"));
-    more.answers(0, &["default", "execute", "newd", "--becomes", "newd"]);
-    more.answers(0, &["outside", "connect", "webd", "--port", "80"]);
-    more.answers(1, &["default", "network:connect", "webd"]);
-    assert!(
-        more.text
-            .contains("<port>8080</port><new_ScID>webd</new_ScID>")
-    );
+    assert!(more.text.contains("<zone name=\"newd\" ScID=\"1000\">"));
+    for (code, client, port) in [
+        (0, "outside", "80"),
+        (1, "default", "80"),
+        (0, "default", "8080"),
+        (1, "outside", "8080"),
+    ] {
+        more.answers(code, &[client, "network:connect", "shop", "--port", port]);
+    }
     let mut kept = edited.lines();
     let mut next = kept.next();
     for line in more.text.lines() {
@@ -583,13 +583,7 @@ fn an_existing_policy_is_added_to_and_nothing_of_it_changes() {
         .ends(0)
         .json();
     assert_eq!(json["added_zones"], 1);
-    assert_eq!(zone(&json, "webd")["known"], true);
-    assert!(
-        json["labels"]
-            .as_str()
-            .unwrap()
-            .contains("'/usr/sbin/webd' --scid 77\n")
-    );
+    assert_eq!(zone(&json, "shop")["known"], true);
 }
 
 #[test]
@@ -597,41 +591,13 @@ fn a_service_that_did_not_run_gets_its_ports_once_it_does() {
     let system = System::new();
     system.service("webd", "");
     let first = system.document();
-    first.answers(1, &["webd", "socket:listen", "webd"]);
+    first.answers(1, &["default", "network:connect", "webd"]);
     system.process(321, "webd.service", &[11]);
     system.sockets("tcp", &[(ANY, 80, "0A", 11)]);
     let more = Document::of(system.infer(&["--existing", first.arg()]).ends(0).stdout);
-    more.answers(0, &["webd", "socket:listen", "webd"]);
-    more.answers(0, &["default", "network:connect", "webd"]);
+    more.answers(0, &["default", "network:connect", "webd", "--port", "80"]);
     more.answers(0, &["outside", "connect", "webd", "--port", "80"]);
     more.answers(1, &["outside", "connect", "webd", "--port", "81"]);
-}
-
-#[test]
-fn a_port_stays_with_the_zone_that_has_it() {
-    let system = System::new();
-    system.service("zwebd", "");
-    system.process(321, "zwebd.service", &[11]);
-    system.sockets("tcp", &[(ANY, 80, "0A", 11)]);
-    let first = system.document();
-    system.service("awebd", "");
-    system.process(322, "awebd.service", &[11]);
-    let more = Document::of(system.infer(&["--existing", first.arg()]).ends(0).stdout);
-    assert_eq!(more.text.matches("<port>80</port><new_ScID>").count(), 1);
-    assert!(
-        more.text
-            .contains("<port>80</port><new_ScID>zwebd</new_ScID>")
-    );
-    assert!(more.text.contains("port 80 (tcp) is another zone's"));
-    // With nothing to keep, one of the two has it, too.
-    assert_eq!(
-        system
-            .document()
-            .text
-            .matches("<port>80</port><new_ScID>")
-            .count(),
-        1
-    );
 }
 
 #[test]

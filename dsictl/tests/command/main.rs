@@ -3,6 +3,7 @@
 
 mod admin;
 mod analysis;
+mod checks;
 mod cli;
 mod common;
 mod foreign;

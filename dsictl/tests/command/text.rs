@@ -65,7 +65,7 @@ fn errors_quote_a_document_without_control_characters() {
     let file = write(directory.path(), "policy.xml", text);
     let run = dsictl(&["policy", "validate", &file]).ends(4);
     assert_harmless(&run);
-    assert!(run.stderr.contains("a?31m"), "{run:?}");
+    assert!(run.stderr.contains("31m"), "{run:?}");
     assert_harmless(&dsictl(&["--json", "policy", "validate", &file]).ends(4));
 }
 

@@ -57,13 +57,12 @@ impl Compiled {
         let Service { zone, node, port } = service;
         let labelled = self.policy().socket_label(TCP, port);
         let socket = labelled.map_or(zone, |(label, _)| label);
-        let is_outside = client.scid == ScId::OUTSIDE;
         let [to_socket, to_zone] = [socket, zone].map(|target| Question::Permission {
             deed: Deed::Connection,
             receive: false,
             source: client,
             target: End {
-                ports: is_outside.then_some((port, port)),
+                ports: Some((port, port)),
                 ..End::of(target, node)
             },
         });

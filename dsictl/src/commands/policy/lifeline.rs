@@ -1,22 +1,23 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Whether a policy would cut off the SSH session of the administrator who is about to apply it, or a port that the cluster
-//! wants to stay open. Asked of the engine, as `policy can` asks it. Where there is no such session, or its end is no node of
-//! the cluster, there is nothing to ask about it.
+//! The checks before a policy is signed. It must not put a login service in a zone, cut off a fail-safe port, or cut off the
+//! SSH session of the administrator who applies it. The session is checked only if it ends on a node of the cluster.
 
 use std::{fs, net::IpAddr};
 
 use dsi_engine::{ScId, SnId};
 use dsi_proto::v1;
-use dsp_schema::foresight::{Compiled, CutOff, Deed, End, Question, Service, When, cut_off};
+use dsp_schema::foresight::{Compiled, Deed, End, Question, Service, When, cut_off};
 
 use super::{
+    addresses,
     delivery::{Client, status},
     fetch_from,
     foresight::Asked,
+    housekeeping, logins,
 };
 use crate::{
     failure::Failure,
-    output::{Output, now},
+    output::{Output, Warning, now},
     session::{Place, Session},
 };
 
@@ -209,33 +210,30 @@ const fn bits(address: IpAddr) -> u8 {
     }
 }
 
-/// Refuses a policy that cuts off ports that none may, unless it is forced. The server does the same; here it is said before
-/// anything is signed.
-fn hold_ports(
-    found: Vec<CutOff>,
-    asked: &Asked,
-    force: bool,
+/// Refuses a policy, or only warns if the administrator has overridden the check.
+fn refuse(
+    code: &'static str,
+    failure: Failure,
+    is_overridden: bool,
     output: &Output,
 ) -> Result<(), Failure> {
-    if found.is_empty() {
-        return Ok(());
+    if !is_overridden {
+        return Err(failure);
     }
-    let policy = asked.name.clone();
-    let failure = Failure::CutsOffPorts { policy, found };
-    if force {
-        output.note(&failure.to_string());
-        return Ok(());
-    }
-    Err(failure)
+    output.warn(Warning {
+        code,
+        message: failure.to_string(),
+        help: "`dsictl policy rollback` restores the previous policy".to_owned(),
+    });
+    Ok(())
 }
 
 fn named(asked: &Asked) -> (&Compiled, &str) {
     (&asked.policy, &asked.name)
 }
 
-/// Refuses a policy that would cut the session off that this command is typed in, unless it is forced, or taken back by
-/// itself if nobody can confirm it; and before that one that cuts off a fail-safe port, unless it is forced. `asked` is the
-/// policy and the version in force, 0 for none.
+/// Runs all checks. `force` turns every refusal into a warning, and `has_to_be_confirmed` the one about the SSH session.
+/// `asked` is the policy and the version in force, 0 for none.
 pub async fn hold(
     session: &Session,
     client: &mut Client,
@@ -244,6 +242,17 @@ pub async fn hold(
     has_to_be_confirmed: bool,
     output: &Output,
 ) -> Result<(), Failure> {
+    let workloads = logins::confined(asked);
+    if !workloads.is_empty() {
+        let policy = asked.name.clone();
+        // A rollback does not move processes out of a zone, so a trial is no excuse.
+        refuse(
+            "confines-login",
+            Failure::ConfinesLogin { policy, workloads },
+            force,
+            output,
+        )?;
+    }
     let now = now();
     let ports = status(client).await?.fail_safe_ports.into_iter();
     let ports: Vec<u16> = ports.filter_map(|port| port.try_into().ok()).collect();
@@ -256,7 +265,14 @@ pub async fn hold(
     let connection = Connection::found();
     let lifeline = connection.and_then(|it| Lifeline::of(it, &nodes, session.place()));
     let lifeline = lifeline.filter(|it| it.answers(asked).iter().any(Option::is_some));
-    if lifeline.is_none() && cut_off(named(asked), None, &ports, now).is_empty() {
+    for warning in addresses::warnings(asked, &nodes) {
+        output.warn(warning);
+    }
+    // The policy in force is fetched only if the new one denies something that matters.
+    if lifeline.is_none()
+        && cut_off(named(asked), None, &ports, now).is_empty()
+        && housekeeping::warnings(asked, None, &nodes).is_empty()
+    {
         return Ok(());
     }
     // One that cannot be had or read counts as none: it is no reason to let a policy pass, nor to stop what mends it.
@@ -267,8 +283,20 @@ pub async fn hold(
             .and_then(|(_, policy)| Asked::signed(policy))
             .ok(),
     };
+    for warning in housekeeping::warnings(asked, in_force.as_ref(), &nodes) {
+        output.warn(warning);
+    }
+    // The server checks this too, but only after the policy is signed.
     let found = cut_off(named(asked), in_force.as_ref().map(named), &ports, now);
-    hold_ports(found, asked, force, output)?;
+    if !found.is_empty() {
+        let policy = asked.name.clone();
+        refuse(
+            "cuts-off-port",
+            Failure::CutsOffPorts { policy, found },
+            force,
+            output,
+        )?;
+    }
     let Some(lifeline) = lifeline else {
         return Ok(());
     };
@@ -300,11 +328,12 @@ pub async fn hold(
         reasons,
         rules: rules.into_iter().flatten().collect(),
     };
-    if force || has_to_be_confirmed {
-        output.note(&failure.to_string());
-        return Ok(());
-    }
-    Err(failure)
+    refuse(
+        "cuts-off-ssh",
+        failure,
+        force || has_to_be_confirmed,
+        output,
+    )
 }
 
 #[cfg(test)]
