@@ -5,10 +5,10 @@
 use crate::delegation;
 use crate::image::{Contents, Extensions, Named, UnixRule, Workload, WriteError};
 use crate::merged::{Merged, Placed, accesses, tuples};
-use crate::model::{Dsp, Permissions, RuleBody, Whose};
+use crate::model::{Dsp, Permissions, Rule, RuleBody, Whose};
 use crate::short::Selector;
 use crate::sieve;
-use dsi_engine::condition::{CONDITIONAL, ConditionEntry};
+use dsi_engine::condition::ConditionEntry;
 use dsi_engine::image::{
     AccessEntry, Entry, HostingEntry, NetworkEntry, SocketLabelEntry, SystemEntry, TransitionEntry,
 };
@@ -16,6 +16,7 @@ use dsi_engine::instance::Name;
 use dsi_engine::outside::OutsideEntry;
 use dsi_engine::policy::Tuple;
 use dsi_engine::ports::PortEntry;
+use dsi_engine::unix::ACTIVATION;
 use dsi_engine::{Mode, ScId, SnId, SystemPermission};
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,7 +71,8 @@ fn contents<'d>(dsp: &'d Dsp, input: &CompileInput) -> (Contents, Extensions) {
     })
     });
     let mut conditions = Vec::new();
-    let mut add = |rule: u32, body: &RuleBody, path: Option<&'d str>| {
+    let mut add = |of: &Rule, body: &RuleBody, path: Option<&'d str>| {
+        let rule = of.number();
         match body {
             RuleBody::SocketLabel {
                 protocol,
@@ -115,7 +117,10 @@ fn contents<'d>(dsp: &'d Dsp, input: &CompileInput) -> (Contents, Extensions) {
                 permissions,
             } => {
                 accesses(source, source_nodes, target, |key| match path {
-                    Some(path) => unix.add((key.0, key.2, path), *permissions, rule),
+                    Some(path) => {
+                        let permissions = with_activation(*permissions, of, key.2, path);
+                        unix.add((key.0, key.2, path), permissions, rule);
+                    }
                     None => processes.add(key, *permissions, rule),
                 });
             }
@@ -181,11 +186,10 @@ fn contents<'d>(dsp: &'d Dsp, input: &CompileInput) -> (Contents, Extensions) {
     };
     let sides = delegation::Sides::of(dsp);
     for rule in &dsp.rules {
-        let number = rule.number();
-        if number & CONDITIONAL != 0 {
+        if !rule.condition.is_none() {
             conditions.push(ConditionEntry::of(rule.id, &rule.condition));
         }
-        sides.effects(dsp, rule, |piece, path| add(number, piece, path));
+        sides.effects(dsp, rule, |piece, path| add(rule, piece, path));
     }
     let (ports, outsides) = placed.split();
     let extensions = Extensions {
@@ -278,6 +282,17 @@ fn contents<'d>(dsp: &'d Dsp, input: &CompileInput) -> (Contents, Extensions) {
             .collect(),
     };
     (contents, extensions)
+}
+
+/// Extends a grant to the socket while systemd holds it for a service that has not started. The socket belongs to `default`
+/// until then, so only the main document may do that, and only for one exact path.
+fn with_activation(permissions: Permissions, rule: &Rule, target: ScId, path: &str) -> Permissions {
+    let activates =
+        permissions.grant != 0 && rule.part == 0 && target != ScId::DEFAULT && !path.ends_with('*');
+    Permissions {
+        grant: permissions.grant | if activates { ACTIVATION } else { 0 },
+        ..permissions
+    }
 }
 
 impl Merged<Placed> {
