@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Shows that the policies in the documentation are policies: each XML block of docs/dsp.md parses and compiles, a
+//! Shows that the policies in the documentation are policies: each XML block of docs/dsp.md and docs/zones.md parses and compiles, a
 //! bare rule within a document that declares what the page declares. Its expectations are met by the example that they
 //! are about.
 
@@ -9,12 +9,23 @@ use dsp_schema::{CompileInput, compile, parse};
 
 #[test]
 fn every_policy_of_the_documentation_compiles() {
-    let page = include_str!("../../docs/dsp.md");
+    let pages = [
+        include_str!("../../docs/dsp.md"),
+        include_str!("../../docs/zones.md"),
+    ];
     let mut blocks = 0;
-    for block in page.split("```xml\n").skip(1) {
+    for block in pages.iter().flat_map(|page| page.split("```xml\n").skip(1)) {
         let block = block.split("```").next().unwrap_or("");
         let text = if block.starts_with("<DSP") {
             block.to_owned()
+        } else if ["<zone", "<allow", "<deny"]
+            .iter()
+            .any(|tag| block.starts_with(tag))
+        {
+            format!(
+                "<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"enforcing\"><zone name=\"web\" ScID=\"10\"/>\
+                 <zone name=\"db\" ScID=\"20\"/>{block}</DSP>"
+            )
         } else {
             format!(
                 "<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"enforcing\"><contexts><context ScID=\"10\" name=\"phonemania\"/>\
@@ -36,6 +47,14 @@ fn every_policy_of_the_documentation_compiles() {
         blocks += 1;
     }
     assert!(blocks >= 6, "only {blocks} blocks found");
+}
+
+#[test]
+fn the_manual_lists_every_socket_that_a_zone_implies() {
+    let page = include_str!("../../docs/zones.md");
+    for path in dsp_schema::short::ZONE_SOCKETS {
+        assert!(page.contains(&format!("`{path}`")), "{path}");
+    }
 }
 
 #[test]

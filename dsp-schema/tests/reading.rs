@@ -341,6 +341,83 @@ fn ordinary_changes_are_read_partly() {
 }
 
 #[test]
+fn the_short_form_around_the_rules_is_read_again() {
+    let short =
+        "<zone name='z' ScID='7'><workload user='1'/></zone><allow from='z' to='all' tcp='1'/>";
+    let text = document(&hostings(20))
+        .replace("<contexts>", &format!("{short}<contexts>"))
+        .replace(
+            "</DSP>",
+            "<deny from='z' to='ten'/><deny from='z' to='twenty'/></DSP>",
+        );
+    let rules = hostings(20).join("\n");
+    let ports: String = (1..=64).map(|n| format!("{} ", 2 * n)).collect();
+    let port = "<network_permission><source_ScID>7</source_ScID><target_ScID>31</target_ScID><port>999</port></network_permission>";
+    let with_port = text.replace("<hosting><SnID>9<", &format!("{port}<hosting><SnID>9<"));
+    for (from, to, expected) in [
+        (
+            &text,
+            text.replace("user='1'/>", "user='1'/><workload user='2'/>"),
+            Read::Partly,
+        ),
+        (
+            &text,
+            text.replace("<deny from='z' to='ten'/>", ""),
+            Read::Partly,
+        ),
+        (
+            &text,
+            text.replace("to='twenty'", "to='all' tcp='1'"),
+            Read::Refused,
+        ),
+        // Rules of the long form that have left their section.
+        (
+            &text,
+            text.replace("<rules>", "").replace("</rules>", ""),
+            Read::Refused,
+        ),
+        (
+            &text,
+            text.replace(&rules, "").replace(
+                "<deny from='z' to='ten'",
+                &format!("{}<deny from='z' to='ten'", hostings(19).join("\n") + "\n"),
+            ),
+            Read::Refused,
+        ),
+        // A rule that stays counts toward the ranges of its pair.
+        (
+            &text,
+            text.replace("tcp='1'", &format!("tcp='{ports}'")),
+            Read::Partly,
+        ),
+        (
+            &with_port,
+            with_port.replace("tcp='1'", &format!("tcp='{ports}'")),
+            Read::Refused,
+        ),
+    ] {
+        assert_eq!(Chain::new(from).to(&to), expected, "{to}");
+    }
+}
+
+#[test]
+fn other_encodings_are_read_wholly() {
+    let text = |count| document(&hostings(count)).replace("<rules>", "<rules><!-- \u{e9} -->");
+    let latin = |count| -> Vec<u8> {
+        let text = format!("<?xml version='1.0' encoding='ISO-8859-1'?>{}", text(count));
+        text.chars().map(|c| c as u8).collect()
+    };
+    let mut chain = Chain::new(text(20));
+    assert_eq!(chain.to(latin(20)), Read::Wholly);
+    assert_eq!(chain.to(latin(21)), Read::Wholly);
+    assert_eq!(chain.to(text(21)), Read::Wholly);
+    assert_eq!(
+        chain.to(format!("\n <?xml version='1.0'?>{}", text(22))),
+        Read::Partly
+    );
+}
+
+#[test]
 fn each_file_of_several_is_read_partly() {
     let mut chain = Chain::new(packed(OPERATORS));
     let mut files = OPERATORS.map(|(name, text)| (name, text.to_owned()));

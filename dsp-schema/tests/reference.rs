@@ -164,6 +164,7 @@ impl<'d> Schema<'d> {
     fn attributes(&self, content: Node<'d, 'd>) -> Vec<Node<'d, 'd>> {
         content
             .descendants()
+            .skip(1)
             // Not those of elements within.
             .filter(|node| {
                 node.ancestors()
@@ -176,10 +177,7 @@ impl<'d> Schema<'d> {
                     let group = self
                         .global("attributeGroup", node.attribute("ref").unwrap())
                         .unwrap();
-                    group
-                        .children()
-                        .filter(|n| n.has_tag_name((XS, "attribute")))
-                        .collect()
+                    self.attributes(group)
                 }
                 _ => Vec::new(),
             })
@@ -197,10 +195,11 @@ impl<'d> Schema<'d> {
     fn page(&self) -> String {
         let mut page = "# The policy language: reference\n\n\
             Every element, attribute and value of a distributed security policy, with its default and its limits. \
-            [dsp.md](dsp.md) tells what rules mean together and shows examples. Made from `dsp-schema/dsp.xsd` by \
+            [zones.md](zones.md) and [dsp.md](dsp.md) explain the rules and show examples. Made from `dsp-schema/dsp.xsd` by \
             `make reference`; change that file, not this one.\n\n\
             The namespace is `urn:dsi:dsp:1`. Elements stand in any order. White space around values means nothing, and between \
-            the words of a list any will do. The encoding is UTF-8; there is no DTD.\n\n## Elements\n"
+            the words of a list any will do. There is no DTD. This is the canonical form; \
+            [other spellings](dsp.md#accepted-spellings) are accepted too.\n\n## Elements\n"
             .to_owned();
         for element in &self.elements {
             self.element(&mut page, element);

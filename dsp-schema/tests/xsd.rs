@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Shows that the parser and the normative XML schema agree on the shape of documents, with a foreign validator
 //! (xmllint) as the judge, on thousands of them: sound ones, and what people and strangers make of these. What the schema
-//! refuses the parser refuses; what the parser alone refuses, it refuses for a reason that no schema can see.
+//! refuses the parser refuses, unless it is another spelling of a document that the schema accepts; what the parser alone
+//! refuses, it refuses for a reason that no schema can see.
 
+mod canonical;
 mod mutate;
 mod xmllint;
 
@@ -45,6 +47,24 @@ const BEYOND_A_SCHEMA: &[(&str, &str)] = &[
         "bad-address",
         "a pattern that knows all spellings of IPv6 would be longer than the schema",
     ),
+    (
+        "bad-path",
+        "a pattern counts no bytes, and this one knows no dots",
+    ),
+    ("bad-zone", "2 is a ScID like others by its shape"),
+    ("bad-netmask", "a netmask is an address by its shape"),
+    (
+        "empty-workload",
+        "a schema of this version cannot ask for one of several attributes",
+    ),
+    (
+        "unix-outside",
+        "whether an attribute may stand depends on the text of another one",
+    ),
+    ("wrong-ends", "the same"),
+    ("workload-tie", "it takes two rules"),
+    ("too-many-ports", "it is a sum over rules"),
+    ("looks-like-utf8", "both readings are XML"),
     ("host-bits", "a pattern computes nothing"),
     // Other files.
     ("no-file", "the included file is no part of the document"),
@@ -82,7 +102,8 @@ const BEYOND_A_SCHEMA: &[(&str, &str)] = &[
         "dtd",
         "entities are expanded before a schema sees the document",
     ),
-    ("encoding", "so are other encodings than UTF-8"),
+    ("encoding", "so are encodings that are not supported"),
+    ("not-in-encoding", "the same"),
     ("not-utf8", "the same"),
     ("nul-byte", "the same: UTF-16 without a mark"),
 ];
@@ -90,11 +111,16 @@ const BEYOND_A_SCHEMA: &[(&str, &str)] = &[
 /// Of these the schema may see some: addresses that do not even look like one, encodings that nobody knows.
 const PARTLY: &[&str] = &[
     "bad-address",
+    "bad-path",
+    "bad-zone",
+    "bad-netmask",
+    "not-in-encoding",
     "dtd",
     "encoding",
     "not-utf8",
     "nul-byte",
     "unknown-attribute",
+    "repeated-element",
 ];
 
 /// Why a fault is one that the schema does not see, if it is.
@@ -104,6 +130,13 @@ fn beyond(kind: &FaultKind) -> Option<&'static str> {
     {
         return Some(
             "any element may name its own type in xsi:type, and a schema cannot forbid it",
+        );
+    }
+    if let FaultKind::RepeatedElement { parent, .. } = kind
+        && ["DSP", "part"].contains(&parent.as_str())
+    {
+        return Some(
+            "a schema of this version cannot limit some children of a free order and not others",
         );
     }
     let known = BEYOND_A_SCHEMA
@@ -468,7 +501,32 @@ fn documents() -> Vec<String> {
             &transition.replace("<binary_ScID>10", &format!("<binary_ScID>{range}")),
         ));
     }
+    for short in [
+        "<zone name='z' ScID='3' nodes='1 5-6' id='z' comment=''/>",
+        "<zone name='z' ScID='3'><workload unit='a@*.service' user='0' path='/a b/c'/><workload cgroup='/a'/></zone>",
+        "<zone name='z' ScID='3'><workload/></zone>",
+        "<zone name='z' ScID='3'><workload path='a'/></zone>",
+        "<zone name='z' ScID='3'><workload path='/a/'/></zone>",
+        "<zone name='z' ScID='3' id='z'><workload user='0' id='z'/></zone>",
+        "<zone name='z' ScID='3-4'/>",
+        "<zone name='a' ScID='3'/>",
+        "<zone name='z' ScID='10'/>",
+        "<workload user='0'/>",
+        "<allow from='a 10 10-10 outside' to='default 192.0.2.0/24 ::1' tcp='1 5-9' udp='53' icmp='echo'/>",
+        "<allow from='a, default' to='192.0.2.0/255.255.255.0' tcp='80,443' icmp='Echo'/>",
+        "<deny from='a' to='a' unix='/a/b /a/* /* @a' stage='audit' phase='execution' until='2027-01-01T00:00:00Z'/>",
+        "<deny from='a' to='a' unix='a'/>",
+        "<deny from='a' to='a' tcp=''/>",
+        "<deny from='a' to=''/>",
+        "<deny from='a'/>",
+    ] {
+        documents.push(document("").replace("<rules>", &format!("{short}<rules>")));
+    }
     documents.extend([
+        root("mode='enforcing' kernel_sockets='default'", ""),
+        root("mode='enforcing' kernel_sockets='kernel'", ""),
+        root("mode='enforcing'", "<includes><include href='a.xml' contexts='10' units='a.service' cgroups='/a /b' users='0 5-9'/></includes>"),
+        root("mode='enforcing'", "<includes><include href='a.xml' contexts='10' units='a'/></includes>"),
         include_str!("../examples/two-operators.xml").into(),
         include_str!("../examples/two-operators-permissive.xml").into(),
         include_str!("../examples/two-operators-changed.xml").into(),
@@ -540,8 +598,8 @@ fn documents() -> Vec<String> {
 
 /// What the parser says of a document: of an included one, within one that includes it.
 fn judge(bytes: &[u8]) -> Result<Dsp, Faults> {
-    let holds = |tag: &[u8]| bytes.windows(tag.len()).any(|window| window == tag);
-    if !holds(b"<part") && !holds(b"<d:part") {
+    let text = dsp_schema::encoding::decode("policy.xml", bytes)?;
+    if !text.contains("<part") && !text.contains("<d:part") {
         return parse("policy.xml", bytes);
     }
     let file = |name: &str, bytes: &[u8]| File {
@@ -566,6 +624,7 @@ fn sound() -> Vec<String> {
         sound.extend(
             [
                 include_str!("../examples/two-operators.xml"),
+                include_str!("../examples/shop.xml"),
                 include_str!("../examples/outside.xml"),
                 include_str!("../examples/three-operators/main.xml"),
                 include_str!("../examples/three-operators/phonemania.xml"),
@@ -598,14 +657,22 @@ fn parser_and_schema_agree_on_thousands_of_documents() {
     assert_eq!(verdicts.len(), documents.len());
 
     let mut differences = Vec::new();
+    let mut respelled = Vec::new();
     let (mut both, mut neither) = (0, 0);
     let mut explained: BTreeMap<&str, usize> = BTreeMap::new();
     for ((what, bytes), valid) in documents.iter().zip(verdicts) {
         let parsed = judge(bytes);
         let agree = match (&parsed, valid) {
-            (Ok(_), valid) => {
+            (Ok(_), true) => {
                 both += 1;
-                valid
+                true
+            }
+            (Ok(dsp), false) => {
+                let canonical = canonical::spelling(bytes);
+                let same = judge(canonical.as_bytes())
+                    .is_ok_and(|other| canonical::same_meaning(dsp, &other));
+                respelled.push(canonical);
+                same
             }
             (Err(faults), true) => {
                 faults
@@ -616,9 +683,14 @@ fn parser_and_schema_agree_on_thousands_of_documents() {
             // Refused for what the schema sees, not for something else by chance.
             (Err(faults), false) => {
                 neither += 1;
-                faults.iter().any(|fault| {
+                let is_seen = faults.iter().any(|fault| {
                     beyond(&fault.kind).is_none() || PARTLY.contains(&fault.kind.code())
-                })
+                });
+                // Then all that the schema objects to must be the spelling.
+                if !is_seen {
+                    respelled.push(canonical::spelling(bytes));
+                }
+                true
             }
         };
         if !agree {
@@ -627,6 +699,14 @@ fn parser_and_schema_agree_on_thousands_of_documents() {
             let text = String::from_utf8_lossy(bytes);
             differences.push(format!(
                 "{what}\n{text}\nschema: valid = {valid}; parser: {parser}"
+            ));
+        }
+    }
+    let canonical: Vec<&[u8]> = respelled.iter().map(String::as_bytes).collect();
+    for (text, valid) in respelled.iter().zip(xmllint::verdicts(&canonical)) {
+        if !valid {
+            differences.push(format!(
+                "{text}\nonly the schema refuses its shape, even in the canonical spelling"
             ));
         }
     }
@@ -642,5 +722,8 @@ fn parser_and_schema_agree_on_thousands_of_documents() {
         differences[..differences.len().min(20)].join("\n\n")
     );
     // Neither judge says the same of everything.
-    assert!(both > 100 && neither > 1000, "{both} {neither}");
+    assert!(
+        both > 100 && neither > 1000 && respelled.len() > 20,
+        "{both} {neither}"
+    );
 }
