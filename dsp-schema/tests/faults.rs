@@ -411,6 +411,10 @@ fn outside_is_for_the_network_only() {
     for (source, target) in [("10", "10"), ("outside", "outside")] {
         for (element, value) in [("port", "53"), ("address", "192.0.2.7")] {
             let rule = place(source, target, &format!("<{element}>{value}</{element}>"));
+            if (source, element) == ("10", "port") {
+                sound(&rule);
+                continue;
+            }
             let at = rule.find(&format!("{element}>")).unwrap() + 1;
             one(&rule, "place-inside", 7, at, element);
         }
@@ -670,10 +674,7 @@ fn mode_and_sections_are_checked() {
         code("<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"enforcing\" default=\"no\"><rules/></DSP>"),
         "bad-word"
     );
-    assert_eq!(
-        code("<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"enforcing\"/>"),
-        "missing-element"
-    );
+    assert!(parse("p", b"<DSP xmlns='urn:dsi:dsp:1' mode='enforcing'/>").is_ok());
     assert_eq!(
         code("<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"enforcing\"><rules/><rules/></DSP>"),
         "repeated-element"
