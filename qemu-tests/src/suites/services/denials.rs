@@ -15,6 +15,8 @@ use crate::suite::TestResult;
 const INTENDED: &[&[&str]] = &[
     // Anything that the intruder tries.
     &[" sscid=11 "],
+    // The manager's answer to its scrape: the management accepts every connection, and the answer is what is checked.
+    &[" tscid=11 ", " 127.0.0.1:7432 -> "],
     // The client, at HAProxy's second port.
     &[" sscid=10 ", " tscid=22 ", ":8404 "],
     // The gateway, at the web server and at the NFS server.

@@ -72,8 +72,7 @@ pub fn journal_but_no_control(cluster: &mut Cluster) -> TestResult {
     ] {
         let mark = colby.kernel_mark();
         in_zone(colby, INTRUDER, command)?.exits_with(1)?;
-        let line = denied(colby, mark, INTRUDER, DEFAULT)?;
-        check!(line.contains(" path=/run/"), "no socket is named: {line}");
+        colby.wait_kernel_line(mark, " path=/run/")?;
     }
     check_eq!(show(colby, "rsync", "ActiveState")?, "active", "rsync");
     Ok(())
