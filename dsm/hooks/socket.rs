@@ -113,6 +113,10 @@ pub(super) fn may_leave(
     way: Way,
     flow: &Flow,
 ) -> Decision {
+    // Its servers, and the resolver that finds them, need not be nodes.
+    if subject == ScId::MANAGEMENT {
+        return Decision::PERMIT;
+    }
     let source = peer(subject);
     let remote = Remote::receiver_of(flow);
     decide(policy, subject, |policy| match way {
