@@ -4,6 +4,7 @@
  * to, in the kernel's own numbers. Says nothing about who may use it.
  */
 #include <linux/capability.h>
+#include <linux/compat.h>
 #include <linux/cred.h>
 #include <linux/fs.h>
 #include <linux/kdev_t.h>
@@ -20,10 +21,13 @@
 #include <linux/rcupdate.h>
 #include <linux/sched.h>
 #include <linux/security.h>
+#include <linux/socket.h>
 #include <linux/string.h>
 #include <linux/uidgid.h>
 #include <linux/user_namespace.h>
 #include <net/net_namespace.h>
+
+#include <asm/syscall.h>
 
 #include "compat.h"
 #include "shim.h"
@@ -75,9 +79,20 @@ u32 dsm_part_of_capability(const struct user_namespace *ns, int cap)
 	}
 }
 
+/* Servers that start as root try to exceed the limit on socket buffers, and fall back to the ordinary option. */
+static bool forces_buffer_size(void)
+{
+	unsigned long args[6];
+
+	if (dsm_system_call() != __NR_setsockopt || in_compat_syscall())
+		return false;
+	syscall_get_arguments(current, task_pt_regs(current), args);
+	return args[1] == SOL_SOCKET && (args[2] == SO_SNDBUFFORCE || args[2] == SO_RCVBUFFORCE);
+}
+
 bool dsm_capability_quiet(u32 opts)
 {
-	return opts & CAP_OPT_NOAUDIT;
+	return opts & CAP_OPT_NOAUDIT || forces_buffer_size();
 }
 
 u32 dsm_look_of_ptrace(u32 mode)
