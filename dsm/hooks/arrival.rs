@@ -702,6 +702,18 @@ fn weigh(
             decision
         }
     };
+    // In permissive mode the server's node logs the connection. A second event, with the ends swapped, would mislead `learn`.
+    let is_answer = role == Some(Role::Active) && source != Peer::OUTSIDE;
+    if is_answer
+        && decision.permit
+        && decision.reason == Reason::NoPermission
+        && policy.is_some_and(|policy| policy.meta().has_requests())
+    {
+        return Decision {
+            audit: false,
+            ..decision
+        };
+    }
     if decision.is_refusal() || packet.protocol() != TCP || packet.is_listening() {
         return decision;
     }
