@@ -71,6 +71,7 @@ fn asked(policy: &Policy<'_>) {
                     let decision = policy.network_datagram(a, b, remote);
                     assert_eq!(decision, policy.network_datagram(a, b, remote));
                     let _ = policy.network_connect(a, b, remote);
+                    let _ = policy.network_reply(a, b, remote);
                     let _ = policy.network_multicast(a, b, remote);
                 }
             }
@@ -80,6 +81,7 @@ fn asked(policy: &Policy<'_>) {
             }
             for permission in ProcessPermission::ALL {
                 let _ = policy.process(scid, node, other.scid, *permission);
+                let _ = policy.unix(scid, node, other.scid, *permission, b"/run/db/main.sock");
             }
             for permission in SystemPermission::ALL {
                 let _ = policy.system(scid, node, *permission);
@@ -92,6 +94,7 @@ fn asked(policy: &Policy<'_>) {
             user: 7,
         };
         let _ = policy.transition_of(&who, ScId(2), scid);
+        let _ = policy.workload(&who, &[b"server"], |_| false);
     }
     for protocol in [6, 17] {
         for port in [0, 1, 8800, u16::MAX] {

@@ -935,7 +935,7 @@ fn each_field_of_the_header_is_checked() {
     for (at, byte) in [
         (header::MAGIC, b'X'),
         (header::MAGIC + 7, 2), // the version before
-        (header::MAGIC + 7, 6),
+        (header::MAGIC + 7, 7),
         (header::TOTAL_LEN, 1),
         (header::HEADER_LEN, 64),
         (header::VERSION, 0),
