@@ -31,6 +31,7 @@ pub mod twins;
 pub mod two_operators;
 pub mod unix;
 pub mod wire;
+pub mod workloads;
 
 #[cfg(test)]
 mod claims;
@@ -55,6 +56,7 @@ pub const ALL: &[Suite] = &[
     ordinary::SUITE,
     escape::SUITE,
     nat::SUITE,
+    workloads::SUITE,
     unix::SUITE,
     forgery::SUITE,
     ipv6::SUITE,
