@@ -18,11 +18,11 @@ use outcome::{Config, Fault, Outcome};
 
 const USAGE: &str = "usage: dsi-bench --kernel VMLINUZ --module DSM.KO --init PROGRAM --workload PROGRAM \
 --peers DIRECTORY --out DIRECTORY --release RELEASE --revision REVISION \
-[--config bare,hooks,dsm,nft_map,bpf_lsm,cipso,scale,memory] \
+[--config bare,hooks,dsm,ports,nft_map,bpf_lsm,cipso,scale,memory] \
 [--profile OPERATION --plugin SHARED-OBJECT --marks BEGIN,END]";
 
 /// What is measured where nothing is asked for.
-const EVERYTHING: &str = "bare,hooks,dsm,nft_map,bpf_lsm,cipso,scale,memory";
+const EVERYTHING: &str = "bare,hooks,dsm,ports,nft_map,bpf_lsm,cipso,scale,memory";
 
 /// What the command line asks for.
 struct Arguments {

@@ -12,6 +12,8 @@ pub enum Config {
     Hooks,
     /// The module with node map, keys and an enforcing policy; every packet labelled and verified.
     Dsm,
+    /// As [`Config::Dsm`], but the workload is allowed by a rule with ports, and its UDP answers as replies.
+    Ports,
     /// An nftables verdict map by the sender's address.
     NftMap,
     /// BPF programs in the hooks, each of which asks a hash map.
@@ -62,10 +64,11 @@ pub const SCALES: [&[Config]; 3] = [
 
 impl Config {
     /// All that the table is of, in its order.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::Bare,
         Self::Hooks,
         Self::Dsm,
+        Self::Ports,
         Self::NftMap,
         Self::BpfLsm,
         Self::Cipso,
@@ -77,6 +80,7 @@ impl Config {
             Self::Bare
             | Self::Hooks
             | Self::Dsm
+            | Self::Ports
             | Self::NftMap
             | Self::Rules(_)
             | Self::Sockets(_)
@@ -94,6 +98,7 @@ impl Config {
             Self::Bare => "bare".into(),
             Self::Hooks => "hooks".into(),
             Self::Dsm => "dsm".into(),
+            Self::Ports => "ports".into(),
             Self::NftMap => "nft_map".into(),
             Self::BpfLsm => "bpf_lsm".into(),
             Self::Cipso => "cipso".into(),
@@ -108,6 +113,7 @@ impl Config {
     /// What the guest's first process is told on the kernel's command line.
     pub fn order(self) -> String {
         match self {
+            Self::Ports => "dsi_bench=dsm dsi_bench_ports=1 dsi_bench_veth=1".into(),
             Self::Rules(n) => format!("dsi_bench=dsm dsi_bench_rules={n}"),
             Self::Sockets(n) => format!("dsi_bench=dsm dsi_bench_sockets={n}"),
             Self::BareSockets(n) => format!("dsi_bench=bare dsi_bench_sockets={n}"),
@@ -128,7 +134,13 @@ impl Config {
     /// The guest's memory in MiB: the same for all that are compared with each other.
     pub fn memory(self) -> u32 {
         match self {
-            Self::Bare | Self::Hooks | Self::Dsm | Self::NftMap | Self::BpfLsm | Self::Cipso => 512,
+            Self::Bare
+            | Self::Hooks
+            | Self::Dsm
+            | Self::Ports
+            | Self::NftMap
+            | Self::BpfLsm
+            | Self::Cipso => 512,
             _ => 2048,
         }
     }

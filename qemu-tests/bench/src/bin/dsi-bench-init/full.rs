@@ -304,9 +304,15 @@ fn document(bystanders: u32) -> Result<Dsp, Failure> {
              <transition><parent_ScID>2</parent_ScID><binary_ScID>{zone}</binary_ScID><new_ScID>{zone}</new_ScID></transition>"
         );
     }
-    rules += &network_permission(OURS, OURS, "send receive connect");
+    let mut by_ports = String::new();
+    if std::env::var_os("dsi_bench_ports").is_some() {
+        by_ports =
+            format!(r#"<allow from="{OURS}" to="{OURS}" tcp="4001-{PORT}" udp="4001-{PORT}"/>"#);
+    } else {
+        rules += &network_permission(OURS, OURS, "send receive connect");
+    }
     let document = format!(
-        "<DSP xmlns=\"{}\" mode=\"enforcing\" default=\"deny\" unload=\"permit\"><contexts>{contexts}</contexts><rules>{rules}</rules></DSP>",
+        "<DSP xmlns=\"{}\" mode=\"enforcing\" default=\"deny\" unload=\"permit\"><contexts>{contexts}</contexts><rules>{rules}</rules>{by_ports}</DSP>",
         dsp_schema::NAMESPACE
     );
     Ok(dsp_schema::parse("dsi-bench", document.as_bytes())?)
