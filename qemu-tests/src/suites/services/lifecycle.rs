@@ -45,9 +45,9 @@ fn all_is_well(cluster: &mut Cluster) -> TestResult {
 /// dpkg replaces the programs of four services, as an upgrade does.
 pub fn reinstall(cluster: &mut Cluster) -> TestResult {
     let [munster, colby] = machines(cluster)?;
+    // HAProxy's package reloads it instead: its master executes the new program and keeps its pid.
     let services = [
         (munster, "nginx"),
-        (munster, "haproxy"),
         (colby, "redis-server"),
         (colby, "memcached"),
     ];
