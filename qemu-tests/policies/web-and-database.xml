@@ -9,5 +9,5 @@
   <allow from="outside default" to="web" tcp="80"/>
   <allow from="web" to="db" tcp="5432"/>
   <allow from="default" to="default outside"/>
-  <allow from="outside" to="default" tcp="22"/>
+  <allow from="outside" to="default" tcp="22" udp="68 546"/>
 </DSP>
