@@ -860,11 +860,12 @@ fn outdated_policy(cluster: &Cluster) {
         cluster_uuid: description.uuid.into_bytes(),
         version: 1,
     };
-    assert!(dsp_schema::compile(&parse(&text), &input).is_err());
+    assert!(dsp_schema::parse("policy", text.as_bytes()).is_err());
+    let text_hash: [u8; 32] = <sha2::Sha256 as sha2::Digest>::digest(&text).into();
     let mut image = dsp_schema::compile(&parse(&good), &input).unwrap();
     let hash = parse(&good).source_sha256;
     let at = image.windows(32).position(|bytes| bytes == hash).unwrap();
-    image[at..at + 32].copy_from_slice(&parse(&text).source_sha256);
+    image[at..at + 32].copy_from_slice(&text_hash);
     let signer = dsi_proto::signature::load_signer(
         &fs::read_to_string(cluster.file("signer.key")).unwrap(),
         &fs::read(cluster.file("anchor.der")).unwrap(),
@@ -879,7 +880,7 @@ fn outdated_policy(cluster: &Cluster) {
         applied_unix_ms: 1_700_000_000_000,
         rules: 65,
         image_bytes: image.len() as u64,
-        source_sha256: parse(&text).source_sha256,
+        source_sha256: text_hash,
         signers_version: 0,
         standing: Standing::Plain,
         quarantine: false,
