@@ -7,6 +7,7 @@
     <workload unit="postgresql@*.service"/>
   </zone>
   <allow from="outside default" to="web" tcp="80"/>
+  <allow from="web" to="web" unix="/run/fcgiwrap.socket"/>
   <allow from="web" to="db" tcp="5432"/>
   <allow from="default" to="default outside"/>
   <allow from="outside" to="default" tcp="22" udp="68 546"/>
