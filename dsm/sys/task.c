@@ -143,7 +143,10 @@ int dsm_carry_label(struct dentry *new, struct dentry *old)
 	int len = label_of(old, value, sizeof(value));
 	int error;
 
-	if (len <= 0 || label_of(new, NULL, 0) != -ENODATA || !dsm_may_label())
+	/* An overlay repeats the rename on its upper layer with its mounter's credentials. Those must not count. */
+	if (len <= 0 || current_cred() != current_real_cred())
+		return 0;
+	if (label_of(new, NULL, 0) != -ENODATA || !dsm_may_label())
 		return 0;
 	inode_lock(inode);
 	error = __vfs_setxattr(&nop_mnt_idmap, new, inode, LABEL, value, len, XATTR_CREATE);
