@@ -8,7 +8,7 @@
 //! kernel itself does, and the node's first process, which has to be able to end every service,
 //! goes ahead. Without a policy everything does; on an enrolled node zones are left to themselves.
 
-use super::{carry_out, carry_out_to, is_open, refuse, unless_told, Object, Question, Refused, Verdict};
+use super::{carry_out, carry_out_to, is_open, refuse, unless_told, workload, Object, Question, Refused, Verdict};
 use crate::engine::{decide, Class, Decision, Peer, ProcessPermission, Reason, ScId, Told};
 use crate::state::{self, nodes, owners, policy, tasks};
 use crate::sys::params;
@@ -78,7 +78,16 @@ pub(crate) fn signal(target: TaskRef<'_>) -> Verdict {
         return Ok(());
     }
     let ends = ptrmap::read(|held| (tasks::current(held), scid(target, held)));
-    access(ends, ProcessPermission::Signal, "task_kill")
+    let decision = decide(ends, ProcessPermission::Signal);
+    // A unit's ExecStop= runs in its zone, and has to stop a daemon that was started before the policy.
+    if decision.reason == Reason::NoPermission
+        && ends.1 == ScId::DEFAULT
+        && workload::are_selected()
+        && workload::belongs_in(target, ends.0)
+    {
+        return Ok(());
+    }
+    conclude(decision, ends, ProcessPermission::Signal, "task_kill")
 }
 
 /// May the running process say how often and where the task runs, what it is called, or when it is to

@@ -4,7 +4,7 @@
 //!
 //! Process context, no locks held; sleeps unless it says otherwise.
 
-use crate::engine::instance::{MAX_NAME, MAX_PATH};
+use crate::engine::instance::{Instance, ANY_USER, MAX_NAME, MAX_PATH};
 use crate::engine::workload::file_name;
 use crate::engine::ScId;
 use crate::state::{self, policy, sockets};
@@ -69,6 +69,17 @@ pub(super) fn select(program: &Program<'_>) -> Option<(ScId, Match)> {
             return Some((zone, by));
         }
     }
+}
+
+/// Whether the policy selects a task's unit or cgroup for this zone. Does not sleep.
+#[inline(never)] // The path takes room on the stack.
+pub(super) fn belongs_in(task: TaskRef<'_>, zone: ScId) -> bool {
+    let mut path = [0; MAX_PATH];
+    let unit = Instance {
+        cgroup: task.cgroup(&mut path),
+        user: ANY_USER,
+    };
+    policy::with(|policy, _| Some(policy?.workload_below(&unit, &[], u32::MAX)?.zone)) == Some(zone)
 }
 
 /// Gives the default zone's sockets of a process to the zone that it has entered. Connections stay what they are.

@@ -33,11 +33,11 @@ static size_t path_of(struct cgroup *cgroup, u8 *path, size_t size, u32 levels)
 	return len;
 }
 
-/* That of the running process. */
-size_t dsm_cgroup_path(u8 *path, size_t size, u32 levels)
+/* That of a task. */
+size_t dsm_cgroup_path(const struct task_struct *task, u8 *path, size_t size, u32 levels)
 {
 	guard(rcu)();
-	return path_of(task_dfl_cgroup(current), path, size, levels);
+	return path_of(task_dfl_cgroup((struct task_struct *)task), path, size, levels);
 }
 
 /* That of the process that created a socket; the socket holds a reference on the cgroup. */

@@ -98,7 +98,7 @@ bool dsm_bprm_is(const struct linux_binprm *bprm, const char *path);	/* sleeps *
 
 /* cgroup.c */
 size_t dsm_sock_cgroup(const struct sock *sk, u8 *path, size_t size, u32 levels);
-size_t dsm_cgroup_path(u8 *path, size_t size, u32 levels);
+size_t dsm_cgroup_path(const struct task_struct *task, u8 *path, size_t size, u32 levels);
 u32 dsm_real_user(void);
 
 /* How a process wants to look into another one. */

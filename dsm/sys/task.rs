@@ -41,6 +41,14 @@ impl TaskRef<'_> {
         self.0 as usize
     }
 
+    /// The path of its cgroup. Does not sleep.
+    pub(crate) fn cgroup(self, path: &mut [u8; MAX_PATH]) -> &[u8] {
+        let (to, size) = (path.as_mut_ptr(), path.len());
+        // SAFETY: the task is not freed meanwhile, by the type's promise; the path has as much room as is said.
+        let len = unsafe { bindings::dsm_cgroup_path(self.0, to, size, MAX_LEVELS as u32) };
+        path.get(..len).unwrap_or_default()
+    }
+
     /// Its credentials.
     pub(crate) fn credentials<'a>(self, _held: &'a Held<'_>) -> CredRef<'a> {
         // SAFETY: the task is not freed meanwhile, by the type's promise; its credentials are not
@@ -117,14 +125,10 @@ pub(crate) fn is_root() -> bool {
 
 /// Whose the running process is. `path` takes the path of its cgroup. Process context; does not sleep.
 pub(crate) fn whose(path: &mut [u8; MAX_PATH]) -> Instance<'_> {
-    // SAFETY: called in process context; the path has as much room as is said.
-    let (len, user) = unsafe {
-        let len = bindings::dsm_cgroup_path(path.as_mut_ptr(), path.len(), MAX_LEVELS as u32);
-        (len, bindings::dsm_real_user())
-    };
     Instance {
-        cgroup: path.get(..len).unwrap_or_default(),
-        user,
+        cgroup: current().map_or(&[][..], |task| task.cgroup(path)),
+        // SAFETY: called in process context.
+        user: unsafe { bindings::dsm_real_user() },
     }
 }
 

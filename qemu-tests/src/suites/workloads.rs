@@ -36,6 +36,7 @@ pub const SUITE: Suite = Suite {
         "label-of-a-program-replaced-by-a-zone-denied" => |c| selection::replaced(c, APP, false),
         "running-process-adopted-with-its-listener-ok" => selection::adopted,
         "running-process-of-another-zone-adopted-denied" => selection::not_adopted,
+        "signal-to-an-older-process-of-another-unit-denied-of-the-own-ok" => selection::stop_command,
         "look-at-a-zone-by-default-denied-and-not-logged-ok" => selection::look,
         "tcp-to-listed-ports-ok" => rules::tcp_allowed,
         "tcp-to-another-port-or-backwards-denied" => rules::tcp_denied,

@@ -215,6 +215,18 @@ pub(super) fn not_adopted(cluster: &mut Cluster) -> TestResult {
     Ok(())
 }
 
+/// What `ExecStop=` does to a daemon that is older than the policy.
+pub(super) fn stop_command(cluster: &mut Cluster) -> TestResult {
+    let node = munster(cluster)?;
+    let daemon = start(node, "", WAIT)?;
+    let (pid, cgroup) = (daemon.pid(), format!("/sys/fs/cgroup/system.slice/{APP}"));
+    let older = format!("mkdir -p {cgroup} && echo {pid} >{cgroup}/cgroup.procs");
+    node.sh(&older)?.ok()?;
+    let signal = format!("kill -0 {pid}");
+    node.sh(&in_unit(DB, &signal))?.says("not permitted")?;
+    node.sh(&in_unit(APP, &signal))?.ok().map(drop)
+}
+
 /// What journald does with each process that logs.
 pub(super) fn look(cluster: &mut Cluster) -> TestResult {
     let node = munster(cluster)?;
