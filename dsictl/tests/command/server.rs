@@ -920,7 +920,7 @@ fn a_policy_that_compiles_no_longer_is_not_brought_back() {
         }
     }
     let run = world.dsictl(&["--json", "policy", "rollback"]).ends(4);
-    assert!(run.error_json()["cause"].is_string(), "{run:?}");
+    assert_eq!(run.error_json()["errors"][0]["code"], "too-many-ports");
     assert_eq!(
         world.dsictl(&["--json", "status"]).json()["policy_version"],
         2
