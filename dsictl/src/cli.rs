@@ -902,8 +902,9 @@ pub struct PolicyCompile {
 pub struct PolicyApply {
     /// The policy (XML); - for standard input
     pub file: PathBuf,
-    /// Apply it although it would put a login service in a zone, cut off this SSH session or a fail-safe port, or
-    /// although nodes have newer policies than the server, as after an old backup: above theirs
+    /// Apply it although it would put a login service in a zone, cut off this SSH session or a fail-safe port,
+    /// although offline nodes may have modules that are too old for it, or although nodes have newer policies than the
+    /// server, as after an old backup: above theirs
     #[arg(long)]
     pub force: bool,
     /// Why, for the history
