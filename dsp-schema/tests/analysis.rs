@@ -363,6 +363,29 @@ fn rules_that_cross_into_too_many_changes_are_reported_as_incomplete() {
 }
 
 #[test]
+fn rules_that_cross_by_node_stop_the_comparison_and_count_as_a_difference() {
+    let crossing = |nodes: u32| {
+        let rule = |source: &str, target: &str| {
+            format!(
+                "<network_permission><source_ScID>1000</source_ScID>{source}<target_ScID>1001</target_ScID>{target}\
+                 <grant>send receive connect</grant></network_permission>"
+            )
+        };
+        let rules = (1..=nodes).map(|n| {
+            rule(&format!("<source_SnID>{n}</source_SnID>"), "")
+                + &rule("", &format!("<target_SnID>{n}</target_SnID>"))
+        });
+        let rules: String = rules.collect();
+        compiled(&format!("{RANGE}<rules>{rules}</rules>"))
+    };
+    let (none, many) = (compiled(RANGE), crossing(4000));
+    let found = difference(&none, &many);
+    assert!(found.incomplete && !found.is_empty());
+    assert!(difference(&many, &many).is_empty());
+    assert!(!difference(&none, &crossing(50)).incomplete);
+}
+
+#[test]
 fn a_remedy_for_a_short_policy_is_an_allow_wherever_that_can_say_it() {
     let text = document(DECLARED);
     let before = compiled(DECLARED);

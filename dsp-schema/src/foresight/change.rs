@@ -232,14 +232,14 @@ pub struct Difference {
     pub settings: Vec<Setting>,
     /// Decisions that a rule of either policy makes.
     pub changes: Vec<Change>,
-    /// Whether more decisions differ than are listed: rules that cross each other can make a number of distinct changes
-    /// that is quadratic in the size of the documents.
+    /// Whether the comparison has stopped early, so that more decisions may differ than are listed. Rules that cross each
+    /// other make a number of cases that is quadratic in the size of the documents.
     pub incomplete: bool,
 }
 
 impl Difference {
-    /// Whether no decision differs.
+    /// Whether no decision differs, as far as a complete comparison shows.
     pub fn is_empty(&self) -> bool {
-        self.settings.is_empty() && self.changes.is_empty()
+        self.settings.is_empty() && self.changes.is_empty() && !self.incomplete
     }
 }

@@ -15,6 +15,7 @@ use super::{Compiled, Deed, workloads};
 use crate::model::Whose;
 use dsi_engine::image::{Image, SocketLabelEntry, port_mask};
 use dsi_engine::{Decision, Policy, ScId};
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A change for up to this many pairs of zones is listed pair by pair.
@@ -22,6 +23,9 @@ const FEW_PAIRS: u128 = 16;
 /// Most changes that are listed: this many, and [`CHANGES_PER_RULE`] for each rule of either document.
 const CHANGES: usize = 20_000;
 const CHANGES_PER_RULE: usize = 32;
+/// Most claims that are visited: this many, which takes a few seconds, and [`STEPS_PER_RULE`] for each rule.
+const STEPS: usize = 10_000_000;
+const STEPS_PER_RULE: usize = 1_000;
 
 /// Compares two policies.
 pub fn difference(before: &Compiled, after: &Compiled) -> Difference {
@@ -30,7 +34,8 @@ pub fn difference(before: &Compiled, after: &Compiled) -> Difference {
         before,
         after,
         room: CHANGES + CHANGES_PER_RULE * rules,
-        incomplete: false,
+        steps: Cell::new(STEPS + STEPS_PER_RULE * rules),
+        incomplete: Cell::new(false),
     };
     let mut changes = workloads::changes(before, after);
     for family in [
@@ -47,7 +52,7 @@ pub fn difference(before: &Compiled, after: &Compiled) -> Difference {
     Difference {
         settings: settings(before, after),
         changes,
-        incomplete: comparison.incomplete,
+        incomplete: comparison.incomplete.get(),
     }
 }
 
@@ -113,10 +118,21 @@ struct Comparison<'p> {
     after: &'p Compiled,
     /// How many more changes are listed.
     room: usize,
-    incomplete: bool,
+    /// How many more claims are visited.
+    steps: Cell<usize>,
+    incomplete: Cell<bool>,
 }
 
 impl Comparison<'_> {
+    /// Counts a visit of these claims. False if the comparison has to stop.
+    fn visit(&self, claims: &[Held<'_>]) -> bool {
+        match self.steps.get().checked_sub(claims.len()) {
+            Some(steps) => self.steps.set(steps),
+            None => self.incomplete.set(true),
+        }
+        !self.incomplete.get()
+    }
+
     /// The changes of one family, by source and target.
     fn family(&mut self, family: Family) -> Vec<Change> {
         let policies = [self.before, self.after].into_iter().enumerate();
@@ -133,7 +149,7 @@ impl Comparison<'_> {
             .collect();
         let mut found: BTreeMap<Change, Vec<Pairs>> = BTreeMap::new();
         for (sources, claims) in classes(&claims, |claim| &claim.sources, &apart) {
-            if self.incomplete {
+            if !self.visit(&claims) {
                 break;
             }
             let mut row: BTreeMap<Change, Targets> = BTreeMap::new();
@@ -149,7 +165,7 @@ impl Comparison<'_> {
                 });
                 match self.room.checked_sub(listed.sum()) {
                     Some(room) => self.room = room,
-                    None => self.incomplete = true,
+                    None => self.incomplete.set(true),
                 }
                 found.entry(change).or_default().extend(pairs);
             }
@@ -267,7 +283,9 @@ impl Comparison<'_> {
         let same_default = self.before.meta.default_allow() == self.after.meta.default_allow();
         // Without a claim the default decides; with the same ones, nothing can differ.
         let skip = |claims: &[Held<'_>], dimension: usize| {
-            claims.is_empty() || (same_default && agree(matter.deed, claims, dimension))
+            claims.is_empty()
+                || !self.visit(claims)
+                || (same_default && agree(matter.deed, claims, dimension))
         };
         // A change that a more general decision undergoes as well is listed there.
         let general = match path {

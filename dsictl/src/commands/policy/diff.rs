@@ -220,7 +220,7 @@ impl Summary {
 
     /// Whether no decision differs.
     pub fn is_empty(&self) -> bool {
-        self.allowed + self.denied + self.otherwise + self.settings == 0
+        self.allowed + self.denied + self.otherwise + self.settings == 0 && !self.incomplete
     }
 
     /// In one line.
@@ -233,7 +233,7 @@ impl Summary {
         if self.incomplete {
             writeln!(
                 out,
-                "INCOMPLETE: more decisions differ than can be listed; compare the policies in smaller steps"
+                "INCOMPLETE: too many cases to compare, and more decisions may differ; compare the policies in smaller steps"
             )?;
         }
         Ok(())
