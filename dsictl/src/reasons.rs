@@ -171,7 +171,8 @@ pub fn meaning(refusal: &Refusal) -> Meaning {
         ),
         Reason::UnsafeExec => (
             "the program would get another zone while somebody else has a hold on the process: it is traced, shares \
-             memory or its working directory, runs under no_new_privs or in a user namespace of its own",
+             memory or its working directory, runs under no_new_privs or in a user namespace of its own; or the path of a \
+             workload with the program's name cannot be resolved",
             Some(
                 "start it without a debugger, as a service of the node's systemd or from a process that is in the zone \
                  already",

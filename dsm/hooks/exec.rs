@@ -108,6 +108,7 @@ fn is_unsafe(
         return true;
     }
     match selected {
+        Some(Match::Unresolved) => true,
         _ if launch.is_some() => false,
         Some(Match::Process) => false,
         // An interpreter loads what its caller's environment names, so any user could run anything in the zone.

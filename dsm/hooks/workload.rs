@@ -22,6 +22,8 @@ pub(super) enum Match {
     ProcessAndProgram,
     /// Its program alone, whoever executes it.
     Program,
+    /// The name of its program, whose path cannot be resolved. It may or may not be the selected one.
+    Unresolved,
 }
 
 /// Whether the policy in force selects workloads. Any context.
@@ -60,14 +62,13 @@ pub(super) fn select(program: &Program<'_>) -> Option<(ScId, Match)> {
         if path.is_empty() {
             return Some((zone, Match::Process));
         }
-        if program.is(path) {
-            let by = if by_path_alone {
-                Match::Program
-            } else {
-                Match::ProcessAndProgram
-            };
-            return Some((zone, by));
-        }
+        let by = match program.is(path) {
+            Ok(false) => continue,
+            Ok(true) if by_path_alone => Match::Program,
+            Ok(true) => Match::ProcessAndProgram,
+            Err(_) => Match::Unresolved,
+        };
+        return Some((zone, by));
     }
 }
 

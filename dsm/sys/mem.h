@@ -94,7 +94,7 @@ u64 dsm_sandbox(void);
 const char *dsm_bprm_filename(const struct linux_binprm *bprm);
 const char *dsm_bprm_interpreter(const struct linux_binprm *bprm);
 size_t dsm_bprm_name(const struct linux_binprm *bprm, u8 *name, size_t size);
-bool dsm_bprm_is(const struct linux_binprm *bprm, const char *path);	/* sleeps */
+int dsm_bprm_is(const struct linux_binprm *bprm, const char *path);	/* sleeps */
 
 /* cgroup.c */
 size_t dsm_sock_cgroup(const struct sock *sk, u8 *path, size_t size, u32 levels);

@@ -99,21 +99,40 @@ size_t dsm_bprm_name(const struct linux_binprm *bprm, u8 *name, size_t size)
 }
 
 /*
- * Whether a path, resolved in PID 1's mount namespace, leads to the file that is loaded or to the script that it
- * interprets. The kernel has closed a script by now, and the interpreter opens it by name, as is done here. Sleeps.
+ * Resolves a path in PID 1's mount namespace. The caller may have reached the file by a bind mount, without the right
+ * to search its directory; root may lack that right on NFS. So both are tried. Sleeps.
  */
-bool dsm_bprm_is(const struct linux_binprm *bprm, const char *path)
+static int lookup_in_init(const char *path, struct path *found)
 {
-	struct path root, wanted, script;
-	bool same;
+	struct path root;
 	int error;
 
 	if (!get_init_root(&root))
-		return false;
-	error = vfs_path_lookup(root.dentry, root.mnt, path, LOOKUP_FOLLOW, &wanted);
+		return -ESRCH;
+	error = vfs_path_lookup(root.dentry, root.mnt, path, LOOKUP_FOLLOW, found);
+	if (error == -EACCES) {
+		const struct cred *caller = override_creds(rcu_access_pointer(init_task.cred));
+
+		error = vfs_path_lookup(root.dentry, root.mnt, path, LOOKUP_FOLLOW, found);
+		revert_creds(caller);
+	}
 	path_put(&root);
+	return error;
+}
+
+/*
+ * Whether a path, resolved in PID 1's mount namespace, leads to the file that is loaded or to the script that it
+ * interprets: 1, 0, or a negative error if that is unknown. The kernel has closed a script by now, and the interpreter
+ * opens it by name, as is done here. Sleeps.
+ */
+int dsm_bprm_is(const struct linux_binprm *bprm, const char *path)
+{
+	struct path wanted, script;
+	int error = lookup_in_init(path, &wanted);
+	bool same;
+
 	if (error)
-		return false;
+		return error == -ENOENT || error == -ENOTDIR ? 0 : error;
 	same = d_inode(wanted.dentry) == file_inode(bprm->file);
 	if (!same && dsm_bprm_interpreter(bprm) && !kern_path(bprm->filename, LOOKUP_FOLLOW, &script)) {
 		same = d_inode(wanted.dentry) == d_inode(script.dentry);

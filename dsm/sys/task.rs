@@ -363,10 +363,12 @@ impl Program<'_> {
         Image(self.bprm, PhantomData)
     }
 
-    /// Whether a path in PID 1's mount namespace leads to it, or to its interpreter. Sleeps.
-    pub(crate) fn is(&self, path: &CStr) -> bool {
+    /// Whether a path in PID 1's mount namespace leads to it, or to its script. An error if the path can be neither
+    /// resolved nor ruled out. Sleeps.
+    pub(crate) fn is(&self, path: &CStr) -> Result<bool> {
         // SAFETY: the parameters hold the file while the hook runs; process context.
-        unsafe { bindings::dsm_bprm_is(self.bprm, path.as_char_ptr()) }
+        let same = unsafe { bindings::dsm_bprm_is(self.bprm, path.as_char_ptr()) };
+        kernel::error::to_result(same).map(|()| same > 0)
     }
 
     /// The credentials that the process has afterwards.

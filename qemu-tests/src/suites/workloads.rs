@@ -23,6 +23,8 @@ pub const SUITE: Suite = Suite {
     tests: tests! {
         "selected-by-unit-template-cgroup-and-user-ok" => selection::by_process,
         "selected-by-path-also-after-an-upgrade-ok" => selection::by_path,
+        "selected-by-path-that-the-caller-cannot-search-ok" => selection::private_directory,
+        "entry-by-path-that-cannot-be-resolved-denied-that-is-absent-ok" => selection::unresolved,
         "selected-by-path-of-a-script-ok" => selection::script,
         "selected-by-unit-in-a-sandbox-ok" => selection::sandboxed_unit,
         "entry-by-path-in-the-callers-sandbox-denied" => selection::sandboxed_path,

@@ -100,6 +100,30 @@ pub(super) fn by_path(cluster: &mut Cluster) -> TestResult {
     run(node, APP, "ids")?.says("ids ok 0 0 0").map(drop)
 }
 
+/// As with `BindPaths=`, the user sees the program elsewhere.
+pub(super) fn private_directory(cluster: &mut Cluster) -> TestResult {
+    let node = munster(cluster)?;
+    let start = as_user(902, "/opt/other/server");
+    let command = format!(
+        "unshare --mount sh -c 'mount --bind {SERVER} /opt/other/server && exec {start} \"$@\"' sh"
+    );
+    node.run(&["chmod", "700", "/opt/shop"])?.ok()?;
+    let result = gets(node, "", &command, 34);
+    node.run(&["chmod", "755", "/opt/shop"])?.ok()?;
+    result
+}
+
+pub(super) fn unresolved(cluster: &mut Cluster) -> TestResult {
+    let node = munster(cluster)?;
+    let link = |target| node.run(&["ln", "-sfn", target, "/opt/shop/current"])?.ok();
+    link("current")?;
+    let looped = is_refused(node, "", "/opt/shop/1.0/server", [2, 34]);
+    link("absent")?;
+    let absent = gets(node, "", "/opt/shop/1.0/server", 2);
+    link("1.0")?;
+    looped.and(absent)
+}
+
 pub(super) fn script(cluster: &mut Cluster) -> TestResult {
     gets(munster(cluster)?, "", SCRIPT, 35)
 }
