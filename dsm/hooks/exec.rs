@@ -49,7 +49,8 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
     };
     let mut transition = by_label(parent, binary);
     let mut target = binary.unwrap_or(ScId::OUTSIDE);
-    let stays_launcher = launch == Some(Launch::Launcher) && is_executor(&program.image());
+    let is_command = launch == Some(Launch::Launcher);
+    let stays_launcher = is_command && is_executor(&program.image());
     let is_undecided = transition.decision.rule == 0
         && matches!(transition.decision.reason, Reason::None | Reason::NoTransition);
     let may_be_selected = parent == ScId::DEFAULT && is_undecided && !stays_launcher;
@@ -66,7 +67,7 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
     }
     conclude(transition.decision, (parent, target), HOOK)?;
     // A service keeps the environment that its unit gives it, LD_LIBRARY_PATH and the like too.
-    let keeps_environment = selected.is_some_and(|by| by == Match::Process || launch.is_some());
+    let keeps_environment = selected.is_some_and(|by| by == Match::Process || is_command);
     if changes && !keeps_environment {
         program.secure();
     }
@@ -109,10 +110,12 @@ fn is_unsafe(
     }
     match selected {
         Some(Match::Unresolved) => true,
-        _ if launch.is_some() => false,
         Some(Match::Process) => false,
+        _ if launch == Some(Launch::Launcher) => false,
         // An interpreter loads what its caller's environment names, so any user could run anything in the zone.
         Some(Match::Program) if program.interpreter().is_some() && !task::is_root() => true,
+        // systemd built its sandbox.
+        _ if launch.is_some() => false,
         _ => task::is_sandboxed() || chroots_without_sys_admin(parent) && task::is_chrooted(),
     }
 }
@@ -168,19 +171,19 @@ pub(crate) fn executed(image: &Image<'_>) {
     };
     let [from, to] = tasks::commit(task);
     ptrmap::read(|held| owners::CREDS.set(task.credentials(held).key(), to));
-    let launch = launch::current();
+    let is_command = launch::current() == Some(Launch::Launcher);
     if from == to {
-        if launch == Some(Launch::Launcher) && !is_executor(image) {
+        if is_command && !is_executor(image) {
             launch::leave(task);
         }
         return;
     }
     launch::forget(task);
-    if !(from == ScId::DEFAULT && (launch.is_some() || task::is_root())) {
+    if !(from == ScId::DEFAULT && (is_command || task::is_root())) {
         task::drop_core();
     }
     // What is still open, systemd has passed on purpose.
-    let is_activated = launch == Some(Launch::Launcher) && workload::are_selected();
+    let is_activated = is_command && workload::are_selected();
     if is_activated && workload::adopt_sockets(task, to).is_err() {
         pr_warn!("no memory to give a service's sockets to ScID {}; restart it\n", to.0);
     }

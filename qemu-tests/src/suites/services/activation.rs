@@ -3,12 +3,12 @@
 use super::catalogue::{BEANSTALKD, MICRO_HTTPD, UUIDD};
 use super::denials::denied;
 use super::{CLIENT, machines};
-use crate::check_eq;
 use crate::cluster::Cluster;
 use crate::installation::show;
-use crate::machines::Processes;
+use crate::machines::{DEFAULT, Processes};
 use crate::regime::until;
 use crate::suite::TestResult;
+use crate::{check, check_eq};
 
 /// The socket belongs to the zone before the service runs, so a refused client does not even start it.
 pub fn first_connection(cluster: &mut Cluster) -> TestResult {
@@ -35,6 +35,22 @@ pub fn instance(cluster: &mut Cluster) -> TestResult {
     until("an instance in its zone", || {
         Ok(Processes::of(colby)?.zones("micro-httpd@") == [MICRO_HTTPD.zone])
     })
+}
+
+/// A script that is selected by its path may be a hardened unit's command. Such a unit's unprivileged process may not start
+/// it, because its environment would control the interpreter.
+pub fn script_of_a_hardened_unit(cluster: &mut Cluster) -> TestResult {
+    let colby = cluster.node("colby")?;
+    let start = "systemd-run --quiet --collect --property DynamicUser=yes";
+    let mark = colby.kernel_mark();
+    colby
+        .sh(&format!("{start} --wait sh -c /usr/local/bin/serve"))?
+        .exits_with(126)?;
+    let denial = denied(colby, mark, DEFAULT, 49)?;
+    check!(denial.contains("unsafe-exec"), "{denial}");
+    let processes = Processes::of(colby)?;
+    check_eq!(processes.zones("by-script"), [49], "the unit's command");
+    Ok(())
 }
 
 /// The job fetches a page from the web server, which its zone may reach, and then from the balancer.

@@ -22,6 +22,8 @@ const INTENDED: &[&[&str]] = &[
     // The gateway, at the web server and at the NFS server.
     &[" sscid=outside ", " tscid=20 ", ":80 "],
     &[" sscid=outside ", " tscid=2 ", ":2049 "],
+    // A hardened unit's shell, at a script of a zone.
+    &[" sscid=2 ", " tscid=49 ", "unsafe-exec"],
     // The timer's job, at the balancer.
     &[" sscid=50 ", " tscid=22 ", ":8080 "],
 ];
