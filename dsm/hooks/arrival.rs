@@ -493,7 +493,7 @@ fn judge(
         weigh(policy, socket, packet, &shown, [scid, owner], generation)
     };
     let decision = match source {
-        Peer::OUTSIDE if !lost && shown.fault.is_none() => {
+        Peer::OUTSIDE if !decision.is_by_right() && !lost && shown.fault.is_none() => {
             unlabelled(decision, policy, (socket, owner), packet, held, incoming)
         }
         _ => decision,
@@ -551,11 +551,7 @@ fn unlabelled(
     held: &Held<'_>,
     incoming: &Incoming<'_>,
 ) -> Decision {
-    let flow = packet.flow();
-    if decision.permit {
-        reply::receiving(policy, socket, &flow);
-    }
-    let Some(policy) = policy.filter(|_| !decision.is_by_right()) else {
+    let Some(policy) = policy else {
         return decision;
     };
     let sender = incoming.local_sender();
@@ -566,6 +562,7 @@ fn unlabelled(
     if !is_client || owner == ScId::DEFAULT {
         return Decision::PERMIT;
     }
+    let flow = packet.flow();
     let [client, server] = [owner, ScId::DEFAULT].map(|scid| Peer {
         scid,
         snid: nodes::own(),
@@ -680,6 +677,7 @@ fn weigh(
         _ => packet.ports(),
     };
     let asked = Asked::of_packet(source, targets, role, ports);
+    let mut as_reply = false;
     // For an end outside it counts where that is.
     let decision = if source != Peer::OUTSIDE && asked.was_granted(generation) {
         Decision::PERMIT
@@ -694,7 +692,9 @@ fn weigh(
             asked.grant(generation);
         }
         // That it is a reply holds for this socket and peer alone, so that is not cached for the zones.
-        if !decision.is_by_right() && !packet.to_group() && reply::arrives(policy, socket, &ends) {
+        as_reply =
+            !decision.is_by_right() && !packet.to_group() && reply::arrives(policy, socket, &ends);
+        if as_reply {
             reach(policy, source, targets, |policy, target| {
                 policy.network_reply(source, target, &remote)
             })
@@ -702,6 +702,9 @@ fn weigh(
             decision
         }
     };
+    if role.is_none() && decision.permit {
+        reply::receiving(policy, socket, packet, as_reply);
+    }
     // In permissive mode the server's node logs the connection. A second event, with the ends swapped, would mislead `learn`.
     let is_answer = role == Some(Role::Active) && source != Peer::OUTSIDE;
     if is_answer

@@ -1,13 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 
 //! Is this datagram a reply? Records requests and recognizes their replies, under a policy that tells them apart.
+//! The first permitted datagram decides which end is the client, and datagrams of either end keep the flow alive. Were a
+//! server's answers recorded as requests, a client that a new rule denies would go on as if it replied to them.
 //! Any context; only reached on the slow path.
 
 use crate::engine::outside::Address;
 use crate::engine::{Flow, Policy};
 use crate::state::replies::{ANYWHERE, RECEIVED, SENT};
 use crate::state::sockets::Socket;
-use crate::sys::net::UDP;
+use crate::sys::net::{Packet, UDP};
 
 /// The id under which a socket's flows are recorded, if they are.
 #[inline(always)]
@@ -26,12 +28,12 @@ pub(super) fn sending(
 ) {
     if let Some(id) = tracked(policy, Some(socket), protocol) {
         let (flow, to_group) = flow();
-        let address = if to_group {
-            ANYWHERE
-        } else {
-            Address::of(flow.daddr)
-        };
-        SENT.record(id, address, flow.dport);
+        let (address, port) = (Address::of(flow.daddr), flow.dport);
+        if to_group {
+            SENT.record(id, ANYWHERE, port);
+        } else if !RECEIVED.renew(id, address, port) {
+            SENT.record(id, address, port);
+        }
     }
 }
 
@@ -43,10 +45,22 @@ pub(super) fn arrives(policy: Option<&Policy<'_>>, socket: Option<&Socket>, flow
     })
 }
 
-/// A socket receives a datagram from outside the cluster. Replies to nodes are checked where they arrive.
-pub(super) fn receiving(policy: Option<&Policy<'_>>, socket: Option<&Socket>, flow: &Flow) {
-    if let Some(id) = tracked(policy, socket, flow.protocol) {
-        RECEIVED.record(id, Address::of(flow.saddr), flow.sport);
+/// A socket receives a datagram; `as_reply` if only because it is one.
+#[inline(always)]
+pub(super) fn receiving(
+    policy: Option<&Policy<'_>>,
+    socket: Option<&Socket>,
+    packet: &Packet<'_>,
+    as_reply: bool,
+) {
+    if let Some(id) = tracked(policy, socket, packet.protocol()) {
+        let flow = packet.flow();
+        let (address, port) = (Address::of(flow.saddr), flow.sport);
+        if as_reply {
+            SENT.record(id, address, port);
+        } else if !SENT.renew(id, address, port) {
+            RECEIVED.record(id, address, port);
+        }
     }
 }
 

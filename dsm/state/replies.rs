@@ -27,10 +27,9 @@ pub(crate) const ANYWHERE: Address = Address(0, 0);
 /// Flows, by the hash of socket and peer.
 pub(crate) struct Flows([[AtomicU64; WAYS]; BUCKETS]);
 
-/// Where sockets have sent datagrams to.
+/// Flows that sockets have opened, as clients.
 pub(crate) static SENT: Flows = Flows::new();
-/// Which peers outside the cluster they have received datagrams from. A table of its own, so that a flood from there
-/// cannot evict the entries of this node's clients.
+/// Flows that their peers have opened. A table of its own, so that a flood cannot evict the entries of this node's clients.
 pub(crate) static RECEIVED: Flows = Flows::new();
 
 static KEY: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
@@ -85,6 +84,15 @@ impl Flows {
         bucket
             .iter()
             .any(|slot| (slot.load(Ordering::Relaxed) ^ hash) & !TICK_BITS == 0)
+    }
+
+    /// The same, and keeps it from expiring. Any context.
+    pub(crate) fn renew(&self, socket: u64, address: Address, port: u16) -> bool {
+        let (bucket, hash) = self.find(socket, address, port);
+        let is_own = |slot: &&AtomicU64| (slot.load(Ordering::Relaxed) ^ hash) & !TICK_BITS == 0;
+        let entry = hash & !TICK_BITS | u64::from(TICK.load(Ordering::Relaxed));
+        let found = bucket.iter().find(is_own);
+        found.inspect(|slot| slot.store(entry, Ordering::Relaxed)).is_some()
     }
 
     /// Removes what has expired. Whether the table held anything.

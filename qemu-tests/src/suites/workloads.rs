@@ -47,6 +47,7 @@ pub const SUITE: Suite = Suite {
         "udp-reply-despite-a-deny-of-that-direction-ok" => |c| rules::exchange(c, rules::NOT_BACKWARDS),
         "udp-unsolicited-from-the-servers-port-denied" => rules::unsolicited,
         "udp-reply-after-its-rule-is-withdrawn-denied" => rules::reply_revoked,
+        "udp-request-after-its-rule-is-withdrawn-denied" => rules::request_revoked,
         "udp-replies-from-and-to-outside-ok" => rules::outside_replies,
         "udp-unsolicited-to-outside-denied" => rules::unsolicited_to_outside,
         "ping-to-outside-by-rule-ok" => rules::ping_allowed,

@@ -171,6 +171,24 @@ pub(super) fn reply_revoked(cluster: &mut Cluster) -> TestResult {
     client.wait_line(&format!("recv errno={EAGAIN}")).map(drop)
 }
 
+/// The server may send to the client's zone anyway, which does not make the client's next request a reply.
+pub(super) fn request_revoked(cluster: &mut Cluster) -> TestResult {
+    const BACKWARDS: &str = r#"<allow from="db" to="app"/>"#;
+    enforce(cluster, &format!("{UDP}{BACKWARDS}"))?;
+    let (munster, colby) = nodes(cluster)?;
+    let answer = format!("send,s,answer,{}:4000", munster.ip);
+    let steps = format!("{} {answer} recv,s", serve(2, "0.0.0.0"));
+    let _server = start(colby, DB, &steps)?;
+    let to = format!("{}:53", colby.ip);
+    let steps = request(2, &to) + &format!(" recv,s say,ready until,{GO} send,s,again,{to}");
+    let client = start(munster, APP, &steps)?;
+    client.wait_line("answer")?;
+    enforce(cluster, BACKWARDS)?;
+    let mark = colby.kernel_mark();
+    munster.write(GO, "")?;
+    Denial::wait(colby, mark, "denied sscid=30 ssnid=1 tscid=40 tsnid=2 udp").map(drop)
+}
+
 /// Colby's default zone plays a machine outside, on an address that the node map lacks.
 const PLAYS_OUTSIDE: &str =
     r#"<allow from="default" to="outside"/><allow from="outside" to="default"/>"#;
