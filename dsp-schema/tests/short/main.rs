@@ -540,3 +540,19 @@ fn products_are_refused_before_they_are_expanded() {
     let lists = "<allow from='g web' to='db'/>".repeat(5000);
     assert!(codes(&faults(document(&(group + &lists)))).contains(&"groups-too-large"));
 }
+
+#[test]
+fn a_deny_holds_while_systemd_has_the_socket() {
+    let zones = "<zone name='x' ScID='70'/><zone name='y' ScID='71'/><zone name='z' ScID='72'/>";
+    for path in ["/run/z/main", "/run/z/*"] {
+        let policy = Compiled::of(document(&format!(
+            "{zones}<allow from='x y' to='z' unix='/run/z/main'/><deny from='y' to='z' unix='{path}'/>"
+        )));
+        let starts = |client| {
+            let (policy, connect) = (policy.policy(), ProcessPermission::UnixConnect);
+            let decision = policy.unix_activated(ScId(client), node(1), connect, b"/run/z/main");
+            decision.permit
+        };
+        assert!(starts(70) && !starts(71), "{path}");
+    }
+}

@@ -6,13 +6,14 @@
 
 use super::condition::CONDITIONAL;
 use super::ids::{ScId, SnId};
-use super::instance::Instance;
+use super::instance::{Instance, Name};
 use super::outside::Remote;
 use super::policy::{
     Finding, NetworkPermission, Policy, ProcessPermission, SocketPermission, SystemPermission,
     Tuple, CHROOT, REQUEST,
 };
 use super::reason::{Mode, Reason};
+use super::unix::{canonical, ACTIVATION};
 
 const SEND: u16 = NetworkPermission::Send.bit();
 const RECEIVE: u16 = NetworkPermission::Receive.bit();
@@ -395,12 +396,13 @@ impl Policy<'_> {
             return self.process(subject, own_node, target, permission);
         }
         let by_zone = self.find_process(subject, own_node, target, permission);
-        let by_path = self.find_unix(subject, (target, false), permission, path);
+        let by_path = self.find_unix(subject, target, permission, path);
         self.settle(by_zone.with(by_path), subject == target)
     }
 
     /// The same for a socket that systemd holds for a service that has not started. It still belongs to the default
-    /// zone, and grants of its name with [`ACTIVATION`](super::unix::ACTIVATION) count whichever zone they name as the owner.
+    /// zone, and grants of its name with [`ACTIVATION`] count whichever zone they name as the owner.
+    /// So do the denies for that zone.
     pub fn unix_activated(
         &self,
         subject: ScId,
@@ -411,9 +413,19 @@ impl Policy<'_> {
         if subject.is_exempt() {
             return Decision::PERMIT;
         }
-        let by_zone = self.find_process(subject, own_node, ScId::DEFAULT, permission);
-        let by_path = self.find_unix(subject, (ScId::DEFAULT, true), permission, path);
-        self.settle(by_zone.with(by_path), subject == ScId::DEFAULT)
+        let find = |target| {
+            let by_zone = self.find_process(subject, own_node, target, permission);
+            by_zone.with(self.find_unix(subject, target, permission, path))
+        };
+        let mut finding = find(ScId::DEFAULT);
+        self.each_unix(subject, Name::whole(canonical(path)), |e| {
+            if e.allow & ACTIVATION != 0 {
+                finding.note(self, permission.bit(), e.allow, e.deny, e.rule);
+                let deny = find(e.target).deny;
+                finding = finding.with(Finding { grant: 0, deny });
+            }
+        });
+        self.settle(finding, subject == ScId::DEFAULT)
     }
 
     /// May a process of ScID `subject` on this node change its root directory? `sys_admin` includes that.

@@ -98,39 +98,43 @@ impl Entry for UnixEntry {
 }
 
 impl Policy<'_> {
-    /// What the entries for a socket's name, and for each directory above it, say. `activated`: grants of this very
-    /// name with [`ACTIVATION`] count whichever owner they name.
+    /// What the entries for a socket's name, and for each directory above it, say.
     pub(super) fn find_unix(
         &self,
         subject: ScId,
-        (target, activated): (ScId, bool),
+        target: ScId,
         permission: ProcessPermission,
         path: &[u8],
     ) -> Finding {
         let mut finding = Finding::default();
-        let table = &self.meta().unix;
-        if table.count == 0 || path.len() > MAX_SOCKET_PATH {
+        if self.meta().unix.count == 0 || path.len() > MAX_SOCKET_PATH {
             return finding;
         }
-        let mut probe = |name: Name<'_>, activated: bool| {
-            let words = UnixEntry::words(subject, name.hash());
-            self.scan(table, words, |e: &UnixEntry| {
-                if e.key() == words
-                    && (e.target == target || activated && e.allow & ACTIVATION != 0)
-                    && name.is(self.text(e.path))
-                {
+        let mut probe = |name: Name<'_>| {
+            self.each_unix(subject, name, |e| {
+                if e.target == target {
                     finding.note(self, permission.bit(), e.allow, e.deny, e.rule);
                 }
-                false
             });
         };
         let path = canonical(path);
-        probe(Name::whole(path), activated);
+        probe(Name::whole(path));
         for (at, byte) in path.iter().enumerate() {
             if let (b'/', Some(directory)) = (byte, path.get(..=at)) {
-                probe(Name::of([directory, b"*", b""]), false);
+                probe(Name::of([directory, b"*", b""]));
             }
         }
         finding
+    }
+
+    /// Calls `f` with each entry of a client's zone for this very name.
+    pub(super) fn each_unix(&self, subject: ScId, name: Name<'_>, mut f: impl FnMut(&UnixEntry)) {
+        let words = UnixEntry::words(subject, name.hash());
+        self.scan(&self.meta().unix, words, |e: &UnixEntry| {
+            if e.key() == words && name.is(self.text(e.path)) {
+                f(e);
+            }
+            false
+        });
     }
 }
