@@ -293,6 +293,7 @@ fn a_socket_unit_has_the_zone_of_its_service() {
             ("batch.slice/x.socket", Some(104)),
             ("web.service", None),
             ("ssh.socket", None),
+            ("user@1000.service/web.socket", None),
         ] {
             let cgroup = format!("/system.slice/{unit}");
             assert_eq!(

@@ -180,6 +180,11 @@ impl<'a> Policy<'a> {
     /// socket unit, or else the one that selects the service or template of the same name.
     pub fn socket_unit_zone(&self, cgroup: &[u8]) -> Option<ScId> {
         let stem = file_name(cgroup).strip_suffix(b".socket")?;
+        // A user or a unit can name the cgroups below its own as it likes.
+        let mut above = cgroup.rsplit(|byte| *byte == b'/').skip(1);
+        if !above.all(|level| level.is_empty() || level.ends_with(b".slice")) {
+            return None;
+        }
         // systemd prefixes names that could clash with the kernel's files.
         let stem = stem.strip_prefix(b"_").unwrap_or(stem);
         let template = stem.split(|byte| *byte == b'@').next().unwrap_or(stem);
