@@ -515,6 +515,9 @@ impl Call<'_> {
         let asked = Asked::of_call(self.subject, target, permission);
         let on_socket = if asked.was_granted(self.generation) {
             Grant::ByRight
+        } else if self.subject != ScId::DEFAULT && view.sock().is_kernels() {
+            // The socket of a mount that is older than the module counts as the default zone's.
+            return Ok(Grant::Tolerated);
         } else if self.is_service_manager(policy, target) {
             // Not cached: other processes of the default zone may not.
             Grant::Tolerated

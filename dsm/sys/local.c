@@ -9,6 +9,7 @@
 #include <net/af_unix.h>
 #include <net/inet6_hashtables.h>
 #include <net/inet_hashtables.h>
+#include <net/mptcp.h>
 #include <net/net_namespace.h>
 #include <net/sock.h>
 #include <net/tcp.h>
@@ -62,6 +63,12 @@ bool dsm_sock_movable(const struct sock *sk)
 		return false;
 	return (sk->sk_type != SOCK_STREAM && sk->sk_type != SOCK_SEQPACKET) ||
 	       (1 << READ_ONCE(sk->sk_state)) & (TCPF_LISTEN | TCPF_CLOSE);
+}
+
+/* Whether the kernel made a socket for its own use. MPTCP's subflows are a process's. */
+bool dsm_sock_is_kernels(const struct sock *sk)
+{
+	return sk->sk_kern_sock && !(sk_is_tcp(sk) && sk_is_mptcp(sk));
 }
 
 /* The socket that a reply to this packet would go to, with a reference if it is one of TCP. */

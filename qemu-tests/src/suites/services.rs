@@ -31,6 +31,7 @@ pub const SUITE: Suite = Suite {
     setup,
     tests: tests! {
         "services-older-than-the-policy-are-moved-or-named-ok" => lifecycle::older_than_the_policy,
+        "nfs-mount-older-than-the-module-serves-a-zone-ok" => |c| audited(c, system::older_mount),
         "debian-services-serve-an-allowed-zone-ok" => |c| audited(c, |c| catalogue::serve(c, DEBIAN)),
         "debian-services-to-another-zone-denied" => |c| audited(c, |c| catalogue::refuse(c, DEBIAN)),
         "every-kind-of-unit-and-selector-serves-an-allowed-zone-ok" => |c| audited(c, |c| catalogue::serve(c, OWN)),
@@ -104,6 +105,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
         (munster, &script(munster, "web munster", "ssh")),
         (colby, &script(colby, "database colby", on_colby)),
     ])?;
+    munster.sh(system::OLDER_MOUNT)?.ok()?;
     form_cluster([munster, colby], "dsi.shop.example")?;
     let applied = apply(munster, &policy())?;
     cluster.kept = Some(Box::new(applied));

@@ -45,6 +45,17 @@ pub fn logins_and_mounts(cluster: &mut Cluster) -> TestResult {
     Ok(())
 }
 
+/// Run before the module is loaded.
+pub const OLDER_MOUNT: &str = "mount -t nfs4 -o sync colby:/ /mnt/nfs";
+
+/// A zone uses files on that mount.
+pub fn older_mount(cluster: &mut Cluster) -> TestResult {
+    let [munster, colby] = machines(cluster)?;
+    in_zone(munster, CLIENT, "echo written >/mnt/nfs/older")?.ok()?;
+    munster.run(&["umount", "/mnt/nfs"])?.ok()?;
+    colby.sh("cat /srv/share/older")?.says("written").map(drop)
+}
+
 /// The NFS server's socket is checked as `default`.
 pub fn kernel_listener(cluster: &mut Cluster) -> TestResult {
     let [munster, colby] = machines(cluster)?;
