@@ -359,7 +359,7 @@ pub(crate) fn task_get(task: TaskRef<'_>) -> ScId {
 
 /// `task-set`: all threads of the task's process. With `adopt` it has to be in the default zone, and its sockets follow.
 pub(crate) fn task_set(task: TaskRef<'_>, scid: ScId, adopt: bool) -> Result {
-    if adopt && task_get(task) != ScId::DEFAULT {
+    if adopt && (task_get(task) != ScId::DEFAULT || workload::holds_mptcp(task)) {
         return Err(EBUSY);
     }
     tasks::set_process(task, scid)?;

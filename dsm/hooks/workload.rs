@@ -83,6 +83,13 @@ pub(super) fn belongs_in(task: TaskRef<'_>, zone: ScId) -> bool {
     policy::with(|policy, _| Some(policy?.workload_below(&unit, &[], u32::MAX)?.zone)) == Some(zone)
 }
 
+/// Whether a process holds a socket that could not follow it into a zone, and that it could not use there.
+pub(crate) fn holds_mptcp(task: TaskRef<'_>) -> bool {
+    let mut any = false;
+    revoke::for_each_socket(task, Holders::Any, |sock| any |= sock.sock().is_mptcp());
+    any
+}
+
 /// Gives the default zone's sockets of a process to the zone that it has entered. Connections stay what they are.
 pub(crate) fn adopt_sockets(task: TaskRef<'_>, zone: ScId) -> Result {
     let (mut any, mut result) = (false, Ok(()));

@@ -531,7 +531,8 @@ static int do_task_set(struct sk_buff *skb, struct genl_info *info)
 			NL_SET_ERR_MSG(info->extack,
 				       "another process shares its memory (vfork): end that one first");
 		else if (ret == -EBUSY && adopt && !dsm_watched(task))
-			NL_SET_ERR_MSG(info->extack, "only a process in the default zone can be adopted");
+			NL_SET_ERR_MSG(info->extack,
+				       "only a process in the default zone without MPTCP sockets can be adopted");
 		else if (ret == -EBUSY)
 			NL_SET_ERR_MSG(info->extack,
 				       "somebody traces or measures it: end strace, gdb or perf on it first");

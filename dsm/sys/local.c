@@ -53,13 +53,18 @@ bool dsm_init_listens(const struct sock *sk)
 	return listens;
 }
 
+bool dsm_sock_is_mptcp(const struct sock *sk)
+{
+	return sk->sk_protocol == IPPROTO_MPTCP;
+}
+
 /*
  * Whether a socket can be given to another zone. A connection cannot: its peer has accepted it as the present owner's.
  * Nor can an MPTCP socket, whose subflows have owners of their own.
  */
 bool dsm_sock_movable(const struct sock *sk)
 {
-	if (sk->sk_protocol == IPPROTO_MPTCP || sk->sk_family == AF_NETLINK)
+	if (dsm_sock_is_mptcp(sk) || sk->sk_family == AF_NETLINK)
 		return false;
 	return (sk->sk_type != SOCK_STREAM && sk->sk_type != SOCK_SEQPACKET) ||
 	       (1 << READ_ONCE(sk->sk_state)) & (TCPF_LISTEN | TCPF_CLOSE);

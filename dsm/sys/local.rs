@@ -40,6 +40,12 @@ impl SockRef<'_> {
         unsafe { bindings::dsm_sock_movable(self.as_raw()) }
     }
 
+    /// Whether it is an MPTCP socket, which is never movable.
+    pub(crate) fn is_mptcp(self) -> bool {
+        // SAFETY: the socket is not freed meanwhile, by the type's promise.
+        unsafe { bindings::dsm_sock_is_mptcp(self.as_raw()) }
+    }
+
     /// Whether the kernel made it for its own use, even before the module was loaded.
     pub(crate) fn is_kernels(self) -> bool {
         // SAFETY: the socket is not freed meanwhile, by the type's promise.

@@ -150,6 +150,7 @@ void dsm_out_unregister(void);
 size_t dsm_unix_name(const struct sock *sk, u8 *name);
 bool dsm_init_listens(const struct sock *sk);
 bool dsm_sock_movable(const struct sock *sk);
+bool dsm_sock_is_mptcp(const struct sock *sk);
 bool dsm_sock_is_kernels(const struct sock *sk);
 unsigned long dsm_local_sender(const struct sock *sk, const struct sk_buff *skb);
 

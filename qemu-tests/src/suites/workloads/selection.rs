@@ -236,6 +236,10 @@ pub(super) fn not_adopted(cluster: &mut Cluster) -> TestResult {
         .exits_with(1)?
         .says("only a process in the default zone")?;
     check_eq!(zone_of(node, &process)?, 30, "zone");
+    let steps = format!("socket,l,2,1,262 bind,l,0.0.0.0:6001 listen,l {WAIT}");
+    let server = start(node, "", &steps)?;
+    adopt(node, &server, 40)?.exits_with(1)?.says("MPTCP")?;
+    check_eq!(zone_of(node, &server)?, 2, "zone of an MPTCP server");
     Ok(())
 }
 
