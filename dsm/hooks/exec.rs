@@ -171,9 +171,14 @@ pub(crate) fn executed(image: &Image<'_>) {
     };
     let [from, to] = tasks::commit(task);
     ptrmap::read(|held| owners::CREDS.set(task.credentials(held).key(), to));
-    let is_command = launch::current() == Some(Launch::Launcher);
+    let is_launcher = launch::current() == Some(Launch::Launcher);
+    let is_command = is_launcher && (from != to || !is_executor(image));
+    if is_command {
+        // What is still open, systemd has passed on purpose.
+        workload::pass_sockets(task, to);
+    }
     if from == to {
-        if is_command && !is_executor(image) {
+        if is_command {
             launch::leave(task);
         }
         return;
@@ -181,11 +186,6 @@ pub(crate) fn executed(image: &Image<'_>) {
     launch::forget(task);
     if !(from == ScId::DEFAULT && (is_command || task::is_root())) {
         task::drop_core();
-    }
-    // What is still open, systemd has passed on purpose.
-    let is_activated = is_command && workload::are_selected();
-    if is_activated && workload::adopt_sockets(task, to).is_err() {
-        pr_warn!("no memory to give a service's sockets to ScID {}; restart it\n", to.0);
     }
     let may_keep = || {
         let decision = policy::with(|policy, _| refuse(policy, Reason::UnsafeExec));

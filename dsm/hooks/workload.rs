@@ -90,12 +90,14 @@ pub(crate) fn holds_mptcp(task: TaskRef<'_>) -> bool {
     any
 }
 
-/// Gives the default zone's sockets of a process to the zone that it has entered. Connections stay what they are.
-pub(crate) fn adopt_sockets(task: TaskRef<'_>, zone: ScId) -> Result {
+/// Gives the sockets of a process, except connections, to the zone that `zone_of` names for each and its owner.
+fn reassign(task: TaskRef<'_>, zone_of: impl Fn(SockRef<'_>, ScId) -> Option<ScId>) -> Result {
     let (mut any, mut result) = (false, Ok(()));
     revoke::for_each_socket(task, Holders::Any, |sock| {
         let sock = sock.sock();
-        if sock.is_movable() && sockets::owner_now(sock) == Some(ScId::DEFAULT) {
+        let owner = sockets::owner_now(sock).filter(|owner| sock.is_movable() && !owner.is_exempt());
+        let zone = owner.and_then(|owner| zone_of(sock, owner).filter(|zone| *zone != owner));
+        if let Some(zone) = zone {
             any = true;
             result = result.and(sockets::give(sock, zone));
         }
@@ -106,22 +108,44 @@ pub(crate) fn adopt_sockets(task: TaskRef<'_>, zone: ScId) -> Result {
     result
 }
 
-/// Gives a TCP or UDP socket of a socket unit to the zone of the unit's service, so that the connection which starts
-/// the service is checked as one to that zone. systemd creates such sockets in the unit's cgroup. Does not sleep.
+/// Gives the default zone's sockets of a running process to the zone that it has been moved to.
+pub(crate) fn adopt_sockets(task: TaskRef<'_>, zone: ScId) -> Result {
+    reassign(task, |_, owner| (owner == ScId::DEFAULT).then_some(zone))
+}
+
+/// Gives a unit's command the sockets that systemd has passed to it. They outlive the service, so they may still belong
+/// to the zone that an earlier policy had for it.
+pub(super) fn pass_sockets(task: TaskRef<'_>, zone: ScId) {
+    let passed = match zone != ScId::DEFAULT && are_selected() {
+        true => reassign(task, |_, _| Some(zone)),
+        false => reassign(task, |sock, _| unit_socket_zone(sock)),
+    };
+    if passed.is_err() {
+        pr_warn!("no memory to give a service's sockets to ScID {}; restart it\n", zone.0);
+    }
+}
+
+/// The zone of a socket unit's socket until its service starts; `None` for other sockets. systemd creates them in the
+/// unit's cgroup. Does not sleep.
 #[inline(never)] // The path takes room on the stack.
+fn unit_socket_zone(sock: SockRef<'_>) -> Option<ScId> {
+    let mut path = [0; MAX_PATH];
+    let cgroup = sock.cgroup(&mut path);
+    cgroup.ends_with(b".socket").then(|| {
+        let zone = policy::with(|policy, _| policy?.socket_unit_zone(cgroup));
+        zone.filter(|_| sock.is_mediated()).unwrap_or(ScId::DEFAULT)
+    })
+}
+
+/// Gives a TCP or UDP socket of a socket unit to the zone of the unit's service, so that the connection which starts
+/// the service is checked as one to that zone. Does not sleep.
 pub(super) fn assign_unit_socket(sock: SockRef<'_>) {
     if !sock.is_mediated() || !sock.is_movable() {
         return;
     }
-    let mut path = [0; MAX_PATH];
-    let cgroup = sock.cgroup(&mut path);
-    if !cgroup.ends_with(b".socket") {
+    let Some(zone) = unit_socket_zone(sock).filter(|zone| sockets::owner_now(sock) != Some(*zone)) else {
         return;
-    }
-    let zone = policy::with(|policy, _| policy?.socket_unit_zone(cgroup)).unwrap_or(ScId::DEFAULT);
-    if sockets::owner_now(sock) == Some(zone) {
-        return;
-    }
+    };
     match sockets::give(sock, zone) {
         Ok(()) => state::changed(),
         Err(_) => pr_warn!("no memory to give a socket unit's socket to ScID {}; retrying\n", zone.0),

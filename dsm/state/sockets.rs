@@ -339,12 +339,15 @@ pub(crate) fn is_management(key: usize, held: &Held<'_>) -> bool {
     owner_of(SOCKETS.get(key, held)) == ScId::MANAGEMENT
 }
 
-/// Gives a socket without a connection to a zone: a TCP or UDP socket of any owner, or another kind of the default
-/// zone. The caller then invalidates the cached verdicts. Does not sleep.
+/// Gives a socket without a connection to a zone. The caller then invalidates the cached verdicts. Does not sleep.
 pub(crate) fn give(sock: SockRef<'_>, zone: ScId) -> Result {
     if !sock.is_mediated() {
         room(zone)?;
-        return OTHERS.insert(sock.key(), Context::Atomic, || Other::new(zone, true));
+        OTHERS.remove(sock.key());
+        return match zone {
+            ScId::DEFAULT => Ok(()),
+            _ => OTHERS.insert(sock.key(), Context::Atomic, || Other::new(zone, true)),
+        };
     }
     let set = || ptrmap::read(|held| get(sock, held).map(|socket| socket.give_to(zone)));
     if set().is_none() {

@@ -39,6 +39,7 @@ pub const SUITE: Suite = Suite {
         "port-beside-the-rule-denied-that-of-the-rule-ok" => |c| audited(c, catalogue::other_port),
         "outside-to-the-web-server-denied-to-the-balancer-ok" => |c| audited(c, catalogue::from_outside),
         "first-connection-of-another-zone-denied-of-an-allowed-one-starts-the-service-ok" => |c| audited(c, activation::first_connection),
+        "socket-unit-follows-a-changed-zone-ok" => activation::changed_zone,
         "instance-for-one-connection-is-in-its-zone-ok" => |c| audited(c, activation::instance),
         "script-by-a-hardened-units-process-denied-as-its-command-ok" => |c| audited(c, activation::script_of_a_hardened_unit),
         "job-of-a-timer-beyond-its-rule-denied-within-it-ok" => |c| audited(c, activation::timer),

@@ -2,28 +2,43 @@
 
 use super::catalogue::{BEANSTALKD, MICRO_HTTPD, UUIDD};
 use super::denials::denied;
-use super::{CLIENT, machines};
+use super::{CLIENT, machines, policy_with};
 use crate::cluster::Cluster;
 use crate::installation::show;
-use crate::machines::{DEFAULT, Processes};
+use crate::machines::{DEFAULT, Processes, apply};
 use crate::regime::until;
 use crate::suite::TestResult;
 use crate::{check, check_eq};
 
-/// The socket belongs to the zone before the service runs, so a refused client does not even start it.
+/// A refused client does not even start the service. A TCP socket belongs to the zone by then, an AF_UNIX socket to systemd.
 pub fn first_connection(cluster: &mut Cluster) -> TestResult {
     let colby = cluster.node("colby")?;
-    for service in [BEANSTALKD, UUIDD] {
+    for (service, owner) in [(BEANSTALKD, BEANSTALKD.zone), (UUIDD, DEFAULT)] {
         let name = service.name();
         let script =
             format!("systemctl stop {name}.service {name}.socket && systemctl start {name}.socket");
         colby.sh(&script)?.ok()?;
-        service.refuses(cluster)?;
+        service.refuses_as(cluster, owner)?;
         check_eq!(show(colby, name, "ActiveState")?, "inactive", "{name}");
         service.serves(cluster)?;
         service.is_confined(&Processes::of(colby)?)?;
     }
     Ok(())
+}
+
+/// A restart of the service is enough when its zone gets another ScID, is no longer selected, or is selected again.
+pub fn changed_zone(cluster: &mut Cluster) -> TestResult {
+    let [munster, colby] = machines(cluster)?;
+    let renumbered = r#"s/ScID="32"/ScID="62"/; s/ScID="34"/ScID="64"/"#;
+    let unselected = r#"s/beanstalkd.service/a.service/; s/uuidd.service/b.service/; s/to="queue"/to="default"/; s/to="uuids"/to="default"/"#;
+    for change in [renumbered, unselected, ""] {
+        colby.sh("systemctl start beanstalkd uuidd")?.ok()?;
+        apply(munster, policy_with(munster, change)?)?;
+        colby.sh("systemctl restart beanstalkd uuidd")?.ok()?;
+        BEANSTALKD.serves(cluster)?;
+        UUIDD.serves(cluster)?;
+    }
+    UUIDD.refuses(cluster)
 }
 
 /// `Accept=yes`: systemd accepts the connection, and starts an instance for it.

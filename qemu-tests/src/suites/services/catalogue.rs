@@ -153,11 +153,16 @@ impl Service {
 
     /// Fails unless the service's node denies the same client in another zone.
     pub fn refuses(&self, cluster: &Cluster) -> TestResult {
+        self.refuses_as(cluster, self.zone)
+    }
+
+    /// The same while its socket belongs to `owner`.
+    pub fn refuses_as(&self, cluster: &Cluster, owner: u64) -> TestResult {
         let node = cluster.node(self.node)?;
         let mark = node.kernel_mark();
         let script = format!("WAIT=8; {}", self.client);
         in_zone(cluster.node(self.client_node)?, INTRUDER, &script)?.says_not(self.answer)?;
-        denied(node, mark, INTRUDER, self.zone).map(drop)
+        denied(node, mark, INTRUDER, owner).map(drop)
     }
 
     /// Fails unless it has processes, all of them in its zone.
