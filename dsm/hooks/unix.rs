@@ -146,9 +146,23 @@ fn either([own, peer]: [(SockRef<'_>, ScId); 2], hook: &'static str) -> Verdict 
 }
 
 /// May the process send datagrams to a socket?
-pub(crate) fn send(to: SockRef<'_>) -> Verdict {
+pub(crate) fn send(from: SockRef<'_>, to: SockRef<'_>) -> Verdict {
     let owner = ptrmap::read(|held| sockets::owner(to, held));
+    if to.is_connected_to(from) && owner.is_some_and(|client| is_reply(from, client)) {
+        return Ok(());
+    }
     ask_by_name((to, owner), ProcessPermission::UnixSend, "unix_may_send")
+}
+
+/// Whether the running process owns a server's socket, to whose name a rule lets the client's zone send.
+#[inline(never)] // The name takes room on the stack.
+fn is_reply(server: SockRef<'_>, client: ScId) -> bool {
+    let (subject, owner) = ptrmap::read(|held| (tasks::current(held), sockets::owner(server, held)));
+    let (name, own) = (server.unix_name(), nodes::own());
+    owner == Some(subject)
+        && policy::with(|policy, _| {
+            policy.is_some_and(|policy| policy.unix_replies(client, own, subject, name.as_bytes()))
+        })
 }
 
 /// May the process send a message to a netlink socket, which is not the kernel's?

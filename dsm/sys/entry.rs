@@ -607,17 +607,17 @@ entries! {
     }
 
     fn dsm_hook_unix_may_send(
-        _sock: *mut bindings::socket,
+        sock: *mut bindings::socket,
         other: *mut bindings::socket,
     ) -> c_int {
         if other.is_null() {
             // It is being closed.
             return errors::connection_refused().to_errno();
         }
-        // SAFETY: the hook's argument.
-        match unsafe { net::sock_of(other) } {
-            Some(other) => errno(unix::send(other), EACCES),
-            None => errors::connection_refused().to_errno(),
+        // SAFETY: the hook's arguments.
+        match unsafe { (net::sock_of(sock), net::sock_of(other)) } {
+            (Some(own), Some(other)) => errno(unix::send(own, other), EACCES),
+            _ => errors::connection_refused().to_errno(),
         }
     }
 

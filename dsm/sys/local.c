@@ -42,6 +42,12 @@ size_t dsm_unix_name(const struct sock *sk, u8 *name)
 	return len;
 }
 
+/* Whether an AF_UNIX socket is connected to another one. The peer is only compared. */
+bool dsm_unix_is_connected(const struct sock *sk, const struct sock *to)
+{
+	return sk->sk_family == AF_UNIX && READ_ONCE(unix_sk(sk)->peer) == to;
+}
+
 /* Whether PID 1 called listen() on this AF_UNIX listener, or on the one that this client has connected to. */
 bool dsm_init_listens(const struct sock *sk)
 {

@@ -28,6 +28,12 @@ impl SockRef<'_> {
         UnixName { bytes, len }
     }
 
+    /// Whether it is an AF_UNIX socket that is connected to this one.
+    pub(crate) fn is_connected_to(self, other: SockRef<'_>) -> bool {
+        // SAFETY: the socket is not freed meanwhile, by the type's promise.
+        unsafe { bindings::dsm_unix_is_connected(self.as_raw(), other.as_raw()) }
+    }
+
     /// Whether PID 1 set up this AF_UNIX listener, or the one that this client has connected to.
     pub(crate) fn init_listens(self) -> bool {
         // SAFETY: the socket is not freed meanwhile, by the type's promise.

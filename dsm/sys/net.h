@@ -148,6 +148,7 @@ void dsm_out_unregister(void);
 /* local.c */
 #define DSM_UNIX_PATH 108
 size_t dsm_unix_name(const struct sock *sk, u8 *name);
+bool dsm_unix_is_connected(const struct sock *sk, const struct sock *to);
 bool dsm_init_listens(const struct sock *sk);
 bool dsm_sock_movable(const struct sock *sk);
 bool dsm_sock_is_mptcp(const struct sock *sk);

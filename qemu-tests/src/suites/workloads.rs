@@ -54,6 +54,7 @@ pub const SUITE: Suite = Suite {
         "ping-to-outside-without-rule-denied" => rules::ping_denied,
         "unix-listed-paths-ok" => rules::unix_allowed,
         "unix-other-path-or-owner-denied" => rules::unix_denied,
+        "unix-datagram-to-another-socket-denied-reply-ok" => rules::unix_replies,
         "unix-connection-whose-path-is-withdrawn-denied" => rules::unix_revoked,
         "management-reaches-a-local-resolver-ok" => rules::management_asks,
         "management-reaches-a-resolver-outside-ok" => rules::management_leaves,

@@ -428,6 +428,14 @@ impl Policy<'_> {
         self.settle(finding, subject == ScId::DEFAULT)
     }
 
+    /// Whether `server` may answer datagrams that `client` sends to its socket at `path`. Only a rule for the name includes
+    /// the replies; a process permission has one direction.
+    pub fn unix_replies(&self, client: ScId, own_node: SnId, server: ScId, path: &[u8]) -> bool {
+        let send = ProcessPermission::UnixSend;
+        self.find_unix(client, server, send, path).is_granted()
+            && self.unix(client, own_node, server, send, path).is_by_right()
+    }
+
     /// May a process of ScID `subject` on this node change its root directory? `sys_admin` includes that.
     pub fn chroot(&self, subject: ScId, own_node: SnId) -> Decision {
         if subject.is_exempt() {
