@@ -723,3 +723,15 @@ fn a_difference_is_held_against_recorded_traffic() {
     let run = dsictl(&["policy", "diff", &closed, &open]).ends(1);
     assert!(!run.stdout.contains("recorded"), "{run:?}");
 }
+
+#[test]
+fn a_port_between_zones_needs_no_class() {
+    let shop = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../dsp-schema/examples/shop.xml"
+    );
+    for (port, exit) in [("5432", 0), ("5433", 1)] {
+        let question = ["web", "connect", "db", "--port", port];
+        dsictl(&[&["policy", "can", "--policy", shop], &question[..]].concat()).ends(exit);
+    }
+}

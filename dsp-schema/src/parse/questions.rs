@@ -284,8 +284,12 @@ impl Reader<'_> {
             let found = self.source.text()[span.clone()].to_owned();
             self.fault(FaultKind::StrayPart { found }, span);
         }
+        // Of the classes that have `connect` or `send`, only the network's has ports.
+        let is_of_socket = |verb: &&Verb| matches!(verb, Verb::Deed(Deed::Socket(_)));
+        let only_network = verbs.len() > 1 && (tail.port.is_some() || tail.from.is_some());
         let questions = verbs
             .iter()
+            .filter(|verb| !(only_network && is_of_socket(verb)))
             .map(|verb| {
                 let mut question = self.put(*verb, subject_end, object_end, &tail, object)?;
                 if let Some(path) = &tail.path {
