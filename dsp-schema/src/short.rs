@@ -109,3 +109,17 @@ fn is_plain_path(text: &str) -> bool {
 fn is_literal(text: &str) -> bool {
     !text.contains(|c| c == '*' || is_unprintable(c))
 }
+
+/// The cgroup of a slice, which lies in those that its name begins with; `None` if the name is no slice's.
+pub fn cgroup_of_slice(name: &str) -> Option<String> {
+    let stem = name
+        .strip_suffix(".slice")
+        .filter(|stem| !stem.is_empty())?;
+    let ends = stem.match_indices('-').map(|(at, _)| at);
+    let levels = ends.chain([stem.len()]);
+    Some(
+        levels
+            .map(|end| format!("/{}.slice", &stem[..end]))
+            .collect(),
+    )
+}

@@ -7,6 +7,7 @@ use super::values::{Numeral, numeral, shown};
 use super::xml::Value;
 use crate::fault::FaultKind;
 use crate::model::{Whose, is_of_init};
+use crate::short::cgroup_of_slice;
 use dsi_engine::instance::{ANY_USER, MAX_LEVELS, MAX_NAME};
 use roxmltree::Node;
 
@@ -58,6 +59,19 @@ impl Reader<'_> {
             return self.bad_instance("cgroup", value, instead);
         }
         Some(value.text.clone())
+    }
+
+    /// `None` for a path that no process is in: one that begins with the mount point, or with a slice that lies in another.
+    pub(super) fn possible_cgroup(&mut self, value: &Value) -> Option<()> {
+        let path = value.text.strip_prefix("/sys/fs/cgroup");
+        let path = path.filter(|rest| rest.starts_with('/'));
+        let path = path.unwrap_or(&value.text).trim_start_matches('/');
+        let (first, rest) = path.split_at(path.find('/').unwrap_or(path.len()));
+        let real = cgroup_of_slice(first).unwrap_or_else(|| format!("/{first}")) + rest;
+        if real == value.text {
+            return Some(());
+        }
+        self.bad_instance("cgroup", value, Some(real))
     }
 
     /// A user, by his number: names are each node's own.
@@ -121,13 +135,8 @@ fn is_unit(text: &str) -> bool {
 
 /// What somebody probably meant by a name that is no unit's.
 fn unit_instead(text: &str) -> Option<String> {
-    if let Some(slice) = text.strip_suffix(".slice") {
-        // A slice lies in those that its name begins with.
-        let mut path = String::new();
-        for (at, _) in slice.match_indices('-').chain([(slice.len(), "")]) {
-            path += &format!("/{}.slice", &slice[..at]);
-        }
-        return Some(format!("cgroup=\"{path}\"")).filter(|_| !slice.is_empty());
+    if text.ends_with(".slice") {
+        return cgroup_of_slice(text).map(|path| format!("cgroup=\"{path}\""));
     }
     if let Some((name, kind)) = text.split_once("@.") {
         return Some(format!("{name}@*.{kind}")).filter(|unit| is_unit(unit));

@@ -54,6 +54,9 @@ impl Reader<'_> {
             None => String::new(),
         };
         let whose = whose?;
+        if let Some(cgroup) = self.attribute(node, "cgroup") {
+            self.possible_cgroup(&cgroup)?;
+        }
         if whose.is_any() && path.is_empty() {
             return self.none(FaultKind::EmptyWorkload, self.tag(node));
         }

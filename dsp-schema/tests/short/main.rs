@@ -313,6 +313,7 @@ fn the_more_specific_workload_wins() {
 #[test]
 fn each_error_names_its_place_and_has_an_accepted_twin() {
     let zone = "<zone name='a' ScID='3'><workload unit='a.service'/></zone>";
+    let slice = "<zone name='a' ScID='3'><workload cgroup='/a.slice/a-b.slice'/></zone>";
     let allow = "<allow from='web' to='db' tcp='80'/>";
     for (sound, from, to, code, marked) in [
         (zone, "'3'", "'3-4'", "bad-zone", "3-4"),
@@ -328,6 +329,14 @@ fn each_error_names_its_place_and_has_an_accepted_twin() {
             "stage",
         ),
         (zone, " unit='a.service'", "", "empty-workload", "workload"),
+        (slice, "/a.slice", "", "bad-instance", "/a-b.slice"),
+        (
+            slice,
+            "/a.slice/a-b",
+            "/sys/fs/cgroup/a",
+            "bad-instance",
+            "/sys/fs/cgroup/a.slice",
+        ),
         (
             zone,
             "a.service",

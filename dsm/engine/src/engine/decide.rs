@@ -433,7 +433,9 @@ impl Policy<'_> {
     pub fn unix_replies(&self, client: ScId, own_node: SnId, server: ScId, path: &[u8]) -> bool {
         let send = ProcessPermission::UnixSend;
         self.find_unix(client, server, send, path).is_granted()
-            && self.unix(client, own_node, server, send, path).is_by_right()
+            && self
+                .unix(client, own_node, server, send, path)
+                .is_by_right()
     }
 
     /// May a process of ScID `subject` on this node change its root directory? `sys_admin` includes that.

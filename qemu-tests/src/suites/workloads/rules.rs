@@ -296,7 +296,8 @@ pub(super) fn unix_denied(cluster: &mut Cluster) -> TestResult {
 pub(super) fn unix_replies(cluster: &mut Cluster) -> TestResult {
     enforce(cluster, UNIX)?;
     let node = cluster.node("munster")?;
-    let steps = "socket,s,1,2,0 bind,s,@db say,ready recv,s send,s,answer,@asks send,s,stray,@other";
+    let steps =
+        "socket,s,1,2,0 bind,s,@db say,ready recv,s send,s,answer,@asks send,s,stray,@other";
     let server = start(node, DB, steps)?;
     let steps = "socket,o,1,2,0 bind,o,@other socket,s,1,2,0 bind,s,@asks connect,s,@db send,s,question recv,s";
     let client = start(node, APP, &format!("{steps} say,ready until,{GO}"))?;
