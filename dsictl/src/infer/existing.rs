@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use dsi_engine::instance::{ANY_USER, Instance};
 use dsi_engine::{NetworkPermission, ProcessPermission, ScId, SnId};
 use dsp_schema::foresight::{Compiled, Deed, End, Question};
 use dsp_schema::short::Selector;
@@ -61,13 +62,21 @@ impl<'a> Existing<'a> {
         self.document().rules.iter().map(|rule| &rule.body)
     }
 
-    /// The zone whose workload names the unit or the program of a service.
+    /// The zone whose workload names the unit or the program of a service, or else its slice or user.
     pub fn selects(&self, service: &Service) -> Option<Known> {
         let matches = self.rules().filter_map(|rule| match rule {
             RuleBody::Workload { zone, selector } => Some((self.how(selector, service)?, *zone)),
             _ => None,
         });
-        let (entered, scid) = matches.min()?;
+        let by_place = || {
+            let who = Instance {
+                cgroup: service.cgroup.as_bytes(),
+                user: service.user.unwrap_or(ANY_USER),
+            };
+            let selected = self.policy.policy().workload(&who, &[], |_| false)?;
+            Some((Entered::ByWorkload, selected.zone))
+        };
+        let (entered, scid) = matches.min().or_else(by_place)?;
         Some(Known {
             name: self.policy.names().spell_context(scid.0),
             scid,
@@ -100,11 +109,7 @@ impl<'a> Existing<'a> {
                     .find(|it| service.program.ends_with(&it.name) && self.has_transition(it.scid))
             })?;
         let scid = context.scid;
-        let has_workload =
-            |rule: &RuleBody| matches!(rule, RuleBody::Workload { zone, .. } if *zone == scid);
-        let entered = if self.rules().any(has_workload) {
-            Entered::ByWorkload
-        } else if self.has_transition(scid) && self.can_label(&service.program) {
+        let entered = if self.has_transition(scid) && self.can_label(&service.program) {
             Entered::ByLabel
         } else {
             Entered::Never

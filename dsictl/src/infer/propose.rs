@@ -89,7 +89,7 @@ pub fn propose(
     base: u32,
 ) -> Result<Proposal, InferError> {
     let mut left = Vec::new();
-    let mut groups: BTreeMap<String, (Option<Known>, Vec<Service>)> = BTreeMap::new();
+    let mut groups: BTreeMap<(String, bool), (Option<Known>, Vec<Service>)> = BTreeMap::new();
     for service in services {
         let name = zone_name(&service.unit);
         let selected = existing.and_then(|policy| policy.selects(&service));
@@ -102,15 +102,19 @@ pub fn propose(
         }
         let known = selected.or_else(|| existing?.declares(&service, &name));
         let name = known.as_ref().map_or(name, |known| known.name.clone());
-        let (zone, members) = groups.entry(name).or_default();
+        // A service that is left out gets an entry of its own, which a selected one of the zone cannot hide.
+        let is_out = known
+            .as_ref()
+            .is_some_and(|it| it.entered == Entered::Never);
+        let (zone, members) = groups.entry((name, is_out)).or_default();
         *zone = zone.take().into_iter().chain(known).min();
         members.push(service);
     }
 
     let mut zones = Vec::new();
-    let mut names: BTreeSet<String> = groups.keys().cloned().collect();
+    let mut names: BTreeSet<String> = groups.keys().map(|(name, _)| name.clone()).collect();
     let mut next = base;
-    for (mut name, (known, services)) in groups {
+    for ((mut name, _), (known, services)) in groups {
         let scid = match &known {
             Some(known) => known.scid,
             None => {
@@ -201,12 +205,14 @@ fn extend_known(zone: &mut Zone, known: Known, mut listeners: Listeners, policy:
         Entered::ByLabel => zone.labelled = true,
         Entered::Never => {
             zone.held_back = Some(format!(
-                "the existing policy declares {name} and nothing puts {unit} in it; declare it as <zone name=\"{name}\" \
-                 ScID=\"{scid}\"> with <workload unit=\"{unit}\"/>",
+                "the existing policy declares {name} and nothing puts {unit} in it; its <zone name=\"{name}\" \
+                 ScID=\"{scid}\"> needs <workload unit=\"{unit}\"/>",
                 name = zone.name,
                 scid = zone.scid,
                 unit = selector(&zone.units[0]),
             ));
+            // Its ports would be opened to whatever else is in the zone.
+            return;
         }
     }
     let scid = known.scid;

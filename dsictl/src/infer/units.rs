@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use dsp_schema::short::cgroup_of_slice;
+
 use super::InferError;
 use super::packages::{Package, Packages};
 use super::ports::{Listeners, Port, is_loopback, template};
@@ -126,6 +128,10 @@ pub struct Service {
     pub package: Option<String>,
     /// What it executes; as the unit writes it if that is only known at run time.
     pub program: PathBuf,
+    /// The cgroup that it runs in.
+    pub cgroup: String,
+    /// The uid that it starts with; none if that is only known at run time.
+    pub user: Option<u32>,
     /// Why it stays in the default zone.
     pub stays: Option<String>,
     /// The socket units that start it.
@@ -157,6 +163,7 @@ pub fn services(root: &Root, packages: &Packages) -> Result<Vec<Service>, InferE
     }
     let sockets = sockets(root, named.keys().filter(|name| name.ends_with(".socket")))?;
 
+    let passwd = root.read(Path::new("/etc/passwd"))?.unwrap_or_default();
     let mut services = Vec::new();
     for (name, package) in named {
         if !name.ends_with(".service") {
@@ -170,6 +177,8 @@ pub fn services(root: &Root, packages: &Packages) -> Result<Vec<Service>, InferE
         services.push(Service {
             stays: stays(root, &name, &unit, package)?.or(program.clone().err()),
             program: program.unwrap_or_default(),
+            cgroup: cgroup(&name, &unit),
+            user: user(&unit, &passwd),
             capabilities: capabilities(&unit),
             package: package.map(|package| package.name.clone()),
             socket_units,
@@ -178,6 +187,26 @@ pub fn services(root: &Root, packages: &Packages) -> Result<Vec<Service>, InferE
         });
     }
     Ok(services)
+}
+
+/// The cgroup of a service. systemd puts the instances of a template in a slice of its name.
+fn cgroup(name: &str, unit: &Unit) -> String {
+    let own = unit.last("Service", "Slice").and_then(cgroup_of_slice);
+    let slice = own.unwrap_or_else(|| match name.split_once('@') {
+        Some((stem, _)) => format!("/system.slice/system-{}.slice", stem.replace('-', "\\x2d")),
+        None => "/system.slice".to_owned(),
+    });
+    format!("{slice}/{name}")
+}
+
+/// The uid that a service starts with.
+fn user(unit: &Unit, passwd: &str) -> Option<u32> {
+    let Some(user) = unit.last("Service", "User") else {
+        return (!unit.on("Service", "DynamicUser")).then_some(0);
+    };
+    let entry = || passwd.lines().find(|it| it.split(':').next() == Some(user));
+    let by_name = || entry()?.split(':').nth(2)?.parse().ok();
+    user.parse().ok().or_else(by_name)
 }
 
 /// A unit with what is dropped in; none if it is switched off for good (masked), another one's alias, or not there.

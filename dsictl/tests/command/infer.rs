@@ -380,6 +380,35 @@ fn a_long_form_policy_keeps_its_zones_and_their_labels() {
 }
 
 #[test]
+fn a_service_is_in_an_existing_zone_only_if_a_workload_selects_it() {
+    let system = System::new();
+    system.service("shop", "");
+    system.service("worker", "");
+    system.service("sliced", "Slice=tenant-eu.slice\n");
+    system.service("clerk", "User=clerk\n");
+    system.write("etc/passwd", "clerk:x:900:900::/:/bin/false\n");
+    system.process(321, "shop.service", &[11]);
+    system.sockets("tcp", &[(ANY, 9000, "0A", 11)]);
+    let mine = Document::of(
+        r#"<DSP xmlns="urn:dsi:dsp:1" mode="permissive">
+           <zone name="shop" ScID="10"><workload unit="worker.service"/></zone>
+           <zone name="tenant" ScID="11"><workload cgroup="/tenant.slice"/><workload user="900"/></zone></DSP>"#
+            .to_owned(),
+    );
+    let json = system.infer(&["--json", "--existing", mine.arg()]);
+    let json = json.ends(0).json();
+    assert_eq!(json["document"], mine.text.as_str());
+    let tenants = serde_json::json!(["clerk.service", "sliced.service"]);
+    assert_eq!(zone(&json, "tenant")["units"], tenants);
+    let zones = json["zones"].as_array().unwrap().iter();
+    let reasons: Vec<_> = zones.filter_map(|it| it["held_back"].as_str()).collect();
+    assert!(
+        matches!(reasons[..], [it] if it.contains("<workload unit=\"shop.service\"/>")),
+        "{reasons:?}"
+    );
+}
+
+#[test]
 fn an_existing_policy_keeps_its_encoding() {
     let system = System::new();
     system.service("webd", "");
