@@ -16,8 +16,10 @@ fn selects_login(selector: &Selector) -> bool {
         _ if name.starts_with('/') => is_login_cgroup(name),
         _ => is_login_unit(name),
     };
-    // Login services run as root, except for a user's own service manager.
-    let by_user = [ANY_USER, 0].contains(&user) || (by_name && name.contains("user@"));
+    // Login services run as root, except for a user's own service manager and sessions.
+    let is_users =
+        name.contains("user@") || name.starts_with("/user.slice") || name.starts_with("session-");
+    let by_user = [ANY_USER, 0].contains(&user) || is_users;
     by_name && by_user && (selector.path.is_empty() || is_login_program(&selector.path))
 }
 
@@ -82,6 +84,10 @@ mod tests {
             ),
             (r#"user="0""#, r#"user="0" unit="nginx.service""#),
             (r#"unit="user@*.service" user="1000""#, r#"user="1000""#),
+            (
+                r#"cgroup="/user.slice" user="1000""#,
+                r#"cgroup="/shop.slice" user="1000""#,
+            ),
             (r#"path="/usr/sbin/sshd""#, r#"path="/usr/sbin/nginx""#),
             (
                 r#"path="/bin/bash""#,
