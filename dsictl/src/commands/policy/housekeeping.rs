@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use dsi_engine::{Phase, ScId, SnId, instance::Instance};
+use dsi_engine::{Phase, ScId, SnId, SystemPermission, instance::Instance};
 use dsi_proto::v1;
 use dsp_schema::foresight::{Compiled, Deed, End, Question, Set, When};
 
@@ -193,7 +193,36 @@ pub fn warnings(new: &Asked, in_force: Option<&Asked>, nodes: &[v1::Node]) -> Ve
             });
         }
     }
+    warnings.extend(clock(new));
     warnings
+}
+
+/// A warning for each zone of an NTP client that may not set the clock.
+fn clock(new: &Asked) -> impl Iterator<Item = Warning> {
+    let [.., ntp] = &PROTOCOLS;
+    let policy = &new.policy;
+    let is_denied = |zone: &ScId| {
+        let question = Question::Permission {
+            deed: Deed::System(SystemPermission::SetTime),
+            receive: false,
+            source: End::of(*zone, SnId::NONE),
+            target: End::of(ScId::KERNEL, SnId::NONE),
+        };
+        let cases = policy.answer(&question).cases;
+        policy.policy().meta().enforcing() && !cases.iter().any(|case| case.is_allowed())
+    };
+    let zones: Vec<ScId> = ntp.zones(policy).into_iter().filter(is_denied).collect();
+    zones.into_iter().map(|zone| {
+        let zone = policy.names().spell_context(zone.0);
+        Warning {
+            code: "cuts-off-clock",
+            message: format!("{} would not let zone {zone} set the clock", new.name),
+            help: format!(
+                "if its NTP client is to, add to the rules: <system_permission><source_ScID>{zone}</source_ScID>\
+                 <grant>set_time</grant></system_permission>"
+            ),
+        }
+    })
 }
 
 /// The cluster's nodes in a set; `None` if there are none.
@@ -219,7 +248,8 @@ mod tests {
     use super::*;
 
     const ALL: [&str; 3] = ["cuts-off-dhcp", "cuts-off-dhcpv6", "cuts-off-ntp"];
-    const CHRONY: &str = r#"<zone name="time" ScID="10"><workload unit="chrony.service"/></zone>"#;
+    const CHRONY: &str = r#"<zone name="time" ScID="10"><workload unit="chrony.service"/></zone>
+        <rules><system_permission><source_ScID>time</source_ScID><grant>set_time</grant></system_permission></rules>"#;
 
     fn asked(mode: &str, body: &str) -> Asked {
         let text = format!(r#"<DSP xmlns="urn:dsi:dsp:1" mode="{mode}">{body}</DSP>"#);
@@ -254,7 +284,12 @@ mod tests {
         assert_eq!(codes(&both, None), [""; 0]);
         assert_eq!(codes(&format!("{both}{CHRONY}"), None), ALL[2..]);
         let one_server = r#"<allow from="time" to="192.0.2.123" udp="123"/>"#;
-        assert_eq!(codes(&format!("{both}{CHRONY}{one_server}"), None), [""; 0]);
+        let whole = format!("{both}{CHRONY}{one_server}");
+        assert_eq!(codes(&whole, None), [""; 0]);
+        assert_eq!(
+            codes(&whole.replace("set_time", "bpf"), None),
+            ["cuts-off-clock"]
+        );
     }
 
     #[test]
