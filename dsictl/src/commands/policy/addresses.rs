@@ -66,7 +66,7 @@ pub fn warnings(asked: &Asked, nodes: &[v1::Node]) -> Vec<Warning> {
         .take(SHOWN)
         .map(|(rule, (first, bits), node)| {
             warning(format!(
-                "{first}/{bits} covers {node}, but has no effect on it, in {}",
+                "{first}/{bits} covers {node}, where it matches only smd and ssd, in {}",
                 asked.policy.rule_in_words(rule, &asked.name)
             ))
         });
