@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Where results and failures go: text for people, JSON for programs. Results to the standard output only,
-//! everything else to the standard error. All but [`Output::raw`] goes through the [filter](crate::terminal).
+//! everything else to the standard error. All but a redirected document goes through the [filter](crate::terminal).
 
 use std::{
     cell::RefCell,
@@ -113,9 +113,13 @@ impl Output {
         })
     }
 
-    /// Prints bytes as they are: for a document that the user redirects to a file.
+    /// Prints bytes as they are: for a document that the user redirects to a file. A terminal gets them filtered.
     pub fn raw(&self, bytes: &[u8]) -> Result<(), Failure> {
-        self.write(|out| out.write_all(bytes))
+        if !io::stdout().is_terminal() {
+            return self.write(|out| out.write_all(bytes));
+        }
+        let text = String::from_utf8_lossy(bytes).replace("\r\n", "\n");
+        self.write(|out| Filter::new(out, false).write_all(text.as_bytes()))
     }
 
     /// A reader that has gone away is not a failure: it has seen what it wanted.
