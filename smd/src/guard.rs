@@ -119,7 +119,10 @@ impl Selector {
         let file = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
         let is_program = |program: &PathBuf| {
             let wanted = Path::new(&self.path);
-            (self.path.is_empty() || file(wanted).is_some_and(|it| Some(it) == file(program)))
+            // By name too, because network file systems are not mounted yet.
+            let is_same =
+                wanted == program || file(wanted).is_some_and(|it| Some(it) == file(program));
+            (self.path.is_empty() || is_same)
                 && (self.label.is_none() || self.label == label_of(program).map(|it| it.0))
         };
         let in_slice = |slice| is_within(&service.slice, slice);
@@ -335,6 +338,7 @@ mod tests {
                 "/bin/ls",
                 "http.socket web.timer",
             ),
+            ("late.service", "late.slice", "80", "/not/mounted", ""),
             ("smd.service", "system.slice", "", "/bin/cat", ""),
             ("mall.service", "shops.slice", "root", "/bin/cat", ""),
         ];
@@ -377,6 +381,7 @@ mod tests {
         assert_eq!(held("", None, "/bin/cat"), "db@main.service mall.service");
         assert_eq!(held("", Some(0), "/bin/cat"), "mall.service");
         assert_eq!(held("", None, "/nowhere/cat"), "");
+        assert_eq!(held("", None, "/not/mounted"), "late.service");
         assert_eq!(held("/docker", None, ""), "");
     }
 }
