@@ -22,6 +22,8 @@ impl UnconfinedCause {
             Self::OtherZone => "other-zone",
             Self::Unconfirmed => "unconfirmed",
             Self::Refused => "refused",
+            Self::OtherName => "other-name",
+            Self::AfterExec => "after-exec",
         }
     }
 }

@@ -80,6 +80,10 @@ pub trait Processes: Send {
     fn file_names(&self, process: &Process) -> Vec<Vec<u8>>;
     /// Whether a path leads to the program or script that a process runs.
     fn runs(&self, process: &Process, path: &[u8]) -> bool;
+    /// The aliases of the node's units: each with the unit that it stands for.
+    fn aliases(&self) -> Vec<(String, String)> {
+        Vec::new()
+    }
     /// The file label of a process's executable.
     fn label(&self, process: &Process) -> Option<ScId>;
     /// Whether any of these processes holds an established TCP connection.
@@ -140,6 +144,7 @@ impl Scanner {
             snid,
             poll,
             alarmed: BTreeSet::new(),
+            since: None,
         };
         thread::Builder::new()
             .name("scan".into())
@@ -203,6 +208,8 @@ struct Worker {
     poll: Duration,
     /// Units and zones of the last report.
     alarmed: BTreeSet<(String, u32)>,
+    /// The version and module of the last policy, and when the youngest process of its first scan started.
+    since: Option<((u64, u64), u64)>,
 }
 
 impl Worker {
@@ -223,7 +230,7 @@ impl Worker {
             let Some(subject) = &subject else { continue };
             let (image, version) = (subject.policy.image(), subject.policy.version());
             let began = Instant::now();
-            let mut scanned = match service.guard(|| self.scan(&image, subject.unconfirmed)) {
+            let mut scanned = match service.guard(|| self.scan(&image, subject)) {
                 Some(Ok(scanned)) => scanned,
                 Some(Err(error)) => failed(version, &error.to_string()),
                 None => failed(version, "the scan has crashed"),
@@ -244,7 +251,7 @@ impl Worker {
         }
     }
 
-    fn scan(&self, image: &Image<'_>, unconfirmed: bool) -> Result<Scanned, ScanError> {
+    fn scan(&mut self, image: &Image<'_>, subject: &Subject) -> Result<Scanned, ScanError> {
         let mut scanned = Scanned::default();
         if !Selectors::exist_in(image) {
             return Ok(scanned);
@@ -252,15 +259,16 @@ impl Worker {
         let Some(mut system) = self.access.processes()? else {
             return Ok(scanned);
         };
-        let selectors = Selectors::new(image);
+        let selectors = Selectors::new(image, system.aliases());
         // A process is reported only if the pass before found it too.
         let mut earlier = BTreeSet::new();
         for pass in 1..=PASSES {
             let processes = system.list()?;
+            let since = self.since(subject, &processes);
             let adopted_before = scanned.adopted;
             let (mut found, mut units) = (BTreeSet::new(), Vec::new());
             for mut unit in selectors.misplaced(&processes, system.as_ref()) {
-                let cause = match unit.obstacle(unconfirmed, system.as_ref())? {
+                let cause = match unit.obstacle(subject.unconfirmed, since, system.as_ref())? {
                     Some(cause) => cause,
                     None => {
                         scanned.adopted += adopt(&mut unit.misplaced, system.as_mut());
@@ -283,6 +291,16 @@ impl Worker {
             thread::sleep(SETTLE);
         }
         Ok(scanned)
+    }
+
+    /// The time after which processes have started under this policy.
+    fn since(&mut self, subject: &Subject, processes: &[Process]) -> u64 {
+        let key = (subject.policy.version(), subject.instance);
+        let youngest = || processes.iter().map(|it| it.started).max().unwrap_or(0);
+        let known = self.since.filter(|(known, _)| *known == key);
+        self.since
+            .insert(known.unwrap_or_else(|| (key, youngest())))
+            .1
     }
 
     /// The alarms for units that the last report did not name.

@@ -15,7 +15,7 @@ use tonic::Code;
 const ZONES: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" default="deny">
   <contexts><context ScID="30" name="labelled"/></contexts>
   <zone name="web" ScID="10"><workload unit="web@*.service"/><workload path="/usr/bin/httpd"/></zone>
-  <zone name="db" ScID="20"><workload user="70"/></zone>
+  <zone name="db" ScID="20"><workload user="70"/><workload unit="sql.service"/></zone>
   <rules>
     <transition><parent_ScID>2</parent_ScID><binary_ScID>30</binary_ScID><new_ScID>30</new_ScID></transition>
   </rules>
@@ -118,6 +118,25 @@ async fn running_processes_are_moved_where_that_is_safe_and_reported_otherwise()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn workloads_that_no_start_matches_are_reported_and_nothing_is_moved() {
+    let (cluster, node) = started().await;
+    start(&node, 10, "older.service", |it| it.process.user = 70);
+    start(&node, 11, "sql@main.service", |_| {});
+    cluster.apply(zones(&cluster, 1)).await.unwrap();
+    let umbrella = ("sql@main.service".to_owned(), 11, 1, 20, Cause::OtherName);
+    assert_eq!(reported(&cluster).await, std::slice::from_ref(&umbrella));
+
+    start(&node, 12, "younger.service", |it| it.process.user = 70);
+    let setuid = ("younger.service".to_owned(), 12, 1, 20, Cause::AfterExec);
+    let both = [umbrella, setuid];
+    until("both are reported", async || {
+        (reported(&cluster).await == both).then_some(())
+    })
+    .await;
+    assert_eq!([10, 11, 12].map(|pid| zone_of(&node, pid)), [20, 2, 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn unit_raises_one_alarm_and_is_moved_once_its_connections_have_ended() {
     let (cluster, node) = started().await;
     let request = v1::TailAuditRequest {
@@ -187,7 +206,7 @@ async fn selectors_are_stored_for_the_boot_guard_also_after_an_upgrade() {
     cluster.apply(zones(&cluster, 1)).await.unwrap();
     let directory = Directory::new(&node.directory);
     let stored = directory.selectors().unwrap().unwrap();
-    assert_eq!(stored.len(), 4, "{stored:?}");
+    assert_eq!(stored.len(), 5, "{stored:?}");
     node.stop().await;
     std::fs::remove_file(node.directory.join("selectors.json")).unwrap();
     node.start().await;

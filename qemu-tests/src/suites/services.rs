@@ -52,6 +52,7 @@ pub const SUITE: Suite = Suite {
         "ntp-ok" => |c| audited(c, system::ntp),
         "policy-that-cuts-off-dhcp-and-ntp-warns-ok" => |c| audited(c, system::warnings),
         "policy-with-sshd-in-a-zone-refused" => |c| audited(c, system::login_service),
+        "workloads-with-other-names-of-units-are-reported-ok" => lifecycle::other_names,
         "after-a-reinstall-another-zone-denied-an-allowed-one-ok" => |c| audited(c, lifecycle::reinstall),
         "file-label-under-hardening-and-across-a-reinstall-ok" => |c| audited(c, lifecycle::file_label),
         "after-a-reboot-another-zone-denied-an-allowed-one-ok" => |c| audited(c, lifecycle::reboot),

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use dsi_engine::image::TransitionEntry;
-use dsi_engine::instance::{Instance, InstanceEntry};
-use dsi_engine::workload::WorkloadEntry;
+use dsi_engine::instance::{ANY_USER, Instance, InstanceEntry};
+use dsi_engine::workload::{Selected, WorkloadEntry};
 use dsi_engine::{Image, Policy, ScId};
 use dsi_proto::v1::{UnconfinedCause, UnconfinedUnit};
 
@@ -17,6 +17,8 @@ pub(super) struct Selectors<'a> {
     has_paths: bool,
     /// The zones that some transition leads to.
     targets: BTreeSet<ScId>,
+    /// Each alias with its unit.
+    aliases: Vec<(String, String)>,
 }
 
 /// A process that belongs in another zone.
@@ -26,13 +28,19 @@ pub(super) struct Misplaced<'p> {
     pub zone: ScId,
     rule: u32,
     basis: Basis,
+    /// When the process started that was selected: this one, or the ancestor from which it inherits the zone.
+    selected_at: u64,
 }
 
 /// What selects a process for its zone.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Basis {
-    /// Its unit, cgroup or user, which it cannot forge.
-    Identity,
+    /// Its unit or cgroup.
+    Unit,
+    /// Its user.
+    User,
+    /// Nothing does, but the policy's author meant to: a workload has another name of its unit.
+    OtherName,
     /// The path of its program.
     Path,
     /// The file label of its program.
@@ -57,7 +65,7 @@ impl<'a> Selectors<'a> {
             || image.entries::<InstanceEntry>().next().is_some()
     }
 
-    pub fn new(image: &'a Image<'a>) -> Self {
+    pub fn new(image: &'a Image<'a>, aliases: Vec<(String, String)>) -> Self {
         let plain = image.entries::<TransitionEntry>().map(|entry| entry.new);
         let conditional = image.entries::<InstanceEntry>().map(|entry| entry.new);
         let mut workloads = image.entries::<WorkloadEntry>();
@@ -65,6 +73,7 @@ impl<'a> Selectors<'a> {
             policy: image.policy(),
             has_paths: workloads.any(|entry| !image.text(entry.path).is_empty()),
             targets: plain.chain(conditional).collect(),
+            aliases,
         }
     }
 
@@ -72,6 +81,7 @@ impl<'a> Selectors<'a> {
     pub fn misplaced<'p>(&self, processes: &'p [Process], system: &dyn Processes) -> Vec<Unit<'p>> {
         let mut oldest_first: Vec<_> = processes.iter().collect();
         oldest_first.sort_by_key(|process| (process.started, process.pid));
+        let running: BTreeSet<&str> = processes.iter().map(|it| unit_of(&it.cgroup)).collect();
         // By pid: where a process belongs, and the oldest ancestor from which it inherits that.
         let mut wanted = HashMap::<u32, (Misplaced<'p>, u32)>::new();
         let mut units = BTreeMap::<(&str, u32), Unit<'p>>::new();
@@ -83,7 +93,9 @@ impl<'a> Selectors<'a> {
             });
             let place = match parent {
                 Some((parent, root)) => Some((Misplaced { process, ..*parent }, *root)),
-                None => self.select(process, system).map(|it| (it, process.pid)),
+                None => self
+                    .select(process, &running, system)
+                    .map(|it| (it, process.pid)),
             };
             let root = place.filter(|_| name.is_empty()).map_or(0, |it| it.1);
             let unit = units.entry((name, root)).or_default();
@@ -100,7 +112,12 @@ impl<'a> Selectors<'a> {
     }
 
     /// Where a process would be if it had been started from `default` under this policy.
-    fn select<'p>(&self, process: &'p Process, system: &dyn Processes) -> Option<Misplaced<'p>> {
+    fn select<'p>(
+        &self,
+        process: &'p Process,
+        running: &BTreeSet<&str>,
+        system: &dyn Processes,
+    ) -> Option<Misplaced<'p>> {
         let who = Instance {
             cgroup: process.cgroup.as_bytes(),
             user: process.user,
@@ -110,6 +127,7 @@ impl<'a> Selectors<'a> {
             zone,
             rule,
             basis,
+            selected_at: process.started,
         };
         if process.zone != ScId::DEFAULT && self.targets.contains(&process.zone) {
             return None;
@@ -131,28 +149,65 @@ impl<'a> Selectors<'a> {
         };
         let names: Vec<&[u8]> = names.iter().map(Vec::as_slice).collect();
         let runs = |path: &[u8]| system.runs(process, path);
-        let selected = self.policy.workload(&who, &names, runs)?;
+        let Some(selected) = self.policy.workload(&who, &names, runs) else {
+            let meant = self.meant_for(process, running)?;
+            return Some(place(meant.zone, meant.rule, Basis::OtherName));
+        };
+        let anyone = Instance {
+            user: ANY_USER,
+            ..who
+        };
         let basis = match selected.path {
-            [] => Basis::Identity,
+            [] if self.zone_of(&anyone) == Some(selected.zone) => Basis::Unit,
+            [] => Basis::User,
             _ => Basis::Path,
         };
         (selected.zone != ScId::DEFAULT).then(|| place(selected.zone, selected.rule, basis))
     }
+
+    fn zone_of(&self, who: &Instance<'_>) -> Option<ScId> {
+        Some(self.policy.workload_below(who, &[], u32::MAX)?.zone)
+    }
+
+    /// The workload that has another name of the unit of a process in `default`: an alias, such as `redis.service`, or a
+    /// unit without processes that starts a template's instances, such as `postgresql.service`.
+    fn meant_for(&self, process: &Process, running: &BTreeSet<&str>) -> Option<Selected<'a>> {
+        let unit = Some(unit_of(&process.cgroup)).filter(|_| process.zone == ScId::DEFAULT)?;
+        let umbrella = unit
+            .split_once('@')
+            .map(|(stem, _)| format!("{stem}.service"));
+        let aliases = self.aliases.iter().filter(|(_, of)| of == unit);
+        let names = aliases.map(|(alias, _)| alias.clone()).chain(umbrella);
+        let mut idle = names.filter(|name| !running.contains(name.as_str()));
+        idle.find_map(|name| {
+            let cgroup = format!("/{name}");
+            let who = Instance {
+                cgroup: cgroup.as_bytes(),
+                user: process.user,
+            };
+            self.policy.workload_below(&who, &[], u32::MAX)
+        })
+    }
 }
 
 impl Unit<'_> {
-    /// Why its processes must not be moved; none if they may.
+    /// Why its processes must not be moved; none if they may. Processes that started after `since` did so under the policy.
     pub fn obstacle(
         &self,
         unconfirmed: bool,
+        since: u64,
         system: &dyn Processes,
     ) -> Result<Option<UnconfinedCause>, ScanError> {
         let any = |test: fn(&Misplaced<'_>) -> bool| self.misplaced.iter().any(test);
+        // A move would hide that every start of the unit is unconfined.
+        let is_missed = |it: &Misplaced<'_>| it.basis != Basis::Unit && it.selected_at > since;
         // Any user can start a program with their own code preloaded. Only root can start a system service.
         let is_system_service = self.name.ends_with(".service") && !self.name.starts_with("user@");
         let processes: Vec<_> = self.misplaced.iter().map(|it| it.process).collect();
         Ok(Some(if any(|it| it.process.zone != ScId::DEFAULT) {
             UnconfinedCause::OtherZone
+        } else if any(|it| it.basis == Basis::OtherName) {
+            UnconfinedCause::OtherName
         } else if any(|it| it.basis == Basis::Label) {
             UnconfinedCause::Label
         } else if any(|it| it.basis == Basis::Path) && !is_system_service {
@@ -161,6 +216,8 @@ impl Unit<'_> {
             UnconfinedCause::PartlySelected
         } else if any(|it| it.process.traced) {
             UnconfinedCause::Traced
+        } else if self.misplaced.iter().any(is_missed) {
+            UnconfinedCause::AfterExec
         } else if system.any_connected(&processes)? {
             UnconfinedCause::Connected
         } else if unconfirmed {

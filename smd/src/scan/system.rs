@@ -52,6 +52,13 @@ impl Processes for ProcFs {
         file.is_some_and(|file| runs(process, &file))
     }
 
+    fn aliases(&self) -> Vec<(String, String)> {
+        let directories = ["/etc/systemd/system", "/usr/lib/systemd/system"].iter();
+        directories
+            .flat_map(|it| aliases_in(Path::new(it)))
+            .collect()
+    }
+
     fn label(&self, process: &Process) -> Option<ScId> {
         label_of(&entry(process.pid, "exe"))
     }
@@ -79,6 +86,16 @@ pub(crate) fn label_of(program: &Path) -> Option<ScId> {
     let mut value = [0; xattr::MAX_LEN];
     let len = rustix::fs::getxattr(program, xattr::NAME, &mut value).ok()?;
     xattr::parse(value.get(..len)?).ok()
+}
+
+/// The links in a directory of units that lead to a unit of another name, each with that name.
+fn aliases_in(directory: &Path) -> Vec<(String, String)> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let links = entries.filter(|it| it.file_type().is_ok_and(|it| it.is_symlink()));
+    let name = |path: &Path| Some(path.file_name()?.to_str()?.to_owned());
+    let names =
+        links.filter_map(|it| Some((name(&it.path())?, name(&fs::read_link(it.path()).ok()?)?)));
+    names.filter(|(alias, unit)| alias != unit).collect()
 }
 
 fn entry(pid: u32, name: &str) -> PathBuf {
@@ -343,6 +360,18 @@ mod tests {
         let (_shell, connected) = holding(stream.into());
         assert!(!any_connected(&[&listening]).unwrap());
         assert!(any_connected(&[&listening, &connected]).unwrap());
+    }
+
+    #[test]
+    fn alias_is_a_link_to_a_unit_of_another_name() {
+        let directory = prepare(
+            "touch a.service; ln -s /lib/b.service b.service; ln -s /lib/redis-server.service redis.service",
+        );
+        let alias = (
+            "redis.service".to_owned(),
+            "redis-server.service".to_owned(),
+        );
+        assert_eq!(aliases_in(directory.path()), [alias]);
     }
 
     #[test]

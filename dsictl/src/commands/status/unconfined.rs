@@ -73,7 +73,12 @@ impl Unconfined {
                 rule: unit.rule,
                 cause: unit.cause().name(),
                 why: why(unit.cause()),
-                fix: fix(&unit.unit),
+                fix: match unit.cause() {
+                    UnconfinedCause::OtherName | UnconfinedCause::AfterExec => {
+                        "select the unit by the name shown here".to_owned()
+                    }
+                    _ => fix(&unit.unit),
+                },
             });
             all.push(Self {
                 node: node.name.clone(),
@@ -131,6 +136,10 @@ fn why(cause: UnconfinedCause) -> &'static str {
         UnconfinedCause::OtherZone => "processes are never moved between zones",
         UnconfinedCause::Unconfirmed => "processes are moved only once the policy is confirmed",
         UnconfinedCause::Refused => "the kernel refused to move it",
+        UnconfinedCause::OtherName => {
+            "the policy has another name of the unit, which selects nothing"
+        }
+        UnconfinedCause::AfterExec => "it changes its user or loads its script after the exec",
         UnconfinedCause::Unspecified => "it was not moved",
     }
 }

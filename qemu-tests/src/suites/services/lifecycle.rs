@@ -35,6 +35,26 @@ pub fn older_than_the_policy(cluster: &mut Cluster) -> TestResult {
     denials::only(cluster, &[0, 0], &[])
 }
 
+/// `redis.service` is an alias, and `postgresql.service` only starts the template's instances.
+pub fn other_names(cluster: &mut Cluster) -> TestResult {
+    let [munster, colby] = machines(cluster)?;
+    let change = r"s/redis-server.service/redis.service/; s/postgresql@\*/postgresql/";
+    apply(munster, policy_with(munster, change)?)?;
+    let restart = "systemctl restart redis postgresql";
+    in_parallel(&[(colby, restart)])?;
+    for unit in [
+        "UNCONFINED: redis-server.service",
+        "UNCONFINED: postgresql@",
+    ] {
+        munster
+            .poll(&["sh", "-c", "dsictl status; true"], unit)?
+            .says("another name")?;
+    }
+    apply(munster, &policy())?;
+    in_parallel(&[(colby, restart)])?;
+    REDIS.is_confined(&Processes::of(colby)?)
+}
+
 /// Every service of Debian's serves and refuses, and logins and mounts work.
 fn all_is_well(cluster: &mut Cluster) -> TestResult {
     catalogue::serve(cluster, DEBIAN)?;
