@@ -160,12 +160,11 @@ pub(crate) fn trace(target: TaskRef<'_>, look: Look) -> Verdict {
     }
     let ends = ptrmap::read(|held| (tasks::current(held), scid(target, held)));
     let mut decision = decide(ends, ProcessPermission::Trace);
+    let lacks_rule = matches!(decision.reason, Reason::NoPermission | Reason::NoPolicy);
     match look {
         Look::Unasked => decision.audit = false,
         // journald, logind and `ps` look at every process, and do without what they are refused.
-        Look::Reading if ends.0 == ScId::DEFAULT && decision.reason == Reason::NoPermission => {
-            decision.audit = false;
-        }
+        Look::Reading if ends.0 == ScId::DEFAULT && lacks_rule => decision.audit = false,
         Look::Reading => {
             let (subject, target) = ends;
             decision = unless_told(decision, &TOLD, (subject, target.0));
