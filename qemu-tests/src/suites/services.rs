@@ -20,7 +20,7 @@ use crate::suite::{Need, Suite, TestResult};
 use crate::tests;
 
 use catalogue::{DEBIAN, OWN};
-use denials::audited;
+use denials::{audited, audited_except};
 
 /// The suite.
 pub const SUITE: Suite = Suite {
@@ -57,7 +57,7 @@ pub const SUITE: Suite = Suite {
         "file-label-under-hardening-and-across-a-reinstall-ok" => |c| audited(c, lifecycle::file_label),
         "after-a-reboot-another-zone-denied-an-allowed-one-ok" => |c| audited(c, lifecycle::reboot),
         "idle-nodes-log-no-denial-ok" => denials::idle,
-        "services-of-zones-without-the-module-refused-with-it-ok" => |c| audited(c, lifecycle::without_module),
+        "services-of-zones-without-the-module-refused-with-it-ok" => |c| audited_except(c, lifecycle::OLDER_CONNECTION, lifecycle::without_module),
         "infer-permissive-learn-enforcing-unlearned-denied-learned-ok" => getting_started::run,
     },
 };

@@ -78,9 +78,18 @@ pub fn only(cluster: &Cluster, marks: &[u64], intended: &[&[&str]]) -> TestResul
 
 /// Runs a test, which also fails if anything is denied meanwhile that no test causes on purpose.
 pub fn audited(cluster: &mut Cluster, test: impl FnOnce(&mut Cluster) -> TestResult) -> TestResult {
+    audited_except(cluster, &[], test)
+}
+
+/// The same with more denials that are expected.
+pub fn audited_except(
+    cluster: &mut Cluster,
+    expected: &[&[&str]],
+    test: impl FnOnce(&mut Cluster) -> TestResult,
+) -> TestResult {
     let marks = cluster.console_marks();
     test(cluster)?;
-    only(cluster, &marks, INTENDED)
+    only(cluster, &marks, &[INTENDED, expected].concat())
 }
 
 /// Nothing is denied while all services run and nobody uses them, nor when an administrator looks at them.

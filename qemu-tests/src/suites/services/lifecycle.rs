@@ -137,6 +137,9 @@ pub fn reboot(cluster: &mut Cluster) -> TestResult {
     all_is_well(cluster)
 }
 
+/// The last segments of the connection that a manager had before the module was loaded. It has opened another one.
+pub const OLDER_CONNECTION: &[&[&str]] = &[&[" sscid=outside ", " tscid=2 ", ":7430 -> "]];
+
 /// colby boots a kernel for which no module is installed.
 pub fn without_module(cluster: &mut Cluster) -> TestResult {
     const MODULE: &str = "/usr/lib/modules/$(uname -r)/updates/dsm.ko";
