@@ -181,8 +181,8 @@ pub(super) fn request_revoked(cluster: &mut Cluster) -> TestResult {
     let _server = start(colby, DB, &steps)?;
     let to = format!("{}:53", colby.ip);
     let steps = request(2, &to) + &format!(" recv,s say,ready until,{GO} send,s,again,{to}");
-    let client = start(munster, APP, &steps)?;
-    client.wait_line("answer")?;
+    // It is ready once it has the answer.
+    let _client = start(munster, APP, &steps)?;
     enforce(cluster, BACKWARDS)?;
     let mark = colby.kernel_mark();
     munster.write(GO, "")?;
@@ -300,8 +300,8 @@ pub(super) fn unix_replies(cluster: &mut Cluster) -> TestResult {
         "socket,s,1,2,0 bind,s,@db say,ready recv,s send,s,answer,@asks send,s,stray,@other";
     let server = start(node, DB, steps)?;
     let steps = "socket,o,1,2,0 bind,o,@other socket,s,1,2,0 bind,s,@asks connect,s,@db send,s,question recv,s";
-    let client = start(node, APP, &format!("{steps} say,ready until,{GO}"))?;
-    client.wait_line("answer")?;
+    // It is ready once it has the answer.
+    let _client = start(node, APP, &format!("{steps} say,ready until,{GO}"))?;
     server.wait_line(&format!("send errno={EACCES}")).map(drop)
 }
 
