@@ -1,40 +1,75 @@
-//! The way to a first policy: `infer`, permissive mode, `learn`, enforcing.
+//! Follows docs/getting-started.md, with the commands of that page: `infer`, permissive mode, `learn`, enforcing, `explain`.
 
+use super::catalogue::{self, PRICE};
 use super::denials::{self, denied};
-use super::{catalogue, in_zone, machines};
+use super::machines;
 use crate::check;
 use crate::cluster::Cluster;
 use crate::fault::Failure;
 use crate::machines::{DEFAULT, Processes, apply, in_parallel};
-use crate::node::Node;
+use crate::node::{Node, Output};
 use crate::regime::until;
 use crate::suite::TestResult;
+
+const PAGE: &str = include_str!("../../../../docs/getting-started.md");
+/// Stands for the id of an event on the page.
+const EVENT: &str = "1-0badcafe-7";
 
 /// A policy without zones that refuses nothing.
 const EMPTY: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="permissive" default="allow"/>"#;
 
-/// The services of munster that the test goes on with.
-const SERVICES: [&str; 3] = ["nginx", "haproxy", "mosquitto"];
+/// The commands of the page that have not been run yet.
+struct Reader<'a> {
+    cluster: &'a Cluster,
+    commands: Box<dyn Iterator<Item = &'static str>>,
+}
 
-/// What the services are used for: one request from outside through two of them, and one from another node.
+impl<'a> Reader<'a> {
+    fn new(cluster: &'a Cluster) -> Self {
+        let blocks = PAGE.split("```sh\n").skip(1);
+        let commands = blocks.flat_map(|block| block.lines().take_while(|line| *line != "```"));
+        let commands = Box::new(commands);
+        Self { cluster, commands }
+    }
+
+    /// The next command, which has to contain `part`, and the node of its prompt; munster without one.
+    fn take(&mut self, part: &str) -> Result<(&'a Node, String), Failure> {
+        let line = self.commands.next().unwrap_or_default();
+        check!(line.contains(part), "the page has '{line}', not '{part}'");
+        let prompt = line.split_once("# ");
+        let prompt = prompt.filter(|(node, _)| !node.contains(' '));
+        let (node, command) = prompt.unwrap_or(("munster", line));
+        Ok((self.cluster.node(node)?, format!("cd /root; {command}")))
+    }
+
+    fn run(&mut self, part: &str) -> Result<Output, Failure> {
+        let (node, command) = self.take(part)?;
+        Ok(node.sh(&command)?)
+    }
+}
+
+fn copy(file: &str, from: &Node, to: &Node) -> TestResult {
+    let path = format!("/root/{file}");
+    to.write(&path, from.run(&["cat", &path])?.ok()?.stdout)?;
+    Ok(())
+}
+
+/// A request from outside, which the web server passes to a CGI program that queries the database.
 fn use_services(cluster: &Cluster) -> TestResult {
-    let page = cluster.node("gateway")?.sh("curl -sS munster:8080")?;
-    page.says("hello from the web server")?;
-    let publish = "mosquitto_pub -h munster -q 1 -t cheese -m ripe";
-    cluster.node("colby")?.sh(publish)?.ok().map(drop)
+    let page = cluster.node("gateway")?.sh("curl -sS munster/price")?;
+    page.says(PRICE).map(drop)
 }
 
 /// The zone that a service has got.
-fn zone_of(munster: &Node, unit: &str) -> Result<u64, Failure> {
-    match Processes::of(munster)?.zones(unit)[..] {
+fn zone_of(node: &Node, unit: &str) -> Result<u64, Failure> {
+    match Processes::of(node)?.zones(unit)[..] {
         [zone] if zone != DEFAULT => Ok(zone),
         ref zones => Err(Failure::new(format!("{unit} has the zones {zones:?}"))),
     }
 }
 
-/// Begins again without zones, so it is the suite's last test.
-pub fn run(cluster: &mut Cluster) -> TestResult {
-    let [munster, colby] = machines(cluster)?;
+/// Leaves only the web server and the database running, outside of any zone.
+fn start_again(munster: &Node, colby: &Node) -> TestResult {
     let stop = |node| {
         let names = catalogue::on(node).map(|service| format!("'{}*' ", service.name()));
         format!("systemctl stop {}", names.collect::<String>())
@@ -44,37 +79,59 @@ pub fn run(cluster: &mut Cluster) -> TestResult {
     in_parallel(&[(munster, &stop(munster)), (colby, &on_colby)])?;
     munster.write("/root/empty.xml", EMPTY)?;
     apply(munster, "/root/empty.xml")?;
-    munster
-        .run(&[&["systemctl", "start"][..], &SERVICES].concat())?
-        .ok()?;
+    in_parallel(&[
+        (munster, "systemctl start nginx fcgiwrap.socket"),
+        (colby, "systemctl start postgresql"),
+    ])
+}
 
-    munster
-        .sh("dsictl policy infer >/root/inferred.xml")?
-        .ok()?;
-    apply(munster, "/root/inferred.xml")?;
-    let restart = [&["systemctl", "restart"][..], &SERVICES].concat();
-    munster.run(&restart)?.ok()?;
-    let [web, balancer, broker] = SERVICES.map(|unit| zone_of(munster, unit));
-    let (web, balancer, broker) = (web?, balancer?, broker?);
-    check!(
-        web != balancer && web != broker,
-        "services share zone {web}"
-    );
-    let marks = cluster.console_marks();
+/// Removes the suite's policy, so it is the last test.
+pub fn run(cluster: &mut Cluster) -> TestResult {
+    let [munster, colby] = machines(cluster)?;
+    start_again(munster, colby)?;
+    let mut reader = Reader::new(cluster);
+
+    reader.run("infer >")?.ok()?;
+    copy("munster.xml", munster, colby)?;
+    reader.run("infer --existing")?.ok()?;
+    copy("policy.xml", colby, munster)?;
+
+    reader.run("apply policy.xml")?.ok()?;
+    reader.run("dsictl ps")?.ok()?.says("nginx")?;
+    let (web, db) = (zone_of(munster, "nginx")?, zone_of(colby, "postgresql@")?);
     use_services(cluster)?;
-    munster.wait_kernel_line(marks[0], &format!("would-deny sscid={balancer} "))?;
 
     // Events take a moment to reach the server.
-    let learn = format!(
-        "dsictl policy learn --any-node --policy /root/inferred.xml | sed 's/mode=\"permissive\"/mode=\"enforcing\"/' >/root/learned.xml &&
-         dsictl policy can --policy /root/learned.xml {balancer} network:connect {web} --port 80"
+    let (_, learn) = reader.take("policy learn")?;
+    let learned = format!(
+        "{learn} && dsictl policy can --policy learned.xml fcgiwrap connect postgresql --port 5432"
     );
-    until("the balancer's connection to be learned", || {
-        Ok(munster.sh(&learn)?.code == Some(0))
+    until("the query to be learned", || {
+        Ok(munster.sh(&learned)?.code == Some(0))
     })?;
-    apply(munster, "/root/learned.xml")?;
+    reader
+        .run("policy diff")?
+        .exits_with(1)?
+        .says("postgresql")?;
+
+    let enforce = r#"sed -i 's/mode="permissive"/mode="enforcing"/' /root/learned.xml"#;
+    munster.sh(enforce)?.ok()?;
+    let marks = cluster.console_marks();
+    reader.run("--confirm-within")?.ok()?;
     use_services(cluster)?;
+    reader.run("policy confirm")?.ok()?;
     denials::only(cluster, &marks, &[])?;
-    in_zone(munster, broker, "nc -z -w 8 munster 80")?.exits_with(1)?;
-    denied(munster, marks[0], broker, web).map(drop)
+
+    copy("learned.xml", munster, colby)?;
+    reader.run("curl")?.exits_with(28)?;
+    denied(munster, marks[0], db, web)?;
+    let (_, tail) = reader.take("audit tail")?;
+    let event = munster.poll(&["sh", "-c", &tail], "nginx")?.stdout;
+    let id = event.split_whitespace().last().unwrap_or_default();
+    let (_, explain) = reader.take(EVENT)?;
+    let explained = munster.sh(&explain.replace(EVENT, id))?.ok()?;
+    explained.says(r#"<allow from="postgresql" to="nginx" tcp="80"/>"#)?;
+    let rest = reader.commands.next();
+    check!(rest.is_none(), "the page goes on with {rest:?}");
+    Ok(())
 }
