@@ -780,7 +780,9 @@ fn led_by_limerick(cluster: &mut Cluster) -> Result<Life, Failure> {
 /// Applies the usual policy with a zone more, which selects the processes of one user.
 fn apply_short_form(node: &Node) -> Result<Output, Failure> {
     let zone = r#"<zone name="jobs" ScID="30"><workload user="4711"/></zone><rules>"#;
-    let apply = format!("sed 's|<rules>|{zone}|' {POLICY} | dsictl policy apply --timeout 170s -");
+    let apply = format!(
+        "sed 's|<rules>|{zone}|' {POLICY} | dsictl policy apply --timeout 170s --comment short-form -"
+    );
     Ok(node.sh(&apply)?)
 }
 
