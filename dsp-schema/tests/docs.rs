@@ -59,7 +59,7 @@ fn the_manual_lists_every_socket_that_a_zone_implies() {
 
 #[test]
 fn the_expectations_of_the_documentation_are_met() {
-    let page = include_str!("../../docs/dsp.md");
+    let page = include_str!("../../docs/policy-tools.md");
     let block = page
         .split("```expect\n")
         .nth(1)
@@ -70,7 +70,7 @@ fn the_expectations_of_the_documentation_are_met() {
     let example = include_bytes!("../examples/outside.xml");
     let policy = Compiled::new(parse("outside.xml", example).unwrap()).unwrap();
     let expectations = policy
-        .expectations("docs/dsp.md", block.as_bytes())
+        .expectations("docs/policy-tools.md", block.as_bytes())
         .unwrap_or_else(|faults| panic!("{faults}"));
     assert_eq!(expectations.len(), 6);
     for expectation in expectations {
