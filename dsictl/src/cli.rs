@@ -15,29 +15,28 @@ pub const KEY_VARIABLE: &str = "DSI_SIGNER_KEY";
 
 const EXIT_CODES: &str = "\
 Exit codes:
-  0  done
-  1  refused, or failed
-  2  the command line is wrong
-  3  no server, or no kernel module, could be reached
-  4  the policy is invalid
-  5  not permitted
-`policy can`, `policy test` and `policy diff` end with 0 or 1 to answer yes or no: 1 is denied, an expectation not met,
-a decision that differs; 2 and above say that there is no answer.
-`dsictl run` ends as its command does; 126 and 127 say that the command could not be executed or found.
+  0  success
+  1  the request was refused or failed
+  2  usage error
+  3  no server is reachable, or the kernel module is unavailable
+  4  invalid policy
+  5  permission denied
+`policy can`, `policy test` and `policy diff` answer with exit code 0 or 1. Code 1 means that the access is denied, an expectation is not met, or a decision differs. Codes of 2 and above mean that there is no answer.
+`dsictl run` exits with its command's code, with 126 if the command cannot be executed, or with 127 if it is not found.
 
 Examples:
   dsictl status
   dsictl policy apply telecom.xml --comment 'ticket 4711'
   dsictl audit tail --json | jq .sscid";
 
-/// Administers a DSI cluster: nodes, labels of binaries, the distributed security policy, the audit.
+/// Administer a DSI cluster: its nodes, file labels, security policy and audit log.
 #[derive(Debug, Parser)]
 #[command(name = "dsictl", version, after_help = EXIT_CODES, arg_required_else_help = true)]
 pub struct Cli {
-    /// Print JSON instead of text: one document, or one line an event
+    /// Print JSON instead of text: one document, or one line per event
     #[arg(long, global = true)]
     pub json: bool,
-    /// Directory of the administrator's profile, as `cluster init` makes it
+    /// Directory of the administrator's profile, as created by `cluster init` or `admin join`
     #[arg(
         long,
         global = true,
@@ -46,7 +45,7 @@ pub struct Cli {
         value_name = "DIR"
     )]
     pub profile: PathBuf,
-    /// Sign with this key instead of the profile's signer.key: a file, or a key in a token, as in
+    /// Sign with this key instead of the profile's signer.key: a file, or the URI of a key in a hardware token, such as
     /// 'pkcs11:token=signers;object=anna'
     #[arg(
         long,
@@ -56,7 +55,7 @@ pub struct Cli {
         value_name = "KEY"
     )]
     pub signer_key: Option<String>,
-    /// What to do
+    /// The command to run
     #[command(subcommand)]
     pub command: Command,
 }
@@ -64,34 +63,34 @@ pub struct Cli {
 /// The commands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Make a cluster
+    /// Create a cluster
     #[command(subcommand)]
     Cluster(Cluster),
-    /// Admit, list and number nodes
+    /// Enrol, list, quarantine and remove nodes
     #[command(subcommand)]
     Node(Node),
-    /// Add, list and take out security servers
+    /// Add, list, back up and remove security servers
     #[command(subcommand)]
     Server(Server),
-    /// Move the cluster to another root CA, whose key is on no server
+    /// Move the cluster to a new root CA whose key is kept offline
     #[command(subcommand)]
     Ca(Ca),
-    /// Say who administers the cluster, and what each may do
+    /// Manage administrators and their roles
     #[command(subcommand)]
     Admin(Admin),
-    /// Say in which phase of their lives nodes are, for rules that hold in some only
+    /// Set and show the lifecycle phase of nodes, for rules that apply only in some phases
     #[command(subcommand)]
     Phase(Phase),
-    /// Change the keys of the labels
+    /// Rotate the keys that authenticate packet labels
     #[command(subcommand)]
     Key(Key),
-    /// Say who signs policies, and how many signatures they need
+    /// Manage policy signers and the number of signatures that a policy needs
     #[command(subcommand)]
     Signer(Signer),
-    /// Give binaries their ScID (security.dsi)
+    /// Manage the ScID labels of executables (security.dsi)
     #[command(subcommand)]
     Label(Label),
-    /// Validate, sign, apply and show policies
+    /// Validate, analyse, sign, apply and roll back policies
     #[command(subcommand)]
     Policy(Policy),
     /// Run a program under a ScID
@@ -99,27 +98,30 @@ pub enum Command {
         after_help = "Examples:\n  dsictl run --scid 10 -- ./PhoneManiaEP -p 8800\n  dsictl run --scid phonemania --policy telecom.xml -- ./PhoneManiaEP"
     )]
     Run(Run),
-    /// Read what the kernels refused
+    /// Read the audit log of denials
     #[command(subcommand)]
     Audit(Audit),
-    /// Read and verify what administrators did
+    /// Read and verify the journal of administrators' actions
     #[command(subcommand)]
     Journal(Journal),
-    /// Explain a refusal: who wanted what of whom, why not, by which rule, and which rule would allow it
+    /// Explain a denial: the subject, the object, the reason, the deciding rule, and a rule that would allow it
     ///
-    /// EVENT is an event's id, as `audit tail` and the line in the kernel's log end with; or that line itself; or - for
-    /// such lines, or lines of `audit tail --json`, on the standard input. An id is looked up in the server's audit
-    /// files. The rule is the least one of the language; it has been tried on the policy that it is for.
+    /// EVENT is an event ID, which ends each line of `audit tail` and each denial in the kernel log. It can also be the
+    /// whole kernel log line. Use - to read such lines, or the output of `audit tail --json`, from standard input. An
+    /// ID is looked up in the server's audit files.
+    ///
+    /// The suggested rule is the narrowest that the policy language can express. dsictl has tested it against the
+    /// policy.
     #[command(
         after_help = "Examples:\n  dsictl explain 2-0badcafe-5\n  journalctl -k | grep 'dsm: denied' | dsictl explain -\n  dsictl explain 2-0badcafe-5 --policy edited.xml\n  dsictl --json explain 2-0badcafe-5 | jq -r '.allow.rules[]'"
     )]
     Explain(Explain),
-    /// Show the cluster's state, or this node's
+    /// Show the status of the cluster or of this node
     #[command(
         after_help = "Examples:\n  dsictl status\n  dsictl status --local\n  dsictl --json status | jq '.nodes[] | select(.lags)'"
     )]
     Status(Status),
-    /// List this node's processes that have a ScID of their own, not the default (2)
+    /// List the processes on this node whose ScID is not the default (2)
     #[command(after_help = "Examples:\n  dsictl ps\n  dsictl ps --policy telecom.xml")]
     Ps(Ps),
 }
@@ -127,7 +129,7 @@ pub enum Command {
 /// `dsictl cluster`
 #[derive(Debug, Subcommand)]
 pub enum Cluster {
-    /// Make a new cluster: the server's data and the administrator's profile with the policy signer
+    /// Create a cluster: the first server's data directory, and an administrator's profile with the policy signing key
     #[command(
         after_help = "Examples:\n  dsictl cluster init telecom --server ss.example --data-dir /var/lib/dsi/server\n  dsictl cluster init telecom --server 10.0.0.1:7430 --data-dir ./ss --profile ./admin"
     )]
@@ -139,10 +141,10 @@ pub enum Cluster {
 pub struct ClusterInit {
     /// Name of the cluster
     pub name: String,
-    /// Where its server answers: name:port, 192.0.2.1:port or [2001:db8::1]:port
+    /// Address of the server: name:port, 192.0.2.1:port or [2001:db8::1]:port
     #[arg(long = "server", required = true, value_name = "ADDRESS")]
     pub servers: Vec<ServerAddress>,
-    /// Directory of the server's data, to be made on the machine of the server
+    /// Data directory to create for the server. It belongs on the server's machine
     #[arg(long, default_value = "/var/lib/dsi/server", value_name = "DIR")]
     pub data_dir: PathBuf,
     /// Name of the first administrator
@@ -153,10 +155,10 @@ pub struct ClusterInit {
 /// `dsictl phase`
 #[derive(Debug, Subcommand)]
 pub enum Phase {
-    /// Put nodes into a phase, and wait until their kernels know
+    /// Set the phase of nodes, and wait until their kernels have applied it
     ///
-    /// What the rules of the policy allow in another phase only ends, established connections included. Nodes keep their
-    /// phase when they start anew; those that join are in execution.
+    /// Access that the policy allows only in other phases ends, including established connections. A node keeps its
+    /// phase across restarts. New nodes start in the execution phase.
     #[command(
         after_help = "Examples:\n  dsictl phase set installation --node munster\n  dsictl phase set execution --all"
     )]
@@ -171,10 +173,10 @@ pub enum Phase {
 /// `dsictl phase set`
 #[derive(Debug, Args)]
 pub struct SetPhase {
-    /// The phase
+    /// The new phase
     #[arg(value_parser = clap::builder::PossibleValuesParser::new(dsi_engine::Phase::ALL.iter().map(|phase| phase.name())))]
     pub phase: String,
-    /// Name of a node; may be given several times
+    /// Name of a node; can be repeated
     #[arg(
         long = "node",
         value_name = "NODE",
@@ -182,10 +184,10 @@ pub struct SetPhase {
         conflicts_with = "all"
     )]
     pub nodes: Vec<String>,
-    /// All nodes that there are
+    /// Set the phase of all current nodes
     #[arg(long)]
     pub all: bool,
-    /// How long to wait for their kernels
+    /// How long to wait for the nodes
     #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
     pub timeout: Duration,
 }
@@ -193,15 +195,15 @@ pub struct SetPhase {
 /// `dsictl node`
 #[derive(Debug, Subcommand)]
 pub enum Node {
-    /// Make a one-time token with which a node joins
+    /// Create a one-time token for a node to join the cluster
     #[command(
         after_help = "Examples:\n  dsictl node join-token munster > munster.token\n  dsictl node join-token colby --snid 7 --ttl 10m --out colby.token\n  dsictl node join-token munster --again > munster.token\n  dsictl node join-token cork --address 192.0.2.7 --from 192.0.2.7 --out cork.token"
     )]
     JoinToken(JoinToken),
-    /// Let in a node that waits, having joined with a token that was made with --approval
+    /// Approve a node that is waiting to join with an --approval token
     ///
-    /// `smd join` shows the node's key on the node itself, and `dsictl node list` the one that has come to the server. Only if they
-    /// are the same is it the node that you mean.
+    /// `smd join` prints the node's key fingerprint on the node. `dsictl node list` shows the fingerprint that the
+    /// server received. Approve the node only if the two match.
     #[command(after_help = "Examples:\n  dsictl node approve munster --key 3f0c9a1be27d5584")]
     Approve(Approve),
     /// List the nodes
@@ -209,28 +211,29 @@ pub enum Node {
         after_help = "Examples:\n  dsictl node list\n  dsictl --json node list | jq -r '.nodes[].name'"
     )]
     List,
-    /// Give a node that has not joined yet another SnID (SetNodeID)
+    /// Change the SnID of a node that has not joined yet (SetNodeID)
     #[command(after_help = "Examples:\n  dsictl node set-id munster 12")]
     SetId(SetId),
-    /// Expel a node: its certificate, its labels and its SnID are worthless from then on
+    /// Remove a node, and revoke its certificate, its labels and its SnID
     ///
-    /// The other nodes' kernels refuse its packets and end its connections. It may join again as a new node.
+    /// The other nodes deny its packets and close their connections to it. The machine can join again as a new node.
     #[command(
         after_help = "Examples:\n  dsictl node remove munster\n  dsictl --json node remove munster | jq '.refused_by'"
     )]
     Remove(RemoveNode),
-    /// Hold a node off until it is restored: the others refuse it, and it keeps its name, SnID and addresses
+    /// Quarantine a node: the other nodes deny its traffic until it is restored
     ///
-    /// It goes on enforcing the policy that it has. Whoever was root on it may have copied its keys: such a node is
-    /// expelled with `dsictl node remove` once it has been looked at, and joins anew.
+    /// The node keeps its name, SnID and addresses, and continues to enforce its current policy. An attacker with root
+    /// on it may have copied its keys. In that case, investigate the node, remove it with `dsictl node remove`, and
+    /// enrol it again.
     #[command(
         after_help = "Examples:\n  dsictl node quarantine munster --reason 'scans its neighbours since 03:10'\n  dsictl --json node quarantine munster | jq '.refused_by'"
     )]
     Quarantine(Quarantine),
-    /// Take a node back out of quarantine, as it was
+    /// Restore a node from quarantine
     ///
-    /// Its manager connects again by itself, and gets the newest policy and keys. One that has joined by a TPM or a machine's
-    /// certificate has to do so again first: `dsictl node join-token NAME --again`.
+    /// Its manager reconnects automatically and receives the latest policy and keys. A node that joined with a TPM or a
+    /// machine certificate must first attest again: `dsictl node join-token NAME --again`.
     #[command(after_help = "Examples:\n  dsictl node restore munster")]
     Restore(Restore),
 }
@@ -238,25 +241,27 @@ pub enum Node {
 /// `dsictl server`
 #[derive(Debug, Subcommand)]
 pub enum Server {
-    /// Make a one-time token with which another server joins, or an arbiter
+    /// Create a one-time token for another server or an arbiter to join the cluster
     ///
-    /// Whoever has a server's gets the CA's key and all that the cluster has decided. A cluster that is to survive the loss of a
-    /// server needs three, or two and an arbiter, which can be on any machine: it votes, and cannot read what it keeps.
+    /// A server token gives its holder the CA key and the whole cluster state. To survive the loss of one server, a
+    /// cluster needs three servers, or two and an arbiter. An arbiter can run on any machine: it votes, but cannot read
+    /// the data that it stores.
     #[command(
         after_help = "Examples:\n  dsictl server add b --out b.token\n  dsictl server add w --arbiter --ttl 10m > w.token"
     )]
     Add(AddServer),
-    /// List the servers: who leads, who votes, who is away
+    /// List the servers, and show which is the leader, which vote and which are offline
     #[command(
         after_help = "Examples:\n  dsictl server ls\n  dsictl --json server ls | jq -r '.servers[] | select(.state == \"away\") | .name'"
     )]
     Ls,
-    /// Take a server out for good
+    /// Remove a server permanently
     #[command(after_help = "Examples:\n  dsictl server remove b")]
     Remove(RemoveServer),
-    /// Write all that the cluster has decided into a file, for the day on which every server is lost
+    /// Back up the cluster state to a file, for recovery after the loss of all servers
     ///
-    /// Whoever has the file has the CA's key and those of all nodes. `ssd restore` makes a server of it.
+    /// The file contains the CA key and the label keys of all nodes, so keep it secret. `ssd restore` creates a server
+    /// from it.
     #[command(after_help = "Examples:\n  dsictl server backup /media/safe/telecom.dsi")]
     Backup(Backup),
 }
@@ -264,44 +269,44 @@ pub enum Server {
 /// `dsictl ca`
 #[derive(Debug, Subcommand)]
 pub enum Ca {
-    /// Make a root, on a machine that needs no network
+    /// Create a root CA; works offline
     #[command(after_help = "Examples:\n  dsictl ca create /media/safe/root")]
     Create {
-        /// For root.key, which stays there, and root.pem
+        /// Directory for root.key, which stays there, and root.pem
         directory: PathBuf,
     },
-    /// Have the cluster believe a root beside the one that it has
+    /// Make the cluster trust a second root CA in addition to its current one
     #[command(after_help = "Examples:\n  dsictl ca add root.pem")]
     Add {
-        /// Its certificate
+        /// The root's certificate
         file: PathBuf,
     },
-    /// Certify the issuing CA of a server, where the root's key is
+    /// Sign a server's issuing CA; run this on the machine that has the root key
     #[command(after_help = "Examples:\n  dsictl ca sign a.csr --root /media/safe/root --out a.pem")]
     Sign {
-        /// What `ssd issuer request` has printed
+        /// The certificate request printed by `ssd issuer request`
         request: PathBuf,
-        /// The directory that `dsictl ca create` has made
+        /// The directory created by `dsictl ca create`
         #[arg(long, value_name = "DIR")]
         root: PathBuf,
-        /// For the certificate, which `ssd issuer install` takes
+        /// Output file for the certificate, to be installed with `ssd issuer install`
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
     },
-    /// List the roots, and the servers and nodes under each
+    /// List the root CAs, and the servers and nodes certified under each
     #[command(
         after_help = "Examples:\n  dsictl ca ls\n  dsictl --json ca ls | jq '.roots[0].nodes'"
     )]
     Ls,
-    /// Have nobody believe one of two roots any more
+    /// Stop trusting one of the two root CAs
     ///
-    /// Administrators who have not used dsictl since the servers got their issuing CAs are locked out by it: remove them, and add
-    /// them again.
+    /// This locks out administrators who have not used dsictl since the servers got their issuing CAs. Remove those
+    /// administrators and add them again.
     #[command(after_help = "Examples:\n  dsictl ca retire 5be1c07a9d3f2264")]
     Retire {
-        /// The root, as `ca ls` names it
+        /// ID of the root, as shown by `ca ls`
         id: String,
-        /// Cut off the nodes and servers that are under it yet
+        /// Retire the root even if nodes or servers still use it, which cuts them off
         #[arg(long)]
         force: bool,
     },
@@ -310,14 +315,15 @@ pub enum Ca {
 /// `dsictl admin`
 #[derive(Debug, Subcommand)]
 pub enum Admin {
-    /// Make a one-time token with which somebody becomes an administrator
+    /// Create a one-time token for a new administrator
     ///
-    /// He gives it to `admin join` on his own machine, where his key is made and stays.
+    /// The new administrator passes the token to `admin join` on their own machine. Their key is generated there and
+    /// never leaves it.
     #[command(
         after_help = "Examples:\n  dsictl admin add bert --role operate --out bert.token\n  dsictl admin add carl --role policy,security-officer > carl.token"
     )]
     Add(AdminAdd),
-    /// Become an administrator, with a token from `admin add`: makes a key, and the profile
+    /// Become an administrator with a token from `admin add`; creates a key and a profile
     #[command(
         after_help = "Examples:\n  dsictl admin join --token-file bert.token\n  dsictl admin join --token-file - --profile ~/dsi < bert.token"
     )]
@@ -327,12 +333,12 @@ pub enum Admin {
         after_help = "Examples:\n  dsictl admin ls\n  dsictl --json admin ls | jq -r '.administrators[] | select(.roles | index(\"policy\")) | .name'"
     )]
     Ls,
-    /// Say what an administrator may do from now on
+    /// Replace an administrator's roles
     #[command(after_help = "Examples:\n  dsictl admin set bert --role operate,policy")]
     Set(AdminSet),
-    /// Have an administrator be none any more, at once
+    /// Remove an administrator, with immediate effect
     ///
-    /// What he is being sent ends, and the tokens that he has made and nobody has used are worthless.
+    /// Closes their open streams and revokes their unused tokens.
     #[command(after_help = "Examples:\n  dsictl admin remove bert")]
     Remove(AdminRemove),
 }
@@ -340,10 +346,10 @@ pub enum Admin {
 /// `dsictl admin add`
 #[derive(Debug, Args)]
 pub struct AdminAdd {
-    /// His name
+    /// Name of the administrator
     #[arg(value_parser = valid_name)]
     pub name: String,
-    /// What he may do: read, operate (nodes, keys, phases), policy, security-officer (administrators, servers, signers)
+    /// Roles to grant: read, operate (nodes, keys, phases), policy, security-officer (administrators, servers, signers)
     #[arg(
         long = "role",
         value_name = "ROLE,…",
@@ -351,7 +357,7 @@ pub struct AdminAdd {
         value_delimiter = ','
     )]
     pub roles: Vec<Role>,
-    /// How long the token is good for, as in 10m or 2h; one hour if it is left out
+    /// Lifetime of the token, such as 10m or 2h. Default: one hour
     #[arg(long, value_parser = humantime::parse_duration)]
     pub ttl: Option<Duration>,
     /// Write the token to a file that only its owner can read, instead of printing it
@@ -362,7 +368,7 @@ pub struct AdminAdd {
 /// `dsictl admin join`
 #[derive(Debug, Args)]
 pub struct AdminJoin {
-    /// File that holds the token; - for the standard input
+    /// File that contains the token; - for standard input
     #[arg(long, value_name = "FILE")]
     pub token_file: PathBuf,
 }
@@ -370,9 +376,9 @@ pub struct AdminJoin {
 /// `dsictl admin set`
 #[derive(Debug, Args)]
 pub struct AdminSet {
-    /// His name
+    /// Name of the administrator
     pub name: String,
-    /// All that he may do from now on
+    /// The complete new list of roles
     #[arg(
         long = "role",
         value_name = "ROLE,…",
@@ -385,17 +391,17 @@ pub struct AdminSet {
 /// `dsictl admin remove`
 #[derive(Debug, Args)]
 pub struct AdminRemove {
-    /// His name
+    /// Name of the administrator
     pub name: String,
 }
 
 /// `dsictl key`
 #[derive(Debug, Subcommand)]
 pub enum Key {
-    /// Change the label keys of all nodes, without losing a packet
+    /// Rotate the label keys of all nodes without packet loss
     ///
-    /// Labels under the former keys stay valid until the next change begins. It is refused while a node still depends
-    /// on keys that it would retire.
+    /// Labels made with the previous keys stay valid until the next rotation starts. A rotation is refused while a node
+    /// still depends on keys that it would retire.
     #[command(
         after_help = "Examples:\n  dsictl key rotate\n  dsictl key rotate --timeout 10m\n  dsictl --json key rotate | jq '.waiting'"
     )]
@@ -405,11 +411,11 @@ pub enum Key {
 /// `dsictl key rotate`
 #[derive(Debug, Args)]
 pub struct RotateKeys {
-    /// Wait for no node: end the change that is under way, or begin one although a node has not come through the last
-    /// one, which cuts that node off until it is back
+    /// Do not wait for lagging nodes: finish the rotation in progress, or start one even if a node has not completed
+    /// the last. Such a node is cut off until it reconnects
     #[arg(long)]
     pub force: bool,
-    /// How long to wait for the nodes; the change goes on without
+    /// How long to wait for the nodes. The rotation continues after a timeout
     #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
     pub timeout: Duration,
 }
@@ -422,47 +428,48 @@ pub enum Signer {
         after_help = "Examples:\n  dsictl signer list\n  dsictl --json signer list | jq .needed"
     )]
     List,
-    /// Make a key with which policies can be signed, once a signer has added it
+    /// Create a signing key and its certificate, for an existing signer to add with `signer add`
     #[command(
         after_help = "Examples:\n  dsictl signer create bert\n  dsictl signer create bert --out /media/stick\n  dsictl signer create bert --key 'pkcs11:token=signers;object=bert'"
     )]
     Create(SignerCreate),
-    /// Have another one sign policies
+    /// Add a policy signer
     ///
-    /// As every change of the signers, it is signed by as many signers as a policy needs, and by as many of those whom it
-    /// leaves. If these are not one and the same, it is written to a file for the others (`signer sign`).
+    /// Every change of signers needs the required number of signatures from both the current signers and the new set of
+    /// signers. If your signature is not enough, dsictl writes the change to a file for the others to sign with `signer
+    /// sign`.
     #[command(
         after_help = "Examples:\n  dsictl signer add bert bert/signer.pem\n  dsictl signer add carl carl.pem --signatures 2"
     )]
     Add(SignerAdd),
-    /// Have one sign no more: no kernel takes a policy from him from then on
+    /// Revoke a signer: kernels no longer accept policies with their signature
     ///
-    /// The policy in force stays, whoever has signed it.
+    /// The active policy stays in force, regardless of who signed it.
     #[command(
         after_help = "Examples:\n  dsictl signer revoke bert\n  dsictl signer revoke bert --signatures 1"
     )]
     Revoke(SignerRevoke),
-    /// Say how many signatures a policy needs, each of another signer
+    /// Set how many different signers must sign a policy
     #[command(after_help = "Examples:\n  dsictl signer require 2")]
     Require(SignerRequire),
-    /// Change the key of this profile's signer
+    /// Rotate the signing key of this profile
     #[command(
         after_help = "Examples:\n  dsictl signer rotate\n  dsictl signer rotate --key 'pkcs11:token=signers;object=anna'"
     )]
     Rotate(SignerRotate),
-    /// Agree to a change of the signers; with the last signature that it needs it is made
+    /// Sign a proposed change of signers; the last required signature applies it
     ///
-    /// Says first what changes.
+    /// Prints the change before signing it.
     #[command(
         after_help = "Examples:\n  dsictl signer sign signers-3.unsigned --show\n  dsictl signer sign signers-3.unsigned"
     )]
     Sign(SignerSign),
 }
 
-/// How long a command waits for the nodes to know the signers.
+/// How long a command waits for the nodes to apply a change of signers.
 #[derive(Debug, Args)]
 pub struct WaitForNodes {
-    /// How long to wait for the nodes; the server goes on telling them
+    /// How long to wait for the nodes. The server continues to update them after a timeout
     #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
     pub timeout: Duration,
 }
@@ -470,13 +477,13 @@ pub struct WaitForNodes {
 /// `dsictl signer create`
 #[derive(Debug, Args)]
 pub struct SignerCreate {
-    /// Whose it is
+    /// Name of the signer
     #[arg(value_parser = valid_name)]
     pub name: String,
-    /// Directory for key and certificate; the profile if it is left out
+    /// Directory for the key and the certificate. Default: the profile
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
-    /// Take a key that is there: a file, or a pkcs11: URI of one in a token, which stays there
+    /// Use an existing key: a file, or the pkcs11: URI of a key that stays in a hardware token
     #[arg(long, value_name = "KEY")]
     pub key: Option<String>,
 }
@@ -487,9 +494,9 @@ pub struct SignerAdd {
     /// Name of the signer
     #[arg(value_parser = valid_name)]
     pub name: String,
-    /// Its X.509 certificate, in PEM or DER, with an ECDSA P-256 key
+    /// The signer's X.509 certificate (PEM or DER), with an ECDSA P-256 key
     pub certificate: PathBuf,
-    /// Signatures that a policy needs from then on; as many as before if it is left out
+    /// Number of signatures that a policy needs after this change. Default: unchanged
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=8))]
     pub signatures: Option<u8>,
     /// How long to wait for the nodes
@@ -502,7 +509,7 @@ pub struct SignerAdd {
 pub struct SignerRevoke {
     /// Name of the signer
     pub name: String,
-    /// Signatures that a policy needs from then on; as many as before if it is left out
+    /// Number of signatures that a policy needs after this change. Default: unchanged
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=8))]
     pub signatures: Option<u8>,
     /// How long to wait for the nodes
@@ -513,7 +520,7 @@ pub struct SignerRevoke {
 /// `dsictl signer require`
 #[derive(Debug, Args)]
 pub struct SignerRequire {
-    /// How many signatures
+    /// Number of signatures that a policy needs
     #[arg(value_name = "N", value_parser = clap::value_parser!(u8).range(1..=8))]
     pub signatures: u8,
     /// How long to wait for the nodes
@@ -524,7 +531,7 @@ pub struct SignerRequire {
 /// `dsictl signer rotate`
 #[derive(Debug, Args)]
 pub struct SignerRotate {
-    /// Take a key that is there: a file, or a pkcs11: URI of one in a token, which stays there
+    /// Use an existing key: a file, or the pkcs11: URI of a key that stays in a hardware token
     #[arg(long, value_name = "KEY")]
     pub key: Option<String>,
     /// How long to wait for the nodes
@@ -535,9 +542,9 @@ pub struct SignerRotate {
 /// `dsictl signer sign`
 #[derive(Debug, Args)]
 pub struct SignerSign {
-    /// The change, as another signer's `dsictl signer` wrote it
+    /// The file with the change, written by another signer's `dsictl signer` command
     pub file: PathBuf,
-    /// Only show what it changes, and sign nothing
+    /// Show the change without signing it
     #[arg(long)]
     pub show: bool,
     /// How long to wait for the nodes
@@ -555,7 +562,7 @@ fn valid_name(text: &str) -> Result<String, String> {
 pub struct Approve {
     /// Name of the node
     pub name: String,
-    /// The key that `smd join` shows on the node, or 16 digits or more of its beginning
+    /// The key fingerprint that `smd join` prints on the node, or at least its first 16 digits
     #[arg(long)]
     pub key: String,
 }
@@ -565,7 +572,7 @@ pub struct Approve {
 pub struct RemoveNode {
     /// Name of the node
     pub name: String,
-    /// How long to wait until the others refuse it; the server goes on telling them
+    /// How long to wait until the other nodes deny its traffic. The server continues to update them after a timeout
     #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
     pub timeout: Duration,
 }
@@ -575,10 +582,10 @@ pub struct RemoveNode {
 pub struct Quarantine {
     /// Name of the node
     pub name: String,
-    /// Why, for other administrators: `dsictl node list` shows it
+    /// Reason for the quarantine, shown by `dsictl node list`
     #[arg(long, default_value = "", hide_default_value = true)]
     pub reason: String,
-    /// How long to wait until the others refuse it; the server goes on telling them
+    /// How long to wait until the other nodes deny its traffic. The server continues to update them after a timeout
     #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
     pub timeout: Duration,
 }
@@ -588,7 +595,7 @@ pub struct Quarantine {
 pub struct Restore {
     /// Name of the node
     pub name: String,
-    /// How long to wait until the others know it again; the server goes on telling them
+    /// How long to wait until the other nodes accept it again. The server continues to update them after a timeout
     #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
     pub timeout: Duration,
 }
@@ -596,33 +603,35 @@ pub struct Restore {
 /// `dsictl node join-token`
 #[derive(Debug, Args)]
 pub struct JoinToken {
-    /// Name that the node will bear
+    /// Name of the node
     pub name: String,
-    /// SnID that it will have; the server chooses if it is left out
+    /// SnID of the node. Default: chosen by the server
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=65535))]
     pub snid: Option<u32>,
-    /// For a node that is a member, and lost its certificate or was off until that ended: it keeps its SnID and all else
+    /// Enrol an existing node again, after its certificate was lost or has expired. It keeps its SnID and all its
+    /// settings
     #[arg(long, conflicts_with = "snid")]
     pub again: bool,
-    /// Let the node in only when `dsictl node approve` has named the key that it shows
+    /// Admit the node only after `dsictl node approve` has confirmed its key
     #[arg(long)]
     pub approval: bool,
-    /// An address that the node gets; repeat for more. It may name no other then
+    /// Assign this address to the node; can be repeated. The node cannot then claim other addresses
     #[arg(long, value_name = "ADDRESS", conflicts_with = "again")]
     pub address: Vec<IpAddr>,
-    /// An address from which it calls the servers, to join and ever after; repeat for more. From others it is refused
+    /// Accept the node's connections to the servers only from this address, when it joins and afterwards; can be
+    /// repeated
     #[arg(long, value_name = "ADDRESS")]
     pub from: Vec<IpAddr>,
-    /// Let in only the machine on which `smd tpm` has printed this line, if it has started as it had then
+    /// Admit only the machine on which `smd tpm` printed this line, and only if its boot measurements are unchanged
     #[arg(long, value_name = "LINE", conflicts_with = "machine_ca")]
     pub tpm: Option<Tpm>,
-    /// Let in only a machine with a certificate of this CA (PEM) for the node's name
+    /// Admit only a machine that has a certificate from this CA (PEM) for the node's name
     #[arg(long, value_name = "FILE")]
     pub machine_ca: Option<PathBuf>,
-    /// The name in that certificate, if it is not the node's
+    /// Host name in the machine's certificate, if it differs from the node's name
     #[arg(long, value_name = "HOST", requires = "machine_ca")]
     pub machine_name: Option<String>,
-    /// How long the token is good for, as in 10m or 2h; one hour if it is left out
+    /// Lifetime of the token, such as 10m or 2h. Default: one hour
     #[arg(long, value_parser = humantime::parse_duration)]
     pub ttl: Option<Duration>,
     /// Write the token to a file that only its owner can read, instead of printing it
@@ -633,12 +642,12 @@ pub struct JoinToken {
 /// `dsictl server add`
 #[derive(Debug, Args)]
 pub struct AddServer {
-    /// Name that the server will bear
+    /// Name of the new server
     pub name: String,
-    /// It is to vote only: the third vote beside two servers
+    /// Add an arbiter, which only votes: the third vote in a cluster of two servers
     #[arg(long)]
     pub arbiter: bool,
-    /// How long the token is good for, as in 10m or 2h; one hour if it is left out, a day at most
+    /// Lifetime of the token, such as 10m or 2h; at most one day. Default: one hour
     #[arg(long, value_parser = humantime::parse_duration)]
     pub ttl: Option<Duration>,
     /// Write the token to a file that only its owner can read, instead of printing it
@@ -649,7 +658,7 @@ pub struct AddServer {
 /// `dsictl server backup`
 #[derive(Debug, Args)]
 pub struct Backup {
-    /// The file, which only its owner can read; one that is there is replaced
+    /// Output file, which only its owner can read. An existing file is replaced
     pub file: PathBuf,
 }
 
@@ -665,7 +674,7 @@ pub struct RemoveServer {
 pub struct SetId {
     /// Name of the node
     pub name: String,
-    /// Its new SnID
+    /// The new SnID
     #[arg(value_parser = clap::value_parser!(u32).range(1..=65535))]
     pub snid: u32,
 }
@@ -675,22 +684,22 @@ pub struct SetId {
 pub enum Label {
     /// Label files (SetSID)
     ///
-    /// A <workload> in the policy puts a service in a zone without any label, and is the only way for scripts. A label
-    /// needs a <transition>. It works under systemd's hardening options, and survives package upgrades while the module
-    /// is loaded.
+    /// A `<workload>` in the policy puts a service in a zone without a label, and is the only way to do so for a
+    /// script. A label takes effect only through a `<transition>`. Labels work under systemd's hardening options, and
+    /// survive package upgrades while the module is loaded.
     #[command(
         after_help = "Examples:\n  dsictl label set PhoneManiaEP PhoneManiaBE --scid 10\n  dsictl label set PhoneManiaEP --scid phonemania --policy telecom.xml"
     )]
     Set(LabelSet),
-    /// Print the label of files
+    /// Print the labels of files
     #[command(after_help = "Examples:\n  dsictl label get PhoneManiaEP")]
     Get(LabelFiles),
-    /// List a directory with labels (ls_dsi)
+    /// List the files in a directory with their labels (ls_dsi)
     #[command(
         after_help = "Examples:\n  dsictl label ls\n  dsictl label ls /opt/telecom/bin --policy telecom.xml"
     )]
     Ls(LabelLs),
-    /// Take the label off files
+    /// Remove the labels of files
     #[command(after_help = "Examples:\n  dsictl label rm PhoneManiaEP")]
     Rm(LabelFiles),
 }
@@ -701,10 +710,10 @@ pub struct LabelSet {
     /// The files, and whether links are followed
     #[command(flatten)]
     pub files: LabelFiles,
-    /// The ScID: a number, or with --policy a name
+    /// The ScID: a number, or a zone name if --policy is given
     #[arg(long)]
     pub scid: ScidArgument,
-    /// Policy that names the ScID
+    /// Policy file in which to look up the zone name
     #[arg(long, value_name = "FILE")]
     pub policy: Option<PathBuf>,
 }
@@ -712,10 +721,10 @@ pub struct LabelSet {
 /// Files of a label command.
 #[derive(Debug, Args)]
 pub struct LabelFiles {
-    /// Files
+    /// The files
     #[arg(required = true, value_name = "FILE")]
     pub files: Vec<PathBuf>,
-    /// Follow symbolic links to what they point at
+    /// Follow symbolic links
     #[arg(short = 'L', long)]
     pub dereference: bool,
 }
@@ -723,10 +732,10 @@ pub struct LabelFiles {
 /// `dsictl label ls`
 #[derive(Debug, Args)]
 pub struct LabelLs {
-    /// Directory
+    /// The directory to list
     #[arg(default_value = ".", value_name = "DIR")]
     pub directory: PathBuf,
-    /// Policy whose names are shown
+    /// Policy file from which to take zone names
     #[arg(long, value_name = "FILE")]
     pub policy: Option<PathBuf>,
 }
@@ -734,7 +743,7 @@ pub struct LabelLs {
 /// `dsictl policy`
 #[derive(Debug, Subcommand)]
 pub enum Policy {
-    /// Check a policy, and show every fault in its place
+    /// Check a policy, and show each error with its location
     #[command(
         after_help = "Examples:\n  dsictl policy validate telecom.xml\n  dsictl --json policy validate telecom.xml | jq '.errors[].line'"
     )]
@@ -744,100 +753,111 @@ pub enum Policy {
         after_help = "Examples:\n  dsictl policy compile telecom.xml --out telecom.img\n  openssl cms -verify -binary -inform DER -in telecom.img.sig -content telecom.img \\\n    -certfile signer.pem -CAfile signer.pem -purpose any -out /dev/null"
     )]
     Compile(PolicyCompile),
-    /// Validate, sign and send a policy, and wait until every connected node has it (dsiUpdatePolicy)
+    /// Validate, sign and send a policy, and wait until every connected node enforces it (dsiUpdatePolicy)
     ///
-    /// A policy that would cut off the SSH session that this is typed in is refused, unless it has to be confirmed. One that
-    /// puts a login service in a zone is refused without --force. Cutting off DHCP or NTP gives a warning.
+    /// Lockout checks run first. dsictl refuses a policy that would cut off the current SSH session, unless the policy
+    /// needs confirmation (--confirm-within). It refuses a policy that puts a login service in a zone, unless --force
+    /// is given. It warns about a policy that cuts off DHCP or NTP.
     #[command(
         after_help = "Examples:\n  dsictl policy apply telecom.xml\n  dsictl policy apply telecom.xml --comment 'ticket 4711' --timeout 10s\n  dsictl policy apply telecom.xml --confirm-within 2m && dsictl policy confirm\n  dsictl policy apply telecom.xml --canary munster,colby --abandon-after 5"
     )]
     Apply(PolicyApply),
-    /// Sign a policy that needs more than one signature; with the last one it is applied
+    /// Sign a policy that needs several signatures; the last required signature applies it
     ///
-    /// Says first what changes.
+    /// Prints the changes before signing.
     #[command(
         after_help = "Examples:\n  dsictl policy sign policy-7.unsigned --show\n  dsictl policy sign policy-7.unsigned"
     )]
     Sign(PolicySign),
-    /// Keep the policy that was applied with --confirm-within
+    /// Confirm a policy that was applied with --confirm-within
     ///
-    /// It is signed again, above its way back, so that no node goes back from it and those that have come along.
+    /// dsictl signs the policy again, with a version above that of its rollback policy. No node then rolls it back, and
+    /// nodes that have already rolled back apply it again.
     #[command(
         after_help = "Examples:\n  dsictl policy confirm\n  dsictl policy confirm 6 --comment 'ticket 4711'"
     )]
     Confirm(PolicyConfirm),
-    /// Give the policy of `apply --canary` to all nodes: the same as `policy confirm`
+    /// Promote the policy of `apply --canary` to all nodes; the same as `policy confirm`
     #[command(after_help = "Examples:\n  dsictl status\n  dsictl policy promote 6")]
     Promote(PolicyConfirm),
-    /// Take the policy of `apply --canary` back from the nodes that have it
+    /// Roll back the policy of `apply --canary` on the canary nodes
     #[command(after_help = "Examples:\n  dsictl policy abandon --comment 'ticket 4711'")]
     Abandon(PolicyAbandon),
-    /// Bring an earlier policy back: its content, signed again under the next version
+    /// Roll back to an earlier policy, by signing its content again as the next version
     ///
-    /// Says first what changes, then goes the way of `policy apply`. Without VERSION it goes back to the newest earlier
-    /// policy that is not the one in force over again; done twice, it undoes itself.
+    /// Prints the changes, then proceeds like `policy apply`. Without VERSION, it restores the newest earlier policy
+    /// that differs from the active one, so a second rollback undoes the first.
     #[command(
         after_help = "Examples:\n  dsictl policy rollback\n  dsictl policy rollback 3 --comment 'ticket 4711'"
     )]
     Rollback(PolicyRollback),
-    /// Show a policy that the server holds
+    /// Show a policy stored on the server
     #[command(
         after_help = "Examples:\n  dsictl policy show\n  dsictl policy show 3 --xml > three.xml\n  dsictl policy show 3 --xml --out three"
     )]
     Show(PolicyShow),
-    /// Ask what a policy decides, and which rule decides it
+    /// Check whether a policy allows an access, and show the deciding rule
     ///
-    /// SUBJECT and OBJECT are zones by name or ScID, with @NODE on one node, else on any; a machine that is no node is
-    /// outside, outside:192.0.2.7 or outside:192.0.2.0/24. PERMISSION is one of the policy language, with its class
-    /// where several have it (network:send), else each is answered; `execute` asks for a transition of SUBJECT by a
-    /// binary labelled OBJECT, `host` whether node SUBJECT may speak for zone OBJECT. System permissions have no OBJECT.
-    /// `reply` asks whether SUBJECT may answer a datagram of OBJECT, and `default start` which zone a workload gives to a
-    /// unit, cgroup, user or path.
-    /// What is left open is asked of all nodes, addresses and ports there are; if the answer depends on it, each case
-    /// is shown.
+    /// SUBJECT and OBJECT are zones, by name or ScID. Append @NODE to mean one node instead of any. A machine that is
+    /// not a node is written outside, outside:192.0.2.7 or outside:192.0.2.0/24.
+    ///
+    /// PERMISSION is a permission of the policy language. If several classes have it, name the class (network:send), or
+    /// get an answer for each. System permissions take no OBJECT.
+    ///
+    /// There are four more queries. `execute` checks the transition of SUBJECT when it executes a binary labelled
+    /// OBJECT. `host` checks whether node SUBJECT may send as zone OBJECT. `reply` checks whether SUBJECT may reply to
+    /// a datagram from OBJECT. `default start` shows the zone that the workloads assign to a unit, cgroup, user or
+    /// path.
+    ///
+    /// A query that omits the node, address or port covers all of them. If the answer depends on them, each case is
+    /// shown.
     #[command(
-        after_help = "Ends with 0 if it is allowed, with 1 if not or not always, with 2 or more if there is no answer.\n\nExamples:\n  dsictl policy can web connect db --port 5432\n  dsictl policy can web unix_connect default --path /run/systemd/private\n  dsictl policy can default start --unit nginx.service\n  dsictl policy can phonemania@munster network:send ringbell@colby\n  dsictl policy can --policy shop.xml outside:198.51.100.7 connect shop --port 443\n  dsictl policy can --policy telecom.xml default execute phonemania\n  dsictl policy can phonemania net_admin"
+        after_help = "Exits with 0 if the access is always allowed, 1 if it is denied in some or all cases, and 2 or more if there is no answer.\n\nExamples:\n  dsictl policy can web connect db --port 5432\n  dsictl policy can web unix_connect default --path /run/systemd/private\n  dsictl policy can default start --unit nginx.service\n  dsictl policy can phonemania@munster network:send ringbell@colby\n  dsictl policy can --policy shop.xml outside:198.51.100.7 connect shop --port 443\n  dsictl policy can --policy telecom.xml default execute phonemania\n  dsictl policy can phonemania net_admin"
     )]
     Can(PolicyCan),
-    /// Hold a policy against files of expectations, without a cluster
+    /// Test a policy against files of expectations, without a cluster
     ///
-    /// One expectation a line: allow or deny, then a question as of `policy can`, with port N, from port N and becomes
-    /// ZONE instead of options. # starts a comment. What is left open has to be allowed, or denied, throughout.
+    /// Each line holds one expectation: allow or deny, then a query as for `policy can`. Write `port N`, `from port N`
+    /// and `becomes ZONE` instead of the options. A # starts a comment. An expectation must hold for every value of
+    /// anything that it omits.
     #[command(
-        after_help = "Ends with 0 if all are met, with 1 if not, with 2 or more if they could not be tested.\n\nExamples:\n  dsictl policy test --policy telecom.xml telecom.expect\n  dsictl --json policy test --policy shop.xml shop.expect | jq '.expectations[] | select(.met | not)'\n\nA file:\n  allow phonemania@munster network:send ringbell@colby\n  deny  outside:198.51.100.0/24 connect shop port 443   # banned\n  allow default execute phonemania becomes phonemania\n  deny  phonemania load_module"
+        after_help = "Exits with 0 if all expectations are met, 1 if any is not, and 2 or more if they could not be tested.\n\nExamples:\n  dsictl policy test --policy telecom.xml telecom.expect\n  dsictl --json policy test --policy shop.xml shop.expect | jq '.expectations[] | select(.met | not)'\n\nExample file:\n  allow phonemania@munster network:send ringbell@colby\n  deny  outside:198.51.100.0/24 connect shop port 443   # banned\n  allow default execute phonemania becomes phonemania\n  deny  phonemania load_module"
     )]
     Test(PolicyTest),
     /// List every decision in which two policies differ
     ///
-    /// With --recorded or --events also how many flows that kernels refused, or noted in permissive mode, each change would
-    /// have met. What was allowed is not recorded.
+    /// With --recorded or --events, also count the logged flows that each change would have affected. The audit log has
+    /// only flows that were denied, or would have been in permissive mode. Allowed flows are not recorded.
     #[command(
-        after_help = "Ends with 0 if no decision differs, with 1 if one does, with 2 or more if they could not be compared.\n\nExamples:\n  dsictl policy diff old.xml new.xml\n  dsictl policy diff --in-force new.xml\n  dsictl policy diff --in-force new.xml --recorded\n  dsictl --json policy diff --in-force new.xml | jq '.changes[] | select(.now == \"allowed\")'"
+        after_help = "Exits with 0 if no decision differs, 1 if any does, and 2 or more if the policies could not be compared.\n\nExamples:\n  dsictl policy diff old.xml new.xml\n  dsictl policy diff --in-force new.xml\n  dsictl policy diff --in-force new.xml --recorded\n  dsictl --json policy diff --in-force new.xml | jq '.changes[] | select(.now == \"allowed\")'"
     )]
     Diff(PolicyDiff),
-    /// Propose rules for what kernels noted in permissive mode
+    /// Propose rules from the denials logged in permissive mode
     ///
-    /// Each rule is the least one of the language: this permission, these nodes, and outside of the cluster this address
-    /// and port, unless an option says wider. A policy that uses the short form gets <allow> with the server's ports, on
-    /// all nodes, wherever that can say it. A rule's comment says how often it was seen, when last, and by which programs.
-    /// All of them have been tried: the policy with them allows what was seen, and changes nothing that they do not say.
-    /// What a rule denies is named and not proposed; nor is anything proposed for packets that prove nothing (a wrong
-    /// code, an unknown node), or for a node that does not host a zone. With --policy the whole document is printed, with
-    /// the rules added and all else as it was. Remarks go to the standard error.
+    /// Each rule is the narrowest that the policy language can express: one permission, the nodes seen and, for a peer
+    /// outside the cluster, its address and port. Options widen the rules. A policy in the short form gets `<allow>`
+    /// rules with the server's ports, for all nodes, wherever the short form can express the access. Each rule's
+    /// comment says how often the access was seen, when it was last seen, and from which programs.
+    ///
+    /// dsictl tests the rules: with them, the policy allows what was logged, and changes no decision that they do not
+    /// cover. Access that a deny rule forbids is reported but not proposed. Nothing is proposed for unauthenticated
+    /// packets (a bad MAC, an unknown node), or for a node that may not host the zone.
+    ///
+    /// With --policy, the whole policy is printed, unchanged except for the added rules. Remarks go to standard error.
     #[command(
         after_help = "Examples:\n  dsictl policy learn\n  dsictl policy learn --policy telecom.xml > learned.xml\n  dsictl policy learn --policy telecom.xml --any-port --ipv4-networks 24 events.jsonl\n  dsictl --json policy learn | jq '.left_out'"
     )]
     Learn(PolicyLearn),
-    /// Propose a policy to begin with, from the packages and services that are installed
+    /// Propose a first policy from the installed packages and services
     ///
-    /// Prints a permissive policy with a zone for each systemd service, and rules for the ports and sockets that it listens
-    /// on. Run it as root while the services are running. With --existing, prints that policy with new zones and new ports
-    /// added and nothing else changed. Nothing is applied.
+    /// Prints a permissive policy with a zone for each systemd service, and rules for the ports and sockets that the
+    /// service listens on. Run it as root while the services are running. With --existing, prints that policy,
+    /// unchanged except for new zones and new ports. Nothing is applied.
     #[command(
         after_help = "Examples:\n  dsictl policy infer > policy.xml\n  dsictl policy infer --existing policy.xml > more.xml\n  dsictl policy infer --root /srv/image > image.xml\n  dsictl --json policy infer | jq '.left'"
     )]
     Infer(PolicyInfer),
-    /// List the policies that the server holds, newest first
+    /// List the policies stored on the server, newest first
     #[command(after_help = "Examples:\n  dsictl policy history")]
     History,
 }
@@ -845,28 +865,28 @@ pub enum Policy {
 /// `dsictl policy learn`
 #[derive(Debug, Args)]
 pub struct PolicyLearn {
-    /// Files of events, as `audit tail --json` prints them; - for the standard input; the server's audit if left out
+    /// Files of events from `audit tail --json`; - for standard input. Default: the server's audit log
     #[arg(value_name = "EVENTS")]
     pub events: Vec<PathBuf>,
-    /// Policy that the rules are for, printed with them; the newest that the server holds if it is left out
+    /// Policy file to add the rules to and print. Default: propose rules for the newest policy on the server
     #[arg(long, value_name = "FILE")]
     pub policy: Option<PathBuf>,
-    /// Only what this node decided: its name or SnID
+    /// Only events from this node, by name or SnID
     #[arg(long, value_name = "NODE")]
     pub node: Option<String>,
-    /// Learn also of refusals that were carried out
+    /// Also learn from denials that were enforced
     #[arg(long)]
     pub enforced: bool,
-    /// Name no node: what was seen on one is proposed for all
+    /// Propose rules for all nodes, not only for those where the access was seen
     #[arg(long)]
     pub any_node: bool,
-    /// Allow all ports instead of those that were seen
+    /// Allow all ports, not only those that were seen
     #[arg(long)]
     pub any_port: bool,
-    /// Instead of an IPv4 address outside, name its network of so many bits
+    /// Widen each outside IPv4 address to its network with this prefix length
     #[arg(long, value_name = "BITS", value_parser = clap::value_parser!(u8).range(0..=32))]
     pub ipv4_networks: Option<u8>,
-    /// Instead of an IPv6 address outside, name its network of so many bits
+    /// Widen each outside IPv6 address to its network with this prefix length
     #[arg(long, value_name = "BITS", value_parser = clap::value_parser!(u8).range(0..=128))]
     pub ipv6_networks: Option<u8>,
 }
@@ -874,25 +894,25 @@ pub struct PolicyLearn {
 /// `dsictl policy validate`
 #[derive(Debug, Args)]
 pub struct PolicyValidate {
-    /// The policy (XML); - for standard input
+    /// The policy file (XML); - for standard input
     pub file: PathBuf,
 }
 
 /// `dsictl policy compile`
 #[derive(Debug, Args)]
 pub struct PolicyCompile {
-    /// The policy (XML); - for standard input
+    /// The policy file (XML); - for standard input
     pub file: PathBuf,
-    /// Where to write the image; its signature goes beside it, with .sig appended
+    /// Output file for the policy image. The signature goes to the same path with .sig appended
     #[arg(long, value_name = "IMAGE")]
     pub out: PathBuf,
-    /// Version to give it
+    /// Version number of the compiled policy
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub policy_version: u64,
-    /// UUID of the cluster; the profile's if it is left out
+    /// UUID of the cluster. Default: the profile's cluster
     #[arg(long, value_name = "UUID")]
     pub cluster: Option<Uuid>,
-    /// Write no signature
+    /// Do not sign the image
     #[arg(long)]
     pub unsigned: bool,
 }
@@ -900,24 +920,24 @@ pub struct PolicyCompile {
 /// `dsictl policy apply`
 #[derive(Debug, Args)]
 pub struct PolicyApply {
-    /// The policy (XML); - for standard input
+    /// The policy file (XML); - for standard input
     pub file: PathBuf,
-    /// Apply it although it would put a login service in a zone, cut off this SSH session or a fail-safe port,
-    /// although offline nodes may have modules that are too old for it, or although nodes have newer policies than the
-    /// server, as after an old backup: above theirs
+    /// Apply the policy even if it would put a login service in a zone, or cut off this SSH session or a fail-safe
+    /// port, or if offline nodes may have modules that are too old for it. If nodes have newer policies than the
+    /// server, as after restoring an old backup, give it a version above theirs
     #[arg(long)]
     pub force: bool,
-    /// Why, for the history
+    /// Comment for the policy history
     #[arg(long, default_value = "")]
     pub comment: String,
-    /// Whether it has to be confirmed
+    /// Whether the policy needs confirmation
     #[command(flatten)]
     pub trial: TrialOption,
-    /// Give it to these nodes first; the others keep theirs until `policy promote`. Without that, within a day or the time of
-    /// --confirm-within, these go back by themselves
+    /// Apply the policy only to these nodes until `policy promote`. Unless it is promoted, they roll back automatically
+    /// after one day, or after the --confirm-within time
     #[arg(long, value_name = "NODE,…", value_delimiter = ',')]
     pub canary: Vec<String>,
-    /// Take it back from them by itself after so many refusals under it
+    /// Roll back the canary automatically after this many denials
     #[arg(long, value_name = "N", requires = "canary", value_parser = clap::value_parser!(u64).range(1..))]
     pub abandon_after: Option<u64>,
     /// How long to wait for the nodes
@@ -928,12 +948,12 @@ pub struct PolicyApply {
 /// `dsictl policy sign`
 #[derive(Debug, Args)]
 pub struct PolicySign {
-    /// The policy, as another signer's `dsictl policy` wrote it
+    /// The file with the policy, written by another signer's `dsictl policy` command
     pub file: PathBuf,
-    /// Only show what it changes, as `policy diff` does, and sign nothing
+    /// Show the changes, as `policy diff` does, without signing
     #[arg(long, conflicts_with = "force")]
     pub show: bool,
-    /// Sign it although it would put a login service in a zone, or cut off this SSH session or a fail-safe port
+    /// Sign the policy even if it would put a login service in a zone, or cut off this SSH session or a fail-safe port
     #[arg(long)]
     pub force: bool,
     /// How long to wait for the nodes
@@ -941,10 +961,10 @@ pub struct PolicySign {
     pub waiting: Waiting,
 }
 
-/// Whether a policy has to be confirmed.
+/// Whether a policy needs confirmation.
 #[derive(Debug, Args)]
 pub struct TrialOption {
-    /// Have all nodes go back to what is in force now, by themselves, unless `policy confirm` comes in this time
+    /// Make all nodes roll back to the current policy automatically, unless `policy confirm` is run within this time
     #[arg(long, value_name = "TIME", value_parser = confirm_time)]
     pub confirm_within: Option<Duration>,
 }
@@ -963,13 +983,13 @@ fn confirm_time(text: &str) -> Result<Duration, String> {
 /// `dsictl policy confirm`
 #[derive(Debug, Args)]
 pub struct PolicyConfirm {
-    /// Version that is confirmed, and no other; the one that waits if it is left out
+    /// Confirm only this version. Default: the version that awaits confirmation
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     pub version: Option<u64>,
-    /// Keep it although it would cut off a fail-safe port of the cluster or, of a canary, the SSH session that this is typed in
+    /// Confirm the policy even if it would cut off a fail-safe port or, for a canary, this SSH session
     #[arg(long)]
     pub force: bool,
-    /// Why, for the history
+    /// Comment for the policy history
     #[arg(long, default_value = "")]
     pub comment: String,
     /// How long to wait for the nodes
@@ -980,7 +1000,7 @@ pub struct PolicyConfirm {
 /// `dsictl policy abandon`
 #[derive(Debug, Args)]
 pub struct PolicyAbandon {
-    /// Why, for the history
+    /// Comment for the policy history
     #[arg(long, default_value = "")]
     pub comment: String,
     /// How long to wait for the nodes
@@ -988,20 +1008,21 @@ pub struct PolicyAbandon {
     pub waiting: Waiting,
 }
 
-/// How long a command waits for the nodes to have a policy.
+/// How long a command waits for the nodes to enforce a policy.
 #[derive(Debug, Args)]
 pub struct Waiting {
-    /// Return as soon as the server has stored it
+    /// Return as soon as the server has stored the policy
     #[arg(long)]
     pub no_wait: bool,
-    /// Return when all connected nodes enforce it; that is the default
+    /// Return when all connected nodes enforce the policy (the default)
     #[arg(long, conflicts_with = "no_wait")]
     pub wait: bool,
-    /// Succeed as soon as so many nodes enforce it, and not with fewer: a number, or a share like 95% of those that are to have
-    /// it, connected or not
+    /// Succeed as soon as this many nodes enforce the policy, and fail with fewer. A percentage such as 95% refers to
+    /// all target nodes, including offline ones
     #[arg(long, value_name = "N|N%", conflicts_with = "no_wait")]
     pub quorum: Option<crate::quorum::Quorum>,
-    /// How long to wait for the nodes; half of the time to confirm the policy at most
+    /// How long to wait for the nodes. For a policy that needs confirmation, the wait is at most half of the
+    /// confirmation time
     #[arg(long, default_value = "60s", value_parser = humantime::parse_duration, conflicts_with = "no_wait")]
     pub timeout: Duration,
 }
@@ -1009,18 +1030,18 @@ pub struct Waiting {
 /// `dsictl policy rollback`
 #[derive(Debug, Args)]
 pub struct PolicyRollback {
-    /// Version whose content is to be in force again; the one before the newest if it is left out. While a policy waits for
-    /// its confirmation it is left out, and takes that one back
+    /// Version to restore. Default: the previous policy. While a policy awaits confirmation, omit the version to roll
+    /// that policy back
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     pub version: Option<u64>,
-    /// Why, for the history
+    /// Comment for the policy history
     #[arg(long, default_value = "")]
     pub comment: String,
-    /// Apply it although it decides the same as the policy in force, or would put a login service in a zone, or cut
-    /// off this SSH session or a fail-safe port
+    /// Roll back even if the policy makes the same decisions as the active one, would put a login service in a zone, or
+    /// would cut off this SSH session or a fail-safe port
     #[arg(long)]
     pub force: bool,
-    /// Whether it has to be confirmed
+    /// Whether the policy needs confirmation
     #[command(flatten)]
     pub trial: TrialOption,
     /// How long to wait for the nodes
@@ -1031,16 +1052,16 @@ pub struct PolicyRollback {
 /// `dsictl policy show`
 #[derive(Debug, Args)]
 pub struct PolicyShow {
-    /// Version; the newest if it is left out
+    /// Version to show. Default: the newest
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     pub version: Option<u64>,
-    /// Print the XML that it was made from, byte for byte; of several files the main document
+    /// Print the XML source, byte for byte. For a policy of several files, print the main document
     #[arg(long)]
     pub xml: bool,
-    /// Write all of its files below a directory instead
+    /// Write all source files to this directory instead of printing
     #[arg(long, value_name = "DIR", requires = "xml")]
     pub out: Option<PathBuf>,
-    /// Write what is signed to a file, and each signer's signature beside it, with .1.sig, .2.sig appended
+    /// Write the signed image to this file, and each signature to the same path with .1.sig, .2.sig and so on appended
     #[arg(long, value_name = "FILE", conflicts_with = "xml")]
     pub image: Option<PathBuf>,
 }
@@ -1048,40 +1069,40 @@ pub struct PolicyShow {
 /// `dsictl policy can`
 #[derive(Debug, Args)]
 pub struct PolicyCan {
-    /// Who: ZONE, ZONE@NODE or outside[:ADDRESS]
+    /// The subject: ZONE, ZONE@NODE or outside[:ADDRESS]
     pub subject: String,
-    /// May do what: PERMISSION or CLASS:PERMISSION
+    /// The permission: PERMISSION or CLASS:PERMISSION
     pub permission: String,
-    /// To whom: ZONE, ZONE@NODE or outside[:ADDRESS]
+    /// The object: ZONE, ZONE@NODE or outside[:ADDRESS]
     pub object: Option<String>,
-    /// Policy that is asked; the newest that the server holds if it is left out
+    /// Policy file to query. Default: the newest policy on the server
     #[arg(long, value_name = "FILE")]
     pub policy: Option<PathBuf>,
-    /// Port or range of the object
+    /// The object's port or port range
     #[arg(long, value_name = "PORTS")]
     pub port: Option<String>,
-    /// Port or range of the subject, of datagrams and replies
+    /// The subject's port or port range, for datagrams and replies
     #[arg(long, value_name = "PORTS")]
     pub from_port: Option<String>,
-    /// Of `execute` and `start`: what the process has to become
+    /// For `execute` and `start`: the zone that the process must enter
     #[arg(long, value_name = "ZONE")]
     pub becomes: Option<String>,
-    /// Of `execute` and `start`: the unit that the process is of; any if it is left out
+    /// For `execute` and `start`: the systemd unit of the process. Default: any
     #[arg(long, value_name = "UNIT", conflicts_with = "cgroup")]
     pub unit: Option<String>,
-    /// Of `execute` and `start`: the cgroup that the process is in, or below
+    /// For `execute` and `start`: the cgroup that the process is in or below
     #[arg(long, value_name = "PATH")]
     pub cgroup: Option<String>,
-    /// Of `execute` and `start`: the number of the process' user
+    /// For `execute` and `start`: the numeric user ID of the process
     #[arg(long, value_name = "UID")]
     pub user: Option<String>,
-    /// Of `unix_connect` and `unix_send`: the socket's name; of `start`: the program; any if it is left out
+    /// For `unix_connect` and `unix_send`: the socket's name. For `start`: the program. Default: any
     #[arg(long, value_name = "PATH")]
     pub path: Option<String>,
-    /// Phase of the nodes' lives; any if it is left out
+    /// Lifecycle phase of the nodes. Default: any
     #[arg(long)]
     pub phase: Option<String>,
-    /// Time, as in 2027-01-01T00:00:00Z; always if it is left out
+    /// Time of the access, such as 2027-01-01T00:00:00Z. Default: any
     #[arg(long, value_name = "TIME")]
     pub at: Option<String>,
 }
@@ -1092,7 +1113,7 @@ pub struct PolicyTest {
     /// Files of expectations; - for standard input
     #[arg(required = true, value_name = "FILE")]
     pub files: Vec<PathBuf>,
-    /// Policy that is tested; the newest that the server holds if it is left out
+    /// Policy file to test. Default: the newest policy on the server
     #[arg(long, value_name = "FILE")]
     pub policy: Option<PathBuf>,
 }
@@ -1100,23 +1121,23 @@ pub struct PolicyTest {
 /// `dsictl policy diff`
 #[derive(Debug, Args)]
 pub struct PolicyDiff {
-    /// The policy before (XML), or with --in-force the one after
+    /// The old policy (XML), or the new one with --in-force
     #[arg(value_name = "A")]
     pub first: PathBuf,
-    /// The policy after (XML)
+    /// The new policy (XML)
     #[arg(
         value_name = "B",
         required_unless_present = "in_force",
         conflicts_with = "in_force"
     )]
     pub second: Option<PathBuf>,
-    /// Compare with the newest policy that the server holds
+    /// Use the newest policy on the server as the old policy
     #[arg(long)]
     pub in_force: bool,
-    /// Say of each change how many flows of the server's audit it would have met
+    /// For each change, count the flows in the server's audit log that it would have affected
     #[arg(long)]
     pub recorded: bool,
-    /// The same, of a file of events, as `audit tail --json` prints them; - for the standard input
+    /// Like --recorded, but read the events from a file written by `audit tail --json`; - for standard input
     #[arg(long, value_name = "FILE", conflicts_with = "recorded")]
     pub events: Vec<PathBuf>,
 }
@@ -1124,16 +1145,16 @@ pub struct PolicyDiff {
 /// `dsictl policy infer`
 #[derive(Debug, Args)]
 pub struct PolicyInfer {
-    /// Root directory of the system that is looked at; ports that services listen on now are those of / alone
+    /// Root directory of the system to inspect. The listening ports of running services are read only for /
     #[arg(long, default_value = "/", value_name = "DIR")]
     pub root: PathBuf,
-    /// Policy that is kept, and added to (XML)
+    /// Existing policy file (XML) to extend
     #[arg(long, value_name = "FILE")]
     pub existing: Option<PathBuf>,
-    /// First ScID of new zones
+    /// First ScID for new zones
     #[arg(long, default_value_t = 1000, value_name = "SCID", value_parser = clap::value_parser!(u32).range(3..=4_294_967_294))]
     pub base: u32,
-    /// Write a script that labels the programs which the existing policy has transitions for
+    /// Write a script that labels the programs for which the existing policy has transitions
     #[arg(long, value_name = "FILE")]
     pub labels: Option<PathBuf>,
 }
@@ -1141,10 +1162,10 @@ pub struct PolicyInfer {
 /// `dsictl run`
 #[derive(Debug, Args)]
 pub struct Run {
-    /// The ScID: a number, or with --policy a name
+    /// The ScID: a number, or a zone name if --policy is given
     #[arg(long)]
     pub scid: ScidArgument,
-    /// Policy that names the ScID
+    /// Policy file in which to look up the zone name
     #[arg(long, value_name = "FILE")]
     pub policy: Option<PathBuf>,
     /// The program and its arguments
@@ -1160,7 +1181,7 @@ pub struct Run {
 /// `dsictl audit`
 #[derive(Debug, Subcommand)]
 pub enum Audit {
-    /// Follow what the kernels of all nodes refuse
+    /// Follow the denials of all nodes
     #[command(
         after_help = "Examples:\n  dsictl audit tail\n  dsictl audit tail --replay 20 --node munster\n  dsictl audit tail --replay 100 --count 100 --json"
     )]
@@ -1170,19 +1191,19 @@ pub enum Audit {
 /// `dsictl audit tail`
 #[derive(Debug, Args)]
 pub struct AuditTail {
-    /// Start with so many of the newest events
+    /// Print this many of the most recent events first
     #[arg(long, default_value_t = 0, value_name = "N")]
     pub replay: u32,
-    /// Only what this node decided: its name or SnID
+    /// Only events from this node, by name or SnID
     #[arg(long, value_name = "NODE")]
     pub node: Option<String>,
-    /// Only what tells of an attack: forged labels, copied keys and tokens
+    /// Only alarms: forged labels, copied keys and tokens, and unconfined processes
     #[arg(long)]
     pub alarms: bool,
-    /// Only what this ScID did, or what was done to it
+    /// Only events with this ScID as source or target
     #[arg(long, value_name = "N")]
     pub scid: Option<u32>,
-    /// End after so many events
+    /// Exit after this many events
     #[arg(long, value_name = "N")]
     pub count: Option<u64>,
 }
@@ -1190,17 +1211,17 @@ pub struct AuditTail {
 /// `dsictl journal`
 #[derive(Debug, Subcommand)]
 pub enum Journal {
-    /// List what administrators did to the cluster, and what they were refused, oldest first
+    /// List administrators' actions, including refused ones, oldest first
     ///
-    /// With --json each line is an entry as it is hashed, so that what is kept elsewhere can be verified.
+    /// With --json, each line is an entry exactly as it is hashed, so that an exported copy can be verified.
     #[command(
         after_help = "Examples:\n  dsictl journal ls\n  dsictl --json journal ls > journal.jsonl\n  dsictl --json journal ls --from 120 >> journal.jsonl"
     )]
     Ls(JournalLs),
-    /// Follow the chain of the entries, and name the first one that is changed, missing or not in its place
+    /// Verify the journal's hash chain, and report the first entry that is modified, missing or out of order
     ///
-    /// What is missing at the end only shows against an entry that is known from elsewhere: the last one that this profile has
-    /// verified, which it remembers, or --head.
+    /// Entries missing from the end can be detected only by comparison with a known entry. dsictl uses the last entry
+    /// that this profile verified, or --head.
     #[command(
         after_help = "Examples:\n  dsictl journal verify\n  dsictl journal verify journal.jsonl\n  dsictl journal verify --head 120:9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08"
     )]
@@ -1210,7 +1231,7 @@ pub enum Journal {
 /// `dsictl journal ls`
 #[derive(Debug, Args)]
 pub struct JournalLs {
-    /// Begin with this entry
+    /// Number of the first entry to list
     #[arg(long, default_value_t = 1, value_name = "N")]
     pub from: u64,
 }
@@ -1218,9 +1239,9 @@ pub struct JournalLs {
 /// `dsictl journal verify`
 #[derive(Debug, Args)]
 pub struct JournalVerify {
-    /// Journal, as `journal ls --json` printed it; the server's if it is left out
+    /// Journal file written by `journal ls --json`. Default: the server's journal
     pub file: Option<PathBuf>,
-    /// An entry that has to be in it, by number and hash, as `dsictl status` shows the last one
+    /// Number and hash of an entry that the journal must contain. `dsictl status` shows those of the last entry
     #[arg(long, value_name = "N:HASH")]
     pub head: Option<Head>,
 }
@@ -1228,10 +1249,10 @@ pub struct JournalVerify {
 /// `dsictl explain`
 #[derive(Debug, Args)]
 pub struct Explain {
-    /// The event's id, its line in the kernel's log, or - for the standard input
+    /// The event's ID, its line in the kernel log, or - for standard input
     #[arg(required = true, value_name = "EVENT")]
     pub event: Vec<String>,
-    /// Policy that is asked instead of the newest that the server holds
+    /// Policy file to evaluate instead of the newest policy on the server
     #[arg(long, value_name = "FILE")]
     pub policy: Option<PathBuf>,
 }
@@ -1239,7 +1260,7 @@ pub struct Explain {
 /// `dsictl status`
 #[derive(Debug, Args)]
 pub struct Status {
-    /// Ask this node's kernel module, not the server
+    /// Query this node's kernel module instead of the server
     #[arg(long)]
     pub local: bool,
 }
@@ -1247,7 +1268,7 @@ pub struct Status {
 /// `dsictl ps`
 #[derive(Debug, Args)]
 pub struct Ps {
-    /// Policy whose names are shown; by default the one that this node has stored
+    /// Policy file from which to take zone names. Default: the policy stored on this node
     #[arg(long, value_name = "FILE")]
     pub policy: Option<PathBuf>,
 }
