@@ -26,46 +26,46 @@ use zeroize::Zeroizing;
 /// Longest token file.
 const MAX_TOKEN: u64 = 16 << 10;
 
-/// The security manager of DSI: one a node, between the servers and the kernel.
+/// The DSI security manager. It runs on every node and connects the kernel module to the servers.
 #[derive(Debug, Parser)]
 #[command(
     version,
-    after_help = "Exit codes: 0 done or stopped, 1 failed, 2 wrong usage."
+    after_help = "Exit codes: 0 success or clean shutdown, 1 failure, 2 usage error."
 )]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
-    /// Shape of the log lines
+    /// Log format
     #[arg(long, value_enum, default_value = "text", global = true)]
     log_format: LogFormat,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Make this node a member of a cluster, with a token from `dsictl node join-token`
+    /// Enrol this node in a cluster, with a token from `dsictl node join-token`
     #[command(after_help = "Example:\n  smd join --token-file munster.token --address 192.0.2.11")]
     Join(Join),
-    /// Do the manager's work until stopped; SIGHUP has the configuration read anew
+    /// Run the manager until it is stopped; SIGHUP reloads the configuration
     #[command(after_help = "Example:\n  smd run --dir /var/lib/dsi/node --log-format json")]
     Run(Run),
-    /// Give a program of this node a key, and a TLS certificate that names the node and a ScID; prints that name
+    /// Issue a key and a TLS certificate for a program on this node, and print the certified name (ScID and node)
     #[command(after_help = "Example:\n  smd certify --scid 10 --out /run/phonemania/identity.pem")]
     Certify(Certify),
-    /// Print which TPM this machine has and what it has started with, for `dsictl node join-token --tpm`
+    /// Print this machine's TPM identity and boot measurements, for `dsictl node join-token --tpm`
     ///
-    /// Run it while the machine is known to be sound, and keep the line.
+    /// Run it while the machine is in a known good state, and keep the output.
     #[command(after_help = "Example:\n  smd tpm --pcrs 0,4,7,8,9")]
     Tpm(Tpm),
-    /// Have this node's keys kept sealed to this machine, by its TPM if it has one; best before it joins
+    /// Seal this node's keys to this machine, with its TPM if it has one; best done before the node joins
     #[command(after_help = "Example:\n  smd seal && systemctl restart smd")]
     Seal {
         /// The node's directory
         #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
         dir: PathBuf,
     },
-    /// Keep the zones' services from starting until the kernel has a policy; dsi-guard.service runs this at boot
+    /// Block the zones' services from starting until the kernel has a policy; dsi-guard.service runs this at boot
     ///
-    /// Exits with 1 if it has held back any unit.
+    /// Exits with 1 if it blocked any unit.
     Guard {
         /// The node's directory
         #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
@@ -78,10 +78,10 @@ struct Certify {
     /// The program's ScID
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(2..i64::from(u32::MAX)))]
     scid: u32,
-    /// File for the key and the chain (PEM); only its owner can read it
+    /// Output file for the key and the certificate chain (PEM), which only its owner can read
     #[arg(long, value_name = "FILE")]
     out: PathBuf,
-    /// How long the certificate is good; never longer than the node's CA, which lives for 30 days at most
+    /// Lifetime of the certificate. It never outlasts the node's CA, which is valid for at most 30 days
     #[arg(long, value_name = "TIME", default_value = "1day", value_parser = humantime::parse_duration)]
     valid_for: Duration,
     /// The node's directory
@@ -91,46 +91,46 @@ struct Certify {
 
 #[derive(Debug, Args)]
 struct Tpm {
-    /// Registers that have to be the same when it joins; 7 is the state of Secure Boot
+    /// PCRs that must be unchanged when the node joins. PCR 7 holds the Secure Boot state
     #[arg(long, value_name = "N,…", value_delimiter = ',', default_value = "7", value_parser = clap::value_parser!(u32).range(..i64::from(attestation::PCRS)))]
     pcrs: Vec<u32>,
-    /// The TPM, as tpm2-tools name it
+    /// The TPM, in the TCTI syntax of tpm2-tools
     #[arg(long, value_name = "TCTI", default_value = tpm::DEVICE)]
     tpm_device: String,
 }
 
 #[derive(Debug, Args)]
 struct Join {
-    /// File that holds the join token; `-` for standard input
+    /// File that contains the join token; - for standard input
     #[arg(long, value_name = "FILE")]
     token_file: PathBuf,
-    /// Where to keep the node's credentials and state
+    /// Directory for the node's credentials and state
     #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
     dir: PathBuf,
-    /// An address of this node, IPv4 or IPv6; repeat for more. What goes to or comes from one that is not named is outside.
-    /// By default those by which it reaches the server: of one family only, if the server has one of that only
+    /// An IPv4 or IPv6 address of this node; can be repeated. Traffic on other addresses is treated as `outside`.
+    /// Default: the addresses from which the node reaches the server, which are of one family only if the server's are
     #[arg(long, value_name = "ADDRESS")]
     address: Vec<IpAddr>,
-    /// The TPM, as tpm2-tools name it, if the token asks for one
+    /// The TPM, in the TCTI syntax of tpm2-tools, if the token requires one
     #[arg(long, value_name = "TCTI", default_value = tpm::DEVICE)]
     tpm_device: String,
-    /// This machine's certificate, and behind it those of the CAs between (PEM), if the token asks for one
+    /// This machine's certificate followed by any intermediate CA certificates (PEM), if the token requires one
     #[arg(long, value_name = "FILE", requires = "key")]
     certificate: Option<PathBuf>,
-    /// The key of that certificate (PEM)
+    /// Private key of the machine's certificate (PEM)
     #[arg(long, value_name = "FILE", requires = "certificate")]
     key: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
 struct Run {
-    /// The node's directory, as made by `smd join`
+    /// The node's directory, as created by `smd join`
     #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
     dir: PathBuf,
-    /// Configuration, instead of smd.toml in the directory
+    /// Configuration file to read instead of smd.toml in the node's directory
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Where to show metrics, instead of what the configuration says
+    /// Address on which to serve metrics; overrides the configuration file
     #[arg(long, value_name = "ADDRESS:PORT")]
     metrics: Option<SocketAddr>,
 }

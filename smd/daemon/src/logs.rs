@@ -5,12 +5,12 @@ use std::io::{IsTerminal as _, stderr};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
-/// Shape of the log lines.
+/// The log format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum LogFormat {
-    /// One line of text each.
+    /// One line of text per message.
     Text,
-    /// One JSON object each.
+    /// One JSON object per message.
     Json,
 }
 
