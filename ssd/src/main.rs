@@ -27,16 +27,16 @@ use zeroize::Zeroizing;
 /// Longest token file.
 const MAX_TOKEN: u64 = 16 << 10;
 
-/// The security server of DSI.
+/// The DSI security server. It stores the cluster state, distributes policies and keys, and issues certificates.
 #[derive(Debug, Parser)]
 #[command(
     version,
-    after_help = "Examples:\n  ssd\n  ssd --dir /srv/dsi --listen 192.0.2.1:7430 --log-format json\n  ssd join --token-file b.token --address b.example\n\nThe directory is made by `dsictl cluster init`, and by `ssd join` on another server. Exit codes: 0 stopped or done, 1 failed, 2 wrong usage."
+    after_help = "Examples:\n  ssd\n  ssd --dir /srv/dsi --listen 192.0.2.1:7430 --log-format json\n  ssd join --token-file b.token --address b.example\n\n`dsictl cluster init` creates the data directory of the first server, and `ssd join` that of any other.\n\nExit codes: 0 success or clean shutdown, 1 failure, 2 usage error."
 )]
 struct Arguments {
     #[command(subcommand)]
     command: Option<Command>,
-    /// The server's directory: credentials, store, ssd.toml
+    /// The server's data directory, which holds its credentials, its store and ssd.toml
     #[arg(
         long,
         visible_alias = "data-dir",
@@ -45,86 +45,88 @@ struct Arguments {
         global = true
     )]
     dir: PathBuf,
-    /// Configuration, instead of ssd.toml in the directory
+    /// Configuration file to read instead of ssd.toml in the data directory
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Where to listen, instead of what the configuration says
+    /// Address on which to listen; overrides the configuration file
     #[arg(long, value_name = "ADDRESS:PORT")]
     listen: Option<SocketAddr>,
-    /// Where to show metrics, instead of what the configuration says
+    /// Address on which to serve metrics; overrides the configuration file
     #[arg(long, value_name = "ADDRESS:PORT")]
     metrics: Option<SocketAddr>,
-    /// Shape of the log lines
+    /// Log format
     #[arg(long, value_enum, default_value = "text", global = true)]
     log_format: LogFormat,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Make this machine another server of a cluster, or its arbiter, with a token from `dsictl server add`
+    /// Join a cluster as another server or as its arbiter, with a token from `dsictl server add`
     Join(Join),
-    /// Make this server, which must not run, the only one of its cluster: when most of those that vote are lost for good
+    /// Make this server the only one in its cluster, after a majority of the voting servers is permanently lost
     ///
-    /// It asks the others first, and does nothing if one leads or most of those that vote are there. The others must never run
-    /// again: remove their directories, and let them join anew.
+    /// Stop this server first. The command contacts the other servers, and does nothing if there is a leader or a
+    /// majority is reachable. The other servers must never run again with their old data: remove their directories and
+    /// join them again.
     Recover(Recover),
-    /// Renew an administrator's certificate, also one that has ended: the way back for the last security officer
+    /// Renew an administrator's certificate, even an expired one, to restore access for the last security officer
     ///
-    /// FILE is the admin.pem of his profile, which is no secret. His key stays where it is, and the cluster has to know him yet.
+    /// FILE is the admin.pem from their profile, which is not secret. Their private key is not needed. They must still
+    /// be an administrator of the cluster.
     RenewAdministrator(RenewAdministrator),
-    /// Begin the cluster anew from a backup of `dsictl server backup`, when every server is lost
+    /// Restore the cluster from a `dsictl server backup` file, after the loss of all servers
     ///
-    /// The nodes find this server if it is where one of those was that they know.
+    /// The nodes find this server if it has the address of a server that they already know.
     Restore(Restore),
-    /// Give this server an issuing CA of its own, under a root whose key is elsewhere
+    /// Set up this server's own issuing CA, under an offline root
     #[command(subcommand)]
     Issuer(Issuer),
-    /// Have this server's private keys kept sealed to this machine, by its TPM if it has one
+    /// Seal this server's private keys to this machine, with its TPM if it has one
     Seal,
 }
 
 #[derive(Debug, Subcommand)]
 enum Issuer {
-    /// Make its key, and print a request for `dsictl ca sign`
+    /// Generate the issuing CA's key, and print a certificate request for `dsictl ca sign`
     Request,
-    /// Take the answer. A server that runs certifies by it within seconds
+    /// Install the signed certificate. A running server starts to use it within seconds
     Install {
-        /// The certificate that `dsictl ca sign` has written
+        /// The certificate written by `dsictl ca sign`
         file: PathBuf,
     },
 }
 
 #[derive(Debug, Args)]
 struct RenewAdministrator {
-    /// The certificate, which is replaced
+    /// The certificate file, which is replaced with the renewed one
     file: PathBuf,
 }
 
 #[derive(Debug, Args)]
 struct Restore {
-    /// The backup
+    /// The backup file
     file: PathBuf,
-    /// Where managers and administrators reach this server
+    /// Address at which managers and administrators reach this server
     #[arg(long, value_name = "HOST[:PORT]")]
     address: ServerAddress,
-    /// Do not ask the servers that the cluster had: they are stopped, and stay so
+    /// Do not check for the cluster's former servers. Use this only if they are permanently stopped
     #[arg(long)]
     force: bool,
 }
 
 #[derive(Debug, Args)]
 struct Recover {
-    /// Do not ask the others: they are stopped, and stay so
+    /// Do not check for the other servers. Use this only if they are permanently stopped
     #[arg(long)]
     force: bool,
 }
 
 #[derive(Debug, Args)]
 struct Join {
-    /// File that holds the token; `-` for standard input
+    /// File that contains the token; - for standard input
     #[arg(long, value_name = "FILE")]
     token_file: PathBuf,
-    /// Where managers, administrators and the other servers reach this one
+    /// Address at which managers, administrators and the other servers reach this server
     #[arg(long, value_name = "HOST[:PORT]")]
     address: ServerAddress,
 }
