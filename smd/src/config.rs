@@ -46,14 +46,25 @@ pub enum ConfigError {
     Metrics(PathBuf),
 }
 
-/// `smd.toml`.
+/// The keys of `smd.toml`. All are optional.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct File {
+    /// The IP address and port on which `smd` serves Prometheus metrics over plain HTTP, or `false` to serve none.
+    /// `smd run --metrics` overrides it. Default: `"127.0.0.1:7432"`.
     metrics: Option<MetricsSetting>,
+    /// The servers to connect to, as a list of `"host"` or `"host:port"`. The port is 7430 if omitted. Default: the
+    /// servers that the node has stored, from its join token or from its last connection.
     servers: Option<Vec<ServerAddress>>,
+    /// The TCP port on which managers exchange revocations, so that a node that reaches no server still learns of
+    /// removed and quarantined nodes. Use the same port on all nodes. With `0`, this manager neither requests nor
+    /// serves revocations. Default: `7433`.
     revocation_port: Option<u16>,
+    /// The IP address and port on which this manager relays full policies to other managers, such as `"[::]:7434"`.
+    /// Default: unset, so the manager is not a relay.
     relay_listen: Option<SocketAddr>,
+    /// The relay from which this manager fetches full policies, such as `{ snid = 5, address = "192.0.2.5:7434" }`. If
+    /// the relay fails, the server sends the policy. Default: unset, so all policies come from the server.
     relay: Option<Upstream>,
 }
 
@@ -70,15 +81,15 @@ enum MetricsSetting {
 pub struct Config {
     /// The manager's directory.
     pub directory: PathBuf,
-    /// Where metrics are shown.
+    /// The address on which metrics are served, if any.
     pub metrics: Option<SocketAddr>,
-    /// Servers, instead of those that the node joined with.
+    /// The servers to connect to, instead of those that the node has stored.
     pub servers: Option<Vec<ServerAddress>>,
-    /// The TCP port on which managers ask each other for revocations; 0: this one neither asks nor answers.
+    /// The TCP port on which managers exchange revocations; 0 disables the exchange.
     pub revocation_port: u16,
-    /// Where other managers can fetch whole policies from this one.
+    /// The address on which this manager relays full policies to other managers.
     pub relay_listen: Option<SocketAddr>,
-    /// Where this one fetches them.
+    /// The relay from which this manager fetches full policies.
     pub relay: Option<Upstream>,
 }
 

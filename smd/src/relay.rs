@@ -49,13 +49,13 @@ const PIECE: usize = 32 << 10;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// The manager that another one fetches from.
+/// The relay from which a manager fetches full policies: the `relay` key of `smd.toml`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Upstream {
-    /// Its node.
+    /// The SnID of the relay's node. Required.
     pub snid: u32,
-    /// Where it listens.
+    /// The IP address and port at which the relay is reached. The port is that of its `relay_listen`. Required.
     pub address: SocketAddr,
 }
 
