@@ -76,20 +76,35 @@ pub enum ConfigError {
     },
 }
 
-/// `ssd.toml`.
+/// The keys of `ssd.toml`. All are optional.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct File {
+    /// The IP address and port on which `ssd` accepts managers, administrators and other servers. `[::]` also accepts
+    /// IPv4. `ssd --listen` overrides it. Default: `"[::]:7430"`.
     listen: SocketAddr,
+    /// The IP address and port on which `ssd` serves Prometheus metrics over plain HTTP, or `false` to serve none.
+    /// `ssd --metrics` overrides it. Default: `"127.0.0.1:7431"`.
     metrics: MetricsSetting,
+    /// The TCP ports through which administrators reach the nodes. The server refuses a policy that cuts one of them
+    /// off, unless it is applied with `--force`. Default: `[22]`.
     fail_safe_ports: Vec<u16>,
+    /// The lifetime of node certificates, as a duration from `"2m"` to `"365d"`. A manager renews its certificate after
+    /// half of this time. Default: `"90d"`.
     node_certificates: Validity,
+    /// How long a node that reaches no server continues to accept the labels of other nodes, as a duration of at least
+    /// `"10m"`, or `false` for no limit. It bounds how long a removed node can talk to nodes that it has cut off from
+    /// the servers. Default: `"30d"`.
     key_lease: LeaseSetting,
+    /// The interval between the leader's heartbeats to the other servers, as a duration from `"1s"` to `"3s"`. Each
+    /// reply must arrive within this time, so raise it for slow links or machines. Failover takes about seven
+    /// intervals. Use the same value on all servers and on the arbiter. Default: `"1s"`.
     heartbeat: Heartbeat,
+    /// The size limits of the audit log.
     audit: AuditSection,
 }
 
-/// How long a certificate is good, as in `90d` or `10m`.
+/// The lifetime of a certificate, such as `90d` or `10m`.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(try_from = "String")]
 struct Validity(Duration);
@@ -117,7 +132,7 @@ enum LeaseSetting {
     Off(Off),
 }
 
-/// How long nodes believe each other without a server.
+/// How long nodes accept each other's labels without a server.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(try_from = "String")]
 struct Lease(Duration);
@@ -132,7 +147,7 @@ impl TryFrom<String> for Lease {
     }
 }
 
-/// The time between two signs of life, as in `2s`.
+/// The interval between heartbeats, such as `2s`.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(try_from = "String")]
 struct Heartbeat(Duration);
@@ -190,10 +205,14 @@ impl MetricsSetting {
     }
 }
 
+/// The `[audit]` table of `ssd.toml`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct AuditSection {
+    /// The number of recent events that the server keeps in memory for `dsictl audit tail --replay`. Default: `10000`.
     ring_events: usize,
+    /// The size in bytes at which the server rotates `audit.jsonl` to `audit.jsonl.1`. It keeps one rotated file.
+    /// Default: `67108864` (64 MiB).
     file_bytes: u64,
 }
 
@@ -274,19 +293,19 @@ pub struct Overrides {
 pub struct Config {
     /// The server's directory.
     pub directory: PathBuf,
-    /// Where managers and administrators reach it.
+    /// The address on which the server listens.
     pub listen: SocketAddr,
-    /// Where metrics are shown.
+    /// The address on which metrics are served, if any.
     pub metrics: Option<SocketAddr>,
     /// TCP ports that no policy may cut off.
     pub fail_safe_ports: Vec<u16>,
-    /// How long the certificate of a node is good.
+    /// The lifetime of node certificates.
     pub node_certificates: Duration,
-    /// How long nodes believe each other when they can reach no server; zero: for good.
+    /// How long nodes accept each other's labels when they reach no server; zero means no limit.
     pub key_lease: Duration,
-    /// How often the server that leads gives a sign of life.
+    /// The interval between the leader's heartbeats.
     pub heartbeat: Duration,
-    /// How much audit is kept.
+    /// The size limits of the audit log.
     pub audit: AuditLimits,
 }
 
