@@ -1,5 +1,5 @@
-# The ways into the project. Each target sets up what it needs (as root, on Debian 12 or 13) and caches
-# it outside of the checkout, in $DSI_CACHE (default ~/.cache/dsi). All work is done by scripts/.
+# Entry points for building and testing. Each target installs what it needs (as root, on Debian 12 or 13) and
+# caches it outside the checkout, in $DSI_CACHE (default ~/.cache/dsi). The scripts in scripts/ do the work.
 
 KERNEL ?= newest
 PACKETS ?= 1000000
@@ -8,106 +8,106 @@ MINUTES ?= 60
 SECONDS ?= 60
 SCHEDULES ?= 10000
 TURNS ?= 0 1 2 3 4 5 6 7
-# Of what takes long by nature: how long in all, and for one test.
+# Timeouts for the long suites, in seconds: for the whole run and for one test.
 LONG = QEMU_LIMIT=43200 TEST_LIMIT=43200
 export DSI_CACHE
 
 .DEFAULT_GOAL := help
 .PHONY: help setup demo check check-all check-host check-qemu check-attack check-faults check-programs check-schedules check-selftests check-services check-upgrade check-kernels check-debug soak fuzz build package module guest bench-kernel bench-policy bench-scale bench-wire kernels reference fmt clean
 
-help: ## this list
+help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
-	@echo "  KERNEL=<release> picks another stock kernel (make kernels lists them); DSI_CACHE=<dir> another cache"
+	@echo "  KERNEL=<release> selects a stock kernel (make kernels lists them); DSI_CACHE=<dir> selects the cache"
 
-demo: setup ## the two operators of 2004, then nginx and PostgreSQL under a short policy, step by step
+demo: setup ## run the demo step by step: the two telecom operators of 2004, then nginx and PostgreSQL under a short policy
 	@scripts/demo
 
-check: setup ## every test: format, lints, host tests, module, QEMU suites
+check: setup ## run the standard checks: formatting, lints, host tests, module build, QEMU suites
 	@scripts/check
 
-# Goes on after a failure. The fault matrix, the soak test and other kernels take hours each, and stay on their own.
-check-all: setup ## check, and the long suites: services, programs, failover, upgrade, selftests
+# Continues after a failure. check-faults, soak and check-kernels take hours each, so they are not included.
+check-all: setup ## run check and the long suites: services, programs, failover, upgrade, selftests
 	@failed=; for target in check check-services check-programs 'check-qemu FILTER=failover/' check-upgrade check-selftests; do \
 	  $(MAKE) --no-print-directory $$target || failed="$$failed '$$target'"; \
 	done; [ -z "$$failed" ] || { echo "FAILED:$$failed"; exit 1; }
 
-check-host: setup ## only what needs no QEMU: format, lints, host tests
+check-host: setup ## run only the checks that need no QEMU: formatting, lints, host tests
 	@scripts/check host
 
-check-qemu: setup ## only the QEMU suites (FILTER=<part of a name> for some of them)
+check-qemu: setup ## run only the QEMU suites (FILTER=<part of a name> selects tests)
 	@scripts/check qemu
 
-check-attack: setup ## a million forged packets (PACKETS=<number>) against a node
+check-attack: setup ## send a million forged packets (PACKETS=<number>) to a test node
 	@DSI_ATTACK_PACKETS=$(PACKETS) $(LONG) FILTER=attack/ scripts/check qemu
 
-# One suite a run: those of a run share their programs, and upgrade brings former ones.
-check-faults: setup ## every fault (or TURNS="0 3") at every step of apply, election, replacement and upgrade (FROM); hours
+# Runs each suite separately: the suites of one run share their binaries, and upgrade installs older ones.
+check-faults: setup ## inject every fault (or TURNS="0 3") at every step of apply, election, replacement and upgrade (FROM); takes hours
 	@failed=; for turn in $(TURNS); do for suite in failover upgrade; do \
 	  DSI_FAULT_TURN=$$turn FILTER=$$suite/ scripts/check qemu || failed="$$failed $$suite:$$turn"; \
 	done; done; [ -z "$$failed" ] || { echo "FAILED: suites and turns$$failed"; exit 1; }
 
-check-programs: setup ## Redis, nginx and PostgreSQL, unchanged, each in its zone under load
+check-programs: setup ## run unmodified Redis, nginx and PostgreSQL under load, each in its own zone
 	@$(LONG) FILTER=programs/ scripts/check qemu
 
-check-schedules: setup ## 10,000 seeded runs (SCHEDULES=<number>) of three servers whose network and power fail
+check-schedules: setup ## run 10,000 seeded simulations (SCHEDULES=<number>) of three servers with network and power failures
 	@DSI_SCHEDULES=$(SCHEDULES) cargo test --locked --workspace --lib -- store::schedules --nocapture
 
-check-selftests: setup ## the kernel's own network selftests, with the module and without it
+check-selftests: setup ## run the kernel's network selftests with and without the module
 	@$(LONG) FILTER=selftests/ scripts/check qemu
 
-check-services: setup ## Debian's services with their own units, on full machines, confined by one short policy
+check-services: setup ## run Debian's services with their stock units on full machines, confined by one short policy
 	@$(LONG) FILTER=services/ scripts/check qemu
 
-check-upgrade: setup ## from an earlier revision (FROM, or the last tag) to this one, machine by machine, under traffic
+check-upgrade: setup ## test a rolling upgrade under traffic, from an earlier revision (FROM, or the last tag) to this one
 	@FILTER=upgrade/ scripts/check qemu
 
-soak: setup ## 500 loads and unloads (CYCLES), then an hour of load (MINUTES): no byte lost, nothing left or grown
+soak: setup ## load and unload the module 500 times (CYCLES), then run traffic for an hour (MINUTES); check for data loss and leaks
 	@DSI_SOAK_CYCLES=$(CYCLES) DSI_SOAK_MINUTES=$(MINUTES) $(LONG) FILTER=soak/ scripts/check qemu
 
-check-kernels: setup ## the QEMU suites on every stock kernel of the archive that has Rust (FILTER, KERNELS)
+check-kernels: setup ## run the QEMU suites on every stock kernel in the archive that has Rust support (FILTER, KERNELS)
 	@scripts/check-kernels
 
-check-debug: setup ## the QEMU suites on a kernel with KASAN, lockdep, kmemleak and UBSAN (FILTER); hours
+check-debug: setup ## run the QEMU suites on a kernel with KASAN, lockdep, kmemleak and UBSAN (FILTER); takes hours
 	@scripts/check-debug
 
-fuzz: setup ## fuzz what bytes of others reach, with coverage, for SECONDS (60)
+fuzz: setup ## run coverage-guided fuzzing of the parsers of untrusted input for SECONDS (default 60)
 	@env -u SECONDS scripts/fuzz $(SECONDS)
 
-build: setup ## smd, ssd and dsictl, into target/release
+build: setup ## build smd, ssd and dsictl into target/release
 	@cargo build --locked --release --workspace --exclude dsi-qemu-tests --exclude dsi-demo
 
-package: setup ## Debian packages of DSI, and of the module for KERNEL (docs/install.md)
+package: setup ## build the Debian packages of DSI, and of the module for KERNEL (docs/install.md)
 	@scripts/package $(KERNEL)
 
-module: setup ## dsm.ko for KERNEL, into target/module/<release>
+module: setup ## build dsm.ko for KERNEL into target/module/<release>
 	@scripts/build-module $(KERNEL)
 
-guest: setup ## the disk images of the test nodes
+guest: setup ## build the disk images of the test nodes
 	@scripts/guest-image $(KERNEL)
 
-bench-kernel: setup ## instructions per operation, beside other systems; into target/bench/kernel.json
+bench-kernel: setup ## measure instructions per operation, compared with other systems; writes target/bench/kernel.json
 	@scripts/bench-kernel
 
-bench-policy: setup ## time and memory of policies of up to a million rules, beside other systems; into target/bench/policy.json
+bench-policy: setup ## measure time and memory for policies of up to a million rules, compared with other systems; writes target/bench/policy.json
 	@scripts/bench-policy
 
-bench-scale: setup ## a pair of servers and up to 10,000 simulated managers; into target/bench/scale.json
+bench-scale: setup ## measure two servers with up to 10,000 simulated managers; writes target/bench/scale.json
 	@scripts/bench-scale
 
-bench-wire: setup ## instructions per MB at both ends of a network card; into target/bench/wire.json
+bench-wire: setup ## measure instructions per MB at the sender and the receiver of a network link; writes target/bench/wire.json
 	@$(LONG) FILTER=wire/ scripts/check qemu
 
-kernels: setup ## the stock kernels of the archive that a module can be built for
+kernels: setup ## list the stock kernels in the archive for which the module can be built
 	@scripts/kernel-tree --list
 
-setup: ## the packages that everything else needs
+setup: ## install the packages that the other targets need
 	@scripts/setup
 
-reference: ## docs/dsp-reference.md anew, from the schema of the policy language
+reference: ## regenerate docs/dsp-reference.md from the policy schema
 	@DSP_REFERENCE=write cargo test --locked --quiet -p dsp-schema --test reference
 
 fmt: ## format the Rust sources
 	@cargo fmt --all
 
-clean: ## remove what was built in the checkout (the cache stays)
+clean: ## remove build output from the checkout (keeps the cache)
 	@rm -rf target
