@@ -1,4 +1,4 @@
-//! What Prometheus is told about a manager and its node's kernel.
+//! The Prometheus metrics of a manager and its node's kernel.
 
 use std::sync::Arc;
 
@@ -36,13 +36,13 @@ pub struct Metrics {
     scan_failed: Gauge,
     /// Running processes that were moved into their zones.
     pub adopted: Counter,
-    /// When the node's certificate ends, in seconds since 1970.
+    /// Expiry of the node's certificate, in seconds since 1970.
     pub certificate_ends: Gauge,
     /// Renewals of the node's certificate.
     pub renewals: Counter,
     /// Attempts at one that failed.
     pub renewals_failed: Counter,
-    /// Policies handed on to other managers.
+    /// Policies relayed to other managers.
     pub policies_relayed: Counter,
     /// 1 for each service that is there.
     pub services: Family<Name, Gauge>,
@@ -63,17 +63,17 @@ impl Metrics {
         );
         registry.register(
             "module_present",
-            "1 while the kernel module answers",
+            "1 while the kernel module is loaded",
             metrics.module.clone(),
         );
         registry.register(
             "enforcing",
-            "1 while the kernel carries refusals out",
+            "1 while the kernel enforces a policy, 0 in permissive mode or without one",
             metrics.enforcing.clone(),
         );
         registry.register(
             "policy_version",
-            "Policy in force in the kernel",
+            "Version of the kernel's active policy",
             metrics.policy_version.clone(),
         );
         registry.register(
@@ -83,27 +83,27 @@ impl Metrics {
         );
         registry.register(
             "kernel_nodes",
-            "Nodes in the kernel's map",
+            "Nodes in the kernel's node map",
             metrics.nodes.clone(),
         );
         registry.register(
             "kernel_tasks",
-            "Tasks with a ScID of their own",
+            "Tasks outside the default zone",
             metrics.tasks.clone(),
         );
         registry.register(
             "kernel_sockets",
-            "Sockets that the kernel follows",
+            "Sockets that the module tracks",
             metrics.sockets.clone(),
         );
         registry.register(
             "audit_queued",
-            "Audit events that wait for a server",
+            "Audit events queued for a server",
             metrics.queued.clone(),
         );
         registry.register(
             "not_stored",
-            "Files that the disk has not taken: a restart would go back to what was stored before",
+            "State files that could not be written; a restart would load their older contents",
             metrics.not_stored.clone(),
         );
         registry.register(
@@ -123,7 +123,7 @@ impl Metrics {
         );
         registry.register(
             "certificate_ends",
-            "When the node's certificate ends, in seconds since 1970",
+            "Expiry of the node's certificate, in seconds since 1970",
             metrics.certificate_ends.clone(),
         );
         registry.register(
@@ -133,27 +133,27 @@ impl Metrics {
         );
         registry.register(
             "certificate_renewals_failed",
-            "Attempts to renew the node's certificate that failed",
+            "Failed attempts to renew the node's certificate",
             metrics.renewals_failed.clone(),
         );
         registry.register(
             "kernel_counter",
-            "Counters of the kernel module",
+            "Counters of the kernel module, by `name`",
             metrics.counters.clone(),
         );
         registry.register(
             "policies_relayed",
-            "Policies handed on to other managers",
+            "Policies relayed to other managers",
             metrics.policies_relayed.clone(),
         );
         registry.register(
             "service_up",
-            "1 for each service of the manager that is there",
+            "1 while an internal service of the manager is running, by `service`",
             metrics.services.clone(),
         );
         registry.register(
             "service_deaths",
-            "How often a service has died and was started again",
+            "Restarts of an internal service after a crash, by `service`",
             metrics.service_deaths.clone(),
         );
         (metrics, registry)

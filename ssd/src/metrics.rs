@@ -1,4 +1,4 @@
-//! What Prometheus is told about a server.
+//! The Prometheus metrics of a server.
 
 use std::sync::Arc;
 
@@ -56,7 +56,7 @@ pub struct Metrics {
     pub certificates_refused: Family<Cause, Counter>,
     /// Nodes whose certificates should have been renewed by now.
     pub certificates_overdue: Gauge,
-    /// Nodes whose certificates have ended.
+    /// Nodes whose certificates have expired.
     pub certificates_ended: Gauge,
     /// Joins refused, by cause.
     pub joins_refused: Family<Cause, Counter>,
@@ -122,12 +122,12 @@ impl Metrics {
         );
         registry.register(
             "managers_ahead",
-            "Managers that connected and knew newer policies or signers than the server, as after an old backup",
+            "Connections of managers that have newer policies or signers than the server, as after restoring an old backup",
             metrics.managers_ahead.clone(),
         );
         registry.register(
             "bad_input",
-            "Connections and messages beyond the bounds or against the protocol",
+            "Connections and messages that exceed a limit or violate the protocol, by `cause`",
             metrics.bad_input.clone(),
         );
         registry.register(
@@ -138,52 +138,52 @@ impl Metrics {
         registry.register("joins", "Nodes that joined", metrics.joins.clone());
         registry.register(
             "joins_refused",
-            "Joins refused",
+            "Joins that were rejected, by `cause`",
             metrics.joins_refused.clone(),
         );
         registry.register(
             "certificates_renewed",
-            "Certificates that managers got for new keys",
+            "Node certificates that were renewed",
             metrics.certificates_renewed.clone(),
         );
         registry.register(
             "certificates_refused",
-            "Calls of managers whose certificate has ended or was replaced, or that asked for too many",
+            "Calls of managers whose certificate has expired or was replaced, or that renew too often, by `cause`",
             metrics.certificates_refused.clone(),
         );
         registry.register(
             "certificates_overdue",
-            "Nodes whose certificates have less than a quarter of their lives left",
+            "Nodes whose certificates have less than a quarter of their lifetime left",
             metrics.certificates_overdue.clone(),
         );
         registry.register(
             "certificates_ended",
-            "Nodes whose certificates have ended",
+            "Nodes whose certificates have expired",
             metrics.certificates_ended.clone(),
         );
         registry.register(
             "administrators_refused",
-            "Calls of administrators who are none any more, or lack the role",
+            "Calls of administrators who were removed or lack the role, by `cause`",
             metrics.administrators_refused.clone(),
         );
         registry.register(
             "policies_applied",
-            "Policies taken",
+            "Policies that were accepted",
             metrics.policies.clone(),
         );
         registry.register(
             "policies_refused",
-            "Policies refused",
+            "Policies that were rejected, by `cause`",
             metrics.policies_refused.clone(),
         );
         registry.register(
             "policies_read",
-            "Sources of policies that were found good, read whole or only where a delta changes them",
+            "Valid policy sources that were parsed, by `form`: whole, or only where a delta changes them",
             metrics.policies_read.clone(),
         );
         registry.register(
             "policies_sent",
-            "Policies sent to managers, whole, as a delta, or announced to who has a relay",
+            "Policies sent to managers, by `form`: whole, as a delta, or announced to a manager that has a relay",
             metrics.policies_sent.clone(),
         );
         registry.register(
@@ -203,7 +203,7 @@ impl Metrics {
         );
         registry.register(
             "audit_write_failures",
-            "Failed attempts to write audit events, each made again until it succeeds",
+            "Failed writes of audit events; each is retried until it succeeds",
             metrics.audit_write_failures.clone(),
         );
         (metrics, registry)
