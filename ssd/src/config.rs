@@ -246,32 +246,32 @@ fn default_listen(port: u16) -> SocketAddr {
 /// The file that a new cluster starts with.
 pub fn template(port: u16) -> String {
     format!(
-        "# The security server (ssd). What is left out has the value shown.\n\
+        "# The security server (ssd). The values shown are the defaults.\n\
          \n\
-         # Where managers and administrators reach it; [::] takes IPv4 as well.\n\
+         # Address for managers and administrators; [::] includes IPv4.\n\
          listen = \"{}\"\n\
          \n\
-         # Where Prometheus scrapes it (plain HTTP); false for nowhere.\n\
+         # Address for Prometheus (plain HTTP); false turns it off.\n\
          metrics = \"{}\"\n\
          \n\
          # TCP ports by which administrators reach the nodes: a policy that cuts one off is refused, unless it is forced.\n\
          fail_safe_ports = {:?}\n\
          \n\
-         # How long the certificate of a node is good, which its manager renews at half of that.\n\
+         # Lifetime of a node's certificate. Its manager renews it after half of that.\n\
          node_certificates = \"90d\"\n\
          \n\
-         # How long nodes believe each other's labels when they can reach no server; false for ever. So an expelled node cannot go on\n\
-         # with those that it has cut off from the servers.\n\
+         # How long nodes accept each other's labels without reaching a server; false for no limit. It bounds how long a removed node\n\
+         # can talk to nodes that it has cut off from the servers.\n\
          key_lease = \"30d\"\n\
          \n\
-         # How often the server that leads gives the others a sign of life; the same on all of them, at most \"3s\". Longer for\n\
-         # slow lines and machines: each answer has to come within this time. Another server leads after seven times as long.\n\
+         # Interval of the leader's heartbeats; the same on all servers, at most \"3s\". Raise it for slow networks and machines:\n\
+         # each answer must arrive within this time. A new leader is elected after seven intervals.\n\
          heartbeat = \"1s\"\n\
          \n\
          [audit]\n\
          # Events kept in memory for `dsictl audit tail --replay`.\n\
          ring_events = 10000\n\
-         # Size at which audit.jsonl is put aside as audit.jsonl.1.\n\
+         # Size at which audit.jsonl is rotated to audit.jsonl.1.\n\
          file_bytes = 67108864\n",
         default_listen(port),
         SocketAddr::from(DEFAULT_METRICS),
