@@ -210,6 +210,7 @@ pub enum Node {
     #[command(
         after_help = "Examples:\n  dsictl node list\n  dsictl --json node list | jq -r '.nodes[].name'"
     )]
+    #[command(visible_alias = "ls")]
     List,
     /// Change the SnID of a node that has not joined yet (SetNodeID)
     #[command(after_help = "Examples:\n  dsictl node set-id munster 12")]
@@ -220,6 +221,7 @@ pub enum Node {
     #[command(
         after_help = "Examples:\n  dsictl node remove munster\n  dsictl --json node remove munster | jq '.refused_by'"
     )]
+    #[command(visible_alias = "rm")]
     Remove(RemoveNode),
     /// Quarantine a node: the other nodes deny its traffic until it is restored
     ///
@@ -254,9 +256,11 @@ pub enum Server {
     #[command(
         after_help = "Examples:\n  dsictl server ls\n  dsictl --json server ls | jq -r '.servers[] | select(.state == \"away\") | .name'"
     )]
+    #[command(visible_alias = "list")]
     Ls,
     /// Remove a server permanently
     #[command(after_help = "Examples:\n  dsictl server remove b")]
+    #[command(visible_alias = "rm")]
     Remove(RemoveServer),
     /// Back up the cluster state to a file, for recovery after the loss of all servers
     ///
@@ -297,6 +301,7 @@ pub enum Ca {
     #[command(
         after_help = "Examples:\n  dsictl ca ls\n  dsictl --json ca ls | jq '.roots[0].nodes'"
     )]
+    #[command(visible_alias = "list")]
     Ls,
     /// Stop trusting one of the two root CAs
     ///
@@ -332,6 +337,7 @@ pub enum Admin {
     #[command(
         after_help = "Examples:\n  dsictl admin ls\n  dsictl --json admin ls | jq -r '.administrators[] | select(.roles | index(\"policy\")) | .name'"
     )]
+    #[command(visible_alias = "list")]
     Ls,
     /// Replace an administrator's roles
     #[command(after_help = "Examples:\n  dsictl admin set bert --role operate,policy")]
@@ -340,6 +346,7 @@ pub enum Admin {
     ///
     /// Closes their open streams and revokes their unused tokens.
     #[command(after_help = "Examples:\n  dsictl admin remove bert")]
+    #[command(visible_alias = "rm")]
     Remove(AdminRemove),
 }
 
@@ -427,6 +434,7 @@ pub enum Signer {
     #[command(
         after_help = "Examples:\n  dsictl signer list\n  dsictl --json signer list | jq .needed"
     )]
+    #[command(visible_alias = "ls")]
     List,
     /// Create a signing key and its certificate, for an existing signer to add with `signer add`
     #[command(
@@ -698,9 +706,11 @@ pub enum Label {
     #[command(
         after_help = "Examples:\n  dsictl label ls\n  dsictl label ls /opt/telecom/bin --policy telecom.xml"
     )]
+    #[command(visible_alias = "list")]
     Ls(LabelLs),
     /// Remove the labels of files
     #[command(after_help = "Examples:\n  dsictl label rm PhoneManiaEP")]
+    #[command(visible_alias = "remove")]
     Rm(LabelFiles),
 }
 
@@ -1217,6 +1227,7 @@ pub enum Journal {
     #[command(
         after_help = "Examples:\n  dsictl journal ls\n  dsictl --json journal ls > journal.jsonl\n  dsictl --json journal ls --from 120 >> journal.jsonl"
     )]
+    #[command(visible_alias = "list")]
     Ls(JournalLs),
     /// Verify the journal's hash chain, and report the first entry that is modified, missing or out of order
     ///
@@ -1301,5 +1312,19 @@ mod tests {
         let mut missing = Vec::new();
         leaves(&Cli::command(), String::new(), &mut missing);
         assert_eq!(missing, [""; 0]);
+    }
+
+    #[test]
+    fn list_and_remove_have_both_spellings() {
+        let mut pairs = 0;
+        for noun in Cli::command().get_subcommands() {
+            for spellings in [["ls", "list"], ["rm", "remove"]] {
+                let [short, long] =
+                    spellings.map(|it| noun.find_subcommand(it).map(|verb| verb.get_name()));
+                assert_eq!(short, long, "{}", noun.get_name());
+                pairs += usize::from(short.is_some());
+            }
+        }
+        assert!(pairs >= 11, "{pairs}");
     }
 }
