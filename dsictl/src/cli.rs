@@ -1327,4 +1327,10 @@ mod tests {
         }
         assert!(pairs >= 11, "{pairs}");
     }
+
+    #[test]
+    fn reference_page_is_current() {
+        let commands = dsi_reference::commands(Cli::command());
+        dsi_reference::check("dsictl", "dsictl", &format!("## Commands\n\n{commands}"));
+    }
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! What each reason of a refusal means, and what to look at, for somebody who has been woken by it.
+//! What each reason of a denial or alarm means, and what to check. docs/reference/denial-reasons.md is generated from it.
 
 use dsi_engine::Reason;
 
@@ -8,189 +8,190 @@ use crate::event::Refusal;
 /// A reason in words.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Meaning {
-    /// What it says of the packet or the act.
+    /// What happened.
     pub says: &'static str,
-    /// What to look at; nothing where a rule settles it.
+    /// What to check; none where a rule decides.
     pub check: Option<&'static str>,
 }
 
-/// What the reason of a refusal means.
+/// The reasons of events that no kernel reports: name, meaning, and what to check.
+const ALARMS: [(&str, &str, &str); 7] = [
+    (
+        "lost",
+        "no refusal: events were lost before they reached the server, and only their number is known",
+        "the node's own log: `dmesg | grep dsm:`; a manager keeps 16,384 events while it has no server",
+    ),
+    (
+        "unconfined",
+        "no refusal: the process runs outside the zone that the policy selects it for",
+        "`dsictl status` names the unit and the fix",
+    ),
+    (
+        "spent-token",
+        "a client presented the node's token after it had been used",
+        "`dsictl journal ls` shows where the first client joined from; if that was not the node, remove it",
+    ),
+    (
+        "other-source",
+        "a client presented the node's token or key from an address that the node does not use",
+        "if the node has moved, create a token with `--from`; otherwise its token or key was copied",
+    ),
+    (
+        "other-address",
+        "a client presented the node's token with an address that the token does not allow",
+        "`smd join --address` on the node; if nobody ran that, the token was copied",
+    ),
+    (
+        "not-attested",
+        "a client presented the node's token, but is another machine or has booted other software",
+        "the server's log says which; check whether firmware, boot loader or kernel have changed since `smd tpm`",
+    ),
+    (
+        "replaced-certificate",
+        "a client presented a certificate that the node has since replaced",
+        "if the node was restored from a snapshot or backup, enrol it again with `dsictl node join-token NODE \
+         --again`; otherwise its key was copied, so treat the node as compromised",
+    ),
+];
+
+/// What the reason of an event means.
 pub fn meaning(refusal: &Refusal) -> Meaning {
     let Some(reason) = refusal.cause() else {
-        return match refusal.reason.as_str() {
-            "lost" => Meaning {
-                says: "no refusal: what was lost before it reached the server, of which only the number is known",
-                check: Some(
-                    "the node's own log: `dmesg | grep dsm:`; a manager keeps 16,384 events while it has no server",
-                ),
+        return match ALARMS.iter().find(|(name, ..)| *name == refusal.reason) {
+            Some((_, says, check)) => Meaning {
+                says,
+                check: Some(check),
             },
-            "unconfined" => Meaning {
-                says: "no refusal: the process runs outside of the zone that a workload selects it for",
-                check: Some("`dsictl status` names the unit; restart it"),
-            },
-            "spent-token" => Meaning {
-                says: "somebody came with the node's token after it was used",
-                check: Some(
-                    "`dsictl journal ls` says from where the first one joined; if that was not the node, remove it",
-                ),
-            },
-            "other-source" => Meaning {
-                says: "somebody came with the node's token or key from an address that the node does not call from",
-                check: Some(
-                    "has the node moved? Then make a token with `--from`. If not, its token or key was copied",
-                ),
-            },
-            "other-address" => Meaning {
-                says: "somebody came with the node's token and named an address that the token is not for",
-                check: Some(
-                    "`smd join --address` on the node; if nobody has run that, the token was copied",
-                ),
-            },
-            "not-attested" => Meaning {
-                says: "somebody came with the node's token and is another machine, or has started with something else",
-                check: Some(
-                    "the server's log says which; was firmware, boot loader or kernel changed since `smd tpm`?",
-                ),
-            },
-            "replaced-certificate" => Meaning {
-                says: "somebody came to the server by a certificate of the node that the node has replaced",
-                check: Some(
-                    "was the node set back to an earlier state (a snapshot, a backup)? Then `dsictl node join-token NODE --again` \
-                     lets it in again. If not, its key was copied: find out from where, and treat the node as broken into",
-                ),
-            },
-            _ => Meaning {
+            None => Meaning {
                 says: "this dsictl does not know the reason: the node runs a newer dsm",
                 check: Some("use the dsictl of that version"),
             },
         };
     };
     let (says, check) = match reason {
-        Reason::None => ("it was not refused", None),
+        Reason::None => ("it was not denied", None),
         Reason::NoPermission if refusal.permission == "use_credentials" => (
-            "it would act with credentials that another zone's process made, which no rule can allow",
+            "the process would use credentials of another zone, which no rule can allow",
             Some(
-                "the program hands io_uring credentials from one zone to another; let each zone make its own",
+                "the program passes io_uring credentials between zones; each zone must register its own",
             ),
         ),
-        Reason::NoPermission => (
-            "no rule of the policy grants it, and what no rule names is denied",
-            None,
-        ),
+        Reason::NoPermission => ("no rule allows it, and the policy denies by default", None),
         Reason::DeniedByRule => ("a rule of the policy denies it", None),
         Reason::NoLabel if crate::questions::is_for_the_rules(refusal) => (
-            "it came without a label, so its sender is outside to the policy, and no rule lets him in",
+            "the packet has no label, so its sender counts as outside, and no rule allows that sender",
             Some(
-                "if the sender is a node of the cluster: `dsictl status` shows whether its module labels, `dsictl node \
-                 list` whether its address is known; routers and firewalls on the way may drop or strip IP options",
+                "if the sender is a node: `dsictl status` shows whether it has the module and keys, and `dsictl \
+                 node list` whether its address is known; routers and firewalls may drop or strip IP options",
             ),
         ),
         Reason::NoLabel => (
-            "a part of a packet that a raw socket sent in pieces: it can carry no label, and might become a part of \
-             another zone's packet",
-            Some("let the program send smaller packets, or leave cutting them up to the kernel"),
+            "a raw socket sent a fragment, which cannot be labelled and could be reassembled into another zone's \
+             packet",
+            Some("have the program send smaller packets, or leave fragmentation to the kernel"),
         ),
         Reason::BadLabel if refusal.class == "transition" => (
-            "the binary's label (security.dsi) cannot be read",
+            "the program's file label (security.dsi) cannot be read",
             Some(
-                "`dsictl label get FILE` on that node; then `dsictl label set` or `rm`, and ask who wrote it",
+                "`dsictl label get FILE` on that node, then `dsictl label set` or `rm`; find out who wrote it",
             ),
         ),
         Reason::BadLabel => (
-            "its label is malformed, there twice, or of an unknown version",
+            "the packet's label is malformed, duplicated or of an unknown version",
             Some(
-                "a device on the way that rewrites packets; `dsictl status` for nodes with another version of dsm; \
-                 otherwise somebody forges labels",
+                "a device that rewrites packets, or a node with another version of dsm (`dsictl status`); \
+                 otherwise the label is forged",
             ),
         ),
         Reason::BadMac => (
-            "the code in its label does not verify: the label was not made for this packet with the keys of the node \
-             that it names",
+            "the label's MAC does not verify: it was not made for this packet with the keys of the node that it \
+             names",
             Some(
-                "NAT or a proxy between the nodes changes addresses or ports; `dsictl status` shows key epochs that \
-                 differ; otherwise a forged or copied packet: look at who can send with that source address",
+                "NAT or a proxy between the nodes, or different key epochs in `dsictl status`; otherwise the \
+                 packet is forged or replayed, so find out who can send from that address",
             ),
         ),
         Reason::WrongSource => (
-            "its label names another node than the one whose address it comes from",
+            "the label names one node, and the source address belongs to another",
             Some(
-                "`dsictl node list`: has the address moved from one node to another? Otherwise the address or the label \
-                 is forged",
+                "whether the address has moved between nodes (`dsictl node list`); otherwise the address or the \
+                 label is forged",
             ),
         ),
         Reason::UnknownNode => (
-            "one of its ends has an address that is no node's, so who uses it is outside to the policy, whatever the \
-             label claims",
+            "one of the addresses belongs to no node, so that end counts as outside whatever the label claims",
             Some(
-                "`dsictl node list`: NAT between the nodes, an address that a node has not told its manager of, or a \
-                 node that was removed",
+                "`dsictl node list`: NAT between the nodes, an address that a node has not registered, or a \
+                 removed node",
             ),
         ),
         Reason::UnknownEpoch => (
-            "its label was made with keys of an epoch that this node has not, or no longer",
+            "the label was made with keys of an epoch that this node does not have",
             Some(
-                "`dsictl status` shows each node's key epoch: one that missed a change of keys gets them when its manager \
-                 is back; otherwise somebody sends old packets again",
+                "the key epochs in `dsictl status`: a node that missed a rotation gets the keys when its manager \
+                 reconnects; otherwise old packets are being replayed",
             ),
         ),
         Reason::NotHosted => (
-            "hosting rules say which nodes may speak for the zone, and this one is not among them",
+            "the zone's hosting rules do not include the sending node",
             Some(
-                "should the zone run there at all? If not, ask that node what runs as it (`dsictl ps`): it may have been \
-                 broken into",
+                "whether the zone should run there; if not, run `dsictl ps` on that node, which may be \
+                 compromised",
             ),
         ),
         Reason::NoTransition => (
-            "no transition says what a process of this zone becomes by executing a binary with this label",
+            "no transition lets a process of this zone execute a program with this label",
             None,
         ),
         Reason::KernelLabel => (
-            "its label says that a kernel sent it, and kernels send no such packets",
+            "the label claims that a kernel sent the packet, and kernels send no such packets",
             Some(
-                "somebody makes labels with that node's keys: treat the node as broken into (`dsictl node remove`)",
+                "labels are being forged with that node's keys: treat it as compromised (`dsictl node remove`)",
             ),
         ),
         Reason::NoPolicy => (
-            "the node is enrolled and has no policy yet, so it refuses everybody but the management",
+            "the node is enrolled and has no policy yet, so it allows only management traffic",
             Some(
-                "`dsictl status`: is its manager connected, was a policy refused, was one ever applied?",
+                "`dsictl status`: whether its manager is connected, and whether a policy was applied or rejected",
             ),
         ),
         Reason::NoMemory => (
-            "the kernel had no memory for what the decision needs, and refuses what it does not know",
+            "the kernel had no memory for the state that the decision needs, so it denied",
             Some(
-                "memory on that node (`free -m`, `dmesg`); sockets that were made then have to be made anew",
+                "the node's memory (`free -m`, `dmesg`); sockets created at that time must be reopened",
             ),
         ),
         Reason::NotBound => (
-            "its label is not the one that its connection was opened with, or the connection is not known",
+            "the label is not the one that opened the connection, or the connection is unknown",
             Some(
-                "connections from before the module or the node was restarted have to be opened anew; otherwise somebody \
-                 puts packets into another's connection",
+                "connections from before a restart of the module or the node must be reopened; otherwise packets \
+                 are being injected into the connection",
             ),
         ),
         Reason::UnsafeExec => (
-            "the program would get another zone while somebody else has a hold on the process: it is traced, shares \
-             memory or its working directory, runs under no_new_privs or in a user namespace of its own; or the path of a \
-             workload with the program's name cannot be resolved",
+            "the program would enter another zone while its caller can control it: it is traced, shares memory or \
+             its working directory, runs under no_new_privs or in its own user namespace, or is a script that an \
+             ordinary user starts; or a workload's path with the program's name cannot be resolved",
             Some(
-                "start it without a debugger, as a service of the node's systemd or from a process that is in the zone \
-                 already",
+                "start it without a debugger, as a service of the node's systemd or from a process that is \
+                 already in the zone",
             ),
         ),
         Reason::SourceRoute => (
-            "it has a source route, so it ends elsewhere than its destination says",
-            Some("take the option IP_OPTIONS or the routing header out of the program"),
+            "the packet has a source route, so its destination address is not its final one",
+            Some("remove IP_OPTIONS or the routing header from the program"),
         ),
         Reason::StagedDeny => (
-            "it went ahead, and a deny that is staged for the audit would refuse it",
-            Some("if it should go on, narrow the deny; if not, take stage=\"audit\" out of it"),
+            "it was allowed, and a staged deny would deny it",
+            Some(
+                "to keep allowing it, narrow the deny; otherwise remove stage=\"audit\" from the deny",
+            ),
         ),
         Reason::StagedGrant => (
-            "it went ahead by a grant that is staged for the audit, and by no other",
+            "it was allowed only by a staged grant",
             Some(
-                "if it should go on, take stage=\"audit\" out of the grant, or have `dsictl policy learn` write a narrower \
-                 one; if not, take the grant out",
+                "to keep allowing it, remove stage=\"audit\" from the grant or have `dsictl policy learn` propose \
+                 a narrower one; otherwise remove the grant",
             ),
         ),
     };
@@ -217,21 +218,52 @@ mod tests {
             );
             assert_eq!(meaning.check.is_none(), settled, "{}", reason.name());
         }
-        for reason in [
-            "lost",
-            "unconfined",
-            "replaced-certificate",
-            "spent-token",
-            "other-source",
-            "other-address",
-            "not-attested",
-            "from-the-future",
-        ] {
+        for reason in ALARMS.iter().map(|it| it.0).chain(["from-the-future"]) {
             let refusal = Refusal {
                 reason: reason.to_owned(),
                 ..Refusal::default()
             };
             assert!(said.insert(meaning(&refusal).says));
         }
+    }
+
+    /// The table's rows for a reason: one for each meaning that it can have.
+    fn rows(reason: &str) -> String {
+        let event = |class: &str, permission: &str, sscid| Refusal {
+            reason: reason.to_owned(),
+            class: class.to_owned(),
+            permission: permission.to_owned(),
+            sscid,
+            ..Refusal::default()
+        };
+        let mut seen = Vec::new();
+        for event in [
+            event("network", "connect", u32::MAX),
+            event("socket", "send", 10),
+            event("transition", "execute", 10),
+            event("process", "use_credentials", 10),
+        ] {
+            seen.extend(Some(meaning(&event)).filter(|it| !seen.contains(it)));
+        }
+        let row = |it: &Meaning| {
+            let check = it
+                .check
+                .unwrap_or("`dsictl explain` names the rule, or proposes one");
+            dsi_reference::row(&[&format!("`{reason}`"), it.says, check])
+        };
+        seen.iter().map(row).collect()
+    }
+
+    #[test]
+    fn reference_page_is_current() {
+        const HEAD: &str = "| reason | meaning | what to check |\n|---|---|---|\n";
+        let denials = Reason::ALL.iter().filter(|it| **it != Reason::None);
+        let denials: String = denials.map(|it| rows(it.name())).collect();
+        let alarms: String = ALARMS.iter().map(|it| rows(it.0)).collect();
+        let body = format!(
+            "Every event has a reason: `reason=` in the kernel's log, and `reason` in `dsictl audit tail --json`.\n\n\
+             ## Denials\n\n{HEAD}{denials}\n## Alarms and other events\n\n{HEAD}{alarms}"
+        );
+        dsi_reference::check("denial-reasons", "Denial reasons", &body);
     }
 }

@@ -195,10 +195,10 @@ impl<'d> Schema<'d> {
     fn page(&self) -> String {
         let mut page = "# The policy language: reference\n\n\
             Every element, attribute and value of a distributed security policy, with its default and its limits. \
-            [zones.md](zones.md) and [dsp.md](dsp.md) explain the rules and show examples. Made from `dsp-schema/dsp.xsd` by \
+            [zones.md](zones.md) and [dsp.md](dsp.md) explain the rules and show examples. Generated from `dsp-schema/dsp.xsd` by \
             `make reference`; change that file, not this one.\n\n\
-            The namespace is `urn:dsi:dsp:1`. Elements stand in any order. White space around values means nothing, and between \
-            the words of a list any will do. There is no DTD. This is the canonical form; \
+            The namespace is `urn:dsi:dsp:1`. Elements may be in any order. White space around values is ignored, and any \
+            white space separates the words of a list. There is no DTD. This is the canonical form; \
             [other spellings](dsp.md#accepted-spellings) are accepted too.\n\n## Elements\n"
             .to_owned();
         for element in &self.elements {
@@ -208,7 +208,7 @@ impl<'d> Schema<'d> {
         for value in self.values.values() {
             self.value(&mut page, *value);
         }
-        page += "\n## Limits\n\nOf one policy, all its files together.\n\n| of | at most |\n|---|---|\n";
+        page += "\n## Limits\n\nThey apply to all files of a policy together.\n\n| what | limit |\n|---|---|\n";
         for (what, most) in dsp_schema::LIMITS {
             writeln!(page, "| {what} | {most} |").unwrap();
         }
@@ -240,11 +240,11 @@ impl<'d> Schema<'d> {
         }
         let attributes = self.attributes(element.content);
         if !attributes.is_empty() {
-            *page += "\n| attribute | value | without it | meaning |\n|---|---|---|---|\n";
+            *page += "\n| attribute | value | default | meaning |\n|---|---|---|---|\n";
         }
         for attribute in attributes {
             let without = match (attribute.attribute("use"), attribute.attribute("default")) {
-                (Some("required"), _) => "a fault".to_owned(),
+                (Some("required"), _) => "required".to_owned(),
                 (_, Some(default)) => format!("`{default}`"),
                 _ => String::new(),
             };

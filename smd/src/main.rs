@@ -285,3 +285,24 @@ fn run_manager(arguments: &Run) -> Result<(), Failure> {
         Ok(())
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::*;
+
+    #[test]
+    fn reference_page_is_current() {
+        let settings = [
+            dsi_reference::settings(include_str!("config.rs"), "", "File"),
+            dsi_reference::settings(include_str!("relay.rs"), "relay.", "Upstream"),
+        ];
+        let metrics = dsi_reference::metrics(include_str!("metrics.rs"), "dsi_smd");
+        dsi_reference::check_daemon(
+            Arguments::command().name("smd"),
+            &settings.concat(),
+            &metrics,
+        );
+    }
+}

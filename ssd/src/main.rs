@@ -293,3 +293,22 @@ async fn serve(config: &Config, run: CancellationToken) -> Result<(), Failure> {
     tokio::spawn(label::keep(run.clone()));
     Ok(server.run(run).await?)
 }
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::*;
+
+    #[test]
+    fn reference_page_is_current() {
+        let settings = [("", "File"), ("audit.", "AuditSection")]
+            .map(|(prefix, name)| dsi_reference::settings(include_str!("config.rs"), prefix, name));
+        let metrics = dsi_reference::metrics(include_str!("metrics.rs"), "dsi_ssd");
+        dsi_reference::check_daemon(
+            Arguments::command().name("ssd"),
+            &settings.concat(),
+            &metrics,
+        );
+    }
+}

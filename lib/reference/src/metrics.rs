@@ -1,0 +1,82 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The metrics of a daemon, from the source that registers them. A scrape would leave out those that have no value yet.
+
+use syn::visit::{self, Visit};
+use syn::{Expr, ExprField, ExprMethodCall, Ident, LitStr, Member};
+
+use crate::{fields, row};
+
+/// A table of the fields of `Metrics` in `source`, by the names that Prometheus sees.
+///
+/// # Panics
+/// If a field is not registered.
+pub fn metrics(source: &str, prefix: &str) -> String {
+    let file = syn::parse_file(source).expect("it is Rust");
+    let mut registrations = Registrations::default();
+    registrations.visit_file(&file);
+    let rows = fields(&file, "Metrics").iter().map(|field| {
+        let name = field
+            .ident
+            .as_ref()
+            .expect("its fields have names")
+            .to_string();
+        let mut all = registrations.0.iter();
+        let found = all.find(|it| it.members.contains(&name));
+        let Some([name, help]) = found.map(|it| &it.strings[..]) else {
+            panic!("{name} is not registered with a name and a help text");
+        };
+        let mut kind = Words::default();
+        kind.visit_type(&field.ty);
+        match kind.identifiers.iter().any(|it| it == "Counter") {
+            true => row(&[&format!("`{prefix}_{name}_total`"), "counter", help]),
+            false => row(&[&format!("`{prefix}_{name}`"), "gauge", help]),
+        }
+    });
+    let mut rows: Vec<String> = rows.collect();
+    rows.sort();
+    format!(
+        "| metric | type | meaning |\n|---|---|---|\n{}",
+        rows.concat()
+    )
+}
+
+/// The arguments of each call of `register`.
+#[derive(Default)]
+struct Registrations(Vec<Words>);
+
+impl Visit<'_> for Registrations {
+    fn visit_expr_method_call(&mut self, call: &ExprMethodCall) {
+        if call.method == "register" {
+            let mut words = Words::default();
+            call.args
+                .iter()
+                .for_each(|arg: &Expr| words.visit_expr(arg));
+            self.0.push(words);
+        }
+        visit::visit_expr_method_call(self, call);
+    }
+}
+
+/// What some syntax contains.
+#[derive(Default)]
+struct Words {
+    strings: Vec<String>,
+    members: Vec<String>,
+    identifiers: Vec<String>,
+}
+
+impl Visit<'_> for Words {
+    fn visit_lit_str(&mut self, string: &LitStr) {
+        self.strings.push(string.value());
+    }
+
+    fn visit_expr_field(&mut self, field: &ExprField) {
+        if let Member::Named(name) = &field.member {
+            self.members.push(name.to_string());
+        }
+    }
+
+    fn visit_ident(&mut self, identifier: &Ident) {
+        self.identifiers.push(identifier.to_string());
+    }
+}
