@@ -124,6 +124,8 @@ pub enum Command {
     /// List the processes on this node whose ScID is not the default (2)
     #[command(after_help = "Examples:\n  dsictl ps\n  dsictl ps --policy telecom.xml")]
     Ps(Ps),
+    /// Write the man pages and shell completions
+    Manual(dsi_manual::Manual),
 }
 
 /// `dsictl cluster`

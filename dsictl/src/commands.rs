@@ -107,5 +107,13 @@ fn carry_out(cli: Cli, output: &Output) -> Result<(), Failure> {
         Command::Status(arguments) if arguments.local => status::local(output),
         Command::Status(_) => status::cluster(profile, output),
         Command::Ps(arguments) => ps::ps(&arguments, output),
+        Command::Manual(manual) => {
+            manual
+                .write::<Cli>("dsictl")
+                .map_err(|source| Failure::System {
+                    action: "writing the man pages and completions",
+                    source,
+                })
+        }
     }
 }

@@ -71,6 +71,7 @@ enum Command {
         #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
         dir: PathBuf,
     },
+    Manual(dsi_manual::Manual),
 }
 
 #[derive(Debug, Args)]
@@ -150,6 +151,7 @@ fn main() -> ExitCode {
         Command::Certify(arguments) => run_certify(arguments),
         Command::Tpm(arguments) => run_tpm(arguments),
         Command::Seal { dir } => run_seal(dir),
+        Command::Manual(manual) => manual.write::<Arguments>("smd").map_err(Failure::from),
         Command::Guard { dir } => guard::hold(&Directory::new(dir)).map_err(Failure::from),
     };
     match done {

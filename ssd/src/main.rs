@@ -83,6 +83,7 @@ enum Command {
     Issuer(Issuer),
     /// Seal this server's private keys to this machine, with its TPM if it has one
     Seal,
+    Manual(dsi_manual::Manual),
 }
 
 #[derive(Debug, Subcommand)]
@@ -148,6 +149,7 @@ type Failure = Box<dyn std::error::Error>;
 fn run(arguments: &Arguments) -> Result<(), Failure> {
     match &arguments.command {
         None => run_server(arguments),
+        Some(Command::Manual(manual)) => Ok(manual.write::<Arguments>("ssd")?),
         Some(Command::Join(join)) => run_join(&arguments.dir, join),
         Some(Command::Recover(recover)) => run_recover(&arguments.dir, recover.force),
         Some(Command::Restore(restore)) => run_restore(&arguments.dir, restore),

@@ -89,6 +89,10 @@ fn setup(cluster: &mut Cluster) -> TestResult {
         }
     }
     let munster = cluster.node("munster")?;
+    let files = munster.run(&["dpkg", "--listfiles", "dsi"])?;
+    files
+        .says("/man1/dsictl-policy-apply.1.gz")?
+        .says("/completions/dsictl.bash")?;
     let address = format!("{}:{PORT}", munster.ip);
     let init = ["dsictl", "cluster", "init", "telecom", "--server", &address];
     munster.run(&init)?.ok()?;
