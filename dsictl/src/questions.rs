@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use dsi_engine::{
     NetworkPermission, ProcessPermission, Reason, ScId, SnId, SocketPermission, SystemPermission,
 };
+use dsp_schema::RuleBody;
 use dsp_schema::foresight::{Compiled, Deed, End, Question, SocketPath, Verdict};
 
 use crate::event::Refusal;
@@ -106,12 +107,25 @@ fn question(refusal: &Refusal, direction: Direction<'_>) -> Option<Asked> {
             let permission = ProcessPermission::from_name(&refusal.permission)?;
             let deed = Deed::Process(permission);
             match socket_path(refusal).filter(|_| deed.is_unix()) {
-                Some(path) => plain(Question::Unix {
-                    permission,
-                    source: End::of(source, source_node),
-                    target,
-                    path,
-                }),
+                Some(path) => {
+                    let service = match direction {
+                        Direction::Unknown(Some(policy)) if target == ScId::DEFAULT => {
+                            service_at(policy, path.as_str())
+                        }
+                        _ => None,
+                    };
+                    Some(Asked {
+                        question: Question::Unix {
+                            permission,
+                            source: End::of(source, source_node),
+                            target: service.unwrap_or(target),
+                            path,
+                        },
+                        taken: service.map(
+                            |_| "systemd held the socket for the zone that the policy lists it for",
+                        ),
+                    })
+                }
                 None => local(deed, target),
             }
         }
@@ -148,6 +162,20 @@ fn question(refusal: &Refusal, direction: Direction<'_>) -> Option<Asked> {
         }
         _ => None,
     }
+}
+
+/// The one zone for which a policy's rules list this very socket. Until a socket unit's service has started, events name
+/// `default` as the owner, and a rule for `default` would stop working with that start.
+fn service_at(policy: &Compiled, path: &str) -> Option<ScId> {
+    let rules = policy.document().rules.iter();
+    let mut owners = rules.filter_map(|rule| match &rule.body {
+        RuleBody::Access(rule) if rule.traffic.unix.iter().any(|it| it == path) => {
+            Some(rule.to.zones.as_ref()?.only())
+        }
+        _ => None,
+    });
+    let first = owners.next()?;
+    first.filter(|zone| *zone != ScId::DEFAULT && owners.all(|other| other == first))
 }
 
 /// What the least rule about a question allows besides, because the language cannot say less.
