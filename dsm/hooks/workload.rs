@@ -125,16 +125,18 @@ pub(super) fn pass_sockets(task: TaskRef<'_>, zone: ScId) {
     }
 }
 
-/// The zone of a socket unit's socket until its service starts; `None` for other sockets. systemd creates them in the
-/// unit's cgroup. Does not sleep.
+/// The zone of a socket unit's socket until its service starts; `None` for other sockets. systemd creates TCP and
+/// UDP sockets in the unit's cgroup, and others in its own. Does not sleep.
 #[inline(never)] // The path takes room on the stack.
 fn unit_socket_zone(sock: SockRef<'_>) -> Option<ScId> {
     let mut path = [0; MAX_PATH];
     let cgroup = sock.cgroup(&mut path);
-    cgroup.ends_with(b".socket").then(|| {
-        let zone = policy::with(|policy, _| policy?.socket_unit_zone(cgroup));
-        zone.filter(|_| sock.is_mediated()).unwrap_or(ScId::DEFAULT)
-    })
+    let is_of_unit = cgroup.ends_with(b".socket");
+    if !sock.is_mediated() {
+        return (is_of_unit || cgroup == b"/init.scope").then_some(ScId::DEFAULT);
+    }
+    let zone = || policy::with(|policy, _| policy?.socket_unit_zone(cgroup));
+    is_of_unit.then(|| zone().unwrap_or(ScId::DEFAULT))
 }
 
 /// Gives a TCP or UDP socket of a socket unit to the zone of the unit's service, so that the connection which starts
