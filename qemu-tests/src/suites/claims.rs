@@ -1,23 +1,20 @@
-//! The documents name tests as proofs. This looks that each test which they name is there, and that each row of
-//! docs/enforcement.md which says what is refused names a test of the refusal and one of its allowed twin.
+//! docs/enforcement.md cites tests as evidence. This checks that each cited QEMU test exists, and that each row which says
+//! what is refused cites a test of the refusal and one of its allowed twin.
 
 use super::{ALL, LONG};
 use std::path::Path;
 
-/// The documents that name tests, and how many at least.
-const DOCUMENTS: [(&str, usize); 4] = [
-    ("docs/enforcement.md", 20),
-    ("docs/threat-model.md", 20),
-    ("docs/servers.md", 3),
-    ("docs/managers.md", 3),
-];
+/// The only page that cites tests.
+const DOCUMENT: &str = "docs/enforcement.md";
 /// Heading of the columns in which each row must name a test of either kind.
 const TWINS: &str = "tests (refused / allowed)";
 /// What a test's name has that shows a refusal.
 const REFUSALS: [&str; 3] = ["denied", "refused", "aborted"];
 
-fn document(name: &str) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(name);
+fn document() -> String {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("..")
+        .join(DOCUMENT);
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
@@ -76,24 +73,19 @@ fn patterns(text: &str) -> Vec<String> {
 #[test]
 fn documents_name_tests_that_exist() {
     let tests = tests();
-    let mut missing = Vec::new();
-    for (name, least) in DOCUMENTS {
-        let text = document(name);
-        let named = patterns(&text);
-        assert!(named.len() >= least, "{name} names {} tests", named.len());
-        for pattern in named {
-            if !tests.iter().any(|test| matches(&pattern, test)) {
-                missing.push(format!("{name}: {pattern}"));
-            }
-        }
-    }
+    let named = patterns(&document());
+    assert!(named.len() >= 20, "{DOCUMENT} names {} tests", named.len());
+    let missing: Vec<String> = named
+        .into_iter()
+        .filter(|pattern| !tests.iter().any(|test| matches(pattern, test)))
+        .collect();
     assert!(missing.is_empty(), "no such test: {missing:#?}");
 }
 
 #[test]
 fn each_row_names_a_refusal_and_its_twin() {
     let tests = tests();
-    let text = document("docs/enforcement.md");
+    let text = document();
     let (mut faults, mut rows, mut twins) = (Vec::new(), 0, false);
     for line in text.lines() {
         if !line.starts_with('|') {
