@@ -35,8 +35,10 @@ pub fn changed_zone(cluster: &mut Cluster) -> TestResult {
         colby.sh("systemctl start beanstalkd uuidd")?.ok()?;
         apply(munster, policy_with(munster, change)?)?;
         colby.sh("systemctl restart beanstalkd uuidd")?.ok()?;
-        BEANSTALKD.serves(cluster)?;
-        UUIDD.serves(cluster)?;
+        // systemctl returns before the programs are executed.
+        for service in [BEANSTALKD, UUIDD] {
+            until(service.unit, || Ok(service.serves(cluster).is_ok()))?;
+        }
     }
     UUIDD.refuses(cluster)
 }
