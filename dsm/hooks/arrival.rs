@@ -704,6 +704,8 @@ fn weigh(
     };
     if role.is_none() && decision.permit {
         reply::receiving(policy, socket, packet, as_reply);
+    } else if role.is_none() && decision.reason == Reason::NoPermission {
+        reply::refused(policy, socket, &packet.flow());
     }
     // In permissive mode the server's node logs the connection. A second event, with the ends swapped, would mislead `learn`.
     let is_answer = role == Some(Role::Active) && source != Peer::OUTSIDE;

@@ -64,6 +64,14 @@ pub(super) fn receiving(
     }
 }
 
+/// No rule allows a datagram, so its sender is no longer the flow's client. The socket may become that by sending.
+#[cold]
+pub(super) fn refused(policy: Option<&Policy<'_>>, socket: Option<&Socket>, flow: &Flow) {
+    if let Some(id) = tracked(policy, socket, flow.protocol) {
+        RECEIVED.forget(id, Address::of(flow.saddr), flow.sport);
+    }
+}
+
 /// Whether a datagram that leaves the cluster goes to where its socket has received one from.
 pub(super) fn leaves(policy: Option<&Policy<'_>>, socket: Option<&Socket>, flow: &Flow) -> bool {
     tracked(policy, socket, flow.protocol)

@@ -95,6 +95,18 @@ impl Flows {
         found.inspect(|slot| slot.store(entry, Ordering::Relaxed)).is_some()
     }
 
+    /// Forgets a flow. Its slot stays in use until it expires, so that the next tick invalidates the cached verdicts. Any
+    /// context.
+    pub(crate) fn forget(&self, socket: u64, address: Address, port: u16) {
+        let (bucket, hash) = self.find(socket, address, port);
+        for slot in bucket {
+            let entry = slot.load(Ordering::Relaxed);
+            if (entry ^ hash) & !TICK_BITS == 0 {
+                slot.store(entry & !(1 << 63), Ordering::Relaxed);
+            }
+        }
+    }
+
     /// Removes what has expired. Whether the table held anything.
     fn expire(&self, tick: u8) -> bool {
         let mut used = false;

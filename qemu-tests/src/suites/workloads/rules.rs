@@ -189,6 +189,32 @@ pub(super) fn request_revoked(cluster: &mut Cluster) -> TestResult {
     Denial::wait(colby, mark, "denied sscid=30 ssnid=1 tscid=40 tsnid=2 udp").map(drop)
 }
 
+/// db has spoken first, and then only app may.
+pub(super) fn roles_swapped(cluster: &mut Cluster) -> TestResult {
+    enforce(cluster, r#"<allow from="db" to="app"/>"#)?;
+    let (munster, colby) = nodes(cluster)?;
+    let (client, server) = (format!("{}:4000", munster.ip), format!("{}:53", colby.ip));
+    let steps = format!(
+        "socket,s,2,2,0 bind,s,0.0.0.0:4000 say,ready recv,s until,{GO} send,s,question,{server} recv,s"
+    );
+    let app = start(munster, APP, &steps)?;
+    let steps = format!(
+        "socket,s,2,2,0 bind,s,0.0.0.0:53 send,s,first,{client} say,ready until,{GO} send,s,stray,{client} recv,s send,s,answer,{client}"
+    );
+    let _db = start(colby, DB, &steps)?;
+    app.wait_line("first")?;
+    enforce(cluster, UDP)?;
+    let mark = munster.kernel_mark();
+    colby.write(GO, "")?;
+    Denial::wait(
+        munster,
+        mark,
+        "denied sscid=40 ssnid=2 tscid=30 tsnid=1 udp",
+    )?;
+    munster.write(GO, "")?;
+    app.wait_line("answer").map(drop)
+}
+
 /// Colby's default zone plays a machine outside, on an address that the node map lacks.
 const PLAYS_OUTSIDE: &str =
     r#"<allow from="default" to="outside"/><allow from="outside" to="default"/>"#;
