@@ -5,7 +5,7 @@
 //! Process context, no locks held; sleeps unless it says otherwise.
 
 use crate::engine::instance::{Instance, ANY_USER, MAX_NAME, MAX_PATH};
-use crate::engine::workload::file_name;
+use crate::engine::workload::{file_name, socket_unit};
 use crate::engine::ScId;
 use crate::state::{self, policy, sockets};
 use crate::sys::net::SockRef;
@@ -117,7 +117,10 @@ pub(crate) fn adopt_sockets(task: TaskRef<'_>, zone: ScId) -> Result {
 /// to the zone that an earlier policy had for it.
 pub(super) fn pass_sockets(task: TaskRef<'_>, zone: ScId) {
     let passed = match zone != ScId::DEFAULT && are_selected() {
-        true => reassign(task, |_, _| Some(zone)),
+        // Its descriptor store may hold sockets of other zones.
+        true => reassign(task, |sock, owner| {
+            (owner == ScId::DEFAULT || unit_socket_zone(sock).is_some()).then_some(zone)
+        }),
         false => reassign(task, |sock, _| unit_socket_zone(sock)),
     };
     if passed.is_err() {
@@ -131,7 +134,7 @@ pub(super) fn pass_sockets(task: TaskRef<'_>, zone: ScId) {
 fn unit_socket_zone(sock: SockRef<'_>) -> Option<ScId> {
     let mut path = [0; MAX_PATH];
     let cgroup = sock.cgroup(&mut path);
-    let is_of_unit = cgroup.ends_with(b".socket");
+    let is_of_unit = socket_unit(cgroup).is_some();
     if !sock.is_mediated() {
         return (is_of_unit || cgroup == b"/init.scope").then_some(ScId::DEFAULT);
     }

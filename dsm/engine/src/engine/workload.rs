@@ -96,6 +96,16 @@ impl Entry for WorkloadEntry {
     }
 }
 
+/// The name, without its suffix, of the socket unit whose cgroup this is. A user or a unit can name the cgroups below its
+/// own as it likes, so only slices may be above it.
+pub fn socket_unit(cgroup: &[u8]) -> Option<&[u8]> {
+    let mut levels = cgroup.rsplit(|byte| *byte == b'/');
+    let stem = levels.next()?.strip_suffix(b".socket")?;
+    levels
+        .all(|level| level.is_empty() || level.ends_with(b".slice"))
+        .then_some(stem)
+}
+
 /// A selector that matches a process, provided that its path leads to the process's program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Selected<'a> {
@@ -179,12 +189,7 @@ impl<'a> Policy<'a> {
     /// The zone of the sockets that systemd creates for a socket unit, whose cgroup this is: the zone that selects the
     /// socket unit, or else the one that selects the service or template of the same name.
     pub fn socket_unit_zone(&self, cgroup: &[u8]) -> Option<ScId> {
-        let stem = file_name(cgroup).strip_suffix(b".socket")?;
-        // A user or a unit can name the cgroups below its own as it likes.
-        let mut above = cgroup.rsplit(|byte| *byte == b'/').skip(1);
-        if !above.all(|level| level.is_empty() || level.ends_with(b".slice")) {
-            return None;
-        }
+        let stem = socket_unit(cgroup)?;
         // systemd prefixes names that could clash with the kernel's files.
         let stem = stem.strip_prefix(b"_").unwrap_or(stem);
         let template = stem.split(|byte| *byte == b'@').next().unwrap_or(stem);
