@@ -565,3 +565,17 @@ fn a_deny_holds_while_systemd_has_the_socket() {
         assert!(starts(70) && !starts(71), "{path}");
     }
 }
+
+#[test]
+fn a_deny_of_unix_send_keeps_a_datagram_socket_one_way() {
+    let allow = "<zone name='x' ScID='70'/><zone name='z' ScID='72'/><allow from='x' to='z' unix='/run/z'/>";
+    let deny = "<rules><process_permission><source_ScID>z</source_ScID><target_ScID>x</target_ScID>\
+                <deny>unix_send</deny></process_permission></rules>";
+    for (more, replies) in [("", true), (deny, false)] {
+        let policy = Compiled::of(document(&format!("{allow}{more}")));
+        let found = policy
+            .policy()
+            .unix_replies(ScId(70), node(1), ScId(72), b"/run/z");
+        assert_eq!(found, replies, "{more}");
+    }
+}

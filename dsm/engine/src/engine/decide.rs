@@ -429,10 +429,11 @@ impl Policy<'_> {
     }
 
     /// Whether `server` may answer datagrams that `client` sends to its socket at `path`. Only a rule for the name includes
-    /// the replies; a process permission has one direction.
+    /// the replies; a process permission has one direction, and its deny holds.
     pub fn unix_replies(&self, client: ScId, own_node: SnId, server: ScId, path: &[u8]) -> bool {
         let send = ProcessPermission::UnixSend;
         self.find_unix(client, server, send, path).is_granted()
+            && self.find_process(server, own_node, client, send).deny == 0
             && self
                 .unix(client, own_node, server, send, path)
                 .is_by_right()
