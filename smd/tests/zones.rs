@@ -126,6 +126,10 @@ async fn workloads_that_no_start_matches_are_reported_and_nothing_is_moved() {
     let umbrella = ("sql@main.service".to_owned(), 11, 1, 20, Cause::OtherName);
     assert_eq!(reported(&cluster).await, std::slice::from_ref(&umbrella));
 
+    // The older one has forked while it was moved.
+    start(&node, 13, "older.service", |it| {
+        (it.process.user, it.process.parent) = (70, 10)
+    });
     start(&node, 12, "younger.service", |it| it.process.user = 70);
     let setuid = ("younger.service".to_owned(), 12, 1, 20, Cause::AfterExec);
     let both = [umbrella, setuid];
@@ -133,7 +137,10 @@ async fn workloads_that_no_start_matches_are_reported_and_nothing_is_moved() {
         (reported(&cluster).await == both).then_some(())
     })
     .await;
-    assert_eq!([10, 11, 12].map(|pid| zone_of(&node, pid)), [20, 2, 2]);
+    assert_eq!(
+        [10, 11, 12, 13].map(|pid| zone_of(&node, pid)),
+        [20, 2, 2, 20]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

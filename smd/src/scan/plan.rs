@@ -88,9 +88,15 @@ impl<'a> Selectors<'a> {
         for process in oldest_first {
             let name = unit_of(&process.cgroup);
             // Had the parent started in its zone, the child would have stayed there, whatever it executes.
-            let parent = wanted.get(&process.parent).filter(|(parent, _)| {
-                parent.process.zone == process.zone && unit_of(&parent.process.cgroup) == name
-            });
+            let parent = wanted
+                .get(&process.parent)
+                .filter(|(parent, _)| unit_of(&parent.process.cgroup) == name);
+            // A parent that has just been moved may have forked it the moment before.
+            let was_left = |parent: &Misplaced<'_>| {
+                process.zone == ScId::DEFAULT && parent.process.zone == parent.zone
+            };
+            let parent = parent
+                .filter(|(parent, _)| parent.process.zone == process.zone || was_left(parent));
             let place = match parent {
                 Some((parent, root)) => Some((Misplaced { process, ..*parent }, *root)),
                 None => self
