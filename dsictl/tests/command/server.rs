@@ -1508,7 +1508,7 @@ fn a_refusal_is_explained_by_the_policy_of_then_and_asked_of_the_newest() {
             "what   network send, udp",
             "whom   ringbell (ScID 20) on node munster, 10.0.0.2:9001; its process is not known here: `ss -anup 'sport = \
              :9001'` on munster while it runs",
-            "why    no rule of the policy grants it, and what no rule names is denied [no-permission]",
+            "why    no rule allows it, and the policy denies by default [no-permission]",
             "rule   policy 1: denied: no rule grants it",
             "now    policy 1 would still refuse it: denied: no rule grants it",
             "allow  policy 1 allows it with this rule, and nothing changes but what it says (tried):",
