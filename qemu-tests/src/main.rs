@@ -3,9 +3,10 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use dsi_qemu_tests::runner::{Options, run};
+use dsi_harness::Need;
+use dsi_harness::runner::{Options, run};
+use dsi_harness::shell;
 use dsi_qemu_tests::suites::choice;
-use dsi_qemu_tests::{Need, shell};
 
 const USAGE: &str =
     "usage: dsi-qemu-tests [--list] [--filter TEXT] [--kernel RELEASE] [--jobs N] [--bound SECONDS]
@@ -31,7 +32,13 @@ fn main() -> ExitCode {
             nodes,
             needs,
             no_build,
-        }) => match shell::run(&nodes, &needs, no_build, std::io::stdin().lock()) {
+        }) => match shell::run(
+            choice(Some(&nodes)),
+            &nodes,
+            &needs,
+            no_build,
+            std::io::stdin().lock(),
+        ) {
             Ok(()) => ExitCode::SUCCESS,
             Err(failure) => {
                 eprintln!("{failure}");

@@ -9,7 +9,7 @@ use super::{
     COLBY, Counts, ECHO_PORT, EPOCH, FLOW_PORT, MEMBER, MEMBER6, MUNSTER, OPEN_PORT, RECEIVER,
     RECEIVER6, SECOND, SECOND6, ZONE, ZONE_PORTS,
 };
-use crate::enrol::{pair_key, siphash};
+use crate::support::enrol::{pair_key, siphash};
 
 /// IP protocol numbers.
 pub const UDP: u8 = 17;

@@ -5,7 +5,7 @@ use fastrand::Rng;
 use super::fate::{Ends, TCP, UDP, code, transport_checksum};
 use super::kinds::{Made, other};
 use super::{COLBY, EPOCH, FLOW_PORT, MUNSTER, OPEN_PORT, Plan, SEEN_PORTS, ZONE, ZONE_PORTS};
-use crate::enrol::pair_key;
+use crate::support::enrol::pair_key;
 
 const SYN: u8 = 2;
 const ACK_PSH: u8 = 24;

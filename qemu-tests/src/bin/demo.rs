@@ -3,12 +3,12 @@
 
 use std::process::ExitCode;
 
-use dsi_qemu_tests::cluster::Cluster;
-use dsi_qemu_tests::fault::Failure;
-use dsi_qemu_tests::runner::boot_for;
-use dsi_qemu_tests::scenario::{NODES, Scenario, Teller};
-use dsi_qemu_tests::shop;
-use dsi_qemu_tests::suite::Need;
+use dsi_harness::cluster::Cluster;
+use dsi_harness::fault::Failure;
+use dsi_harness::runner::boot_for;
+use dsi_harness::suite::Need;
+use dsi_qemu_tests::scenarios::shop;
+use dsi_qemu_tests::scenarios::two_operators::{NODES, Scenario, Teller};
 
 fn main() -> ExitCode {
     match tell() {

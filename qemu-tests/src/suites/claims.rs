@@ -24,7 +24,7 @@ fn tests() -> Vec<String> {
         .concat()
         .iter()
         .flat_map(|suite| {
-            let name = |test: &crate::suite::Test| format!("{}/{}", suite.name, test.name);
+            let name = |test: &dsi_harness::suite::Test| format!("{}/{}", suite.name, test.name);
             suite.tests.iter().map(name).collect::<Vec<_>>()
         })
         .collect()

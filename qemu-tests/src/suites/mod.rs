@@ -1,42 +1,19 @@
-//! The suites. Each file's first lines tell what it proves.
+//! The suites, by subject. `dsi-qemu-tests --list` prints what each one checks.
 
-pub mod administration;
-pub mod attack;
-pub mod calls;
-pub mod conditions;
-pub mod escape;
-pub mod failover;
-pub mod forgery;
-pub mod handshake;
-pub mod harness;
-pub mod installed;
-pub mod ipv6;
-pub mod label;
-pub mod memory;
-pub mod module;
-pub mod nat;
-pub mod ordinary;
-pub mod outside;
-pub mod policy_load;
-pub mod programs;
-pub mod revoke;
-pub mod rotation;
-pub mod routes;
-pub mod selftests;
-pub mod services;
-pub mod soak;
-pub mod sockets;
-pub mod trust;
-pub mod twins;
-pub mod two_operators;
-pub mod unix;
-pub mod wire;
-pub mod workloads;
+pub mod adversarial;
+pub mod control_plane;
+pub mod enforcement;
+pub mod system;
 
 #[cfg(test)]
 mod claims;
 
-use crate::suite::Suite;
+use dsi_harness::Suite;
+
+pub use adversarial::*;
+pub use control_plane::*;
+pub use enforcement::*;
+pub use system::*;
 
 /// All suites, in the order in which they run: the harness first, then those that take longest, so that none is left alone
 /// at the end.

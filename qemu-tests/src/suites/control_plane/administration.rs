@@ -1,0 +1,837 @@
+//! Proves what an administrator relies on when something is wrong: a bad document, a foreign signer, a
+//! spent token are refused with the place and the fault, and the policy in force stays in force on every
+//! node; and a manager that restarts without a server goes on enforcing.
+
+use crate::support::deployment::{Control, Families, insmod, start_smd, start_ssd};
+use dsi_harness::cluster::{Cluster, NodeSpec};
+use dsi_harness::fault::Failure;
+use dsi_harness::images::GUEST_POLICIES;
+use dsi_harness::node::Output;
+use dsi_harness::suite::{Need, Suite, Test, TestResult};
+
+use dsi_harness::{check, check_eq};
+
+/// The suite.
+pub const SUITE: Suite = Suite {
+    name: "administration",
+    proves: "what is wrong is refused with its place, and the policy in force stays in force on every node",
+    nodes: &[NodeSpec::new("munster"), NodeSpec::new("colby")],
+    needs: &[Need::Module, Need::Servers],
+    setup,
+    tests: &[
+        Test {
+            name: "good-policy-in-force-on-both-nodes-ok",
+            run: in_force,
+        },
+        Test {
+            name: "syntax-error-refused",
+            run: |c| broken(c, "</rules>", "</rulez>", &["rulez"]),
+        },
+        Test {
+            name: "unknown-element-refused",
+            run: |c| {
+                broken(
+                    c,
+                    "<contexts>",
+                    "<contects/><contexts>",
+                    &[
+                        "unknown element <contects> in <DSP>",
+                        "did you mean <contexts>?",
+                    ],
+                )
+            },
+        },
+        Test {
+            name: "unknown-attribute-refused",
+            run: |c| {
+                broken(
+                    c,
+                    "ScID=\"10\" name",
+                    "ScID=\"10\" nmae",
+                    &["unknown attribute nmae of <context>", "did you mean name?"],
+                )
+            },
+        },
+        Test {
+            name: "scid-out-of-range-refused",
+            run: |c| {
+                broken(
+                    c,
+                    "ScID=\"10\" name",
+                    "ScID=\"4294967295\" name",
+                    &["ScID 4294967295 is out of range"],
+                )
+            },
+        },
+        Test {
+            name: "transition-to-undeclared-scid-refused",
+            run: |c| {
+                broken(
+                    c,
+                    "<binary_ScID>10</binary_ScID><new_ScID>10</new_ScID>",
+                    "<binary_ScID>10</binary_ScID><new_ScID>11</new_ScID>",
+                    &["ScID 11 is not declared"],
+                )
+            },
+        },
+        Test {
+            name: "contradictory-rules-refused",
+            run: |c| {
+                broken(
+                    c,
+                    "</rules>",
+                    "<transition><parent_ScID>2</parent_ScID><binary_ScID>10</binary_ScID>\
+                     <new_ScID>20</new_ScID></transition></rules>",
+                    &["transition"],
+                )
+            },
+        },
+        Test {
+            name: "foreign-signer-refused",
+            run: foreign_signer,
+        },
+        Test {
+            name: "next-version-by-the-signer-ok",
+            run: next_version,
+        },
+        Test {
+            name: "spent-token-refused",
+            run: spent_token,
+        },
+        Test {
+            name: "label-round-trip-ok",
+            run: labels,
+        },
+        Test {
+            name: "label-by-an-ordinary-user-denied",
+            run: label_by_user,
+        },
+        Test {
+            name: "label-by-root-without-mac-admin-denied",
+            run: without_capability,
+        },
+        Test {
+            name: "label-by-a-user-with-mac-admin-alone-ok",
+            run: with_capability_alone,
+        },
+        Test {
+            name: "run-with-scid-ok",
+            run: run_with_scid,
+        },
+        Test {
+            name: "manager-restarts-without-a-server-and-enforces-ok",
+            run: restart_alone,
+        },
+        Test {
+            name: "server-comes-back-ok",
+            run: server_returns,
+        },
+        Test {
+            name: "refusal-between-nodes-explained-and-the-proposed-rules-let-it-pass-ok",
+            run: explained,
+        },
+        Test {
+            name: "unknown-event-is-said-to-be-none",
+            run: unknown_event,
+        },
+        Test {
+            name: "unconfirmed-policy-goes-back-by-itself-ok",
+            run: unconfirmed,
+        },
+        Test {
+            name: "confirmed-policy-stays-denied",
+            run: confirmed,
+        },
+        Test {
+            name: "canary-that-is-refused-goes-back-and-the-other-node-never-had-the-policy-ok",
+            run: canary,
+        },
+    ],
+};
+
+/// What is in force during the suite.
+const POLICY: &str = "two-operators.xml";
+
+fn setup(cluster: &mut Cluster) -> TestResult {
+    for node in cluster.nodes() {
+        // A test unloads it under the policy in force, which refuses that otherwise.
+        insmod(node, &["unload=1"])?;
+    }
+    let control = Control::start(
+        cluster,
+        "colby",
+        &[("colby", 1), ("munster", 2)],
+        Families::Found,
+    )?;
+    control.apply(cluster, &format!("{GUEST_POLICIES}/{POLICY}"))?;
+    cluster.kept = Some(Box::new(control));
+    Ok(())
+}
+
+fn control(cluster: &Cluster) -> Result<&Control, Failure> {
+    cluster
+        .kept
+        .as_ref()
+        .and_then(|kept| kept.downcast_ref())
+        .ok_or_else(|| Failure::new("the control plane was not started"))
+}
+
+/// Version and mode that a node's kernel has.
+fn kernel_policy(cluster: &Cluster, node: &str) -> Result<(u64, String), Failure> {
+    let output = cluster
+        .node(node)?
+        .run(&["dsictl", "--json", "status", "--local"])?
+        .ok()?;
+    let status: serde_json::Value = serde_json::from_str(&output.stdout)
+        .map_err(|error| Failure::new(format!("{error}: {}", output.describe())))?;
+    Ok((
+        status["policy_version"].as_u64().unwrap_or(0),
+        status["mode"].as_str().unwrap_or_default().to_owned(),
+    ))
+}
+
+fn unchanged(cluster: &Cluster, version: u64) -> TestResult {
+    for node in ["munster", "colby"] {
+        let found = kernel_policy(cluster, node)?;
+        check!(
+            found == (version, "enforcing".to_owned()),
+            "{node} should enforce version {version}, it has {found:?}"
+        );
+    }
+    Ok(())
+}
+
+fn in_force(cluster: &mut Cluster) -> TestResult {
+    unchanged(cluster, 1)?;
+    control(cluster)?
+        .dsictl(cluster, &["policy", "history"])?
+        .ok()?
+        .says("two operators")?;
+    Ok(())
+}
+
+/// Applies the good policy with a fault put into it.
+fn broken(cluster: &mut Cluster, good: &str, bad: &str, says: &[&str]) -> TestResult {
+    let colby = cluster.node("colby")?;
+    let text =
+        String::from_utf8_lossy(&colby.read(&format!("{GUEST_POLICIES}/{POLICY}"))?).into_owned();
+    check!(text.contains(good), "the policy has no '{good}'");
+    let faulty = text.replacen(good, bad, 1);
+    let line = 1 + faulty
+        .find(bad)
+        .map_or(0, |at| faulty[..at].matches('\n').count());
+    colby.write("/root/faulty.xml", faulty)?;
+    let before = kernel_policy(cluster, "munster")?.0;
+    for command in ["validate", "apply"] {
+        let output = control(cluster)?
+            .dsictl(cluster, &["policy", command, "/root/faulty.xml"])?
+            .exits_with(4)?
+            .says(&format!("faulty.xml:{line}:"))?;
+        for text in says {
+            said(&output, text)?;
+        }
+    }
+    unchanged(cluster, before)
+}
+
+fn said(output: &Output, text: &str) -> TestResult {
+    output.clone().says(text).map(drop)
+}
+
+/// Somebody with an administrator's certificate, but without the signer's key.
+fn foreign_signer(cluster: &mut Cluster) -> TestResult {
+    let colby = cluster.node("colby")?;
+    let before = kernel_policy(cluster, "munster")?.0;
+    colby
+        .sh(
+            "set -e; rm -rf /root/other /root/mixed
+             dsictl --profile /root/other cluster init other --server 10.77.0.9:7430 --data-dir /root/other-data
+             cp -a /etc/dsi/admin /root/mixed
+             cp /root/other/signer.* /root/other/anchor.der /root/mixed/",
+        )?
+        .ok()?;
+    let policy = format!("{GUEST_POLICIES}/{POLICY}");
+    let output = control(cluster)?.dsictl(
+        cluster,
+        &["--profile", "/root/mixed", "policy", "apply", &policy],
+    )?;
+    check!(
+        output.code.is_some_and(|code| code != 0),
+        "a foreign signer's policy was taken: {}",
+        output.describe()
+    );
+    said(&output, "sign")?;
+    unchanged(cluster, before)
+}
+
+fn next_version(cluster: &mut Cluster) -> TestResult {
+    let before = kernel_policy(cluster, "munster")?.0;
+    control(cluster)?.apply(cluster, &format!("{GUEST_POLICIES}/{POLICY}"))?;
+    unchanged(cluster, before + 1)
+}
+
+fn spent_token(cluster: &mut Cluster) -> TestResult {
+    let munster = cluster.node("munster")?;
+    let output = munster.run(&[
+        "smd",
+        "join",
+        "--token-file",
+        "/root/join.token",
+        "--dir",
+        "/root/again",
+    ])?;
+    check!(
+        output.code == Some(1),
+        "a token was good for two: {}",
+        output.describe()
+    );
+    said(&output, "token")?;
+    munster
+        .run(&["test", "-e", "/root/again/node.json"])?
+        .exits_with(1)?;
+    Ok(())
+}
+
+fn labels(cluster: &mut Cluster) -> TestResult {
+    let node = cluster.node("munster")?;
+    node.sh("rm -rf /srv/labels && mkdir -p /srv/labels && cp /bin/true /srv/labels/tool")?
+        .ok()?;
+    node.run(&["dsictl", "label", "set", "/srv/labels/tool", "--scid", "10"])?
+        .ok()?;
+    node.run(&["dsictl", "label", "get", "/srv/labels/tool"])?
+        .ok()?
+        .says("10")?;
+    node.run(&[
+        "getfattr",
+        "--only-values",
+        "-n",
+        "security.dsi",
+        "/srv/labels/tool",
+    ])?
+    .ok()?
+    .says("10")?;
+    node.run(&["dsictl", "label", "ls", "/srv/labels"])?
+        .ok()?
+        .says("tool")?;
+    node.run(&["dsictl", "label", "rm", "/srv/labels/tool"])?
+        .ok()?;
+    let output = node.run(&["getfattr", "-n", "security.dsi", "/srv/labels/tool"])?;
+    check!(
+        output.code != Some(0),
+        "the label is still there: {}",
+        output.describe()
+    );
+    Ok(())
+}
+
+fn label_by_user(cluster: &mut Cluster) -> TestResult {
+    let node = cluster.node("munster")?;
+    node.sh("cp /bin/true /tmp/mine && chown 1000:1000 /tmp/mine")?
+        .ok()?;
+    let user = [
+        "setpriv",
+        "--reuid",
+        "1000",
+        "--regid",
+        "1000",
+        "--clear-groups",
+    ];
+    let mut argv = user.to_vec();
+    argv.extend(["dsictl", "label", "set", "/tmp/mine", "--scid", "10"]);
+    node.run(&argv)?.exits_with(5)?;
+    node.run(&["dsictl", "label", "set", "/tmp/mine", "--scid", "10"])?
+        .ok()?;
+    Ok(())
+}
+
+/// What CAP_MAC_ADMIN alone decides: a file's label, whether it is set or taken away, and a command to the module.
+fn labelling(file: &str) -> [String; 3] {
+    [
+        format!("setfattr -n security.dsi -v 10 {file}"),
+        format!("setfattr -x security.dsi {file}"),
+        "dsictl ps".into(),
+    ]
+}
+
+/// Root of the default zone, who lacks it and nothing else; his twin lacks another one.
+fn without_capability(cluster: &mut Cluster) -> TestResult {
+    let node = cluster.node("munster")?;
+    const FILE: &str = "/tmp/of-root";
+    node.sh(&format!(
+        "cp /bin/true {FILE} && setfattr -n security.dsi -v 20 {FILE}"
+    ))?
+    .ok()?;
+    let without = |capability: &str, act: &str| {
+        node.sh(&format!(
+            "setpriv --bounding-set -{capability} --inh-caps -{capability} {act}"
+        ))
+    };
+    for act in labelling(FILE) {
+        let (code, why) = if act.starts_with("dsictl") {
+            (5, "CAP_MAC_ADMIN")
+        } else {
+            (1, "Operation not permitted")
+        };
+        without("mac_admin", &act)?.exits_with(code)?.says(why)?;
+        without("sys_admin", &act)?.ok()?;
+    }
+    Ok(())
+}
+
+/// A user who has it and nothing else, on a file of his own; his twin has another one.
+fn with_capability_alone(cluster: &mut Cluster) -> TestResult {
+    let node = cluster.node("munster")?;
+    const FILE: &str = "/tmp/of-user";
+    node.sh(&format!("cp /bin/true {FILE} && chown 1000:1000 {FILE}"))?
+        .ok()?;
+    let with = |capability: &str, act: &str| {
+        node.sh(&format!(
+            "setpriv --reuid 1000 --regid 1000 --clear-groups --inh-caps -all,+{capability} \
+             --ambient-caps -all,+{capability} {act}"
+        ))
+    };
+    let [set, remove, command] = labelling(FILE);
+    let get = || node.run(&["getfattr", "--only-values", "-n", "security.dsi", FILE]);
+    with("sys_admin", &set)?.exits_with(1)?;
+    get()?.exits_with(1)?;
+    with("mac_admin", &set)?.ok()?;
+    check!(get()?.ok()?.stdout == "10", "no label");
+    with("sys_admin", &remove)?.exits_with(1)?;
+    get()?.ok()?;
+    with("mac_admin", &remove)?.ok()?;
+    get()?.exits_with(1)?;
+    with("sys_admin", &command)?.exits_with(5)?;
+    with("mac_admin", &command)?.ok()?;
+    Ok(())
+}
+
+fn run_with_scid(cluster: &mut Cluster) -> TestResult {
+    let node = cluster.node("munster")?;
+    let process = node.spawn(
+        "labelled",
+        &[
+            "dsictl",
+            "run",
+            "--scid",
+            "20",
+            "--",
+            "tail",
+            "-f",
+            "/dev/null",
+        ],
+    )?;
+    let pid = process.pid().to_string();
+    let ps = node.poll(&["dsictl", "ps"], &pid)?;
+    let line = ps
+        .stdout
+        .lines()
+        .find(|line| line.split_whitespace().any(|word| word == pid))
+        .unwrap_or_default();
+    check!(
+        line.split_whitespace().any(|word| word == "20"),
+        "process {pid} should have ScID 20: {}",
+        ps.describe()
+    );
+    process.stop()?;
+    Ok(())
+}
+
+/// The fraud of the two operators on munster alone: denied, with its allowed twin.
+fn zones_hold(cluster: &Cluster) -> TestResult {
+    let munster = cluster.node("munster")?;
+    munster
+        .sh("mkdir -p /srv/zones && cp /opt/dsi/bin/RingBellBE /opt/dsi/bin/TelecomClient /srv/zones/ && cp /srv/zones/TelecomClient /srv/zones/Rival &&
+             cp /srv/zones/TelecomClient /srv/zones/Own && dsictl label set --scid 20 /srv/zones/RingBellBE /srv/zones/Own && dsictl label set --scid 10 /srv/zones/Rival")?
+        .ok()?;
+    let back_end = munster.spawn(
+        "RingBellBE",
+        &["/srv/zones/RingBellBE", "-h", "munster", "-p", "9001"],
+    )?;
+    back_end.wait_line("bind on")?;
+    let ask = |program| {
+        [
+            program,
+            "-h",
+            "munster",
+            "-p",
+            "9001",
+            "--timeout-ms",
+            "5000",
+        ]
+    };
+    let mark = munster.kernel_mark();
+    let denied = munster.run(&ask("/srv/zones/Rival"))?;
+    check!(
+        denied.code == Some(1),
+        "zone 10 got a quotation of zone 20: {}",
+        denied.describe()
+    );
+    munster.wait_kernel_line(mark, "denied sscid=10 ssnid=2 tscid=20 tsnid=2")?;
+    let own = [
+        "/srv/zones/Own",
+        "-h",
+        "munster",
+        "-p",
+        "9001",
+        "--timeout-ms",
+        "170000",
+    ];
+    munster.run(&own)?.ok()?.says("Quote Ericsson 83")?;
+    back_end.stop()?;
+    Ok(())
+}
+
+/// The manager and even the module start again while there is no server: the policy comes from the disk.
+fn restart_alone(cluster: &mut Cluster) -> TestResult {
+    zones_hold(cluster)?;
+    let before = kernel_policy(cluster, "munster")?.0;
+    let control = control(cluster)?;
+    control.ssd.stop()?;
+    for (name, smd) in &control.smd {
+        if name == "munster" {
+            smd.stop()?;
+        }
+    }
+    // A manager that is gone opens nothing.
+    zones_hold(cluster)?;
+    let munster = cluster.node("munster")?;
+    munster.run(&["rmmod", "dsm"])?.ok()?;
+    insmod(munster, &["enrolled=1", "unload=1"])?;
+    check!(
+        kernel_policy(cluster, "munster")? == (0, "closed".to_owned()),
+        "an enrolled node without a policy should be closed"
+    );
+    let smd = start_smd(munster)?;
+    munster.poll(&["dsictl", "--json", "status", "--local"], "\"enforcing\"")?;
+    check!(
+        kernel_policy(cluster, "munster")? == (before, "enforcing".to_owned()),
+        "the last policy should be in force again"
+    );
+    zones_hold(cluster)?;
+    keep(cluster, |control| control.smd.push(("munster".into(), smd)))
+}
+
+/// Changes what is kept from test to test: a program ends when its handle is dropped.
+fn keep(cluster: &mut Cluster, change: impl FnOnce(&mut Control)) -> TestResult {
+    let control = cluster.kept.as_mut().and_then(|kept| kept.downcast_mut());
+    change(control.ok_or_else(|| Failure::new("the control plane was not started"))?);
+    Ok(())
+}
+
+fn server_returns(cluster: &mut Cluster) -> TestResult {
+    let before = kernel_policy(cluster, "munster")?.0;
+    let ssd = start_ssd(cluster.node("colby")?)?;
+    keep(cluster, |control| control.ssd = ssd)?;
+    let control = control(cluster)?;
+    for node in ["munster", "colby"] {
+        control.wait_connected(cluster, node)?;
+    }
+    control.apply(cluster, &format!("{GUEST_POLICIES}/{POLICY}"))?;
+    unchanged(cluster, before + 1)
+}
+
+/// The fraud from colby to munster, refused and explained; with the rules that the explanations propose it goes through:
+/// one for the question, then one for the answer.
+fn explained(cluster: &mut Cluster) -> TestResult {
+    let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
+    let control = control(cluster)?;
+    colby
+        .sh("mkdir -p /srv/zones && cp /opt/dsi/bin/TelecomClient /srv/zones/Rival && dsictl label set --scid 10 /srv/zones/Rival")?
+        .ok()?;
+    let back_end = munster.spawn(
+        "RingBellBE",
+        &["/srv/zones/RingBellBE", "-h", "munster", "-p", "9001"],
+    )?;
+    back_end.wait_line("bind on")?;
+    let ask = |timeout| {
+        let argv = [
+            "/srv/zones/Rival",
+            "-h",
+            "munster",
+            "-p",
+            "9001",
+            "--timeout-ms",
+            timeout,
+        ];
+        colby.run(&argv)
+    };
+    let mut policy =
+        String::from_utf8_lossy(&colby.read(&format!("{GUEST_POLICIES}/{POLICY}"))?).into_owned();
+    for (judge, refused, [who, from], [whom, to], rule) in [
+        (
+            munster,
+            "denied sscid=10 ssnid=1 tscid=20 tsnid=2 udp",
+            ["phonemania", "colby"],
+            ["ringbell", "munster"],
+            "<source_ScID>phonemania</source_ScID><source_SnID>1</source_SnID><target_ScID>ringbell</target_ScID>\
+             <target_SnID>2</target_SnID><grant>send</grant>",
+        ),
+        (
+            colby,
+            "denied sscid=20 ssnid=2 tscid=10 tsnid=1 udp",
+            ["ringbell", "munster"],
+            ["phonemania", "colby"],
+            "<source_ScID>ringbell</source_ScID><source_SnID>2</source_SnID><target_ScID>phonemania</target_ScID>\
+             <target_SnID>1</target_SnID><grant>send</grant>",
+        ),
+    ] {
+        let mark = judge.kernel_mark();
+        let denied = ask("5000")?;
+        check!(
+            denied.code == Some(1),
+            "zone 10 got a quotation of zone 20: {}",
+            denied.describe()
+        );
+        let line = judge.wait_kernel_line(mark, refused)?;
+        let id = line
+            .split_whitespace()
+            .find_map(|word| word.strip_prefix("id="))
+            .ok_or_else(|| Failure::new(format!("the kernel's line has no id: {line}")))?;
+        // The server may have it a moment later than the log.
+        let told = colby.poll(&["dsictl", "--json", "explain", id], "\"reason\"")?;
+        let told: serde_json::Value = serde_json::from_str(&told.stdout)
+            .map_err(|error| Failure::new(format!("{error}: {}", told.describe())))?;
+        for (field, expected) in [
+            (&told["id"], id),
+            (&told["verdict"], "refused"),
+            (&told["decided_on"], judge.name.as_str()),
+            (&told["reason"]["name"], "no-permission"),
+            (&told["who"]["context"], who),
+            (&told["who"]["node"], from),
+            (&told["whom"]["context"], whom),
+            (&told["whom"]["node"], to),
+        ] {
+            check!(field == expected, "expected '{expected}' in {told:#}");
+        }
+        let rules = told["allow"]["rules"]
+            .as_array()
+            .cloned()
+            .unwrap_or_default();
+        check!(
+            rules.len() == 1 && rules[0].as_str().is_some_and(|text| text.contains(rule)),
+            "expected one rule with {rule}: {told:#}"
+        );
+        // The line itself says the same, wherever it is read.
+        let read = control
+            .dsictl(cluster, &["--json", "explain", &line])?
+            .ok()?;
+        let read: serde_json::Value = serde_json::from_str(&read.stdout)
+            .map_err(|error| Failure::new(format!("{error}: {}", read.describe())))?;
+        check!(
+            read["allow"] == told["allow"] && read["id"] == told["id"],
+            "the line is explained otherwise than the event: {read:#} {told:#}"
+        );
+        for rule in rules.iter().filter_map(serde_json::Value::as_str) {
+            policy = policy.replacen("</rules>", &format!("{rule}\n</rules>"), 1);
+        }
+        colby.write("/tmp/explained.xml", policy.clone())?;
+        control.apply(cluster, "/tmp/explained.xml")?;
+    }
+    ask("170000")?.ok()?.says("Quote Ericsson 83")?;
+    back_end.stop()?;
+    Ok(())
+}
+
+fn unknown_event(cluster: &mut Cluster) -> TestResult {
+    let output = control(cluster)?.dsictl(cluster, &["explain", "2-00000000-1"])?;
+    check!(
+        output.code == Some(1)
+            && output.stderr.contains("no event `2-00000000-1`")
+            && output.stderr.contains("dsictl audit tail --replay"),
+        "{}",
+        output.describe()
+    );
+    Ok(())
+}
+
+/// A door of munster's to which administrators come from other nodes, as one with sshd behind it.
+const DOOR: &str = "8022";
+
+/// The policy in force, without a connection from the default zone to the default zone.
+fn shut(cluster: &Cluster) -> TestResult {
+    let colby = cluster.node("colby")?;
+    let text =
+        String::from_utf8_lossy(&colby.read(&format!("{GUEST_POLICIES}/{POLICY}"))?).into_owned();
+    let rule = "<target_ScID>default</target_ScID><grant>send receive connect</grant>";
+    let found = text.matches(rule).count();
+    check!(found == 1, "the policy has '{rule}' {found} times");
+    colby.write(
+        "/tmp/shut.xml",
+        text.replace(rule, &rule.replace(" connect", "")),
+    )
+}
+
+/// Whether a process of colby's default zone comes in.
+fn comes_in(cluster: &Cluster) -> Result<bool, Failure> {
+    let knock = format!(
+        "import socket\ntry:\n socket.create_connection((\"munster\", {DOOR}), 5)\n print(\"open\")\n\
+         except TimeoutError:\n print(\"shut\")"
+    );
+    let output = cluster
+        .node("colby")?
+        .run(&["python3", "-c", &knock])?
+        .ok()?;
+    match output.stdout.trim() {
+        "open" => Ok(true),
+        "shut" => Ok(false),
+        _ => Err(Failure::new(output.describe())),
+    }
+}
+
+/// The policy cuts administrators off, and nobody confirms it. Server and one manager are killed: both nodes go back.
+fn unconfirmed(cluster: &mut Cluster) -> TestResult {
+    shut(cluster)?;
+    let before = kernel_policy(cluster, "munster")?.0;
+    let munster = cluster.node("munster")?;
+    let door = munster.spawn("door", &["python3", "-u", "-m", "http.server", DOOR])?;
+    door.wait_line("Serving HTTP")?;
+    check!(comes_in(cluster)?, "the door should be open to begin with");
+    let held = control(cluster)?;
+    held.dsictl(
+        cluster,
+        &[
+            "policy",
+            "apply",
+            "--confirm-within",
+            "75s",
+            "/tmp/shut.xml",
+        ],
+    )?
+    .ok()?
+    .says("without that every node goes back")?;
+    held.ssd.end_by(9)?;
+    let former = held.smd.iter().rfind(|(name, _)| name == "munster");
+    let (_, former) = former.ok_or_else(|| Failure::new("munster has no manager"))?;
+    former.end_by(9)?;
+    check!(
+        !comes_in(cluster)?,
+        "the policy should cut administrators off"
+    );
+    let smd = start_smd(munster)?;
+    unchanged(cluster, before + 1)?;
+    for name in ["munster", "colby"] {
+        let node = cluster.node(name)?;
+        let awaited = format!("\"policy_version\": {},", before + 2);
+        node.poll(&["dsictl", "--json", "status", "--local"], &awaited)?;
+    }
+    unchanged(cluster, before + 2)?;
+    check!(comes_in(cluster)?, "what was cut off should work again");
+    zones_hold(cluster)?;
+
+    // The server has been away, and goes back when it is here again.
+    let ssd = start_ssd(cluster.node("colby")?)?;
+    keep(cluster, |control| {
+        control.ssd = ssd;
+        control.smd.push(("munster".into(), smd));
+    })?;
+    let held = control(cluster)?;
+    for node in ["munster", "colby"] {
+        held.wait_connected(cluster, node)?;
+    }
+    let awaited = format!("policy   {}, enforcing\n", before + 2);
+    cluster
+        .node("colby")?
+        .poll(&["dsictl", "status"], &awaited)?;
+    held.dsictl(cluster, &["policy", "history"])?
+        .ok()?
+        .says("which was not confirmed in time")?;
+    held.dsictl(cluster, &["policy", "confirm"])?
+        .exits_with(1)?
+        .says("was taken back")?;
+    unchanged(cluster, before + 2)?;
+    door.stop()?;
+    Ok(())
+}
+
+/// The twin: it is confirmed, and stays when the time is over.
+fn confirmed(cluster: &mut Cluster) -> TestResult {
+    let before = kernel_policy(cluster, "munster")?.0;
+    let munster = cluster.node("munster")?;
+    let door = munster.spawn("door", &["python3", "-u", "-m", "http.server", DOOR])?;
+    door.wait_line("Serving HTTP")?;
+    check!(comes_in(cluster)?, "the door should be open to begin with");
+    let held = control(cluster)?;
+    held.dsictl(
+        cluster,
+        &[
+            "policy",
+            "apply",
+            "--confirm-within",
+            "40s",
+            "/tmp/shut.xml",
+        ],
+    )?
+    .ok()?;
+    // From here on it is over in 40 s at the latest.
+    let over = "awk -v end=$END '{print ($1 >= end) ? \"over\" : \"not yet\"}' /proc/uptime";
+    let end = munster
+        .run(&["awk", "{print $1 + 40}", "/proc/uptime"])?
+        .ok()?
+        .stdout;
+    held.dsictl(cluster, &["policy", "confirm", "--timeout", "170s"])?
+        .ok()?;
+    unchanged(cluster, before + 3)?;
+    check!(
+        !comes_in(cluster)?,
+        "the policy should cut administrators off"
+    );
+    let over = over.replace("$END", end.trim());
+    munster.poll(&["sh", "-c", &over], "over")?;
+    unchanged(cluster, before + 3)?;
+    check!(!comes_in(cluster)?, "it should go on cutting them off");
+    for node in cluster.nodes() {
+        node.run(&["test", "-e", "/var/lib/dsi/node/trial.bin"])?
+            .exits_with(1)?;
+    }
+    held.dsictl(cluster, &["policy", "rollback", "--timeout", "170s"])?
+        .ok()?;
+    unchanged(cluster, before + 4)?;
+    check!(comes_in(cluster)?, "what was cut off should work again");
+    door.stop()?;
+    Ok(())
+}
+
+/// A policy that cuts administrators off is on munster alone, until the first of them is refused.
+fn canary(cluster: &mut Cluster) -> TestResult {
+    shut(cluster)?;
+    let before = kernel_policy(cluster, "munster")?.0;
+    let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
+    let door = munster.spawn("door", &["python3", "-u", "-m", "http.server", DOOR])?;
+    door.wait_line("Serving HTTP")?;
+    check!(comes_in(cluster)?, "the door should be open to begin with");
+    let apply = [
+        "policy",
+        "apply",
+        "--canary",
+        "munster",
+        "--abandon-after",
+        "1",
+    ];
+    control(cluster)?
+        .dsictl(cluster, &[&apply[..], &["/tmp/shut.xml"]].concat())?
+        .ok()?
+        .says("is for munster alone")?;
+    check_eq!(kernel_policy(cluster, "colby")?.0, before, "colby's policy");
+    let mark = munster.kernel_mark();
+    // Whether he comes in at last is open: his computer knocks again, and then munster may have gone back.
+    comes_in(cluster)?;
+    let refusal = format!(
+        "perm=connect reason=no-permission hook=socket_sock_rcv_skb pid=0 comm= rule=0 policy={}",
+        before + 1
+    );
+    munster.wait_kernel_line(mark, &refusal)?;
+    let awaited = format!("\"policy_version\": {},", before + 2);
+    for node in [munster, colby] {
+        node.poll(&["dsictl", "--json", "status", "--local"], &awaited)?;
+    }
+    check!(comes_in(cluster)?, "what was cut off should work again");
+    let had = format!("dmesg | grep 'dsm: policy {} in force'", before + 1);
+    munster.sh(&had)?.ok()?;
+    colby.sh(&had)?.exits_with(1)?;
+    control(cluster)?
+        .dsictl(cluster, &["policy", "history"])?
+        .ok()?
+        .says("refusals")?;
+    door.stop()?;
+    Ok(())
+}

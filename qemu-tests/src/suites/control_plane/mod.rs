@@ -1,0 +1,8 @@
+//! Suites for policies, keys and certificates on their way from `dsictl` through `ssd` and `smd` to the kernel.
+
+pub mod administration;
+pub mod failover;
+pub mod policy_load;
+pub mod rotation;
+pub mod trust;
+pub mod two_operators;

@@ -1,0 +1,16 @@
+//! Suites that check the verdicts of the module: each denial has an allowed twin.
+
+pub mod calls;
+pub mod conditions;
+pub mod handshake;
+pub mod ipv6;
+pub mod label;
+pub mod nat;
+pub mod ordinary;
+pub mod outside;
+pub mod revoke;
+pub mod routes;
+pub mod sockets;
+pub mod twins;
+pub mod unix;
+pub mod workloads;

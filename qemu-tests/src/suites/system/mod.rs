@@ -1,0 +1,10 @@
+//! Suites for whole machines: packages, real services, loading the module, endurance and cost.
+
+pub mod harness;
+pub mod installed;
+pub mod module;
+pub mod programs;
+pub mod selftests;
+pub mod services;
+pub mod soak;
+pub mod wire;

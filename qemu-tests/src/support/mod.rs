@@ -1,0 +1,11 @@
+//! Steps that several suites share: setting up DSI on booted nodes, sending traffic and reading the results.
+
+pub mod deployment;
+pub mod enrol;
+pub mod label;
+pub mod machines;
+pub mod packages;
+pub mod policies;
+pub mod probe;
+pub mod signer;
+pub mod traffic;
