@@ -6,6 +6,8 @@ set -euo pipefail
 
 repo_root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cache=${DSI_CACHE:-${XDG_CACHE_HOME:-${HOME:-/root}/.cache}/dsi}
+# For programs that the host could not install; see scripts/qemu.
+export PATH=$PATH:$cache/bin
 
 # say TEXT: one line of progress on standard error, with the seconds since the script began.
 say() { printf '[%4ds] %s\n' "$SECONDS" "$*" >&2; }
@@ -39,18 +41,21 @@ quiet() {
   fi
 }
 
-# install_missing PACKAGE...: installs those of the host's packages that are not there.
+is_installed() { dpkg-query -W -f '${Status}' "$1" 2>/dev/null | grep -q '^install ok installed'; }
+
+# With --no-remove, apt stops instead of removing a package. With -y alone, it stops instead of downgrading one.
+apt_install=(apt-get -q -y --no-remove --no-install-recommends install)
+
+# install_missing PACKAGE...: installs the packages that the host lacks, and never removes or downgrades another.
 install_missing() {
   local missing=() p
-  for p in "$@"; do
-    dpkg-query -W -f '${Status}' "$p" 2>/dev/null | grep -q '^install ok installed' || missing+=("$p")
-  done
+  for p in "$@"; do is_installed "$p" || missing+=("$p"); done
   [ ${#missing[@]} -eq 0 ] && return
   need_root
   say "installing: ${missing[*]}"
   export DEBIAN_FRONTEND=noninteractive
   quiet "$cache/log/setup-update.log" apt-get -q update
-  quiet "$cache/log/setup-install.log" apt-get -q -y install --no-install-recommends "${missing[@]}"
+  quiet "$cache/log/setup-install.log" "${apt_install[@]}" "${missing[@]}"
 }
 
 # suite_of RELEASE: the Debian suite whose archive and compilers a kernel release belongs to.
@@ -93,6 +98,16 @@ host_mirror() {
   uri=$(apt-get indextargets --format '$(SITE) $(REPO_URI)' 'Created-By: Packages' 2>/dev/null |
     awk '$2 ~ /\/debian\/?$/ {print $2; exit}')
   echo "${uri:-http://deb.debian.org/debian}"
+}
+
+# bootstrap LOG ARGS...: runs mmdebstrap with the host's apt settings, without recommended packages, manuals or translations.
+bootstrap() {
+  local log=$1 options=() line
+  shift
+  command -v mmdebstrap >/dev/null || die "mmdebstrap is missing; run: make setup"
+  while IFS= read -r line; do [ -z "$line" ] || options+=(--aptopt="$line"); done < <(host_apt_options)
+  quiet "$log" mmdebstrap "${options[@]}" --aptopt='Acquire::Languages "none"' --aptopt='Apt::Install-Recommends "false"' \
+    --dpkgopt='path-exclude=/usr/share/man/*' --dpkgopt='path-exclude=/usr/share/doc/*' "$@"
 }
 
 # digest TEXT...: a short name for what an image is made of.
