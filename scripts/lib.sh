@@ -126,15 +126,14 @@ to_ext4() {
 # workspace: for one package, cargo builds most dependencies again, with that package's features.
 program() { built release "$1" --release; }
 
-# test_program NAME: the same in the profile of the host's tests, and together with these: what the guests run is then
-# built already.
-test_program() { built debug "$1" --tests; }
+# test_program NAME: the same in the profile of the host tests. --examples selects no target, but gives the dependencies the
+# features that they have in `cargo test`, so the two share their build.
+test_program() { built debug "$1" --examples; }
 
 # built DIR NAME ARGS...
 built() {
-  local dir=$1 name=$2 quiet=-q
+  local dir=$1 name=$2
   shift 2
-  [ ! -t 2 ] || quiet=
-  cargo build --locked $quiet --workspace --bins "$@" || die "cargo build failed; see above"
+  cargo build --locked --workspace --bins "$@" || die "cargo build failed; see above"
   echo "${CARGO_TARGET_DIR:-$repo_root/target}/$dir/$name"
 }

@@ -168,7 +168,7 @@ pub fn build_programs() -> Result<(), Fault> {
         .current_dir(repository())
         .args(["build", "--quiet", "--locked", "--workspace", "--bins"]);
     // Those of a debug build are the host tests' own; see scripts/lib.sh.
-    cargo.arg(if release { "--release" } else { "--tests" });
+    cargo.arg(if release { "--release" } else { "--examples" });
     run(&mut cargo).map(drop)
 }
 
