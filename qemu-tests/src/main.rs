@@ -14,7 +14,7 @@ const USAGE: &str =
 Boots nodes in QEMU and runs the suites on them. Logs go to target/qemu/SUITE/NODE/.
 --list            tells the tests
 --filter TEXT     only tests whose 'suite/test' contains TEXT, or one of TEXT,TEXT,...; 'failover', 'programs',
-                  'selftests', 'services', 'soak' and 'wire' only run if it begins so
+                  'selftests', 'services', 'soak', 'tutorial' and 'wire' only run if it begins so
 --kernel RELEASE  the stock kernel to run on (newest); its logs go to target/qemu/RELEASE/
 --jobs N          suites at the same time (1)
 --bound SECONDS   ends the guests of a test that takes longer, and its suite with them (900)

@@ -253,7 +253,11 @@ impl Payload {
                 "/usr/lib/systemd/system/dsi-agent.service",
                 repository.join("qemu-tests/guest/dsi-agent.service"),
             );
-            for path in printed_by("package", &["--test", release])? {
+            let args = match std::env::var_os("DSI_RELEASE_PACKAGES") {
+                Some(_) => &[release][..],
+                None => &["--test", release],
+            };
+            for path in printed_by("package", args)? {
                 let name = path.file_name().unwrap_or_default().to_string_lossy();
                 payload.add(&format!("{GUEST_PACKAGES}/{name}"), &path);
             }

@@ -54,6 +54,7 @@ pub const LONG: &[Suite] = &[
     selftests::SUITE,
     services::SUITE,
     soak::SUITE,
+    tutorial::SUITE,
     wire::SUITE,
 ];
 

@@ -7,4 +7,5 @@ pub mod programs;
 pub mod selftests;
 pub mod services;
 pub mod soak;
+pub mod tutorial;
 pub mod wire;

@@ -6,8 +6,7 @@
 
 mod activation;
 mod catalogue;
-mod denials;
-mod getting_started;
+pub(super) mod denials;
 mod lifecycle;
 mod system;
 
@@ -58,7 +57,6 @@ pub const SUITE: Suite = Suite {
         "after-a-reboot-another-zone-denied-an-allowed-one-ok" => |c| audited(c, lifecycle::reboot),
         "idle-nodes-log-no-denial-ok" => denials::idle,
         "services-of-zones-without-the-module-refused-with-it-ok" => |c| audited_except(c, lifecycle::OLDER_CONNECTION, lifecycle::without_module),
-        "infer-permissive-learn-enforcing-unlearned-denied-learned-ok" => getting_started::run,
     },
 };
 

@@ -1,22 +1,29 @@
-//! Follows docs/getting-started.md, with the commands of that page: `infer`, permissive mode, `learn`, enforcing, `explain`.
+//! Runs the commands of docs/getting-started.md on two Debian machines, from installing the packages to an explained denial.
 
-use super::catalogue::{self, PRICE};
-use super::denials::{self, denied};
-use super::machines;
-use crate::support::machines::{DEFAULT, Processes, apply, in_parallel};
+use dsi_harness::images::{GUEST_PACKAGES, GUEST_SERVICES};
+use dsi_harness::node::PATIENCE;
+use dsi_harness::{Cluster, Failure, Need, Node, Output, Suite, TestResult, check, tests};
+
+use super::services::denials::{self, denied};
+use crate::support::deployment::wait_connected;
+use crate::support::machines::{COLBY, DEFAULT, MUNSTER, Processes, SETTLE, in_parallel};
 use crate::support::policies::until;
-use dsi_harness::check;
-use dsi_harness::cluster::Cluster;
-use dsi_harness::fault::Failure;
-use dsi_harness::node::{Node, Output};
-use dsi_harness::suite::TestResult;
 
-const PAGE: &str = include_str!("../../../../../docs/getting-started.md");
+/// The suite.
+pub const SUITE: Suite = Suite {
+    name: "tutorial",
+    proves: "the commands of the tutorial lead from the packages to an enforcing policy and an explained denial",
+    nodes: &[MUNSTER, COLBY],
+    needs: &[Need::Packages, Need::Machine],
+    setup,
+    tests: tests! {
+        "infer-permissive-learn-enforcing-unlearned-denied-learned-ok" => run,
+    },
+};
+
+const PAGE: &str = include_str!("../../../../docs/getting-started.md");
 /// Stands for the id of an event on the page.
 const EVENT: &str = "1-0badcafe-7";
-
-/// A policy without zones that refuses nothing.
-const EMPTY: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="permissive" default="allow"/>"#;
 
 /// The commands of the page that have not been run yet.
 struct Reader<'a> {
@@ -44,7 +51,10 @@ impl<'a> Reader<'a> {
 
     fn run(&mut self, part: &str) -> Result<Output, Failure> {
         let (node, command) = self.take(part)?;
-        Ok(node.sh(&command)?)
+        Ok(node
+            .command(&["sh", "-c", &command])
+            .timeout(PATIENCE * 4)
+            .run()?)
     }
 }
 
@@ -54,10 +64,10 @@ fn copy(file: &str, from: &Node, to: &Node) -> TestResult {
     Ok(())
 }
 
-/// A request from outside, which the web server passes to a CGI program that queries the database.
+/// A request that the web server passes to a CGI program that queries the database.
 fn use_services(cluster: &Cluster) -> TestResult {
-    let page = cluster.node("gateway")?.sh("curl -sS munster/price")?;
-    page.says(PRICE).map(drop)
+    let page = cluster.node("colby")?.sh("curl -sS munster/price")?;
+    page.says("munster costs 12").map(drop)
 }
 
 /// The zone that a service has got.
@@ -68,28 +78,40 @@ fn zone_of(node: &Node, unit: &str) -> Result<u64, Failure> {
     }
 }
 
-/// Leaves only the web server and the database running, outside of any zone.
-fn start_again(munster: &Node, colby: &Node) -> TestResult {
-    let stop = |node| {
-        let names = catalogue::on(node).map(|service| format!("'{}*' ", service.name()));
-        format!("systemctl stop {}", names.collect::<String>())
+/// Two machines that run their services, and have DSI's packages in root's home directory.
+fn setup(cluster: &mut Cluster) -> TestResult {
+    let script = |service: &str| {
+        format!(
+            "{SETTLE}
+             cp {GUEST_PACKAGES}/*.deb /root
+             for script in system {service}; do sh -e {GUEST_SERVICES}/$script.sh; done"
+        )
     };
-    // colby's resolver is among them.
-    let on_colby = stop(colby) + "; echo nameserver 10.77.0.3 >/etc/resolv.conf";
-    in_parallel(&[(munster, &stop(munster)), (colby, &on_colby)])?;
-    munster.write("/root/empty.xml", EMPTY)?;
-    apply(munster, "/root/empty.xml")?;
+    let web = script("web") + "\nsystemctl start nginx fcgiwrap.socket";
     in_parallel(&[
-        (munster, "systemctl start nginx fcgiwrap.socket"),
-        (colby, "systemctl start postgresql"),
+        (cluster.node("munster")?, &web),
+        (cluster.node("colby")?, &script("database")),
     ])
 }
 
-/// Removes the suite's policy, so it is the last test.
-pub fn run(cluster: &mut Cluster) -> TestResult {
-    let [munster, colby] = machines(cluster)?;
-    start_again(munster, colby)?;
+fn install(reader: &mut Reader<'_>, munster: &Node, colby: &Node) -> TestResult {
+    let (first, second) = (reader.take("apt install")?, reader.take("apt install")?);
+    in_parallel(&[(first.0, &first.1), (second.0, &second.1)])?;
+    for command in ["cluster init", "start ssd", "munster.token", "colby.token"] {
+        reader.run(command)?.ok()?;
+    }
+    copy("colby.token", munster, colby)?;
+    for node in [munster, colby] {
+        reader.run("smd join")?.ok()?;
+        wait_connected(munster, &node.name)?;
+    }
+    reader.run("node list")?.ok()?.says("colby").map(drop)
+}
+
+fn run(cluster: &mut Cluster) -> TestResult {
+    let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
     let mut reader = Reader::new(cluster);
+    install(&mut reader, munster, colby)?;
 
     reader.run("infer >")?.ok()?;
     copy("munster.xml", munster, colby)?;
@@ -98,6 +120,7 @@ pub fn run(cluster: &mut Cluster) -> TestResult {
 
     reader.run("apply policy.xml")?.ok()?;
     reader.run("dsictl ps")?.ok()?.says("nginx")?;
+    reader.run("dsictl ps")?.ok()?.says("postgres")?;
     let (web, db) = (zone_of(munster, "nginx")?, zone_of(colby, "postgresql@")?);
     use_services(cluster)?;
 
