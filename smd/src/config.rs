@@ -7,7 +7,7 @@ use dsi_proto::address::ServerAddress;
 use dsi_proto::files::{self, FileError};
 use serde::Deserialize;
 
-use crate::relay::Upstream;
+use crate::cluster::relay::Upstream;
 
 /// The configuration, in the manager's directory.
 pub const CONFIG: &str = "smd.toml";

@@ -1,39 +1,32 @@
-//! The security manager of DSI: it brings its node's kernel what the servers decided, and the servers what the
-//! kernel refused.
+//! The security manager of DSI. It configures its node's kernel as the servers decide, and reports the kernel's denials to them.
 //!
 //! ```text
-//!  servers ──stream──▶ link ──Event──▶ Machine ──Action──▶ kernel thread ──netlink──▶ dsm.ko
-//!     ▲                                  │  ▲                                            │
-//!     └──State, AuditBatch───────────────┘  └──────────────── audit thread ◀──multicast──┘
+//!  servers ──stream──▶ connection ──Event──▶ Machine ──Action──▶ kernel thread ──netlink──▶ dsm.ko
+//!     ▲                                        │  ▲                                            │
+//!     └──State, AuditBatch─────────────────────┘  └──────────────── audit thread ◀──multicast──┘
 //! ```
 //!
-//! [`machine`] decides and touches nothing; [`driver`] does what it is told and decides nothing. The manager never
-//! parses a policy's XML, and hands the kernel nothing that it does not believe itself. When it stops, the kernel
-//! goes on enforcing.
+//! [`machine`] makes the decisions and does no I/O; [`driver`] executes them. The manager never parses a policy's XML, and passes
+//! nothing to the kernel that it has not verified. When it stops, the kernel keeps enforcing.
 
 #![forbid(unsafe_code)]
 
-pub mod addresses;
 pub mod audit;
+pub mod boot_guard;
+pub mod cluster;
+mod compat;
 pub mod config;
 pub mod driver;
-mod gossip;
-pub mod guard;
-pub mod join;
+pub mod identity;
 pub mod kernel;
-mod lease;
-mod link;
 pub mod machine;
 pub mod metrics;
-pub mod operations;
 pub mod peers;
-pub mod persist;
-pub mod relay;
-pub mod renewal;
 pub mod scan;
-pub mod secondary;
-pub mod services;
-pub mod storage;
-pub mod tpm;
-pub mod trial;
+pub mod store;
+pub mod supervisor;
+pub mod time;
 mod units;
+
+#[doc(hidden)]
+pub use self::compat::*;

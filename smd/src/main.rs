@@ -12,14 +12,14 @@ use dsi_daemon::logs::{self, LogFormat};
 use dsi_daemon::{label, service};
 use dsi_proto::token::{JoinToken, Joining};
 use dsi_proto::{attestation, files, pki, resolve, secrets};
-use smd::addresses;
+use smd::boot_guard;
 use smd::config::{Config, DEFAULT_DIRECTORY};
 use smd::driver::Manager;
-use smd::join::{Applicant, join};
+use smd::identity::join::{Applicant, join};
+use smd::identity::{addresses, secondary, tpm};
 use smd::kernel::RunningKernel;
-use smd::machine::Timing;
-use smd::persist::Directory;
-use smd::{guard, secondary, tpm};
+use smd::store::directory::Directory;
+use smd::time::Timing;
 use tokio::signal::unix::{SignalKind, signal};
 use zeroize::Zeroizing;
 
@@ -152,7 +152,7 @@ fn main() -> ExitCode {
         Command::Tpm(arguments) => run_tpm(arguments),
         Command::Seal { dir } => run_seal(dir),
         Command::Manual(manual) => manual.write::<Arguments>("smd").map_err(Failure::from),
-        Command::Guard { dir } => guard::hold(&Directory::new(dir)).map_err(Failure::from),
+        Command::Guard { dir } => boot_guard::hold(&Directory::new(dir)).map_err(Failure::from),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
@@ -267,7 +267,7 @@ fn run_manager(arguments: &Run) -> Result<(), Failure> {
         let shutdown = service::shutdown_signals()?;
         let mut hangups = signal(SignalKind::hangup())?;
         let manager = Manager::build(&config, Arc::new(RunningKernel), Timing::default()).await?;
-        let manager = manager.with_marker(Path::new(guard::MARKER));
+        let manager = manager.with_marker(Path::new(boot_guard::MARKER));
         let node = manager.identity().node.clone();
         tracing::info!(node = node.name, snid = node.snid, cluster = %node.cluster, metrics = ?config.metrics, "smd starts");
         tokio::spawn(service::watchdog(shutdown.clone()));
@@ -298,7 +298,7 @@ mod tests {
     fn reference_page_is_current() {
         let settings = [
             dsi_reference::settings(include_str!("config.rs"), "", "File"),
-            dsi_reference::settings(include_str!("relay.rs"), "relay.", "Upstream"),
+            dsi_reference::settings(include_str!("cluster/relay.rs"), "relay.", "Upstream"),
         ];
         let metrics = dsi_reference::metrics(include_str!("metrics.rs"), "dsi_smd");
         dsi_reference::check_daemon(

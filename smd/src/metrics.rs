@@ -2,15 +2,17 @@
 
 use std::sync::Arc;
 
-use dsi_proto::netlink::Status;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use crate::machine::{self, Machine};
-use crate::services::Name;
+/// By which figures of services are told apart.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct Name {
+    pub(crate) service: &'static str,
+}
 
 /// A counter of the module.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -22,18 +24,18 @@ pub struct KernelCounter {
 /// A manager's figures.
 #[derive(Debug, Default)]
 pub struct Metrics {
-    connected: Gauge,
-    module: Gauge,
-    enforcing: Gauge,
-    policy_version: Gauge,
-    key_epoch: Gauge,
-    nodes: Gauge,
-    tasks: Gauge,
-    sockets: Gauge,
-    queued: Gauge,
-    not_stored: Gauge,
-    unconfined: Gauge,
-    scan_failed: Gauge,
+    pub(crate) connected: Gauge,
+    pub(crate) module: Gauge,
+    pub(crate) enforcing: Gauge,
+    pub(crate) policy_version: Gauge,
+    pub(crate) key_epoch: Gauge,
+    pub(crate) nodes: Gauge,
+    pub(crate) tasks: Gauge,
+    pub(crate) sockets: Gauge,
+    pub(crate) queued: Gauge,
+    pub(crate) not_stored: Gauge,
+    pub(crate) unconfined: Gauge,
+    pub(crate) scan_failed: Gauge,
     /// Running processes that were moved into their zones.
     pub adopted: Counter,
     /// Expiry of the node's certificate, in seconds since 1970.
@@ -48,7 +50,7 @@ pub struct Metrics {
     pub services: Family<Name, Gauge>,
     /// How often each has died.
     pub service_deaths: Family<Name, Counter>,
-    counters: Family<KernelCounter, Gauge>,
+    pub(crate) counters: Family<KernelCounter, Gauge>,
 }
 
 impl Metrics {
@@ -158,44 +160,4 @@ impl Metrics {
         );
         (metrics, registry)
     }
-
-    /// Shows the manager's state.
-    pub fn show(&self, machine: &Machine) {
-        self.connected.set(machine.is_connected().into());
-        self.queued.set(signed(machine.queued_events() as u64));
-        self.not_stored
-            .set(signed(machine.not_stored().len() as u64));
-        let scan = machine.scan();
-        self.unconfined
-            .set(scan.map_or(0, |it| it.processes.into()));
-        self.scan_failed
-            .set(scan.is_some_and(|it| !it.error.is_empty()).into());
-        let status = machine.status();
-        self.module.set(status.is_some().into());
-        self.enforcing
-            .set(status.is_some_and(machine::is_enforcing).into());
-        if let Some(status) = status {
-            self.show_kernel(status);
-        }
-    }
-
-    fn show_kernel(&self, status: &Status) {
-        self.policy_version.set(signed(status.policy_version));
-        self.key_epoch.set(status.key_epoch.into());
-        self.nodes.set(status.nodes.into());
-        self.tasks.set(signed(status.tasks));
-        self.sockets.set(signed(status.sockets));
-        for counter in &status.counters {
-            let name = KernelCounter {
-                name: counter.name.clone(),
-            };
-            self.counters
-                .get_or_create(&name)
-                .set(signed(counter.value));
-        }
-    }
-}
-
-fn signed(value: u64) -> i64 {
-    i64::try_from(value).unwrap_or(i64::MAX)
 }

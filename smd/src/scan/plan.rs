@@ -8,7 +8,7 @@ use dsi_engine::workload::{Selected, WorkloadEntry};
 use dsi_engine::{Image, Policy, ScId};
 use dsi_proto::v1::{UnconfinedCause, UnconfinedUnit};
 
-use super::{Process, Processes, ScanError};
+use super::process::{Process, Processes, ScanError};
 use crate::units::unit_of;
 
 /// The parts of a policy that put processes into zones.

@@ -16,7 +16,7 @@ use procfs::process::{self, FDTarget, StatFlags, Status};
 use procfs::{FromBufRead as _, ProcError, ProcResult, ProcessCGroups};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
-use super::{Process, Processes, ScanError};
+use super::process::{Process, Processes, ScanError};
 
 /// What the kernel appends to the path of an executable that was removed or replaced.
 const DELETED: &[u8] = b" (deleted)";

@@ -1,7 +1,7 @@
-//! A policy that is in force until its time is out, and the way back from it, as they are kept on the disk.
+//! The rollback policy of an unconfirmed policy and its deadline, in memory and on disk.
 //!
-//! The deadline is a moment of the machine's present life. In another life nobody knows how long the former one is over:
-//! then the time is out. So a node that was started anew goes back, and is given the policy again if it was confirmed.
+//! The deadline is relative to the current boot. After a reboot the downtime is unknown, so the deadline counts as passed: the node
+//! rolls back, and a server sends the policy again if it was confirmed.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,24 +9,7 @@ use std::time::{Duration, Instant};
 use dsi_proto::policy::{MAX_CONFIRM, VerifiedPolicy};
 use dsi_proto::v1::PolicyBundle;
 
-/// The moment at which something happens.
-#[derive(Clone, Copy, Debug)]
-pub struct Now {
-    /// By the clock of timers, which stands still while the machine sleeps.
-    pub at: Instant,
-    /// Since the machine was started, by a clock that does not.
-    pub since_boot: Duration,
-}
-
-impl Now {
-    /// By the machine's clocks.
-    pub fn read() -> Self {
-        Self {
-            at: Instant::now(),
-            since_boot: dsi_daemon::boot::elapsed(),
-        }
-    }
-}
+use crate::time::Now;
 
 /// What is on the disk.
 #[derive(Clone, PartialEq, prost::Message)]

@@ -1,8 +1,8 @@
-//! How a node becomes a member: a key of its own, a signing request, and a token that proves that it may.
+//! Enrols a node: it generates a key, and sends a signing request with a join token.
 //!
-//! The private key never leaves the node. The server is known from the first packet on, by the CA in the token.
+//! The private key never leaves the node. The CA in the token authenticates the server from the first packet.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -18,8 +18,9 @@ use tonic::{Code, Status};
 use uuid::Uuid;
 use zeroize::Zeroizing;
 
-use crate::persist::{Directory, Identity, NodeDescription, PersistError};
-use crate::tpm::{self, TpmError};
+use crate::identity::addresses::own_addresses;
+use crate::identity::tpm::{self, TpmError};
+use crate::store::directory::{Directory, Identity, NodeDescription, PersistError};
 
 /// Longest answer to a node that joins.
 const MAX_RESPONSE: usize = 64 << 10;
@@ -177,24 +178,7 @@ pub async fn join(
         response = ask(&leader, request.clone()).await?;
     }
     if response.waits {
-        let key = key.fingerprint()?;
-        tracing::warn!(
-            key,
-            "an administrator has to approve this node: dsictl node approve {} --key {key}",
-            token.name
-        );
-        request.wait = true;
-        response = loop {
-            match ask(&leader, request.clone()).await {
-                // Another server will lead, or the same one again: it knows who waits.
-                Err(JoinError::Refused(status)) if is_lost(&status) => {
-                    tracing::info!("looking for a server again: {}", status.message());
-                    request.resumes = true;
-                    leader = find(token, &strangers).await;
-                }
-                answer => break answer?,
-            }
-        };
+        response = await_approval(token, &strangers, &key, &mut leader, request).await?;
     }
     let (mut node, credentials, mut anchor_der) = check(response, token, addresses, key)?;
     if let Some(member) = member {
@@ -210,6 +194,34 @@ pub async fn join(
         .save_identity(&identity, &credentials)
         .map_err(JoinError::Store)?;
     Ok(identity.node)
+}
+
+/// Waits for an administrator's decision. `leader` follows the leadership meanwhile.
+async fn await_approval(
+    token: &JoinToken,
+    credentials: &ClientCredentials,
+    key: &PrivateKey,
+    leader: &mut Leader,
+    mut request: JoinRequest,
+) -> Result<JoinResponse, JoinError> {
+    let key = key.fingerprint()?;
+    tracing::warn!(
+        key,
+        "an administrator has to approve this node: dsictl node approve {} --key {key}",
+        token.name
+    );
+    request.wait = true;
+    loop {
+        match ask(leader, request.clone()).await {
+            // Another server will lead, or the same one again: it knows who waits.
+            Err(JoinError::Refused(status)) if is_lost(&status) => {
+                tracing::info!("looking for a server again: {}", status.message());
+                request.resumes = true;
+                *leader = find(token, credentials).await;
+            }
+            answer => return answer,
+        }
+    }
 }
 
 /// Whether no server has answered.
@@ -292,45 +304,4 @@ fn check(
         addresses,
     };
     Ok((node, credentials, anchor_der))
-}
-
-/// The addresses by which this node reaches the first server that it can find a way to: one of IPv4 and one of IPv6 if
-/// both lead there. One that is good on one link only is none. No packet is sent.
-async fn own_addresses(token: &JoinToken) -> std::io::Result<Vec<IpAddr>> {
-    let mut last = std::io::Error::other("the token names no server");
-    for server in &token.servers {
-        let targets = match tokio::net::lookup_host((server.host(), server.port())).await {
-            Ok(targets) => targets,
-            Err(error) => {
-                last = error;
-                continue;
-            }
-        };
-        let mut own: Vec<IpAddr> = Vec::new();
-        for target in targets {
-            match toward(target).await {
-                Ok(IpAddr::V6(address)) if address.is_unicast_link_local() => {}
-                Ok(address) if own.iter().all(|a| a.is_ipv4() != address.is_ipv4()) => {
-                    own.push(address);
-                }
-                Ok(_) => {}
-                Err(error) => last = error,
-            }
-        }
-        if !own.is_empty() {
-            return Ok(own);
-        }
-    }
-    Err(last)
-}
-
-async fn toward(target: SocketAddr) -> std::io::Result<IpAddr> {
-    let any: SocketAddr = if target.is_ipv4() {
-        ([0; 4], 0).into()
-    } else {
-        ([0; 16], 0).into()
-    };
-    let socket = tokio::net::UdpSocket::bind(any).await?;
-    socket.connect(target).await?;
-    Ok(socket.local_addr()?.ip().to_canonical())
 }

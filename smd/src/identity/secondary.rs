@@ -1,5 +1,5 @@
-//! Certificates for the programs of this node, by its secondary CA. The CA is asked for when it is needed first, and again from
-//! half of its life on; its key never leaves the node.
+//! Issues certificates to this node's programs from its secondary CA. The CA is requested on first use, and again from half of its
+//! lifetime. Its key never leaves the node.
 
 use std::fs::{File, TryLockError};
 use std::time::{Duration, SystemTime};
@@ -9,8 +9,8 @@ use dsi_proto::pki::{self, Authority, Life, PrivateKey, RootId};
 use dsi_proto::tls::{ClientCredentials, OwnCredentials};
 use dsi_proto::v1::RenewRequest;
 
-use crate::persist::{Directory, PersistError};
-use crate::renewal::{RenewalError, connect};
+use crate::identity::renewal::{RenewalError, connect};
+use crate::store::directory::{Directory, PersistError};
 
 /// A new key, and a certificate that names this node and a ScID.
 ///

@@ -1,7 +1,7 @@
-//! This machine's TPM 2.0, asked through tpm2-tools. Nothing is stored in it, and nothing of it is changed.
+//! Queries this machine's TPM 2.0 through tpm2-tools, without storing or changing anything in it.
 //!
-//! The attestation key is a primary key of the endorsement hierarchy: the TPM derives the same one each time, and it is
-//! restricted, so that root cannot have it sign a quote of his own making.
+//! The attestation key is a primary key of the endorsement hierarchy, so the TPM derives the same key each time. It is restricted,
+//! so root cannot make it sign a forged quote.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,7 +1,7 @@
-//! Whole policies from manager to manager, so that a server sends each to a few of thousands.
+//! Relays whole policies between managers, so that a server sends each policy to a few of thousands of nodes.
 //!
-//! A relay is never believed: what it hands on is verified like anything else, and must be what the server has announced. It
-//! hands on nothing but the policy that its own kernel has taken, and only to managers in its node map.
+//! A relay is never trusted: its policy is verified like any other, and must match what the server announced. It serves only the
+//! policy that its own kernel has accepted, and only to managers in its node map.
 
 use std::io;
 use std::net::SocketAddr;
@@ -26,11 +26,12 @@ use tokio_stream::Stream;
 use tonic::{Request, Response, Status};
 use uuid::Uuid;
 
+use crate::identity::renewal::RenewalError;
+use crate::identity::secondary;
 use crate::metrics::Metrics;
 use crate::peers::Peers;
-use crate::persist::Directory;
-use crate::renewal::{Clock, RenewalError};
-use crate::secondary;
+use crate::store::directory::Directory;
+use crate::time::Clock;
 
 /// So long a relay can hold a policy up.
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -1,7 +1,7 @@
-//! What the disk lacks of what the manager keeps there. A full disk changes nothing of what the kernel enforces, and the next
-//! start would go back to what was stored before: so what was not taken is stored again until it is.
+//! Tracks the state files that still have to be written, and when to retry. The state machine supplies their contents.
 //!
-//! Decides when; what there is to store is the machine's to know.
+//! A full disk does not change what the kernel enforces, but a restart would load the older state. So a failed write is retried
+//! until it succeeds.
 
 use std::collections::BTreeMap;
 use std::fmt;

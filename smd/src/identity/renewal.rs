@@ -1,8 +1,8 @@
-//! The manager's certificate is renewed at half of its life and for a new root, each time for a new key, which never leaves the node.
+//! Renews the manager's certificate at half of its lifetime and for a new root, each time with a new key that never leaves the node.
 //!
-//! The new key and its certificate are on the disk before anybody sees them used, in one step; the server forgets the former
-//! ones when they are. So a manager that is killed at any moment comes back by what it finds there, and the renewal is done, or
-//! begins anew. The stream to the server goes on meanwhile.
+//! The key and its certificate are stored in one step before their first use, and that use makes the server revoke the earlier ones.
+//! A manager that is killed at any point therefore restarts with valid credentials, and the renewal is either complete or starts
+//! again. The stream to the server stays open meanwhile.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -16,18 +16,15 @@ use dsi_proto::v1::{RenewRequest, Roots, UseCertificateRequest};
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
-use crate::machine::Timing;
 use crate::metrics::Metrics;
-use crate::persist::{Directory, PersistError};
+use crate::store::directory::{Directory, PersistError};
+use crate::time::{Clock, Timing};
 
 /// Longest pause after an attempt that failed.
 const LONGEST: Duration = Duration::from_secs(60 * 60);
 
 /// Longest answer of a server.
 const MAX_ANSWER: usize = 64 << 10;
-
-/// Tells the time of day.
-pub type Clock = Arc<dyn Fn() -> SystemTime + Send + Sync>;
 
 /// Why a certificate was not renewed.
 #[derive(Debug, thiserror::Error)]

@@ -1,7 +1,8 @@
-//! What a manager needs to survive alone, on its disk: who it is, the last good policy, the other nodes and the keys.
+//! The node's directory: its identity, the last good policy, the node map and the keys. It is all that a manager needs without a
+//! server.
 //!
-//! Everything is written whole or not at all. The last good policy is one that the kernel has taken; what is read
-//! back is verified again like anything from outside.
+//! Every file is written atomically. The last good policy is one that the kernel has accepted. What is read back is verified again,
+//! like any other input.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -17,9 +18,9 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 use zeroize::Zeroizing;
 
-use crate::guard::Selector;
 use crate::peers::StoredPeers;
-use crate::trial::StoredTrial;
+use crate::store::rollback::StoredTrial;
+use crate::store::selectors::Selector;
 
 /// Who the node is; written last when it joins, so that its presence means that all else is there.
 const NODE: &str = "node.json";

@@ -1,7 +1,7 @@
-//! Revocations from manager to manager, so that an expelled node gains nothing by cutting others off from the servers.
+//! Gossip of revocations between managers, so that a removed node gains nothing by cutting others off from the servers.
 //!
-//! A manager without a server asks some of the others, at random. The answer is one message, signed by a server, and then the
-//! connection is closed. Who answers reads nothing, and has nothing secret to say.
+//! A manager without a server queries a few other managers at random. The answer is one message, signed by a server, and then the
+//! connection is closed. The answering side reads nothing and sends no secret.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -18,8 +18,8 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::peers::Peers;
-use crate::persist::{Directory, NodeDescription};
-use crate::renewal::Clock;
+use crate::store::directory::{Directory, NodeDescription};
+use crate::time::Clock;
 
 /// So many are asked at a time.
 const ASKED: usize = 3;

@@ -1,11 +1,11 @@
-//! For how long this node believes the others when no server can be reached.
+//! The lease: how long this node trusts the other nodes while it reaches no server.
 //!
-//! A node that was expelled could otherwise go on for ever with those that it has cut off from the servers: they never hear of it.
-//! Restarting the manager begins the time anew, and nothing else makes it longer.
+//! Without it, a removed node could keep talking to the nodes that it has cut off from the servers, because they would never learn
+//! of its removal. Restarting the manager restarts the lease, and nothing else extends it.
 
 use std::time::{Duration, Instant};
 
-use crate::trial::Now;
+use crate::time::Now;
 
 /// What is left of the time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

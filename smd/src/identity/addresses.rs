@@ -1,16 +1,17 @@
-//! What a node that joins leaves out: addresses of a family that it has, and that it has not named.
+//! The node's own addresses: finds those with which it joins, and warns if it leaves out an address family that it has.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
+use dsi_proto::token::JoinToken;
 use netlink_packet_core::{NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage};
+use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_ROUTE;
-use netlink_sys::{Socket, SocketAddr};
 
-use crate::persist::NodeDescription;
+use crate::store::directory::NodeDescription;
 
 /// An address of this machine's that is good beyond its link, and stays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +35,7 @@ pub fn here() -> io::Result<Vec<Own>> {
     request.finalize();
     let mut bytes = vec![0; request.buffer_len()];
     request.serialize(&mut bytes);
-    socket.send_to(&bytes, &SocketAddr::new(0, 0), 0)?;
+    socket.send_to(&bytes, &netlink_sys::SocketAddr::new(0, 0), 0)?;
     let mut found = Vec::new();
     loop {
         let (datagram, sender) = socket.recv_from_full()?;
@@ -134,6 +135,47 @@ pub fn warning(node: &NodeDescription, directory: &Path, left_out: &[IpAddr]) ->
         name = node.name,
         dir = directory.display(),
     ))
+}
+
+/// The addresses by which this node reaches the first server that it can find a way to: one of IPv4 and one of IPv6 if
+/// both lead there. One that is good on one link only is none. No packet is sent.
+pub(super) async fn own_addresses(token: &JoinToken) -> io::Result<Vec<IpAddr>> {
+    let mut last = io::Error::other("the token names no server");
+    for server in &token.servers {
+        let targets = match tokio::net::lookup_host((server.host(), server.port())).await {
+            Ok(targets) => targets,
+            Err(error) => {
+                last = error;
+                continue;
+            }
+        };
+        let mut own: Vec<IpAddr> = Vec::new();
+        for target in targets {
+            match toward(target).await {
+                Ok(IpAddr::V6(address)) if address.is_unicast_link_local() => {}
+                Ok(address) if own.iter().all(|a| a.is_ipv4() != address.is_ipv4()) => {
+                    own.push(address);
+                }
+                Ok(_) => {}
+                Err(error) => last = error,
+            }
+        }
+        if !own.is_empty() {
+            return Ok(own);
+        }
+    }
+    Err(last)
+}
+
+async fn toward(target: SocketAddr) -> io::Result<IpAddr> {
+    let any: SocketAddr = if target.is_ipv4() {
+        ([0; 4], 0).into()
+    } else {
+        ([0; 16], 0).into()
+    };
+    let socket = tokio::net::UdpSocket::bind(any).await?;
+    socket.connect(target).await?;
+    Ok(socket.local_addr()?.ip().to_canonical())
 }
 
 #[cfg(test)]

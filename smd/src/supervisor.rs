@@ -1,24 +1,17 @@
-//! The services of a manager: each announces itself, is shown to Prometheus, and is started again when it dies.
+//! Supervises the manager's internal services: exports their state as metrics, and restarts one that panics.
 //!
-//! A service must keep nothing that the next one of its name cannot have again from the machine, the disk or the kernel.
+//! A service must hold no state that its successor cannot get again from the state machine, the disk or the kernel.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use prometheus_client::encoding::EncodeLabelSet;
 use tokio::task::JoinSet;
 
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, Name};
 
 /// Between a service's death and its next start.
 pub const PAUSE: Duration = Duration::from_secs(1);
-
-/// By which figures of services are told apart.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct Name {
-    service: &'static str,
-}
 
 /// A service that is there, until this is dropped.
 pub struct Service {

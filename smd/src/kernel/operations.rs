@@ -1,4 +1,4 @@
-//! What is done to the kernel: whole operations, made of the module's small commands, each with one outcome.
+//! Kernel operations. Each combines several of the module's commands and has one outcome.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,9 +11,9 @@ use dsi_proto::policy::VerifiedPolicy;
 use dsi_proto::signers::Signers;
 use dsi_proto::v1::SignerChange;
 
-use crate::kernel::{Kernel, KernelAccess};
+use super::access::{Kernel, KernelAccess};
 use crate::peers::{Peers, Taken};
-use crate::persist::Identity;
+use crate::store::directory::Identity;
 
 /// An operation.
 #[derive(Clone, Debug)]

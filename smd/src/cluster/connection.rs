@@ -1,4 +1,4 @@
-//! One connection to a server: made, used and lost in a task of its own, which tells the driver what it hears.
+//! One connection to a server. It runs in its own task and forwards what it receives to the driver.
 
 use dsi_proto::address::ServerAddress;
 use dsi_proto::policy::MAX_TRIAL;
@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::persist::Directory;
+use crate::store::directory::Directory;
 
 /// Messages that wait for the server, and for the driver.
 const QUEUE: usize = 4;

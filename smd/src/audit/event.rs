@@ -1,0 +1,100 @@
+//! Converts a kernel event to the audit message that servers receive.
+
+use dsi_proto::netlink::Event;
+use dsi_proto::v1::AuditEvent;
+
+/// A refusal as it is told to the servers. Its id is the one that the kernel's log shows; `boot` tells one life of the
+/// kernel from another where an older module does not say which load of it this is.
+pub fn message(event: &Event, snid: u32, boot: &str) -> AuditEvent {
+    let life = match event.instance {
+        0 => boot.to_owned(),
+        // The half of it that the kernel's log shows.
+        instance => format!("{:08x}", instance as u32),
+    };
+    AuditEvent {
+        id: format!("{snid}-{life}-{}", event.id),
+        node_snid: snid,
+        node_name: String::new(),
+        time_unix_ns: i64::try_from(event.time_ns).unwrap_or(i64::MAX),
+        enforced: event.enforced,
+        reason: event.reason.to_string(),
+        class: event.class.to_string(),
+        permission: event.permission.clone(),
+        sscid: event.sscid,
+        ssnid: event.ssnid,
+        tscid: event.tscid,
+        tsnid: event.tsnid,
+        protocol: match event.protocol {
+            0 => String::new(),
+            1 => "icmp".to_owned(),
+            6 => "tcp".to_owned(),
+            17 => "udp".to_owned(),
+            132 => "sctp".to_owned(),
+            other => other.to_string(),
+        },
+        source_address: event
+            .source
+            .map(|address| address.to_string())
+            .unwrap_or_default(),
+        source_port: event.source_port.into(),
+        target_address: event
+            .target
+            .map(|address| address.to_string())
+            .unwrap_or_default(),
+        target_port: event.target_port.into(),
+        pid: event.pid,
+        comm: event.comm.clone(),
+        rule: event.rule,
+        policy_version: event.policy_version,
+        suppressed: event.suppressed,
+        hook: event.hook.clone(),
+        phase: event.phase.map_or("", |phase| phase.name()).to_owned(),
+        path: String::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dsi_proto::netlink::Reason;
+
+    use super::*;
+    use dsi_proto::netlink::Class;
+
+    #[test]
+    fn id_is_the_one_in_the_kernels_log_and_differs_from_load_to_load() {
+        let mut event = Event {
+            id: 5,
+            time_ns: 1,
+            enforced: true,
+            reason: Reason::NoPermission,
+            class: Class::Network,
+            permission: "send".to_owned(),
+            sscid: 10,
+            ssnid: 1,
+            tscid: 20,
+            tsnid: 2,
+            protocol: 17,
+            source: None,
+            target: None,
+            source_port: 0,
+            target_port: 0,
+            pid: 0,
+            comm: String::new(),
+            rule: 0,
+            policy_version: 3,
+            suppressed: 0,
+            hook: String::new(),
+            instance: 0x1234_5678_0bad_cafe,
+            phase: None,
+        };
+        assert_eq!(message(&event, 2, "b007b007").id, "2-0badcafe-5");
+        event.instance += 1;
+        assert_eq!(message(&event, 2, "b007b007").id, "2-0badcaff-5");
+        event.instance = 0;
+        assert_eq!(
+            message(&event, 2, "b007b007").id,
+            "2-b007b007-5",
+            "a module that does not say so"
+        );
+    }
+}

@@ -1,0 +1,137 @@
+//! The thread that receives the module's audit events, and subscribes again when the module is reloaded.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use dsi_proto::netlink::{NetlinkError, Notice};
+use tokio::sync::mpsc;
+
+use crate::kernel::{Events, KernelAccess};
+use crate::supervisor::{self, Service};
+
+/// Notices between the listening thread and the driver.
+const NOTICES: usize = 1024;
+
+/// How often the listening thread looks up from its socket.
+const PATIENCE: Duration = Duration::from_millis(250);
+
+/// How long it waits before it tries again to listen.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// The thread that listens to the kernel.
+pub struct Listener {
+    shared: Arc<Shared>,
+    thread: Option<JoinHandle<()>>,
+}
+
+#[derive(Default)]
+struct Shared {
+    generation: AtomicU64,
+    lost: AtomicU64,
+    stop: AtomicBool,
+}
+
+impl Listener {
+    /// Starts it.
+    pub fn start(
+        access: Arc<dyn KernelAccess>,
+        service: Service,
+    ) -> std::io::Result<(Self, mpsc::Receiver<Notice>)> {
+        let (notices, heard) = mpsc::channel(NOTICES);
+        let shared = Arc::new(Shared::default());
+        let ours = shared.clone();
+        let thread = thread::Builder::new().name("audit".into()).spawn(move || {
+            while service
+                .guard(|| listen(&*access, &shared, &notices))
+                .is_none()
+            {
+                // How many, nobody knows.
+                shared.lost.fetch_add(1, Ordering::Relaxed);
+                thread::park_timeout(supervisor::PAUSE);
+            }
+        })?;
+        let listener = Self {
+            shared: ours,
+            thread: Some(thread),
+        };
+        Ok((listener, heard))
+    }
+
+    /// The module was brought up anew: what was listened to may be the former one.
+    pub fn renew(&self) {
+        self.shared.generation.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Ends it soon; who waits for the thread can be sure that it has handed over all that it took from the kernel.
+    pub fn end(&mut self) -> Option<JoinHandle<()>> {
+        self.shared.stop.store(true, Ordering::Relaxed);
+        let thread = self.thread.take()?;
+        thread.thread().unpark();
+        Some(thread)
+    }
+
+    /// Events lost between kernel and driver since this was asked last.
+    pub fn take_lost(&self) -> u64 {
+        self.shared.lost.swap(0, Ordering::Relaxed)
+    }
+}
+
+impl Drop for Listener {
+    fn drop(&mut self) {
+        self.end();
+    }
+}
+
+fn listen(access: &dyn KernelAccess, shared: &Shared, notices: &mpsc::Sender<Notice>) {
+    let ended = || shared.stop.load(Ordering::Relaxed) || notices.is_closed();
+    let tell = |notice| {
+        if notices.try_send(notice).is_err() {
+            shared.lost.fetch_add(1, Ordering::Relaxed);
+        }
+    };
+    let mut former: Option<Box<dyn Events>> = None;
+    let mut refused = false;
+    while !ended() {
+        let generation = shared.generation.load(Ordering::Relaxed);
+        let current = || shared.generation.load(Ordering::Relaxed) == generation;
+        let mut events = match access.subscribe() {
+            Ok(events) => {
+                refused = false;
+                // What came before is with the former one; what came since is with both, and told twice rather than
+                // not at all.
+                if let Some(mut former) = former.take() {
+                    while let Ok(Some(notice)) = former.receive(Duration::ZERO) {
+                        tell(notice);
+                    }
+                }
+                events
+            }
+            Err(error) => {
+                // Once: it is tried every second.
+                if !refused && !matches!(error, NetlinkError::ModuleNotLoaded) {
+                    refused = true;
+                    tracing::warn!(%error, "the kernel's events cannot be listened to");
+                }
+                thread::park_timeout(RETRY);
+                continue;
+            }
+        };
+        while current() && !ended() {
+            match events.receive(PATIENCE) {
+                Ok(None) => {}
+                Ok(Some(notice)) => tell(notice),
+                Err(error) => {
+                    tracing::warn!(%error, "an event of the kernel was not understood");
+                    shared.lost.fetch_add(1, Ordering::Relaxed);
+                    if matches!(error, NetlinkError::Socket { .. }) {
+                        thread::park_timeout(RETRY);
+                        break;
+                    }
+                }
+            }
+        }
+        former = Some(events);
+    }
+}

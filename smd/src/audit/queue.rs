@@ -1,0 +1,276 @@
+//! The bounded queue of audit events that wait for a server.
+//!
+//! On overflow the oldest event is dropped and counted, so an auditor can see that the record is incomplete. Alarms are sent first
+//! and have their own limit: neither kind displaces the other. A sent batch is kept until a server acknowledges that it is stored,
+//! and is otherwise sent again on the next connection.
+
+use std::collections::VecDeque;
+
+use dsi_proto::v1::{AuditBatch, AuditEvent};
+use dsi_proto::{AUDIT_BATCH, AUDIT_WINDOW};
+
+/// Events kept while no server listens.
+pub const QUEUE: usize = 16_384;
+
+/// Alarms kept beside them.
+pub const ALARMS: usize = 4096;
+
+/// Events that wait for a server, and batches that wait for its answer.
+#[derive(Debug)]
+pub struct Queue {
+    stream: u64,
+    alarms: VecDeque<AuditEvent>,
+    events: VecDeque<AuditEvent>,
+    dropped: u64,
+    /// Not answered yet, oldest first.
+    unanswered: VecDeque<AuditBatch>,
+    /// How many of `unanswered` were sent on this connection.
+    sent: usize,
+    sequence: u64,
+}
+
+impl Queue {
+    /// An empty queue; `stream` tells this life of the manager from another.
+    pub fn new(stream: u64) -> Self {
+        Self {
+            stream,
+            alarms: VecDeque::new(),
+            events: VecDeque::new(),
+            dropped: 0,
+            unanswered: VecDeque::new(),
+            sent: 0,
+            sequence: 0,
+        }
+    }
+
+    /// Puts an event in; the oldest of its kind that was not sent makes room.
+    pub fn push(&mut self, event: AuditEvent) {
+        let (kind, most) = match event.is_alarm() {
+            true => (&mut self.alarms, ALARMS),
+            false => (&mut self.events, QUEUE),
+        };
+        if kind.len() == most {
+            kind.pop_front();
+            self.dropped += 1;
+        }
+        kind.push_back(event);
+    }
+
+    /// Events that were never sent.
+    fn new_events(&self) -> usize {
+        self.alarms.len() + self.events.len()
+    }
+
+    /// Events that were lost elsewhere.
+    pub fn lose(&mut self, count: u64) {
+        self.dropped = self.dropped.saturating_add(count);
+    }
+
+    /// Events that no server is known to have.
+    pub fn len(&self) -> usize {
+        let unanswered = self.unanswered.iter().map(|batch| batch.events.len());
+        self.new_events() + unanswered.sum::<usize>()
+    }
+
+    /// Whether every event is known to be at a server.
+    pub fn is_empty(&self) -> bool {
+        self.new_events() == 0 && self.dropped == 0 && self.unanswered.is_empty()
+    }
+
+    /// Whether there is something to send now.
+    pub fn has_next(&self) -> bool {
+        let new = self.new_events() > 0 || self.dropped > 0;
+        self.sent < self.unanswered.len() || (new && self.unanswered.len() < AUDIT_WINDOW)
+    }
+
+    /// The next message; none if there is nothing to tell, or if the server owes too many answers.
+    pub fn next_batch(&mut self) -> Option<AuditBatch> {
+        if !self.has_next() {
+            return None;
+        }
+        if self.sent == self.unanswered.len() {
+            let alarms = self.alarms.len().min(AUDIT_BATCH);
+            let others = self.events.len().min(AUDIT_BATCH - alarms);
+            let alarms = self.alarms.drain(..alarms);
+            self.sequence += 1;
+            self.unanswered.push_back(AuditBatch {
+                events: alarms.chain(self.events.drain(..others)).collect(),
+                dropped: std::mem::take(&mut self.dropped),
+                stream: self.stream,
+                sequence: self.sequence,
+            });
+        }
+        let next = self.unanswered.get(self.sent).cloned();
+        self.sent += 1;
+        next
+    }
+
+    /// The server has the batch of this number and all before it. What it was not sent on this connection it cannot
+    /// answer.
+    pub fn taken(&mut self, sequence: u64) {
+        while self.sent > 0
+            && let Some(first) = self.unanswered.front()
+            && first.sequence <= sequence
+        {
+            self.unanswered.pop_front();
+            self.sent -= 1;
+        }
+    }
+
+    /// What no server is known to have, for the next life of this manager, which gives it numbers of its own.
+    pub fn left(self) -> AuditBatch {
+        let mut left = AuditBatch {
+            dropped: self.dropped,
+            ..AuditBatch::default()
+        };
+        for batch in self.unanswered {
+            left.dropped = left.dropped.saturating_add(batch.dropped);
+            left.events.extend(batch.events);
+        }
+        left.events.extend(self.alarms);
+        left.events.extend(self.events);
+        left
+    }
+
+    /// Takes what a former life has left.
+    pub fn take_over(&mut self, left: AuditBatch) {
+        self.lose(left.dropped);
+        left.events.into_iter().for_each(|event| self.push(event));
+    }
+
+    /// There is a new connection: what was not answered is sent again.
+    pub fn connected(&mut self) {
+        self.sent = 0;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dsi_proto::netlink::Reason;
+
+    use super::*;
+
+    fn queue_of(events: usize) -> Queue {
+        let mut queue = Queue::new(9);
+        for id in 0..events {
+            queue.push(AuditEvent {
+                id: id.to_string(),
+                ..AuditEvent::default()
+            });
+        }
+        queue
+    }
+
+    #[test]
+    fn queue_keeps_the_newest_and_counts_the_rest() {
+        assert!(Queue::new(9).next_batch().is_none());
+        let mut queue = queue_of(QUEUE + 3);
+        queue.lose(4);
+        let batch = queue.next_batch().unwrap();
+        assert_eq!(
+            (
+                batch.dropped,
+                batch.events.len(),
+                batch.events[0].id.as_str()
+            ),
+            (7, AUDIT_BATCH, "3")
+        );
+        assert_eq!(
+            queue.next_batch().unwrap().dropped,
+            0,
+            "what was told is not told again"
+        );
+    }
+
+    #[test]
+    fn alarms_overtake_all_else_and_neither_kind_pushes_the_other_out() {
+        let alarm = |id: usize| AuditEvent {
+            id: format!("alarm {id}"),
+            reason: Reason::BadMac.to_string(),
+            ..AuditEvent::default()
+        };
+        let mut queue = queue_of(QUEUE);
+        (0..ALARMS).for_each(|id| queue.push(alarm(id)));
+        assert_eq!((queue.len(), queue.dropped), (QUEUE + ALARMS, 0));
+        queue.push(alarm(ALARMS));
+        assert_eq!((queue.len(), queue.dropped), (QUEUE + ALARMS, 1));
+        let told = |queue: &mut Queue| queue.next_batch().unwrap().events;
+        assert_eq!(told(&mut queue)[0].id, "alarm 1");
+        let mut few = queue_of(AUDIT_BATCH);
+        few.push(alarm(7));
+        let batch = told(&mut few);
+        assert_eq!(batch.len(), AUDIT_BATCH);
+        assert_eq!((&*batch[0].id, &*batch[1].id), ("alarm 7", "0"));
+        assert_eq!(told(&mut few).len(), 1);
+    }
+
+    #[test]
+    fn loss_alone_is_told_too() {
+        let mut queue = Queue::new(9);
+        queue.lose(2);
+        assert_eq!(
+            queue.next_batch(),
+            Some(AuditBatch {
+                events: vec![],
+                dropped: 2,
+                stream: 9,
+                sequence: 1,
+            })
+        );
+        assert_eq!(queue.next_batch(), None);
+    }
+
+    #[test]
+    fn what_no_server_has_answered_is_sent_again_and_nothing_else() {
+        let mut queue = queue_of(3 * AUDIT_BATCH);
+        let sequences = |queue: &mut Queue| -> Vec<u64> {
+            std::iter::from_fn(|| queue.next_batch())
+                .map(|batch| batch.sequence)
+                .collect()
+        };
+        let first = queue.next_batch().unwrap();
+        assert_eq!(sequences(&mut queue), [2, 3]);
+        queue.connected();
+        assert_eq!(queue.next_batch(), Some(first), "the same, with its number");
+        queue.taken(3);
+        assert_eq!(
+            queue.len(),
+            2 * AUDIT_BATCH,
+            "2 and 3 were not sent to this one"
+        );
+        assert_eq!(sequences(&mut queue), [2, 3]);
+        queue.taken(2);
+        queue.connected();
+        assert_eq!(sequences(&mut queue), [3]);
+        queue.taken(3);
+        queue.connected();
+        assert!(queue.is_empty() && queue.next_batch().is_none());
+    }
+
+    #[test]
+    fn server_that_does_not_answer_is_not_sent_everything() {
+        let mut queue = queue_of((AUDIT_WINDOW + 1) * AUDIT_BATCH);
+        for _ in 0..AUDIT_WINDOW {
+            assert!(queue.next_batch().is_some());
+        }
+        assert!(!queue.has_next() && queue.next_batch().is_none());
+        queue.taken(1);
+        let next = queue.next_batch().unwrap();
+        assert_eq!(next.sequence, AUDIT_WINDOW as u64 + 1);
+    }
+
+    #[test]
+    fn next_life_takes_over_all_that_was_not_answered() {
+        let mut queue = queue_of(AUDIT_BATCH + 2);
+        queue.lose(3);
+        queue.next_batch().unwrap();
+        let left = queue.left();
+        assert_eq!((left.events.len(), left.dropped), (AUDIT_BATCH + 2, 3));
+        let mut next = Queue::new(10);
+        next.take_over(left);
+        let batch = next.next_batch().unwrap();
+        assert_eq!((batch.stream, batch.sequence, batch.dropped), (10, 1, 3));
+        assert_eq!(batch.events[0].id, "0");
+        assert_eq!(next.len(), AUDIT_BATCH + 2);
+    }
+}

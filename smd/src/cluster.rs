@@ -1,0 +1,5 @@
+//! Connections to the rest of the cluster: to the servers, and to other managers.
+
+pub(crate) mod connection;
+pub(crate) mod gossip;
+pub mod relay;

@@ -1,0 +1,48 @@
+//! The module paths and type names of earlier releases. New code must not use them.
+//!
+//! The one alias that cannot be here is `machine::Timing`, because its module still exists.
+
+#![allow(
+    missing_docs,
+    reason = "the items are documented where they are defined"
+)]
+
+pub use crate::cluster::relay;
+pub use crate::identity::{secondary, tpm};
+pub use crate::store::directory as persist;
+
+pub mod addresses {
+    pub use crate::identity::addresses::*;
+}
+
+pub mod guard {
+    pub use crate::boot_guard::*;
+    pub use crate::store::selectors::Selector;
+}
+
+pub mod join {
+    pub use crate::identity::join::*;
+}
+
+pub mod operations {
+    pub use crate::kernel::operations::*;
+}
+
+pub mod renewal {
+    pub use crate::identity::renewal::*;
+    pub use crate::time::Clock;
+}
+
+pub mod services {
+    pub use crate::metrics::Name;
+    pub use crate::supervisor::*;
+}
+
+pub mod storage {
+    pub use crate::store::pending::*;
+}
+
+pub mod trial {
+    pub use crate::store::rollback::*;
+    pub use crate::time::Now;
+}

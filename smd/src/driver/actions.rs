@@ -1,0 +1,141 @@
+//! Executes the state machine's actions, and reads and writes its state at startup and shutdown.
+
+use std::sync::atomic::Ordering;
+
+use dsi_proto::files::FileError;
+use dsi_proto::policy::VerifiedPolicy;
+use tokio::task::JoinSet;
+
+use super::event_loop::Driver;
+use crate::cluster::connection::Link;
+use crate::machine::{Action, Event, Stored};
+use crate::store::pending::Kept;
+use crate::store::selectors::Selector;
+
+impl<F: FnOnce()> Driver<F> {
+    /// Does what the machine says; what came of it at once.
+    pub(super) fn act(&mut self, action: Action) -> Option<Event> {
+        match action {
+            Action::Operate(operation) => self.kernel.start_operation(operation),
+            Action::Listen => {
+                self.listener.renew();
+                // A socket that is older than the module is not the management's.
+                self.start_gossip();
+                self.start_relay();
+            }
+            Action::Fetch(version) => {
+                let Some(relay) = self.config.relay.clone() else {
+                    return Some(Event::Fetched(
+                        version,
+                        Err("this manager has no relay".to_owned()),
+                    ));
+                };
+                let fetched = relay.fetch(self.directory.clone(), version);
+                self.fetching = (version, JoinSet::from_iter([fetched]));
+            }
+            Action::Connect(mut hello) => {
+                hello.has_relay = self.config.relay.is_some();
+                hello.image_format = self.image_format.load(Ordering::Relaxed);
+                self.link = Some(Link::start(
+                    self.directory.clone(),
+                    self.servers.borrow().clone(),
+                    hello,
+                ));
+            }
+            Action::Disconnect => self.link = None,
+            Action::StorePolicy(policy) => {
+                let stored = self.directory.save_policy(policy.bundle());
+                let stored = stored.and_then(|()| self.save_selectors(&policy));
+                return Some(told(Kept::Policy, stored));
+            }
+            // On the disk before anything is done that the machine does when it hears of it.
+            Action::StoreTrial(trial) => {
+                let stored = self.directory.save_trial(&trial);
+                return Some(Event::TrialStored(
+                    stored.map_err(|error| error.to_string()),
+                ));
+            }
+            Action::ForgetTrial => {
+                if let Err(error) = self.directory.forget_trial() {
+                    tracing::warn!(%error, "a way back that is not needed any more could not be removed");
+                }
+            }
+            Action::StoreSigners(changes) => {
+                let stored = self.directory.save_signers(&changes);
+                return Some(told(Kept::Signers, stored));
+            }
+            Action::StorePeers(peers) => {
+                return Some(told(Kept::Peers, self.directory.save_peers(&peers)));
+            }
+            Action::Ready => {
+                if let Some(ready) = self.ready.take() {
+                    ready();
+                }
+            }
+        }
+        None
+    }
+
+    pub(super) fn save_selectors(&self, policy: &VerifiedPolicy) -> Result<(), FileError> {
+        self.directory
+            .save_selectors(&Selector::all(&policy.image()))
+    }
+
+    /// Keeps what no server is known to have been told of for the manager's next life.
+    pub(super) async fn keep_audit(mut self) {
+        if let Some(thread) = self.listener.end() {
+            // It looks up several times a second, and cannot fail.
+            let _ = tokio::task::spawn_blocking(|| thread.join()).await;
+        }
+        while let Ok(notice) = self.notices.try_recv() {
+            self.take(Event::Notice(notice));
+        }
+        self.take(Event::NoticesLost(self.listener.take_lost()));
+        let left = self.machine.into_audit();
+        let count = left.events.len();
+        if count == 0 && left.dropped == 0 {
+            return;
+        }
+        match self.directory.save_audit(&left) {
+            Ok(()) => tracing::info!(count, "events that no server has are kept on the disk"),
+            Err(error) => {
+                tracing::error!(%error, count, "events that no server has are lost");
+            }
+        }
+    }
+
+    pub(super) fn read_stored(&self) -> Stored {
+        let audit = self.directory.take_audit().unwrap_or_else(|error| {
+            tracing::error!(%error, "the events that were kept cannot be read, and are lost");
+            None
+        });
+        let policy = self.directory.policy().unwrap_or_else(|error| {
+            tracing::error!(%error, "the stored policy cannot be read");
+            None
+        });
+        let peers = self.directory.peers().unwrap_or_else(|error| {
+            tracing::error!(%error, "the stored node map cannot be read");
+            None
+        });
+        let trial = self.directory.trial().unwrap_or_else(|error| {
+            tracing::error!(%error, "the way back from the policy in force cannot be read; a server has it");
+            None
+        });
+        let signers = self.directory.signers().unwrap_or_else(|error| {
+            tracing::error!(%error, "the stored changes of the policy signers cannot be read; a server has them");
+            None
+        });
+        Stored {
+            signers: signers.unwrap_or_default(),
+            policy,
+            trial,
+            peers: peers.unwrap_or_default(),
+            audit: audit.unwrap_or_default(),
+        }
+    }
+}
+
+/// What the machine hears of something that was to be stored.
+fn told(kept: Kept, stored: Result<(), FileError>) -> Event {
+    Event::Stored(kept, stored.map_err(|error| error.to_string()))
+}

@@ -1,0 +1,200 @@
+//! The event loop: waits for the next event and passes it to the state machine.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
+
+use dsi_proto::address::ServerAddress;
+use dsi_proto::resolve;
+use dsi_proto::v1::{PolicyBundle, Revocations, Roots, ToManager, to_manager::Body};
+use prometheus_client::registry::Registry;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use crate::audit::Listener;
+use crate::cluster::connection::{Heard, Link};
+use crate::cluster::gossip::{Gossip, Known};
+use crate::cluster::relay::Stock;
+use crate::config::Config;
+use crate::kernel::thread::KernelThread;
+use crate::machine::{Event, Machine};
+use crate::metrics::Metrics;
+use crate::scan::Scanner;
+use crate::store::directory::Directory;
+use crate::supervisor::{Running, Service};
+use crate::time::Now;
+
+/// The state machine, and everything that it gets events from or acts on.
+pub(super) struct Driver<F> {
+    pub(super) machine: Machine,
+    pub(super) directory: Directory,
+    pub(super) servers: watch::Sender<Vec<ServerAddress>>,
+    pub(super) roots: watch::Sender<Roots>,
+    pub(super) gossip: Gossip,
+    pub(super) gossiping: Running,
+    pub(super) relaying: Running,
+    pub(super) showing: Running,
+    pub(super) registry: Arc<Registry>,
+    pub(super) session: Service,
+    pub(super) stock: watch::Sender<Stock>,
+    /// The version that is fetched from the relay, and who does it.
+    pub(super) fetching: (u64, JoinSet<Result<PolicyBundle, String>>),
+    pub(super) config: Config,
+    pub(super) known: watch::Sender<Known>,
+    pub(super) revoked: mpsc::Receiver<Revocations>,
+    pub(super) kernel: KernelThread,
+    pub(super) image_format: Arc<AtomicU32>,
+    pub(super) scanner: Scanner,
+    /// The file that is still to be created once the kernel has a policy.
+    pub(super) marker: Option<PathBuf>,
+    /// Resolves the names of the other servers.
+    pub(super) prefetching: JoinSet<()>,
+    pub(super) listener: Listener,
+    pub(super) notices: mpsc::Receiver<dsi_proto::netlink::Notice>,
+    pub(super) link: Option<Link>,
+    pub(super) ready: Option<F>,
+    pub(super) metrics: Arc<Metrics>,
+}
+
+impl<F: FnOnce()> Driver<F> {
+    pub(super) async fn run(
+        &mut self,
+        shutdown: CancellationToken,
+        mut reloads: watch::Receiver<Config>,
+    ) {
+        let stored = self.read_stored();
+        self.take(Event::Started(stored));
+        // An earlier release has stored none.
+        if let Some(Err(error)) = self.machine.policy().map(|it| self.save_selectors(it)) {
+            tracing::error!(%error, "cannot store the policy's selectors for the boot guard");
+        }
+        loop {
+            self.metrics.show(&self.machine);
+            self.tell_services();
+            self.scanner.follow(self.machine.scan_subject());
+            let event = tokio::select! {
+                () = shutdown.cancelled() => return,
+                event = self.next() => event,
+                Ok(()) = reloads.changed() => self.reload(reloads.borrow_and_update().clone()),
+            };
+            if let Some(event) = event {
+                self.take(event);
+            }
+        }
+    }
+
+    /// What happens next; none if it was nothing for the machine.
+    async fn next(&mut self) -> Option<Event> {
+        let lost = self.listener.take_lost();
+        if lost > 0 {
+            return Some(Event::NoticesLost(lost));
+        }
+        let tick = self.machine.next_tick();
+        let sleep = async {
+            match tick {
+                Some(at) => tokio::time::sleep_until(at.into()).await,
+                None => std::future::pending().await,
+            }
+        };
+        // The server learns of a new policy together with the scan under it, so that `policy apply` can print that.
+        let has_outgoing = self.machine.has_outgoing() && !self.scanner.is_pending();
+        let link = self.link.as_mut();
+        let (heard, outgoing) = match link {
+            Some(Link {
+                heard, outgoing, ..
+            }) => (Some(heard), has_outgoing.then_some(&*outgoing)),
+            None => (None, None),
+        };
+        tokio::select! {
+            outcome = self.kernel.outcomes.recv() => match outcome {
+                Some(outcome) => Some(Event::Kernel(outcome)),
+                // The thread ends only with this driver.
+                None => std::future::pending().await,
+            },
+            notice = self.notices.recv() => match notice {
+                Some(notice) => Some(Event::Notice(notice)),
+                None => std::future::pending().await,
+            },
+            heard = optional(heard.map(mpsc::Receiver::recv)) => Some(match heard {
+                Some(Heard::Servers(servers)) => {
+                    if let Err(error) = self.directory.save_servers(&servers) {
+                        tracing::warn!(%error, "where the servers are could not be stored");
+                    }
+                    self.prefetching = JoinSet::from_iter([resolve::prefetch(servers.clone())]);
+                    self.servers.send_replace(servers);
+                    return None;
+                }
+                Some(Heard::Message(ToManager { body: Some(Body::Roots(roots)) })) => {
+                    self.roots.send_replace(roots);
+                    return None;
+                }
+                Some(Heard::Connected) => Event::Connected,
+                Some(Heard::Message(message)) => Event::Received(message),
+                Some(Heard::Ended(why)) => Event::Disconnected(why),
+                None => {
+                    self.session.died();
+                    Event::Disconnected("the connection was lost".to_owned())
+                }
+            }),
+            permit = optional(outgoing.map(mpsc::Sender::reserve)) => {
+                // A closed queue shows in `heard` as well.
+                if let Ok(permit) = permit
+                    && let Some(message) = self.machine.next_outgoing()
+                {
+                    permit.send(message);
+                }
+                None
+            },
+            scanned = self.scanner.next() => {
+                self.metrics.adopted.inc_by(scanned.adopted);
+                Some(Event::Scanned(scanned))
+            },
+            Some(revocations) = self.revoked.recv() => Some(Event::Revoked(revocations)),
+            Some(fetched) = self.fetching.1.join_next() => {
+                // Connecting anew would only have the same relay asked again.
+                let fetched = fetched.unwrap_or_else(|_| Err("the fetch has died".to_owned()));
+                Some(Event::Fetched(self.fetching.0, fetched))
+            },
+            () = sleep => Some(Event::Tick),
+        }
+    }
+
+    pub(super) fn take(&mut self, event: Event) {
+        let mut events = vec![event];
+        while let Some(event) = events.pop() {
+            if matches!(event, Event::Disconnected(_)) {
+                self.link = None;
+                self.roots.send_replace(Roots::default());
+            }
+            let actions = self.machine.on(event, Now::read());
+            // Before systemd learns that this service is ready, and starts the guard.
+            self.create_marker();
+            for action in actions {
+                events.extend(self.act(action));
+            }
+        }
+    }
+
+    fn create_marker(&mut self) {
+        let has_policy = self
+            .machine
+            .status()
+            .is_some_and(|it| it.policy_version > 0);
+        // Without its directory, systemd does not run this manager or the guard.
+        if let Some(marker) = self.marker.take_if(|_| has_policy)
+            && let Err(error) = std::fs::write(&marker, "")
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::error!(%error, file = %marker.display(), "cannot release the zones' services");
+        }
+    }
+}
+
+async fn optional<T>(future: Option<impl Future<Output = T>>) -> T {
+    match future {
+        Some(future) => future.await,
+        None => std::future::pending().await,
+    }
+}

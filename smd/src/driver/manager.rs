@@ -1,0 +1,203 @@
+//! Builds a manager from its directory, and starts its threads and services.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use dsi_daemon::boot;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use super::event_loop::Driver;
+use crate::audit::Listener;
+use crate::cluster::gossip::Gossip;
+use crate::config::Config;
+use crate::identity::renewal::Renewal;
+use crate::kernel::KernelAccess;
+use crate::kernel::operations::Operator;
+use crate::kernel::thread::KernelThread;
+use crate::machine::Machine;
+use crate::metrics::Metrics;
+use crate::scan::Scanner;
+use crate::store::directory::{Directory, Identity, PersistError};
+use crate::supervisor::{Running, Service};
+use crate::time::{Clock, Now, Timing};
+
+/// Why a manager could not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// Its directory is not usable.
+    #[error(transparent)]
+    Directory(#[from] PersistError),
+    /// A thread could not be started.
+    #[error("starting a thread: {0}")]
+    Thread(io::Error),
+}
+
+/// A manager that has everything it needs and has not begun.
+pub struct Manager {
+    directory: Directory,
+    identity: Identity,
+    config: watch::Sender<Config>,
+    access: Arc<dyn KernelAccess>,
+    timing: Timing,
+    clock: Clock,
+    marker: Option<PathBuf>,
+}
+
+impl Manager {
+    /// Reads who the node is and binds the metrics' socket.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    pub async fn build(
+        config: &Config,
+        access: Arc<dyn KernelAccess>,
+        timing: Timing,
+    ) -> Result<Self, StartError> {
+        let directory = Directory::new(&config.directory);
+        let identity = directory.identity()?;
+        // Found wanting now rather than at the first connection.
+        directory.credentials()?;
+        if let Err(error) = directory.seal_up() {
+            tracing::error!(%error, "keys stay on the disk unsealed");
+        }
+        Ok(Self {
+            directory,
+            identity,
+            config: watch::Sender::new(config.clone()),
+            access,
+            timing,
+            clock: Arc::new(SystemTime::now),
+            marker: None,
+        })
+    }
+
+    /// The same, with another clock for the time of day.
+    pub fn by_clock(self, clock: Clock) -> Self {
+        Self { clock, ..self }
+    }
+
+    /// Makes it create this file once the kernel has a policy; see [`crate::boot_guard`].
+    pub fn with_marker(self, marker: &Path) -> Self {
+        let marker = Some(marker.to_owned());
+        Self { marker, ..self }
+    }
+
+    /// By which it is given another configuration while it runs: the services that this concerns are replaced.
+    pub fn reloads(&self) -> watch::Sender<Config> {
+        self.config.clone()
+    }
+
+    /// Who the node is.
+    pub fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    /// Does the manager's work until `shutdown`; calls `ready` when the kernel was first looked after. The kernel
+    /// goes on enforcing afterwards.
+    ///
+    /// # Errors
+    /// A thread could not be started.
+    pub async fn run(
+        self,
+        shutdown: CancellationToken,
+        ready: impl FnOnce(),
+    ) -> Result<(), StartError> {
+        let mut reloads = self.config.subscribe();
+        let config = reloads.borrow_and_update().clone();
+        let mut driver = self.driver(config, ready).map_err(StartError::Thread)?;
+        let renewal = Renewal {
+            roots: driver.roots.subscribe(),
+            directory: self.directory,
+            servers: driver.servers.subscribe(),
+            clock: self.clock,
+            timing: self.timing,
+            metrics: driver.metrics.clone(),
+        };
+        // Stopped at any moment it has done its work, or begins anew in the next life.
+        let renewing = Service::announce("authentication", &driver.metrics)
+            .keep(move || renewal.clone().keep());
+        driver.start_metrics();
+        driver.run(shutdown, reloads).await;
+        drop(renewing);
+        driver.keep_audit().await;
+        Ok(())
+    }
+
+    /// Starts the audit, scan and kernel threads, and connects them to a new state machine.
+    fn driver<F>(&self, config: Config, ready: F) -> io::Result<Driver<F>> {
+        let (identity, timing) = (&self.identity, &self.timing);
+        let (metrics, registry) = Metrics::new();
+        let announce = |name| Service::announce(name, &metrics);
+        let (listener, notices) = Listener::start(self.access.clone(), announce("audit"))?;
+        let snid = identity.node.snid;
+        let access = self.access.clone();
+        let open = Box::new(move || access.processes());
+        let scanner = Scanner::start(open, snid, timing.poll, announce("process-scan"))?;
+        let operator = Operator::new(self.access.clone(), identity.clone());
+        let image_format = operator.image_format();
+        let kernel = KernelThread::start(operator, announce("access-control"))?;
+        // Of two lives of a manager no server may take one for the other.
+        let seed = getrandom::u64().unwrap_or_else(|_| fastrand::u64(..));
+        let servers = watch::Sender::new(
+            config
+                .servers
+                .as_ref()
+                .unwrap_or(&identity.node.servers)
+                .clone(),
+        );
+        let (known, (heard, revoked)) = (watch::Sender::default(), mpsc::channel(1));
+        let gossip = Gossip {
+            port: config.revocation_port,
+            node: identity.node.clone(),
+            directory: self.directory.clone(),
+            clock: self.clock.clone(),
+            pause: timing.poll,
+            known: known.subscribe(),
+            heard,
+        };
+        let machine = Machine::new(
+            identity.clone(),
+            boot_id(),
+            timing.clone(),
+            seed,
+            Now::read(),
+        );
+        Ok(Driver {
+            machine,
+            directory: self.directory.clone(),
+            servers,
+            roots: watch::Sender::default(),
+            gossip,
+            gossiping: Running::default(),
+            relaying: Running::default(),
+            showing: Running::default(),
+            registry: Arc::new(registry),
+            session: announce("session"),
+            stock: watch::Sender::default(),
+            fetching: (0, JoinSet::new()),
+            config,
+            known,
+            revoked,
+            kernel,
+            image_format,
+            scanner,
+            marker: self.marker.clone(),
+            prefetching: JoinSet::new(),
+            listener,
+            notices,
+            link: None,
+            ready: Some(ready),
+            metrics,
+        })
+    }
+}
+
+/// Eight hexadecimal digits that differ from boot to boot.
+fn boot_id() -> String {
+    // Drawn, they differ from all others: what was kept in another life is not taken for this one's.
+    boot::id().unwrap_or_else(|| format!("{:08x}", fastrand::u32(..)))
+}

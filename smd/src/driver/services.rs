@@ -1,0 +1,95 @@
+//! The optional services (gossip, relay and metrics): starts them, updates their state, and replaces them on a reload.
+
+use tokio_util::sync::CancellationToken;
+
+use super::event_loop::Driver;
+use crate::cluster::gossip::Gossip;
+use crate::cluster::relay::{Relay, Stock};
+use crate::config::Config;
+use crate::machine::Event;
+use crate::supervisor::{Running, Service};
+
+impl<F: FnOnce()> Driver<F> {
+    pub(super) fn start_gossip(&mut self) {
+        let gossip = Gossip {
+            port: self.config.revocation_port,
+            ..self.gossip.clone()
+        };
+        self.gossiping = match gossip.port {
+            0 => Running::default(),
+            _ => Service::announce("revocation", &self.metrics).keep(move || gossip.clone().run()),
+        };
+    }
+
+    pub(super) fn start_relay(&mut self) {
+        self.relaying = Running::default();
+        let Some(address) = self.config.relay_listen else {
+            return;
+        };
+        let relay = Relay {
+            address,
+            cluster: self.gossip.node.cluster,
+            directory: self.directory.clone(),
+            servers: self.servers.subscribe(),
+            stock: self.stock.subscribe(),
+            clock: self.gossip.clock.clone(),
+            pause: self.gossip.pause,
+            metrics: self.metrics.clone(),
+        };
+        self.relaying = Service::announce("relay", &self.metrics).keep(move || relay.clone().run());
+    }
+
+    pub(super) fn start_metrics(&mut self) {
+        self.showing = Running::default();
+        let Some(address) = self.config.metrics else {
+            return;
+        };
+        let registry = self.registry.clone();
+        self.showing = Service::announce("metrics", &self.metrics).keep(move || {
+            let (registry, stop) = (registry.clone(), CancellationToken::new());
+            async move {
+                let _connections_too = stop.clone().drop_guard();
+                dsi_daemon::metrics::keep(address, registry, stop).await;
+            }
+        });
+    }
+
+    /// Replaces the services whose settings have changed.
+    pub(super) fn reload(&mut self, new: Config) -> Option<Event> {
+        let old = std::mem::replace(&mut self.config, new.clone());
+        tracing::info!("the configuration was read anew");
+        if new.revocation_port != old.revocation_port {
+            self.start_gossip();
+        }
+        if new.relay_listen != old.relay_listen {
+            self.start_relay();
+        }
+        if new.metrics != old.metrics {
+            self.start_metrics();
+        }
+        let anew = new.servers != old.servers || new.relay.is_some() != old.relay.is_some();
+        if new.servers != old.servers {
+            // Without the setting, those that a start would go by.
+            let stored = || self.directory.identity().map(|it| it.node.servers);
+            match new.servers.map_or_else(stored, Ok) {
+                Ok(servers) => drop(self.servers.send_replace(servers)),
+                Err(error) => tracing::error!(%error, "the servers stay those that were set"),
+            }
+        }
+        anew.then(|| Event::Disconnected("the configuration has changed".to_owned()))
+    }
+
+    pub(super) fn tell_services(&self) {
+        let machine = &self.machine;
+        self.stock.send_replace(Stock {
+            policy: machine.policy().cloned(),
+            peers: machine.peers().cloned(),
+        });
+        self.known.send_modify(|known| {
+            known.others = machine.peers().filter(|_| !machine.is_informed()).cloned();
+            if known.revocations.as_ref() != machine.revocations() {
+                known.revocations = machine.revocations().cloned();
+            }
+        });
+    }
+}

@@ -1,0 +1,44 @@
+//! The thread that runs kernel operations, because netlink calls block.
+
+use std::io;
+use std::thread;
+
+use tokio::sync::mpsc;
+
+use crate::kernel::operations::{Operation, Operator, Outcome};
+use crate::supervisor::Service;
+
+/// The thread that talks to the kernel, one operation after the other.
+pub struct KernelThread {
+    operations: std::sync::mpsc::Sender<Operation>,
+    pub outcomes: mpsc::Receiver<Outcome>,
+}
+
+impl KernelThread {
+    pub fn start(mut operator: Operator, service: Service) -> io::Result<Self> {
+        let (operations, waiting) = std::sync::mpsc::channel::<Operation>();
+        let (done, outcomes) = mpsc::channel(1);
+        thread::Builder::new()
+            .name("kernel".into())
+            .spawn(move || {
+                while let Ok(operation) = waiting.recv() {
+                    let outcome = service.guard(|| operator.run(operation.clone()));
+                    let outcome = outcome.unwrap_or_else(|| operator.died(operation));
+                    if done.blocking_send(outcome).is_err() {
+                        return;
+                    }
+                }
+            })?;
+        Ok(Self {
+            operations,
+            outcomes,
+        })
+    }
+
+    /// The machine starts one operation at a time, so that this queue holds at most one.
+    pub fn start_operation(&self, operation: Operation) {
+        if self.operations.send(operation).is_err() {
+            tracing::error!("the kernel thread has ended");
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! The inputs and outputs of the state machine.
+
+use std::sync::Arc;
+
+use dsi_proto::netlink::Notice;
+use dsi_proto::policy::VerifiedPolicy;
+use dsi_proto::v1::{self, ToManager};
+
+use crate::kernel::operations::{Operation, Outcome};
+use crate::peers::StoredPeers;
+use crate::scan::Scanned;
+use crate::store::pending::Kept;
+use crate::store::rollback::StoredTrial;
+
+/// What was on the disk when the manager started.
+#[derive(Debug, Default)]
+pub struct Stored {
+    /// All changes of the signers.
+    pub signers: v1::SignerChanges,
+    /// The last good policy.
+    pub policy: Option<v1::PolicyBundle>,
+    /// The other nodes and the keys.
+    pub peers: StoredPeers,
+    /// Audit events that no server was known to have.
+    pub audit: v1::AuditBatch,
+    /// The way back from a policy that had to be confirmed.
+    pub trial: Option<StoredTrial>,
+}
+
+/// Something that has happened.
+#[derive(Debug)]
+pub enum Event {
+    /// The manager starts.
+    Started(Stored),
+    /// The operation on the kernel is done.
+    Kernel(Outcome),
+    /// The kernel told something.
+    Notice(Notice),
+    /// The kernel's events were lost on the way here.
+    NoticesLost(u64),
+    /// A server answers.
+    Connected,
+    /// The connection is gone, or did not come about.
+    Disconnected(String),
+    /// A server says something.
+    Received(ToManager),
+    /// What the relay has given as the policy of this version.
+    Fetched(u64, Result<v1::PolicyBundle, String>),
+    /// Another manager has passed on what a server has signed.
+    Revoked(v1::Revocations),
+    /// Something is on the disk, or could not be stored.
+    Stored(Kept, Result<(), String>),
+    /// The way back is on the disk, or could not be stored.
+    TrialStored(Result<(), String>),
+    /// The processes were scanned.
+    Scanned(Scanned),
+    /// It is the time that was asked for.
+    Tick,
+}
+
+/// Something to do.
+#[derive(Debug)]
+pub enum Action {
+    /// Do something to the kernel, and tell how it went.
+    Operate(Operation),
+    /// Listen to the kernel's events anew, and to other managers.
+    Listen,
+    /// Connect to a server and begin with this.
+    Connect(v1::Hello),
+    /// Fetch the policy of this version from the relay, and no other any more.
+    Fetch(u64),
+    /// Let the connection go.
+    Disconnect,
+    /// Keep this policy as the last good one.
+    StorePolicy(Arc<VerifiedPolicy>),
+    /// Keep this way back, and tell when it is on the disk.
+    StoreTrial(StoredTrial),
+    /// Forget the way back.
+    ForgetTrial,
+    /// Keep all changes of the signers.
+    StoreSigners(v1::SignerChanges),
+    /// Keep this as what is known of the other nodes.
+    StorePeers(StoredPeers),
+    /// The kernel was brought to what the disk says, or could not be: the service is ready.
+    Ready,
+}

@@ -1,0 +1,267 @@
+//! Chooses the next kernel operation, handles its outcome, and detects a module that was unloaded or reloaded.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use dsi_proto::netlink::Status;
+use dsi_proto::policy::VerifiedPolicy;
+
+use super::events::Action;
+use super::{Link, Machine, Module};
+use crate::kernel::operations::{BroughtUp, Fault, Operation, Outcome};
+use crate::store::pending::Kept;
+
+impl Machine {
+    /// The next operation on the kernel, if there is one to do and none under way. Peers come before policies: under
+    /// an enforcing policy a node that does not know its peers refuses them.
+    pub(super) fn operate(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        if let Some(version) = self.status().map(|status| status.policy_version) {
+            self.settle_trial(version, actions);
+            // A module that was brought up with the way back is beyond what waited for it.
+            self.wanted_policy
+                .take_if(|wanted| wanted.version() <= version);
+        }
+        if self.operating {
+            return;
+        }
+        if matches!(self.module, Module::Present { .. }) {
+            self.go_back();
+        }
+        let good = self.good.as_ref().map_or(0, |policy| policy.version());
+        let operation = match &self.module {
+            Module::Absent { retry } if now >= *retry => Operation::BringUp {
+                signers: self.signers.clone(),
+                peers: self.peers.clone(),
+                // A policy whose time is out is not put into force again, not even for a moment.
+                policy: match &self.trial {
+                    Some(trial) if trial.is_over(self.now) && good < trial.way_back.version() => {
+                        Some(trial.way_back.clone())
+                    }
+                    _ => self.good.clone(),
+                },
+            },
+            Module::Absent { .. } => return,
+            Module::Present { poll, .. } => {
+                if self.signers_wanted {
+                    self.signers_wanted = false;
+                    Operation::SetSigners(self.signers.clone())
+                } else if self.peers_wanted
+                    && let Some(peers) = self.peers.clone()
+                {
+                    self.peers_wanted = false;
+                    Operation::SetPeers(peers)
+                } else if let Some(policy) = self.wanted_policy.take() {
+                    self.installing = Some(policy.clone());
+                    Operation::Install(policy)
+                } else if self.poll_wanted || now >= *poll {
+                    self.poll_wanted = false;
+                    Operation::Poll
+                } else {
+                    return;
+                }
+            }
+        };
+        self.operating = true;
+        actions.push(Action::Operate(operation));
+    }
+
+    pub(super) fn operated(&mut self, outcome: Outcome, now: Instant, actions: &mut Vec<Action>) {
+        match outcome {
+            Outcome::BroughtUp(Ok(up)) => self.brought_up(up, now, actions),
+            Outcome::BroughtUp(Err(fault)) => self.lost_module(&fault, now),
+            Outcome::PeersSet(peers, result) => match result {
+                Ok(()) => {
+                    self.taken = peers.taken();
+                    self.faults.peers.clear();
+                    self.report_due = true;
+                    self.poll_wanted = true;
+                }
+                Err(fault) => {
+                    tracing::error!(
+                        fault = fault.message,
+                        "the kernel did not take the node map"
+                    );
+                    self.faults.peers.clone_from(&fault.message);
+                    self.report_due = true;
+                    self.look_at(&fault, now);
+                }
+            },
+            Outcome::SignersSet(Ok(status)) => {
+                tracing::info!(
+                    version = status.signers_version,
+                    "the kernel knows the policy signers"
+                );
+                self.faults.signers.clear();
+                self.report_due = true;
+                self.look_after(status, false, now);
+            }
+            Outcome::SignersSet(Err(fault)) => {
+                // It is tried again at each look at the module.
+                if self.faults.signers != fault.message {
+                    tracing::error!(
+                        fault = fault.message,
+                        "the kernel did not take the policy signers"
+                    );
+                    self.faults.signers.clone_from(&fault.message);
+                    self.report_due = true;
+                }
+                self.look_at(&fault, now);
+            }
+            Outcome::Installed(policy, result) => self.installed(policy, result, now, actions),
+            Outcome::Polled(Ok(status)) => self.polled(status, now),
+            Outcome::Polled(Err(fault)) => self.look_at(&fault, now),
+        }
+        if !std::mem::replace(&mut self.ready, true) {
+            actions.push(Action::Ready);
+        }
+    }
+
+    fn brought_up(&mut self, up: BroughtUp, now: Instant, actions: &mut Vec<Action>) {
+        let BroughtUp {
+            status,
+            taken,
+            relabelled,
+            configuration_fault,
+            peers_fault,
+            policy_fault,
+        } = up;
+        tracing::info!(
+            module = status.module_version,
+            policy = status.policy_version,
+            mode = %status.mode,
+            nodes = status.nodes,
+            "the kernel module is up"
+        );
+        for fault in [&configuration_fault, &peers_fault, &policy_fault]
+            .into_iter()
+            .flatten()
+        {
+            tracing::error!(fault, "the kernel did not take all that is known here");
+        }
+        let refused = policy_fault.is_some();
+        self.faults.kernel = configuration_fault.unwrap_or_default();
+        if let Some(fault) = peers_fault {
+            self.faults.peers = fault;
+        } else if taken.is_some() {
+            self.faults.peers.clear();
+        }
+        if let Some(fault) = policy_fault {
+            self.faults.policy = format!("the policy stored on this node: {fault}");
+        }
+        self.taken = taken.unwrap_or_default();
+        if refused && let Some(trial) = &mut self.trial {
+            trial.retry = Some(now + self.timing.poll);
+        }
+        self.module = Module::Present {
+            status,
+            poll: now + self.timing.poll,
+        };
+        self.report_due = true;
+        actions.push(Action::Listen);
+        // A connected server has to hear which policy is in force, from a Hello; and sockets that were opened before
+        // this process had its ScID may be cut off by a policy.
+        if !matches!(self.link, Link::Down { .. }) {
+            tracing::info!(relabelled, "connecting anew");
+            actions.push(Action::Disconnect);
+            self.link = Link::Down { retry: now };
+        }
+    }
+
+    fn installed(
+        &mut self,
+        policy: Arc<VerifiedPolicy>,
+        result: Result<Status, Fault>,
+        now: Instant,
+        actions: &mut Vec<Action>,
+    ) {
+        self.installing = None;
+        match result {
+            Ok(status) => {
+                tracing::info!(version = policy.version(), mode = %status.mode, "policy in force");
+                self.look_after(status, false, now);
+                self.faults.policy.clear();
+                self.report_due = true;
+                // What is stored already was only put back into a kernel that had lost it.
+                if self
+                    .good
+                    .as_ref()
+                    .is_none_or(|good| good.version() < policy.version())
+                {
+                    self.good = Some(policy);
+                    self.store(Kept::Policy, actions);
+                }
+            }
+            Err(fault) if fault.gone => {
+                self.refused_policy_version = policy.version();
+                self.lost_module(&fault, now);
+            }
+            Err(fault) => {
+                self.refuse(policy.version(), &fault.message);
+                if let Some(trial) = &mut self.trial
+                    && trial.way_back.version() == policy.version()
+                {
+                    trial.retry = Some(now + self.timing.poll);
+                }
+                // Perhaps it does so because it was loaded anew and knows nothing yet.
+                self.poll_wanted = true;
+            }
+        }
+    }
+
+    fn polled(&mut self, status: Status, now: Instant) {
+        let known = self.good.as_ref().map_or(0, |policy| policy.version());
+        let node = &self.identity.node;
+        let configured =
+            status.snid == node.snid && status.cluster.as_ref() == Some(node.cluster.as_bytes());
+        if let Module::Present { status: former, .. } = &self.module
+            && (former.policy_version, former.mode, former.key_epoch)
+                != (status.policy_version, status.mode, status.key_epoch)
+        {
+            self.report_due = true;
+        }
+        // Until it takes them, it believes those who were revoked.
+        self.signers_wanted |= configured && status.signers_version < self.signers.version();
+        // A module that refuses what is known here is not asked again and again.
+        let forgot = !configured || (status.policy_version == 0 && known > 0);
+        let refuses = !self.faults.kernel.is_empty() || !self.faults.policy.is_empty();
+        self.look_after(status, forgot && !refuses, now);
+    }
+
+    /// Takes a module's status as the newest. One that is not the module that was brought up, or that has forgotten
+    /// what it was told, is brought up.
+    fn look_after(&mut self, status: Status, forgot: bool, now: Instant) {
+        let anew = self
+            .status()
+            .is_some_and(|former| former.instance != status.instance);
+        if anew || forgot {
+            tracing::warn!(anew, "the kernel module has lost what it was told");
+            self.module = Module::Absent { retry: now };
+        } else {
+            self.module = Module::Present {
+                status,
+                poll: now + self.timing.poll,
+            };
+        }
+    }
+
+    /// After a fault: whether the module itself is gone.
+    fn look_at(&mut self, fault: &Fault, now: Instant) {
+        if fault.gone {
+            self.lost_module(fault, now);
+        }
+    }
+
+    fn lost_module(&mut self, fault: &Fault, now: Instant) {
+        if self.faults.kernel != fault.message {
+            tracing::error!(
+                fault = fault.message,
+                "the kernel module cannot be used; it is looked for again and again"
+            );
+            self.faults.kernel.clone_from(&fault.message);
+            self.report_due = true;
+        }
+        self.module = Module::Absent {
+            retry: now + self.timing.kernel_retry,
+        };
+    }
+}

@@ -1,0 +1,236 @@
+//! Verifies policies (whole, as deltas or from a relay) and signer changes, and decides which ones the kernel gets.
+
+use std::sync::Arc;
+
+use dsi_proto::delta;
+use dsi_proto::policy::{self, PolicyFault, VerifiedPolicy};
+use dsi_proto::signers::{Signers, SignersFault};
+use dsi_proto::v1;
+
+use super::Machine;
+use super::events::Action;
+use crate::store::pending::Kept;
+
+/// How far the version of a policy may be above the newest that is known here: no policy could follow the highest one that
+/// there is. Servers allow far less; this is for when one does not. A node without any policy takes that of its cluster.
+const MOST_AHEAD: u64 = 1 << 32;
+
+impl Machine {
+    pub(super) fn verify(&self, bundle: v1::PolicyBundle) -> Result<VerifiedPolicy, PolicyFault> {
+        policy::verify(bundle, &self.signers, self.identity.node.cluster)
+    }
+
+    /// What is on the disk was believed when it came there. Who signed it may be no signer any more.
+    pub(super) fn verify_stored(
+        &self,
+        bundle: v1::PolicyBundle,
+    ) -> Result<VerifiedPolicy, PolicyFault> {
+        policy::verify_former(bundle, &self.signers, self.identity.node.cluster)
+    }
+
+    pub(super) fn offered(&mut self, bundle: v1::PolicyBundle, actions: &mut Vec<Action>) {
+        let claimed = bundle.version;
+        match self.verify(bundle) {
+            Ok(policy) => self.believed(Arc::new(policy), actions),
+            Err(fault) => self.refuse(claimed, &fault.to_string()),
+        }
+    }
+
+    /// What a relay does wrong is no fault of the policy: the server is asked for it.
+    pub(super) fn fetched(
+        &mut self,
+        version: u64,
+        fetched: Result<v1::PolicyBundle, String>,
+        actions: &mut Vec<Action>,
+    ) {
+        let Some(announced) = self.announced.take_if(|it| it.version == version) else {
+            return;
+        };
+        let why = match fetched.map(|bundle| self.verify(bundle)) {
+            // Signers may have signed another one of this version, which was never applied; and a signature can be added to
+            // so that the kernel alone refuses it.
+            Ok(Ok(policy))
+                if policy.version() == version
+                    && announced.signature == policy.bundle().signature =>
+            {
+                return self.believed(Arc::new(policy), actions);
+            }
+            Ok(Ok(_)) => {
+                "the relay has given another policy than the server has announced".to_owned()
+            }
+            Ok(Err(fault)) => format!("what the relay has given: {fault}"),
+            Err(why) => why,
+        };
+        tracing::warn!(
+            version,
+            why,
+            "no policy comes from the relay; the server is asked for it"
+        );
+        self.unusable = Some(v1::DeltaUnusable { version, why });
+    }
+
+    fn believed(&mut self, policy: Arc<VerifiedPolicy>, actions: &mut Vec<Action>) {
+        if self.lacks(policy.version()) {
+            self.keep(policy, actions);
+        } else if let Some(policy) = self.admit(policy) {
+            self.wanted_policy = Some(policy);
+        }
+    }
+
+    pub(super) fn offered_delta(&mut self, delta: &v1::PolicyDelta, actions: &mut Vec<Action>) {
+        let lacks = self.lacks(delta.version);
+        // One that is not needed is not missed if its base is gone.
+        if (lacks || self.rises(delta.version))
+            && let Some(policy) = self.made(delta, delta.version)
+        {
+            match lacks {
+                true => self.keep(policy, actions),
+                false => self.wanted_policy = Some(policy),
+            }
+        }
+    }
+
+    /// Whether the kernel enforces this policy and only that: the manager ended before it was on the disk.
+    fn lacks(&self, version: u64) -> bool {
+        let in_force = self.status().map(|status| status.policy_version);
+        let good = self.good.as_ref().map_or(0, |policy| policy.version());
+        in_force == Some(version) && good < version
+    }
+
+    /// Keeps the policy that the kernel enforces.
+    fn keep(&mut self, policy: Arc<VerifiedPolicy>, actions: &mut Vec<Action>) {
+        self.good = Some(policy);
+        self.store(Kept::Policy, actions);
+        self.report_due = true;
+    }
+
+    /// The policy from which a server is to go on: the one in force, or the one before if the disk lacks that and no way back
+    /// from it is there.
+    pub(super) fn known_version(&self) -> u64 {
+        let in_force = self.status().map_or(0, |status| status.policy_version);
+        match &self.good {
+            _ if self.trial.is_some() || !self.lacks(in_force) => in_force,
+            good => good.as_ref().map_or(0, |policy| policy.version()),
+        }
+    }
+
+    /// The policy that comes of a delta, if it is believed. If not, or if there is no such base here, that is no fault of
+    /// the policy: the server is asked for the whole of what it sent as this version.
+    pub(super) fn made(
+        &mut self,
+        delta: &v1::PolicyDelta,
+        sent: u64,
+    ) -> Option<Arc<VerifiedPolicy>> {
+        let made = match self.held(delta.base_version) {
+            Some(base) => delta::apply(base.bundle().into(), delta)
+                .map_err(|fault| fault.to_string())
+                .and_then(|bundle| self.verify(bundle).map_err(|fault| fault.to_string())),
+            None => Err(format!("policy {} is not here", delta.base_version)),
+        };
+        match made {
+            Ok(policy) => Some(Arc::new(policy)),
+            Err(why) => {
+                tracing::warn!(
+                    version = delta.version,
+                    base = delta.base_version,
+                    why,
+                    "no policy comes of its delta; the server is asked for the whole"
+                );
+                self.unusable = Some(v1::DeltaUnusable { version: sent, why });
+                None
+            }
+        }
+    }
+
+    /// The policy of a version, if the manager has it in whatever role.
+    fn held(&self, version: u64) -> Option<&VerifiedPolicy> {
+        let roles = [&self.good, &self.wanted_policy, &self.installing];
+        let ways_back = self.trial.iter().map(|trial| &trial.way_back);
+        let waiting = self.on_trial.iter();
+        let waiting = waiting.flat_map(|(policy, trial)| policy.iter().chain([&trial.way_back]));
+        let mut held = roles.into_iter().flatten().chain(ways_back).chain(waiting);
+        held.find(|policy| policy.version() == version)
+            .map(|policy| &**policy)
+    }
+
+    /// A believed policy, if it is to be handed to the kernel; otherwise it is said why not.
+    pub(super) fn admit(&mut self, policy: Arc<VerifiedPolicy>) -> Option<Arc<VerifiedPolicy>> {
+        self.rises(policy.version()).then_some(policy)
+    }
+
+    /// Whether a policy of this version is to be handed to the kernel; otherwise it is said why not.
+    pub(super) fn rises(&mut self, version: u64) -> bool {
+        let Some(status) = self.status() else {
+            // The fault of the kernel is told in any case.
+            self.refused_policy_version = version;
+            self.report_due = true;
+            return false;
+        };
+        let versions = |policy: &Option<Arc<VerifiedPolicy>>| {
+            policy.as_ref().map_or(0, |policy| policy.version())
+        };
+        let underway = status
+            .policy_version
+            .max(versions(&self.wanted_policy))
+            .max(versions(&self.installing));
+        let newest = underway.max(versions(&self.good));
+        if version < newest {
+            self.refuse(
+                version,
+                &format!(
+                    "policy version {version} does not rise above {newest}, which this node has"
+                ),
+            );
+        } else if newest > 0 && version - newest > MOST_AHEAD {
+            self.refuse(
+                version,
+                &format!(
+                    "policy version {version} leaves out more than {MOST_AHEAD} after {newest}, which this node has"
+                ),
+            );
+        } else if version == underway {
+            // Told twice; the server only needs to hear again what is in force.
+            self.report_due = true;
+        } else {
+            return true;
+        }
+        false
+    }
+
+    pub(super) fn refuse(&mut self, version: u64, why: &str) {
+        tracing::error!(
+            version,
+            why,
+            "a policy is refused; the one in force stays in force"
+        );
+        self.refused_policy_version = version;
+        self.faults.policy = format!("policy {version}: {why}");
+        self.report_due = true;
+    }
+
+    pub(super) fn told_of_signers(
+        &mut self,
+        changes: Vec<v1::SignerChange>,
+        actions: &mut Vec<Action>,
+    ) {
+        let mut signers = Signers::clone(&self.signers);
+        for change in changes {
+            match signers.change(self.identity.node.cluster, change) {
+                Ok(()) => {}
+                // Told twice.
+                Err(SignersFault::NotNext { found, newest }) if found <= newest => {}
+                Err(fault) => {
+                    tracing::error!(%fault, "a change of the policy signers is not believed; those in force stay");
+                    self.faults.signers = fault.to_string();
+                    self.report_due = true;
+                    break;
+                }
+            }
+        }
+        if signers.version() > self.signers.version() {
+            self.signers = Arc::new(signers);
+            self.signers_wanted = true;
+            self.store(Kept::Signers, actions);
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! What the servers learn about this node: its state, its scan results and its audit events.
+
+use dsi_proto::netlink::Notice;
+use dsi_proto::v1;
+
+use super::{Faults, Machine};
+use crate::audit;
+use crate::peers::Taken;
+use crate::scan::Scanned;
+
+impl Machine {
+    /// What would be told to a server now.
+    pub fn report(&self) -> v1::State {
+        let status = self.status();
+        let Faults {
+            kernel,
+            signers,
+            policy,
+            peers,
+        } = &self.faults;
+        let storage = self.storage.faults();
+        let told: Vec<&str> = [kernel, signers, policy, peers]
+            .into_iter()
+            .chain(&storage)
+            .map(String::as_str)
+            .filter(|fault| !fault.is_empty())
+            .collect();
+        let taken = status.map_or(Taken::default(), |_| self.taken);
+        v1::State {
+            policy_version: status.map_or(0, |status| status.policy_version),
+            mode: status.map_or(String::new(), |status| status.mode.to_string()),
+            key_epoch: status.map_or(0, |status| status.key_epoch),
+            node_map_version: taken.node_map_version,
+            error: told.join("; "),
+            refused_policy_version: self.refused_policy_version,
+            newest_key_epoch: taken.newest_epoch,
+            oldest_key_epoch: taken.oldest_epoch,
+            signers_version: status.map_or(0, |status| status.signers_version),
+            scan: self.scan().cloned(),
+        }
+    }
+
+    pub(super) fn scanned(&mut self, Scanned { report, alarms, .. }: Scanned) {
+        if !report.error.is_empty() && report.error != self.scan.error {
+            tracing::error!(
+                error = report.error,
+                "cannot check for unconfined processes"
+            );
+        }
+        self.report_due |= report != self.scan;
+        self.scan = report;
+        alarms.into_iter().for_each(|alarm| self.queue.push(alarm));
+    }
+
+    pub(super) fn noticed(&mut self, notice: Notice) {
+        match notice {
+            Notice::Denial(event) => {
+                self.queue
+                    .push(audit::message(&event, self.identity.node.snid, &self.boot))
+            }
+            Notice::UnixDenial(event, path) => self.queue.push(v1::AuditEvent {
+                path,
+                ..audit::message(&event, self.identity.node.snid, &self.boot)
+            }),
+            Notice::PolicyChanged { .. } => self.poll_wanted = true,
+            Notice::Lost => self.queue.lose(1),
+            // A kind of notice that a newer module sends.
+            _ => {}
+        }
+    }
+}

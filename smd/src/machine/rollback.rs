@@ -1,0 +1,176 @@
+//! Confirm or roll back: stores the rollback policy before the unconfirmed one is installed, and installs it at the deadline.
+
+use std::sync::Arc;
+
+use dsi_proto::policy::VerifiedPolicy;
+use dsi_proto::v1;
+
+use super::Machine;
+use super::events::Action;
+use crate::store::pending::Kept;
+use crate::store::rollback::{StoredTrial, Trial};
+
+impl Machine {
+    /// A way back is on the disk. It counts unless something newer is there.
+    pub(super) fn found(&mut self, stored: StoredTrial) {
+        let deadline = Trial::deadline(&stored, &self.boot, self.now);
+        let version = stored.version;
+        let way_back = match self.verify_stored(stored.way_back.unwrap_or_default()) {
+            Ok(way_back) => way_back,
+            Err(fault) => {
+                tracing::error!(%fault, "the stored way back is not believed");
+                self.faults.policy =
+                    format!("the way back stored on this node is not believed: {fault}");
+                return;
+            }
+        };
+        let good = self.good.as_ref().map_or(0, |policy| policy.version());
+        if good >= way_back.version() || way_back.version() <= version {
+            self.forget_trial = true;
+            return;
+        }
+        tracing::info!(
+            version,
+            way_back = way_back.version(),
+            left = ?deadline.saturating_sub(self.now.since_boot),
+            "the policy waits for its confirmation"
+        );
+        self.trial = Some(Trial {
+            version,
+            way_back: Arc::new(way_back),
+            deadline,
+            retry: None,
+        });
+    }
+
+    /// A policy that has to be confirmed.
+    pub(super) fn on_trial(&mut self, told: v1::Trial, actions: &mut Vec<Action>) {
+        if let [policy, way_back] = told.deltas.as_slice() {
+            let version = policy.version;
+            // Told twice, it is not missed if its base is gone.
+            let known = self.trial.as_ref().is_some_and(|t| t.version == version);
+            if (!known || self.rises(version))
+                && let Some(policy) = self.made(policy, version)
+                && let Some(way_back) = self.made(way_back, version)
+            {
+                self.try_out(policy, way_back, told.left_ms, actions);
+            }
+            return;
+        }
+        let bundle = told.policy.unwrap_or_default();
+        let claimed = bundle.version;
+        let Some(way_back) = told.way_back else {
+            return self.refuse(
+                claimed,
+                "it has to be confirmed, and comes without a way back",
+            );
+        };
+        let policy = match self.verify(bundle) {
+            Ok(policy) => Arc::new(policy),
+            Err(fault) => return self.refuse(claimed, &fault.to_string()),
+        };
+        let way_back = match self.verify(way_back) {
+            Ok(way_back) => Arc::new(way_back),
+            Err(fault) => return self.refuse(claimed, &format!("its way back: {fault}")),
+        };
+        self.try_out(policy, way_back, told.left_ms, actions);
+    }
+
+    /// A believed policy that has to be confirmed, and what should be the way back from it.
+    fn try_out(
+        &mut self,
+        policy: Arc<VerifiedPolicy>,
+        way_back: Arc<VerifiedPolicy>,
+        left_ms: u64,
+        actions: &mut Vec<Action>,
+    ) {
+        let version = policy.version();
+        if Some(way_back.version()) != version.checked_add(1) {
+            let found = way_back.version();
+            return self.refuse(
+                version,
+                &format!("its way back is version {found}, and not the next one"),
+            );
+        }
+        let mut trial = Trial::new(version, way_back, left_ms, self.now);
+        // Told twice, the time is not longer for it.
+        let known = self
+            .trial
+            .iter()
+            .chain(self.on_trial.iter().map(|(_, t)| t));
+        for known in known.filter(|known| known.version == version) {
+            trial.deadline = trial.deadline.min(known.deadline);
+        }
+        let in_force = self.status().map(|status| status.policy_version);
+        let policy = match self.admit(policy) {
+            Some(policy) => Some(policy),
+            // Only the way back was lacking.
+            None if in_force == Some(version) && self.trial.is_none() => None,
+            None => return,
+        };
+        actions.push(Action::StoreTrial(trial.stored(&self.boot)));
+        self.on_trial = Some((policy, trial));
+    }
+
+    pub(super) fn trial_stored(&mut self, stored: Result<(), String>) {
+        let Some((policy, trial)) = self.on_trial.take() else {
+            return;
+        };
+        if let Err(why) = stored {
+            let why = format!("its way back could not be stored: {why}");
+            return self.refuse(trial.version, &why);
+        }
+        tracing::info!(
+            version = trial.version,
+            way_back = trial.way_back.version(),
+            left = ?trial.deadline.saturating_sub(self.now.since_boot),
+            "the policy has to be confirmed; without that this node goes back by itself"
+        );
+        self.trial = Some(trial);
+        // It has replaced the former one.
+        self.forget_trial = false;
+        // What has come meanwhile is newer.
+        let wanted = self.wanted_policy.as_ref().map_or(0, |p| p.version());
+        if let Some(policy) = policy.filter(|policy| policy.version() > wanted) {
+            self.wanted_policy = Some(policy);
+        }
+    }
+
+    /// The kernel has a policy of this version: whether the way back is taken, or not needed any more.
+    pub(super) fn settle_trial(&mut self, version: u64, actions: &mut Vec<Action>) {
+        let Some(trial) = self
+            .trial
+            .take_if(|trial| trial.way_back.version() <= version)
+        else {
+            return;
+        };
+        let good = self.good.as_ref().map_or(0, |policy| policy.version());
+        if good < trial.way_back.version() {
+            // The disk may lack what the kernel has, if the manager was killed in between. Then the next start is to
+            // find the way back, and not the policy that was on trial.
+            self.good = Some(trial.way_back);
+            self.store(Kept::Policy, actions);
+        }
+        self.forget_trial = true;
+    }
+
+    /// If the time to confirm the policy is out, the way back is wanted, unless something newer is.
+    pub(super) fn go_back(&mut self) {
+        let Some(trial) = self.trial.as_ref().filter(|trial| trial.is_due(self.now)) else {
+            return;
+        };
+        let way_back = &trial.way_back;
+        let wanted = self
+            .wanted_policy
+            .as_ref()
+            .map_or(0, |policy| policy.version());
+        if wanted < way_back.version() {
+            tracing::warn!(
+                version = trial.version,
+                way_back = way_back.version(),
+                "the policy was not confirmed in time; this node goes back"
+            );
+            self.wanted_policy = Some(way_back.clone());
+        }
+    }
+}

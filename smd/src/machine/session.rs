@@ -1,0 +1,171 @@
+//! The session with a server: connecting with backoff, dispatching incoming messages, and ordering outgoing ones.
+
+use std::time::{Duration, Instant};
+
+use dsi_proto::v1::{self, FromManager, ToManager, from_manager, to_manager};
+
+use super::events::Action;
+use super::{Link, Machine};
+use crate::store::pending::Kept;
+
+impl Machine {
+    /// Connects when it is time to. Not before the kernel was looked after: the node is protected first, and the
+    /// management's sockets have its ScID from their first packet.
+    pub(super) fn connect(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        if let Link::Down { retry } = self.link
+            && self.ready
+            && now >= retry
+        {
+            self.link = Link::Connecting;
+            let status = self.status();
+            actions.push(Action::Connect(v1::Hello {
+                protocol: dsi_proto::PROTOCOL,
+                software_version: env!("CARGO_PKG_VERSION").to_owned(),
+                module_version: status
+                    .map(|status| status.module_version.clone())
+                    .unwrap_or_default(),
+                policy_version: self.known_version(),
+                key_epoch: status.map_or(0, |status| status.key_epoch),
+                addresses: self
+                    .identity
+                    .node
+                    .addresses
+                    .iter()
+                    .map(ToString::to_string)
+                    .collect(),
+                way_back_version: self
+                    .trial
+                    .as_ref()
+                    .map_or(0, |trial| trial.way_back.version()),
+                signers_version: self.signers.version(),
+                takes_deltas: true,
+                // The driver knows.
+                has_relay: false,
+                image_format: 0,
+                // The link does.
+                answers_heartbeats: true,
+                peers: Some(self.stored_peers.tag.clone()),
+            }));
+        }
+    }
+
+    pub(super) fn connected(&mut self) {
+        tracing::info!("connected to a server");
+        self.link = Link::Up;
+        self.informed = false;
+        self.report_due = true;
+        // It is told the policy in force, and sends what is due from there.
+        self.unusable = None;
+        self.announced = None;
+        self.queue.connected();
+    }
+
+    pub(super) fn disconnected(&mut self, why: &str, now: Instant) {
+        let pause = self.pause(self.attempts);
+        self.attempts = self.attempts.saturating_add(1);
+        let others_believed_for = self.lease.left(self.now);
+        tracing::warn!(why, ?pause, ?others_believed_for, "no server is connected");
+        self.link = Link::Down { retry: now + pause };
+    }
+
+    /// How long to wait after so many attempts in vain.
+    pub(super) fn pause(&mut self, attempts: u32) -> Duration {
+        let pause = self
+            .timing
+            .reconnect_first
+            .saturating_mul(1 << attempts.min(16))
+            .min(self.timing.reconnect_longest);
+        // Half of it at random, so that managers that lost their server together do not come back together.
+        pause.mul_f64(0.5 + self.random.f64() / 2.0)
+    }
+
+    pub(super) fn received(&mut self, message: ToManager, actions: &mut Vec<Action>) {
+        // A server that says something is a server: the next loss is a first one.
+        self.attempts = 0;
+        self.informed |= matches!(
+            message.body,
+            Some(to_manager::Body::Peers(_) | to_manager::Body::Nodes(_))
+        );
+        if let Some(
+            to_manager::Body::Policy(_)
+            | to_manager::Body::PolicyDelta(_)
+            | to_manager::Body::Trial(_),
+        ) = message.body
+        {
+            self.announced = None;
+        }
+        match message.body {
+            Some(to_manager::Body::Announced(announced)) => {
+                actions.push(Action::Fetch(announced.version));
+                self.announced = Some(announced);
+            }
+            Some(to_manager::Body::Policy(bundle)) => self.offered(bundle, actions),
+            Some(to_manager::Body::PolicyDelta(delta)) => self.offered_delta(&delta, actions),
+            Some(to_manager::Body::Trial(trial)) => self.on_trial(trial, actions),
+            Some(to_manager::Body::Signers(told)) => self.told_of_signers(told.changes, actions),
+            Some(to_manager::Body::Peers(peers)) => {
+                let mut told = self.stored_peers.clone();
+                match told.take(peers) {
+                    Ok(()) => self.told_of_peers(told, actions),
+                    // The next one is told what this node has.
+                    Err(fault) => {
+                        actions.push(Action::Disconnect);
+                        self.disconnected(&fault.to_string(), self.now.at);
+                    }
+                }
+            }
+            // From a server of an earlier release, as are keys by themselves.
+            Some(to_manager::Body::Nodes(map)) => {
+                let mut told = self.stored_peers.clone();
+                told.map = Some(map);
+                told.tag.clear();
+                self.told_of_peers(told, actions);
+            }
+            Some(to_manager::Body::Keys(keys)) => {
+                let mut told = self.stored_peers.clone();
+                told.take_keys(keys);
+                self.told_of_peers(told, actions);
+            }
+            Some(to_manager::Body::Revocations(revocations)) => {
+                self.stored_peers.revocations = Some(revocations);
+                self.store(Kept::Peers, actions);
+            }
+            Some(to_manager::Body::AuditTaken(taken)) => self.queue.taken(taken.sequence),
+            Some(to_manager::Body::Lease(v1::Lease { seconds }))
+                if self.stored_peers.lease_s != seconds =>
+            {
+                self.stored_peers.lease_s = seconds;
+                self.store(Kept::Peers, actions);
+            }
+            // It is known, is the renewal's or the link's, or a kind of message that a newer server knows.
+            Some(
+                to_manager::Body::Lease(_)
+                | to_manager::Body::Roots(_)
+                | to_manager::Body::Heartbeat(_)
+                | to_manager::Body::Servers(_),
+            )
+            | None => {}
+        }
+    }
+
+    /// Whether a server is connected and there is something to tell it.
+    pub fn has_outgoing(&self) -> bool {
+        matches!(self.link, Link::Up)
+            && (self.report_due || self.unusable.is_some() || self.queue.has_next())
+    }
+
+    /// The next message to the server. The newest report goes first, then what is missed, then alarms, then the other events.
+    pub fn next_outgoing(&mut self) -> Option<FromManager> {
+        if !matches!(self.link, Link::Up) {
+            return None;
+        }
+        let body = if std::mem::take(&mut self.report_due) {
+            from_manager::Body::State(self.report())
+        } else if let Some(unusable) = self.unusable.take() {
+            from_manager::Body::DeltaUnusable(unusable)
+        } else {
+            from_manager::Body::Audit(self.queue.next_batch()?)
+        };
+        Some(FromManager { body: Some(body) })
+    }
+}

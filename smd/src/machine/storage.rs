@@ -1,0 +1,87 @@
+//! Loads the stored state at startup, and retries the writes that fail.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use dsi_proto::signers::Signers;
+use dsi_proto::v1;
+
+use super::Machine;
+use super::events::{Action, Stored};
+use crate::store::pending::Kept;
+
+impl Machine {
+    pub(super) fn started(&mut self, stored: Stored) {
+        self.queue.take_over(stored.audit);
+        let cluster = self.identity.node.cluster;
+        let anchor = self.identity.anchor_der.clone();
+        match Signers::follow(anchor, cluster, stored.signers.changes) {
+            Ok(signers) => self.signers = Arc::new(signers),
+            Err(fault) => {
+                tracing::error!(%fault, "the stored changes of the policy signers are not believed; a server has them");
+                self.faults.signers = fault.to_string();
+            }
+        }
+        if let Some(bundle) = stored.policy {
+            match self.verify_stored(bundle) {
+                Ok(policy) => self.good = Some(Arc::new(policy)),
+                Err(fault) => {
+                    tracing::error!(%fault, "the stored policy is not believed");
+                    self.faults.policy =
+                        format!("the policy stored on this node is not believed: {fault}");
+                }
+            }
+        }
+        if let Some(trial) = stored.trial {
+            self.found(trial);
+        }
+        match stored.peers.read(self.identity.node.snid) {
+            Ok(peers) => {
+                self.peers = peers.map(Arc::new);
+                self.stored_peers = stored.peers;
+            }
+            Err(fault) => {
+                tracing::error!(%fault, "the stored node map is not usable");
+                self.faults.peers = fault.to_string();
+            }
+        }
+    }
+
+    /// Has something stored as it is now.
+    pub(super) fn store(&mut self, kept: Kept, actions: &mut Vec<Action>) {
+        let action = match kept {
+            Kept::Policy => self.good.clone().map(Action::StorePolicy),
+            Kept::Signers => Some(Action::StoreSigners(v1::SignerChanges {
+                changes: self.signers.after(0).to_vec(),
+            })),
+            Kept::Peers => Some(Action::StorePeers(self.stored_peers.clone())),
+        };
+        if let Some(action) = action {
+            self.storage.begin(kept);
+            actions.push(action);
+        }
+    }
+
+    pub(super) fn stored(&mut self, kept: Kept, result: Result<(), String>, now: Instant) {
+        self.report_due |= match result {
+            Ok(()) => {
+                let is_news = self.storage.succeed(kept);
+                if is_news {
+                    tracing::info!("{kept} is on the disk now");
+                }
+                is_news
+            }
+            Err(fault) => {
+                let retry = now + self.pause(self.storage.attempts());
+                let is_news = self.storage.fail(kept, fault.clone(), retry);
+                if is_news {
+                    tracing::error!(
+                        fault,
+                        "{kept} could not be stored: a restart would go back to what was stored before; it is tried again and again"
+                    );
+                }
+                is_news
+            }
+        };
+    }
+}

@@ -1,0 +1,518 @@
+//! Tests of the state machine. `World` simulates the kernel and the disk, and asserts the invariants at every step.
+
+mod delivery;
+mod kernel;
+mod peers;
+mod policy;
+mod random;
+mod rollback;
+mod session;
+mod storage;
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use dsi_proto::netlink::{NetlinkError, Notice, Status};
+use dsi_proto::signature::{self, Signer};
+use dsi_proto::v1::{ToManager, from_manager, to_manager};
+use dsp_schema::CompileInput;
+use prost::Message as _;
+use uuid::Uuid;
+
+use super::*;
+use crate::kernel::operations::{BroughtUp, Fault, Operation, Outcome};
+use crate::store::directory::NodeDescription;
+use crate::store::rollback::StoredTrial;
+
+const SOURCE: &str = r#"<DSP xmlns="urn:dsi:dsp:1" version_label="t" mode="enforcing" default="deny">
+<contexts><context ScID="10" name="a"/></contexts>
+<rules><transition><parent_ScID>2</parent_ScID><binary_ScID>10</binary_ScID><new_ScID>10</new_ScID></transition></rules>
+</DSP>"#;
+
+const CLUSTER: Uuid = Uuid::from_u128(7);
+
+fn bundle(signer: &Signer, version: u64, cluster: Uuid) -> v1::PolicyBundle {
+    let document = dsp_schema::parse("t.xml", SOURCE.as_bytes()).unwrap();
+    let input = CompileInput {
+        cluster_uuid: *cluster.as_bytes(),
+        version,
+    };
+    let image = dsp_schema::compile(&document, &input).unwrap();
+    let signature = signature::sign_detached(signer, &image).unwrap();
+    v1::PolicyBundle {
+        version,
+        image,
+        source: SOURCE.into(),
+        signature,
+    }
+}
+
+fn map(version: u64, nodes: &[u32]) -> ToManager {
+    let nodes = nodes.iter().map(|&snid| v1::Node {
+        snid,
+        addresses: vec![format!("192.0.2.{snid}")],
+        ..v1::Node::default()
+    });
+    let map = v1::NodeMap {
+        version,
+        nodes: nodes.collect(),
+        self_snid: 1,
+    };
+    ToManager {
+        body: Some(to_manager::Body::Nodes(map)),
+    }
+}
+
+fn keys(epoch: u32) -> ToManager {
+    let keys = v1::Keys {
+        epoch,
+        receive_secret: vec![1; 16],
+        send: vec![],
+        active: true,
+    };
+    ToManager {
+        body: Some(to_manager::Body::Keys(keys)),
+    }
+}
+
+fn policy(bundle: v1::PolicyBundle) -> Event {
+    Event::Received(ToManager {
+        body: Some(to_manager::Body::Policy(bundle)),
+    })
+}
+
+/// What the server sends to one that has `base`.
+fn delta(base: &v1::PolicyBundle, new: &v1::PolicyBundle) -> v1::PolicyDelta {
+    dsi_proto::delta::make(base.into(), new.into()).unwrap()
+}
+
+fn policy_delta(delta: v1::PolicyDelta) -> Event {
+    Event::Received(ToManager {
+        body: Some(to_manager::Body::PolicyDelta(delta)),
+    })
+}
+
+/// A machine with a world around it that does what the machine says.
+struct World {
+    machine: Machine,
+    signer: Signer,
+    start: Instant,
+    now: Instant,
+    boot: u32,
+    kernel: Option<Status>,
+    kernel_refuses: Option<&'static str>,
+    operation: Option<Operation>,
+    disk_policy: u64,
+    disk_bundle: Option<v1::PolicyBundle>,
+    disk_trial: Option<StoredTrial>,
+    disk_full: bool,
+    /// Whether the disk has the policy that was stored last.
+    policy_stored: bool,
+    /// How often something was to be stored.
+    writes: usize,
+    /// Policies that the kernel may have only with a way back on the disk.
+    trials: BTreeSet<u64>,
+    disk_peers: u64,
+    disk_told: StoredPeers,
+    /// What the kernel was told of the others last.
+    peers: Option<Arc<Peers>>,
+    connects: Vec<v1::Hello>,
+    disconnects: usize,
+    installed: Vec<u64>,
+    ready: usize,
+}
+
+impl World {
+    fn new() -> Self {
+        let signer = signature::generate_signer("signer").unwrap();
+        let now = Instant::now();
+        let moment = Now {
+            at: now,
+            since_boot: Duration::ZERO,
+        };
+        Self {
+            machine: machine(&signer, 0, moment),
+            signer,
+            start: now,
+            now,
+            boot: 0,
+            kernel: Some(fresh_module()),
+            kernel_refuses: None,
+            operation: None,
+            disk_policy: 0,
+            disk_bundle: None,
+            disk_trial: None,
+            disk_full: false,
+            policy_stored: true,
+            writes: 0,
+            trials: BTreeSet::new(),
+            disk_peers: 0,
+            disk_told: StoredPeers::default(),
+            peers: None,
+            connects: Vec::new(),
+            disconnects: 0,
+            installed: Vec::new(),
+            ready: 0,
+        }
+    }
+
+    /// The moment, of a machine that was started when the world began.
+    fn moment(&self) -> Now {
+        Now {
+            at: self.now,
+            since_boot: self.now - self.start,
+        }
+    }
+
+    /// The manager is killed and started again: what it has is what is on the disk.
+    fn restart(&mut self) {
+        self.operation = None;
+        self.policy_stored = true;
+        self.machine = machine(&self.signer, self.boot, self.moment());
+        self.start(Stored {
+            policy: self.disk_bundle.clone(),
+            trial: self.disk_trial.clone(),
+            peers: self.disk_told.clone(),
+            ..Stored::default()
+        });
+    }
+
+    /// So is the machine.
+    fn reboot(&mut self) {
+        self.boot += 1;
+        self.kernel = Some(fresh_module());
+        self.restart();
+    }
+
+    /// A policy that has to be confirmed, with its way back.
+    fn trial(&mut self, version: u64, left: Duration) -> v1::Trial {
+        self.trials.insert(version);
+        v1::Trial {
+            policy: Some(self.bundle(version)),
+            way_back: Some(self.bundle(version + 1)),
+            left_ms: left.as_millis().try_into().unwrap(),
+            ..v1::Trial::default()
+        }
+    }
+
+    fn try_out(&mut self, version: u64, left: Duration) {
+        let trial = self.trial(version, left);
+        self.tell(on_trial(trial));
+    }
+
+    /// Lets time pass, with every tick that is in it.
+    fn pass(&mut self, time: Duration) {
+        let end = self.now + time;
+        self.settle();
+        while self.machine.next_tick().is_some_and(|tick| tick <= end) {
+            self.tick();
+        }
+        self.now = end;
+        self.tell(Event::Tick);
+        self.settle();
+    }
+
+    fn in_force(&self) -> u64 {
+        self.kernel
+            .as_ref()
+            .map_or(0, |kernel| kernel.policy_version)
+    }
+}
+
+fn on_trial(trial: v1::Trial) -> Event {
+    Event::Received(ToManager {
+        body: Some(to_manager::Body::Trial(trial)),
+    })
+}
+
+fn machine(signer: &Signer, boot: u32, now: Now) -> Machine {
+    let node = NodeDescription {
+        name: "munster".into(),
+        snid: 1,
+        cluster: CLUSTER,
+        servers: vec!["ss.example".parse().unwrap()],
+        addresses: vec!["192.0.2.1".parse().unwrap()],
+    };
+    let identity = Identity {
+        node,
+        anchor_der: signer.certificate_der().to_vec(),
+    };
+    Machine::new(identity, format!("{boot:08}"), Timing::default(), 1, now)
+}
+
+impl World {
+    fn bundle(&self, version: u64) -> v1::PolicyBundle {
+        bundle(&self.signer, version, CLUSTER)
+    }
+
+    fn tell(&mut self, event: Event) {
+        let mut then = Vec::new();
+        for action in self.machine.on(event, self.moment()) {
+            match action {
+                Action::StoreTrial(trial) => {
+                    if !self.disk_full {
+                        self.disk_trial = Some(trial);
+                    }
+                    then.push(Event::TrialStored(match self.disk_full {
+                        false => Ok(()),
+                        true => Err("the disk is full".into()),
+                    }));
+                }
+                Action::ForgetTrial => {
+                    assert!(self.policy_stored, "what came instead is on the disk");
+                    self.disk_trial = None;
+                }
+                Action::Operate(operation) => {
+                    assert!(
+                        self.operation.replace(operation).is_none(),
+                        "one operation at a time"
+                    );
+                }
+                Action::Connect(hello) => self.connects.push(hello),
+                Action::Fetch(_) => {}
+                Action::Disconnect => self.disconnects += 1,
+                Action::StorePolicy(policy) => {
+                    assert!(policy.version() > self.disk_policy, "what is stored rises");
+                    let kept = self.disk_trial.as_ref();
+                    let kept = kept.and_then(|trial| trial.way_back.as_ref());
+                    assert!(
+                        self.installed.contains(&policy.version())
+                            || kept.is_some_and(|way_back| way_back.version == policy.version()),
+                        "the kernel has taken what is stored, or it is a way back that it has gone beyond"
+                    );
+                    let stored = self.write();
+                    self.policy_stored = stored.is_ok();
+                    if stored.is_ok() {
+                        self.disk_policy = policy.version();
+                        self.disk_bundle = Some(policy.bundle().clone());
+                    }
+                    then.push(Event::Stored(Kept::Policy, stored));
+                }
+                Action::StoreSigners(_) => {
+                    let stored = self.write();
+                    then.push(Event::Stored(Kept::Signers, stored));
+                }
+                Action::StorePeers(peers) => {
+                    let stored = self.write();
+                    if stored.is_ok() {
+                        self.disk_peers = peers.map.as_ref().map_or(0, |map| map.version);
+                        self.disk_told = peers;
+                    }
+                    then.push(Event::Stored(Kept::Peers, stored));
+                }
+                Action::Listen => {}
+                Action::Ready => self.ready += 1,
+            }
+        }
+        for event in then {
+            self.tell(event);
+        }
+    }
+
+    fn write(&mut self) -> Result<(), String> {
+        self.writes += 1;
+        match self.disk_full {
+            false => Ok(()),
+            true => Err("the disk is full".into()),
+        }
+    }
+
+    /// The kernel gets a policy.
+    fn install(&mut self, version: u64) {
+        let trial = self.disk_trial.as_ref();
+        assert!(
+            !self.trials.contains(&version) || trial.is_some_and(|trial| trial.version >= version),
+            "the way back is on the disk before the kernel gets the policy"
+        );
+        self.installed.push(version);
+    }
+
+    /// The kernel does what it was told, and the manager is killed before it hears of it.
+    fn execute_and_restart(&mut self) {
+        let operation = self.operation.take().expect("something is under way");
+        self.operate(operation);
+        self.restart();
+    }
+
+    /// Lets the kernel finish what it does, and all that follows from it.
+    fn settle(&mut self) {
+        while let Some(operation) = self.operation.take() {
+            let outcome = self.operate(operation);
+            self.tell(Event::Kernel(outcome));
+        }
+    }
+
+    fn operate(&mut self, operation: Operation) -> Outcome {
+        let mut got = None;
+        let outcome = self.carry_out(operation, &mut got);
+        if let Some(version) = got {
+            self.install(version);
+        }
+        outcome
+    }
+
+    fn carry_out(&mut self, operation: Operation, got: &mut Option<u64>) -> Outcome {
+        let gone = || Fault::from(NetlinkError::ModuleNotLoaded);
+        match operation {
+            Operation::BringUp { peers, policy, .. } => {
+                self.peers.clone_from(&peers);
+                Outcome::BroughtUp(match &mut self.kernel {
+                    None => Err(gone()),
+                    Some(kernel) => {
+                        kernel.snid = 1;
+                        kernel.cluster = Some(*CLUSTER.as_bytes());
+                        if let Some(policy) =
+                            policy.filter(|policy| policy.version() > kernel.policy_version)
+                        {
+                            kernel.policy_version = policy.version();
+                            kernel.mode = Mode::Enforcing;
+                            *got = Some(policy.version());
+                        }
+                        Ok(BroughtUp {
+                            status: kernel.clone(),
+                            taken: peers.map(|peers| peers.taken()),
+                            relabelled: false,
+                            configuration_fault: None,
+                            peers_fault: None,
+                            policy_fault: None,
+                        })
+                    }
+                })
+            }
+            Operation::SetPeers(peers) => {
+                self.peers = Some(peers.clone());
+                let result = if self.kernel.is_some() {
+                    Ok(())
+                } else {
+                    Err(gone())
+                };
+                Outcome::PeersSet(peers, result)
+            }
+            Operation::Install(policy) => {
+                let result = match (&mut self.kernel, self.kernel_refuses) {
+                    (None, _) => Err(gone()),
+                    (Some(_), Some(why)) => Err(Fault {
+                        gone: false,
+                        message: why.into(),
+                    }),
+                    (Some(kernel), None) => {
+                        assert!(
+                            policy.version() > kernel.policy_version,
+                            "what the kernel is handed rises"
+                        );
+                        kernel.policy_version = policy.version();
+                        kernel.mode = Mode::Enforcing;
+                        *got = Some(policy.version());
+                        Ok(kernel.clone())
+                    }
+                };
+                Outcome::Installed(policy, result)
+            }
+            Operation::SetSigners(signers) => {
+                Outcome::SignersSet(self.kernel.as_mut().ok_or_else(gone).map(|kernel| {
+                    kernel.signers_version = signers.version();
+                    kernel.clone()
+                }))
+            }
+            Operation::Poll => Outcome::Polled(self.kernel.clone().ok_or_else(gone)),
+        }
+    }
+
+    fn start(&mut self, stored: Stored) {
+        self.tell(Event::Started(stored));
+        self.settle();
+    }
+
+    fn started() -> Self {
+        let mut world = Self::new();
+        world.start(Stored::default());
+        world.tell(Event::Connected);
+        world
+    }
+
+    /// Lets time pass to the next tick.
+    fn tick(&mut self) {
+        self.now = self
+            .machine
+            .next_tick()
+            .expect("something is waited for")
+            .max(self.now);
+        self.tell(Event::Tick);
+        self.settle();
+    }
+
+    fn last_batch(&mut self) -> Option<v1::AuditBatch> {
+        let mut last = None;
+        while let Some(message) = self.machine.next_outgoing() {
+            if let Some(from_manager::Body::Audit(batch)) = message.body {
+                last = Some(batch);
+            }
+        }
+        last
+    }
+
+    /// The version that the server is asked for again, whole, and the last report.
+    fn missed(&mut self) -> (Option<u64>, Option<v1::State>) {
+        let (mut missed, mut last) = (None, None);
+        while let Some(message) = self.machine.next_outgoing() {
+            match message.body {
+                Some(from_manager::Body::DeltaUnusable(unusable)) => {
+                    missed = Some(unusable.version)
+                }
+                Some(from_manager::Body::State(state)) => last = Some(state),
+                _ => {}
+            }
+        }
+        (missed, last)
+    }
+
+    fn last_report(&mut self) -> Option<v1::State> {
+        let mut last = None;
+        while let Some(message) = self.machine.next_outgoing() {
+            if let Some(from_manager::Body::State(state)) = message.body {
+                last = Some(state);
+            }
+        }
+        last
+    }
+}
+
+/// Loads of any module so far.
+static LOADS: AtomicU64 = AtomicU64::new(1);
+
+fn fresh_module() -> Status {
+    Status {
+        is_whole: true,
+        module_version: "0.1.0".into(),
+        mode: Mode::NoPolicy,
+        policy_version: 0,
+        policy_epoch: 0,
+        snid: 0,
+        cluster: None,
+        key_epoch: 0,
+        nodes: 0,
+        tasks: 0,
+        sockets: 0,
+        anchor: false,
+        hooks: vec![],
+        counters: vec![],
+        signers_version: 0,
+        instance: LOADS.fetch_add(1, Ordering::Relaxed),
+        phase: None,
+    }
+}
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// A node with policy 3 in force, and 5 that waits for its confirmation.
+fn waiting() -> World {
+    let mut world = World::started();
+    world.tell(policy(world.bundle(3)));
+    world.settle();
+    world.try_out(5, MINUTE);
+    world.settle();
+    assert_eq!(world.installed, [3, 5]);
+    assert!(world.disk_trial.is_some());
+    world
+}

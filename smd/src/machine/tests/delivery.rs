@@ -1,0 +1,166 @@
+//! Policies that arrive as deltas or from a relay.
+
+use super::*;
+
+#[test]
+fn deltas_give_what_is_installed_and_stored_whole() {
+    let mut world = World::started();
+    let policies: Vec<_> = (3..6).map(|version| world.bundle(version)).collect();
+    world.tell(policy(policies[0].clone()));
+    // Each from the one before it, which the kernel may not have yet.
+    world.tell(policy_delta(delta(&policies[0], &policies[1])));
+    world.tell(policy_delta(delta(&policies[1], &policies[2])));
+    world.settle();
+    assert_eq!(world.in_force(), 5);
+    assert_eq!(world.disk_bundle.as_ref(), Some(&policies[2]));
+    // Told twice, when the base is gone.
+    world.tell(policy_delta(delta(&policies[1], &policies[2])));
+    world.settle();
+    assert_eq!(world.missed().0, None);
+}
+
+#[test]
+fn of_a_delta_that_nothing_comes_of_the_whole_is_asked_for_and_no_policy_is_refused() {
+    let mut world = World::started();
+    let [base, former, next] = [3, 2, 4].map(|version| world.bundle(version));
+    world.tell(policy(base.clone()));
+    world.settle();
+    let good = delta(&base, &next);
+    let mut unsigned = good.clone();
+    unsigned.signature = base.signature.clone().into();
+    let mut malformed = good.clone();
+    malformed.rules = vec![1];
+    let mut longer = good.clone();
+    longer.added_source = vec![b' '].into();
+    longer.source = vec![0, 0, 1];
+    for bad in [delta(&former, &next), unsigned, malformed, longer] {
+        world.tell(policy_delta(bad));
+        world.settle();
+        let (missed, report) = world.missed();
+        assert_eq!(missed, Some(4));
+        let refused = report.map_or((0, String::new()), |report| {
+            (report.refused_policy_version, report.error)
+        });
+        assert_eq!(refused, (0, String::new()));
+        assert_eq!(world.in_force(), 3);
+    }
+    // Who has lost the server has nobody to ask, and begins anew.
+    world.tell(policy_delta(delta(&former, &next)));
+    world.tell(Event::Disconnected("gone".into()));
+    world.tell(Event::Connected);
+    assert_eq!(world.missed().0, None);
+    // So does who connects anew because the module was loaded anew.
+    world.tell(policy_delta(delta(&former, &next)));
+    world.kernel = Some(fresh_module());
+    let connects = world.connects.len();
+    world.tick();
+    assert_eq!(world.connects.len(), connects + 1);
+    world.tell(Event::Connected);
+    assert_eq!(world.missed().0, None);
+    world.tell(policy_delta(good));
+    world.settle();
+    assert_eq!(world.disk_bundle, Some(next));
+}
+
+/// A node with policy 3 in force, and 5 that waits for its confirmation, both of which came as deltas; and policies 3 to 9.
+fn waiting_by_delta() -> (World, Vec<v1::PolicyBundle>) {
+    let mut world = World::started();
+    let policies: Vec<_> = (0..10)
+        .map(|version| world.bundle(version.max(1)))
+        .collect();
+    world.tell(policy(policies[3].clone()));
+    world.settle();
+    world.trials.insert(5);
+    world.tell(on_trial(v1::Trial {
+        deltas: vec![
+            delta(&policies[3], &policies[5]),
+            delta(&policies[3], &policies[6]),
+        ],
+        left_ms: MINUTE.as_millis() as u64,
+        ..v1::Trial::default()
+    }));
+    world.settle();
+    assert_eq!(world.installed, [3, 5]);
+    (world, policies)
+}
+
+#[test]
+fn base_of_a_node_on_trial_is_the_policy_on_trial_and_after_it_the_way_back() {
+    // Confirmed in time.
+    let (mut world, policies) = waiting_by_delta();
+    world.tell(policy_delta(delta(&policies[5], &policies[7])));
+    world.settle();
+    assert_eq!((world.in_force(), world.missed().0), (7, None));
+    // Taken back by the server, from what it sent last.
+    let (mut world, policies) = waiting_by_delta();
+    world.tell(policy_delta(delta(&policies[5], &policies[6])));
+    world.settle();
+    assert_eq!((world.in_force(), world.missed().0), (6, None));
+    // Gone back by itself: the server, which has sent 5 last, tells it of what it has already.
+    let (mut world, policies) = waiting_by_delta();
+    world.pass(MINUTE);
+    assert_eq!(world.in_force(), 6);
+    world.tell(policy_delta(delta(&policies[5], &policies[6])));
+    world.settle();
+    assert_eq!(world.missed().0, None);
+    world.tell(policy_delta(delta(&policies[6], &policies[8])));
+    world.settle();
+    assert_eq!((world.in_force(), world.missed().0), (8, None));
+    // Confirmed for others, whose base it has no more.
+    let (mut world, policies) = waiting_by_delta();
+    world.pass(MINUTE);
+    world.tell(policy_delta(delta(&policies[5], &policies[7])));
+    world.settle();
+    assert_eq!((world.in_force(), world.missed().0), (6, Some(7)));
+}
+
+#[test]
+fn trial_whose_base_is_gone_is_asked_for_whole_and_changes_nothing() {
+    let mut world = World::started();
+    let policies: Vec<_> = (3..7).map(|version| world.bundle(version)).collect();
+    world.tell(policy(policies[1].clone()));
+    world.settle();
+    world.tell(on_trial(v1::Trial {
+        deltas: vec![
+            delta(&policies[1], &policies[2]),
+            delta(&policies[0], &policies[3]),
+        ],
+        left_ms: 1000,
+        ..v1::Trial::default()
+    }));
+    world.settle();
+    assert_eq!((world.in_force(), world.missed().0), (4, Some(5)));
+    assert_eq!(world.disk_trial, None);
+}
+
+#[test]
+fn relay_is_believed_in_nothing() {
+    let mut world = World::started();
+    let good = world.bundle(4);
+    let announced = |version, of: &v1::PolicyBundle| {
+        let signature = of.signature.clone();
+        let body = Some(to_manager::Body::Announced(v1::PolicyAnnounced {
+            version,
+            signature,
+        }));
+        Event::Received(ToManager { body })
+    };
+    let forged = bundle(&signature::generate_signer("relay").unwrap(), 4, CLUSTER);
+    let next = world.bundle(5);
+    for (of, given) in [(&forged, &forged), (&next, &next), (&next, &good)] {
+        world.tell(announced(4, of));
+        world.tell(Event::Fetched(4, Ok(given.clone())));
+        world.settle();
+        assert_eq!((world.in_force(), world.missed().0), (0, Some(4)));
+    }
+    world.tell(announced(4, &good));
+    world.tell(Event::Fetched(4, Ok(good)));
+    world.settle();
+    // What comes too late is no fault.
+    world.tell(announced(5, &next));
+    world.tell(policy(world.bundle(6)));
+    world.settle();
+    world.tell(Event::Fetched(5, Ok(next)));
+    assert_eq!(world.installed, [4, 6]);
+    assert_eq!(world.machine.report().error, "");
+}

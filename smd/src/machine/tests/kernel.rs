@@ -1,0 +1,133 @@
+//! A module that is absent, reloaded or behind.
+
+use super::*;
+
+#[test]
+fn kernel_is_looked_after_before_a_server_is_called() {
+    let mut world = World::new();
+    world.tell(Event::Started(Stored::default()));
+    assert!(world.connects.is_empty() && world.operation.is_some());
+    world.settle();
+    assert_eq!((world.connects.len(), world.ready), (1, 1));
+    assert_eq!(world.connects[0].module_version, "0.1.0");
+}
+
+#[test]
+fn module_that_is_absent_is_looked_for_and_then_brought_up() {
+    let mut world = World::new();
+    world.kernel = None;
+    let stored = Stored {
+        policy: Some(world.bundle(3)),
+        ..Stored::default()
+    };
+    world.start(stored);
+    assert_eq!(
+        (world.ready, world.connects.len()),
+        (1, 1),
+        "a server hears of it all the same"
+    );
+    world.tell(Event::Connected);
+    assert!(world.last_report().unwrap().error.contains("insmod dsm.ko"));
+    world.tell(policy(world.bundle(4)));
+    let report = world.last_report().unwrap();
+    assert_eq!(report.refused_policy_version, 4);
+    assert!(report.error.contains("insmod dsm.ko"), "{}", report.error);
+
+    world.kernel = Some(fresh_module());
+    world.tick();
+    assert_eq!(world.installed, [3]);
+    assert_eq!(
+        (world.disconnects, world.connects.len()),
+        (1, 2),
+        "a new Hello says what is in force"
+    );
+    assert_eq!(world.connects[1].policy_version, 3);
+}
+
+#[test]
+fn module_that_was_loaded_anew_gets_everything_back() {
+    let mut world = World::started();
+    world.tell(Event::Received(map(9, &[1, 2])));
+    world.tell(Event::Received(keys(1)));
+    world.tell(policy(world.bundle(3)));
+    world.settle();
+    world.kernel = Some(fresh_module());
+    world.tick();
+    assert_eq!(world.installed, [3, 3]);
+    assert_eq!(world.kernel.as_ref().unwrap().policy_version, 3);
+    world.tell(Event::Connected);
+    assert_eq!(world.last_report().unwrap().node_map_version, 9);
+}
+
+#[test]
+fn module_that_was_loaded_anew_after_a_refusal_gets_everything_back() {
+    let mut world = World::started();
+    world.tell(Event::Received(map(9, &[1, 2])));
+    world.tell(Event::Received(keys(1)));
+    world.tell(policy(world.bundle(3)));
+    world.settle();
+    world.kernel_refuses = Some("no");
+    world.tell(policy(world.bundle(4)));
+    world.settle();
+    // The twin: one that refuses and was not loaded anew is left alone.
+    let connects = world.connects.len();
+    world.tick();
+    assert_eq!(
+        (world.installed.as_slice(), world.connects.len()),
+        ([3].as_slice(), connects)
+    );
+    world.kernel_refuses = None;
+    world.kernel = Some(fresh_module());
+    world.tick();
+    assert_eq!(world.installed, [3, 3]);
+    assert_eq!(world.kernel.as_ref().unwrap().policy_version, 3);
+    // A new Hello lets the server send the refused one again.
+    assert_eq!(world.connects.len(), connects + 1);
+    assert_eq!(world.connects.last().unwrap().policy_version, 3);
+}
+
+#[test]
+fn module_that_was_loaded_anew_with_a_policy_of_its_own_gets_everything_back() {
+    let mut world = World::started();
+    world.tell(Event::Received(map(9, &[1, 2])));
+    world.tell(policy(world.bundle(3)));
+    world.settle();
+    let mut other = fresh_module();
+    (other.snid, other.cluster) = (1, Some(*CLUSTER.as_bytes()));
+    (other.policy_version, other.mode) = (3, Mode::Enforcing);
+    world.kernel = Some(other);
+    world.tick();
+    assert_eq!(
+        (world.disconnects, world.connects.len()),
+        (1, 2),
+        "it was brought up"
+    );
+    // One that takes the next policy before anybody has looked at it.
+    let mut other = fresh_module();
+    (other.snid, other.cluster) = (1, Some(*CLUSTER.as_bytes()));
+    world.kernel = Some(other);
+    world.tell(Event::Connected);
+    world.tell(policy(world.bundle(4)));
+    world.settle();
+    assert_eq!(
+        (world.disconnects, world.connects.len()),
+        (2, 3),
+        "so was this"
+    );
+    assert_eq!(world.kernel.as_ref().unwrap().policy_version, 4);
+}
+
+#[test]
+fn report_names_the_keys_that_the_kernel_has() {
+    let mut world = World::started();
+    world.tell(Event::Received(map(9, &[1, 2])));
+    world.tell(Event::Received(keys(1)));
+    world.tell(Event::Received(keys(2)));
+    world.settle();
+    let report = world.last_report().unwrap();
+    assert_eq!((report.newest_key_epoch, report.oldest_key_epoch), (2, 2));
+    world.kernel = None;
+    world.tick();
+    let report = world.last_report().unwrap();
+    assert_eq!((report.newest_key_epoch, report.oldest_key_epoch), (0, 0));
+}

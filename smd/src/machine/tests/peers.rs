@@ -1,0 +1,185 @@
+//! The node map, gossiped revocations and the lease.
+
+use super::*;
+
+#[test]
+fn peers_go_to_the_kernel_before_a_policy() {
+    let mut world = World::started();
+    world.tell(Event::Tick);
+    world.now += Duration::from_secs(60);
+    world.tell(Event::Tick);
+    assert!(matches!(world.operation, Some(Operation::Poll)));
+    world.tell(policy(world.bundle(3)));
+    world.tell(Event::Received(map(9, &[1, 2])));
+    world.tell(Event::Received(keys(1)));
+    let operation = world.operation.take().unwrap();
+    let outcome = world.operate(operation);
+    world.tell(Event::Kernel(outcome));
+    assert!(matches!(world.operation, Some(Operation::SetPeers(_))));
+    world.settle();
+    assert_eq!(
+        (world.installed.as_slice(), world.disk_peers),
+        ([3].as_slice(), 9)
+    );
+    assert_eq!(world.last_report().unwrap().node_map_version, 9);
+}
+
+#[test]
+fn broken_peers_are_told_and_those_known_stay() {
+    let mut world = World::started();
+    world.tell(Event::Received(map(1, &[1, 2])));
+    world.settle();
+    world.tell(Event::Received(map(2, &[1, 1])));
+    world.settle();
+    let report = world.last_report().unwrap();
+    assert!(report.error.contains("192.0.2.1"), "{}", report.error);
+    assert_eq!((report.node_map_version, world.disk_peers), (1, 1));
+}
+
+fn peers(base: &str, tag: &str, version: u64, nodes: &[u32]) -> Event {
+    let Some(to_manager::Body::Nodes(map)) = map(version, nodes).body else {
+        unreachable!("it is a node map")
+    };
+    let peers = v1::Peers {
+        tag: tag.into(),
+        base: base.into(),
+        nodes: map.encode_to_vec().into(),
+        self_snid: 1,
+        ..v1::Peers::default()
+    };
+    Event::Received(ToManager {
+        body: Some(to_manager::Body::Peers(peers)),
+    })
+}
+
+#[test]
+fn server_is_told_what_this_node_knows_of_the_others_and_changes_only_that() {
+    let mut world = World::started();
+    assert_eq!(world.connects[0].peers.as_deref(), Some(&[][..]));
+    world.tell(peers("", "first", 1, &[1, 2]));
+    world.tell(peers("first", "second", 2, &[3]));
+    world.settle();
+    let known = world.machine.peers.as_ref().unwrap().map.nodes.len();
+    assert_eq!((known, world.disk_peers, world.disconnects), (3, 2, 0));
+    // Of another base nothing is believed.
+    world.tell(peers("other", "third", 3, &[4]));
+    world.tick();
+    assert_eq!((world.disk_peers, world.disconnects), (2, 1));
+    let hello = world.connects.last().unwrap();
+    assert_eq!(hello.peers.as_deref(), Some(&b"second"[..]));
+    world.tell(Event::Connected);
+    world.tell(peers("second", "third", 3, &[4]));
+    world.settle();
+    assert_eq!((world.disk_peers, world.disconnects), (3, 1));
+    // A server of an earlier release has other names for nothing.
+    world.tell(Event::Received(map(4, &[1, 2])));
+    world.tell(Event::Disconnected("it stops".into()));
+    world.tick();
+    assert_eq!(
+        world.connects.last().unwrap().peers.as_deref(),
+        Some(&[][..])
+    );
+}
+
+fn lease(length: Duration) -> Event {
+    Event::Received(ToManager {
+        body: Some(to_manager::Body::Lease(v1::Lease {
+            seconds: length.as_secs(),
+        })),
+    })
+}
+
+impl World {
+    /// Whom the kernel knows, and whom the disk.
+    fn believed(&self) -> (Vec<u32>, Vec<u32>) {
+        let in_kernel = self.peers.as_ref().map(|peers| peers.map.nodes.keys());
+        let on_disk = self.disk_told.map.iter().flat_map(|map| &map.nodes);
+        let mut on_disk: Vec<u32> = on_disk.map(|node| node.snid).collect();
+        on_disk.sort_unstable();
+        (in_kernel.into_iter().flatten().copied().collect(), on_disk)
+    }
+}
+
+#[test]
+fn revocations_that_are_passed_on_count_without_a_server_and_if_they_are_news() {
+    let mut world = World::started();
+    world.tell(peers("", "first", 5, &[1, 2, 3]));
+    let after = |world: &mut World, node_map_version, snids: &[u32]| {
+        world.tell(Event::Revoked(v1::Revocations {
+            node_map_version,
+            snids: snids.to_vec(),
+            ..Default::default()
+        }));
+        world.settle();
+        let (in_kernel, on_disk) = world.believed();
+        assert_eq!(in_kernel, on_disk);
+        in_kernel
+    };
+    assert_eq!(after(&mut world, 7, &[2]), [1, 2, 3]);
+    world.tell(Event::Disconnected("it is cut off".into()));
+    assert_eq!(after(&mut world, 4, &[2]), [1, 2, 3], "restored since");
+    assert_eq!(after(&mut world, 7, &[1, 9]), [1, 2, 3]);
+    assert_eq!(after(&mut world, 6, &[2]), [1, 3]);
+    world.restart();
+    assert_eq!(world.machine.revocations().unwrap().snids, [1, 9]);
+    assert_eq!(
+        after(&mut world, 8, &[]),
+        [1, 3],
+        "only a server brings a node back"
+    );
+    assert_eq!(
+        world.connects.last().unwrap().peers.as_deref(),
+        Some(&[][..])
+    );
+}
+
+#[test]
+fn others_are_believed_for_as_long_without_a_server_as_one_has_said() {
+    let mut world = World::started();
+    world.tell(lease(MINUTE));
+    world.tell(peers("", "first", 1, &[1, 2, 3]));
+    // As long as one is connected it does not matter when he says something.
+    world.pass(10 * MINUTE);
+    let all = (vec![1, 2, 3], vec![1, 2, 3]);
+    assert_eq!(world.believed(), all);
+    world.tell(Event::Disconnected("it stops".into()));
+    world.pass(MINUTE / 2);
+    assert_eq!(world.believed(), all);
+    // A server that answers in time begins it anew.
+    world.tell(Event::Connected);
+    world.tell(peers("", "first", 1, &[1, 2, 3]));
+    world.tell(Event::Disconnected("it stops again".into()));
+    world.pass(MINUTE / 2 + MINUTE / 4);
+    // One that gets no further than the beginning does not.
+    world.tell(Event::Connected);
+    world.tell(lease(MINUTE));
+    world.tell(Event::Disconnected("it is silent".into()));
+    assert_eq!(world.believed(), all);
+    world.pass(MINUTE / 4);
+    assert_eq!(world.believed(), (vec![1], vec![1]));
+    // What is on the disk is believed no more after a restart, and the next server tells everything.
+    world.restart();
+    world.pass(MINUTE / 4);
+    assert_eq!(world.believed(), (vec![1], vec![1]));
+    let hello = world.connects.last().unwrap();
+    assert_eq!(hello.peers.as_deref(), Some(&[][..]));
+    world.tell(Event::Connected);
+    world.tell(peers("", "second", 1, &[1, 2]));
+    world.settle();
+    assert_eq!(world.believed(), (vec![1, 2], vec![1, 2]));
+}
+
+#[test]
+fn time_without_a_server_runs_from_the_start_of_the_manager_and_not_if_a_server_says_so() {
+    for (length, after) in [(MINUTE, vec![1]), (Duration::ZERO, vec![1, 2])] {
+        let mut world = World::started();
+        world.tell(lease(length));
+        world.tell(peers("", "first", 1, &[1, 2]));
+        world.settle();
+        world.restart();
+        world.pass(MINUTE / 2);
+        assert_eq!(world.believed().0, [1, 2]);
+        world.pass(10 * MINUTE);
+        assert_eq!(world.believed(), (after.clone(), after));
+    }
+}

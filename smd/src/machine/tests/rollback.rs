@@ -1,0 +1,322 @@
+//! Confirmation and rollback, across restarts, reboots and full disks.
+
+use super::*;
+
+#[test]
+fn policy_that_is_not_confirmed_is_in_force_until_its_time_is_out() {
+    let mut world = waiting();
+    world.tell(Event::Disconnected("gone".into()));
+    world.pass(MINUTE - Duration::from_millis(1));
+    assert_eq!((world.in_force(), world.disk_policy), (5, 5));
+    world.pass(Duration::from_millis(1));
+    assert_eq!((world.in_force(), world.disk_policy), (6, 6));
+    assert_eq!(world.disk_trial, None);
+    world.tell(Event::Connected);
+    let report = world.last_report().unwrap();
+    assert_eq!((report.policy_version, report.error.as_str()), (6, ""));
+}
+
+#[test]
+fn confirmed_policy_stays() {
+    let mut world = waiting();
+    world.tell(policy(world.bundle(7)));
+    world.settle();
+    assert_eq!(world.disk_trial, None);
+    world.pass(3 * MINUTE);
+    assert_eq!((world.in_force(), world.disk_policy), (7, 7));
+    // The kernel did not take the confirmation: the way back counts.
+    let mut world = waiting();
+    world.kernel_refuses = Some("no");
+    world.tell(policy(world.bundle(7)));
+    world.settle();
+    world.kernel_refuses = None;
+    world.pass(3 * MINUTE);
+    assert_eq!(world.in_force(), 6);
+    // Who has gone back comes along with a confirmation that others got in time.
+    world.tell(policy(world.bundle(7)));
+    world.settle();
+    assert_eq!((world.in_force(), world.disk_policy), (7, 7));
+}
+
+#[test]
+fn way_back_that_is_taken_early_is_all() {
+    let mut world = waiting();
+    world.tell(policy(world.bundle(6)));
+    world.settle();
+    assert_eq!((world.in_force(), world.disk_policy), (6, 6));
+    assert_eq!(world.disk_trial, None);
+    world.pass(3 * MINUTE);
+    assert_eq!(world.installed, [3, 5, 6]);
+}
+
+#[test]
+fn manager_that_is_killed_goes_back_all_the_same() {
+    // In time.
+    let mut world = waiting();
+    world.pass(MINUTE / 2);
+    world.restart();
+    assert_eq!(world.in_force(), 5);
+    assert_eq!(world.connects.last().unwrap().way_back_version, 6);
+    world.pass(MINUTE / 2);
+    assert_eq!((world.in_force(), world.disk_policy), (6, 6));
+
+    // After its time, and with a module that was loaded anew: 5 is not in force again, not even for a moment.
+    for reloaded in [false, true] {
+        let mut world = waiting();
+        world.now += 2 * MINUTE;
+        if reloaded {
+            world.kernel = Some(fresh_module());
+        }
+        world.restart();
+        assert_eq!(world.installed, [3, 5, 6], "{reloaded}");
+        assert_eq!((world.disk_policy, &world.disk_trial), (6, &None));
+    }
+
+    // Between the disk and the kernel.
+    for again in [false, true] {
+        let mut world = World::started();
+        world.tell(policy(world.bundle(3)));
+        world.settle();
+        world.try_out(5, MINUTE);
+        assert!(world.disk_trial.is_some() && world.in_force() == 3);
+        world.restart();
+        assert_eq!((world.in_force(), world.disk_policy), (3, 3));
+        if again {
+            // Its time is what it was.
+            world.pass(MINUTE / 2);
+            world.tell(Event::Connected);
+            world.try_out(5, 2 * MINUTE);
+            world.settle();
+            assert_eq!(world.in_force(), 5);
+            world.pass(MINUTE / 2);
+        } else {
+            world.pass(MINUTE);
+        }
+        assert_eq!((world.in_force(), world.disk_policy), (6, 6), "{again}");
+    }
+
+    // Between the kernel and the disk of the policy.
+    let mut world = waiting();
+    let (stored, trial) = (world.bundle(3), world.disk_trial.clone());
+    (world.disk_bundle, world.disk_policy) = (Some(stored), 3);
+    world.restart();
+    assert_eq!((world.in_force(), &world.disk_trial), (5, &trial));
+    world.pass(MINUTE);
+    assert_eq!((world.in_force(), world.disk_policy), (6, 6));
+}
+
+#[test]
+fn node_that_is_started_anew_goes_back_at_once() {
+    let mut world = waiting();
+    world.reboot();
+    assert_eq!(world.installed, [3, 5, 6]);
+    assert_eq!((world.disk_policy, &world.disk_trial), (6, &None));
+    assert_eq!(world.connects.last().unwrap().policy_version, 6);
+    // The twin: it was confirmed before.
+    let mut world = waiting();
+    world.tell(policy(world.bundle(7)));
+    world.settle();
+    world.reboot();
+    assert_eq!(world.installed, [3, 5, 7, 7]);
+    // What was kept although it is not needed does nothing.
+    let mut world = waiting();
+    let trial = world.disk_trial.clone();
+    world.tell(policy(world.bundle(7)));
+    world.settle();
+    world.disk_trial = trial;
+    world.reboot();
+    assert_eq!((world.in_force(), &world.disk_trial), (7, &None));
+}
+
+#[test]
+fn confirmation_that_did_not_reach_the_disk_leaves_the_way_back_there() {
+    enum Lost {
+        Outcome,
+        Disk,
+    }
+    for (lost, then) in [
+        (Lost::Outcome, "reboot"),
+        (Lost::Outcome, "reload"),
+        (Lost::Disk, "reboot"),
+    ] {
+        let mut world = waiting();
+        world.disk_full = matches!(lost, Lost::Disk);
+        world.tell(policy(world.bundle(7)));
+        match lost {
+            Lost::Outcome => world.execute_and_restart(),
+            Lost::Disk => {
+                world.settle();
+                assert!(world.disk_trial.is_some());
+                world.restart();
+                assert!(world.disk_trial.is_some());
+            }
+        }
+        assert_eq!(world.in_force(), 7);
+        world.pass(3 * MINUTE);
+        assert_eq!(world.in_force(), 7, "what is confirmed stays");
+        world.disk_full = false;
+        match then {
+            "reboot" => world.reboot(),
+            _ => {
+                world.kernel = Some(fresh_module());
+                world.pass(MINUTE);
+            }
+        }
+        // Neither 5, which nobody would take back, nor nothing.
+        assert_eq!(world.installed, [3, 5, 7, 6], "{then}");
+        assert_eq!((world.disk_policy, &world.disk_trial), (6, &None), "{then}");
+        world.tell(Event::Connected);
+        world.tell(policy(world.bundle(7)));
+        world.settle();
+        assert_eq!((world.in_force(), world.disk_policy), (7, 7), "{then}");
+    }
+}
+
+#[test]
+fn module_that_is_reloaded_after_a_confirmation_does_not_get_the_way_back() {
+    for confirmed in [true, false] {
+        let mut world = waiting();
+        world.kernel = Some(fresh_module());
+        if confirmed {
+            world.tell(policy(world.bundle(7)));
+            let operation = world.operation.take().unwrap();
+            let outcome = world.operate(operation);
+            assert_eq!(world.in_force(), 7);
+            world.kernel = Some(fresh_module());
+            world.now += 2 * MINUTE;
+            world.tell(Event::Kernel(outcome));
+        } else {
+            world.now += 2 * MINUTE;
+            world.tell(Event::Tick);
+        }
+        world.settle();
+        world.pass(MINUTE);
+        let expected = if confirmed { 7 } else { 6 };
+        assert_eq!((world.in_force(), world.disk_policy), (expected, expected));
+        assert_eq!(world.disk_trial, None);
+    }
+}
+
+#[test]
+fn policy_whose_way_back_cannot_be_kept_is_refused() {
+    let mut world = World::started();
+    world.tell(policy(world.bundle(3)));
+    world.settle();
+    world.disk_full = true;
+    world.try_out(5, MINUTE);
+    world.settle();
+    let report = world.last_report().unwrap();
+    assert_eq!((world.in_force(), report.refused_policy_version), (3, 5));
+    assert!(
+        report
+            .error
+            .contains("its way back could not be stored: the disk is full"),
+        "{}",
+        report.error
+    );
+    world.disk_full = false;
+    world.try_out(5, MINUTE);
+    world.settle();
+    assert_eq!(world.in_force(), 5);
+}
+
+#[test]
+fn way_back_that_is_none_is_refused_with_its_policy() {
+    let mut world = World::started();
+    world.tell(policy(world.bundle(3)));
+    world.settle();
+    let foreign = signature::generate_signer("signer").unwrap();
+    let good = world.trial(5, MINUTE);
+    let of = |way_back| v1::Trial {
+        way_back,
+        ..good.clone()
+    };
+    let mut unsigned = world.bundle(5);
+    unsigned.signature.clear();
+    let cases = [
+        (of(None), "without a way back"),
+        (of(Some(bundle(&foreign, 6, CLUSTER))), "its way back: "),
+        (of(Some(world.bundle(5))), "its way back is version 5"),
+        (of(Some(world.bundle(7))), "its way back is version 7"),
+        (
+            v1::Trial {
+                policy: Some(unsigned),
+                ..good.clone()
+            },
+            "not signed",
+        ),
+    ];
+    for (bad, word) in cases {
+        world.tell(on_trial(bad));
+        world.settle();
+        let report = world.last_report().unwrap();
+        assert_eq!(report.refused_policy_version, 5, "{word}");
+        assert!(report.error.contains(word), "{word}: {}", report.error);
+        assert_eq!((world.in_force(), &world.disk_trial), (3, &None), "{word}");
+    }
+    world.tell(on_trial(good));
+    world.settle();
+    assert_eq!(world.in_force(), 5);
+}
+
+#[test]
+fn kernel_that_does_not_take_the_way_back_is_asked_again() {
+    for absent in [false, true] {
+        let mut world = waiting();
+        let kernel = world.kernel.clone();
+        if absent {
+            world.kernel = None;
+        } else {
+            world.kernel_refuses = Some("no memory");
+        }
+        world.pass(3 * MINUTE);
+        assert!(world.disk_trial.is_some());
+        if !absent {
+            let error = world.last_report().unwrap().error;
+            assert!(error.contains("policy 6: no memory"), "{error}");
+        }
+        world.kernel = kernel;
+        world.kernel_refuses = None;
+        world.pass(MINUTE);
+        assert_eq!((world.in_force(), world.disk_policy), (6, 6), "{absent}");
+        assert_eq!(world.disk_trial, None);
+    }
+}
+
+#[test]
+fn policy_that_waited_for_the_module_is_not_handed_over_after_the_way_back() {
+    let mut world = World::started();
+    world.kernel = None;
+    world.try_out(10, MINUTE);
+    world.settle();
+    world.kernel = Some(fresh_module());
+    world.pass(MINUTE / 4);
+    assert_eq!(world.in_force(), 0);
+    world.kernel = None;
+    world.tell(policy(world.bundle(1)));
+    world.pass(2 * MINUTE);
+    world.kernel = Some(fresh_module());
+    world.pass(MINUTE);
+    assert_eq!((world.in_force(), world.disk_policy), (11, 11));
+    assert_eq!(world.installed, [11]);
+}
+
+#[test]
+fn way_back_that_was_lost_is_given_again_and_makes_the_time_no_longer() {
+    let mut world = waiting();
+    world.disk_trial = None;
+    world.restart();
+    assert_eq!(world.connects.last().unwrap().way_back_version, 0);
+    world.tell(Event::Connected);
+    world.try_out(5, MINUTE);
+    world.settle();
+    assert_eq!(world.installed, [3, 5]);
+    let known = world.disk_trial.clone();
+    assert!(known.is_some());
+    world.pass(MINUTE / 2);
+    world.try_out(5, MINUTE);
+    world.settle();
+    assert_eq!(world.disk_trial, known);
+    world.pass(MINUTE / 2);
+    assert_eq!(world.in_force(), 6);
+}

@@ -1,0 +1,56 @@
+//! The scan's view of a node's processes. Tests replace the implementation.
+
+use dsi_engine::ScId;
+use dsi_proto::netlink::NetlinkError;
+
+/// Why the processes cannot be inspected.
+#[derive(Debug, thiserror::Error)]
+pub enum ScanError {
+    /// The module does not report their zones.
+    #[error(transparent)]
+    Module(#[from] NetlinkError),
+    /// `/proc` cannot be read.
+    #[error("cannot read /proc (smd needs CAP_SYS_PTRACE): {0}")]
+    Proc(#[from] procfs::ProcError),
+}
+
+/// A running process.
+#[derive(Clone, Debug)]
+pub struct Process {
+    /// Its id.
+    pub pid: u32,
+    /// Its parent's id.
+    pub parent: u32,
+    /// When it started, in clock ticks since boot.
+    pub started: u64,
+    /// Its short name, which it can choose.
+    pub comm: String,
+    /// Path of its cgroup in the unified hierarchy.
+    pub cgroup: String,
+    /// Its real uid.
+    pub user: u32,
+    /// Its current zone.
+    pub zone: ScId,
+    /// Whether a debugger is attached.
+    pub traced: bool,
+}
+
+/// The processes of a node. Tests replace it. Calls block.
+pub trait Processes: Send {
+    /// All processes except kernel threads, PID 1, zombies, the management and systemd's launcher.
+    fn list(&mut self) -> Result<Vec<Process>, ScanError>;
+    /// The file names by which a process may have been started.
+    fn file_names(&self, process: &Process) -> Vec<Vec<u8>>;
+    /// Whether a path leads to the program or script that a process runs.
+    fn runs(&self, process: &Process, path: &[u8]) -> bool;
+    /// The aliases of the node's units: each with the unit that it stands for.
+    fn aliases(&self) -> Vec<(String, String)> {
+        Vec::new()
+    }
+    /// The file label of a process's executable.
+    fn label(&self, process: &Process) -> Option<ScId>;
+    /// Whether any of these processes holds an established TCP connection.
+    fn any_connected(&self, processes: &[&Process]) -> Result<bool, ScanError>;
+    /// Moves a process from `default` into a zone.
+    fn adopt(&mut self, process: &Process, zone: ScId) -> Result<(), NetlinkError>;
+}

@@ -1,0 +1,79 @@
+//! The driver's handle to the scan thread: starts a scan when the policy changes, and waits for its result.
+
+use std::io;
+use std::sync::mpsc as blocking;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use tokio::sync::mpsc;
+
+use super::worker::{OpenProcesses, Scanned, Subject, Worker, failed};
+use crate::supervisor::Service;
+
+/// How long reports to the server wait for the first scan under a policy.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The driver's handle of the scanning thread, which ends when this is dropped.
+pub(crate) struct Scanner {
+    subjects: blocking::Sender<Option<Subject>>,
+    results: mpsc::Receiver<Scanned>,
+    current: Option<Subject>,
+    /// Until when the first result under the current policy is awaited.
+    deadline: Option<Instant>,
+}
+
+impl Scanner {
+    /// Starts the thread. `poll` scales the pause between periodic scans.
+    pub fn start(
+        open: OpenProcesses,
+        snid: u32,
+        poll: Duration,
+        service: Service,
+    ) -> io::Result<Self> {
+        let (subjects, waiting) = blocking::channel();
+        let (done, results) = mpsc::channel(1);
+        let worker = Worker::new(open, snid, poll);
+        thread::Builder::new()
+            .name("scan".into())
+            .spawn(move || worker.run(&waiting, &done, &service))?;
+        Ok(Self {
+            subjects,
+            results,
+            current: None,
+            deadline: None,
+        })
+    }
+
+    /// Starts a scan if the subject has changed.
+    pub fn follow(&mut self, subject: Option<Subject>) {
+        if subject.as_ref().map(Subject::key) != self.current.as_ref().map(Subject::key) {
+            self.deadline = subject.as_ref().map(|_| Instant::now() + TIMEOUT);
+            self.current.clone_from(&subject);
+            // The thread ends only after this handle.
+            let _ = self.subjects.send(subject);
+        }
+    }
+
+    /// Whether the first scan under the current policy is still running.
+    pub fn is_pending(&self) -> bool {
+        self.deadline.is_some()
+    }
+
+    /// The next result. Cancel safe.
+    pub async fn next(&mut self) -> Scanned {
+        let version = self.current.as_ref().map(|it| it.policy.version());
+        let result = match self.deadline {
+            Some(deadline) => tokio::time::timeout_at(deadline.into(), self.results.recv()).await,
+            None => Ok(self.results.recv().await),
+        };
+        let scanned = match result {
+            Ok(Some(scanned)) => scanned,
+            Ok(None) => std::future::pending().await,
+            Err(_) => failed(version.unwrap_or(0), "the scan has not finished yet"),
+        };
+        if Some(scanned.report.policy_version) == version {
+            self.deadline = None;
+        }
+        scanned
+    }
+}

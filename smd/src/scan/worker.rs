@@ -1,0 +1,241 @@
+//! The scan thread: runs the passes of a scan, moves processes, and raises alarms for those that stay unconfined.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, mpsc as blocking};
+use std::thread;
+use std::time::{Duration, Instant, SystemTime};
+
+use dsi_engine::Image;
+use dsi_proto::audit::UNCONFINED;
+use dsi_proto::netlink::NetlinkError;
+use dsi_proto::policy::VerifiedPolicy;
+use dsi_proto::v1::{AuditEvent, ProcessScan, UnconfinedCause, UnconfinedUnit};
+use dsi_proto::{MAX_UNCONFINED_UNITS, v1};
+use tokio::sync::mpsc;
+
+use super::plan::{Misplaced, Selectors};
+use super::process::{Process, Processes, ScanError};
+use crate::supervisor::Service;
+
+/// Passes of one scan. A later pass catches children that were forked while their parents were moved.
+const PASSES: usize = 3;
+
+/// Pause between two passes. A process that was in the middle of an exec or exit is past it by then.
+const SETTLE: Duration = Duration::from_millis(50);
+
+/// The pause after a scan is at least this many times its duration, up to [`LONGEST_PAUSE`].
+const DUTY: u32 = 100;
+const LONGEST_PAUSE: Duration = Duration::from_secs(300);
+
+/// Opens the processes for one scan; none if there are none to scan.
+pub(crate) type OpenProcesses =
+    Box<dyn Fn() -> Result<Option<Box<dyn Processes>>, NetlinkError> + Send>;
+
+/// The result of a scan.
+#[derive(Debug, Default)]
+pub struct Scanned {
+    /// What the server is sent.
+    pub report: ProcessScan,
+    /// One for each unit that the scan before did not report.
+    pub alarms: Vec<AuditEvent>,
+    /// Processes that were moved into their zones.
+    pub adopted: u64,
+}
+
+/// What to scan for.
+#[derive(Clone)]
+pub(crate) struct Subject {
+    /// The policy in force.
+    pub policy: Arc<VerifiedPolicy>,
+    /// Identifies the load of the module that enforces it.
+    pub instance: u64,
+    /// The policy may still be rolled back. A process could not be moved back then, so none is moved.
+    pub unconfirmed: bool,
+}
+
+impl Subject {
+    pub(super) fn key(&self) -> (u64, u64, bool) {
+        (self.policy.version(), self.instance, self.unconfirmed)
+    }
+}
+
+pub(super) fn failed(policy_version: u64, error: &str) -> Scanned {
+    Scanned {
+        report: ProcessScan {
+            policy_version,
+            error: error.to_owned(),
+            ..ProcessScan::default()
+        },
+        ..Scanned::default()
+    }
+}
+
+pub(super) struct Worker {
+    open: OpenProcesses,
+    snid: u32,
+    poll: Duration,
+    /// Units and zones of the last report.
+    alarmed: BTreeSet<(String, u32)>,
+    /// The version and module of the last policy, and when the youngest process of its first scan started.
+    since: Option<((u64, u64), u64)>,
+}
+
+impl Worker {
+    pub(super) fn new(open: OpenProcesses, snid: u32, poll: Duration) -> Self {
+        Self {
+            open,
+            snid,
+            poll,
+            alarmed: BTreeSet::new(),
+            since: None,
+        }
+    }
+
+    pub(super) fn run(
+        mut self,
+        subjects: &blocking::Receiver<Option<Subject>>,
+        done: &mpsc::Sender<Scanned>,
+        service: &Service,
+    ) {
+        let (mut subject, mut pause) = (None, Duration::MAX);
+        loop {
+            match subjects.recv_timeout(pause) {
+                Ok(next) => subject = subjects.try_iter().last().unwrap_or(next),
+                Err(blocking::RecvTimeoutError::Timeout) => {}
+                Err(blocking::RecvTimeoutError::Disconnected) => return,
+            }
+            pause = Duration::MAX;
+            let Some(subject) = &subject else { continue };
+            let (image, version) = (subject.policy.image(), subject.policy.version());
+            let began = Instant::now();
+            let mut scanned = match service.guard(|| self.scan(&image, subject)) {
+                Some(Ok(scanned)) => scanned,
+                Some(Err(error)) => failed(version, &error.to_string()),
+                None => failed(version, "the scan has crashed"),
+            };
+            scanned.report.policy_version = version;
+            if scanned.report.error.is_empty() {
+                scanned.alarms = self.alarms(&scanned.report);
+            }
+            if Selectors::exist_in(&image) {
+                // Sooner while something is wrong, so that `status` soon shows a restart's effect.
+                let polls = if scanned.report.is_clean() { 6 } else { 1 };
+                let busy = began.elapsed().saturating_sub(SETTLE);
+                pause = (self.poll * polls).max((busy * DUTY).min(LONGEST_PAUSE));
+            }
+            if done.blocking_send(scanned).is_err() {
+                return;
+            }
+        }
+    }
+
+    fn scan(&mut self, image: &Image<'_>, subject: &Subject) -> Result<Scanned, ScanError> {
+        let mut scanned = Scanned::default();
+        if !Selectors::exist_in(image) {
+            return Ok(scanned);
+        }
+        let Some(mut system) = (self.open)()? else {
+            return Ok(scanned);
+        };
+        let selectors = Selectors::new(image, system.aliases());
+        // A process is reported only if the pass before found it too.
+        let mut earlier = BTreeSet::new();
+        for pass in 1..=PASSES {
+            let processes = system.list()?;
+            let since = self.since(subject, &processes);
+            let adopted_before = scanned.adopted;
+            let (mut found, mut units) = (BTreeSet::new(), Vec::new());
+            for mut unit in selectors.misplaced(&processes, system.as_ref()) {
+                let cause = match unit.obstacle(subject.unconfirmed, since, system.as_ref())? {
+                    Some(cause) => cause,
+                    None => {
+                        scanned.adopted += adopt(&mut unit.misplaced, system.as_mut());
+                        UnconfinedCause::Refused
+                    }
+                };
+                found.extend(unit.misplaced.iter().map(|it| it.process.pid));
+                unit.misplaced
+                    .retain(|it| earlier.contains(&it.process.pid));
+                units.extend(unit.report(cause));
+            }
+            let is_settled = scanned.adopted == adopted_before && found.is_subset(&earlier);
+            if is_settled || pass == PASSES {
+                scanned.report.processes = units.iter().map(|unit| unit.processes).sum();
+                units.truncate(MAX_UNCONFINED_UNITS);
+                scanned.report.units = units;
+                break;
+            }
+            earlier = found;
+            thread::sleep(SETTLE);
+        }
+        Ok(scanned)
+    }
+
+    /// The time after which processes have started under this policy.
+    fn since(&mut self, subject: &Subject, processes: &[Process]) -> u64 {
+        let key = (subject.policy.version(), subject.instance);
+        let youngest = || processes.iter().map(|it| it.started).max().unwrap_or(0);
+        let known = self.since.filter(|(known, _)| *known == key);
+        self.since
+            .insert(known.unwrap_or_else(|| (key, youngest())))
+            .1
+    }
+
+    /// The alarms for units that the last report did not name.
+    fn alarms(&mut self, report: &ProcessScan) -> Vec<AuditEvent> {
+        let key = |unit: &UnconfinedUnit| match unit.unit.as_str() {
+            "" => (unit.comm.clone(), unit.scid),
+            name => (name.to_owned(), unit.scid),
+        };
+        let alarmed = std::mem::replace(&mut self.alarmed, report.units.iter().map(key).collect());
+        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+        let time_unix_ns = now.map_or(0, |now| i64::try_from(now.as_nanos()).unwrap_or(i64::MAX));
+        let snid = self.snid;
+        let new = report.units.iter().filter(|it| !alarmed.contains(&key(it)));
+        new.map(|unit| {
+            tracing::warn!(
+                unit = unit.unit,
+                pid = unit.pid,
+                comm = unit.comm,
+                zone = unit.scid,
+                cause = unit.cause().name(),
+                "a process runs outside its zone; restart it"
+            );
+            v1::AuditEvent {
+                id: format!("{snid}-{UNCONFINED}-{time_unix_ns:016x}-{}", unit.pid),
+                node_snid: snid,
+                time_unix_ns,
+                reason: UNCONFINED.to_owned(),
+                class: "transition".to_owned(),
+                permission: "execute".to_owned(),
+                hook: "process-scan".to_owned(),
+                sscid: unit.current_scid,
+                ssnid: snid,
+                tscid: unit.scid,
+                tsnid: snid,
+                pid: unit.pid,
+                comm: unit.comm.clone(),
+                rule: unit.rule,
+                policy_version: report.policy_version,
+                ..AuditEvent::default()
+            }
+        })
+        .collect()
+    }
+}
+
+/// Moves processes, oldest first, until the kernel refuses one. Leaves the others in the list, and returns the number moved.
+fn adopt(misplaced: &mut Vec<Misplaced<'_>>, system: &mut dyn Processes) -> u64 {
+    let moved = misplaced.iter().take_while(|it| {
+        let (pid, comm, zone) = (it.process.pid, &it.process.comm, it.zone.0);
+        let result = system.adopt(it.process, it.zone);
+        match &result {
+            Ok(()) => tracing::info!(pid, comm, zone, "moved a running process into its zone"),
+            Err(error) => tracing::debug!(pid, comm, zone, %error, "cannot move a process"),
+        }
+        result.is_ok()
+    });
+    let moved = moved.count();
+    misplaced.drain(..moved);
+    moved as u64
+}
