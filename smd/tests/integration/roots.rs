@@ -1,20 +1,17 @@
 //! A cluster moves to another root, and no node is lost on the way.
 
-#![allow(dead_code, reason = "the common module serves other tests, too")]
-
-mod common;
-
 use std::time::SystemTime;
 
-use common::{Cluster, Node, assert_refused, collect, until};
 use dsi_proto::pki::{self, Authority, RootId};
 use dsi_proto::profile::Profile;
 use dsi_proto::{files, v1};
-use smd::persist::Directory;
-use smd::renewal::{RenewalError, renew, take_up};
+use smd::identity::renewal::{RenewalError, renew, take_up};
+use smd::store::directory::Directory;
 use ssd::ca::{self, Ca, InstallError};
 use ssd::server::StartError;
 use tonic::{Code, Status};
+
+use crate::support::{Cluster, Node, assert_refused, collect, until};
 
 fn install(cluster: &Cluster, root: &Authority) -> Result<(), InstallError> {
     let directory = &cluster.files.server_directory;

@@ -1,25 +1,22 @@
 //! Nodes that an administrator has to let in.
 
-#![allow(dead_code, reason = "the common module serves other tests, too")]
-
-mod common;
-
-use common::{Cluster, until};
 use dsi_proto::token::JoinToken;
 use dsi_proto::v1;
-use smd::join::{Applicant, JoinError};
-use smd::persist::NodeDescription;
+use smd::identity::join::{Applicant, JoinError};
+use smd::store::directory::NodeDescription;
 use tokio::task::JoinHandle;
 use tonic::{Code, Status};
+
+use crate::support::{self, Cluster, until};
 
 /// A node that has come with a token. What becomes of it.
 type Coming = JoinHandle<Result<NodeDescription, JoinError>>;
 
 fn come(cluster: &Cluster, token: &JoinToken, directory: &str) -> Coming {
-    let directory = smd::persist::Directory::new(&cluster.node_directory(directory));
+    let directory = smd::store::directory::Directory::new(&cluster.node_directory(directory));
     let token = token.clone();
     tokio::spawn(async move {
-        smd::join::join(
+        smd::identity::join::join(
             &directory,
             &token,
             &Applicant::at(&["192.0.2.1".parse().unwrap()]),
@@ -74,7 +71,7 @@ async fn node_waits_for_an_administrator_who_names_its_key_also_past_a_restart_o
     cluster.stop_server().await;
     cluster.start_server().await;
     let snid = approve(&cluster, &key[..16].to_uppercase()).await.unwrap();
-    let joined = common::within("it joins", node).await.unwrap().unwrap();
+    let joined = support::within("it joins", node).await.unwrap().unwrap();
     assert_eq!((joined.snid, cluster.nodes().await.len()), (snid, 1));
 }
 
@@ -89,7 +86,7 @@ async fn who_comes_with_a_copied_token_is_not_let_in_by_the_approval_of_another(
     // The administrator has seen the node's own key.
     let refused = approve(&cluster, &honest).await.unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition, "{refused:?}");
-    let told = common::within("the node is told", node).await.unwrap();
+    let told = support::within("the node is told", node).await.unwrap();
     assert!(
         told.unwrap_err()
             .to_string()
@@ -98,5 +95,5 @@ async fn who_comes_with_a_copied_token_is_not_let_in_by_the_approval_of_another(
     assert!(cluster.nodes().await.is_empty() && !thief.is_finished());
     // It is by the key alone that one of them is taken.
     approve(&cluster, &stolen).await.unwrap();
-    assert!(common::within("it joins", thief).await.unwrap().is_ok());
+    assert!(support::within("it joins", thief).await.unwrap().is_ok());
 }

@@ -1,22 +1,19 @@
 //! Certificates of managers: they are renewed while all goes on, nobody comes by one that was replaced or has ended, and a node
 //! that has none any more is let in again.
 
-#![allow(dead_code, reason = "the common module serves other tests, too")]
-
-mod common;
-
 use std::time::{Duration, SystemTime};
 
-use common::{Cluster, assert_refused, bundle, collect, next, source, until, within};
 use dsi_proto::address::ServerAddress;
 use dsi_proto::pki::{PrivateKey, certificate_from_pem, key_sha256};
 use dsi_proto::tls::{self, ClientCredentials};
 use dsi_proto::v1::manager_client::ManagerClient;
 use dsi_proto::v1::{self, from_manager, to_manager};
-use smd::persist::Directory;
-use smd::renewal::{RenewalError, renew, take_up};
+use smd::identity::renewal::{RenewalError, renew, take_up};
+use smd::store::directory::Directory;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
+
+use crate::support::{Cluster, assert_refused, bundle, collect, next, source, until, within};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 

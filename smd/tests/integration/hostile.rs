@@ -1,19 +1,15 @@
 //! What is sent to a server to make it fail is refused and counted, and the cluster goes on.
 
-#![allow(dead_code, reason = "the common module serves other tests, too")]
-
-mod common;
-
 use std::net::SocketAddr;
 
-use common::{Cluster, assert_refused, bundle, collect, source, until, within};
 use dsi_proto::tls::callers::{MAX_FROM_STRANGER, MAX_OF_MANAGER, MAX_STRANGERS};
 use dsi_proto::tls::{self, ClientCredentials};
 use dsi_proto::v1::enrolment_client::EnrolmentClient;
 use dsi_proto::v1::from_manager::Body;
 use dsi_proto::v1::manager_client::ManagerClient;
 use dsi_proto::v1::{self, FromManager, ToManager};
-use smd::persist::Directory;
+use rustix::process::{Resource, getrlimit, setrlimit};
+use smd::store::directory::Directory;
 use tokio::net::TcpSocket;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -22,8 +18,10 @@ use tonic::transport::Channel;
 use tonic::{Code, Streaming};
 use tower::ServiceExt as _;
 
+use crate::support::{self, Cluster, assert_refused, bundle, collect, source, until, within};
+
 async fn count(cluster: &Cluster, cause: &str) -> usize {
-    common::figure(
+    support::figure(
         cluster.metrics,
         &format!("dsi_ssd_bad_input_total{{cause=\"{cause}\"}}"),
     )
@@ -78,7 +76,7 @@ async fn say(channel: Channel, body: Body) -> (mpsc::Sender<FromManager>, Stream
         .await;
     let mut heard = heard.unwrap().into_inner();
     while !matches!(
-        common::next("keys", &mut heard).await.body,
+        support::next("keys", &mut heard).await.body,
         Some(v1::to_manager::Body::Keys(_))
     ) {}
     say.send(FromManager { body: Some(body) }).await.unwrap();
@@ -87,6 +85,10 @@ async fn say(channel: Channel, body: Body) -> (mpsc::Sender<FromManager>, Stream
 
 #[tokio::test(flavor = "multi_thread")]
 async fn flood_of_silent_connections_keeps_nobody_out() {
+    // Both ends of the flood are in this process, and share its descriptors with the other tests.
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    setrlimit(Resource::Nofile, limit).unwrap();
     let cluster = Cluster::start().await;
     let _munster = cluster.node("munster", "192.0.2.1").await;
     let mut flood = Vec::new();
@@ -203,7 +205,7 @@ async fn manager_that_never_reads_is_sent_no_more_and_holds_nobody_up() {
             .await;
     }
     counted(&cluster, "not-reading", 1).await;
-    let whole = common::figure(
+    let whole = support::figure(
         cluster.metrics,
         "dsi_ssd_policies_sent_total{form=\"whole\"}",
     )

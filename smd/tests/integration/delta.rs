@@ -1,17 +1,16 @@
 //! Policies and nodes on their way to managers as what changes them, and whole for those who cannot make them of that.
 
-#![allow(dead_code, reason = "the common module serves other tests, too")]
-
-mod common;
-
-use common::{Cluster, Node, assert_refused, bundle, long_source, next, source, until};
 use dsi_proto::v1::manager_client::ManagerClient;
 use dsi_proto::v1::{self, ToManager, from_manager, to_manager};
 use dsi_proto::{delta, signature, tls};
-use smd::persist::Directory;
+use smd::store::directory::Directory;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Streaming};
+
+use crate::support::{
+    self, Cluster, Node, assert_refused, bundle, long_source, next, source, until,
+};
 
 /// How many policies the server has sent whole, and how many as deltas.
 async fn sent(cluster: &Cluster) -> (u32, u32) {
@@ -98,7 +97,7 @@ async fn policy_on_trial_its_way_back_and_what_follows_are_deltas() {
     };
     let mut admin = cluster.admin().await;
     let mut told = admin.take_policy_back(request).await.unwrap().into_inner();
-    common::collect(&mut told).await.unwrap();
+    support::collect(&mut told).await.unwrap();
     assert_eq!(node.kernel.state().policy_version, 3);
     cluster.apply(cluster.policy(4)).await.unwrap();
     assert_eq!(node.kernel.state().policy_version, 4);

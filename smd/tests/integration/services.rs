@@ -1,26 +1,25 @@
 //! The services of a manager: they die and are replaced without a gap, relay policies, and certify programs.
 
-#![allow(dead_code, reason = "the common module serves other tests, too")]
-
-mod common;
-
 use std::net::SocketAddr;
 use std::process::{Child, Command};
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::{Cluster, Node, assert_refused, bundle, collect, figure, reserve, source, until};
 use dsi_proto::v1::relay_client::RelayClient;
 use dsi_proto::{pki, tls, v1};
-use smd::persist::Directory;
-use smd::relay::Upstream;
-use smd::secondary;
+use smd::cluster::relay::Upstream;
+use smd::identity::secondary;
+use smd::store::directory::Directory;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tonic::Code;
 use tonic::body::Body;
 use tonic::codegen::http;
+
+use crate::support::{
+    self, Cluster, Node, assert_refused, bundle, collect, figure, reserve, source, until,
+};
 
 async fn listens(address: SocketAddr) {
     until("it listens", async || {
@@ -73,7 +72,7 @@ async fn services_that_die_are_started_again_and_others_are_replaced() {
             node.policy_version == 1
         })
         .await;
-    munster.kernel.deny(common::denial(1));
+    munster.kernel.deny(support::denial(1));
     until("the refusal is heard", async || {
         munster.kernel.is_heard().then_some(())
     })
@@ -315,7 +314,7 @@ async fn node_gets_few_secondary_cas_and_many_programs_need_one() {
     let refusal = certify().await.unwrap_err().to_string();
     assert!(refusal.contains("10 certificates lately"), "{refusal}");
     let credentials = directory.credentials().unwrap();
-    smd::renewal::renew(&directory, &token.servers, &credentials)
+    smd::identity::renewal::renew(&directory, &token.servers, &credentials)
         .await
         .unwrap();
 }
@@ -359,7 +358,7 @@ async fn prometheus_scrapes_server_and_manager() {
     for name in ["dsi_ssd_policy_version", "dsi_smd_policy_version"] {
         let query = format!("/api/v1/query?query={name}");
         until(name, async || {
-            common::get(address, &query)
+            support::get(address, &query)
                 .await
                 .contains(",\"7\"]")
                 .then_some(())

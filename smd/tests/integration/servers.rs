@@ -1,20 +1,12 @@
 //! A group of servers: nothing that was acknowledged is lost with one of them, and managers and administrators find the one
 //! that leads.
 
-#![allow(dead_code, reason = "the common module serves other tests, too")]
-
-mod common;
-
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use common::{
-    Cluster, Running, assert_refused, bundle, collect, metrics, reserve, serve, source, until,
-    within,
-};
 use dsi_proto::address::ServerAddress;
 use dsi_proto::files;
 use dsi_proto::pki::{self, Authority, Identity, PrivateKey};
@@ -23,7 +15,7 @@ use dsi_proto::tls;
 use dsi_proto::token::{JoinToken, Joining, TokenSecret};
 use dsi_proto::v1::admin_client::AdminClient;
 use dsi_proto::v1::{self, PolicyBundle, ServerInfo};
-use smd::persist::Directory;
+use smd::store::directory::Directory;
 use ssd::backup::{RestoreError, restore};
 use ssd::clock::Clock;
 use ssd::config;
@@ -33,6 +25,11 @@ use ssd::store::StoreError;
 use tokio::net::TcpSocket;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
+
+use crate::support::{
+    Cluster, Running, assert_refused, bundle, collect, metrics, reserve, serve, source, until,
+    within,
+};
 
 /// The servers of a cluster beside its first one.
 struct Other {

@@ -1,16 +1,13 @@
 //! Who signs policies: a change reaches every kernel, a revoked signer is believed by none, and the policy in force stays.
 
-#![allow(dead_code, reason = "the common module serves other tests, too")]
-
-mod common;
-
-use common::{Cluster, Node, assert_refused, bundle, collect, source, until, within};
 use dsi_proto::netlink::NetlinkError;
 use dsi_proto::signature::{Signer, generate_signer, sign_detached};
 use dsi_proto::signers::{Named, Signers};
 use dsi_proto::v1::{self, PolicyBundle, SignerChange};
 use smd::kernel::KernelAccess as _;
 use tonic::{Code, Status};
+
+use crate::support::{Cluster, Node, assert_refused, bundle, collect, source, until, within};
 
 /// Signs with several keys.
 fn sign(data: &[u8], by: &[&Signer]) -> Vec<u8> {

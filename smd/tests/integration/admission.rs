@@ -1,23 +1,20 @@
 //! Tokens that are for one address or one machine. swtpm is the TPM, and openssl the CA of the machines' owner.
 
-#![allow(dead_code, reason = "the common module serves other tests, too")]
-
-mod common;
-
 use std::path::Path;
 use std::process::{Child, Command};
 use std::time::Duration;
 
-use common::{Cluster, assert_refused, collect, refusal, until};
 use dsi_proto::attestation::{AttestationError, Challenge, Tpm};
 use dsi_proto::pki;
 use dsi_proto::token::{JoinToken, TokenSecret};
 use dsi_proto::v1::{self, demands::Machine};
-use smd::join::{Applicant, JoinError, join};
-use smd::persist::{Directory, NodeDescription};
-use smd::tpm;
+use smd::identity::join::{Applicant, JoinError, join};
+use smd::identity::tpm;
+use smd::store::directory::{Directory, NodeDescription};
 use tempfile::TempDir;
 use tonic::{Code, Status};
+
+use crate::support::{Cluster, assert_refused, collect, refusal, until};
 
 fn sh(directory: &Path, script: &str) {
     let output = Command::new("sh")
@@ -364,7 +361,7 @@ async fn join_that_is_killed_anywhere_is_finished_by_the_same_command() {
                 assert!(second.status.success(), "{call} {nth}: {second:?}");
             }
             let credentials = Directory::new(&cluster.node_directory(&name)).credentials();
-            smd::renewal::take_up(&token.servers, &credentials.unwrap())
+            smd::identity::renewal::take_up(&token.servers, &credentials.unwrap())
                 .await
                 .unwrap();
             // The second time the thief says that he resumes.

@@ -1,16 +1,13 @@
 //! Policies that select processes: old modules are protected from them, and no process stays outside its zone unreported.
 
-#![allow(dead_code, reason = "the common module serves other tests, too")]
-
-mod common;
-
-use common::kernel::FakeProcess;
-use common::{Cluster, Node, assert_refused, bundle, next, until};
 use dsi_engine::ScId;
 use dsi_proto::v1::{self, PolicyBundle, UnconfinedCause as Cause};
-use smd::persist::Directory;
 use smd::scan::Process;
+use smd::store::directory::Directory;
 use tonic::Code;
+
+use crate::support::kernel::FakeProcess;
+use crate::support::{Cluster, Node, assert_refused, bundle, next, until};
 
 const ZONES: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" default="deny">
   <contexts><context ScID="30" name="labelled"/></contexts>

@@ -1,19 +1,16 @@
 //! A policy that some nodes try out: the others never have it, until it is promoted; refusals take it back.
 
-#![allow(dead_code, reason = "the common module serves other tests, too")]
-
-mod common;
-
-use common::{Cluster, Node, assert_refused, until};
 use dsi_proto::netlink::Event;
 use dsi_proto::v1;
 use tonic::Code;
+
+use crate::support::{self, Cluster, Node, assert_refused, until};
 
 /// A refusal under a policy.
 fn refusal(id: u64, policy_version: u64) -> Event {
     Event {
         policy_version,
-        ..common::denial(id)
+        ..support::denial(id)
     }
 }
 

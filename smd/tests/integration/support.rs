@@ -9,19 +9,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime};
 
+use dsi_proto::address::ServerAddress;
 use dsi_proto::netlink::{Class, Event, Phase, Reason};
 use dsi_proto::profile::Profile;
 use dsi_proto::signature::{self, Signer};
+use dsi_proto::tls::{self, ClientCredentials};
 use dsi_proto::token::{JoinToken, Joining, TokenSecret};
 use dsi_proto::v1::admin_client::AdminClient;
+use dsi_proto::v1::manager_client::ManagerClient;
 use dsi_proto::v1::{self, ApplyPolicyProgress, PolicyBundle};
 use dsp_schema::CompileInput;
 use smd::config::Config as ManagerConfig;
 use smd::driver::Manager;
-use smd::join::{Applicant, JoinError, join};
-use smd::machine::Timing;
-use smd::persist::{Directory, NodeDescription};
-use smd::renewal;
+use smd::identity::join::{Applicant, JoinError, join};
+use smd::store::directory::{Directory, NodeDescription};
+use smd::time::{self, Timing};
 use ssd::bootstrap::{self, ClusterFiles, NewCluster};
 use ssd::clock::Clock;
 use ssd::config::{Config as ServerConfig, Overrides};
@@ -230,7 +232,7 @@ impl Cluster {
     }
 
     /// The time of day, for the server and for those managers that are not told another one.
-    pub fn clock(&self) -> renewal::Clock {
+    pub fn clock(&self) -> time::Clock {
         let offset = self.offset_ms.clone();
         Arc::new(move || {
             SystemTime::now()
@@ -445,7 +447,7 @@ pub struct Node {
     pub directory: PathBuf,
     pub kernel: FakeKernel,
     /// By which its manager goes from its next start on.
-    pub clock: renewal::Clock,
+    pub clock: time::Clock,
     /// Changed, it is read anew.
     pub config: watch::Sender<ManagerConfig>,
     manager: Option<Running>,
@@ -565,5 +567,32 @@ pub fn denial(id: u64) -> Event {
         hook: "socket_sock_rcv_skb".into(),
         instance: 0x1234_5678_0bad_cafe,
         phase: Some(Phase::Installation),
+    }
+}
+
+/// Says Hello to the servers as a manager does.
+pub async fn greet(
+    servers: &[ServerAddress],
+    credentials: &ClientCredentials,
+) -> Result<(), Status> {
+    let channel = tls::connect(servers, credentials).await.unwrap();
+    let hello = v1::Hello {
+        protocol: dsi_proto::PROTOCOL,
+        ..v1::Hello::default()
+    };
+    let hello = v1::FromManager {
+        body: Some(v1::from_manager::Body::Hello(hello)),
+    };
+    let mut client = ManagerClient::new(channel);
+    client.sync(tokio_stream::once(hello)).await.map(|_| ())
+}
+
+/// Waits until the kernels of these nodes enforce a policy version.
+pub async fn until_in_force(nodes: &[&Node], version: u64) {
+    for node in nodes {
+        until("the policy is in force", async || {
+            (node.kernel.state().policy_version == version).then_some(())
+        })
+        .await;
     }
 }

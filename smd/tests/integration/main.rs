@@ -1,0 +1,23 @@
+//! Integration tests: real servers and managers over TLS on loopback, with fake kernels.
+
+mod support;
+
+mod admission;
+mod approval;
+mod canary;
+mod certificates;
+mod delta;
+mod hostile;
+mod join;
+mod keys;
+mod membership;
+mod monitoring;
+mod policy;
+mod recovery;
+mod roles;
+mod rollback;
+mod roots;
+mod servers;
+mod services;
+mod signers;
+mod zones;

@@ -1,0 +1,231 @@
+//! Removing and quarantining nodes, their phases, and the lease.
+
+use std::time::Duration;
+
+use dsi_proto::netlink::Phase;
+use dsi_proto::v1;
+use smd::store::directory::Directory;
+use tonic::Code;
+
+use crate::support::kernel::FakeKernel;
+use crate::support::{Cluster, Node, assert_refused, collect, greet, next, until, within};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn expelled_node_is_gone_from_every_kernel_and_has_no_way_back() {
+    let cluster = Cluster::start().await;
+    let munster = cluster.node("munster", "192.0.2.1").await;
+    let others = [
+        cluster.node("colby", "192.0.2.2").await,
+        cluster.node("limerick", "192.0.2.3").await,
+    ];
+    for name in ["munster", "colby", "limerick"] {
+        cluster
+            .until_node(name, "it has its keys", |node| node.key_epoch == 1)
+            .await;
+    }
+    let mut admin = cluster.admin().await;
+    let mut remove = async |name: &str| {
+        let request = v1::RemoveNodeRequest { name: name.into() };
+        let mut progress = admin.remove_node(request).await?.into_inner();
+        let told = within("the others refuse it", collect(&mut progress)).await?;
+        Ok(told.last().expect("there is a last message").clone())
+    };
+    assert_refused(remove("cork").await, Code::NotFound, "no node `cork`");
+    let done = remove("munster").await.unwrap();
+    assert!(done.done);
+    assert_eq!(done.node.unwrap().snid, 1);
+    assert_eq!(done.refusing, ["colby", "limerick"]);
+    assert_eq!((done.waiting.len(), done.away.len()), (0, 0));
+    for node in &others {
+        let known: Vec<u32> = node.kernel.state().nodes.into_keys().collect();
+        assert_eq!(known, [2, 3], "when the command is answered");
+    }
+    assert_refused(remove("munster").await, Code::NotFound, "munster");
+
+    // Its certificate is one of this cluster's CA and opens nothing; its twin's does.
+    let servers = cluster.profile().cluster.servers;
+    let sync = async |name: &str| {
+        let directory = Directory::new(&cluster.node_directory(name));
+        greet(&servers, &directory.credentials().unwrap()).await
+    };
+    assert_refused(sync("munster").await, Code::PermissionDenied, "node 1");
+    assert!(sync("colby").await.is_ok());
+
+    // What comes after it does not reach it.
+    cluster
+        .until_node("colby", "it is back", |node| node.connected)
+        .await;
+    let last = cluster.apply(cluster.policy(1)).await.unwrap();
+    assert_eq!((last.enforcing, last.expected), (2, 2));
+    assert_eq!(munster.kernel.state().policy_version, 0);
+
+    // Its name and address may come again, as another node.
+    let token = cluster.token("munster").await;
+    let again = cluster.join(&token, "munster-2", "192.0.2.1").await;
+    assert_eq!(again.unwrap().snid, 4);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_in_quarantine_is_gone_from_every_kernel_until_it_is_restored() {
+    let cluster = Cluster::start().await;
+    let munster = cluster.node("munster", "192.0.2.1").await;
+    let colby = cluster.node("colby", "192.0.2.2").await;
+    for name in ["munster", "colby"] {
+        cluster
+            .until_node(name, "it has its keys", |node| node.key_epoch == 1)
+            .await;
+    }
+    let mut admin = cluster.admin().await;
+    let mut set = async |name: &str, held: bool| {
+        let request = v1::SetQuarantineRequest {
+            name: name.into(),
+            held,
+            reason: "it scans".into(),
+        };
+        let mut progress = admin.set_quarantine(request).await?.into_inner();
+        let told = within("the others know", collect(&mut progress)).await?;
+        Ok(told.last().expect("there is a last message").clone())
+    };
+    let known = || -> Vec<u32> { colby.kernel.state().nodes.into_keys().collect() };
+    assert_refused(set("cork", true).await, Code::NotFound, "no node `cork`");
+    assert_eq!(known(), [1, 2]);
+
+    let held = set("munster", true).await.unwrap();
+    assert_eq!((held.done, held.finished), (vec!["colby".into()], true));
+    let why = held.node.unwrap().quarantine.unwrap();
+    assert_eq!((&*why.by, &*why.reason), ("anna", "it scans"));
+    assert_eq!(known(), [2], "when the command is answered");
+
+    // Its certificate opens no stream, its twin's does; what comes after it does not reach it.
+    let servers = cluster.profile().cluster.servers;
+    let directory = Directory::new(&cluster.node_directory("munster"));
+    let greeted = greet(&servers, &directory.credentials().unwrap()).await;
+    assert_refused(
+        greeted,
+        Code::PermissionDenied,
+        "`munster` is in quarantine",
+    );
+    let last = cluster.apply(cluster.policy(1)).await.unwrap();
+    assert_eq!((last.enforcing, last.expected), (1, 1));
+    assert_eq!(munster.kernel.state().policy_version, 0);
+
+    let restored = set("munster", false).await.unwrap();
+    assert_eq!(restored.node.unwrap().quarantine, None);
+    assert_eq!(known(), [1, 2]);
+    cluster
+        .until_node("munster", "it is back by itself", |node| {
+            node.connected && node.policy_version == 1
+        })
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn phase_is_in_the_kernel_when_it_is_answered_and_outlives_server_and_machine() {
+    let mut cluster = Cluster::start().await;
+    let mut munster = cluster.node("munster", "192.0.2.1").await;
+    let colby = cluster.node("colby", "192.0.2.2").await;
+    for name in ["munster", "colby"] {
+        cluster
+            .until_node(name, "it has its keys", |node| node.key_epoch == 1)
+            .await;
+    }
+    let mut admin = cluster.admin().await;
+    let mut set = async |phase: &str, names: &[&str]| {
+        let request = v1::SetPhaseRequest {
+            phase: phase.into(),
+            names: names.iter().map(ToString::to_string).collect(),
+        };
+        let mut progress = admin.set_phase(request).await?.into_inner();
+        let told = within("the kernels know", collect(&mut progress)).await?;
+        Ok(told.last().expect("there is a last message").clone())
+    };
+    let running = set("running", &[]).await;
+    assert_refused(running, Code::InvalidArgument, "installation, activation");
+    let cork = set("installation", &["munster", "cork"]).await;
+    assert_refused(cork, Code::NotFound, "no node `cork`");
+    assert_eq!(munster.kernel.state().phase, None, "nothing is half done");
+
+    let done = set("installation", &["munster"]).await.unwrap();
+    assert_eq!((done.done, done.finished), (vec!["munster".into()], true));
+    let installation = Some(Phase::Installation);
+    assert_eq!(munster.kernel.state().phase, installation);
+    assert_eq!(colby.kernel.state().phase, None, "that of a fresh module");
+    let all = set("configuration", &[]).await.unwrap();
+    assert_eq!(all.done, ["munster", "colby"]);
+    assert_eq!(colby.kernel.state().phase, Some(Phase::Configuration));
+    set("installation", &["munster"]).await.unwrap();
+
+    // The machine is switched off and on, and there is no server.
+    munster.stop().await;
+    cluster.stop_server().await;
+    munster.kernel = FakeKernel::new();
+    munster.start().await;
+    until("it is in its phase", async || {
+        (munster.kernel.state().phase == installation).then_some(())
+    })
+    .await;
+    cluster.start_server().await;
+    let back = |node: &v1::Node| node.connected && node.phase == "installation";
+    cluster.until_node("munster", "it is back", back).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_that_was_away_refuses_an_expelled_one_when_it_is_back() {
+    let cluster = Cluster::start().await;
+    let mut colby = cluster.node("colby", "192.0.2.1").await;
+    let _munster = cluster.node("munster", "192.0.2.2").await;
+    until("colby's kernel knows both", async || {
+        (colby.kernel.state().nodes.len() == 2).then_some(())
+    })
+    .await;
+    colby.stop().await;
+    cluster
+        .until_node("colby", "it is gone", |node| !node.connected)
+        .await;
+    let mut admin = cluster.admin().await;
+    let request = v1::RemoveNodeRequest {
+        name: "munster".into(),
+    };
+    let mut progress = admin.remove_node(request).await.unwrap().into_inner();
+    let told = next("the answer", &mut progress).await;
+    assert!(told.done, "nobody is waited for in vain");
+    assert_eq!(told.away, ["colby"]);
+    colby.start().await;
+    until("colby's kernel has forgotten it", async || {
+        (colby.kernel.state().nodes.len() == 1).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn expelled_node_that_cuts_others_off_is_refused_by_them_when_their_time_is_out() {
+    let mut cluster = Cluster::start().await;
+    cluster.stop_server().await;
+    cluster.key_lease = Some(Duration::from_secs(1));
+    cluster.start_server().await;
+    let mut colby = cluster.node("colby", "192.0.2.1").await;
+    let _munster = cluster.node("munster", "192.0.2.2").await;
+    let knows = async |colby: &Node, what: &str, nodes: &[u32]| {
+        until(what, async || {
+            let known = colby.kernel.state().nodes;
+            known.keys().eq(nodes).then_some(())
+        })
+        .await;
+    };
+    knows(&colby, "colby's kernel knows both", &[1, 2]).await;
+    cluster.apply(cluster.policy(1)).await.unwrap();
+    // From here on colby reaches no server, and could not hear of an expulsion.
+    cluster.stop_server().await;
+    knows(&colby, "it believes itself only", &[1]).await;
+    assert!(colby.kernel.state().enforcing, "the policy is in force");
+    colby.stop().await;
+    colby.kernel = FakeKernel::new();
+    colby.start().await;
+    until("its policy is in force", async || {
+        colby.kernel.state().enforcing.then_some(())
+    })
+    .await;
+    knows(&colby, "it still believes itself only", &[1]).await;
+    cluster.start_server().await;
+    knows(&colby, "a server has told it of the other one", &[1, 2]).await;
+}

@@ -1,0 +1,157 @@
+//! Audit events and metrics.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dsi_proto::v1;
+
+use crate::support::{Cluster, denial, next, until};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn denials_of_all_nodes_reach_an_administrator_live_and_those_meanwhile_later() {
+    let mut cluster = Cluster::start().await;
+    let nodes = [
+        cluster.node("munster", "192.0.2.1").await,
+        cluster.node("colby", "192.0.2.2").await,
+    ];
+    let mut admin = cluster.admin().await;
+    let mut tail = admin
+        .tail_audit(v1::TailAuditRequest::default())
+        .await
+        .unwrap()
+        .into_inner();
+    for (node, name) in nodes.iter().zip(["munster", "colby"]) {
+        node.kernel.deny(denial(1));
+        let event = next("the refusal", &mut tail).await;
+        assert_eq!(
+            (event.node_name.as_str(), event.node_snid),
+            (name, node.description.snid)
+        );
+        assert_eq!(
+            (
+                event.reason.as_str(),
+                event.protocol.as_str(),
+                event.target_port
+            ),
+            ("no-permission", "udp", 9001)
+        );
+        assert_eq!(event.phase, "installation");
+        assert_eq!(
+            event.comm, "RingBellBE\u{fffd}[2J",
+            "a process cannot steer the administrator's terminal"
+        );
+        assert!(
+            event.id == format!("{}-0badcafe-1", event.node_snid),
+            "{}",
+            event.id
+        );
+    }
+    drop((tail, admin));
+    cluster.stop_server().await;
+    nodes[0].kernel.deny(denial(2));
+    cluster.start_server().await;
+    let mut admin = cluster.admin().await;
+    let request = v1::TailAuditRequest {
+        replay: 10,
+        node_snid: 1,
+        ..Default::default()
+    };
+    let mut tail = admin.tail_audit(request).await.unwrap().into_inner();
+    let mut event = next("the refusal meanwhile", &mut tail).await;
+    // The one before comes again, if the server stopped before its manager heard that it had it.
+    if event.id.ends_with("-1") {
+        event = next("the refusal meanwhile", &mut tail).await;
+    }
+    assert!(event.id.ends_with("-2"), "{}", event.id);
+    let file = std::fs::read_to_string(cluster.files.server_directory.join("audit.jsonl")).unwrap();
+    assert!(file.lines().count() >= 2 && file.contains("\"reason\":\"no-permission\""));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_refusal_is_lost_while_a_server_goes_and_comes() {
+    const EVENTS: u64 = 600;
+    let mut cluster = Cluster::start().await;
+    let node = cluster.node("munster", "192.0.2.1").await;
+    cluster
+        .until_node("munster", "it is connected", |node| node.connected)
+        .await;
+    let kernel = node.kernel.clone();
+    let refusals = tokio::task::spawn_blocking(move || {
+        for id in 1..=EVENTS {
+            kernel.deny(denial(id));
+            std::thread::sleep(Duration::from_micros(500));
+        }
+    });
+    while !refusals.is_finished() {
+        cluster.stop_server().await;
+        cluster.start_server().await;
+    }
+    let path = cluster.files.server_directory.join("audit.jsonl");
+    until("all are in the file", async || {
+        let file = std::fs::read_to_string(&path).unwrap();
+        let ids: BTreeSet<u64> = file
+            .lines()
+            .filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok())
+            .map(|line| {
+                let id = line["id"].as_str().unwrap();
+                id.rsplit('-').next().unwrap().parse().unwrap()
+            })
+            .collect();
+        ids.into_iter().eq(1..=EVENTS).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn refusals_outlive_a_manager_that_has_nobody_to_tell() {
+    let mut cluster = Cluster::start().await;
+    let mut node = cluster.node("munster", "192.0.2.1").await;
+    cluster
+        .until_node("munster", "it is connected", |node| node.connected)
+        .await;
+    cluster.stop_server().await;
+    for id in 1..=3 {
+        node.kernel.deny(denial(id));
+    }
+    until("the manager has them", async || {
+        node.kernel.is_heard().then_some(())
+    })
+    .await;
+    node.stop().await;
+    node.start().await;
+    node.stop().await;
+    cluster.start_server().await;
+    node.start().await;
+    let mut admin = cluster.admin().await;
+    let request = v1::TailAuditRequest {
+        replay: 10,
+        node_snid: 1,
+        ..Default::default()
+    };
+    let mut tail = admin.tail_audit(request).await.unwrap().into_inner();
+    for id in 1..=3 {
+        let event = next("what was kept", &mut tail).await;
+        assert!(event.id.ends_with(&format!("-{id}")), "{}", event.id);
+    }
+    until("it is kept no longer", async || {
+        (!node.directory.join("audit.bin").exists()).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn metrics_are_shown_as_prometheus_reads_them() {
+    let cluster = Cluster::start().await;
+    let _node = cluster.node("munster", "192.0.2.1").await;
+    cluster
+        .until_node("munster", "it is connected", |node| node.connected)
+        .await;
+    let answer = cluster.metrics().await;
+    for line in [
+        "dsi_ssd_managers_connected 1",
+        "dsi_ssd_joins_total 1",
+        "# EOF",
+    ] {
+        assert!(answer.contains(line), "`{line}` is not in: {answer}");
+    }
+}

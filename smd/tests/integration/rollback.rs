@@ -1,0 +1,196 @@
+//! Confirmation of a policy, and rollback by the nodes and by the server.
+
+use std::time::Duration;
+
+use dsi_proto::v1;
+use smd::store::directory::Directory;
+use tonic::{Code, Status};
+
+use crate::support::kernel::FakeKernel;
+use crate::support::{
+    Cluster, assert_refused, bundle, collect, source, until, until_in_force, within,
+};
+
+/// Applies a permissive policy of a version that has to be confirmed; what is in force is [`Cluster::policy`]'s.
+async fn try_out(cluster: &Cluster, version: u64, within: Duration) -> Result<(), Status> {
+    let request = v1::ApplyPolicyRequest {
+        policy: Some(bundle(
+            &cluster.signer,
+            cluster.uuid(),
+            version,
+            &source("permissive"),
+        )),
+        wait: true,
+        way_back: Some(cluster.policy(version + 1)),
+        confirm_within_ms: within.as_millis().try_into().unwrap(),
+        ..v1::ApplyPolicyRequest::default()
+    };
+    cluster.request(request).await.map(drop)
+}
+
+/// Confirms a policy of [`try_out`].
+async fn confirm(cluster: &Cluster, version: u64, confirms: u64) -> Result<(), Status> {
+    let request = v1::ApplyPolicyRequest {
+        policy: Some(bundle(
+            &cluster.signer,
+            cluster.uuid(),
+            version,
+            &source("permissive"),
+        )),
+        wait: true,
+        confirms,
+        ..v1::ApplyPolicyRequest::default()
+    };
+    cluster.request(request).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn policy_that_nobody_confirms_is_left_by_nodes_without_a_server() {
+    let mut cluster = Cluster::start().await;
+    let (munster, mut colby) = (
+        cluster.node("munster", "192.0.2.1").await,
+        cluster.node("colby", "192.0.2.2").await,
+    );
+    for name in ["munster", "colby"] {
+        cluster
+            .until_node(name, "it is connected", |node| node.connected)
+            .await;
+    }
+    assert!(cluster.apply(cluster.policy(3)).await.unwrap().done);
+    try_out(&cluster, 5, Duration::from_secs(10)).await.unwrap();
+    cluster.stop_server().await;
+    for node in [&munster, &colby] {
+        let state = node.kernel.state();
+        assert_eq!((state.policy_version, state.enforcing), (5, false));
+    }
+    // One goes on, one is stopped and started again.
+    colby.stop().await;
+    colby.start().await;
+    until_in_force(&[&munster, &colby], 6).await;
+    for node in [&munster, &colby] {
+        let state = node.kernel.state();
+        assert_eq!((state.enforcing, state.installs), (true, 3));
+        until("it is on the disk, and its way back is not", async || {
+            let directory = Directory::new(&node.directory);
+            let policy = directory.policy().unwrap().unwrap();
+            (policy.version == 6 && directory.trial().unwrap().is_none()).then_some(())
+        })
+        .await;
+    }
+    // So does a server that was away.
+    cluster.start_server().await;
+    until("the server has gone back", async || {
+        (cluster.newest_policy().await == 6).then_some(())
+    })
+    .await;
+    let late = confirm(&cluster, 7, 5).await;
+    assert_refused(late, Code::FailedPrecondition, "`dsictl policy rollback 5`");
+    assert!(cluster.apply(cluster.policy(7)).await.unwrap().done);
+    until_in_force(&[&munster, &colby], 7).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn policy_that_was_confirmed_stays_and_comes_to_who_was_away() {
+    let mut cluster = Cluster::start().await;
+    let (munster, mut colby) = (
+        cluster.node("munster", "192.0.2.1").await,
+        cluster.node("colby", "192.0.2.2").await,
+    );
+    for name in ["munster", "colby"] {
+        cluster
+            .until_node(name, "it is connected", |node| node.connected)
+            .await;
+    }
+    assert!(cluster.apply(cluster.policy(3)).await.unwrap().done);
+    let hour = Duration::from_secs(3600);
+    for (bad, code, word) in [
+        (0, Code::InvalidArgument, "way back"),
+        (25 * 3600, Code::InvalidArgument, "86400 seconds"),
+    ] {
+        let refused = try_out(&cluster, 5, Duration::from_secs(bad)).await;
+        assert_refused(refused, code, word);
+    }
+    try_out(&cluster, 5, hour).await.unwrap();
+    until_in_force(&[&munster, &colby], 5).await;
+    // Its machine is started anew: it goes back, for it cannot know how long it was away.
+    colby.stop().await;
+    let directory = Directory::new(&colby.directory);
+    let mut trial = directory.trial().unwrap().unwrap();
+    trial.boot = "another".into();
+    directory.save_trial(&trial).unwrap();
+    colby.kernel = FakeKernel::new();
+    colby.start().await;
+    until_in_force(&[&colby], 6).await;
+    assert_eq!(colby.kernel.state().installs, 1, "5 was not in force again");
+    // A server that is stopped in between goes on with it.
+    cluster.stop_server().await;
+    cluster.start_server().await;
+    let refused = cluster.apply(cluster.policy(7)).await;
+    assert_refused(refused, Code::FailedPrecondition, "policy 5 waits");
+    assert_refused(
+        confirm(&cluster, 7, 3).await,
+        Code::FailedPrecondition,
+        "policy 3 does not wait",
+    );
+    confirm(&cluster, 7, 5).await.unwrap();
+    until_in_force(&[&munster, &colby], 7).await;
+    // The kernel has the policy a moment before the disk is tidied up.
+    until("the way back is forgotten", async || {
+        let trial = Directory::new(&munster.directory).trial();
+        trial.ok()?.is_none().then_some(())
+    })
+    .await;
+    cluster.advance(2 * hour);
+    let mut admin = cluster.admin().await;
+    let status = admin.get_status(v1::GetStatusRequest {}).await.unwrap();
+    let status = status.into_inner();
+    assert_eq!((status.policy_version, status.pending), (7, None));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn server_takes_back_what_nobody_confirms_in_time() {
+    let mut cluster = Cluster::start().await;
+    let munster = cluster.node("munster", "192.0.2.1").await;
+    cluster
+        .until_node("munster", "it is connected", |node| node.connected)
+        .await;
+    assert!(cluster.apply(cluster.policy(3)).await.unwrap().done);
+    let hour = Duration::from_secs(3600);
+    // While it runs, and while it does not: the nodes hear of it in either case.
+    for (version, runs) in [(5, true), (7, false)] {
+        try_out(&cluster, version, hour).await.unwrap();
+        until_in_force(&[&munster], version).await;
+        if !runs {
+            cluster.stop_server().await;
+        }
+        cluster.advance(2 * hour);
+        if !runs {
+            cluster.start_server().await;
+        }
+        until_in_force(&[&munster], version + 1).await;
+        assert!(munster.kernel.state().enforcing);
+        assert_eq!(cluster.newest_policy().await, version + 1);
+    }
+    // An administrator does it at once, and only once.
+    try_out(&cluster, 9, hour).await.unwrap();
+    let take_back = async || {
+        let request = v1::TakePolicyBackRequest {
+            version: 9,
+            comment: String::new(),
+            wait: true,
+        };
+        let answers = cluster.admin().await.take_policy_back(request).await?;
+        within(
+            "every node has answered",
+            collect(&mut answers.into_inner()),
+        )
+        .await
+    };
+    let last = take_back().await.unwrap().pop().unwrap();
+    assert_eq!((last.version, last.enforcing, last.done), (10, 1, true));
+    assert_refused(
+        take_back().await,
+        Code::FailedPrecondition,
+        "was taken back",
+    );
+}
