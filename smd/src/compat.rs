@@ -12,6 +12,7 @@ pub use crate::identity::{secondary, tpm};
 pub use crate::store::directory as persist;
 
 pub mod addresses {
+    pub use crate::identity::addresses::LocalAddress as Own;
     pub use crate::identity::addresses::*;
 }
 
@@ -21,11 +22,13 @@ pub mod guard {
 }
 
 pub mod join {
+    pub use crate::identity::join::JoinOptions as Applicant;
     pub use crate::identity::join::*;
 }
 
 pub mod operations {
     pub use crate::kernel::operations::*;
+    pub use crate::kernel::operations::{Executor as Operator, OperationError as Fault};
 }
 
 pub mod renewal {
@@ -34,15 +37,18 @@ pub mod renewal {
 }
 
 pub mod services {
-    pub use crate::metrics::Name;
+    pub use crate::metrics::ServiceLabel as Name;
+    pub use crate::supervisor::ServiceHandle as Running;
     pub use crate::supervisor::*;
 }
 
 pub mod storage {
     pub use crate::store::pending::*;
+    pub use crate::store::pending::{PendingWrites as Storage, StateFile as Kept};
 }
 
 pub mod trial {
     pub use crate::store::rollback::*;
+    pub use crate::store::rollback::{PendingRollback as Trial, StoredRollback as StoredTrial};
     pub use crate::time::Now;
 }

@@ -36,10 +36,10 @@ pub use self::events::{Action, Event, Stored};
 use self::lease::Lease;
 use crate::audit::Queue;
 use crate::peers::{Peers, StoredPeers, Taken};
-use crate::scan::Subject;
+use crate::scan::ScanTarget;
 use crate::store::directory::Identity;
-use crate::store::pending::{Kept, Storage};
-use crate::store::rollback::Trial;
+use crate::store::pending::{PendingWrites, StateFile};
+use crate::store::rollback::PendingRollback;
 use crate::time::Now;
 #[doc(hidden)]
 pub use crate::time::Timing;
@@ -66,7 +66,7 @@ struct Faults {
     peers: String,
 }
 
-/// The manager.
+/// The manager's state, and all of its decisions.
 pub struct Machine {
     identity: Identity,
     boot: String,
@@ -83,11 +83,11 @@ pub struct Machine {
     wanted_policy: Option<Arc<VerifiedPolicy>>,
     installing: Option<Arc<VerifiedPolicy>>,
     /// The way back that is on the disk.
-    trial: Option<Trial>,
+    trial: Option<PendingRollback>,
     /// The way back on the disk is not needed any more. It is as long as the disk lacks the policy that came instead.
     forget_trial: bool,
     /// A policy that waits until its way back is on the disk; none if the kernel has it already.
-    on_trial: Option<(Option<Arc<VerifiedPolicy>>, Trial)>,
+    on_trial: Option<(Option<Arc<VerifiedPolicy>>, PendingRollback)>,
     now: Now,
     stored_peers: StoredPeers,
     peers: Option<Arc<Peers>>,
@@ -99,7 +99,7 @@ pub struct Machine {
     taken: Taken,
     refused_policy_version: u64,
     faults: Faults,
-    storage: Storage,
+    storage: PendingWrites,
     report_due: bool,
     /// A delta that no policy came of, which the server is not told yet.
     unusable: Option<v1::DeltaUnusable>,
@@ -143,7 +143,7 @@ impl Machine {
             taken: Taken::default(),
             refused_policy_version: 0,
             faults: Faults::default(),
-            storage: Storage::default(),
+            storage: PendingWrites::default(),
             report_due: false,
             unusable: None,
             announced: None,
@@ -184,7 +184,7 @@ impl Machine {
             self.store(kept, &mut actions);
         }
         self.operate(now, &mut actions);
-        if self.forget_trial && !self.storage.lacks(Kept::Policy) {
+        if self.forget_trial && !self.storage.lacks(StateFile::Policy) {
             self.forget_trial = false;
             actions.push(Action::ForgetTrial);
         }
@@ -241,10 +241,10 @@ impl Machine {
     }
 
     /// The policy in force, if this manager has it, for the process scan.
-    pub(crate) fn scan_subject(&self) -> Option<Subject> {
+    pub(crate) fn scan_subject(&self) -> Option<ScanTarget> {
         let (status, policy) = self.status().zip(self.good.as_ref())?;
         let version = status.policy_version;
-        (policy.version() == version).then(|| Subject {
+        (policy.version() == version).then(|| ScanTarget {
             policy: policy.clone(),
             instance: status.instance,
             unconfirmed: self.trial.as_ref().is_some_and(|it| it.version == version),

@@ -15,7 +15,7 @@ use dsi_proto::{attestation, files, pki, resolve, secrets};
 use smd::boot_guard;
 use smd::config::{Config, DEFAULT_DIRECTORY};
 use smd::driver::Manager;
-use smd::identity::join::{Applicant, join};
+use smd::identity::join::{JoinOptions, join};
 use smd::identity::{addresses, secondary, tpm};
 use smd::kernel::RunningKernel;
 use smd::store::directory::Directory;
@@ -205,7 +205,7 @@ fn run_join(arguments: &Join) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let applicant = Applicant {
+    let applicant = JoinOptions {
         addresses: arguments.address.clone(),
         tpm: Some(arguments.tpm_device.clone()),
         certificate: arguments.certificate.clone().zip(arguments.key.clone()),

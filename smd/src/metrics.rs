@@ -8,9 +8,9 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// By which figures of services are told apart.
+/// The label of the metrics of an internal service.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct Name {
+pub struct ServiceLabel {
     pub(crate) service: &'static str,
 }
 
@@ -47,9 +47,9 @@ pub struct Metrics {
     /// Policies relayed to other managers.
     pub policies_relayed: Counter,
     /// 1 for each service that is there.
-    pub services: Family<Name, Gauge>,
+    pub services: Family<ServiceLabel, Gauge>,
     /// How often each has died.
-    pub service_deaths: Family<Name, Counter>,
+    pub service_deaths: Family<ServiceLabel, Counter>,
     pub(crate) counters: Family<KernelCounter, Gauge>,
 }
 

@@ -8,26 +8,26 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
-use crate::metrics::{Metrics, Name};
+use crate::metrics::{Metrics, ServiceLabel};
 
 /// Between a service's death and its next start.
 pub const PAUSE: Duration = Duration::from_secs(1);
 
-/// A service that is there, until this is dropped.
+/// An internal service. The metrics show it as up until this is dropped.
 pub struct Service {
-    name: Name,
+    name: ServiceLabel,
     metrics: Arc<Metrics>,
 }
 
-/// A service in a task of its own; dropped, it is stopped. The default is none.
+/// A service that runs in its own task. Dropping the handle stops it. The default handle has no service.
 #[derive(Default)]
-pub struct Running(JoinSet<()>);
+pub struct ServiceHandle(JoinSet<()>);
 
 impl Service {
     /// Says that there is one of this name.
     pub fn announce(service: &'static str, metrics: &Arc<Metrics>) -> Self {
         tracing::debug!(service, "a service starts");
-        let (name, metrics) = (Name { service }, metrics.clone());
+        let (name, metrics) = (ServiceLabel { service }, metrics.clone());
         metrics.services.get_or_create(&name).inc();
         // So that the first death is seen as a rise.
         metrics.service_deaths.get_or_create(&name).inc_by(0);
@@ -50,11 +50,11 @@ impl Service {
     }
 
     /// Runs what `start` gives, and again whenever that dies.
-    pub fn keep<F>(self, start: impl Fn() -> F + Send + 'static) -> Running
+    pub fn keep<F>(self, start: impl Fn() -> F + Send + 'static) -> ServiceHandle
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let mut running = Running::default();
+        let mut running = ServiceHandle::default();
         running.0.spawn(async move {
             let mut life = JoinSet::from_iter([start()]);
             while life

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 /// Tells the time of day.
 pub type Clock = Arc<dyn Fn() -> SystemTime + Send + Sync>;
 
-/// The moment at which something happens.
+/// The current time, by two monotonic clocks.
 #[derive(Clone, Copy, Debug)]
 pub struct Now {
     /// By the clock of timers, which stands still while the machine sleeps.
@@ -25,7 +25,7 @@ impl Now {
     }
 }
 
-/// How patient the manager is.
+/// The polling and retry intervals.
 #[derive(Clone, Debug)]
 pub struct Timing {
     /// How often it looks how the module is.

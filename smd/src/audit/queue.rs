@@ -15,7 +15,7 @@ pub const QUEUE: usize = 16_384;
 /// Alarms kept beside them.
 pub const ALARMS: usize = 4096;
 
-/// Events that wait for a server, and batches that wait for its answer.
+/// Unsent events, and sent batches that await their acknowledgement.
 #[derive(Debug)]
 pub struct Queue {
     stream: u64,

@@ -14,9 +14,9 @@ use crate::store::directory::Directory;
 /// Messages that wait for the server, and for the driver.
 const QUEUE: usize = 4;
 
-/// What the link tells.
+/// What a connection reports to the driver.
 #[derive(Debug)]
-pub enum Heard {
+pub enum ConnectionEvent {
     /// Where to look for a server the next time.
     Servers(Vec<ServerAddress>),
     /// The server answers.
@@ -27,16 +27,16 @@ pub enum Heard {
     Ended(String),
 }
 
-/// A connection, or the attempt at one. Dropped, it is closed.
-pub struct Link {
+/// A connection to a server, or an attempt to connect. Dropping it closes it.
+pub struct Connection {
     /// To the server.
     pub outgoing: mpsc::Sender<FromManager>,
-    /// From the server; its last word is [`Heard::Ended`].
-    pub heard: mpsc::Receiver<Heard>,
+    /// From the server; its last word is [`ConnectionEvent::Ended`].
+    pub heard: mpsc::Receiver<ConnectionEvent>,
     task: AbortHandle,
 }
 
-impl Link {
+impl Connection {
     /// Connects to the one of the servers that leads and begins with `hello`.
     pub fn start(directory: Directory, servers: Vec<ServerAddress>, hello: Hello) -> Self {
         let (outgoing, to_server) = mpsc::channel(QUEUE);
@@ -53,7 +53,7 @@ impl Link {
                 Err(why) => why,
             };
             // Without a driver there is nobody to tell.
-            let _ = tell.send(Heard::Ended(why)).await;
+            let _ = tell.send(ConnectionEvent::Ended(why)).await;
         })
         .abort_handle();
         Self {
@@ -64,7 +64,7 @@ impl Link {
     }
 }
 
-impl Drop for Link {
+impl Drop for Connection {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -75,7 +75,7 @@ async fn run(
     servers: &[ServerAddress],
     to_server: mpsc::Receiver<FromManager>,
     answer: &mpsc::WeakSender<FromManager>,
-    tell: &mpsc::Sender<Heard>,
+    tell: &mpsc::Sender<ConnectionEvent>,
 ) -> Result<(), String> {
     // Read for each connection: a renewed certificate needs no restart.
     let credentials = directory.credentials().map_err(|error| error.to_string())?;
@@ -83,7 +83,11 @@ async fn run(
         .await
         .map_err(|error| error.to_string())?;
     let mut known = leader.servers;
-    if tell.send(Heard::Servers(known.clone())).await.is_err() {
+    if tell
+        .send(ConnectionEvent::Servers(known.clone()))
+        .await
+        .is_err()
+    {
         return Ok(());
     }
     let mut client = ManagerClient::new(leader.channel).max_decoding_message_size(MAX_TRIAL);
@@ -93,14 +97,14 @@ async fn run(
         .await
         .map_err(described)?
         .into_inner();
-    if tell.send(Heard::Connected).await.is_err() {
+    if tell.send(ConnectionEvent::Connected).await.is_err() {
         return Ok(());
     }
     while let Some(message) = incoming.message().await.map_err(described)? {
         let heard = match &message.body {
             Some(to_manager::Body::Servers(told)) => {
                 known = servers::merged(&known, servers::parsed(&told.addresses));
-                Heard::Servers(known.clone())
+                ConnectionEvent::Servers(known.clone())
             }
             Some(to_manager::Body::Heartbeat(heartbeat)) => {
                 let body = Some(from_manager::Body::Heartbeat(*heartbeat));
@@ -110,7 +114,7 @@ async fn run(
                 }
                 continue;
             }
-            _ => Heard::Message(message),
+            _ => ConnectionEvent::Message(message),
         };
         if tell.send(heard).await.is_err() {
             break;

@@ -30,16 +30,16 @@ const ANSWERED: usize = 32;
 /// How long an answer may take.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// What the manager has.
+/// The part of the manager's state that gossip needs.
 #[derive(Default)]
-pub struct Known {
+pub struct GossipState {
     /// Whom to ask; none while a server is connected.
     pub others: Option<Arc<Peers>>,
     /// What to answer.
     pub revocations: Option<Revocations>,
 }
 
-/// A manager's part in it.
+/// The service that requests and serves revocations.
 #[derive(Clone)]
 pub struct Gossip {
     /// The TCP port of all managers.
@@ -53,7 +53,7 @@ pub struct Gossip {
     /// Between two rounds of questions.
     pub pause: Duration,
     /// What the manager has.
-    pub known: watch::Receiver<Known>,
+    pub known: watch::Receiver<GossipState>,
     /// For what a server has signed.
     pub heard: mpsc::Sender<Revocations>,
 }

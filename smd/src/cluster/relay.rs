@@ -100,9 +100,9 @@ impl Upstream {
     }
 }
 
-/// What the manager has.
+/// The policy that the relay serves, and the nodes that may fetch it.
 #[derive(Default)]
-pub(crate) struct Stock {
+pub(crate) struct RelayState {
     pub policy: Option<Arc<VerifiedPolicy>>,
     pub peers: Option<Arc<Peers>>,
 }
@@ -114,7 +114,7 @@ pub(crate) struct Relay {
     pub cluster: Uuid,
     pub directory: Directory,
     pub servers: watch::Receiver<Vec<ServerAddress>>,
-    pub stock: watch::Receiver<Stock>,
+    pub stock: watch::Receiver<RelayState>,
     pub clock: Clock,
     /// After a start that has failed.
     pub pause: Duration,
@@ -194,14 +194,14 @@ impl relay_server::Relay for Relay {
         let version = request.get_ref().version;
         let mut stock = self.stock.clone();
         // Both managers are told at the same moment.
-        let has = |stock: &Stock| {
+        let has = |stock: &RelayState| {
             stock
                 .policy
                 .as_ref()
                 .is_some_and(|it| it.version() >= version)
         };
         let _ = timeout(PATIENCE, stock.wait_for(has)).await;
-        let Stock { policy, peers } = &*stock.borrow();
+        let RelayState { policy, peers } = &*stock.borrow();
         if !peers
             .as_ref()
             .is_some_and(|peers| peers.map.nodes.contains_key(&snid))

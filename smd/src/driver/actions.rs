@@ -7,9 +7,9 @@ use dsi_proto::policy::VerifiedPolicy;
 use tokio::task::JoinSet;
 
 use super::event_loop::Driver;
-use crate::cluster::connection::Link;
+use crate::cluster::connection::Connection;
 use crate::machine::{Action, Event, Stored};
-use crate::store::pending::Kept;
+use crate::store::pending::StateFile;
 use crate::store::selectors::Selector;
 
 impl<F: FnOnce()> Driver<F> {
@@ -36,7 +36,7 @@ impl<F: FnOnce()> Driver<F> {
             Action::Connect(mut hello) => {
                 hello.has_relay = self.config.relay.is_some();
                 hello.image_format = self.image_format.load(Ordering::Relaxed);
-                self.link = Some(Link::start(
+                self.link = Some(Connection::start(
                     self.directory.clone(),
                     self.servers.borrow().clone(),
                     hello,
@@ -46,7 +46,7 @@ impl<F: FnOnce()> Driver<F> {
             Action::StorePolicy(policy) => {
                 let stored = self.directory.save_policy(policy.bundle());
                 let stored = stored.and_then(|()| self.save_selectors(&policy));
-                return Some(told(Kept::Policy, stored));
+                return Some(told(StateFile::Policy, stored));
             }
             // On the disk before anything is done that the machine does when it hears of it.
             Action::StoreTrial(trial) => {
@@ -62,10 +62,10 @@ impl<F: FnOnce()> Driver<F> {
             }
             Action::StoreSigners(changes) => {
                 let stored = self.directory.save_signers(&changes);
-                return Some(told(Kept::Signers, stored));
+                return Some(told(StateFile::Signers, stored));
             }
             Action::StorePeers(peers) => {
-                return Some(told(Kept::Peers, self.directory.save_peers(&peers)));
+                return Some(told(StateFile::Peers, self.directory.save_peers(&peers)));
             }
             Action::Ready => {
                 if let Some(ready) = self.ready.take() {
@@ -136,6 +136,6 @@ impl<F: FnOnce()> Driver<F> {
 }
 
 /// What the machine hears of something that was to be stored.
-fn told(kept: Kept, stored: Result<(), FileError>) -> Event {
+fn told(kept: StateFile, stored: Result<(), FileError>) -> Event {
     Event::Stored(kept, stored.map_err(|error| error.to_string()))
 }

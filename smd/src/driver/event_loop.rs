@@ -14,16 +14,16 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::audit::Listener;
-use crate::cluster::connection::{Heard, Link};
-use crate::cluster::gossip::{Gossip, Known};
-use crate::cluster::relay::Stock;
+use crate::cluster::connection::{Connection, ConnectionEvent};
+use crate::cluster::gossip::{Gossip, GossipState};
+use crate::cluster::relay::RelayState;
 use crate::config::Config;
 use crate::kernel::thread::KernelThread;
 use crate::machine::{Event, Machine};
 use crate::metrics::Metrics;
 use crate::scan::Scanner;
 use crate::store::directory::Directory;
-use crate::supervisor::{Running, Service};
+use crate::supervisor::{Service, ServiceHandle};
 use crate::time::Now;
 
 /// The state machine, and everything that it gets events from or acts on.
@@ -33,16 +33,16 @@ pub(super) struct Driver<F> {
     pub(super) servers: watch::Sender<Vec<ServerAddress>>,
     pub(super) roots: watch::Sender<Roots>,
     pub(super) gossip: Gossip,
-    pub(super) gossiping: Running,
-    pub(super) relaying: Running,
-    pub(super) showing: Running,
+    pub(super) gossiping: ServiceHandle,
+    pub(super) relaying: ServiceHandle,
+    pub(super) showing: ServiceHandle,
     pub(super) registry: Arc<Registry>,
     pub(super) session: Service,
-    pub(super) stock: watch::Sender<Stock>,
+    pub(super) stock: watch::Sender<RelayState>,
     /// The version that is fetched from the relay, and who does it.
     pub(super) fetching: (u64, JoinSet<Result<PolicyBundle, String>>),
     pub(super) config: Config,
-    pub(super) known: watch::Sender<Known>,
+    pub(super) known: watch::Sender<GossipState>,
     pub(super) revoked: mpsc::Receiver<Revocations>,
     pub(super) kernel: KernelThread,
     pub(super) image_format: Arc<AtomicU32>,
@@ -53,7 +53,7 @@ pub(super) struct Driver<F> {
     pub(super) prefetching: JoinSet<()>,
     pub(super) listener: Listener,
     pub(super) notices: mpsc::Receiver<dsi_proto::netlink::Notice>,
-    pub(super) link: Option<Link>,
+    pub(super) link: Option<Connection>,
     pub(super) ready: Option<F>,
     pub(super) metrics: Arc<Metrics>,
 }
@@ -102,7 +102,7 @@ impl<F: FnOnce()> Driver<F> {
         let has_outgoing = self.machine.has_outgoing() && !self.scanner.is_pending();
         let link = self.link.as_mut();
         let (heard, outgoing) = match link {
-            Some(Link {
+            Some(Connection {
                 heard, outgoing, ..
             }) => (Some(heard), has_outgoing.then_some(&*outgoing)),
             None => (None, None),
@@ -118,7 +118,7 @@ impl<F: FnOnce()> Driver<F> {
                 None => std::future::pending().await,
             },
             heard = optional(heard.map(mpsc::Receiver::recv)) => Some(match heard {
-                Some(Heard::Servers(servers)) => {
+                Some(ConnectionEvent::Servers(servers)) => {
                     if let Err(error) = self.directory.save_servers(&servers) {
                         tracing::warn!(%error, "where the servers are could not be stored");
                     }
@@ -126,13 +126,13 @@ impl<F: FnOnce()> Driver<F> {
                     self.servers.send_replace(servers);
                     return None;
                 }
-                Some(Heard::Message(ToManager { body: Some(Body::Roots(roots)) })) => {
+                Some(ConnectionEvent::Message(ToManager { body: Some(Body::Roots(roots)) })) => {
                     self.roots.send_replace(roots);
                     return None;
                 }
-                Some(Heard::Connected) => Event::Connected,
-                Some(Heard::Message(message)) => Event::Received(message),
-                Some(Heard::Ended(why)) => Event::Disconnected(why),
+                Some(ConnectionEvent::Connected) => Event::Connected,
+                Some(ConnectionEvent::Message(message)) => Event::Received(message),
+                Some(ConnectionEvent::Ended(why)) => Event::Disconnected(why),
                 None => {
                     self.session.died();
                     Event::Disconnected("the connection was lost".to_owned())

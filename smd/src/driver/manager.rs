@@ -16,13 +16,13 @@ use crate::cluster::gossip::Gossip;
 use crate::config::Config;
 use crate::identity::renewal::Renewal;
 use crate::kernel::KernelAccess;
-use crate::kernel::operations::Operator;
+use crate::kernel::operations::Executor;
 use crate::kernel::thread::KernelThread;
 use crate::machine::Machine;
 use crate::metrics::Metrics;
 use crate::scan::Scanner;
 use crate::store::directory::{Directory, Identity, PersistError};
-use crate::supervisor::{Running, Service};
+use crate::supervisor::{Service, ServiceHandle};
 use crate::time::{Clock, Now, Timing};
 
 /// Why a manager could not start.
@@ -36,7 +36,7 @@ pub enum StartError {
     Thread(io::Error),
 }
 
-/// A manager that has everything it needs and has not begun.
+/// A manager that is ready to run.
 pub struct Manager {
     directory: Directory,
     identity: Identity,
@@ -137,7 +137,7 @@ impl Manager {
         let access = self.access.clone();
         let open = Box::new(move || access.processes());
         let scanner = Scanner::start(open, snid, timing.poll, announce("process-scan"))?;
-        let operator = Operator::new(self.access.clone(), identity.clone());
+        let operator = Executor::new(self.access.clone(), identity.clone());
         let image_format = operator.image_format();
         let kernel = KernelThread::start(operator, announce("access-control"))?;
         // Of two lives of a manager no server may take one for the other.
@@ -172,9 +172,9 @@ impl Manager {
             servers,
             roots: watch::Sender::default(),
             gossip,
-            gossiping: Running::default(),
-            relaying: Running::default(),
-            showing: Running::default(),
+            gossiping: ServiceHandle::default(),
+            relaying: ServiceHandle::default(),
+            showing: ServiceHandle::default(),
             registry: Arc::new(registry),
             session: announce("session"),
             stock: watch::Sender::default(),

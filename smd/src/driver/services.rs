@@ -4,10 +4,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::event_loop::Driver;
 use crate::cluster::gossip::Gossip;
-use crate::cluster::relay::{Relay, Stock};
+use crate::cluster::relay::{Relay, RelayState};
 use crate::config::Config;
 use crate::machine::Event;
-use crate::supervisor::{Running, Service};
+use crate::supervisor::{Service, ServiceHandle};
 
 impl<F: FnOnce()> Driver<F> {
     pub(super) fn start_gossip(&mut self) {
@@ -16,13 +16,13 @@ impl<F: FnOnce()> Driver<F> {
             ..self.gossip.clone()
         };
         self.gossiping = match gossip.port {
-            0 => Running::default(),
+            0 => ServiceHandle::default(),
             _ => Service::announce("revocation", &self.metrics).keep(move || gossip.clone().run()),
         };
     }
 
     pub(super) fn start_relay(&mut self) {
-        self.relaying = Running::default();
+        self.relaying = ServiceHandle::default();
         let Some(address) = self.config.relay_listen else {
             return;
         };
@@ -40,7 +40,7 @@ impl<F: FnOnce()> Driver<F> {
     }
 
     pub(super) fn start_metrics(&mut self) {
-        self.showing = Running::default();
+        self.showing = ServiceHandle::default();
         let Some(address) = self.config.metrics else {
             return;
         };
@@ -81,7 +81,7 @@ impl<F: FnOnce()> Driver<F> {
 
     pub(super) fn tell_services(&self) {
         let machine = &self.machine;
-        self.stock.send_replace(Stock {
+        self.stock.send_replace(RelayState {
             policy: machine.policy().cloned(),
             peers: machine.peers().cloned(),
         });

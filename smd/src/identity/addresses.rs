@@ -13,9 +13,9 @@ use netlink_sys::protocols::NETLINK_ROUTE;
 
 use crate::store::directory::NodeDescription;
 
-/// An address of this machine's that is good beyond its link, and stays.
+/// An address of this machine that is neither link-local nor temporary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Own {
+pub struct LocalAddress {
     /// Number of its interface.
     pub interface: u32,
     /// The address.
@@ -26,7 +26,7 @@ pub struct Own {
 ///
 /// # Errors
 /// Those of the socket, and what the kernel answers.
-pub fn here() -> io::Result<Vec<Own>> {
+pub fn here() -> io::Result<Vec<LocalAddress>> {
     let mut socket = Socket::new(NETLINK_ROUTE)?;
     socket.bind_auto()?;
     let request = RouteNetlinkMessage::GetAddress(AddressMessage::default());
@@ -63,7 +63,7 @@ pub fn here() -> io::Result<Vec<Own>> {
 }
 
 /// What a message says of an address, if it stays and is good beyond its link.
-fn own(message: &AddressMessage) -> Option<Own> {
+fn own(message: &AddressMessage) -> Option<LocalAddress> {
     // Where both are told, of a point-to-point link, the other end is "the address".
     let of = |local| {
         message
@@ -89,14 +89,14 @@ fn own(message: &AddressMessage) -> Option<Own> {
                 && !message.header.flags.intersects(passing)
         }
     };
-    beyond.then_some(Own {
+    beyond.then_some(LocalAddress {
         interface: message.header.index,
         address,
     })
 }
 
 /// Addresses of the family that `named` has none of, on interfaces that have one of `named`.
-pub fn left_out(own: &[Own], named: &[IpAddr]) -> Vec<IpAddr> {
+pub fn left_out(own: &[LocalAddress], named: &[IpAddr]) -> Vec<IpAddr> {
     let is_missing = |address: &IpAddr| {
         named
             .iter()
@@ -200,7 +200,7 @@ mod tests {
     }
 
     fn left_out_of(named: &[&str]) -> Vec<String> {
-        let own = HOST.map(|(interface, text)| Own {
+        let own = HOST.map(|(interface, text)| LocalAddress {
             interface,
             address: address(text),
         });

@@ -84,9 +84,9 @@ pub enum JoinError {
     Possession(#[from] AttestationError),
 }
 
-/// What a node has to say of itself.
+/// The addresses and the proof of identity with which a node joins.
 #[derive(Clone, Debug, Default)]
-pub struct Applicant {
+pub struct JoinOptions {
     /// Its addresses; none: those by which it reaches the server.
     pub addresses: Vec<IpAddr>,
     /// Its TPM, as tpm2-tools name it; none: [`tpm::DEVICE`].
@@ -95,7 +95,7 @@ pub struct Applicant {
     pub certificate: Option<(PathBuf, PathBuf)>,
 }
 
-impl Applicant {
+impl JoinOptions {
     /// One with these addresses.
     pub fn at(addresses: &[IpAddr]) -> Self {
         Self {
@@ -132,7 +132,7 @@ impl Applicant {
 pub async fn join(
     directory: &Directory,
     token: &JoinToken,
-    applicant: &Applicant,
+    applicant: &JoinOptions,
 ) -> Result<NodeDescription, JoinError> {
     let member = match directory.identity() {
         Ok(identity) => Some(identity),

@@ -66,7 +66,7 @@ impl From<tonic::Status> for RenewalError {
     }
 }
 
-/// What it takes to keep a certificate good.
+/// The service that renews the manager's certificate.
 #[derive(Clone)]
 pub struct Renewal {
     /// Where it is.

@@ -37,22 +37,22 @@ pub enum Operation {
     Poll,
 }
 
-/// What an operation came to.
+/// The result of an operation.
 #[derive(Debug)]
 pub enum Outcome {
     /// Of [`Operation::BringUp`].
-    BroughtUp(Result<BroughtUp, Fault>),
+    BroughtUp(Result<BroughtUp, OperationError>),
     /// Of [`Operation::SetPeers`].
-    PeersSet(Arc<Peers>, Result<(), Fault>),
+    PeersSet(Arc<Peers>, Result<(), OperationError>),
     /// Of [`Operation::SetSigners`].
-    SignersSet(Result<Status, Fault>),
+    SignersSet(Result<Status, OperationError>),
     /// Of [`Operation::Install`].
-    Installed(Arc<VerifiedPolicy>, Result<Status, Fault>),
+    Installed(Arc<VerifiedPolicy>, Result<Status, OperationError>),
     /// Of [`Operation::Poll`].
-    Polled(Result<Status, Fault>),
+    Polled(Result<Status, OperationError>),
 }
 
-/// How the module is after it was brought up.
+/// The module's state after [`Operation::BringUp`].
 #[derive(Clone, Debug)]
 pub struct BroughtUp {
     /// Its state.
@@ -71,14 +71,14 @@ pub struct BroughtUp {
 
 /// Why an operation failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fault {
+pub struct OperationError {
     /// The module cannot be reached any more; it has to be brought up again.
     pub gone: bool,
     /// What to tell.
     pub message: String,
 }
 
-impl From<NetlinkError> for Fault {
+impl From<NetlinkError> for OperationError {
     fn from(error: NetlinkError) -> Self {
         let gone = matches!(
             error,
@@ -93,15 +93,15 @@ impl From<NetlinkError> for Fault {
     }
 }
 
-/// The module, or its absence, and who this node is.
-pub struct Operator {
+/// Runs operations on the module, and holds the connection to it.
+pub struct Executor {
     access: Arc<dyn KernelAccess>,
     kernel: Option<Box<dyn Kernel>>,
     identity: Identity,
     image_format: Arc<AtomicU32>,
 }
 
-impl Operator {
+impl Executor {
     /// Not connected yet.
     pub fn new(access: Arc<dyn KernelAccess>, identity: Identity) -> Self {
         Self {
@@ -120,7 +120,7 @@ impl Operator {
     /// What an operation has come to that the service died of. The module is brought up anew.
     pub fn died(&mut self, operation: Operation) -> Outcome {
         self.kernel = None;
-        let fault = Fault {
+        let fault = OperationError {
             gone: true,
             message: "the manager's access control service has died".to_owned(),
         };
@@ -169,7 +169,7 @@ impl Operator {
     fn with<T>(
         &mut self,
         act: impl FnOnce(&mut dyn Kernel) -> Result<T, NetlinkError>,
-    ) -> Result<T, Fault> {
+    ) -> Result<T, OperationError> {
         let kernel = self
             .kernel
             .as_deref_mut()
@@ -182,7 +182,7 @@ impl Operator {
         signers: &Signers,
         peers: Option<&Peers>,
         policy: Option<&VerifiedPolicy>,
-    ) -> Result<BroughtUp, Fault> {
+    ) -> Result<BroughtUp, OperationError> {
         let kernel = self.kernel.insert(self.access.open()?);
         let Status {
             instance,
@@ -226,7 +226,7 @@ impl Operator {
             status = kernel.status()?;
         }
         if status.instance != instance {
-            return Err(Fault {
+            return Err(OperationError {
                 gone: true,
                 message: "the kernel module was loaded anew while it was brought up".to_owned(),
             });

@@ -5,7 +5,7 @@ use std::thread;
 
 use tokio::sync::mpsc;
 
-use crate::kernel::operations::{Operation, Operator, Outcome};
+use crate::kernel::operations::{Executor, Operation, Outcome};
 use crate::supervisor::Service;
 
 /// The thread that talks to the kernel, one operation after the other.
@@ -15,7 +15,7 @@ pub struct KernelThread {
 }
 
 impl KernelThread {
-    pub fn start(mut operator: Operator, service: Service) -> io::Result<Self> {
+    pub fn start(mut operator: Executor, service: Service) -> io::Result<Self> {
         let (operations, waiting) = std::sync::mpsc::channel::<Operation>();
         let (done, outcomes) = mpsc::channel(1);
         thread::Builder::new()

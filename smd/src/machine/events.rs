@@ -9,8 +9,8 @@ use dsi_proto::v1::{self, ToManager};
 use crate::kernel::operations::{Operation, Outcome};
 use crate::peers::StoredPeers;
 use crate::scan::Scanned;
-use crate::store::pending::Kept;
-use crate::store::rollback::StoredTrial;
+use crate::store::pending::StateFile;
+use crate::store::rollback::StoredRollback;
 
 /// What was on the disk when the manager started.
 #[derive(Debug, Default)]
@@ -24,10 +24,10 @@ pub struct Stored {
     /// Audit events that no server was known to have.
     pub audit: v1::AuditBatch,
     /// The way back from a policy that had to be confirmed.
-    pub trial: Option<StoredTrial>,
+    pub trial: Option<StoredRollback>,
 }
 
-/// Something that has happened.
+/// An input of the state machine.
 #[derive(Debug)]
 pub enum Event {
     /// The manager starts.
@@ -49,7 +49,7 @@ pub enum Event {
     /// Another manager has passed on what a server has signed.
     Revoked(v1::Revocations),
     /// Something is on the disk, or could not be stored.
-    Stored(Kept, Result<(), String>),
+    Stored(StateFile, Result<(), String>),
     /// The way back is on the disk, or could not be stored.
     TrialStored(Result<(), String>),
     /// The processes were scanned.
@@ -58,7 +58,7 @@ pub enum Event {
     Tick,
 }
 
-/// Something to do.
+/// An output of the state machine, which the driver executes.
 #[derive(Debug)]
 pub enum Action {
     /// Do something to the kernel, and tell how it went.
@@ -74,7 +74,7 @@ pub enum Action {
     /// Keep this policy as the last good one.
     StorePolicy(Arc<VerifiedPolicy>),
     /// Keep this way back, and tell when it is on the disk.
-    StoreTrial(StoredTrial),
+    StoreTrial(StoredRollback),
     /// Forget the way back.
     ForgetTrial,
     /// Keep all changes of the signers.

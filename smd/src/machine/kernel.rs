@@ -8,8 +8,8 @@ use dsi_proto::policy::VerifiedPolicy;
 
 use super::events::Action;
 use super::{Link, Machine, Module};
-use crate::kernel::operations::{BroughtUp, Fault, Operation, Outcome};
-use crate::store::pending::Kept;
+use crate::kernel::operations::{BroughtUp, Operation, OperationError, Outcome};
+use crate::store::pending::StateFile;
 
 impl Machine {
     /// The next operation on the kernel, if there is one to do and none under way. Peers come before policies: under
@@ -170,7 +170,7 @@ impl Machine {
     fn installed(
         &mut self,
         policy: Arc<VerifiedPolicy>,
-        result: Result<Status, Fault>,
+        result: Result<Status, OperationError>,
         now: Instant,
         actions: &mut Vec<Action>,
     ) {
@@ -188,7 +188,7 @@ impl Machine {
                     .is_none_or(|good| good.version() < policy.version())
                 {
                     self.good = Some(policy);
-                    self.store(Kept::Policy, actions);
+                    self.store(StateFile::Policy, actions);
                 }
             }
             Err(fault) if fault.gone => {
@@ -245,13 +245,13 @@ impl Machine {
     }
 
     /// After a fault: whether the module itself is gone.
-    fn look_at(&mut self, fault: &Fault, now: Instant) {
+    fn look_at(&mut self, fault: &OperationError, now: Instant) {
         if fault.gone {
             self.lost_module(fault, now);
         }
     }
 
-    fn lost_module(&mut self, fault: &Fault, now: Instant) {
+    fn lost_module(&mut self, fault: &OperationError, now: Instant) {
         if self.faults.kernel != fault.message {
             tracing::error!(
                 fault = fault.message,

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::time::Now;
 
-/// What is left of the time.
+/// The remaining time of the lease.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Lease {
     /// A server is connected, or the others are believed for good.

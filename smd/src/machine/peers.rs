@@ -9,7 +9,7 @@ use dsi_proto::v1;
 use super::Machine;
 use super::events::Action;
 use crate::peers::StoredPeers;
-use crate::store::pending::Kept;
+use crate::store::pending::StateFile;
 
 impl Machine {
     pub(super) fn told_of_peers(&mut self, told: StoredPeers, actions: &mut Vec<Action>) {
@@ -18,7 +18,7 @@ impl Machine {
                 self.peers_wanted = peers.is_some();
                 self.peers = peers.map(Arc::new);
                 self.stored_peers = told;
-                self.store(Kept::Peers, actions);
+                self.store(StateFile::Peers, actions);
             }
             Err(fault) => {
                 tracing::error!(%fault, "a server's node map or keys are not usable; those known before stay");
@@ -50,7 +50,7 @@ impl Machine {
                 );
                 self.told_of_peers(left, actions);
             }
-            None if version > held => self.store(Kept::Peers, actions),
+            None if version > held => self.store(StateFile::Peers, actions),
             None => {}
         }
     }

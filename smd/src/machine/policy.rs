@@ -9,7 +9,7 @@ use dsi_proto::v1;
 
 use super::Machine;
 use super::events::Action;
-use crate::store::pending::Kept;
+use crate::store::pending::StateFile;
 
 /// How far the version of a policy may be above the newest that is known here: no policy could follow the highest one that
 /// there is. Servers allow far less; this is for when one does not. A node without any policy takes that of its cluster.
@@ -100,7 +100,7 @@ impl Machine {
     /// Keeps the policy that the kernel enforces.
     fn keep(&mut self, policy: Arc<VerifiedPolicy>, actions: &mut Vec<Action>) {
         self.good = Some(policy);
-        self.store(Kept::Policy, actions);
+        self.store(StateFile::Policy, actions);
         self.report_due = true;
     }
 
@@ -230,7 +230,7 @@ impl Machine {
         if signers.version() > self.signers.version() {
             self.signers = Arc::new(signers);
             self.signers_wanted = true;
-            self.store(Kept::Signers, actions);
+            self.store(StateFile::Signers, actions);
         }
     }
 }

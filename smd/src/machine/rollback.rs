@@ -7,13 +7,13 @@ use dsi_proto::v1;
 
 use super::Machine;
 use super::events::Action;
-use crate::store::pending::Kept;
-use crate::store::rollback::{StoredTrial, Trial};
+use crate::store::pending::StateFile;
+use crate::store::rollback::{PendingRollback, StoredRollback};
 
 impl Machine {
     /// A way back is on the disk. It counts unless something newer is there.
-    pub(super) fn found(&mut self, stored: StoredTrial) {
-        let deadline = Trial::deadline(&stored, &self.boot, self.now);
+    pub(super) fn found(&mut self, stored: StoredRollback) {
+        let deadline = PendingRollback::deadline(&stored, &self.boot, self.now);
         let version = stored.version;
         let way_back = match self.verify_stored(stored.way_back.unwrap_or_default()) {
             Ok(way_back) => way_back,
@@ -35,7 +35,7 @@ impl Machine {
             left = ?deadline.saturating_sub(self.now.since_boot),
             "the policy waits for its confirmation"
         );
-        self.trial = Some(Trial {
+        self.trial = Some(PendingRollback {
             version,
             way_back: Arc::new(way_back),
             deadline,
@@ -92,7 +92,7 @@ impl Machine {
                 &format!("its way back is version {found}, and not the next one"),
             );
         }
-        let mut trial = Trial::new(version, way_back, left_ms, self.now);
+        let mut trial = PendingRollback::new(version, way_back, left_ms, self.now);
         // Told twice, the time is not longer for it.
         let known = self
             .trial
@@ -149,7 +149,7 @@ impl Machine {
             // The disk may lack what the kernel has, if the manager was killed in between. Then the next start is to
             // find the way back, and not the policy that was on trial.
             self.good = Some(trial.way_back);
-            self.store(Kept::Policy, actions);
+            self.store(StateFile::Policy, actions);
         }
         self.forget_trial = true;
     }

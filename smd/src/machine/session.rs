@@ -6,7 +6,7 @@ use dsi_proto::v1::{self, FromManager, ToManager, from_manager, to_manager};
 
 use super::events::Action;
 use super::{Link, Machine};
-use crate::store::pending::Kept;
+use crate::store::pending::StateFile;
 
 impl Machine {
     /// Connects when it is time to. Not before the kernel was looked after: the node is protected first, and the
@@ -128,14 +128,14 @@ impl Machine {
             }
             Some(to_manager::Body::Revocations(revocations)) => {
                 self.stored_peers.revocations = Some(revocations);
-                self.store(Kept::Peers, actions);
+                self.store(StateFile::Peers, actions);
             }
             Some(to_manager::Body::AuditTaken(taken)) => self.queue.taken(taken.sequence),
             Some(to_manager::Body::Lease(v1::Lease { seconds }))
                 if self.stored_peers.lease_s != seconds =>
             {
                 self.stored_peers.lease_s = seconds;
-                self.store(Kept::Peers, actions);
+                self.store(StateFile::Peers, actions);
             }
             // It is known, is the renewal's or the link's, or a kind of message that a newer server knows.
             Some(

@@ -8,7 +8,7 @@ use dsi_proto::v1;
 
 use super::Machine;
 use super::events::{Action, Stored};
-use crate::store::pending::Kept;
+use crate::store::pending::StateFile;
 
 impl Machine {
     pub(super) fn started(&mut self, stored: Stored) {
@@ -48,13 +48,13 @@ impl Machine {
     }
 
     /// Has something stored as it is now.
-    pub(super) fn store(&mut self, kept: Kept, actions: &mut Vec<Action>) {
+    pub(super) fn store(&mut self, kept: StateFile, actions: &mut Vec<Action>) {
         let action = match kept {
-            Kept::Policy => self.good.clone().map(Action::StorePolicy),
-            Kept::Signers => Some(Action::StoreSigners(v1::SignerChanges {
+            StateFile::Policy => self.good.clone().map(Action::StorePolicy),
+            StateFile::Signers => Some(Action::StoreSigners(v1::SignerChanges {
                 changes: self.signers.after(0).to_vec(),
             })),
-            Kept::Peers => Some(Action::StorePeers(self.stored_peers.clone())),
+            StateFile::Peers => Some(Action::StorePeers(self.stored_peers.clone())),
         };
         if let Some(action) = action {
             self.storage.begin(kept);
@@ -62,7 +62,7 @@ impl Machine {
         }
     }
 
-    pub(super) fn stored(&mut self, kept: Kept, result: Result<(), String>, now: Instant) {
+    pub(super) fn stored(&mut self, kept: StateFile, result: Result<(), String>, now: Instant) {
         self.report_due |= match result {
             Ok(()) => {
                 let is_news = self.storage.succeed(kept);

@@ -21,9 +21,9 @@ use prost::Message as _;
 use uuid::Uuid;
 
 use super::*;
-use crate::kernel::operations::{BroughtUp, Fault, Operation, Outcome};
+use crate::kernel::operations::{BroughtUp, Operation, OperationError, Outcome};
 use crate::store::directory::NodeDescription;
-use crate::store::rollback::StoredTrial;
+use crate::store::rollback::StoredRollback;
 
 const SOURCE: &str = r#"<DSP xmlns="urn:dsi:dsp:1" version_label="t" mode="enforcing" default="deny">
 <contexts><context ScID="10" name="a"/></contexts>
@@ -105,7 +105,7 @@ struct World {
     operation: Option<Operation>,
     disk_policy: u64,
     disk_bundle: Option<v1::PolicyBundle>,
-    disk_trial: Option<StoredTrial>,
+    disk_trial: Option<StoredRollback>,
     disk_full: bool,
     /// Whether the disk has the policy that was stored last.
     policy_stored: bool,
@@ -287,11 +287,11 @@ impl World {
                         self.disk_policy = policy.version();
                         self.disk_bundle = Some(policy.bundle().clone());
                     }
-                    then.push(Event::Stored(Kept::Policy, stored));
+                    then.push(Event::Stored(StateFile::Policy, stored));
                 }
                 Action::StoreSigners(_) => {
                     let stored = self.write();
-                    then.push(Event::Stored(Kept::Signers, stored));
+                    then.push(Event::Stored(StateFile::Signers, stored));
                 }
                 Action::StorePeers(peers) => {
                     let stored = self.write();
@@ -299,7 +299,7 @@ impl World {
                         self.disk_peers = peers.map.as_ref().map_or(0, |map| map.version);
                         self.disk_told = peers;
                     }
-                    then.push(Event::Stored(Kept::Peers, stored));
+                    then.push(Event::Stored(StateFile::Peers, stored));
                 }
                 Action::Listen => {}
                 Action::Ready => self.ready += 1,
@@ -353,7 +353,7 @@ impl World {
     }
 
     fn carry_out(&mut self, operation: Operation, got: &mut Option<u64>) -> Outcome {
-        let gone = || Fault::from(NetlinkError::ModuleNotLoaded);
+        let gone = || OperationError::from(NetlinkError::ModuleNotLoaded);
         match operation {
             Operation::BringUp { peers, policy, .. } => {
                 self.peers.clone_from(&peers);
@@ -392,7 +392,7 @@ impl World {
             Operation::Install(policy) => {
                 let result = match (&mut self.kernel, self.kernel_refuses) {
                     (None, _) => Err(gone()),
-                    (Some(_), Some(why)) => Err(Fault {
+                    (Some(_), Some(why)) => Err(OperationError {
                         gone: false,
                         message: why.into(),
                     }),

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc;
 
-use super::worker::{OpenProcesses, Scanned, Subject, Worker, failed};
+use super::worker::{OpenProcesses, ScanTarget, Scanned, Worker, failed};
 use crate::supervisor::Service;
 
 /// How long reports to the server wait for the first scan under a policy.
@@ -15,9 +15,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The driver's handle of the scanning thread, which ends when this is dropped.
 pub(crate) struct Scanner {
-    subjects: blocking::Sender<Option<Subject>>,
+    subjects: blocking::Sender<Option<ScanTarget>>,
     results: mpsc::Receiver<Scanned>,
-    current: Option<Subject>,
+    current: Option<ScanTarget>,
     /// Until when the first result under the current policy is awaited.
     deadline: Option<Instant>,
 }
@@ -45,8 +45,8 @@ impl Scanner {
     }
 
     /// Starts a scan if the subject has changed.
-    pub fn follow(&mut self, subject: Option<Subject>) {
-        if subject.as_ref().map(Subject::key) != self.current.as_ref().map(Subject::key) {
+    pub fn follow(&mut self, subject: Option<ScanTarget>) {
+        if subject.as_ref().map(ScanTarget::key) != self.current.as_ref().map(ScanTarget::key) {
             self.deadline = subject.as_ref().map(|_| Instant::now() + TIMEOUT);
             self.current.clone_from(&subject);
             // The thread ends only after this handle.

@@ -42,9 +42,9 @@ pub struct Scanned {
     pub adopted: u64,
 }
 
-/// What to scan for.
+/// The policy and the module instance that a scan checks processes against.
 #[derive(Clone)]
-pub(crate) struct Subject {
+pub(crate) struct ScanTarget {
     /// The policy in force.
     pub policy: Arc<VerifiedPolicy>,
     /// Identifies the load of the module that enforces it.
@@ -53,7 +53,7 @@ pub(crate) struct Subject {
     pub unconfirmed: bool,
 }
 
-impl Subject {
+impl ScanTarget {
     pub(super) fn key(&self) -> (u64, u64, bool) {
         (self.policy.version(), self.instance, self.unconfirmed)
     }
@@ -93,7 +93,7 @@ impl Worker {
 
     pub(super) fn run(
         mut self,
-        subjects: &blocking::Receiver<Option<Subject>>,
+        subjects: &blocking::Receiver<Option<ScanTarget>>,
         done: &mpsc::Sender<Scanned>,
         service: &Service,
     ) {
@@ -129,7 +129,7 @@ impl Worker {
         }
     }
 
-    fn scan(&mut self, image: &Image<'_>, subject: &Subject) -> Result<Scanned, ScanError> {
+    fn scan(&mut self, image: &Image<'_>, subject: &ScanTarget) -> Result<Scanned, ScanError> {
         let mut scanned = Scanned::default();
         if !Selectors::exist_in(image) {
             return Ok(scanned);
@@ -172,7 +172,7 @@ impl Worker {
     }
 
     /// The time after which processes have started under this policy.
-    fn since(&mut self, subject: &Subject, processes: &[Process]) -> u64 {
+    fn since(&mut self, subject: &ScanTarget, processes: &[Process]) -> u64 {
         let key = (subject.policy.version(), subject.instance);
         let youngest = || processes.iter().map(|it| it.started).max().unwrap_or(0);
         let known = self.since.filter(|(known, _)| *known == key);

@@ -19,7 +19,7 @@ use uuid::Uuid;
 use zeroize::Zeroizing;
 
 use crate::peers::StoredPeers;
-use crate::store::rollback::StoredTrial;
+use crate::store::rollback::StoredRollback;
 use crate::store::selectors::Selector;
 
 /// Who the node is; written last when it joins, so that its presence means that all else is there.
@@ -54,7 +54,7 @@ const MAX_SIGNERS: u64 = 64 << 20;
 /// Largest file of audit events: a full queue.
 const MAX_AUDIT: u64 = 64 << 20;
 
-/// Stored state that cannot be used.
+/// Why stored state cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum PersistError {
     /// A file is missing or unreadable.
@@ -89,7 +89,7 @@ pub enum PersistError {
     },
 }
 
-/// Who this node is.
+/// The node's name, SnID, cluster and addresses: the contents of `node.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeDescription {
     /// Its name.
@@ -104,7 +104,7 @@ pub struct NodeDescription {
     pub addresses: Vec<std::net::IpAddr>,
 }
 
-/// A node that has joined: who it is, and whom it believes.
+/// The description of an enrolled node, and its trust anchor for policies.
 #[derive(Clone, Debug)]
 pub struct Identity {
     /// Who it is.
@@ -290,12 +290,12 @@ impl Directory {
     }
 
     /// Keeps the way back from a policy that the kernel is about to take.
-    pub fn save_trial(&self, trial: &StoredTrial) -> Result<(), FileError> {
+    pub fn save_trial(&self, trial: &StoredRollback) -> Result<(), FileError> {
         files::write_private(&self.0.join(TRIAL), &trial.encode_to_vec())
     }
 
     /// The way back from the policy in force, not verified yet.
-    pub fn trial(&self) -> Result<Option<StoredTrial>, PersistError> {
+    pub fn trial(&self) -> Result<Option<StoredRollback>, PersistError> {
         self.load(TRIAL, policy::MAX_MESSAGE as u64)
     }
 

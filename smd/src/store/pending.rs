@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Instant;
 
-/// What is kept, each in a file of its own.
+/// A part of the state that has its own file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kept {
+pub enum StateFile {
     /// The last good policy.
     Policy,
     /// All changes of the policy signers.
@@ -18,7 +18,7 @@ pub enum Kept {
     Peers,
 }
 
-impl fmt::Display for Kept {
+impl fmt::Display for StateFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Policy => "the policy",
@@ -28,23 +28,23 @@ impl fmt::Display for Kept {
     }
 }
 
-/// What the disk lacks, and when to try again.
+/// The state files that are not written yet, and when to retry.
 #[derive(Debug, Default)]
-pub struct Storage {
+pub struct PendingWrites {
     /// With the fault; without one, it is under way.
-    lacking: BTreeMap<Kept, String>,
+    lacking: BTreeMap<StateFile, String>,
     attempts: u32,
     retry: Option<Instant>,
 }
 
-impl Storage {
+impl PendingWrites {
     /// Something is about to be stored; until it is heard of, the disk lacks it.
-    pub fn begin(&mut self, kept: Kept) {
+    pub fn begin(&mut self, kept: StateFile) {
         self.lacking.entry(kept).or_default();
     }
 
     /// It is on the disk. Whether that is news.
-    pub fn succeed(&mut self, kept: Kept) -> bool {
+    pub fn succeed(&mut self, kept: StateFile) -> bool {
         let fault = self.lacking.remove(&kept);
         if self.lacking.is_empty() {
             *self = Self::default();
@@ -53,14 +53,14 @@ impl Storage {
     }
 
     /// The disk did not take it, and is asked again at `retry`, or sooner if that is due. Whether the fault is news.
-    pub fn fail(&mut self, kept: Kept, fault: String, retry: Instant) -> bool {
+    pub fn fail(&mut self, kept: StateFile, fault: String, retry: Instant) -> bool {
         self.retry.get_or_insert(retry);
         let former = self.lacking.insert(kept, fault);
         former.as_ref() != self.lacking.get(&kept)
     }
 
     /// What is to be stored again now.
-    pub fn due(&mut self, now: Instant) -> Vec<Kept> {
+    pub fn due(&mut self, now: Instant) -> Vec<StateFile> {
         if self.retry.take_if(|retry| now >= *retry).is_none() {
             return Vec::new();
         }
@@ -79,7 +79,7 @@ impl Storage {
     }
 
     /// Whether the disk lacks it.
-    pub fn lacks(&self, kept: Kept) -> bool {
+    pub fn lacks(&self, kept: StateFile) -> bool {
         self.lacking.contains_key(&kept)
     }
 

@@ -11,9 +11,9 @@ use dsi_proto::v1::PolicyBundle;
 
 use crate::time::Now;
 
-/// What is on the disk.
+/// A [`PendingRollback`] as it is stored on disk.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct StoredTrial {
+pub struct StoredRollback {
     /// The policy that has to be confirmed.
     #[prost(uint64, tag = "1")]
     pub version: u64,
@@ -28,9 +28,9 @@ pub struct StoredTrial {
     pub deadline_ms: u64,
 }
 
-/// The way back from a policy that has to be confirmed.
+/// The rollback policy of an unconfirmed policy, and when it is due.
 #[derive(Clone, Debug)]
-pub struct Trial {
+pub struct PendingRollback {
     /// The policy that has to be confirmed.
     pub version: u64,
     /// What is in force if it is not; believed, and of a higher version.
@@ -41,7 +41,7 @@ pub struct Trial {
     pub retry: Option<Instant>,
 }
 
-impl Trial {
+impl PendingRollback {
     /// A trial for so long from now on.
     pub fn new(version: u64, way_back: Arc<VerifiedPolicy>, left_ms: u64, now: Now) -> Self {
         let left = Duration::from_millis(left_ms).min(MAX_CONFIRM);
@@ -54,8 +54,8 @@ impl Trial {
     }
 
     /// As it is kept.
-    pub fn stored(&self, boot: &str) -> StoredTrial {
-        StoredTrial {
+    pub fn stored(&self, boot: &str) -> StoredRollback {
+        StoredRollback {
             version: self.version,
             way_back: Some(self.way_back.bundle().clone()),
             boot: boot.to_owned(),
@@ -64,7 +64,7 @@ impl Trial {
     }
 
     /// The deadline of a stored one, in this life of the machine.
-    pub fn deadline(stored: &StoredTrial, boot: &str, now: Now) -> Duration {
+    pub fn deadline(stored: &StoredRollback, boot: &str, now: Now) -> Duration {
         if stored.boot != boot {
             return Duration::ZERO;
         }

@@ -8,7 +8,7 @@ use dsi_proto::attestation::{AttestationError, Challenge, Tpm};
 use dsi_proto::pki;
 use dsi_proto::token::{JoinToken, TokenSecret};
 use dsi_proto::v1::{self, demands::Machine};
-use smd::identity::join::{Applicant, JoinError, join};
+use smd::identity::join::{JoinError, JoinOptions, join};
 use smd::identity::tpm;
 use smd::store::directory::{Directory, NodeDescription};
 use tempfile::TempDir;
@@ -69,8 +69,8 @@ impl Swtpm {
         self.run(&format!("pcrextend 16:sha256={}", "ab".repeat(32)));
     }
 
-    fn applicant(&self) -> Applicant {
-        Applicant {
+    fn applicant(&self) -> JoinOptions {
+        JoinOptions {
             tpm: Some(self.device()),
             ..at("192.0.2.1")
         }
@@ -84,8 +84,8 @@ impl Drop for Swtpm {
     }
 }
 
-fn at(address: &str) -> Applicant {
-    Applicant::at(&[address.parse().unwrap()])
+fn at(address: &str) -> JoinOptions {
+    JoinOptions::at(&[address.parse().unwrap()])
 }
 
 async fn token(cluster: &Cluster, demands: v1::Demands) -> JoinToken {
@@ -112,7 +112,7 @@ async fn token_for(cluster: &Cluster, machine: Machine) -> JoinToken {
 async fn come(
     cluster: &Cluster,
     token: &JoinToken,
-    applicant: Applicant,
+    applicant: JoinOptions,
 ) -> Result<NodeDescription, JoinError> {
     join(
         &Directory::new(&cluster.node_directory("munster")),
@@ -298,7 +298,7 @@ async fn only_the_machine_with_the_certificate_and_its_key_joins() {
         come(
             &cluster,
             &token,
-            Applicant {
+            JoinOptions {
                 certificate,
                 ..at("192.0.2.1")
             },

@@ -2,7 +2,7 @@
 
 use dsi_proto::token::JoinToken;
 use dsi_proto::v1;
-use smd::identity::join::{Applicant, JoinError};
+use smd::identity::join::{JoinError, JoinOptions};
 use smd::store::directory::NodeDescription;
 use tokio::task::JoinHandle;
 use tonic::{Code, Status};
@@ -19,7 +19,7 @@ fn come(cluster: &Cluster, token: &JoinToken, directory: &str) -> Coming {
         smd::identity::join::join(
             &directory,
             &token,
-            &Applicant::at(&["192.0.2.1".parse().unwrap()]),
+            &JoinOptions::at(&["192.0.2.1".parse().unwrap()]),
         )
         .await
     })

@@ -21,7 +21,7 @@ use dsi_proto::v1::{self, ApplyPolicyProgress, PolicyBundle};
 use dsp_schema::CompileInput;
 use smd::config::Config as ManagerConfig;
 use smd::driver::Manager;
-use smd::identity::join::{Applicant, JoinError, join};
+use smd::identity::join::{JoinError, JoinOptions, join};
 use smd::store::directory::{Directory, NodeDescription};
 use smd::time::{self, Timing};
 use ssd::bootstrap::{self, ClusterFiles, NewCluster};
@@ -320,7 +320,7 @@ impl Cluster {
         join(
             &Directory::new(&self.node_directory(directory)),
             token,
-            &Applicant::at(&[address.parse().unwrap()]),
+            &JoinOptions::at(&[address.parse().unwrap()]),
         )
         .await
     }
