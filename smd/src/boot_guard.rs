@@ -29,7 +29,7 @@ const DROP_IN: &str = "50-dsi-guard.conf";
 #[derive(Debug, thiserror::Error)]
 pub enum GuardError {
     /// Neither the list of selectors nor the policy is readable.
-    #[error("the zones' services are unknown and start UNCONFINED: {0}")]
+    #[error("cannot determine the zones' services, so they start UNCONFINED: {0}")]
     Unknown(String),
     /// A drop-in cannot be written.
     #[error("{}: {source}", path.display())]
@@ -177,7 +177,7 @@ pub fn hold(directory: &Directory) -> Result<(), GuardError> {
         return Ok(());
     }
     let services = services().unwrap_or_else(|error| {
-        tracing::error!(%error, "only the units that the policy names are held back");
+        tracing::error!(%error, "cannot list the services; blocking only the units that the policy names");
         Vec::new()
     });
     let units = selected(&selectors, &services);

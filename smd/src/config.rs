@@ -31,7 +31,7 @@ pub enum ConfigError {
     #[error("configuration: {0}")]
     File(#[from] FileError),
     /// The file is not text.
-    #[error("configuration {}: it is not UTF-8 text", .0.display())]
+    #[error("configuration {}: not valid UTF-8", .0.display())]
     Text(PathBuf),
     /// The file does not say what it should.
     #[error("configuration {}: {source}", path.display())]
@@ -42,7 +42,7 @@ pub enum ConfigError {
         source: toml::de::Error,
     },
     /// Metrics are switched on without an address.
-    #[error("configuration {}: `metrics` is an address and port, or false", .0.display())]
+    #[error("configuration {}: `metrics` must be an address and port, or false", .0.display())]
     Metrics(PathBuf),
 }
 

@@ -143,7 +143,7 @@ fn main() -> ExitCode {
     logs::start(arguments.log_format);
     // Before any socket and any other thread.
     if let Err(error) = label::claim() {
-        tracing::warn!(%error, "this process has no management ScID; a policy may cut it off");
+        tracing::warn!(%error, "cannot take the management ScID; a policy may block this process");
     }
     let done = match &arguments.command {
         Command::Join(arguments) => run_join(arguments),
@@ -190,7 +190,7 @@ fn run_certify(arguments: &Certify) -> Result<(), Failure> {
 
 fn run_seal(directory: &Path) -> Result<(), Failure> {
     let by = secrets::make_seal(directory)?;
-    tracing::info!("from the manager's next start on its keys are sealed by {by}");
+    tracing::info!("the manager's keys will be sealed by {by} from its next start");
     Ok(())
 }
 
@@ -218,7 +218,7 @@ fn run_join(arguments: &Join) -> Result<(), Failure> {
         cluster = %node.cluster,
         addresses = ?node.addresses,
         directory = %arguments.dir.display(),
-        "this node is a member; start its manager: `systemctl restart smd`, or `smd run` by hand"
+        "this node joined the cluster; start its manager with `systemctl restart smd` or `smd run`"
     );
     match addresses::here() {
         Ok(own) => {
@@ -227,7 +227,9 @@ fn run_join(arguments: &Join) -> Result<(), Failure> {
                 tracing::warn!("{text}");
             }
         }
-        Err(error) => tracing::warn!(%error, "cannot look for addresses that were left out"),
+        Err(error) => {
+            tracing::warn!(%error, "cannot check for addresses that this node did not register")
+        }
     }
     Ok(())
 }
@@ -240,7 +242,7 @@ fn read_token(path: &Path) -> Result<JoinToken, Failure> {
     } else {
         match files::read_private(path, MAX_TOKEN) {
             Err(error @ files::FileError::NotPrivate { .. }) => {
-                tracing::warn!(%error, "the token is used all the same");
+                tracing::warn!(%error, "using the token anyway");
                 Zeroizing::new(files::read(path, MAX_TOKEN)?)
             }
             other => Zeroizing::new(other?),
@@ -269,7 +271,7 @@ fn run_manager(arguments: &Run) -> Result<(), Failure> {
         let manager = Manager::build(&config, Arc::new(RunningKernel), Timing::default()).await?;
         let manager = manager.with_marker(Path::new(boot_guard::MARKER));
         let node = manager.identity().node.clone();
-        tracing::info!(node = node.name, snid = node.snid, cluster = %node.cluster, metrics = ?config.metrics, "smd starts");
+        tracing::info!(node = node.name, snid = node.snid, cluster = %node.cluster, metrics = ?config.metrics, "starting smd");
         tokio::spawn(service::watchdog(shutdown.clone()));
         let ready = || service::ready(&format!("node {} (SnID {})", node.name, node.snid));
         let reloads = manager.reloads();
@@ -279,11 +281,11 @@ fn run_manager(arguments: &Run) -> Result<(), Failure> {
                 done = &mut running => break done?,
                 Some(()) = hangups.recv() => match load() {
                     Ok(config) => drop(reloads.send_replace(config)),
-                    Err(error) => tracing::error!("{error}; the former configuration stays"),
+                    Err(error) => tracing::error!("{error}; keeping the previous configuration"),
                 },
             }
         }
-        tracing::info!("stopped; the kernel goes on enforcing");
+        tracing::info!("stopped; the kernel keeps enforcing");
         Ok(())
     })
 }

@@ -16,7 +16,7 @@ const MAX_SNID: u32 = 65_535;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeersFault {
     /// The map is another node's.
-    #[error("the server sent the node map of node {found} to this node, {own}")]
+    #[error("the server sent the node map of node {found}, but this is node {own}")]
     OtherNode {
         /// Whose map it is.
         found: u32,
@@ -24,30 +24,28 @@ pub enum PeersFault {
         own: u32,
     },
     /// An id is none, or comes twice.
-    #[error("the node map names SnID {0}, which is not valid or there twice")]
+    #[error("the node map has an invalid or duplicate SnID: {0}")]
     SnId(u32),
     /// An address is none, or two nodes have it.
-    #[error("the node map names the address `{0}`, which is not valid or there twice")]
+    #[error("the node map has an invalid or duplicate address: `{0}`")]
     Address(String),
     /// A key is not one.
-    #[error("the key for node {0} does not have 16 bytes")]
+    #[error("the key for node {0} is not 16 bytes long")]
     Key(u32),
     /// The receive secret is none.
-    #[error("the receive secret does not have 16 bytes")]
+    #[error("the receive secret is not 16 bytes long")]
     Secret,
     /// This node is to be in a phase that this manager does not know.
-    #[error(
-        "the server says that this node is in phase `{0}`, which this smd does not know: a newer one is needed"
-    )]
+    #[error("the server assigned this node the unknown phase `{0}`; upgrade smd")]
     Phase(String),
     /// The epoch is none.
     #[error("the key epoch is 0")]
     Epoch,
     /// It cannot be read.
-    #[error("the server sent a node map that cannot be read")]
+    #[error("the server sent a malformed node map")]
     Map,
     /// This node would have something else than the server thinks.
-    #[error("the server sent what changes another node map than this node has")]
+    #[error("the server sent an update for a node map that this node does not have")]
     OtherBase,
 }
 

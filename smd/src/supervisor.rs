@@ -26,7 +26,7 @@ pub struct ServiceHandle(JoinSet<()>);
 impl Service {
     /// Says that there is one of this name.
     pub fn announce(service: &'static str, metrics: &Arc<Metrics>) -> Self {
-        tracing::debug!(service, "a service starts");
+        tracing::debug!(service, "starting an internal service");
         let (name, metrics) = (ServiceLabel { service }, metrics.clone());
         metrics.services.get_or_create(&name).inc();
         // So that the first death is seen as a rise.
@@ -38,7 +38,7 @@ impl Service {
     pub fn died(&self) {
         tracing::error!(
             service = self.name.service,
-            "a service has died, and is started again; this is a fault of smd's"
+            "an internal service crashed and is being restarted; this is a bug in smd"
         );
         self.metrics.service_deaths.get_or_create(&self.name).inc();
     }

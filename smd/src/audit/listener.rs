@@ -112,7 +112,7 @@ fn listen(access: &dyn KernelAccess, shared: &Shared, notices: &mpsc::Sender<Not
                 // Once: it is tried every second.
                 if !refused && !matches!(error, NetlinkError::ModuleNotLoaded) {
                     refused = true;
-                    tracing::warn!(%error, "the kernel's events cannot be listened to");
+                    tracing::warn!(%error, "cannot subscribe to the kernel's audit events");
                 }
                 thread::park_timeout(RETRY);
                 continue;
@@ -123,7 +123,7 @@ fn listen(access: &dyn KernelAccess, shared: &Shared, notices: &mpsc::Sender<Not
                 Ok(None) => {}
                 Ok(Some(notice)) => tell(notice),
                 Err(error) => {
-                    tracing::warn!(%error, "an event of the kernel was not understood");
+                    tracing::warn!(%error, "cannot read an audit event from the kernel");
                     shared.lost.fetch_add(1, Ordering::Relaxed);
                     if matches!(error, NetlinkError::Socket { .. }) {
                         thread::park_timeout(RETRY);

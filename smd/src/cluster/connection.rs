@@ -49,7 +49,7 @@ impl Connection {
         let answer = outgoing.downgrade();
         let task = tokio::spawn(async move {
             let why = match run(&directory, &servers, to_server, &answer, &tell).await {
-                Ok(()) => "the server has ended the stream".to_owned(),
+                Ok(()) => "the server closed the stream".to_owned(),
                 Err(why) => why,
             };
             // Without a driver there is nobody to tell.

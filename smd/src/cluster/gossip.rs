@@ -73,7 +73,8 @@ impl Gossip {
                 Ok(listener) => return listener,
                 // The first time it may be this manager's own, of before the module was loaded anew.
                 Err(error) if failures == 1 => {
-                    tracing::warn!(port = self.port, %error, "other managers cannot ask this one for revocations; it is tried again and again");
+                    tracing::warn!(port = self.port, %error, "cannot listen for revocation requests from other \
+                         managers; retrying");
                 }
                 Err(_) => {}
             }
@@ -121,7 +122,7 @@ impl Gossip {
                 if !answer.is_empty()
                     && let Err(error) = self.take(&answer).await
                 {
-                    tracing::warn!(%other, %error, "what another manager passes on is not believed");
+                    tracing::warn!(%other, %error, "rejected the revocations from another manager");
                 }
             }
         }

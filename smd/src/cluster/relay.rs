@@ -88,7 +88,7 @@ impl Upstream {
                 whole.source.extend(piece.source);
                 whole.signature.extend(piece.signature);
                 if whole.encoded_len() > MAX_MESSAGE {
-                    return Err("it sends more than any policy".into());
+                    return Err("the response exceeds the maximum policy size".into());
                 }
             }
             Ok::<_, Failure>(whole)
@@ -131,7 +131,7 @@ impl Relay {
                 && told != error.to_string()
             {
                 told = error.to_string();
-                tracing::warn!(address = %self.address, %error, "this manager cannot be a relay; it is tried again and again");
+                tracing::warn!(address = %self.address, %error, "cannot run the relay; retrying");
             }
             pause = longer(pause, failure.as_ref()).unwrap_or(self.pause);
             sleep(pause).await;
@@ -178,7 +178,7 @@ impl AcceptObserver for Relay {
     fn accepted(&self) {}
 
     fn refused(&self, why: &io::Error) {
-        tracing::debug!(%why, "a connection to the relay did not come about");
+        tracing::debug!(%why, "an incoming connection to the relay failed");
     }
 }
 

@@ -27,7 +27,7 @@ impl<F: FnOnce()> Driver<F> {
                 let Some(relay) = self.config.relay.clone() else {
                     return Some(Event::Fetched(
                         version,
-                        Err("this manager has no relay".to_owned()),
+                        Err("no relay is configured".to_owned()),
                     ));
                 };
                 let fetched = relay.fetch(self.directory.clone(), version);
@@ -57,7 +57,7 @@ impl<F: FnOnce()> Driver<F> {
             }
             Action::ForgetTrial => {
                 if let Err(error) = self.directory.forget_trial() {
-                    tracing::warn!(%error, "a way back that is not needed any more could not be removed");
+                    tracing::warn!(%error, "cannot remove an obsolete rollback policy");
                 }
             }
             Action::StoreSigners(changes) => {
@@ -97,32 +97,32 @@ impl<F: FnOnce()> Driver<F> {
             return;
         }
         match self.directory.save_audit(&left) {
-            Ok(()) => tracing::info!(count, "events that no server has are kept on the disk"),
+            Ok(()) => tracing::info!(count, "stored the unacknowledged audit events"),
             Err(error) => {
-                tracing::error!(%error, count, "events that no server has are lost");
+                tracing::error!(%error, count, "cannot store the unacknowledged audit events; they are lost");
             }
         }
     }
 
     pub(super) fn read_stored(&self) -> Stored {
         let audit = self.directory.take_audit().unwrap_or_else(|error| {
-            tracing::error!(%error, "the events that were kept cannot be read, and are lost");
+            tracing::error!(%error, "cannot read the stored audit events; they are lost");
             None
         });
         let policy = self.directory.policy().unwrap_or_else(|error| {
-            tracing::error!(%error, "the stored policy cannot be read");
+            tracing::error!(%error, "cannot read the stored policy");
             None
         });
         let peers = self.directory.peers().unwrap_or_else(|error| {
-            tracing::error!(%error, "the stored node map cannot be read");
+            tracing::error!(%error, "cannot read the stored node map");
             None
         });
         let trial = self.directory.trial().unwrap_or_else(|error| {
-            tracing::error!(%error, "the way back from the policy in force cannot be read; a server has it");
+            tracing::error!(%error, "cannot read the stored rollback policy; a server will resend it");
             None
         });
         let signers = self.directory.signers().unwrap_or_else(|error| {
-            tracing::error!(%error, "the stored changes of the policy signers cannot be read; a server has them");
+            tracing::error!(%error, "cannot read the stored signer changes; a server will resend them");
             None
         });
         Stored {

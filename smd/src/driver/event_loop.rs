@@ -120,7 +120,7 @@ impl<F: FnOnce()> Driver<F> {
             heard = optional(heard.map(mpsc::Receiver::recv)) => Some(match heard {
                 Some(ConnectionEvent::Servers(servers)) => {
                     if let Err(error) = self.directory.save_servers(&servers) {
-                        tracing::warn!(%error, "where the servers are could not be stored");
+                        tracing::warn!(%error, "cannot store the server list");
                     }
                     self.prefetching = JoinSet::from_iter([resolve::prefetch(servers.clone())]);
                     self.servers.send_replace(servers);
@@ -154,7 +154,7 @@ impl<F: FnOnce()> Driver<F> {
             Some(revocations) = self.revoked.recv() => Some(Event::Revoked(revocations)),
             Some(fetched) = self.fetching.1.join_next() => {
                 // Connecting anew would only have the same relay asked again.
-                let fetched = fetched.unwrap_or_else(|_| Err("the fetch has died".to_owned()));
+                let fetched = fetched.unwrap_or_else(|_| Err("the task that fetches from the relay crashed".to_owned()));
                 Some(Event::Fetched(self.fetching.0, fetched))
             },
             () = sleep => Some(Event::Tick),

@@ -32,7 +32,7 @@ pub enum StartError {
     #[error(transparent)]
     Directory(#[from] PersistError),
     /// A thread could not be started.
-    #[error("starting a thread: {0}")]
+    #[error("cannot start a thread: {0}")]
     Thread(io::Error),
 }
 
@@ -62,7 +62,7 @@ impl Manager {
         // Found wanting now rather than at the first connection.
         directory.credentials()?;
         if let Err(error) = directory.seal_up() {
-            tracing::error!(%error, "keys stay on the disk unsealed");
+            tracing::error!(%error, "cannot seal the keys; they stay unsealed on disk");
         }
         Ok(Self {
             directory,

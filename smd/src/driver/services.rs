@@ -57,7 +57,7 @@ impl<F: FnOnce()> Driver<F> {
     /// Replaces the services whose settings have changed.
     pub(super) fn reload(&mut self, new: Config) -> Option<Event> {
         let old = std::mem::replace(&mut self.config, new.clone());
-        tracing::info!("the configuration was read anew");
+        tracing::info!("configuration reloaded");
         if new.revocation_port != old.revocation_port {
             self.start_gossip();
         }
@@ -73,7 +73,9 @@ impl<F: FnOnce()> Driver<F> {
             let stored = || self.directory.identity().map(|it| it.node.servers);
             match new.servers.map_or_else(stored, Ok) {
                 Ok(servers) => drop(self.servers.send_replace(servers)),
-                Err(error) => tracing::error!(%error, "the servers stay those that were set"),
+                Err(error) => {
+                    tracing::error!(%error, "cannot read the stored server list; keeping the current one")
+                }
             }
         }
         anew.then(|| Event::Disconnected("the configuration has changed".to_owned()))

@@ -125,10 +125,10 @@ pub fn warning(node: &NodeDescription, directory: &Path, left_out: &[IpAddr]) ->
         words.join(between)
     };
     Some(format!(
-        "the cluster knows this node by {known} only: what goes to or comes from its {missing} address {} counts as outside. \
-         To have both, make it a new node, with a new SnID: `dsictl node remove {name}` and \
-         `dsictl node join-token {name} > {name}.token` where the administrator is, and here `rm -r {dir}` and \
-         `smd join --token-file {name}.token --dir {dir} {} {}`, then `systemctl restart smd`",
+        "this node joined with {known} only: traffic on its {missing} address {} is treated as `outside`. To use both \
+         families, enrol it as a new node, with a new SnID: as the administrator, run `dsictl node remove {name}` \
+         and `dsictl node join-token {name} > {name}.token`; on this node, run `rm -r {dir}` and `smd join \
+         --token-file {name}.token --dir {dir} {} {}`, then `systemctl restart smd`",
         list(left_out, "", ", "),
         list(&node.addresses, "--address ", " "),
         list(left_out, "--address ", " "),
@@ -281,8 +281,8 @@ mod tests {
         };
         let text = of(v4, &[v6]).expect("a warning");
         for part in [
-            "by IPv4 only",
-            "its IPv6 address fd77::1 counts as outside",
+            "with IPv4 only",
+            "its IPv6 address fd77::1 is treated as `outside`",
             "`dsictl node remove munster`",
             "`rm -r /srv/node`",
             "--token-file munster.token --dir /srv/node --address 10.77.0.1 --address fd77::1`",
@@ -290,7 +290,7 @@ mod tests {
             assert!(text.contains(part), "{part}: {text}");
         }
         let text = of(v6, &[v4]).expect("a warning");
-        assert!(text.contains("by IPv6 only"), "{text}");
+        assert!(text.contains("with IPv6 only"), "{text}");
         assert_eq!(of(v4, &[]), None);
     }
 }

@@ -35,7 +35,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
     /// It has joined before, under another name.
-    #[error("{}: this node has joined a cluster already, under another name than the token's; remove the directory to join anew", .0.display())]
+    #[error("{}: this node has already joined a cluster, under a name that differs from the token's; remove the \
+         directory to join again", .0.display())]
     Joined(PathBuf),
     /// What is in its directory is damaged.
     #[error(transparent)]
@@ -45,24 +46,24 @@ pub enum JoinError {
     Connect(#[from] ConnectError),
     /// The own address is not known.
     #[error(
-        "this node's address cannot be told from its way to the server: {0}; give it with --address"
+        "cannot determine this node's address from its route to the server: {0}; specify it with --address"
     )]
     Address(std::io::Error),
     /// The server refuses.
-    #[error("the server refuses: {}", .0.message())]
+    #[error("the server refused the request: {}", .0.message())]
     Refused(Box<tonic::Status>),
     /// The server's answer is not what it should be.
-    #[error("the server's answer makes no sense: {0}")]
+    #[error("invalid response from the server: {0}")]
     Answer(&'static str),
     /// The certificate is not usable.
-    #[error("the server's certificate for this node is not usable: {0}")]
+    #[error("the server issued an unusable certificate for this node: {0}")]
     Certificate(#[from] CredentialError),
     /// The key could not be made.
     #[error(transparent)]
     Pki(#[from] PkiError),
     /// The result could not be stored.
     #[error(
-        "the token is spent, but the result could not be stored: {0}; run the same command again when that is mended"
+        "the token was used, but the result could not be stored: {0}; fix that and run the same command again"
     )]
     Store(FileError),
     /// The directory cannot be written.
@@ -73,11 +74,11 @@ pub enum JoinError {
     Tpm(#[from] TpmError),
     /// It is for one with a certificate, and none was named.
     #[error(
-        "the token is for a machine with a certificate: name it with --certificate, and its key with --key"
+        "the token requires a machine certificate: specify it with --certificate, and its key with --key"
     )]
     NoCertificate,
     /// That cannot be read.
-    #[error("the machine's certificate: {0}")]
+    #[error("cannot read the machine certificate or its key: {0}")]
     CertificateFile(FileError),
     /// Or cannot be used.
     #[error(transparent)]
@@ -183,7 +184,9 @@ pub async fn join(
     let (mut node, credentials, mut anchor_der) = check(response, token, addresses, key)?;
     if let Some(member) = member {
         if member.node.cluster != node.cluster {
-            return Err(JoinError::Answer("it is of another cluster than this node"));
+            return Err(JoinError::Answer(
+                "the server belongs to a different cluster than this node",
+            ));
         }
         // Whom it believes does not change with its certificate.
         anchor_der = member.anchor_der;
@@ -207,7 +210,7 @@ async fn await_approval(
     let key = key.fingerprint()?;
     tracing::warn!(
         key,
-        "an administrator has to approve this node: dsictl node approve {} --key {key}",
+        "waiting for an administrator to approve this node: dsictl node approve {} --key {key}",
         token.name
     );
     request.wait = true;
@@ -215,7 +218,7 @@ async fn await_approval(
         match ask(leader, request.clone()).await {
             // Another server will lead, or the same one again: it knows who waits.
             Err(JoinError::Refused(status)) if is_lost(&status) => {
-                tracing::info!("looking for a server again: {}", status.message());
+                tracing::info!("lost the server, reconnecting: {}", status.message());
                 request.resumes = true;
                 *leader = find(token, credentials).await;
             }
@@ -237,7 +240,7 @@ async fn find(token: &JoinToken, credentials: &ClientCredentials) -> Leader {
     loop {
         match servers::connect(&token.servers, credentials).await {
             Ok(leader) => return leader,
-            Err(error) => tracing::info!("still looking: {error}"),
+            Err(error) => tracing::info!("cannot connect, retrying: {error}"),
         }
         tokio::time::sleep(PAUSE).await;
     }
@@ -271,13 +274,13 @@ fn check(
     let known: Vec<IpAddr> = known.iter().filter_map(|text| text.parse().ok()).collect();
     let addresses = if known.is_empty() { addresses } else { known };
     let cluster = Uuid::from_slice(&cluster_uuid)
-        .map_err(|_| JoinError::Answer("its cluster has no UUID"))?;
+        .map_err(|_| JoinError::Answer("the cluster UUID is malformed"))?;
     if !pki::overlap(&ca_der, &token.ca_der) {
-        return Err(JoinError::Answer("it names another CA than the token"));
+        return Err(JoinError::Answer("the CA does not match the token's"));
     }
     if anchor_der != token.anchor_der {
         return Err(JoinError::Answer(
-            "it names another policy anchor than the token",
+            "the policy anchor does not match the token's",
         ));
     }
     let expected = CertificateIdentity {
@@ -285,7 +288,9 @@ fn check(
         role: Role::Manager { snid },
     };
     if CertificateIdentity::of_certificate(&certificate_der)? != expected {
-        return Err(JoinError::Answer("the certificate is for somebody else"));
+        return Err(JoinError::Answer(
+            "the certificate is for a different identity",
+        ));
     }
     let credentials = ClientCredentials {
         ca_der,

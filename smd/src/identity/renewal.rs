@@ -39,23 +39,23 @@ pub enum RenewalError {
     #[error(transparent)]
     Connect(#[from] ConnectError),
     /// The server refuses.
-    #[error("the server refuses: {}", .0.message())]
+    #[error("the server refused the request: {}", .0.message())]
     Refused(Box<tonic::Status>),
     /// The new certificate does not go with its key.
     #[error("the new certificate cannot be used: {0}")]
     Unusable(#[from] CredentialError),
     /// It is for somebody else.
-    #[error("the server has made a certificate for {0}")]
+    #[error("the server issued a certificate for a different identity: {0}")]
     Foreign(Identity),
     /// With it the node would count as one that believes that root.
-    #[error("the new certificate is under a root that no server has told this node of yet")]
+    #[error("the new certificate is under a root CA that this node does not trust yet")]
     UnknownRoot,
     /// There is no certificate.
     #[error("there is no certificate to renew")]
     Stranger,
     /// It should be renewed already.
     #[error(
-        "by this node's clock half of the new certificate's life is over already: set the clock"
+        "by this node's clock, the new certificate is already past half of its lifetime; correct the clock"
     )]
     Clock,
 }
@@ -117,7 +117,7 @@ impl Renewal {
                 .save_roots(&roots.ca_der)
                 .map_err(PersistError::from)?;
             credentials.ca_der.clone_from(&roots.ca_der);
-            tracing::info!("the cluster's roots have changed");
+            tracing::info!("the cluster's root certificates have changed");
         }
         let own = credentials.own.as_ref();
         let is_due = self.is_due(&credentials)?;
@@ -155,12 +155,12 @@ impl Renewal {
         let ends = self.directory.credentials().ok();
         let ends = ends.and_then(|credentials| Some(life(&credentials).ok()?.ends));
         if ends.is_some_and(|ends| ends > self.now()) {
-            tracing::warn!(%error, "this node's certificate could not be renewed; it is tried again");
+            tracing::warn!(%error, "cannot renew this node's certificate; retrying");
         } else {
             tracing::error!(
                 %error,
-                "this node's certificate has ended, and the kernel goes on with what it has: `dsictl node join-token --again` \
-                 makes a token with which `smd join` here lets it in again"
+                "this node's certificate has expired, and the kernel keeps its current state; to enrol the node again, \
+                 create a token with `dsictl node join-token --again` and run `smd join` here"
             );
         }
     }

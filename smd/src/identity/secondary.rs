@@ -58,7 +58,7 @@ pub async fn certify(
         made => match (by_a_new_one.await, made) {
             (Ok(made), _) => Ok(made),
             (Err(error), Some(made)) => {
-                tracing::warn!(%error, "this node's CA could not be renewed; it is used until it ends");
+                tracing::warn!(%error, "cannot renew this node's CA; using the current one until it expires");
                 Ok(made)
             }
             (Err(error), None) => Err(error),

@@ -21,10 +21,10 @@ const CREATE: &str = "createprimary -C e -g sha256 -G ecc256:ecdsa-sha256:null -
 #[derive(Debug, thiserror::Error)]
 pub enum TpmError {
     /// The program is not there.
-    #[error("asking the TPM: `tpm2` cannot be started ({0}); install the package tpm2-tools")]
+    #[error("cannot query the TPM: cannot run `tpm2` ({0}); install the package tpm2-tools")]
     Tools(io::Error),
     /// It has failed.
-    #[error("asking the TPM at {device}: {said}")]
+    #[error("cannot query the TPM at {device}: {said}")]
     Refused {
         /// Which TPM.
         device: String,
@@ -32,7 +32,7 @@ pub enum TpmError {
         said: String,
     },
     /// There is no place for its answers.
-    #[error("asking the TPM: temporary files: {0}")]
+    #[error("cannot query the TPM: temporary files: {0}")]
     Files(#[from] io::Error),
     /// They make no sense.
     #[error(transparent)]

@@ -122,7 +122,7 @@ impl Executor {
         self.kernel = None;
         let fault = OperationError {
             gone: true,
-            message: "the manager's access control service has died".to_owned(),
+            message: "the manager's access control service crashed".to_owned(),
         };
         match operation {
             Operation::BringUp { .. } => Outcome::BroughtUp(Err(fault)),
@@ -228,7 +228,7 @@ impl Executor {
         if status.instance != instance {
             return Err(OperationError {
                 gone: true,
-                message: "the kernel module was loaded anew while it was brought up".to_owned(),
+                message: "the kernel module was reloaded while it was being configured".to_owned(),
             });
         }
         Ok(BroughtUp {
@@ -315,7 +315,7 @@ fn set_peers(kernel: &mut dyn Kernel, own: u32, wanted: &Peers) -> Result<(), Ne
         for key in keys {
             match kernel.set_node(*snid, Some(addresses), key) {
                 Err(error @ NetlinkError::Refused { .. }) => {
-                    tracing::error!(snid, %error, "the module does not take a node");
+                    tracing::error!(snid, %error, "the kernel module rejected a node");
                     refused = refused.and(Err(error));
                     break;
                 }

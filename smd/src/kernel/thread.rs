@@ -38,7 +38,7 @@ impl KernelThread {
     /// The machine starts one operation at a time, so that this queue holds at most one.
     pub fn start_operation(&self, operation: Operation) {
         if self.operations.send(operation).is_err() {
-            tracing::error!("the kernel thread has ended");
+            tracing::error!("the kernel thread has exited");
         }
     }
 }

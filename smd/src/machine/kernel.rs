@@ -79,7 +79,7 @@ impl Machine {
                 Err(fault) => {
                     tracing::error!(
                         fault = fault.message,
-                        "the kernel did not take the node map"
+                        "cannot set the node map in the kernel"
                     );
                     self.faults.peers.clone_from(&fault.message);
                     self.report_due = true;
@@ -89,7 +89,7 @@ impl Machine {
             Outcome::SignersSet(Ok(status)) => {
                 tracing::info!(
                     version = status.signers_version,
-                    "the kernel knows the policy signers"
+                    "updated the policy signers in the kernel"
                 );
                 self.faults.signers.clear();
                 self.report_due = true;
@@ -100,7 +100,7 @@ impl Machine {
                 if self.faults.signers != fault.message {
                     tracing::error!(
                         fault = fault.message,
-                        "the kernel did not take the policy signers"
+                        "cannot update the policy signers in the kernel"
                     );
                     self.faults.signers.clone_from(&fault.message);
                     self.report_due = true;
@@ -136,7 +136,10 @@ impl Machine {
             .into_iter()
             .flatten()
         {
-            tracing::error!(fault, "the kernel did not take all that is known here");
+            tracing::error!(
+                fault,
+                "cannot restore part of this node's state in the kernel"
+            );
         }
         let refused = policy_fault.is_some();
         self.faults.kernel = configuration_fault.unwrap_or_default();
@@ -161,7 +164,7 @@ impl Machine {
         // A connected server has to hear which policy is in force, from a Hello; and sockets that were opened before
         // this process had its ScID may be cut off by a policy.
         if !matches!(self.link, Link::Down { .. }) {
-            tracing::info!(relabelled, "connecting anew");
+            tracing::info!(relabelled, "reconnecting to the server");
             actions.push(Action::Disconnect);
             self.link = Link::Down { retry: now };
         }
@@ -177,7 +180,7 @@ impl Machine {
         self.installing = None;
         match result {
             Ok(status) => {
-                tracing::info!(version = policy.version(), mode = %status.mode, "policy in force");
+                tracing::info!(version = policy.version(), mode = %status.mode, "policy installed");
                 self.look_after(status, false, now);
                 self.faults.policy.clear();
                 self.report_due = true;
@@ -234,7 +237,7 @@ impl Machine {
             .status()
             .is_some_and(|former| former.instance != status.instance);
         if anew || forgot {
-            tracing::warn!(anew, "the kernel module has lost what it was told");
+            tracing::warn!(anew, "the kernel module has lost its configuration");
             self.module = Module::Absent { retry: now };
         } else {
             self.module = Module::Present {
@@ -255,7 +258,7 @@ impl Machine {
         if self.faults.kernel != fault.message {
             tracing::error!(
                 fault = fault.message,
-                "the kernel module cannot be used; it is looked for again and again"
+                "the kernel module is unavailable; retrying"
             );
             self.faults.kernel.clone_from(&fault.message);
             self.report_due = true;

@@ -21,7 +21,7 @@ impl Machine {
                 self.store(StateFile::Peers, actions);
             }
             Err(fault) => {
-                tracing::error!(%fault, "a server's node map or keys are not usable; those known before stay");
+                tracing::error!(%fault, "the server sent an invalid node map or invalid keys; keeping the previous ones");
                 self.faults.peers = fault.to_string();
                 self.report_due = true;
             }
@@ -46,7 +46,7 @@ impl Machine {
             Some(left) => {
                 tracing::warn!(
                     ?snids,
-                    "another manager has passed on that these nodes are revoked: their labels are refused"
+                    "another manager reports that these nodes are revoked; rejecting their labels"
                 );
                 self.told_of_peers(left, actions);
             }
@@ -61,7 +61,7 @@ impl Machine {
         if let Some(alone) = self.stored_peers.without(|snid| snid != own) {
             tracing::error!(
                 ?length,
-                "no server could be reached for so long: the labels of all other nodes are refused until one can be"
+                "the key lease expired with no server reachable; rejecting the labels of all other nodes until one is"
             );
             self.told_of_peers(alone, actions);
         }

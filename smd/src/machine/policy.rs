@@ -56,15 +56,15 @@ impl Machine {
                 return self.believed(Arc::new(policy), actions);
             }
             Ok(Ok(_)) => {
-                "the relay has given another policy than the server has announced".to_owned()
+                "the relay's policy does not match the one that the server announced".to_owned()
             }
-            Ok(Err(fault)) => format!("what the relay has given: {fault}"),
+            Ok(Err(fault)) => format!("the relay's policy failed verification: {fault}"),
             Err(why) => why,
         };
         tracing::warn!(
             version,
             why,
-            "no policy comes from the relay; the server is asked for it"
+            "cannot get the policy from the relay; requesting it from the server"
         );
         self.unusable = Some(v1::DeltaUnusable { version, why });
     }
@@ -125,7 +125,10 @@ impl Machine {
             Some(base) => delta::apply(base.bundle().into(), delta)
                 .map_err(|fault| fault.to_string())
                 .and_then(|bundle| self.verify(bundle).map_err(|fault| fault.to_string())),
-            None => Err(format!("policy {} is not here", delta.base_version)),
+            None => Err(format!(
+                "base policy {} is not on this node",
+                delta.base_version
+            )),
         };
         match made {
             Ok(policy) => Some(Arc::new(policy)),
@@ -134,7 +137,7 @@ impl Machine {
                     version = delta.version,
                     base = delta.base_version,
                     why,
-                    "no policy comes of its delta; the server is asked for the whole"
+                    "cannot apply the policy delta; requesting the full policy from the server"
                 );
                 self.unusable = Some(v1::DeltaUnusable { version: sent, why });
                 None
@@ -178,14 +181,14 @@ impl Machine {
             self.refuse(
                 version,
                 &format!(
-                    "policy version {version} does not rise above {newest}, which this node has"
+                    "policy version {version} is older than version {newest}, which this node has"
                 ),
             );
         } else if newest > 0 && version - newest > MOST_AHEAD {
             self.refuse(
                 version,
                 &format!(
-                    "policy version {version} leaves out more than {MOST_AHEAD} after {newest}, which this node has"
+                    "policy version {version} is more than {MOST_AHEAD} ahead of version {newest}, which this node has"
                 ),
             );
         } else if version == underway {
@@ -201,7 +204,7 @@ impl Machine {
         tracing::error!(
             version,
             why,
-            "a policy is refused; the one in force stays in force"
+            "policy rejected; the active policy is unchanged"
         );
         self.refused_policy_version = version;
         self.faults.policy = format!("policy {version}: {why}");
@@ -220,7 +223,7 @@ impl Machine {
                 // Told twice.
                 Err(SignersFault::NotNext { found, newest }) if found <= newest => {}
                 Err(fault) => {
-                    tracing::error!(%fault, "a change of the policy signers is not believed; those in force stay");
+                    tracing::error!(%fault, "signer change rejected; keeping the current signers");
                     self.faults.signers = fault.to_string();
                     self.report_due = true;
                     break;

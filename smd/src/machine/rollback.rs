@@ -18,9 +18,9 @@ impl Machine {
         let way_back = match self.verify_stored(stored.way_back.unwrap_or_default()) {
             Ok(way_back) => way_back,
             Err(fault) => {
-                tracing::error!(%fault, "the stored way back is not believed");
+                tracing::error!(%fault, "the stored rollback policy failed verification");
                 self.faults.policy =
-                    format!("the way back stored on this node is not believed: {fault}");
+                    format!("the rollback policy stored on this node failed verification: {fault}");
                 return;
             }
         };
@@ -33,7 +33,7 @@ impl Machine {
             version,
             way_back = way_back.version(),
             left = ?deadline.saturating_sub(self.now.since_boot),
-            "the policy waits for its confirmation"
+            "the policy is awaiting confirmation"
         );
         self.trial = Some(PendingRollback {
             version,
@@ -62,7 +62,7 @@ impl Machine {
         let Some(way_back) = told.way_back else {
             return self.refuse(
                 claimed,
-                "it has to be confirmed, and comes without a way back",
+                "it requires confirmation but has no rollback policy",
             );
         };
         let policy = match self.verify(bundle) {
@@ -71,7 +71,7 @@ impl Machine {
         };
         let way_back = match self.verify(way_back) {
             Ok(way_back) => Arc::new(way_back),
-            Err(fault) => return self.refuse(claimed, &format!("its way back: {fault}")),
+            Err(fault) => return self.refuse(claimed, &format!("its rollback policy: {fault}")),
         };
         self.try_out(policy, way_back, told.left_ms, actions);
     }
@@ -89,7 +89,7 @@ impl Machine {
             let found = way_back.version();
             return self.refuse(
                 version,
-                &format!("its way back is version {found}, and not the next one"),
+                &format!("its rollback policy has version {found}, which is not the next version"),
             );
         }
         let mut trial = PendingRollback::new(version, way_back, left_ms, self.now);
@@ -117,14 +117,14 @@ impl Machine {
             return;
         };
         if let Err(why) = stored {
-            let why = format!("its way back could not be stored: {why}");
+            let why = format!("its rollback policy could not be stored: {why}");
             return self.refuse(trial.version, &why);
         }
         tracing::info!(
             version = trial.version,
             way_back = trial.way_back.version(),
             left = ?trial.deadline.saturating_sub(self.now.since_boot),
-            "the policy has to be confirmed; without that this node goes back by itself"
+            "the policy requires confirmation; without it, this node rolls back automatically"
         );
         self.trial = Some(trial);
         // It has replaced the former one.
@@ -168,7 +168,7 @@ impl Machine {
             tracing::warn!(
                 version = trial.version,
                 way_back = way_back.version(),
-                "the policy was not confirmed in time; this node goes back"
+                "the policy was not confirmed in time; rolling back"
             );
             self.wanted_policy = Some(way_back.clone());
         }

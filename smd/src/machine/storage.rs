@@ -18,7 +18,7 @@ impl Machine {
         match Signers::follow(anchor, cluster, stored.signers.changes) {
             Ok(signers) => self.signers = Arc::new(signers),
             Err(fault) => {
-                tracing::error!(%fault, "the stored changes of the policy signers are not believed; a server has them");
+                tracing::error!(%fault, "the stored signer changes failed verification; a server will resend them");
                 self.faults.signers = fault.to_string();
             }
         }
@@ -26,9 +26,9 @@ impl Machine {
             match self.verify_stored(bundle) {
                 Ok(policy) => self.good = Some(Arc::new(policy)),
                 Err(fault) => {
-                    tracing::error!(%fault, "the stored policy is not believed");
+                    tracing::error!(%fault, "the stored policy failed verification");
                     self.faults.policy =
-                        format!("the policy stored on this node is not believed: {fault}");
+                        format!("the policy stored on this node failed verification: {fault}");
                 }
             }
         }
@@ -41,7 +41,7 @@ impl Machine {
                 self.stored_peers = stored.peers;
             }
             Err(fault) => {
-                tracing::error!(%fault, "the stored node map is not usable");
+                tracing::error!(%fault, "the stored node map is invalid");
                 self.faults.peers = fault.to_string();
             }
         }
@@ -67,7 +67,7 @@ impl Machine {
             Ok(()) => {
                 let is_news = self.storage.succeed(kept);
                 if is_news {
-                    tracing::info!("{kept} is on the disk now");
+                    tracing::info!("stored {kept} after an earlier failure");
                 }
                 is_news
             }
@@ -77,7 +77,7 @@ impl Machine {
                 if is_news {
                     tracing::error!(
                         fault,
-                        "{kept} could not be stored: a restart would go back to what was stored before; it is tried again and again"
+                        "{kept} could not be stored, so a restart would load the older state; retrying"
                     );
                 }
                 is_news

@@ -80,7 +80,7 @@ pub enum PersistError {
         source: PkiError,
     },
     /// Stored state is damaged.
-    #[error("{}: it is damaged: {source}", path.display())]
+    #[error("{}: the file is corrupt: {source}", path.display())]
     Damaged {
         /// Which file.
         path: PathBuf,

@@ -34,7 +34,11 @@ fn a_node_without_a_policy_takes_whatever_version_its_cluster_has() {
     world.settle();
     let report = world.last_report().unwrap();
     assert_eq!(report.policy_version, high);
-    assert!(report.error.contains("leaves out"), "{}", report.error);
+    assert!(
+        report.error.contains("ahead of version"),
+        "{}",
+        report.error
+    );
 }
 
 #[test]
@@ -74,8 +78,8 @@ fn unbelievable_policies_are_refused_and_change_nothing() {
             },
             "version",
         ),
-        (world.bundle(2), "does not rise"),
-        (world.bundle(4 + (1 << 32)), "leaves out"),
+        (world.bundle(2), "is older than"),
+        (world.bundle(4 + (1 << 32)), "ahead of version"),
     ];
     for (bad, word) in cases {
         let version = bad.version;

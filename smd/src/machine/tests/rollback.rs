@@ -210,7 +210,7 @@ fn policy_whose_way_back_cannot_be_kept_is_refused() {
     assert!(
         report
             .error
-            .contains("its way back could not be stored: the disk is full"),
+            .contains("its rollback policy could not be stored: the disk is full"),
         "{}",
         report.error
     );
@@ -234,10 +234,19 @@ fn way_back_that_is_none_is_refused_with_its_policy() {
     let mut unsigned = world.bundle(5);
     unsigned.signature.clear();
     let cases = [
-        (of(None), "without a way back"),
-        (of(Some(bundle(&foreign, 6, CLUSTER))), "its way back: "),
-        (of(Some(world.bundle(5))), "its way back is version 5"),
-        (of(Some(world.bundle(7))), "its way back is version 7"),
+        (of(None), "has no rollback policy"),
+        (
+            of(Some(bundle(&foreign, 6, CLUSTER))),
+            "its rollback policy: ",
+        ),
+        (
+            of(Some(world.bundle(5))),
+            "its rollback policy has version 5",
+        ),
+        (
+            of(Some(world.bundle(7))),
+            "its rollback policy has version 7",
+        ),
         (
             v1::Trial {
                 policy: Some(unsigned),

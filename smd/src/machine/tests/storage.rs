@@ -25,7 +25,13 @@ fn stored_policy_that_is_not_believed_is_not_installed() {
     });
     world.tell(Event::Connected);
     assert!(world.installed.is_empty());
-    assert!(world.last_report().unwrap().error.contains("not believed"));
+    assert!(
+        world
+            .last_report()
+            .unwrap()
+            .error
+            .contains("failed verification")
+    );
 }
 
 #[test]
