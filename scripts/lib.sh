@@ -6,6 +6,10 @@ set -euo pipefail
 
 repo_root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cache=${DSI_CACHE:-${XDG_CACHE_HOME:-${HOME:-/root}/.cache}/dsi}
+
+# The exit status of a check that cannot run on this machine.
+skip_status=77
+
 # For programs that the host could not install; see scripts/qemu.
 export PATH=$PATH:$cache/bin
 
