@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Classes of characters: those that separate values, and those that must not be shown or written into a document as they are.
+//! Text helpers: the characters that separate values, those that are unsafe to print or to write into a document, and
+//! the format of times.
 
 use std::borrow::Cow;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// Whether a character steers a terminal (control characters, line separators), changes the order or the look of what stands beside it
 /// without being seen (marks of direction, characters without width), or is none (U+FFFE and U+FFFF, which XML cannot
@@ -48,6 +50,19 @@ pub(crate) fn is_blank(c: char) -> bool {
 /// Whether it separates the items of a list.
 pub(crate) fn is_separator(c: char) -> bool {
     c == ',' || is_blank(c)
+}
+
+/// White space of XML; other white space of Unicode is text.
+pub(crate) fn is_space(c: char) -> bool {
+    matches!(c, ' ' | '\t' | '\r' | '\n')
+}
+
+/// A second since 1970 as RFC 3339 writes it.
+pub(crate) fn rfc3339(second: u128) -> String {
+    /// The end of the year 9999, the last that it can write.
+    const LAST: u64 = 253_402_300_799;
+    let second = u64::try_from(second).unwrap_or(LAST).min(LAST);
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(second)).to_string()
 }
 
 #[cfg(test)]

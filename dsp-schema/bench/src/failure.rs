@@ -20,7 +20,7 @@ pub enum Failure {
     Write(#[from] io::Error),
     /// The document that was made is no DSP.
     #[error("{0}")]
-    Document(#[from] Box<dsp_schema::Faults>),
+    Document(#[from] Box<dsp_schema::Diagnostics>),
     /// The model gives no image.
     #[error("compiling: {0}")]
     Compile(#[from] dsp_schema::CompileError),
@@ -68,8 +68,8 @@ impl Failure {
     }
 }
 
-impl From<dsp_schema::Faults> for Failure {
-    fn from(faults: dsp_schema::Faults) -> Self {
+impl From<dsp_schema::Diagnostics> for Failure {
+    fn from(faults: dsp_schema::Diagnostics) -> Self {
         Self::Document(Box::new(faults))
     }
 }

@@ -1,267 +1,142 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! From text to a tree of XML: the one way in. What would take an XML parser more memory or time than any policy is worth
-//! is refused before it sees it; what it lets pass and other readers of XML do not, after. Decides nothing about policies.
+//! The stages of a full parse: unpack the files, decode them, parse the XML, read the elements, and check the rules
+//! against each other.
 
-use super::values::shown;
-use super::xml::is_space;
-use crate::fault::{Fault, FaultKind, NAMESPACES};
-use roxmltree::{Document, Error, Node, ParsingOptions};
+use super::reader::{Declared, Reader};
+use super::root::Namespaces;
+use crate::check;
+use crate::diagnostics::{Collector, Diagnostic, DiagnosticKind, Diagnostics, Position, Source};
+use crate::input::encoding;
+use crate::input::files::{self, File};
+use crate::input::xml::{self, MAX_NODES, Unread};
+use crate::language::MAX_SOURCE_LEN;
+use crate::model::Dsp;
+use crate::text::is_no_break_space;
+use sha2::{Digest, Sha256};
+use std::collections::HashMap;
 use std::ops::Range;
 
-/// Most nodes of a document's tree; a bound on memory, and more than a policy of the largest size has.
-pub(crate) const MAX_NODES: u32 = 12_000_000;
-/// Most tags and comments, and most attributes: the parser makes room for all of them before it reads the first.
-const MAX_TAGS: usize = 10_000_000;
-const MAX_ATTRIBUTES: usize = 5_000_000;
-/// Most quotation marks between two tags, two for each attribute: the parser compares each attribute of an element with
-/// each.
-const MAX_QUOTES: usize = 1000;
-/// Most prefixes: the parser notes for each element those that hold there.
-pub(crate) const MAX_PREFIXES: usize = 32;
-/// Fewer namespaces than the parser has numbers for.
-const SAFE_NAMESPACES: usize = 65_000;
-/// Longest message of the XML parser that is shown: it quotes names, which may be as long as the document.
-const MAX_MESSAGE: usize = 200;
-
-/// Why a text is not read. Its place is one in that text.
-pub(crate) enum Unread {
-    /// What the XML parser says; it names a line and column.
-    Xml(Error),
-    /// What we say.
-    Fault(Box<Fault>),
+/// Reads and checks a document, or the files of one as [`files::pack`] makes one of them. `name` is what errors call it:
+/// usually the file's name. Included files are called by their place beside it.
+pub fn parse(name: &str, bytes: &[u8]) -> Result<Dsp, Diagnostics> {
+    let (mut dsp, _) = checked(name, bytes)?;
+    dsp.source_sha256 = Sha256::digest(bytes).into();
+    Ok(dsp)
 }
 
-impl Unread {
-    fn fault(kind: FaultKind, span: Range<usize>) -> Self {
-        Self::Fault(Box::new(Fault::new(kind, span)))
+/// The model of a document without faults, but for its hash.
+pub(super) fn checked(name: &str, bytes: &[u8]) -> Result<(Dsp, Setting), Diagnostics> {
+    if bytes.len() > MAX_SOURCE_LEN {
+        return Err(refuse(
+            name,
+            "",
+            DiagnosticKind::TooLarge { len: bytes.len() },
+            0..0,
+        ));
     }
-}
-
-/// Reads a text of at most so many nodes.
-pub(crate) fn read(text: &str, nodes_limit: u32) -> Result<Document<'_>, Unread> {
-    if let Some((kind, span)) = excess(text) {
-        return Err(Unread::fault(kind, span));
-    }
-    let options = ParsingOptions {
-        allow_dtd: false,
-        nodes_limit,
-        ..ParsingOptions::default()
+    let Ok(files) = files::unpack(name, bytes) else {
+        return Err(refuse(name, "", DiagnosticKind::BadFiles, 0..0));
     };
-    let document = Document::parse_with_options(text, options).map_err(|error| match error {
-        Error::DtdDetected => {
-            let start = text.find("<!DOCTYPE").unwrap_or(0);
-            let span = start..(start + "<!DOCTYPE".len()).min(text.len());
-            Unread::fault(FaultKind::Dtd, span)
+    let mut draft = draft(name, &files)?;
+    if let Some(dsp) = draft.dsp {
+        check::policy(&dsp, &mut draft.faults);
+        if draft.faults.is_empty() {
+            return Ok((dsp, draft.setting));
         }
-        Error::NodesLimitReached => {
-            let (what, most) = ("elements, texts and comments", MAX_NODES as usize);
-            Unread::fault(FaultKind::TooMany { what, most }, 0..0)
-        }
-        other => Unread::Xml(other),
-    })?;
-    let fault = declaration(text)
-        .or_else(|| instruction(&document, text))
-        .or_else(|| two_namespaces(&document, text));
-    match fault {
-        Some((kind, span)) => Err(Unread::fault(kind, span)),
-        None => Ok(document),
     }
+    Err(Diagnostics::new(draft.source, draft.faults))
 }
 
-/// How much a text has of all that is bounded over a whole file. Pieces that are cut before a `<` add up to the whole.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Tally {
-    tags: usize,
-    attributes: usize,
-    prefixes: usize,
-    namespaces: usize,
+fn refuse(name: &str, text: &str, kind: DiagnosticKind, span: Range<usize>) -> Diagnostics {
+    Diagnostics::new(Source::new(name, text), vec![Diagnostic::new(kind, span)])
 }
 
-impl Tally {
-    pub(super) fn of(bytes: &[u8]) -> Self {
-        let text = String::from_utf8_lossy(bytes);
-        let count = |which: u8| bytes.iter().filter(|byte| **byte == which).count();
-        Self {
-            tags: count(b'<'),
-            attributes: count(b'='),
-            prefixes: text.matches("xmlns:").count(),
-            namespaces: text.matches("xmlns").count(),
-        }
-    }
-
-    /// That of the text without a piece of it.
-    pub(super) fn minus(self, piece: Self) -> Option<Self> {
-        Some(Self {
-            tags: self.tags.checked_sub(piece.tags)?,
-            attributes: self.attributes.checked_sub(piece.attributes)?,
-            prefixes: self.prefixes.checked_sub(piece.prefixes)?,
-            namespaces: self.namespaces.checked_sub(piece.namespaces)?,
-        })
-    }
-
-    pub(super) const fn plus(self, more: Self) -> Self {
-        Self {
-            tags: self.tags + more.tags,
-            attributes: self.attributes + more.attributes,
-            prefixes: self.prefixes + more.prefixes,
-            namespaces: self.namespaces + more.namespaces,
-        }
-    }
-
-    /// Whether it is certain that files of these have too much of nothing.
-    pub(super) fn are_within_bounds(files: &[Self]) -> bool {
-        // A tag makes one node at most, and so does the text before it; one is the file itself.
-        let nodes: usize = files.iter().map(|file| 2 * file.tags + 1).sum();
-        nodes < MAX_NODES as usize
-            && files.iter().all(|file| {
-                file.tags <= MAX_TAGS
-                    && file.attributes <= MAX_ATTRIBUTES
-                    && file.prefixes <= MAX_PREFIXES
-                    && file.namespaces <= SAFE_NAMESPACES
-            })
-    }
+/// A document of which each rule has been read, and none held against another.
+pub(super) struct Draft {
+    pub(super) source: Source,
+    pub(super) dsp: Option<Dsp>,
+    pub(super) setting: Setting,
+    pub(super) faults: Collector,
 }
 
-/// What there is too much of, and where it gets too much.
-fn excess(text: &str) -> Option<(FaultKind, Range<usize>)> {
-    let (mut tags, mut attributes, mut quotes) = (0, 0, 0);
-    for (at, byte) in text.bytes().enumerate() {
-        match byte {
-            b'<' => (tags, quotes) = (tags + 1, 0),
-            b'=' => attributes += 1,
-            b'"' | b'\'' => quotes += 1,
-            _ => continue,
-        }
-        let (what, most) = if tags > MAX_TAGS {
-            ("tags", MAX_TAGS)
-        } else if attributes > MAX_ATTRIBUTES {
-            ("attributes", MAX_ATTRIBUTES)
-        } else if quotes > MAX_QUOTES {
-            ("quotation marks between two tags", MAX_QUOTES)
-        } else {
-            continue;
-        };
-        return Some((FaultKind::TooMany { what, most }, at..at + 1));
+/// All that the meaning of a rule depends on, beside its own text. [`IncrementalParser`](super::IncrementalParser) relies on there being nothing else.
+#[derive(Debug)]
+pub(super) struct Setting {
+    pub(super) declared: Declared,
+    /// Of each file the namespaces that hold in its section of rules.
+    pub(super) namespaces: Vec<Namespaces>,
+}
+
+/// Reads files. `Err` if one of them is no XML.
+pub(super) fn draft(name: &str, files: &[File]) -> Result<Draft, Diagnostics> {
+    let mut texts = Vec::new();
+    for (label, file) in files::labels(name, files).zip(files) {
+        let text = encoding::decode(&label, &file.bytes)?;
+        texts.push((label, text));
     }
-    let (at, prefix) = text.match_indices("xmlns:").nth(MAX_PREFIXES)?;
-    let kind = FaultKind::TooMany {
-        what: NAMESPACES,
-        most: MAX_PREFIXES,
+    let source = Source::of(texts.iter().map(|(label, text)| (label.clone(), &**text)));
+    drop(texts);
+    let mut documents = Vec::new();
+    let mut faults = Vec::new();
+    let mut nodes_limit = MAX_NODES;
+    for n in 0..files.len() {
+        let (base, text) = source.part(n);
+        match xml::read(text, nodes_limit) {
+            Ok(document) => {
+                // The bound holds over the sum.
+                let used = document.descendants().count() as u32;
+                nodes_limit = nodes_limit.saturating_sub(used).max(1);
+                documents.push(document);
+            }
+            Err(Unread::Xml(error)) => faults.push(syntax_fault(&source, n, &error)),
+            Err(Unread::Diagnostic(mut fault)) => {
+                fault.span = base + fault.span.start..base + fault.span.end;
+                faults.push(*fault);
+            }
+        }
+    }
+    if !faults.is_empty() {
+        return Err(Diagnostics::new(source, faults));
+    }
+    let mut reader = Reader {
+        source: &source,
+        base: 0,
+        part: 0,
+        faults: Collector::default(),
+        declared: Declared::default(),
+        names: HashMap::new(),
+        numbers: HashMap::new(),
+        meant: Vec::new(),
     };
-    Some((kind, at..at + prefix.len()))
-}
-
-/// What is wrong with the XML declaration, of which the parser looks at the syntax alone, and only after a blank.
-fn declaration(text: &str) -> Option<(FaultKind, Range<usize>)> {
-    let start = text.len() - unmarked(text).len();
-    let inner = text[start..].strip_prefix("<?xml")?.split_once("?>")?.0;
-    let malformed = || {
-        let message = "this is no XML declaration".to_owned();
-        Some((FaultKind::Syntax { message }, start..start + "<?xml".len()))
+    let (dsp, namespaces) = reader.dsp(&documents, files).unzip();
+    let setting = Setting {
+        declared: reader.declared,
+        namespaces: namespaces.unwrap_or_default(),
     };
-    let mut names = ["version", "encoding", "standalone"].into_iter();
-    let mut rest = inner;
-    loop {
-        let next = rest.trim_start_matches(is_space);
-        if next.is_empty() {
-            // Without any there is no version.
-            return if rest.len() == inner.len() {
-                malformed()
-            } else {
-                None
-            };
-        }
-        let Some((name, quoted)) = next.split_once('=').filter(|_| next.len() < rest.len()) else {
-            return malformed();
-        };
-        let (name, quoted) = (
-            name.trim_end_matches(is_space),
-            quoted.trim_start_matches(is_space),
-        );
-        let is_first = rest.len() == inner.len();
-        if !names.any(|known| known == name) || (is_first && name != "version") {
-            return malformed();
-        }
-        let quote = quoted.chars().next().filter(|c| ['"', '\''].contains(c));
-        let Some((value, after)) = quote.and_then(|quote| quoted[1..].split_once(quote)) else {
-            return malformed();
-        };
-        let minor = value.strip_prefix("1.").unwrap_or("");
-        let is_fine = match name {
-            "version" => !minor.is_empty() && minor.bytes().all(|b| b.is_ascii_digit()),
-            // Behind a byte order mark, nothing else has looked at it.
-            "encoding" => encoding_rs::Encoding::for_label(value.as_bytes()).is_some(),
-            _ => ["yes", "no"].contains(&value),
-        };
-        if !is_fine {
-            let found = shown(value);
-            let kind = match name {
-                "encoding" => FaultKind::Encoding { found },
-                name => FaultKind::Syntax {
-                    message: format!("{found:?} is no {name} of XML"),
-                },
-            };
-            let at = value.as_ptr() as usize - text.as_ptr() as usize;
-            return Some((kind, at..at + value.len()));
-        }
-        rest = after;
+    Ok(Draft {
+        dsp,
+        setting,
+        faults: reader.faults,
+        source,
+    })
+}
+
+fn syntax_fault(source: &Source, file: usize, error: &roxmltree::Error) -> Diagnostic {
+    let at = error.pos();
+    let start = source.offset(
+        file,
+        Position {
+            line: at.row as usize,
+            column: at.col as usize,
+        },
+    );
+    let end = source.text()[start..]
+        .chars()
+        .next()
+        .map_or(start, |c| start + c.len_utf8());
+    if source.text()[start..].starts_with(is_no_break_space) {
+        return Diagnostic::new(DiagnosticKind::NoBreakSpace, start..end);
     }
-}
-
-/// An instruction with a name that is XML's own, other than the declaration.
-fn instruction(document: &Document<'_>, text: &str) -> Option<(FaultKind, Range<usize>)> {
-    let begin = unmarked(text);
-    let start = text.len() - begin.len();
-    // Most documents have none, and need not be searched.
-    begin.strip_prefix("<?xml").unwrap_or(begin).find("<?")?;
-    let instructions = document.descendants().filter(Node::is_pi);
-    let mut own = instructions.filter(|node| {
-        let name = node.pi().map_or("", |pi| pi.target);
-        let is_declaration = name == "xml" && node.range().start == start;
-        name.eq_ignore_ascii_case("xml") && !is_declaration
-    });
-    let span = own.next()?.range();
-    let message = "an instruction is named xml".to_owned();
-    Some((FaultKind::Syntax { message }, span))
-}
-
-/// An element with the attribute `xmlns` twice, which the parser takes for two namespaces.
-fn two_namespaces(document: &Document<'_>, text: &str) -> Option<(FaultKind, Range<usize>)> {
-    text.match_indices("xmlns").nth(1)?;
-    let twice = document.descendants().find(|node| {
-        let mut unnamed = node
-            .namespaces()
-            .filter(|namespace| namespace.name().is_none());
-        unnamed.nth(1).is_some()
-    });
-    let start = twice?.range().start;
-    let message = "attribute 'xmlns' is already defined".to_owned();
-    Some((FaultKind::Syntax { message }, start..start + 1))
-}
-
-/// A text without its byte order mark.
-fn unmarked(text: &str) -> &str {
-    text.strip_prefix('\u{feff}').unwrap_or(text)
-}
-
-/// What the XML parser says, without the place that it puts at the end: the fault carries a better one.
-pub(super) fn message(error: &Error) -> String {
-    let message = error.to_string();
-    let bare = match message.rfind(" at ") {
-        Some(at)
-            if message[at + 4..]
-                .bytes()
-                .all(|b| b.is_ascii_digit() || b == b':') =>
-        {
-            &message[..at]
-        }
-        _ => &message,
-    };
-    if bare.chars().count() <= MAX_MESSAGE {
-        return bare.to_owned();
-    }
-    bare.chars()
-        .take(MAX_MESSAGE)
-        .chain("...".chars())
-        .collect()
+    let message = xml::message(error);
+    Diagnostic::new(DiagnosticKind::Syntax { message }, start..end)
 }

@@ -2,11 +2,12 @@
 //! Groups: which zones or nodes they come to once the groups in them are opened. A group may be declared before what it
 //! holds, so all of them are read before the first is opened; nothing here recurses.
 
-use super::Reader;
-use super::values::{Numeral, is_name, numeral, shown};
-use super::xml::Value;
-use crate::fault::{Fault, FaultKind, Id, MAX_GROUPED};
-use crate::members::{Nodes, Zones};
+use super::elements::Value;
+use super::reader::Reader;
+use super::values::{Numeral, is_name, numeral};
+use crate::diagnostics::{Diagnostic, DiagnosticKind, Id, shown};
+use crate::language::MAX_GROUPED;
+use crate::model::members::{Nodes, Zones};
 use dsi_engine::ScId;
 use roxmltree::Node;
 use std::collections::{HashMap, HashSet};
@@ -70,10 +71,10 @@ impl Reader<'_> {
             Numeral::Not if is_name(&value.text) => Some(Member::Named),
             Numeral::Not => {
                 let found = shown(&value.text);
-                self.none(FaultKind::BadId { id, found }, value.span.clone())
+                self.none(DiagnosticKind::BadId { id, found }, value.span.clone())
             }
             Numeral::Number(found @ 0..=1) if id == Id::ScId => {
-                self.none(FaultKind::Reserved { found }, value.span.clone())
+                self.none(DiagnosticKind::Reserved { found }, value.span.clone())
             }
             number => {
                 let number = self.in_range(id, number, value)?;
@@ -92,14 +93,17 @@ impl Reader<'_> {
     ) -> Option<(u32, u32)> {
         let mut bound = |text: &str| match numeral(text) {
             Numeral::Number(found @ 0..=1) if id == Id::ScId => {
-                self.none(FaultKind::Reserved { found }, value.span.clone())
+                self.none(DiagnosticKind::Reserved { found }, value.span.clone())
             }
             number => self.in_range(id, number, value),
         };
         let (first, last) = (bound(first), bound(last));
         let (first, last) = (first?, last?);
         if first > last {
-            return self.none(FaultKind::RangeReversed { first, last }, value.span.clone());
+            return self.none(
+                DiagnosticKind::RangeReversed { first, last },
+                value.span.clone(),
+            );
         }
         Some((first, last))
     }
@@ -152,7 +156,7 @@ impl Reader<'_> {
                         if id == Id::ScId
                             && let Some(found) = declared.first_missing(*first, *last)
                         {
-                            self.fault(FaultKind::Undeclared { found }, value.span.clone());
+                            self.fault(DiagnosticKind::Undeclared { found }, value.span.clone());
                         }
                         &[(*first, *last)]
                     }
@@ -175,8 +179,11 @@ impl Reader<'_> {
                             path.extend([name(n), name(*inner)]);
                             let first = groups[*inner].name.span.clone();
                             self.faults.push(
-                                Fault::new(FaultKind::GroupCycle { path }, value.span.clone())
-                                    .with(first, "the group"),
+                                Diagnostic::new(
+                                    DiagnosticKind::GroupCycle { path },
+                                    value.span.clone(),
+                                )
+                                .with(first, "the group"),
                             );
                             &[]
                         }
@@ -188,7 +195,7 @@ impl Reader<'_> {
                 };
                 copied += members.len();
                 if copied > MAX_GROUPED {
-                    self.fault(FaultKind::GroupsTooLarge, groups[n].name.span.clone());
+                    self.fault(DiagnosticKind::GroupsTooLarge, groups[n].name.span.clone());
                     return groups.iter().map(|_| None).collect();
                 }
                 runs.extend_from_slice(members);
@@ -210,7 +217,10 @@ impl Reader<'_> {
             Id::ScId if value.text == "default" => vec![(ScId::DEFAULT.0, ScId::DEFAULT.0)],
             Id::ScId if value.text == "outside" => {
                 let element = "group".to_owned();
-                self.fault(FaultKind::OutsideNotAllowed { element }, value.span.clone());
+                self.fault(
+                    DiagnosticKind::OutsideNotAllowed { element },
+                    value.span.clone(),
+                );
                 Vec::new()
             }
             Id::ScId => match self.declared.zones_of.get(&value.text) {
@@ -229,7 +239,7 @@ impl Reader<'_> {
         let context = self.declared.scids.range(..=found).next_back();
         let declared = context.is_some_and(|(_, (last, _))| *last >= found);
         if found != ScId::DEFAULT.0 && !declared {
-            self.fault(FaultKind::Undeclared { found }, span);
+            self.fault(DiagnosticKind::Undeclared { found }, span);
         }
     }
 }

@@ -1,12 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The rules: which values each kind has, and what they make of it. Knows nothing of how a value is spelt.
 
-use super::Reader;
+use super::reader::Reader;
 use super::values::Zone;
-use crate::fault::FaultKind;
-use crate::members::Zones;
+use crate::diagnostics::{DiagnosticKind, Position};
+use crate::model::members::Zones;
 use crate::model::{Ends, Place, Rule, RuleBody};
-use crate::source::Position;
 use dsi_engine::{
     Condition, NetworkPermission, ProcessPermission, ScId, SocketPermission, SystemPermission,
 };
@@ -137,7 +136,7 @@ impl Reader<'_> {
         if !element.ends_with("_permission") && !["allow", "deny"].contains(&element) {
             for attribute in CONDITIONS.iter().copied() {
                 if let Some(value) = node.attribute_node(attribute) {
-                    let kind = FaultKind::ConditionNotAllowed {
+                    let kind = DiagnosticKind::ConditionNotAllowed {
                         attribute,
                         element: element.to_owned(),
                     };
@@ -237,7 +236,7 @@ impl Reader<'_> {
         let outside = |end: &Option<Zones>| end.as_ref().map(Zones::is_outside);
         for (end, tag) in [(&source, source_tag), (&target, target_tag)] {
             if let (Some(true), Some(tag)) = (outside(end), tag) {
-                self.fault(FaultKind::NodeOutside, tag);
+                self.fault(DiagnosticKind::NodeOutside, tag);
             }
         }
         if let (Some(source), Some(target)) = (outside(&source), outside(&target))
@@ -246,7 +245,7 @@ impl Reader<'_> {
             // Between two zones a port is fine.
             for node in [address, port.filter(|_| source)].into_iter().flatten() {
                 let element = node.tag_name().name().to_owned();
-                self.fault(FaultKind::PlaceInside { element }, self.tag(node));
+                self.fault(DiagnosticKind::PlaceInside { element }, self.tag(node));
             }
         }
         // Each is `Some(None)` if it is not there, `None` if it is faulty.

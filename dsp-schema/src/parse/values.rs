@@ -2,12 +2,12 @@
 //! The values: numbers, names, ports, words and lists of permissions. Beside the canonical spelling of `dsp.xsd` it accepts
 //! unambiguous variants: commas in lists, keywords in any letter case, netmasks and time zone offsets.
 
-use super::Reader;
-use super::xml::Value;
-use crate::MAX_NAME;
-use crate::fault::{Fault, FaultKind, Id, MAX_FAULTS};
-use crate::members::{Nodes, Zones};
+use super::elements::Value;
+use super::reader::Reader;
+use crate::diagnostics::{Diagnostic, DiagnosticKind, Id, MAX_FAULTS, bad_word, nearest, shown};
+use crate::language::MAX_NAME;
 use crate::model::Permissions;
+use crate::model::members::{Nodes, Zones};
 use crate::text::{is_blank, is_separator};
 use dsi_engine::{Phase, ScId, SnId};
 use roxmltree::Node;
@@ -19,14 +19,12 @@ use time::format_description::well_known::Rfc3339;
 
 /// Most names among which the one is looked for that somebody probably meant.
 const MOST_SUGGESTED: usize = 100_000;
-/// Characters of a faulty value that a message shows.
-const SHOWN: usize = 40;
 /// The years 2000 to 9999, in seconds since 1970.
 const TIMES: Range<u64> = 946_684_800..253_402_300_800;
 
 /// Which ScIDs an element may name.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Zone {
+pub(crate) enum Zone {
     Inside,
     InsideOrOutside,
 }
@@ -119,12 +117,12 @@ impl Reader<'_> {
     }
 
     /// The one ScID that a value gives by number or name; `what` has it.
-    pub(super) fn scid_of(&mut self, value: &Value, zone: Zone, what: &str) -> Option<ScId> {
+    pub(crate) fn scid_of(&mut self, value: &Value, zone: Zone, what: &str) -> Option<ScId> {
         let zones = self.zones_of(value, zone, what)?;
         match zones.only() {
             Some(scid) => Some(scid),
             None => {
-                let kind = FaultKind::SeveralZones {
+                let kind = DiagnosticKind::SeveralZones {
                     found: value.text.clone(),
                     zones: zones.count(),
                 };
@@ -148,7 +146,7 @@ impl Reader<'_> {
                 },
             },
             Numeral::Number(found @ 0..=1) => {
-                return self.none(FaultKind::Reserved { found }, value.span.clone());
+                return self.none(DiagnosticKind::Reserved { found }, value.span.clone());
             }
             number => {
                 let scid = self.in_range(Id::ScId, number, value)?;
@@ -162,7 +160,10 @@ impl Reader<'_> {
         };
         if zones.is_outside() && zone == Zone::Inside {
             let element = what.to_owned();
-            return self.none(FaultKind::OutsideNotAllowed { element }, value.span.clone());
+            return self.none(
+                DiagnosticKind::OutsideNotAllowed { element },
+                value.span.clone(),
+            );
         }
         Some(zones)
     }
@@ -199,12 +200,12 @@ impl Reader<'_> {
     }
 
     /// The one SnID that a value gives by number or name.
-    pub(super) fn snid_of(&mut self, value: &Value) -> Option<SnId> {
+    pub(crate) fn snid_of(&mut self, value: &Value) -> Option<SnId> {
         let nodes = self.nodes_of(value)?;
         match nodes.only() {
             Some(snid) => Some(snid),
             None => {
-                let kind = FaultKind::SeveralNodes {
+                let kind = DiagnosticKind::SeveralNodes {
                     found: value.text.clone(),
                     nodes: nodes.count(),
                 };
@@ -216,7 +217,7 @@ impl Reader<'_> {
     pub(super) fn unknown_name<T>(&mut self, id: Id, value: &Value) -> Option<T> {
         if !is_name(&value.text) {
             return self.none(
-                FaultKind::BadId {
+                DiagnosticKind::BadId {
                     id,
                     found: shown(&value.text),
                 },
@@ -245,7 +246,7 @@ impl Reader<'_> {
         };
         let nearest = nearest.map(str::to_owned);
         self.none(
-            FaultKind::UnknownName {
+            DiagnosticKind::UnknownName {
                 id,
                 found: shown(&value.text),
                 nearest,
@@ -263,14 +264,14 @@ impl Reader<'_> {
             Numeral::Number(n) if n >= u64::from(low) && n <= u64::from(high) => {
                 return u32::try_from(n).ok();
             }
-            Numeral::Number(_) | Numeral::TooLarge => FaultKind::OutOfRange {
+            Numeral::Number(_) | Numeral::TooLarge => DiagnosticKind::OutOfRange {
                 id,
                 found: shown(&value.text),
             },
-            Numeral::Malformed => FaultKind::BadNumber {
+            Numeral::Malformed => DiagnosticKind::BadNumber {
                 found: shown(&value.text),
             },
-            Numeral::Not => FaultKind::BadId {
+            Numeral::Not => DiagnosticKind::BadId {
                 id,
                 found: shown(&value.text),
             },
@@ -278,7 +279,7 @@ impl Reader<'_> {
         self.none(kind, value.span.clone())
     }
 
-    pub(super) fn ports(&mut self, value: &Value) -> Option<(u16, u16)> {
+    pub(crate) fn ports(&mut self, value: &Value) -> Option<(u16, u16)> {
         let port = |text: &str| match numeral(text) {
             Numeral::Number(n) => u16::try_from(n).ok().filter(|port| *port != 0),
             _ => None,
@@ -289,14 +290,17 @@ impl Reader<'_> {
         };
         let (Some(first), Some(last)) = (first, last) else {
             return self.none(
-                FaultKind::BadPort {
+                DiagnosticKind::BadPort {
                     found: shown(&value.text),
                 },
                 value.span.clone(),
             );
         };
         if first > last {
-            return self.none(FaultKind::PortsReversed { first, last }, value.span.clone());
+            return self.none(
+                DiagnosticKind::PortsReversed { first, last },
+                value.span.clone(),
+            );
         }
         Some((first, last))
     }
@@ -321,7 +325,7 @@ impl Reader<'_> {
     }
 
     /// One phase.
-    pub(super) fn phase(&mut self, value: &Value) -> Option<Phase> {
+    pub(crate) fn phase(&mut self, value: &Value) -> Option<Phase> {
         match Phase::from_name(&value.text.to_ascii_lowercase()) {
             Some(phase) => Some(phase),
             None => {
@@ -332,7 +336,7 @@ impl Reader<'_> {
     }
 
     /// A time in RFC 3339, from the year 2000 on and in whole seconds, as seconds since 1970.
-    pub(super) fn time(&mut self, value: &Value) -> Option<u64> {
+    pub(crate) fn time(&mut self, value: &Value) -> Option<u64> {
         let seconds = |text: &str| {
             // A leap second, which the kernel's clock does not have, is parsed as a fraction.
             let time = OffsetDateTime::parse(text, &Rfc3339)
@@ -345,18 +349,18 @@ impl Reader<'_> {
         match seconds(&value.text) {
             None if seconds(&format!("{}Z", value.text)).is_some() => {
                 let found = shown(&value.text);
-                self.none(FaultKind::NoTimeZone { found }, value.span.clone())
+                self.none(DiagnosticKind::NoTimeZone { found }, value.span.clone())
             }
             Some(seconds) => Some(seconds),
             None => {
                 let found = shown(&value.text);
-                self.none(FaultKind::BadTime { found }, value.span.clone())
+                self.none(DiagnosticKind::BadTime { found }, value.span.clone())
             }
         }
     }
 
     /// An address, or a network as its first address and the length of its prefix.
-    pub(super) fn network(&mut self, value: &Value) -> Option<(IpAddr, u8)> {
+    pub(crate) fn network(&mut self, value: &Value) -> Option<(IpAddr, u8)> {
         let text = value.text.as_str();
         let spaced = || {
             text.split_once(is_blank)
@@ -369,7 +373,9 @@ impl Reader<'_> {
                     address,
                     Some(Numeral::Number(mask.to_bits().leading_ones().into())),
                 ),
-                Ok(mask) => return self.none(FaultKind::BadNetmask { mask }, value.span.clone()),
+                Ok(mask) => {
+                    return self.none(DiagnosticKind::BadNetmask { mask }, value.span.clone());
+                }
                 Err(_) => (address, Some(numeral(bits))),
             },
             None => (text, None),
@@ -399,7 +405,7 @@ impl Reader<'_> {
         }
         let first = first_address(address, bits);
         if first != address {
-            let fault = FaultKind::HostBits {
+            let fault = DiagnosticKind::HostBits {
                 address: address.to_string(),
                 network: format!("{first}/{bits}"),
             };
@@ -410,10 +416,13 @@ impl Reader<'_> {
 
     fn bad_address<T>(&mut self, value: &Value, instead: Option<String>) -> Option<T> {
         let found = shown(&value.text);
-        self.none(FaultKind::BadAddress { found, instead }, value.span.clone())
+        self.none(
+            DiagnosticKind::BadAddress { found, instead },
+            value.span.clone(),
+        )
     }
 
-    pub(super) fn keyword(
+    pub(crate) fn keyword(
         &mut self,
         value: &Value,
         what: &str,
@@ -433,7 +442,7 @@ impl Reader<'_> {
             Some(value)
         } else {
             self.none(
-                FaultKind::BadName {
+                DiagnosticKind::BadName {
                     found: shown(&value.text),
                 },
                 value.span,
@@ -450,12 +459,12 @@ impl Reader<'_> {
         span: Range<usize>,
     ) {
         if let Some(first) = seen.get(&key) {
-            let kind = FaultKind::Redeclared {
+            let kind = DiagnosticKind::Redeclared {
                 what,
                 found: key.to_string(),
             };
             self.faults
-                .push(Fault::new(kind, span).with(first.clone(), "first declared here"));
+                .push(Diagnostic::new(kind, span).with(first.clone(), "first declared here"));
         } else {
             seen.insert(key, span);
         }
@@ -506,40 +515,4 @@ pub(super) fn numeral(text: &str) -> Numeral {
         return Numeral::Malformed;
     }
     digits.parse().map_or(Numeral::TooLarge, Numeral::Number)
-}
-
-/// A value as messages show it: not more than a line of it.
-pub(crate) fn shown(text: &str) -> String {
-    if text.chars().count() <= SHOWN {
-        text.to_owned()
-    } else {
-        text.chars().take(SHOWN).chain("...".chars()).collect()
-    }
-}
-
-pub(super) fn bad_word(what: &str, found: &str, known: &[&'static str]) -> FaultKind {
-    FaultKind::BadWord {
-        what: what.to_owned(),
-        found: shown(found),
-        nearest: nearest(found, known.iter().copied()),
-        known: known.to_vec(),
-    }
-}
-
-/// The known word that somebody probably meant; of equally near ones the first in the alphabet.
-pub(super) fn nearest<'k>(found: &str, known: impl Iterator<Item = &'k str>) -> Option<&'k str> {
-    if found.len() > 2 * MAX_NAME {
-        return None;
-    }
-    let lower = found.to_lowercase();
-    known
-        .map(|word| {
-            (
-                strsim::damerau_levenshtein(&lower, &word.to_lowercase()),
-                word,
-            )
-        })
-        .filter(|(distance, word)| *distance <= (word.chars().count() / 3).max(1))
-        .min()
-        .map(|(_, word)| word)
 }

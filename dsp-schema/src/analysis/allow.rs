@@ -1,0 +1,162 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! What an `<allow>` element can say about a question. It names no nodes and no client's port, it includes the replies to
+//! datagrams, and it treats connecting and sending to an AF_UNIX socket alike.
+
+use super::operation::Operation;
+use super::question::{End, Question};
+use super::set::Set;
+use dsi_engine::{ProcessPermission, ScId, SnId};
+use std::collections::BTreeSet;
+
+/// The port of packets that have none, such as pings.
+const NO_PORT: u128 = 0;
+
+/// The traffic of an `<allow>`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct Traffic {
+    unix: BTreeSet<String>,
+    tcp: Set,
+    /// [`NO_PORT`] stands for `icmp="echo"`.
+    udp: Set,
+}
+
+impl Traffic {
+    /// The least traffic that includes a question from [`narrowest`].
+    pub(super) fn of(question: &Question) -> Self {
+        let mut traffic = Self::default();
+        traffic.unix.extend(question.path().map(str::to_owned));
+        if let Question::Permission { deed, target, .. } = question {
+            let (first, last) = target.ports.unwrap_or((0, u16::MAX));
+            match deed {
+                Operation::Connection => traffic.tcp = Set::range(first.max(1).into(), last.into()),
+                _ => traffic.udp = Set::range(first.into(), last.into()),
+            }
+        }
+        traffic
+    }
+
+    /// Adds other traffic, unless only one of the two is AF_UNIX; says whether it did.
+    pub(super) fn unite(&mut self, other: &Self) -> bool {
+        let alike = self.unix.is_empty() == other.unix.is_empty();
+        if alike {
+            self.unix.extend(other.unix.iter().cloned());
+            self.tcp = self.tcp.union(&other.tcp);
+            self.udp = self.udp.union(&other.udp);
+        }
+        alike
+    }
+
+    /// Names and unescaped values of its attributes.
+    pub(super) fn attributes(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let ports = |set: &Set| -> Vec<String> {
+            let range = |(first, last): &(u128, u128)| match first == last {
+                true => first.to_string(),
+                false => format!("{first}-{last}"),
+            };
+            let ports = set.minus(&Set::one(NO_PORT));
+            ports.ranges().iter().map(range).collect()
+        };
+        let echo = self.udp.contains(NO_PORT).then(|| "echo".to_owned());
+        let lists = [
+            ("tcp", ports(&self.tcp)),
+            ("udp", ports(&self.udp)),
+            ("icmp", Vec::from_iter(echo)),
+            ("unix", self.unix.iter().cloned().collect()),
+        ];
+        let given = lists.into_iter().filter(|(_, list)| !list.is_empty());
+        given.map(|(name, list)| (name, list.join(" ")))
+    }
+}
+
+/// What the narrowest `<allow>` for a question is about; for a reply that is its request. `None` if only the long form can
+/// say it.
+pub(super) fn narrowest(question: &Question) -> Option<Question> {
+    let anywhere = |end: End| End {
+        node: SnId::NONE,
+        ..end
+    };
+    let (deed, client, server) = match *question {
+        Question::Unix {
+            permission,
+            source,
+            target,
+            path,
+        } => {
+            return Some(Question::Unix {
+                permission,
+                source: anywhere(source),
+                target,
+                path,
+            });
+        }
+        Question::Permission {
+            deed,
+            source,
+            target,
+            ..
+        } => match deed {
+            Operation::Reply => (Operation::Datagram, target, source),
+            Operation::Datagram if !question.is_turned() => (deed, source, target),
+            Operation::Connection => (deed, source, target),
+            Operation::Multicast if target.ports.is_some_and(|(first, _)| first != 0) => {
+                (deed, source, target)
+            }
+            _ => return None,
+        },
+        _ => return None,
+    };
+    Some(Question::Permission {
+        deed,
+        receive: false,
+        source: End {
+            ports: None,
+            ..anywhere(client)
+        },
+        target: anywhere(server),
+    })
+}
+
+/// All that the `<allow>` for a question from [`narrowest`] grants.
+pub(super) fn includes(question: &Question) -> Vec<Question> {
+    match *question {
+        Question::Unix {
+            source,
+            target,
+            path,
+            ..
+        } => {
+            let of = |permission| Question::Unix {
+                permission,
+                source,
+                target,
+                path,
+            };
+            vec![
+                of(ProcessPermission::UnixConnect),
+                of(ProcessPermission::UnixSend),
+            ]
+        }
+        Question::Permission {
+            deed: Operation::Datagram | Operation::Multicast,
+            source,
+            target,
+            ..
+        } => {
+            let of = |deed, source, target| Question::Permission {
+                deed,
+                receive: false,
+                source,
+                target,
+            };
+            let mut all = vec![
+                of(Operation::Datagram, source, target),
+                of(Operation::Reply, target, source),
+            ];
+            if source.scid == ScId::OUTSIDE || target.scid == ScId::OUTSIDE {
+                all.push(of(Operation::Multicast, source, target));
+            }
+            all
+        }
+        _ => vec![*question],
+    }
+}

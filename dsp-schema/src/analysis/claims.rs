@@ -1,0 +1,406 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! An image's entries as claims about sets of zones, nodes, addresses and ports.
+//!
+//! The compiler expands a rule about groups and lists into one entry for each combination. This module factors those
+//! entries into products again, so the cost of an analysis follows the number of rules, not of entries. It reads only the
+//! image, so it cannot disagree with the compiler.
+
+use super::operation::{DATAGRAMS, Family, reverse};
+use super::set::Set;
+use super::space::{
+    ADDRESS, DIMENSIONS, OWN_PORT, PHASE, REMOTE_PORT, SOURCE_NODE, TARGET_NODE, TIME, network,
+};
+use crate::model::Whose;
+use dsi_engine::condition::CONDITIONAL;
+use dsi_engine::image::{
+    AccessEntry, HostingEntry, Image, NetworkEntry, SystemEntry, TransitionEntry,
+};
+use dsi_engine::instance::InstanceEntry;
+use dsi_engine::outside::{Address, OutsideEntry};
+use dsi_engine::policy::Tuple;
+use dsi_engine::ports::PortEntry;
+use dsi_engine::unix::UnixEntry;
+use dsi_engine::{Condition, Phase, ScId, SnId};
+use std::collections::HashMap;
+use std::hash::Hash;
+
+/// What a claim is about beside zones, nodes, addresses and ports.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Detail {
+    /// AF_UNIX sockets of this name.
+    Path(String),
+    /// A transition of these processes to this zone.
+    Transition(Whose, ScId),
+}
+
+/// What one rule says about each source with each target, in a box of the space.
+#[derive(Clone, Debug)]
+pub(super) struct Claim {
+    pub(super) family: Family,
+    pub(super) sources: Set,
+    pub(super) targets: Set,
+    /// `None` for all of a dimension.
+    pub(super) sides: [Option<Set>; DIMENSIONS],
+    pub(super) staged: bool,
+    pub(super) allow: u16,
+    pub(super) deny: u16,
+    pub(super) rule: u32,
+    pub(super) detail: Option<Box<Detail>>,
+}
+
+impl Claim {
+    /// Whether it grants or denies one of these bits.
+    pub(super) fn names(&self, bits: u16) -> bool {
+        (self.allow | self.deny) & bits != 0
+    }
+
+    pub(super) fn path(&self) -> Option<&str> {
+        match self.detail.as_deref()? {
+            Detail::Path(path) => Some(path),
+            Detail::Transition(..) => None,
+        }
+    }
+
+    pub(super) fn transition(&self) -> Option<(&Whose, ScId)> {
+        match self.detail.as_deref()? {
+            Detail::Transition(whose, new) => Some((whose, *new)),
+            Detail::Path(_) => None,
+        }
+    }
+
+    /// Exchanges the ends. The ports of an end outside stay the remote ones.
+    pub(super) fn turned(&self) -> Self {
+        let mut turned = self.clone();
+        std::mem::swap(&mut turned.sources, &mut turned.targets);
+        turned.sides.swap(SOURCE_NODE, TARGET_NODE);
+        let outside = u128::from(ScId::OUTSIDE.0);
+        if !self.sources.contains(outside) && !self.targets.contains(outside) {
+            turned.sides.swap(REMOTE_PORT, OWN_PORT);
+        }
+        (turned.allow, turned.deny) = (reverse(self.allow), reverse(self.deny));
+        turned
+    }
+
+    /// Its pair of zones, if it has only one.
+    fn key(&self) -> Option<(Family, u128, u128)> {
+        Some((self.family, self.sources.only()?, self.targets.only()?))
+    }
+}
+
+/// All claims of an image: first those about several pairs of zones, then the others by their pair.
+#[derive(Debug)]
+pub(super) struct Claims(Vec<Claim>);
+
+impl Claims {
+    /// The claims of an image about some zones among themselves.
+    pub(super) fn of(image: &Image<'_>, zones: impl Fn(ScId) -> bool) -> Self {
+        let mut reader = Reader {
+            image,
+            zones: &zones,
+            claims: Vec::new(),
+        };
+        reader.accesses::<false>(Family::Socket);
+        reader.accesses::<true>(Family::Process);
+        reader.unix();
+        reader.systems();
+        reader.networks();
+        reader.outside();
+        reader.transitions();
+        reader.hostings();
+        let mut claims = reader.claims;
+        let datagrams = claims
+            .iter()
+            .filter(|claim| claim.family == Family::Network && claim.names(DATAGRAMS));
+        claims.extend(datagrams.map(Claim::turned).collect::<Vec<_>>());
+        claims.sort_by_cached_key(Claim::key);
+        Self(claims)
+    }
+
+    pub(super) fn of_family(&self, family: Family) -> impl Iterator<Item = &Claim> {
+        self.0.iter().filter(move |claim| claim.family == family)
+    }
+
+    /// Those about one pair. Claims about one zone alone have the kernel as their target.
+    pub(super) fn between(
+        &self,
+        family: Family,
+        source: ScId,
+        target: ScId,
+    ) -> impl Iterator<Item = &Claim> {
+        let (source, target) = (u128::from(source.0), u128::from(target.0));
+        let key = Some((family, source, target));
+        let (wide, single) = self
+            .0
+            .split_at(self.0.partition_point(|claim| claim.key().is_none()));
+        let wide = wide.iter().filter(move |claim| {
+            claim.family == family
+                && claim.sources.contains(source)
+                && claim.targets.contains(target)
+        });
+        let single = &single[single.partition_point(|claim| claim.key() < key)..];
+        wide.chain(single.iter().take_while(move |claim| claim.key() == key))
+    }
+}
+
+/// The axes along which entries are factored: source, target, their nodes, network, range of ports.
+const AXES: usize = 6;
+const NETWORK: usize = 4;
+const PORTS: usize = 5;
+const ANY_PORT: u32 = ports(0, u16::MAX);
+
+const fn ports(first: u16, last: u16) -> u32 {
+    (first as u32) << 16 | last as u32
+}
+
+/// One entry of any kind.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Row {
+    /// Rule, granted and denied bits, and the number of its detail: what all entries of a claim share.
+    head: (u32, u16, u16, u32),
+    at: [u32; AXES],
+}
+
+impl Row {
+    fn new(tuple: Tuple, allow: u16, deny: u16, rule: u32) -> Self {
+        let (from, to) = (tuple.source_node.get(), tuple.target_node.get());
+        Self {
+            head: (rule, allow, deny, 0),
+            at: [tuple.source.0, tuple.target.0, from, to, 0, ANY_PORT],
+        }
+    }
+}
+
+/// A subject on a node, and a target on the same one.
+fn local(source: ScId, source_node: SnId, target: ScId) -> Tuple {
+    Tuple {
+        source,
+        source_node,
+        target,
+        target_node: SnId::NONE,
+    }
+}
+
+/// Numbers values from 1, so that rows stay small.
+struct Numbered<T> {
+    numbers: HashMap<T, u32>,
+    values: Vec<T>,
+}
+
+impl<T: Copy + Eq + Hash> Numbered<T> {
+    fn new() -> Self {
+        Self {
+            numbers: HashMap::new(),
+            values: Vec::new(),
+        }
+    }
+
+    fn number(&mut self, value: T) -> u32 {
+        *self.numbers.entry(value).or_insert_with(|| {
+            self.values.push(value);
+            // An image has fewer than 2^32 bytes.
+            self.values.len() as u32
+        })
+    }
+}
+
+/// The value of a number from [`Numbered`]; `None` for 0.
+fn numbered<T>(values: &[T], number: u32) -> Option<&T> {
+    values.get(number.checked_sub(1)? as usize)
+}
+
+/// Reads elements and values, resolves names, and collects errors.
+struct Reader<'r, 'i> {
+    image: &'r Image<'i>,
+    zones: &'r dyn Fn(ScId) -> bool,
+    claims: Vec<Claim>,
+}
+
+impl Reader<'_, '_> {
+    fn accesses<const PROCESS: bool>(&mut self, family: Family) {
+        let entries = self.image.entries::<AccessEntry<PROCESS>>();
+        let rows =
+            entries.map(|e| Row::new(local(e.subject, e.node, e.target), e.allow, e.deny, e.rule));
+        self.add(family, self.kept(rows), &[], &[]);
+    }
+
+    fn unix(&mut self) {
+        let mut paths = Numbered::new();
+        let rows = self.kept(self.image.entries::<UnixEntry>().map(|e| {
+            let tuple = local(e.subject, SnId::NONE, e.target);
+            let mut row = Row::new(tuple, e.allow, e.deny, e.rule);
+            row.head.3 = paths.number(self.image.text(e.path));
+            row
+        }));
+        let detail = |path| Detail::Path(String::from_utf8_lossy(path).into_owned());
+        let details: Vec<Detail> = paths.values.into_iter().map(detail).collect();
+        self.add(Family::Process, rows, &[], &details);
+    }
+
+    fn systems(&mut self) {
+        let rows = self.image.entries::<SystemEntry>().map(|e| {
+            let tuple = local(e.subject, e.node, ScId::KERNEL);
+            Row::new(tuple, e.allow, e.deny, e.rule)
+        });
+        self.add(Family::System, self.kept(rows), &[], &[]);
+    }
+
+    fn networks(&mut self) {
+        let any_port = self.image.entries::<NetworkEntry>().map(|e| {
+            let tuple = Tuple {
+                target_node: e.target_node,
+                ..local(e.source, e.source_node, e.target)
+            };
+            Row::new(tuple, e.allow, e.deny, e.rule)
+        });
+        let some_ports = self.image.entries::<PortEntry>().map(|e| {
+            let mut row = Row::new(e.tuple(), e.allow, e.deny, e.rule);
+            row.at[PORTS] = ports(e.first, e.last);
+            row
+        });
+        let rows = self.kept(any_port.chain(some_ports));
+        self.add(Family::Network, rows, &[], &[]);
+    }
+
+    fn outside(&mut self) {
+        let mut networks = Numbered::new();
+        let rows = self.kept(self.image.entries::<OutsideEntry>().map(|e| {
+            let mut tuple = local(e.source, SnId::NONE, e.target);
+            match e.target {
+                ScId::OUTSIDE => tuple.source_node = e.node,
+                _ => tuple.target_node = e.node,
+            }
+            let mut row = Row::new(tuple, e.allow, e.deny, e.rule);
+            row.at[NETWORK] = networks.number((e.address, e.prefix));
+            row.at[PORTS] = ports(e.first, e.last);
+            row
+        }));
+        self.add(Family::Network, rows, &networks.values, &[]);
+    }
+
+    fn transitions(&mut self) {
+        let image = self.image;
+        let of_all = image.entries::<TransitionEntry>().map(|e| {
+            let detail = (&b""[..], Whose::ANY.user, e.new);
+            (e.parent, e.binary, detail, e.rule)
+        });
+        let of_some = image.entries::<InstanceEntry>().map(|e| {
+            let detail = (image.name(&e), e.user, e.new);
+            (e.parent, e.binary, detail, e.rule)
+        });
+        let mut details = Numbered::new();
+        let rows = self.kept(of_all.chain(of_some).map(|(parent, binary, detail, rule)| {
+            let mut row = Row::new(local(parent, SnId::NONE, binary), 0, 0, rule);
+            row.head.3 = details.number(detail);
+            row
+        }));
+        let detail = |(name, user, new)| {
+            let name = String::from_utf8_lossy(name).into_owned();
+            Detail::Transition(Whose { name, user }, new)
+        };
+        let details: Vec<Detail> = details.values.into_iter().map(detail).collect();
+        self.add(Family::Transition, rows, &[], &details);
+    }
+
+    fn hostings(&mut self) {
+        let entries = self.image.entries::<HostingEntry>();
+        let rows = entries
+            .filter(|e| !e.node.is_none())
+            .map(|e| Row::new(local(e.scid, e.node, ScId::KERNEL), 0, 0, e.rule));
+        self.add(Family::Hosting, self.kept(rows), &[], &[]);
+    }
+
+    fn kept(&self, rows: impl Iterator<Item = Row>) -> Vec<Row> {
+        let is_kept = |scid: &u32| *scid == ScId::KERNEL.0 || (self.zones)(ScId(*scid));
+        rows.filter(|row| row.at[..2].iter().all(is_kept)).collect()
+    }
+
+    fn add(
+        &mut self,
+        family: Family,
+        mut rows: Vec<Row>,
+        networks: &[(Address, u8)],
+        details: &[Detail],
+    ) {
+        rows.sort_unstable();
+        for same in rows.chunk_by(|a, b| a.head == b.head) {
+            let (rule, allow, deny, detail) = same[0].head;
+            let condition = match rule & CONDITIONAL {
+                0 => Condition::NONE,
+                _ => self.image.policy().condition(rule).unwrap_or_default(),
+            };
+            factor(same, 0, &mut Default::default(), &mut |product| {
+                self.claims.push(Claim {
+                    family,
+                    sources: numbers(&product[0]),
+                    targets: numbers(&product[1]),
+                    sides: sides(product, networks, &condition),
+                    staged: condition.staged,
+                    allow,
+                    deny,
+                    rule: rule & !CONDITIONAL,
+                    detail: numbered(details, detail).cloned().map(Box::new),
+                });
+            });
+        }
+    }
+}
+
+/// The values along each axis.
+type Product = [Vec<u32>; AXES];
+
+/// Splits sorted rows, which agree on the axes before this one, into products.
+fn factor(rows: &[Row], axis: usize, product: &mut Product, each: &mut dyn FnMut(&Product)) {
+    if axis == AXES {
+        return each(product);
+    }
+    fn rest(rows: &[Row], axis: usize) -> impl Iterator<Item = &[u32]> {
+        rows.iter().map(move |row| &row.at[axis + 1..])
+    }
+    let mut by_value: Vec<&[Row]> = rows.chunk_by(|a, b| a.at[axis] == b.at[axis]).collect();
+    by_value.sort_by(|a, b| rest(a, axis).cmp(rest(b, axis)));
+    for alike in by_value.chunk_by(|a, b| rest(a, axis).eq(rest(b, axis))) {
+        product[axis].clear();
+        product[axis].extend(alike.iter().map(|rows| rows[0].at[axis]));
+        factor(alike[0], axis + 1, product, each);
+    }
+}
+
+/// Rising numbers as a set.
+fn numbers(numbers: &[u32]) -> Set {
+    let runs = numbers.chunk_by(|a, b| a.checked_add(1) == Some(*b));
+    let range = |run: &[u32]| (run[0].into(), run[run.len() - 1].into());
+    Set::of(runs.map(range).collect())
+}
+
+fn sides(
+    product: &Product,
+    networks: &[(Address, u8)],
+    condition: &Condition,
+) -> [Option<Set>; DIMENSIONS] {
+    let [_, targets, source_nodes, target_nodes, places, ranges] = product;
+    let mut sides: [Option<Set>; DIMENSIONS] = Default::default();
+    for (dimension, nodes) in [(SOURCE_NODE, source_nodes), (TARGET_NODE, target_nodes)] {
+        sides[dimension] = (!nodes.contains(&SnId::NONE.get())).then(|| numbers(nodes));
+    }
+    if !networks.is_empty() {
+        let places = places.iter().filter_map(|n| numbered(networks, *n));
+        let addresses = places.map(|(address, prefix)| network(*address, *prefix));
+        sides[ADDRESS] = Some(addresses.collect());
+    }
+    if !ranges.contains(&ANY_PORT) {
+        // A rule names the ports of its target.
+        let leaves = targets.contains(&ScId::OUTSIDE.0);
+        let range = |ports: &u32| (u128::from(ports >> 16), u128::from(ports & 0xFFFF));
+        sides[if leaves { REMOTE_PORT } else { OWN_PORT }] =
+            Some(Set::of(ranges.iter().map(range).collect()));
+    }
+    if condition.phases != Condition::ANY_PHASE {
+        let phases = Phase::ALL.iter().map(|phase| phase.number());
+        let holding = phases.filter(|n| condition.phases >> n & 1 != 0);
+        sides[PHASE] = Some(holding.map(|n| Set::one(n.into())).collect());
+    }
+    if condition.until != Condition::FOREVER {
+        sides[TIME] = Some(Set::range(0, u128::from(condition.until) - 1));
+    }
+    sides
+}

@@ -1,0 +1,131 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! A policy together with its image and the indexes that the analysis builds from it.
+
+use super::claims::Claims;
+use super::workloads::MOST_COMBINATIONS;
+use crate::compile::{CompileError, CompileInput, compile};
+use crate::model::names::Names;
+use crate::model::{Dsp, Rule, Whose};
+use dsi_engine::image::ImageError;
+use dsi_engine::workload::WorkloadEntry;
+use dsi_engine::{Image, Policy, PolicyMeta, ScId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Why a policy cannot be analysed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AnalysisError {
+    /// It gives no image.
+    #[error(transparent)]
+    Compile(#[from] CompileError),
+    /// The image is none.
+    #[error("{0}")]
+    Image(ImageError),
+    /// The image was made from another document.
+    #[error("the image was not made from this document")]
+    OtherDocument,
+}
+
+/// A policy with its image, ready for analysis.
+#[derive(Debug)]
+pub struct Compiled {
+    pub(super) dsp: Dsp,
+    pub(super) names: Names,
+    pub(super) image: Vec<u8>,
+    pub(super) meta: PolicyMeta,
+    pub(super) claims: Claims,
+    pub(super) workloads: Workloads,
+    pub(super) short_form: bool,
+}
+
+impl Compiled {
+    /// Compiles a document.
+    pub fn new(dsp: Dsp) -> Result<Self, AnalysisError> {
+        // Neither is an input to a decision.
+        let input = CompileInput {
+            cluster_uuid: [0; 16],
+            version: 1,
+        };
+        let image = compile(&dsp, &input)?;
+        Self::with_image(dsp, image)
+    }
+
+    /// A document with the image that was made from it, as a server keeps the two.
+    pub fn with_image(dsp: Dsp, bytes: Vec<u8>) -> Result<Self, AnalysisError> {
+        let image = Image::validate(&bytes).map_err(AnalysisError::Image)?;
+        if *image.meta().source_sha256() != dsp.source_sha256 {
+            return Err(AnalysisError::OtherDocument);
+        }
+        Ok(Self::about(dsp, &image, |_| true).holding(bytes))
+    }
+
+    /// What an image says of some zones among themselves, and nothing of others. It lacks the image's bytes yet.
+    pub(super) fn about(dsp: Dsp, image: &Image<'_>, zones: impl Fn(ScId) -> bool) -> Self {
+        Self {
+            names: Names::of(&dsp),
+            short_form: dsp.uses_short_form(),
+            dsp,
+            image: Vec::new(),
+            meta: image.meta(),
+            claims: Claims::of(image, zones),
+            workloads: Workloads::of(image),
+        }
+    }
+
+    pub(super) fn holding(self, image: Vec<u8>) -> Self {
+        Self { image, ..self }
+    }
+
+    /// The document.
+    pub fn document(&self) -> &Dsp {
+        &self.dsp
+    }
+
+    /// Its names.
+    pub fn names(&self) -> &Names {
+        &self.names
+    }
+
+    /// The rule that a decision names.
+    pub fn rule(&self, id: u32) -> Option<&Rule> {
+        self.dsp
+            .rules
+            .get(usize::try_from(id.checked_sub(1)?).ok()?)
+    }
+
+    /// The image.
+    pub fn image(&self) -> &[u8] {
+        &self.image
+    }
+
+    /// The view that the kernel asks.
+    pub fn policy(&self) -> Policy<'_> {
+        Policy::from_validated(&self.image, &self.meta)
+    }
+}
+
+/// An image's selectors with their zones, by path. The empty path has those without one.
+#[derive(Debug)]
+pub(super) struct Workloads(pub(super) BTreeMap<String, BTreeSet<(Whose, ScId)>>);
+
+impl Workloads {
+    pub(super) fn of(image: &Image<'_>) -> Self {
+        let text = |text| String::from_utf8_lossy(image.text(text)).into_owned();
+        let mut all = BTreeMap::from([(String::new(), BTreeSet::new())]);
+        for e in image.entries::<WorkloadEntry>() {
+            let (name, user) = (text(e.name), e.user);
+            let selectors = all.entry(text(e.path)).or_default();
+            selectors.insert((Whose { name, user }, e.zone));
+        }
+        Self(all)
+    }
+
+    /// The conditions that can decide for the program at a path.
+    pub(super) fn conditions(&self, path: &str) -> Vec<&Whose> {
+        let general = self.0.get("").map_or(0, BTreeSet::len);
+        let combined = general * self.0.len() <= MOST_COMBINATIONS;
+        let paths = [path].into_iter().chain(combined.then_some(""));
+        let selectors = paths.filter_map(|path| self.0.get(path)).flatten();
+        let conditions: BTreeSet<&Whose> = selectors.map(|(whose, _)| whose).collect();
+        conditions.into_iter().filter(|c| !c.is_any()).collect()
+    }
+}

@@ -1,0 +1,328 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Formats zones, nodes, addresses, ports and times for people.
+
+use super::operation::AccessRequest;
+use super::set::Set;
+use super::space::{IPV4, Space};
+use crate::model::names::Names;
+use crate::text::rfc3339;
+use dsi_engine::{Phase, ScId, SnId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+/// Members of a set that a sentence names; machines get all of them.
+const SHOWN: usize = 6;
+/// A run of nodes or ports up to this long is named one by one.
+const SHORT_RUN: u128 = 3;
+
+/// A subset, given by its members or by its complement, whichever is shorter.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SetSummary {
+    /// These.
+    Only(Vec<String>),
+    /// All but these.
+    AnyBut(Vec<String>),
+}
+
+impl SetSummary {
+    /// `None` for the whole.
+    fn of(set: &Set, whole: &Set, spell: impl Fn(&Set) -> Vec<String>) -> Option<Self> {
+        if set == whole {
+            return None;
+        }
+        let (these, others) = (spell(set), spell(&whole.minus(set)));
+        Some(if others.len() < these.len() {
+            Self::AnyBut(others)
+        } else {
+            Self::Only(these)
+        })
+    }
+}
+
+impl fmt::Display for SetSummary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Self::Only(members) | Self::AnyBut(members)) = self;
+        if matches!(self, Self::AnyBut(_)) {
+            f.write_str("any but ")?;
+        }
+        let shown = members.len().min(SHOWN);
+        f.write_str(&members[..shown].join(", "))?;
+        match members.len() - shown {
+            0 => Ok(()),
+            more => write!(f, " and {more} more"),
+        }
+    }
+}
+
+/// A time, without end or begin where it has none.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+pub struct Span {
+    /// The first second of it, in RFC 3339.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+    /// The first second after it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub until: Option<String>,
+}
+
+impl fmt::Display for Span {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (&self.from, &self.until) {
+            (None, None) => f.write_str("always"),
+            (Some(from), None) => write!(f, "from {from} on"),
+            (None, Some(until)) => write!(f, "until {until}"),
+            (Some(from), Some(until)) => write!(f, "from {from} until {until}"),
+        }
+    }
+}
+
+/// Formats values with the names of one policy, or of two that are compared.
+#[derive(Clone, Debug)]
+pub struct Describer<'n> {
+    names: &'n Names,
+    /// The policy before, in which something may have had another name.
+    before: Option<&'n Names>,
+    /// ScIDs whose name is that of another one in the other policy.
+    moved: BTreeSet<u32>,
+}
+
+impl<'n> Describer<'n> {
+    /// The names of a policy.
+    pub fn of(names: &'n Names) -> Self {
+        Self {
+            names,
+            before: None,
+            moved: BTreeSet::new(),
+        }
+    }
+
+    /// The names of a policy and of the one before. What the two call differently is told with its number.
+    pub fn of_both(before: &'n Names, names: &'n Names) -> Self {
+        let by_name: BTreeMap<&str, u32> =
+            before.contexts().map(|(scid, name)| (name, scid)).collect();
+        let moved = names
+            .contexts()
+            .filter_map(|(scid, name)| by_name.get(name).map(|other| (scid, *other)))
+            .filter(|(scid, other)| scid != other)
+            .flat_map(|(scid, other)| [scid, other])
+            .collect();
+        Self {
+            names,
+            before: Some(before),
+            moved,
+        }
+    }
+
+    /// A zone, or outside.
+    pub fn zone(&self, scid: ScId) -> String {
+        let now = self.names.context(scid.0);
+        let before = self.before.and_then(|names| names.context(scid.0));
+        match (now, before) {
+            (Some(now), Some(before)) if now != before => {
+                format!("{now} (ScID {scid}, before: {before})")
+            }
+            (Some(name), _) | (None, Some(name)) if self.moved.contains(&scid.0) => {
+                format!("{name} (ScID {scid})")
+            }
+            (Some(name), _) | (None, Some(name)) => name.to_owned(),
+            (None, None) => format!("ScID {scid}"),
+        }
+    }
+
+    /// Zones: short runs of them by name, long ones by their numbers.
+    pub fn zones(&self, set: &Set) -> SetSummary {
+        let mut spelt = Vec::new();
+        for (first, last) in set.ranges() {
+            let run = (*first..=*last).filter_map(|n| u32::try_from(n).ok());
+            if last - first < SHOWN as u128 {
+                spelt.extend(run.map(|scid| self.zone(ScId(scid))));
+            } else {
+                spelt.push(format!("ScIDs {first}-{last}"));
+            }
+        }
+        SetSummary::Only(spelt)
+    }
+
+    /// A node.
+    pub fn node(&self, snid: u32) -> String {
+        let name = self.names.node(snid);
+        match name.or_else(|| self.before.and_then(|names| names.node(snid))) {
+            Some(name) => name.to_owned(),
+            None => snid.to_string(),
+        }
+    }
+
+    /// Nodes; `None` for all that there may be.
+    pub fn nodes(&self, set: &Set, whole: &Set) -> Option<SetSummary> {
+        let node = |n: u128| u32::try_from(n).map_or_else(|_| n.to_string(), |n| self.node(n));
+        SetSummary::of(set, whole, |set| runs(set, node))
+    }
+
+    /// Nodes, where any node would be possible.
+    pub fn all_nodes(&self, set: &Set) -> Option<SetSummary> {
+        self.nodes(set, &Set::range(1, u128::from(SnId::MAX)))
+    }
+
+    /// Ports and runs of them.
+    pub fn port_list(&self, set: &Set) -> Vec<String> {
+        runs(set, |port| port.to_string())
+    }
+
+    /// Addresses, as networks; `None` for all that there may be.
+    pub fn addresses(&self, set: &Set, whole: &Set) -> Option<SetSummary> {
+        SetSummary::of(set, whole, networks)
+    }
+
+    /// Ports; `None` for all that there may be. `none` is what has no port.
+    pub fn ports(&self, set: &Set, whole: &Set) -> Option<SetSummary> {
+        SetSummary::of(set, whole, |set| {
+            let with = set.minus(&Set::one(0));
+            let mut spelt = runs(&with, |port| port.to_string());
+            if set.contains(0) {
+                spelt.push("none".to_owned());
+            }
+            spelt
+        })
+    }
+
+    /// Phases of a node's life; `None` for all that there may be.
+    pub fn phases(&self, set: &Set, whole: &Set) -> Option<Vec<&'static str>> {
+        let phases = Phase::ALL.iter();
+        let within = phases.filter(|phase| set.contains(u128::from(phase.number())));
+        (set != whole).then(|| within.map(|phase| phase.name()).collect())
+    }
+
+    /// Times; `None` for all that there may be.
+    pub fn times(&self, set: &Set, whole: &Set) -> Option<Vec<Span>> {
+        let last = whole.ranges().last().map(|(_, last)| *last);
+        let span = |(first, end): &(u128, u128)| Span {
+            from: (Some(*first) != whole.first()).then(|| rfc3339(*first)),
+            until: (Some(*end) != last).then(|| rfc3339(end.saturating_add(1))),
+        };
+        (set != whole).then(|| set.ranges().iter().map(span).collect())
+    }
+
+    /// When a part of a whole is, with a space before it; nothing if that makes no difference.
+    pub fn when(&self, space: &Space, whole: &Space) -> String {
+        let mut text = String::new();
+        if let Some(phases) = self.phases(space.phases(), whole.phases()) {
+            text += &format!(" in phase {}", phases.join(" or "));
+        }
+        if let Some(times) = self.times(space.times(), whole.times()) {
+            let times: Vec<String> = times.iter().map(Span::to_string).collect();
+            text += &format!(" {}", times.join(" and "));
+        }
+        text
+    }
+
+    /// Source and target of a matter, in a part of the whole that it could be about.
+    pub fn ends(&self, matter: &AccessRequest, space: &Space, whole: &Space) -> (String, String) {
+        let names = [matter.source, matter.target].map(|scid| self.zone(scid));
+        self.ends_called(names, matter, space, whole)
+    }
+
+    /// The same, with these words for the two zones.
+    pub fn ends_called(
+        &self,
+        [source, target]: [String; 2],
+        matter: &AccessRequest,
+        space: &Space,
+        whole: &Space,
+    ) -> (String, String) {
+        let [from, to] = matter
+            .port_dimensions()
+            .map(|port| ports_text(self.ports(&space.0[port], &whole.0[port])));
+        let end = |scid: ScId, name: String, nodes: &Set, all: &Set| match scid {
+            ScId::OUTSIDE => match self.addresses(space.addresses(), whole.addresses()) {
+                None => "outside".to_owned(),
+                Some(SetSummary::Only(only)) if only.len() == 1 => format!("outside:{}", only[0]),
+                Some(brief) => format!("outside ({brief})"),
+            },
+            _ => match self.nodes(nodes, all) {
+                None => name,
+                Some(SetSummary::Only(only)) if only.len() == 1 => format!("{name}@{}", only[0]),
+                Some(brief) => format!("{name} on nodes {brief}"),
+            },
+        };
+        (
+            end(
+                matter.source,
+                source,
+                space.source_nodes(),
+                whole.source_nodes(),
+            ) + &from,
+            end(
+                matter.target,
+                target,
+                space.target_nodes(),
+                whole.target_nodes(),
+            ) + &to,
+        )
+    }
+}
+
+fn ports_text(brief: Option<SetSummary>) -> String {
+    match brief {
+        None => String::new(),
+        Some(SetSummary::Only(only)) if only == ["none"] => " without a port".to_owned(),
+        Some(SetSummary::AnyBut(but)) if but == ["none"] => " with a port".to_owned(),
+        Some(brief) => format!(" port {brief}"),
+    }
+}
+
+/// Runs of numbers, short ones by what each is called.
+fn runs(set: &Set, call: impl Fn(u128) -> String) -> Vec<String> {
+    let mut spelt = Vec::new();
+    for (first, last) in set.ranges() {
+        if last - first < SHORT_RUN {
+            spelt.extend((*first..=*last).map(&call));
+        } else {
+            spelt.push(format!("{first}-{last}"));
+        }
+    }
+    spelt
+}
+
+/// The fewest networks that hold these addresses and no other, IPv4 first.
+fn networks(set: &Set) -> Vec<String> {
+    let ipv4 = Set::range(IPV4.0, IPV4.1);
+    let mut spelt = Vec::new();
+    for (part, width, is_ipv4) in [
+        (set.intersection(&ipv4), 32, true),
+        (set.minus(&ipv4), 128, false),
+    ] {
+        // All of IPv6 is one network to people, although the numbers of IPv4's addresses lie in it.
+        let part = if !is_ipv4 && part == Set::range(0, u128::MAX).minus(&ipv4) {
+            Set::range(0, u128::MAX)
+        } else {
+            part
+        };
+        for (first, last) in part.ranges() {
+            let mut next = Some(*first);
+            while let Some(start) = next.filter(|start| start <= last) {
+                let aligned = start.trailing_zeros().min(width);
+                let fitting = match (last - start).checked_add(1) {
+                    Some(len) => len.ilog2(),
+                    None => 128,
+                };
+                let bits = aligned.min(fitting);
+                let address = if is_ipv4 {
+                    // Its last four bytes are the address.
+                    IpAddr::V4(Ipv4Addr::from_bits(start as u32))
+                } else {
+                    IpAddr::V6(Ipv6Addr::from_bits(start))
+                };
+                spelt.push(match width - bits {
+                    prefix if prefix == width => address.to_string(),
+                    prefix => format!("{address}/{prefix}"),
+                });
+                next = 1_u128
+                    .checked_shl(bits)
+                    .and_then(|len| start.checked_add(len));
+            }
+        }
+    }
+    spelt
+}

@@ -1,0 +1,492 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Compares two policies by their decisions, not their text.
+//!
+//! Only the default, and what a rule of either policy mentions, can differ. Zones that no rule of either policy
+//! distinguishes are compared once, through one representative pair.
+
+use super::change::{Change, ChangeKind, Difference, Setting};
+use super::claims::Claim;
+use super::compiled::Compiled;
+use super::operation::{AccessRequest, Family, Operation, Outcome};
+use super::pairs::{Pairing, Pairs, Targets, classes, unite};
+use super::partition::{Held, Parts, agree, survey};
+use super::paths::ByPath;
+use super::processes::{conditions, jobs, told};
+use super::set::{Ranges, Set};
+use super::space::Space;
+use super::workloads;
+use crate::model::Whose;
+use dsi_engine::image::{Image, SocketLabelEntry, port_mask};
+use dsi_engine::{Decision, Policy, ScId};
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A change for up to this many pairs of zones is listed pair by pair.
+const FEW_PAIRS: u128 = 16;
+/// Most changes that are listed: this many, and [`CHANGES_PER_RULE`] for each rule of either document.
+const CHANGES: usize = 20_000;
+const CHANGES_PER_RULE: usize = 32;
+/// Most claims that are visited: this many, which takes a few seconds, and [`STEPS_PER_RULE`] for each rule.
+const STEPS: usize = 10_000_000;
+const STEPS_PER_RULE: usize = 1_000;
+
+/// Compares two policies.
+pub fn difference(before: &Compiled, after: &Compiled) -> Difference {
+    let rules = before.dsp.rules.len() + after.dsp.rules.len();
+    let mut comparison = Comparison {
+        before,
+        after,
+        room: CHANGES + CHANGES_PER_RULE * rules,
+        steps: Cell::new(STEPS + STEPS_PER_RULE * rules),
+        incomplete: Cell::new(false),
+    };
+    let mut changes = workloads::changes(before, after);
+    for family in [
+        Family::Socket,
+        Family::Process,
+        Family::System,
+        Family::Network,
+        Family::Transition,
+    ] {
+        changes.extend(comparison.family(family));
+    }
+    changes.extend(labels(before, after));
+    changes.extend(comparison.family(Family::Hosting));
+    Difference {
+        settings: settings(before, after),
+        changes,
+        incomplete: comparison.incomplete.get(),
+    }
+}
+
+fn settings(before: &Compiled, after: &Compiled) -> Vec<Setting> {
+    let of = |policy: &Compiled| {
+        let meta = &policy.meta;
+        let word =
+            |yes: bool, word: &'static str, other: &'static str| if yes { word } else { other };
+        [
+            ("mode", word(meta.enforcing(), "enforcing", "permissive")),
+            ("default", word(meta.default_allow(), "allow", "deny")),
+            ("refusal", word(meta.reject(), "reject", "drop")),
+            ("unload", word(meta.unload(), "permit", "refuse")),
+            (
+                "tcp_labels",
+                word(meta.every_packet(), "every-packet", "handshake"),
+            ),
+            (
+                "copied_key",
+                word(policy.dsp.quarantine, "quarantine", "alarm"),
+            ),
+            (
+                "kernel_sockets",
+                word(meta.kernel_as_default(), "default", "exempt"),
+            ),
+        ]
+    };
+    of(before)
+        .into_iter()
+        .zip(of(after))
+        .filter(|(before, after)| before != after)
+        .map(|((name, before), (_, after))| Setting {
+            name,
+            before,
+            after,
+        })
+        .collect()
+}
+
+/// The rule of a decision, if one made it.
+fn rule(decision: &Decision) -> BTreeSet<u32> {
+    BTreeSet::from_iter((decision.rule != 0).then_some(decision.rule))
+}
+
+type Rules = (BTreeSet<u32>, BTreeSet<u32>);
+
+fn join((before, after): &mut Rules, others: Rules) {
+    before.extend(others.0);
+    after.extend(others.1);
+}
+
+fn change(what: ChangeKind, (before, after): Rules) -> Change {
+    Change {
+        what,
+        before,
+        after,
+    }
+}
+
+/// Two policies that are being compared.
+struct Comparison<'p> {
+    before: &'p Compiled,
+    after: &'p Compiled,
+    /// How many more changes are listed.
+    room: usize,
+    /// How many more claims are visited.
+    steps: Cell<usize>,
+    incomplete: Cell<bool>,
+}
+
+impl Comparison<'_> {
+    /// Counts a visit of these claims. False if the comparison has to stop.
+    fn visit(&self, claims: &[Held<'_>]) -> bool {
+        match self.steps.get().checked_sub(claims.len()) {
+            Some(steps) => self.steps.set(steps),
+            None => self.incomplete.set(true),
+        }
+        !self.incomplete.get()
+    }
+
+    /// The changes of one family, by source and target.
+    fn family(&mut self, family: Family) -> Vec<Change> {
+        let policies = [self.before, self.after].into_iter().enumerate();
+        let claims: Vec<Held<'_>> = policies
+            .flat_map(|(n, policy)| policy.claims.of_family(family).map(move |claim| (n, claim)))
+            .collect();
+        // The engine treats these two specially. And a transition to a zone is no change for that zone's processes.
+        let special = [ScId::DEFAULT, ScId::OUTSIDE];
+        let new_zones = claims.iter().filter_map(|(_, c)| Some(c.transition()?.1));
+        let apart: Vec<Set> = special
+            .into_iter()
+            .chain(new_zones.collect::<BTreeSet<_>>())
+            .map(|scid| Set::one(scid.0.into()))
+            .collect();
+        let mut found: BTreeMap<Change, Vec<Pairs>> = BTreeMap::new();
+        for (sources, claims) in classes(&claims, |claim| &claim.sources, &apart) {
+            if !self.visit(&claims) {
+                break;
+            }
+            let mut row: BTreeMap<Change, Targets> = BTreeMap::new();
+            let apart = &apart[..special.len()];
+            for (targets, claims) in classes(&claims, |claim| &claim.targets, apart) {
+                self.class(family, &sources, targets, &claims, &mut row);
+            }
+            for (change, targets) in row {
+                let pairs = targets.with(&sources);
+                let listed = pairs.iter().map(|pairs| match pairs.count() {
+                    count @ ..=FEW_PAIRS => count as usize,
+                    _ => 1,
+                });
+                match self.room.checked_sub(listed.sum()) {
+                    Some(room) => self.room = room,
+                    None => self.incomplete.set(true),
+                }
+                found.entry(change).or_default().extend(pairs);
+            }
+        }
+        let mut changes = Vec::new();
+        for (change, pairs) in found {
+            let whats = unite(pairs)
+                .into_iter()
+                .flat_map(|pairs| listed(&change.what, pairs));
+            changes.extend(whats.map(|what| Change {
+                what,
+                before: change.before.clone(),
+                after: change.after.clone(),
+            }));
+        }
+        changes.sort_by_key(|change| order(&change.what));
+        changes
+    }
+
+    /// Adds the changes between two classes to those of the sources, each with 0 for its zones.
+    fn class(
+        &self,
+        family: Family,
+        sources: &Set,
+        targets: Set,
+        claims: &[Held<'_>],
+        row: &mut BTreeMap<Change, Targets>,
+    ) {
+        let mut pairs = Pairs {
+            sources: sources.clone(),
+            targets,
+            pairing: Pairing::Others,
+        };
+        // A zone may do more to itself than to others, without any rule.
+        for pairing in [Pairing::Others, Pairing::Own] {
+            if pairing == Pairing::Own {
+                pairs.sources = sources.intersection(&pairs.targets);
+            }
+            pairs.pairing = pairing;
+            let Some((source, target)) = pairs.iter().next() else {
+                continue;
+            };
+            let changes = match family {
+                Family::Transition => self.transitions(source, target, claims),
+                Family::Hosting => self.hostings(source, claims),
+                _ => self.permissions(family, source, target, claims),
+            };
+            for mut change in changes {
+                change.what = change.what.between(ScId::KERNEL, ScId::KERNEL);
+                let targets = row.entry(change).or_default();
+                match pairing {
+                    Pairing::Own => targets.own.push(pairs.sources.clone()),
+                    _ => targets.others.push(pairs.targets.clone()),
+                }
+            }
+        }
+    }
+
+    fn permissions(
+        &self,
+        family: Family,
+        source: ScId,
+        target: ScId,
+        claims: &[Held<'_>],
+    ) -> Vec<Change> {
+        let mut changes = Vec::new();
+        for deed in family.deeds() {
+            let matter = AccessRequest {
+                deed,
+                source,
+                target,
+            };
+            let is_named = |bits| claims.iter().any(|(_, claim)| claim.names(bits));
+            if !matter.is_asked() || !is_named(deed.follows().map_or(deed.bits(), |f| f.1)) {
+                continue;
+            }
+            let claims = ByPath::of(deed, claims.iter().copied());
+            for ([before, after], space, rules) in self.parts(matter, "", &claims.general) {
+                let what = ChangeKind::Permission {
+                    matter,
+                    space,
+                    before,
+                    after,
+                };
+                changes.push(change(what, rules));
+            }
+            let mut alike: BTreeMap<([Outcome; 2], Space, Rules), Vec<String>> = BTreeMap::new();
+            for path in claims.paths() {
+                for part in self.parts(matter, path, &claims.at(path)) {
+                    alike.entry(part).or_default().push(path.to_owned());
+                }
+            }
+            for (([before, after], space, rules), paths) in alike {
+                let what = ChangeKind::Unix {
+                    matter,
+                    paths,
+                    space,
+                    before,
+                    after,
+                };
+                changes.push(change(what, rules));
+            }
+        }
+        changes
+    }
+
+    /// Where a decision differs.
+    fn parts(
+        &self,
+        matter: AccessRequest,
+        path: &str,
+        claims: &[Held<'_>],
+    ) -> Vec<([Outcome; 2], Space, Rules)> {
+        let policies = [self.before.policy(), self.after.policy()];
+        let same_default = self.before.meta.default_allow() == self.after.meta.default_allow();
+        // Without a claim the default decides; with the same ones, nothing can differ.
+        let skip = |claims: &[Held<'_>], dimension: usize| {
+            claims.is_empty()
+                || !self.visit(claims)
+                || (same_default && agree(matter.deed, claims, dimension))
+        };
+        // A change that a more general decision undergoes as well is listed there.
+        let general = match path {
+            "" => matter
+                .deed
+                .follows()
+                .map(|(deed, _)| AccessRequest { deed, ..matter }),
+            _ => Some(matter),
+        };
+        let mut parts = Parts::new(join);
+        survey(claims, &matter.domain(), &skip, &mut |space, _| {
+            let Some(at) = space.point() else { return };
+            let [was, is] = policies.map(|policy| matter.ask_of_path(&policy, &at, path));
+            let outcomes = [Outcome::of(&was), Outcome::of(&is)];
+            let is_alike = |general: AccessRequest| {
+                outcomes == policies.map(|p| Outcome::of(&general.ask(&p, &at)))
+            };
+            // What no rule decides differs by the default, which is listed as one decision.
+            let by_rule = (was.rule, is.rule) != (0, 0);
+            if outcomes[0] != outcomes[1] && by_rule && !general.is_some_and(is_alike) {
+                parts.push(outcomes, space, (rule(&was), rule(&is)));
+            }
+        });
+        parts.finish()
+    }
+
+    fn transitions(&self, parent: ScId, binary: ScId, claims: &[Held<'_>]) -> Vec<Change> {
+        let (old, new) = (self.before.policy(), self.after.policy());
+        let of = |policy: usize| {
+            let held = claims.iter().filter(move |(n, _)| *n == policy);
+            held.map(|(_, claim)| *claim)
+        };
+        let said = |policy| of(policy).map(Claim::transition).collect::<BTreeSet<_>>();
+        // With the same transitions nothing can differ but by the default.
+        if said(0) == said(1) {
+            return Vec::new();
+        }
+        let mut decided: BTreeMap<(Option<ScId>, Option<ScId>), Rules> = BTreeMap::new();
+        let mut found = Vec::new();
+        for job in jobs(&[conditions(of(0)), conditions(of(1))], &Whose::ANY) {
+            let of = |policy: &Policy<'_>| policy.transition_of(&job.instance(), parent, binary);
+            let (was, is) = (of(&old), of(&new));
+            let became = |t: &dsi_engine::Transition| (!t.decision.is_refusal()).then_some(t.scid);
+            // What no rule decides differs by the default, which is listed as one decision.
+            let by_rule = (was.decision.rule, is.decision.rule) != (0, 0);
+            let outcome = (became(&was), became(&is));
+            if by_rule && outcome.0 != outcome.1 {
+                let rules = decided.entry(outcome).or_default();
+                join(rules, (rule(&was.decision), rule(&is.decision)));
+            }
+            found.push((job, (outcome, by_rule)));
+        }
+        let mut told = told(&found);
+        let changes = decided.into_iter().map(|((before, after), rules)| {
+            let what = ChangeKind::Transition {
+                parent,
+                binary,
+                before,
+                after,
+                jobs: told.remove(&((before, after), true)).unwrap_or_default(),
+            };
+            change(what, rules)
+        });
+        changes.collect()
+    }
+
+    fn hostings(&self, scid: ScId, claims: &[Held<'_>]) -> Vec<Change> {
+        // It depends on the node alone, as a system permission does.
+        let domain = AccessRequest {
+            deed: Operation::Chroot,
+            source: scid,
+            target: ScId::KERNEL,
+        }
+        .domain();
+        let lowest = |claims: &[Held<'_>], policy: usize| {
+            let held = claims.iter().filter(|(n, _)| *n == policy);
+            held.map(|(_, claim)| claim.rule).min()
+        };
+        let firsts = [lowest(claims, 0), lowest(claims, 1)];
+        let mut parts = Parts::new(join);
+        survey(claims, &domain, &|_, _| false, &mut |space, covering| {
+            let Some(at) = space.point() else { return };
+            let [was, is] = [self.before, self.after]
+                .map(|policy| !policy.policy().hosting(at.source_node, scid).is_refusal());
+            if was != is {
+                // As in an answer: the rule for this node, or else the zone's first.
+                let rule = |n: usize| BTreeSet::from_iter(lowest(covering, n).or(firsts[n]));
+                parts.push(is, space, (rule(0), rule(1)));
+            }
+        });
+        let changes = parts.finish().into_iter().map(|(allowed, space, rules)| {
+            let nodes = space.source_nodes().clone();
+            let what = ChangeKind::Hosting {
+                scid,
+                nodes,
+                allowed,
+            };
+            change(what, rules)
+        });
+        changes.collect()
+    }
+}
+
+/// Changes are listed by source, target, deed and outcomes.
+fn order(what: &ChangeKind) -> impl Ord + use<> {
+    let decision = match what.first() {
+        ChangeKind::Permission {
+            matter,
+            before,
+            after,
+            ..
+        }
+        | ChangeKind::Unix {
+            matter,
+            before,
+            after,
+            ..
+        } => Some((matter.deed, *before, *after)),
+        _ => None,
+    };
+    (what.ends(), decision)
+}
+
+/// A change for some pairs: one for each if they are few, otherwise one for all.
+fn listed(what: &ChangeKind, pairs: Pairs) -> Vec<ChangeKind> {
+    let mut each = pairs
+        .iter()
+        .map(|(source, target)| what.between(source, target));
+    if pairs.count() <= FEW_PAIRS {
+        return each.collect();
+    }
+    let first = each.next().map(Box::new);
+    drop(each);
+    Vec::from_iter(first.map(|what| ChangeKind::Group { pairs, what }))
+}
+
+/// The first ports from which on a label may be another.
+fn edges(policy: &Compiled, protocol: u8) -> impl Iterator<Item = u32> {
+    policy
+        .labels()
+        .into_iter()
+        .filter(move |e| e.protocol == protocol)
+        .flat_map(|e| {
+            let first = u32::from(e.port);
+            [first, first + u32::from(!port_mask(e.prefix)) + 1]
+        })
+}
+
+fn labels(before: &Compiled, after: &Compiled) -> Vec<Change> {
+    let (old, new) = (before.policy(), after.policy());
+    let mut changes = Vec::new();
+    for protocol in [6, 17] {
+        // A socket that is bound to no port has no label by it.
+        let mut starts = BTreeSet::from([1]);
+        starts.extend(edges(before, protocol).chain(edges(after, protocol)));
+        let mut found: BTreeMap<(Option<ScId>, Option<ScId>), (Ranges, Rules)> = BTreeMap::new();
+        let starts: Vec<u16> = starts
+            .into_iter()
+            .filter_map(|start| u16::try_from(start).ok())
+            .filter(|start| *start != 0)
+            .collect();
+        for (n, first) in starts.iter().enumerate() {
+            let last = starts.get(n + 1).map_or(u16::MAX, |next| next - 1);
+            let (was, is) = (
+                old.socket_label(protocol, *first),
+                new.socket_label(protocol, *first),
+            );
+            let scid = |label: Option<(ScId, u32)>| label.map(|(scid, _)| scid);
+            if scid(was) != scid(is) {
+                let (ports, rules) = found.entry((scid(was), scid(is))).or_default();
+                ports.push((u128::from(*first), u128::from(last)));
+                rules.0.extend(was.map(|(_, rule)| rule));
+                rules.1.extend(is.map(|(_, rule)| rule));
+            }
+        }
+        changes.extend(found.into_iter().map(|((was, is), (ports, rules))| Change {
+            what: ChangeKind::SocketLabel {
+                protocol,
+                ports: Set::of(ports),
+                before: was,
+                after: is,
+            },
+            before: rules.0,
+            after: rules.1,
+        }));
+    }
+    changes
+}
+
+impl Compiled {
+    fn labels(&self) -> Vec<SocketLabelEntry> {
+        self.entries(|image| image.entries().collect())
+    }
+
+    /// What a validated image holds; nothing, were it none.
+    fn entries<T: Default>(&self, read: impl FnOnce(&Image<'_>) -> T) -> T {
+        Image::validate(&self.image)
+            .map(|image| read(&image))
+            .unwrap_or_default()
+    }
+}

@@ -1,0 +1,175 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The sentences that describe a rule and explain a decision.
+
+use super::answer::{Finding, Step};
+use super::compiled::Compiled;
+use super::describe::Describer;
+use super::operation::{Family, Operation};
+use super::processes::conditions;
+use super::question::Question;
+use super::set::Set;
+use crate::input::files;
+use crate::model::{Rule, RuleBody};
+use crate::text::is_unprintable;
+use dsi_engine::{NetworkPermission, Reason, ScId};
+
+impl Rule {
+    /// Element, id, place and comment; `file` is the one that it stands in.
+    pub fn in_words(&self, file: &str) -> String {
+        self.called(self.xml_id.as_deref(), file)
+    }
+
+    fn called(&self, name: Option<&str>, file: &str) -> String {
+        let id = name.map_or_else(String::new, |id| format!(" \"{id}\""));
+        let comment = self
+            .comment
+            .as_ref()
+            .map_or_else(String::new, |text| format!(": {text}"));
+        let text = format!("{}{id} ({file}:{}){comment}", self.body.kind(), self.line);
+        // The comment is the author's, and may try to forge a line or to steer the terminal.
+        text.replace(is_unprintable, "?")
+    }
+}
+
+impl Compiled {
+    /// A rule in words. `file` is what the main document is called.
+    pub fn rule_in_words(&self, id: u32, file: &str) -> String {
+        let Some(rule) = self.rule(id) else {
+            return "no rule".to_owned();
+        };
+        let name = match &rule.body {
+            RuleBody::Zone { zone, .. } => self.names.context(zone.0),
+            _ => rule.xml_id.as_deref(),
+        };
+        match self.dsp.part(rule) {
+            Some(part) => rule.called(name, &files::beside(file, &part.name)),
+            None => rule.called(name, file),
+        }
+    }
+
+    /// Whether whose process it is makes a difference.
+    pub(super) fn tells_jobs_apart(&self, question: &Question) -> bool {
+        let Question::Execute { parent, binary, .. } = question else {
+            return false;
+        };
+        !conditions(self.claims.between(Family::Transition, *parent, *binary)).is_empty()
+    }
+
+    /// The name of the group or range that has exactly these zones.
+    pub fn group_of(&self, zones: &Set) -> Option<&str> {
+        let is = |runs: &[(u32, u32)]| {
+            let runs = runs.iter().map(|(a, b)| (u128::from(*a), u128::from(*b)));
+            runs.eq(zones.ranges().iter().copied())
+        };
+        let range = self
+            .dsp
+            .contexts
+            .iter()
+            .find(|c| is(&[(c.scid.0, c.last.0)]));
+        let group = || self.dsp.groups.iter().find(|g| is(g.members.runs()));
+        (range.map(|range| &*range.name)).or_else(|| Some(&group()?.name))
+    }
+
+    /// What the engine said, in words.
+    pub fn in_words(&self, question: &Question, finding: &Finding, file: &str) -> String {
+        let words = Describer::of(&self.names);
+        let rule = self.rule_in_words(finding.rule, file);
+        match (finding.step, finding.reason) {
+            (Step::SourceHosting | Step::TargetHosting, reason) => {
+                let zone = match (question, finding.step) {
+                    (Question::Host { scid, .. }, _) => *scid,
+                    (Question::Permission { target, .. }, Step::TargetHosting) => target.scid,
+                    (Question::Permission { source, .. } | Question::Unix { source, .. }, _) => {
+                        source.scid
+                    }
+                    (Question::Start { .. }, _) => ScId::DEFAULT,
+                    (Question::Execute { parent, .. }, _) => *parent,
+                };
+                let zone = words.zone(zone);
+                match (reason, finding.rule) {
+                    (Reason::None, 0) => {
+                        format!("any node may speak for {zone}: no hosting rule names it")
+                    }
+                    (Reason::None, _) => format!("the node may speak for {zone} by {rule}"),
+                    _ => format!("denied: only other nodes may speak for {zone}, as by {rule}"),
+                }
+            }
+            (Step::Workload, _) => match finding.becomes.filter(|_| finding.rule != 0) {
+                Some(scid) => format!("it runs in {}, by {rule}", words.zone(scid)),
+                None => "no workload selects it, and it stays default".to_owned(),
+            },
+            (Step::Transition, reason) => match (reason, finding.becomes) {
+                (Reason::None, Some(scid)) if finding.rule == 0 => {
+                    format!(
+                        "allowed: no rule is needed, and it stays {}",
+                        words.zone(scid)
+                    )
+                }
+                (Reason::None, Some(scid)) => {
+                    format!("allowed by {rule}, and it becomes {}", words.zone(scid))
+                }
+                (_, Some(scid)) => format!("it becomes {}, by {rule}", words.zone(scid)),
+                _ if self.tells_jobs_apart(question) => {
+                    "denied: no transition is for processes of this unit, cgroup and user"
+                        .to_owned()
+                }
+                _ => "denied: no transition grants it".to_owned(),
+            },
+            (Step::Permission, Reason::None) if finding.rule == 0 => {
+                "allowed: no rule is needed and none denies it".to_owned()
+            }
+            (Step::Permission, Reason::None) => {
+                format!("allowed by {rule}{}", self.way(question, finding))
+            }
+            (Step::Permission, Reason::StagedGrant) => format!(
+                "allowed and told, by {rule}{} alone, which is staged for the audit",
+                self.way(question, finding)
+            ),
+            (Step::Permission, Reason::StagedDeny) => format!(
+                "allowed and told: {rule}{} would deny it, and is staged for the audit",
+                self.way(question, finding)
+            ),
+            (Step::Permission, Reason::DeniedByRule) => {
+                format!("denied by {rule}{}", self.way(question, finding))
+            }
+            (Step::Permission, _) => "denied: no rule grants it".to_owned(),
+        }
+    }
+
+    /// Of a datagram, which of the two permissions the rule is about.
+    fn way(&self, question: &Question, finding: &Finding) -> String {
+        if let Question::Permission {
+            deed: Operation::Reply,
+            ..
+        } = question
+        {
+            return " [as a reply]".to_owned();
+        }
+        let (
+            Question::Permission {
+                deed: Operation::Datagram,
+                source,
+                target,
+                ..
+            },
+            Some(RuleBody::NetworkPermission {
+                ends, permissions, ..
+            }),
+        ) = (question, self.rule(finding.rule).map(|rule| &rule.body))
+        else {
+            return String::new();
+        };
+        let bits = match finding.reason {
+            Reason::None | Reason::StagedGrant => permissions.grant,
+            _ => permissions.deny,
+        };
+        let words = Describer::of(&self.names);
+        let (sender, receiver) = (words.zone(source.scid), words.zone(target.scid));
+        let sends = ends.source.contains(source.scid) && ends.target.contains(target.scid);
+        if sends && bits & NetworkPermission::Send.bit() != 0 {
+            format!(" [{sender} sends to {receiver}]")
+        } else {
+            format!(" [{receiver} receives from {sender}]")
+        }
+    }
+}

@@ -1,0 +1,449 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The narrowest rule that allows what a question asks, or the reason why no rule can. The rule covers one permission
+//! and only the given nodes, address and port, as far as the language can express that. A policy that uses the short
+//! form gets an `<allow>` where possible.
+
+use super::allow::{self, Traffic};
+use super::answer::{Finding, Step};
+use super::compiled::Compiled;
+use super::operation::Operation;
+use super::question::{End, Question};
+use crate::model::{RuleBody, Whose, is_of_init};
+use crate::text::is_unprintable;
+use dsi_engine::instance::ANY_USER;
+use dsi_engine::{NetworkPermission, Reason, ScId, SnId, SystemPermission};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+/// A rule that grants something. Rules of the same kind about the same ends can be united.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Grant {
+    element: &'static str,
+    /// Its elements before the list of permissions, with their text; of an `<allow>`, its attributes `from` and `to`.
+    ends: Vec<(&'static str, String)>,
+    permissions: BTreeSet<&'static str>,
+    /// Of a transition, whose processes.
+    whose: Whose,
+    /// Of an `<allow>`, its other attributes.
+    traffic: Option<Traffic>,
+}
+
+/// Why adding a rule cannot allow an access.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Obstacle {
+    /// A deny beats every grant.
+    #[error("rule {rule} denies it, and a deny beats every grant")]
+    Denied {
+        /// Number of the rule.
+        rule: u32,
+    },
+    /// No rule can name this end.
+    #[error("no rule can name ScID {scid}")]
+    Reserved {
+        /// The kernel or the management.
+        scid: ScId,
+    },
+    /// The document does not declare this end.
+    #[error("ScID {scid} is not declared in <contexts>")]
+    Undeclared {
+        /// The zone.
+        scid: ScId,
+    },
+    /// Some processes may execute it, by their unit, cgroup or user, and whose this one is was not asked.
+    #[error(
+        "it depends on the unit, cgroup or user of the process, and a transition that names none would be for everybody"
+    )]
+    OfSome,
+    /// It is refused, and not because no rule grants it.
+    #[error("it is refused as `{}`, which is not for want of a rule", .reason.name())]
+    NotForWantOfARule {
+        /// What the engine says.
+        reason: Reason,
+    },
+}
+
+impl Grant {
+    /// The rule as XML. `prefix` goes before each name, as in `dsp:`.
+    pub fn xml(&self, prefix: &str, comment: Option<&str>) -> String {
+        let element = self.element;
+        let mut xml = format!("<{prefix}{element}");
+        if let Some(traffic) = &self.traffic {
+            let comment = comment.map(|text| ("comment", text.to_owned()));
+            let ends = self.ends.iter().cloned();
+            for (name, value) in ends.chain(traffic.attributes()).chain(comment) {
+                xml += &format!(" {name}=\"{}\"", attribute(&value));
+            }
+            return xml + "/>";
+        }
+        let name = match self.whose.name.starts_with('/') {
+            true => "cgroup",
+            false => "unit",
+        };
+        if !self.whose.name.is_empty() {
+            xml += &format!(" {name}=\"{}\"", attribute(&self.whose.name));
+        }
+        if self.whose.user != ANY_USER {
+            xml += &format!(" user=\"{}\"", self.whose.user);
+        }
+        if let Some(comment) = comment {
+            xml += &format!(" comment=\"{}\"", attribute(comment));
+        }
+        xml.push('>');
+        for (name, text) in &self.ends {
+            xml += &format!("<{prefix}{name}>{text}</{prefix}{name}>");
+        }
+        if !self.permissions.is_empty() {
+            let list: Vec<&str> = self.permissions.iter().copied().collect();
+            xml += &format!("<{prefix}grant>{}</{prefix}grant>", list.join(" "));
+        }
+        xml + &format!("</{prefix}{element}>")
+    }
+
+    /// Whether it is an `<allow>`, which stands outside of `<rules>`.
+    pub fn is_short(&self) -> bool {
+        self.traffic.is_some()
+    }
+
+    fn new(element: &'static str, ends: Vec<(&'static str, String)>) -> Self {
+        Self {
+            element,
+            ends,
+            permissions: BTreeSet::new(),
+            whose: Whose::ANY,
+            traffic: None,
+        }
+    }
+
+    /// Takes the permissions, ports or paths of another rule about the same ends; says whether it was one.
+    pub fn unite(&mut self, other: &Self) -> bool {
+        let same =
+            (self.element, &self.ends, &self.whose) == (other.element, &other.ends, &other.whose);
+        match (&mut self.traffic, &other.traffic) {
+            _ if !same => false,
+            (Some(traffic), Some(more)) => traffic.unite(more),
+            _ => {
+                self.permissions.extend(&other.permissions);
+                true
+            }
+        }
+    }
+}
+
+/// A text as the value of an attribute. What XML cannot hold, or nobody sees, is shown as a question mark.
+fn attribute(text: &str) -> String {
+    let mut value = String::with_capacity(text.len());
+    for c in text.chars() {
+        match c {
+            '&' => value += "&amp;",
+            '<' => value += "&lt;",
+            '>' => value += "&gt;",
+            '"' => value += "&quot;",
+            c if is_unprintable(c) => value.push('?'),
+            c => value.push(c),
+        }
+    }
+    value
+}
+
+/// An address, or a network, as rules spell it.
+fn network((address, bits): (IpAddr, u8)) -> String {
+    match bits == if address.is_ipv4() { 32 } else { 128 } {
+        true => address.to_string(),
+        false => format!("{address}/{bits}"),
+    }
+}
+
+/// A port of what has none.
+const NO_PORT: (u16, u16) = (0, 0);
+
+impl Question {
+    /// What a rule in the long form can say of it: it names no port of its source, none that is no port, and neither
+    /// replies nor `chroot` alone.
+    #[must_use]
+    pub fn as_a_rule_says_it(mut self) -> Self {
+        let turned = self.is_turned();
+        if let Self::Permission {
+            deed,
+            receive,
+            source,
+            target,
+        } = &mut self
+        {
+            *receive |= *deed == Operation::Reply;
+            *deed = deed.follows().map_or(*deed, |(general, _)| general);
+            let (from, to) = if turned {
+                (target, source)
+            } else {
+                (source, target)
+            };
+            from.ports = None;
+            to.ports = to.ports.filter(|ports| *ports != NO_PORT);
+        }
+        self
+    }
+
+    /// Whether a datagram is allowed as the permission to receive: then the sender is the rule's target.
+    pub(super) fn is_turned(&self) -> bool {
+        match self {
+            Self::Permission {
+                deed: Operation::Reply,
+                ..
+            } => true,
+            Self::Permission {
+                deed: Operation::Datagram,
+                receive,
+                source,
+                target,
+            } => {
+                // Who only says from which port may be answered, is the target of a permission to receive.
+                *receive || (source.ports.is_some() && target.ports.is_none())
+            }
+            _ => false,
+        }
+    }
+}
+
+impl Compiled {
+    /// The question about a denial, in the terms that this policy uses.
+    ///
+    /// In the short form, what is asked as the permission to receive is a reply. A policy that older modules can enforce
+    /// has neither ports between zones nor paths, and rules that are proposed for it must not add any.
+    pub fn in_its_terms(&self, question: &Question) -> Question {
+        let is_old = !self.short_form && !self.meta.has_port_rules();
+        match *question {
+            Question::Permission {
+                deed: Operation::Datagram,
+                receive: true,
+                source,
+                target,
+            } if self.short_form => Question::Permission {
+                deed: Operation::Reply,
+                receive: false,
+                source,
+                target,
+            },
+            Question::Permission {
+                deed,
+                source,
+                target,
+                ..
+            } if is_old && source.scid != ScId::OUTSIDE && target.scid != ScId::OUTSIDE => {
+                Question::Permission {
+                    deed,
+                    receive: false,
+                    source: End::of(source.scid, source.node),
+                    target: End::of(target.scid, target.node),
+                }
+            }
+            Question::Unix {
+                permission,
+                source,
+                target,
+                ..
+            } if !self.short_form => Question::Permission {
+                deed: Operation::Process(permission),
+                receive: false,
+                source,
+                target: End::of(target, SnId::NONE),
+            },
+            question => question,
+        }
+    }
+
+    /// What the narrowest rule for a question is about, in the form that this policy uses.
+    pub fn narrowest(&self, question: &Question) -> Question {
+        self.short(question)
+            .unwrap_or_else(|| question.as_a_rule_says_it())
+    }
+
+    /// What the `<allow>` for a question is about, if it gets one. Only the short form can name a path.
+    fn short(&self, question: &Question) -> Option<Question> {
+        allow::narrowest(question).filter(|_| self.short_form || question.path().is_some())
+    }
+
+    /// The rule that would allow what no rule grants.
+    pub fn remedy(&self, question: &Question) -> Option<String> {
+        self.grant(question).ok().map(|grant| grant.xml("", None))
+    }
+
+    /// The same for some processes, of which a transition is; none for those that no transition can name.
+    pub fn remedy_of(&self, question: &Question, whose: &Whose) -> Option<String> {
+        if is_of_init(&whose.name) {
+            return None;
+        }
+        let grant = self.grant(question).ok()?;
+        let whose = whose.clone();
+        Some(Grant { whose, ..grant }.xml("", None))
+    }
+
+    /// The same, to be united with others.
+    ///
+    /// # Errors
+    /// A rule cannot name its ends.
+    pub fn grant(&self, question: &Question) -> Result<Grant, Obstacle> {
+        let zone = |scid: ScId| match scid {
+            ScId::KERNEL | ScId::MANAGEMENT => Err(Obstacle::Reserved { scid }),
+            scid if self.names().declares(scid.0) => Ok(self.names().spell_context(scid.0)),
+            scid => Err(Obstacle::Undeclared { scid }),
+        };
+        let node = |snid: u32| match self.names().node(snid) {
+            Some(name) => name.to_owned(),
+            None => snid.to_string(),
+        };
+        let short = self.short(question);
+        let allow = |question: &Question, from: &End, to: &End| {
+            let peer = |end: &End| end.network.map(network).map_or_else(|| zone(end.scid), Ok);
+            Ok(Grant {
+                traffic: Some(Traffic::of(question)),
+                ..Grant::new("allow", vec![("from", peer(from)?), ("to", peer(to)?)])
+            })
+        };
+        match short.as_ref().unwrap_or(question) {
+            Question::Execute {
+                parent,
+                binary,
+                becomes,
+            } => {
+                let ends = vec![
+                    ("parent_ScID", zone(*parent)?),
+                    ("binary_ScID", zone(*binary)?),
+                    ("new_ScID", zone(becomes.unwrap_or(*binary))?),
+                ];
+                Ok(Grant::new("transition", ends))
+            }
+            Question::Host { node: snid, scid } => {
+                let ends = vec![("SnID", node(snid.get())), ("ScID", zone(*scid)?)];
+                Ok(Grant::new("hosting", ends))
+            }
+            // A workload is part of its `<zone>`, not a rule that can be added.
+            Question::Start { .. } => Err(Obstacle::OfSome),
+            question @ Question::Unix { source, target, .. } => {
+                allow(question, source, &End::of(*target, SnId::NONE))
+            }
+            question @ Question::Permission { source, target, .. } if short.is_some() => {
+                allow(question, source, target)
+            }
+            Question::Permission {
+                deed,
+                source,
+                target,
+                ..
+            } => {
+                let turned = question.is_turned();
+                let deed = deed.follows().map_or(*deed, |(general, _)| general);
+                let (from, to) = if turned {
+                    (target, source)
+                } else {
+                    (source, target)
+                };
+                let mut ends = vec![("source_ScID", zone(from.scid)?)];
+                let place = |end: &End| (!end.node.is_none()).then(|| node(end.node.get()));
+                ends.extend(place(from).map(|name| ("source_SnID", name)));
+                if !deed.is_system() {
+                    ends.push(("target_ScID", zone(to.scid)?));
+                }
+                ends.extend(place(to).map(|name| ("target_SnID", name)));
+                ends.extend(
+                    from.network
+                        .or(to.network)
+                        .map(|at| ("address", network(at))),
+                );
+                if let Some((first, last)) = to.ports {
+                    ends.push((
+                        "port",
+                        match first == last {
+                            true => first.to_string(),
+                            false => format!("{first}-{last}"),
+                        },
+                    ));
+                }
+                let element = match deed {
+                    Operation::Socket(_) => "socket_permission",
+                    Operation::Process(_) => "process_permission",
+                    deed if deed.is_system() => "system_permission",
+                    _ => "network_permission",
+                };
+                Ok(Grant {
+                    permissions: BTreeSet::from([match turned {
+                        true => NetworkPermission::Receive.name(),
+                        false => deed.permission(),
+                    }]),
+                    ..Grant::new(element, ends)
+                })
+            }
+        }
+    }
+
+    /// The rules without which it is refused, or would be without the grants that are staged, each with the question that
+    /// it answers; none if it is allowed by rules that are enforced.
+    ///
+    /// # Errors
+    /// What stands in the way, first of all a rule that denies it.
+    pub fn missing(&self, question: &Question) -> Result<Vec<(Grant, Question)>, Obstacle> {
+        if let (
+            Question::Permission {
+                deed: Operation::Reply,
+                ..
+            },
+            Some(request),
+        ) = (question, self.short(question))
+            && let Err(denied @ Obstacle::Denied { .. }) = self.missing(&request)
+            && !self.answer(question).goes_ahead()
+        {
+            return Err(denied);
+        }
+        let mut refused: BTreeSet<(Step, Reason, u32)> = BTreeSet::new();
+        for case in self.answer(question).cases {
+            let lacks = |f: &&Finding| !f.is_allowed() || f.reason == Reason::StagedGrant;
+            let findings = case.findings.iter().filter(lacks);
+            refused.extend(findings.map(|f| (f.step, f.reason, f.rule)));
+        }
+        let mut rules = Vec::new();
+        for (step, reason, rule) in refused {
+            let asked = match (step, reason, question) {
+                (_, Reason::DeniedByRule, Question::Permission { deed, .. })
+                    if *deed == Operation::System(SystemPermission::SetTime)
+                        && !self.denies_the_clock(rule) =>
+                {
+                    question.as_a_rule_says_it()
+                }
+                (_, Reason::DeniedByRule, _) => return Err(Obstacle::Denied { rule }),
+                (Step::SourceHosting, Reason::NotHosted, Question::Permission { source, .. }) => {
+                    Question::Host {
+                        node: source.node,
+                        scid: source.scid,
+                    }
+                }
+                (Step::TargetHosting, Reason::NotHosted, Question::Permission { target, .. }) => {
+                    Question::Host {
+                        node: target.node,
+                        scid: target.scid,
+                    }
+                }
+                (_, Reason::NotHosted, _)
+                | (Step::Permission, Reason::NoPermission | Reason::StagedGrant, _) => {
+                    self.narrowest(question)
+                }
+                (Step::Transition, ..) if self.tells_jobs_apart(question) => {
+                    return Err(Obstacle::OfSome);
+                }
+                (Step::Transition, Reason::NoTransition, _) if rule == 0 => *question,
+                // A rule makes something else of it, and two transitions of the same would contradict each other.
+                (Step::Transition, Reason::NoTransition, _) => {
+                    return Err(Obstacle::Denied { rule });
+                }
+                _ => return Err(Obstacle::NotForWantOfARule { reason }),
+            };
+            rules.push((self.grant(&asked)?, asked));
+        }
+        Ok(rules)
+    }
+
+    /// Whether a rule itself denies that the clock is set. One that denies `sys_admin` alone does so as long as none says who
+    /// may.
+    fn denies_the_clock(&self, rule: u32) -> bool {
+        let body = self.rule(rule).map(|rule| &rule.body);
+        matches!(body, Some(RuleBody::SystemPermission { permissions, .. })
+            if permissions.deny & SystemPermission::SetTime.bit() != 0)
+    }
+}

@@ -1,0 +1,46 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Policy analysis: what a policy would decide, before any node has it. It answers one question ([`Compiled::answer`])
+//! or a file of expectations ([`Compiled::expectations`]), lists every decision in which two policies differ
+//! ([`difference()`]), and proposes the narrowest rules that allow a denied access ([`Compiled::propose`]).
+//!
+//! **Invariant.** Every answer comes from the engine: the functions that the kernel calls, applied to the compiled
+//! image. This module only chooses the questions to evaluate (`partition`) and describes the results.
+
+mod allow;
+mod answer;
+mod change;
+mod claims;
+mod compiled;
+mod describe;
+mod difference;
+mod explain;
+mod grant;
+mod insert;
+mod lockout;
+mod operation;
+mod pairs;
+mod partition;
+mod paths;
+mod processes;
+mod proposal;
+mod question;
+mod set;
+mod space;
+mod syntax;
+mod workloads;
+
+pub use answer::{Answer, Case, Finding, Step, Verdict};
+pub use change::{Change, ChangeKind, Difference, Setting};
+pub use compiled::{AnalysisError, Compiled};
+pub use describe::{Describer, SetSummary, Span};
+pub use difference::difference;
+pub use grant::{Grant, Obstacle};
+pub use insert::{Addition, with_rules};
+pub use lockout::{CutOff, Service, cut_off};
+pub use operation::{AccessRequest, Operation, Outcome};
+pub use pairs::{Pairing, Pairs};
+pub use paths::SocketPath;
+pub use proposal::{Proposal, ProposalError};
+pub use question::{End, Expectation, Program, Question, When};
+pub use set::Set;
+pub use space::{Point, Space};

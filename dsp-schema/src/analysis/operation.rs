@@ -1,0 +1,315 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The operations that the engine decides, access requests between two zones, and their outcomes.
+
+use super::set::Set;
+use super::space::{ADDRESS, OWN_PORT, Point, REMOTE_PORT, SOURCE_NODE, Space, TARGET_NODE};
+use dsi_engine::policy::{CHROOT, REQUEST};
+use dsi_engine::{
+    Condition, Decision, NetworkPermission, Peer, Phase, Policy, ProcessPermission, Remote, ScId,
+    SnId, SocketPermission, SystemPermission,
+};
+use std::hash::Hash;
+
+/// The network bits on which datagrams and replies depend.
+pub(super) const DATAGRAMS: u16 =
+    NetworkPermission::Send.bit() | NetworkPermission::Receive.bit() | REQUEST;
+
+/// Network bits of a rule whose source is the claim's target, and whose target is the claim's source.
+pub(super) const fn reverse(bits: u16) -> u16 {
+    (bits & DATAGRAMS) << 8
+}
+
+/// An operation that a permission controls. Each is one kind of query to the engine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Operation {
+    /// A process on a socket.
+    Socket(SocketPermission),
+    /// A process on a process.
+    Process(ProcessPermission),
+    /// A process on the machine.
+    System(SystemPermission),
+    /// A datagram from a zone to another: `send` of the one, or `receive` of the other.
+    Datagram,
+    /// A TCP connection that a zone opens to another.
+    Connection,
+    /// A datagram to a group: one end is outside.
+    Multicast,
+    /// A datagram that reverses the addresses and ports of one that its target has sent.
+    Reply,
+    /// A process changes its root directory. `sys_admin` and `<zone>` allow it.
+    Chroot,
+}
+
+impl Operation {
+    /// The bits in the masks of a claim on which it depends.
+    pub(super) fn bits(self) -> u16 {
+        match self {
+            Self::Socket(permission) => permission.bit(),
+            Self::Process(permission) => permission.bit(),
+            // Where no rule says who may set the clock, those who administer may.
+            Self::System(SystemPermission::SetTime) => {
+                SystemPermission::SetTime.bit() | SystemPermission::SysAdmin.bit()
+            }
+            Self::System(permission) => permission.bit(),
+            Self::Chroot => SystemPermission::SysAdmin.bit() | CHROOT,
+            Self::Datagram => {
+                NetworkPermission::Send.bit() | REQUEST | reverse(NetworkPermission::Receive.bit())
+            }
+            Self::Reply => DATAGRAMS | reverse(DATAGRAMS),
+            Self::Connection => NetworkPermission::Connect.bit(),
+            Self::Multicast => NetworkPermission::Multicast.bit(),
+        }
+    }
+
+    /// The deed that decides this one too, unless a rule has one of these bits.
+    pub(super) fn follows(self) -> Option<(Self, u16)> {
+        match self {
+            Self::Reply => Some((Self::Datagram, REQUEST | reverse(REQUEST))),
+            Self::Chroot => Some((Self::System(SystemPermission::SysAdmin), CHROOT)),
+            _ => None,
+        }
+    }
+
+    /// Whether it is done to the machine, and so has no target.
+    pub fn is_system(self) -> bool {
+        self.family() == Family::System
+    }
+
+    /// Whether it is about packets.
+    pub fn is_network(self) -> bool {
+        self.family() == Family::Network
+    }
+
+    /// Whether it is about an AF_UNIX socket, which may have a path.
+    pub fn is_unix(self) -> bool {
+        use ProcessPermission::{UnixConnect, UnixSend};
+        matches!(self, Self::Process(UnixConnect | UnixSend))
+    }
+
+    pub(super) fn family(self) -> Family {
+        match self {
+            Self::Socket(_) => Family::Socket,
+            Self::Process(_) => Family::Process,
+            Self::System(_) | Self::Chroot => Family::System,
+            Self::Datagram | Self::Connection | Self::Multicast | Self::Reply => Family::Network,
+        }
+    }
+
+    /// The class of its permission, as the audit names it.
+    pub fn class(self) -> &'static str {
+        match self.family() {
+            Family::Socket => "socket",
+            Family::Process => "process",
+            Family::System => "system",
+            Family::Network => "network",
+            Family::Transition => "transition",
+            Family::Hosting => "hosting",
+        }
+    }
+
+    /// The permission's name in the policy language; of a datagram the sender's.
+    pub fn permission(self) -> &'static str {
+        match self {
+            Self::Socket(permission) => permission.name(),
+            Self::Process(permission) => permission.name(),
+            Self::System(permission) => permission.name(),
+            Self::Datagram => NetworkPermission::Send.name(),
+            Self::Connection => NetworkPermission::Connect.name(),
+            Self::Multicast => NetworkPermission::Multicast.name(),
+            Self::Reply => "reply",
+            Self::Chroot => "chroot",
+        }
+    }
+}
+
+/// Decisions whose entries lie in the same sections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) enum Family {
+    Socket,
+    Process,
+    System,
+    Network,
+    Transition,
+    Hosting,
+}
+
+impl Family {
+    pub(super) fn deeds(self) -> Vec<Operation> {
+        match self {
+            Self::Socket => SocketPermission::ALL
+                .iter()
+                .copied()
+                .map(Operation::Socket)
+                .collect(),
+            Self::Process => ProcessPermission::ALL
+                .iter()
+                .copied()
+                .map(Operation::Process)
+                .collect(),
+            Self::System => SystemPermission::ALL
+                .iter()
+                .copied()
+                .map(Operation::System)
+                .chain([Operation::Chroot])
+                .collect(),
+            Self::Network => vec![
+                Operation::Datagram,
+                Operation::Connection,
+                Operation::Multicast,
+                Operation::Reply,
+            ],
+            Self::Transition | Self::Hosting => Vec::new(),
+        }
+    }
+}
+
+/// The outcome of an operation if the policy is enforced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Outcome {
+    /// It is refused.
+    Denied,
+    /// It goes ahead, and the audit is told, because a staged rule alone decides.
+    Told,
+    /// It goes ahead.
+    Allowed,
+}
+
+impl Outcome {
+    /// Of a decision.
+    pub fn of(decision: &Decision) -> Self {
+        match decision {
+            decision if decision.is_refusal() => Self::Denied,
+            decision if decision.is_staged() => Self::Told,
+            _ => Self::Allowed,
+        }
+    }
+
+    /// Whether it goes ahead.
+    pub const fn is_allowed(self) -> bool {
+        !matches!(self, Self::Denied)
+    }
+
+    /// In a word.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Denied => "denied",
+            Self::Told => "told",
+            Self::Allowed => "allowed",
+        }
+    }
+}
+
+/// An operation by a source on a target. The target of a system permission is the machine, ScID 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct AccessRequest {
+    /// What is done.
+    pub deed: Operation,
+    /// Who does it.
+    pub source: ScId,
+    /// To whom.
+    pub target: ScId,
+}
+
+impl AccessRequest {
+    /// Whether anybody asks. A kernel asks of packets that a zone of its own sends or gets, and of a group only if the
+    /// other end is outside.
+    pub fn is_asked(&self) -> bool {
+        let outside = [self.source, self.target].map(|end| end == ScId::OUTSIDE);
+        match self.deed {
+            Operation::Datagram | Operation::Connection | Operation::Reply => {
+                outside != [true, true]
+            }
+            Operation::Multicast => outside == [true, false] || outside == [false, true],
+            _ => true,
+        }
+    }
+
+    /// Asks the engine.
+    pub fn ask(&self, policy: &Policy<'_>, at: &Point) -> Decision {
+        self.ask_of_path(policy, at, "")
+    }
+
+    /// The same of an AF_UNIX socket with this name; the empty one is a name that no rule has.
+    pub fn ask_of_path(&self, policy: &Policy<'_>, at: &Point, path: &str) -> Decision {
+        let policy = policy.at(at.moment);
+        let end = |scid: ScId, snid: SnId| match scid {
+            ScId::OUTSIDE => Peer::OUTSIDE,
+            scid => Peer { scid, snid },
+        };
+        let (source, target) = (
+            end(self.source, at.source_node),
+            end(self.target, at.target_node),
+        );
+        let remote = Remote {
+            address: at.address,
+            port: at.remote_port,
+            own_port: at.own_port,
+        };
+        match self.deed {
+            Operation::Socket(permission) => {
+                policy.socket(self.source, at.source_node, self.target, permission)
+            }
+            Operation::Process(permission) if !path.is_empty() => {
+                let path = path.as_bytes();
+                policy.unix(self.source, at.source_node, self.target, permission, path)
+            }
+            Operation::Process(permission) => {
+                policy.process(self.source, at.source_node, self.target, permission)
+            }
+            Operation::System(permission) => policy.system(self.source, at.source_node, permission),
+            Operation::Datagram => policy.network_datagram(source, target, &remote),
+            Operation::Connection => policy.network_connect(source, target, &remote),
+            Operation::Multicast => policy.network_multicast(source, target, &remote),
+            Operation::Reply => policy.network_reply(source, target, &remote),
+            Operation::Chroot => policy.chroot(self.source, at.source_node),
+        }
+    }
+
+    /// All that a decision on it can depend on. A dimension that it does not depend on has one value, 0.
+    pub fn domain(&self) -> Space {
+        let nodes = || Set::range(1, u128::from(SnId::MAX));
+        let nothing = || Set::one(0);
+        // Port 0 is a packet without ports, such as a ping; a connection has them.
+        let ports = || match self.deed {
+            Operation::Connection => Set::range(1, 0xFFFF),
+            _ => Set::range(0, 0xFFFF),
+        };
+        let mut space = Space([
+            nodes(),
+            nothing(),
+            nothing(),
+            nothing(),
+            nothing(),
+            Set::range(0, Phase::ALL.len() as u128 - 1),
+            Set::range(0, u128::from(Condition::FOREVER) - 1),
+        ]);
+        if self.deed.family() != Family::Network {
+            return space;
+        }
+        let datagram = matches!(self.deed, Operation::Datagram | Operation::Reply);
+        if self.source == ScId::OUTSIDE {
+            space.0[SOURCE_NODE] = nothing();
+        }
+        if self.target != ScId::OUTSIDE {
+            space.0[TARGET_NODE] = nodes();
+        }
+        if self.source == ScId::OUTSIDE || self.target == ScId::OUTSIDE {
+            space.0[ADDRESS] = Set::range(0, u128::MAX);
+        }
+        // Rules name the port of their target. Of a datagram both count: a rule may be about its replies.
+        let [source_port, target_port] = self.port_dimensions();
+        space.0[target_port] = ports();
+        if datagram {
+            space.0[source_port] = ports();
+        }
+        space
+    }
+
+    /// The dimensions of the source's port and of the target's.
+    pub(super) fn port_dimensions(&self) -> [usize; 2] {
+        match self.target {
+            ScId::OUTSIDE => [OWN_PORT, REMOTE_PORT],
+            _ => [REMOTE_PORT, OWN_PORT],
+        }
+    }
+}

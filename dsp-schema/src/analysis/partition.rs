@@ -1,0 +1,176 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Partitions the decision space into regions with one outcome each.
+//!
+//! Each claim of an image covers a box in the space. Cutting along the sides of these boxes gives a few regions within
+//! which no decision differs, so one query to the engine answers for a whole region. This module chooses the queries
+//! and never computes an answer.
+
+use super::claims::Claim;
+use super::operation::Operation;
+use super::set::{Ranges, Set};
+use super::space::{DIMENSIONS, Space};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A claim, and which of two policies makes it.
+pub(super) type Held<'c> = (usize, &'c Claim);
+
+/// Whether two policies say the same of a deed in what is left of the space once the dimensions before this one are
+/// settled, by whatever rules.
+pub(super) fn agree(deed: Operation, claims: &[Held<'_>], dimension: usize) -> bool {
+    let of = |policy: usize| {
+        let held = claims.iter().filter(|(held, _)| *held == policy);
+        held.map(|(_, claim)| {
+            let bits = [claim.allow, claim.deny].map(|bits| bits & deed.bits());
+            (bits, claim.staged, &claim.sides[dimension..])
+        })
+        .collect::<BTreeSet<_>>()
+    };
+    of(0) == of(1)
+}
+
+/// Cuts a space along the sides of claims. `leaf` gets each part and the claims that cover it; a part for which `skip`
+/// is true, from some dimension on, is left out.
+pub(super) fn survey<'c>(
+    claims: &[Held<'c>],
+    domain: &Space,
+    skip: &dyn Fn(&[Held<'c>], usize) -> bool,
+    leaf: &mut dyn FnMut(&Space, &[Held<'c>]),
+) {
+    let mut part = domain.clone();
+    descend(claims, 0, &mut part, skip, leaf);
+}
+
+fn descend<'c>(
+    claims: &[Held<'c>],
+    dimension: usize,
+    part: &mut Space,
+    skip: &dyn Fn(&[Held<'c>], usize) -> bool,
+    leaf: &mut dyn FnMut(&Space, &[Held<'c>]),
+) {
+    if skip(claims, dimension) {
+        return;
+    }
+    if dimension == DIMENSIONS {
+        leaf(part, claims);
+        return;
+    }
+    let whole = part.0[dimension].clone();
+    let (mut everywhere, mut limited) = (Vec::new(), Vec::new());
+    for held @ (_, claim) in claims {
+        match &claim.sides[dimension] {
+            Some(side) => limited.push((*held, side.intersection(&whole))),
+            None => everywhere.push(*held),
+        }
+    }
+    if limited.is_empty() {
+        return descend(claims, dimension + 1, part, skip, leaf);
+    }
+    for (covering, ranges) in slices(limited.iter().map(|(_, side)| side)) {
+        part.0[dimension] = whole.intersection(&Set::of(ranges));
+        if !part.0[dimension].is_empty() {
+            let covering = covering.iter().map(|n| &limited[*n].0);
+            let kept: Vec<Held<'c>> = covering.chain(&everywhere).copied().collect();
+            descend(&kept, dimension + 1, part, skip, leaf);
+        }
+    }
+    part.0[dimension] = whole;
+}
+
+/// The numbers by which sides they lie in; the sides by their place, in rising order.
+pub(super) fn slices<'s>(sides: impl Iterator<Item = &'s Set>) -> BTreeMap<Vec<usize>, Ranges> {
+    let mut edges: BTreeMap<u128, Vec<usize>> = BTreeMap::from([(0, Vec::new())]);
+    for (n, side) in sides.enumerate() {
+        for (first, last) in side.ranges() {
+            edges.entry(*first).or_default().push(n);
+            if let Some(next) = last.checked_add(1) {
+                edges.entry(next).or_default().push(n);
+            }
+        }
+    }
+    let mut found: BTreeMap<Vec<usize>, Ranges> = BTreeMap::new();
+    let mut within = BTreeSet::new();
+    let mut rest = edges.iter().peekable();
+    while let Some((first, crossed)) = rest.next() {
+        // A side does not touch itself, so an edge of it is its begin or its end.
+        for n in crossed {
+            if !within.remove(n) {
+                within.insert(*n);
+            }
+        }
+        let last = rest.peek().map_or(u128::MAX, |(next, _)| *next - 1);
+        let covering = within.iter().copied().collect();
+        found.entry(covering).or_default().push((*first, last));
+    }
+    found
+}
+
+/// The parts that a survey finds. They are coalesced as they come, because rules along different dimensions can cut a
+/// space into far more parts than there are outcomes.
+pub(super) struct Parts<K, R> {
+    parts: Vec<(K, Space, R)>,
+    join: fn(&mut R, R),
+    room: usize,
+}
+
+impl<K: Ord + Clone, R> Parts<K, R> {
+    const ROOM: usize = 4096;
+
+    pub(super) fn new(join: fn(&mut R, R)) -> Self {
+        Self {
+            parts: Vec::new(),
+            join,
+            room: Self::ROOM,
+        }
+    }
+
+    pub(super) fn push(&mut self, kind: K, space: &Space, with: R) {
+        self.parts.push((kind, space.clone(), with));
+        if self.parts.len() >= self.room {
+            self.parts = coalesce(std::mem::take(&mut self.parts), self.join);
+            self.room = Self::ROOM + 2 * self.parts.len();
+        }
+    }
+
+    pub(super) fn finish(self) -> Vec<(K, Space, R)> {
+        coalesce(self.parts, self.join)
+    }
+}
+
+/// Puts parts of the same kind together wherever they make a larger box. What goes with them is put together by `join`.
+pub(super) fn coalesce<K: Ord + Clone, R>(
+    mut parts: Vec<(K, Space, R)>,
+    join: impl Fn(&mut R, R),
+) -> Vec<(K, Space, R)> {
+    loop {
+        let before = parts.len();
+        if before < 2 {
+            return parts;
+        }
+        for dimension in (0..DIMENSIONS).rev() {
+            let mut groups: BTreeMap<(K, Space), (Ranges, R)> = BTreeMap::new();
+            for (kind, mut space, with) in parts {
+                let side = std::mem::take(&mut space.0[dimension]);
+                match groups.entry((kind, space)) {
+                    std::collections::btree_map::Entry::Vacant(slot) => {
+                        slot.insert((side.ranges().to_vec(), with));
+                    }
+                    std::collections::btree_map::Entry::Occupied(mut slot) => {
+                        let (ranges, known) = slot.get_mut();
+                        ranges.extend_from_slice(side.ranges());
+                        join(known, with);
+                    }
+                }
+            }
+            parts = groups
+                .into_iter()
+                .map(|((kind, mut space), (ranges, with))| {
+                    space.0[dimension] = Set::of(ranges);
+                    (kind, space, with)
+                })
+                .collect();
+        }
+        if parts.len() == before {
+            return parts;
+        }
+    }
+}

@@ -1,0 +1,265 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Proposes rules that allow a denied access. Each proposal is verified before it is shown: the extended document is
+//! compiled, queried and compared with the original. A proposal allows what was requested, and nothing beyond what its
+//! rules state.
+
+use super::allow;
+use super::change::ChangeKind;
+use super::compiled::{AnalysisError, Compiled};
+use super::difference::difference;
+use super::grant::Obstacle;
+use super::insert::{Addition, with_rules};
+use super::operation::{AccessRequest, Operation};
+use super::partition::coalesce;
+use super::paths::covers;
+use super::question::Question;
+use super::space::Space;
+use crate::diagnostics::Diagnostics;
+use crate::input::{encoding, files};
+use crate::parse;
+use dsi_engine::SystemPermission;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Proposed rules that have been verified.
+#[derive(Debug)]
+pub struct Proposal {
+    /// The rules as XML, in the order in which they stand.
+    pub rules: Vec<String>,
+    /// The main document with them, all else as it was.
+    pub main: String,
+    /// The same with the files that it includes, as [`pack`](files::pack) makes one of them; of one file its bytes.
+    pub source: Vec<u8>,
+    /// The same, to be asked.
+    pub policy: Compiled,
+}
+
+impl Proposal {
+    /// The main document with the rules, in the encoding that it had.
+    pub fn main_file(&self) -> Vec<u8> {
+        let files = files::unpack("proposal", &self.source).unwrap_or_default();
+        files
+            .into_iter()
+            .next()
+            .map_or_else(Vec::new, |main| main.bytes)
+    }
+}
+
+/// Why no rules can be proposed.
+#[derive(Debug, thiserror::Error)]
+pub enum ProposalError {
+    /// No rule more would help.
+    #[error(transparent)]
+    Obstacle(#[from] Obstacle),
+    /// The document cannot be added to.
+    #[error("the document has no place to add a rule to")]
+    NoPlace,
+    /// The document with the rules is none.
+    #[error("with the rules added it is no policy: {0}")]
+    Faults(Box<Diagnostics>),
+    /// It cannot be asked.
+    #[error("with the rules added it cannot be asked: {0}")]
+    Foresight(#[from] AnalysisError),
+    /// With the rules something is refused all the same.
+    #[error("with the rules added it is refused all the same")]
+    Refused,
+    /// The rules would change more than they say.
+    #[error("the rules would change {0} decisions that they are not about")]
+    Beyond(usize),
+}
+
+impl Compiled {
+    /// The least rules that allow all of these, one or more for each that is refused. `source` is the document's text.
+    ///
+    /// # Errors
+    /// There are none, or they are not right; see [`ProposalError`].
+    pub fn propose(
+        &self,
+        source: &[u8],
+        questions: &[Question],
+    ) -> Result<Proposal, ProposalError> {
+        let mut additions: Vec<Addition> = Vec::new();
+        for question in questions {
+            for (grant, about) in self.missing(question)? {
+                match additions.iter_mut().find(|had| had.grant == grant) {
+                    Some(had) => had.about.push(about),
+                    None => additions.push(Addition {
+                        grant,
+                        comment: None,
+                        about: vec![about],
+                    }),
+                }
+            }
+        }
+        self.try_out(source, &additions, questions)
+    }
+
+    /// Adds rules, and sees to it that all of `questions` are allowed then and that no other decision changes than those
+    /// which the rules are about.
+    ///
+    /// # Errors
+    /// See [`ProposalError`].
+    pub fn try_out(
+        &self,
+        source: &[u8],
+        additions: &[Addition],
+        questions: &[Question],
+    ) -> Result<Proposal, ProposalError> {
+        // Of several files the rules go to the main one, which may say all.
+        let mut files = files::unpack("proposal", source).map_err(|_| ProposalError::NoPlace)?;
+        let main = files.first_mut().ok_or(ProposalError::NoPlace)?;
+        let text = encoding::decode("proposal", &main.bytes).map_err(|_| ProposalError::NoPlace)?;
+        let (text, rules) = with_rules(&text, additions).ok_or(ProposalError::NoPlace)?;
+        main.bytes = encoding::encode(&main.bytes, &text);
+        let source = files::pack(&files);
+        let document = parse::parse("proposal", &source)
+            .map_err(|faults| ProposalError::Faults(Box::new(faults)))?;
+        let policy = Self::new(document)?;
+        if questions
+            .iter()
+            .any(|question| !policy.answer(question).goes_ahead())
+        {
+            return Err(ProposalError::Refused);
+        }
+        let mut about = Vec::new();
+        for addition in additions {
+            match addition.grant.is_short() {
+                true => about.extend(addition.about.iter().flat_map(allow::includes)),
+                false => about.extend(&addition.about),
+            }
+        }
+        match self.changes_beyond(&policy, &about) {
+            0 => Ok(Proposal {
+                rules,
+                main: text,
+                source,
+                policy,
+            }),
+            more => Err(ProposalError::Beyond(more)),
+        }
+    }
+
+    /// How many decisions are others in `after` that none of these questions is about, or are not allowed there.
+    pub fn changes_beyond(&self, after: &Self, about: &[Question]) -> usize {
+        let difference = difference(self, after);
+        let mut permissions: BTreeMap<AccessRequest, Vec<_>> = BTreeMap::new();
+        for question in about {
+            let Some((matter, space)) = question.scope() else {
+                continue;
+            };
+            // Who may administer may set the clock, where no rule says who may.
+            if matter.deed == Operation::System(SystemPermission::SysAdmin) {
+                let deed = Operation::System(SystemPermission::SetTime);
+                let time = permissions.entry(AccessRequest { deed, ..matter });
+                time.or_default().push((None, space.clone(), ()));
+            }
+            let asked = permissions.entry(matter).or_default();
+            asked.push((question.path(), space, ()));
+        }
+        for asked in permissions.values_mut() {
+            *asked = coalesce(std::mem::take(asked), |(), ()| ());
+        }
+        let is_granted = |matter: &AccessRequest, space: &Space, path: &str| {
+            // What allows a deed allows those that follow it.
+            let general = matter
+                .deed
+                .follows()
+                .map(|(deed, _)| AccessRequest { deed, ..*matter });
+            let matters = [*matter].into_iter().chain(general);
+            let asked = matters
+                .filter_map(|matter| permissions.get(&matter))
+                .flatten();
+            let asked = asked.filter(|(name, ..)| name.is_none_or(|name| covers(name, path)));
+            is_covered(space, asked.map(|(_, space, ())| space))
+        };
+        let beyond = |what: &ChangeKind| match what {
+            ChangeKind::Permission {
+                matter,
+                space,
+                after,
+                ..
+            } => !after.is_allowed() || !is_granted(matter, space, ""),
+            ChangeKind::Unix {
+                matter,
+                paths,
+                space,
+                after,
+                ..
+            } => !after.is_allowed() || !paths.iter().all(|path| is_granted(matter, space, path)),
+            ChangeKind::Transition {
+                parent,
+                binary,
+                before: None,
+                after,
+                ..
+            } => !about.iter().any(|question| match question {
+                Question::Execute {
+                    parent: from,
+                    binary: label,
+                    becomes,
+                } => from == parent && label == binary && (becomes.is_none() || becomes == after),
+                _ => false,
+            }),
+            ChangeKind::Transition { .. }
+            | ChangeKind::SocketLabel { .. }
+            | ChangeKind::Workload { .. }
+            | ChangeKind::Group { .. } => true,
+            ChangeKind::Hosting {
+                scid,
+                nodes,
+                allowed,
+            } => {
+                let hosts: BTreeSet<u128> = about
+                    .iter()
+                    .filter_map(|question| match question {
+                        Question::Host { node, scid: zone } if zone == scid => {
+                            Some(u128::from(node.get()))
+                        }
+                        _ => None,
+                    })
+                    .collect();
+                let named = |(first, last): &(u128, u128)| {
+                    // A run longer than all that was asked for is not made of it.
+                    last - first < hosts.len() as u128
+                        && (*first..=*last).all(|node| hosts.contains(&node))
+                };
+                !allowed || !nodes.ranges().iter().all(named)
+            }
+        };
+        let changes = difference.changes.iter().filter(|c| match c.what.pairs() {
+            Some(pairs) => pairs.iter().any(|(s, t)| beyond(&c.what.between(s, t))),
+            None => beyond(&c.what),
+        });
+        difference.settings.len() + changes.count() + usize::from(difference.incomplete)
+    }
+}
+
+/// Whether every point of a space lies in one of the others.
+fn is_covered<'s>(space: &Space, others: impl Iterator<Item = &'s Space>) -> bool {
+    let mut left = vec![space.clone()];
+    for other in others {
+        left = left.iter().flat_map(|part| minus(part, other)).collect();
+        if left.is_empty() {
+            return true;
+        }
+    }
+    false
+}
+
+/// What of a box is not in another, as boxes.
+fn minus(space: &Space, other: &Space) -> Vec<Space> {
+    let common = space.intersection(other);
+    if common.point().is_none() {
+        return vec![space.clone()];
+    }
+    let mut parts = Vec::new();
+    let mut rest = space.clone();
+    for (dimension, within) in common.0.iter().enumerate() {
+        let mut part = rest.clone();
+        part.0[dimension] = rest.0[dimension].minus(within);
+        if !part.0[dimension].is_empty() {
+            parts.push(part);
+        }
+        rest.0[dimension] = within.clone();
+    }
+    parts
+}

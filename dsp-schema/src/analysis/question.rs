@@ -1,0 +1,209 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Questions about a policy, and expected answers.
+
+use super::operation::{AccessRequest, Operation};
+use super::paths::SocketPath;
+use super::set::Set;
+use super::space::{ADDRESS, PHASE, SOURCE_NODE, Space, TARGET_NODE, TIME, network};
+use crate::model::Whose;
+use dsi_engine::outside::{Address, IPV4_PREFIX};
+use dsi_engine::{Phase, ProcessPermission, ScId, SnId};
+use std::net::IpAddr;
+
+/// One end of a question.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct End {
+    /// Its zone, or outside; 0 for the machine, and for what has no zone.
+    pub scid: ScId,
+    /// Its node; none for any.
+    pub node: SnId,
+    /// Where outside: the first address of a network, and its bits that count; none for anywhere.
+    pub network: Option<(IpAddr, u8)>,
+    /// Its ports; none for any.
+    pub ports: Option<(u16, u16)>,
+}
+
+impl End {
+    /// A zone, on a node or on any.
+    pub const fn of(scid: ScId, node: SnId) -> Self {
+        Self {
+            scid,
+            node,
+            network: None,
+            ports: None,
+        }
+    }
+}
+
+/// A question about a policy. What it leaves open, such as a node or an address, ranges over all values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Question {
+    /// May one do this to the other?
+    Permission {
+        /// What.
+        deed: Operation,
+        /// Whether it was asked as the permission to receive, by the target.
+        receive: bool,
+        /// Who: of a datagram the sender.
+        source: End,
+        /// To whom.
+        target: End,
+    },
+    /// May a process execute a binary?
+    Execute {
+        /// ScID of the process.
+        parent: ScId,
+        /// Label of the binary.
+        binary: ScId,
+        /// What it has to become; anything if it is none.
+        becomes: Option<ScId>,
+    },
+    /// May a node speak for a zone?
+    Host {
+        /// The node.
+        node: SnId,
+        /// The zone.
+        scid: ScId,
+    },
+    /// May a process connect or send to the AF_UNIX socket with this name?
+    Unix {
+        /// `unix_connect` or `unix_send`.
+        permission: ProcessPermission,
+        /// The client.
+        source: End,
+        /// The zone that owns the socket.
+        target: ScId,
+        /// The name that the server has bound.
+        path: SocketPath,
+    },
+    /// Does a workload selector move a process of the default zone when it starts a program? [`When`] says whose process.
+    Start {
+        /// The program.
+        program: Program,
+        /// The zone that it has to get; any that a selector gives if it is none.
+        becomes: Option<ScId>,
+    },
+}
+
+impl Question {
+    /// What a question about a permission is about: who does what to whom, and in which part of the space.
+    pub fn scope(&self) -> Option<(AccessRequest, Space)> {
+        let (deed, source, target) = match *self {
+            Self::Permission {
+                deed,
+                source,
+                target,
+                ..
+            } => (deed, source, target),
+            Self::Unix {
+                permission,
+                source,
+                target,
+                ..
+            } => (
+                Operation::Process(permission),
+                source,
+                End::of(target, SnId::NONE),
+            ),
+            Self::Execute { .. } | Self::Host { .. } | Self::Start { .. } => return None,
+        };
+        let matter = AccessRequest {
+            deed,
+            source: source.scid,
+            target: match deed.is_system() {
+                true => ScId::KERNEL,
+                false => target.scid,
+            },
+        };
+        let wanted = wanted(&matter, &source, &target);
+        Some((matter, matter.domain().intersection(&wanted)))
+    }
+
+    /// The name of the AF_UNIX socket that it is about.
+    pub fn path(&self) -> Option<&str> {
+        match self {
+            Self::Unix { path, .. } => Some(path.as_str()),
+            _ => None,
+        }
+    }
+}
+
+/// A question with its expected answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Expectation {
+    /// Line in its file.
+    pub line: usize,
+    /// As it was written, without comments.
+    pub text: String,
+    /// Whether it is to be allowed.
+    pub allowed: bool,
+    /// The question.
+    pub question: Question,
+    /// When it is asked, and of whose processes.
+    pub when: When,
+}
+
+/// The phase, time and process that a question is limited to. What it leaves open ranges over all values.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct When {
+    /// The phase of the node's life.
+    pub phase: Option<Phase>,
+    /// Seconds since 1970.
+    pub time: Option<u64>,
+    /// Of a transition or workload, whose process executes the binary.
+    pub whose: Whose,
+}
+
+impl When {
+    /// Whether it leaves everything open.
+    pub fn is_any(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(super) fn within(&self, mut space: Space) -> Space {
+        if let Some(phase) = self.phase {
+            space.0[PHASE] = Set::one(u128::from(phase.number()));
+        }
+        if let Some(time) = self.time {
+            space.0[TIME] = Set::one(u128::from(time));
+        }
+        space
+    }
+}
+
+/// What the ends of a question leave open.
+fn wanted(matter: &AccessRequest, source: &End, target: &End) -> Space {
+    let mut space = Space(std::array::from_fn(|_| Set::range(0, u128::MAX)));
+    let [source_port, target_port] = matter.port_dimensions();
+    let ends = [
+        (source, SOURCE_NODE, source_port),
+        (target, TARGET_NODE, target_port),
+    ];
+    for (end, node, port) in ends {
+        if !end.node.is_none() {
+            space.0[node] = Set::one(u128::from(end.node.get()));
+        }
+        if let Some((first, last)) = end.ports {
+            space.0[port] = Set::range(u128::from(first), u128::from(last));
+        }
+        if let Some((address, bits)) = end.network {
+            let prefix = match address {
+                IpAddr::V4(_) => IPV4_PREFIX + bits,
+                IpAddr::V6(_) => bits,
+            };
+            space.0[ADDRESS] = network(Address::of(address), prefix);
+        }
+    }
+    space
+}
+
+/// The program that a question about workloads is asked of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Program {
+    /// Any program.
+    Any,
+    /// One that no selector names.
+    Other,
+    /// One that the policy names; see [`Compiled::program`](super::Compiled::program).
+    Named(usize),
+}

@@ -1,0 +1,141 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The seven dimensions on which a decision between two zones depends: the two nodes, the two ports, the address of an
+//! endpoint outside, the node's phase, and the time.
+
+use super::set::Set;
+use dsi_engine::outside::{Address, IPV4_PREFIX};
+use dsi_engine::{Moment, Phase, SnId};
+
+pub(super) const SOURCE_NODE: usize = 0;
+pub(super) const TARGET_NODE: usize = 1;
+pub(super) const ADDRESS: usize = 2;
+pub(super) const REMOTE_PORT: usize = 3;
+pub(super) const OWN_PORT: usize = 4;
+pub(super) const PHASE: usize = 5;
+pub(super) const TIME: usize = 6;
+pub(super) const DIMENSIONS: usize = 7;
+
+/// A box: all combinations of these nodes, addresses, ports and moments.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Space(pub(super) [Set; DIMENSIONS]);
+
+impl Space {
+    /// Nodes of the source.
+    pub fn source_nodes(&self) -> &Set {
+        &self.0[SOURCE_NODE]
+    }
+
+    /// Nodes of the target.
+    pub fn target_nodes(&self) -> &Set {
+        &self.0[TARGET_NODE]
+    }
+
+    /// Addresses of the end that is outside, IPv4's as `::ffff:a.b.c.d`.
+    pub fn addresses(&self) -> &Set {
+        &self.0[ADDRESS]
+    }
+
+    /// Ports of the end that is outside; between zones, of the source.
+    pub fn remote_ports(&self) -> &Set {
+        &self.0[REMOTE_PORT]
+    }
+
+    /// Ports of the end that is a zone; between zones, of the target.
+    pub fn own_ports(&self) -> &Set {
+        &self.0[OWN_PORT]
+    }
+
+    /// Phases of the node's life, by their numbers.
+    pub fn phases(&self) -> &Set {
+        &self.0[PHASE]
+    }
+
+    /// Times, as seconds since 1970.
+    pub fn times(&self) -> &Set {
+        &self.0[TIME]
+    }
+
+    /// Whether a point lies in it.
+    pub fn contains(&self, at: &Point) -> bool {
+        let place = [
+            u128::from(at.source_node.get()),
+            u128::from(at.target_node.get()),
+            number_of(at.address),
+            u128::from(at.remote_port),
+            u128::from(at.own_port),
+            u128::from(at.moment.phase.number()),
+            u128::from(at.moment.time),
+        ];
+        self.0.iter().zip(place).all(|(set, n)| set.contains(n))
+    }
+
+    pub(super) fn intersection(&self, other: &Self) -> Self {
+        Self(std::array::from_fn(|dimension| {
+            self.0[dimension].intersection(&other.0[dimension])
+        }))
+    }
+
+    /// A point of it; `None` if it is empty.
+    pub(super) fn point(&self) -> Option<Point> {
+        let first = |dimension: usize| self.0[dimension].first();
+        // Values of a domain fit; what did not would only ask about something else.
+        let node = |n: u128| SnId::from_u16(u16::try_from(n).unwrap_or(0));
+        let port = |n: u128| u16::try_from(n).unwrap_or(0);
+        let phase = u32::try_from(first(PHASE)?)
+            .ok()
+            .and_then(Phase::from_number);
+        Some(Point {
+            source_node: node(first(SOURCE_NODE)?),
+            target_node: node(first(TARGET_NODE)?),
+            address: address_of(first(ADDRESS)?),
+            remote_port: port(first(REMOTE_PORT)?),
+            own_port: port(first(OWN_PORT)?),
+            moment: Moment {
+                phase: phase.unwrap_or(Phase::Execution),
+                time: u64::try_from(first(TIME)?).unwrap_or(0),
+            },
+        })
+    }
+}
+
+/// One point of the decision space, at which the engine is queried.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Point {
+    /// Node of the source; none of what is outside.
+    pub source_node: SnId,
+    /// Node of the target; none of what is outside.
+    pub target_node: SnId,
+    /// Address of the end that is outside.
+    pub address: Address,
+    /// Its port; between zones, the source's.
+    pub remote_port: u16,
+    /// Port of the end that is a zone; between zones, the target's.
+    pub own_port: u16,
+    /// When.
+    pub moment: Moment,
+}
+
+/// An address as a number.
+pub(super) fn number_of(address: Address) -> u128 {
+    u128::from(address.0) << 64 | u128::from(address.1)
+}
+
+fn address_of(number: u128) -> Address {
+    // The upper and the lower half.
+    Address((number >> 64) as u64, number as u64)
+}
+
+/// The IPv4 addresses among all.
+pub(super) const IPV4: (u128, u128) = (0xFFFF_0000_0000, 0xFFFF_FFFF_FFFF);
+
+/// The addresses of a prefix, as the engine's look-up takes them: one that is shorter than IPv4's says nothing of IPv4.
+pub(super) fn network(address: Address, prefix: u8) -> Set {
+    let first = number_of(address.first(prefix));
+    let last = first | u128::MAX.checked_shr(u32::from(prefix)).unwrap_or(0);
+    let whole = Set::range(first, last);
+    if prefix < IPV4_PREFIX {
+        whole.minus(&Set::range(IPV4.0, IPV4.1))
+    } else {
+        whole
+    }
+}

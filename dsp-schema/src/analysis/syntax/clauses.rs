@@ -1,0 +1,142 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Reads the optional clauses after a question's object, such as `port`, `user` and `at`.
+
+use super::tokens::part;
+use crate::analysis::question::When;
+use crate::diagnostics::{DiagnosticKind, bad_word, nearest, shown};
+use crate::parse::{Reader, Value, Zone};
+use dsi_engine::ScId;
+use dsi_engine::instance::ANY_USER;
+use std::ops::Range;
+
+/// The clauses after a question's object.
+#[derive(Default)]
+pub(super) struct Clauses {
+    pub(super) port: Option<((u16, u16), Range<usize>)>,
+    pub(super) from: Option<((u16, u16), Range<usize>)>,
+    pub(super) becomes: Option<(Option<ScId>, Range<usize>)>,
+    pub(super) path: Option<Value>,
+    pub(super) when: When,
+    /// Where the first word about the process stands.
+    pub(super) whose: Option<Range<usize>>,
+}
+
+impl Reader<'_> {
+    pub(super) fn tail(&mut self, words: &[Value], end: Range<usize>) -> Option<Clauses> {
+        let mut tail = Clauses::default();
+        let mut rest = words.iter();
+        let mut whole = true;
+        while let Some(word) = rest.next() {
+            let known = [
+                "port", "from", "becomes", "phase", "at", "unit", "cgroup", "user", "path",
+            ];
+            match word.text.to_ascii_lowercase().as_str() {
+                "phase" => {
+                    let Some(phase) = rest.next() else {
+                        return self.none(DiagnosticKind::MissingPart { what: "phase" }, end);
+                    };
+                    if tail.when.phase.is_some() {
+                        let what = "phase";
+                        self.fault(DiagnosticKind::RepeatedPart { what }, word.span.clone());
+                    }
+                    tail.when.phase = self.phase(phase);
+                }
+                "at" => {
+                    let Some(time) = rest.next() else {
+                        return self.none(DiagnosticKind::MissingPart { what: "time" }, end);
+                    };
+                    if tail.when.time.is_some() {
+                        let what = "at";
+                        self.fault(DiagnosticKind::RepeatedPart { what }, word.span.clone());
+                    }
+                    tail.when.time = self.time(time);
+                }
+                found @ ("unit" | "cgroup" | "user") => {
+                    let what = ["unit", "cgroup", "user"].into_iter().find(|w| *w == found);
+                    let what = what.unwrap_or_default();
+                    let Some(value) = rest.next() else {
+                        return self.none(DiagnosticKind::MissingPart { what }, end);
+                    };
+                    let whose = &mut tail.when.whose;
+                    let twice = match what {
+                        "user" => whose.user != ANY_USER,
+                        _ => !whose.name.is_empty(),
+                    };
+                    if twice {
+                        self.fault(DiagnosticKind::RepeatedPart { what }, word.span.clone());
+                    }
+                    match what {
+                        "unit" => whose.name = self.unit(value)?,
+                        "cgroup" => whose.name = self.cgroup(value)?,
+                        _ => whose.user = self.user(value)?,
+                    }
+                    tail.whose.get_or_insert(word.span.clone());
+                }
+                "path" => {
+                    let what = "path";
+                    let Some(path) = rest.next() else {
+                        return self.none(DiagnosticKind::MissingPart { what }, end);
+                    };
+                    if tail.path.replace(part(path, 0..path.text.len())).is_some() {
+                        self.fault(DiagnosticKind::RepeatedPart { what }, word.span.clone());
+                    }
+                }
+                "becomes" => {
+                    let Some(zone) = rest.next() else {
+                        return self.none(DiagnosticKind::MissingPart { what: "zone" }, end);
+                    };
+                    if tail.becomes.is_some() {
+                        self.fault(
+                            DiagnosticKind::RepeatedPart { what: "becomes" },
+                            word.span.clone(),
+                        );
+                    }
+                    let scid = self.scid_of(zone, Zone::Inside, "becomes");
+                    tail.becomes = Some((scid, word.span.clone()));
+                }
+                found @ ("port" | "from") => {
+                    let from = found == "from";
+                    let number = if from {
+                        match rest.next() {
+                            Some(port) if port.text.eq_ignore_ascii_case("port") => rest.next(),
+                            Some(other) => {
+                                let kind = bad_word("part of a question", &other.text, &["port"]);
+                                return self.none(kind, other.span.clone());
+                            }
+                            None => None,
+                        }
+                    } else {
+                        rest.next()
+                    };
+                    let Some(number) = number else {
+                        return self.none(DiagnosticKind::MissingPart { what: "port" }, end);
+                    };
+                    let slot = if from { &mut tail.from } else { &mut tail.port };
+                    let twice = slot.is_some();
+                    if twice {
+                        let what = if from { "from port" } else { "port" };
+                        self.fault(DiagnosticKind::RepeatedPart { what }, word.span.clone());
+                    }
+                    let ports = self.ports(number);
+                    whole &= ports.is_some();
+                    let ports = ports.map(|ports| (ports, word.span.clone()));
+                    if from {
+                        tail.from = ports;
+                    } else {
+                        tail.port = ports;
+                    }
+                }
+                other => {
+                    let kind = match nearest(other, known.into_iter()) {
+                        Some(_) => bad_word("part of a question", other, &known),
+                        None => DiagnosticKind::StrayPart {
+                            found: shown(other),
+                        },
+                    };
+                    self.fault(kind, word.span.clone());
+                }
+            }
+        }
+        whole.then_some(tail)
+    }
+}

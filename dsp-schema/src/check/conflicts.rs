@@ -1,0 +1,279 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Finds rules that contradict each other. Each error is reported at the later rule and points to the earlier one.
+
+use super::workloads;
+use crate::diagnostics::{Collector, Diagnostic, DiagnosticKind};
+use crate::model::members::Zones;
+use crate::model::{Permissions, Rule, RuleBody};
+use dsi_engine::{NetworkPermission, ProcessPermission, SocketPermission, SystemPermission};
+use std::collections::{HashMap, HashSet};
+use std::hash::Hash;
+
+const OTHER: &str = "the other rule";
+
+/// Two words that are the same of any two rules that contradict each other or count toward one limit of ports, and of few
+/// others.
+#[inline]
+pub(crate) fn topic(body: &RuleBody) -> (u64, u64) {
+    let first = |zones: &Zones| zones.first().map_or(0, |zone| u64::from(zone.0));
+    match body {
+        RuleBody::SocketLabel { .. } => (0, 0),
+        RuleBody::Transition { .. } => (0, 1),
+        RuleBody::Zone { .. } | RuleBody::Workload { .. } => (0, 7),
+        RuleBody::Access(_) | RuleBody::NetworkPermission { place: Some(_), .. } => (0, 8),
+        RuleBody::Hosting { zones, .. } => (first(zones), 2),
+        RuleBody::SystemPermission { source, .. } => (first(source), 3),
+        RuleBody::SocketPermission { source, target, .. } => {
+            (first(source) << 32 | first(target), 4)
+        }
+        RuleBody::ProcessPermission { source, target, .. } => {
+            (first(source) << 32 | first(target), 5)
+        }
+        RuleBody::NetworkPermission { ends, .. } => {
+            (first(&ends.source) << 32 | first(&ends.target), 6)
+        }
+    }
+}
+
+/// All contradictions of a document's rules. Two rules contradict each other if they name exactly the same zones and
+/// nodes, by whatever names, under the same conditions and in one file; where one says less than the other it is an
+/// exception, and what two files say of the same is decided as ever, deny before grant: no author can make another's file
+/// faulty.
+pub(super) fn contradictions(rules: &[&Rule], faults: &mut Collector) {
+    transitions(rules, faults);
+    labels(rules, faults);
+    workloads::ties(rules, faults);
+    accesses(rules, faults);
+
+    let of_sockets = rules.iter().filter_map(|&rule| match &rule.body {
+        RuleBody::SocketPermission {
+            source,
+            source_nodes,
+            target,
+            permissions,
+        } => Some((
+            (rule.part, rule.condition, source, source_nodes, target),
+            *permissions,
+            rule,
+        )),
+        _ => None,
+    });
+    permissions(of_sockets, SocketPermission::NAMED, faults);
+
+    let of_networks = rules.iter().filter_map(|&rule| match &rule.body {
+        RuleBody::NetworkPermission {
+            ends,
+            place,
+            permissions,
+        } => Some((
+            (rule.part, rule.condition, ends, *place),
+            *permissions,
+            rule,
+        )),
+        _ => None,
+    });
+    permissions(of_networks, NetworkPermission::NAMED, faults);
+
+    let of_processes = rules.iter().filter_map(|&rule| match &rule.body {
+        RuleBody::ProcessPermission {
+            source,
+            source_nodes,
+            target,
+            permissions,
+        } => Some((
+            (rule.part, rule.condition, source, source_nodes, target),
+            *permissions,
+            rule,
+        )),
+        _ => None,
+    });
+    permissions(of_processes, ProcessPermission::NAMED, faults);
+
+    let of_systems = rules.iter().filter_map(|&rule| match &rule.body {
+        RuleBody::SystemPermission {
+            source,
+            source_nodes,
+            permissions,
+        } => Some((
+            (rule.part, rule.condition, source, source_nodes),
+            *permissions,
+            rule,
+        )),
+        _ => None,
+    });
+    permissions(of_systems, SystemPermission::NAMED, faults);
+}
+
+/// An `<allow>` and a `<deny>` with the same lists. Where any list differs, the `<deny>` is an exception.
+fn accesses(rules: &[&Rule], faults: &mut Collector) {
+    let mut seen = HashMap::new();
+    for &rule in rules {
+        let RuleBody::Access(access) = &rule.body else {
+            continue;
+        };
+        let key = (
+            rule.part,
+            rule.condition,
+            &access.from,
+            &access.to,
+            &access.traffic,
+        );
+        let (allow, first) = *seen.entry(key).or_insert((access.allow, rule));
+        if allow != access.allow {
+            let fault = Diagnostic::new(DiagnosticKind::AllowAndDeny, rule.span.clone());
+            faults.push(fault.with(first.span.clone(), OTHER));
+        }
+    }
+}
+
+/// For each tuple and permission the first rule that grants and the first that denies it.
+fn permissions<'r, K: Hash + Eq>(
+    rules: impl Iterator<Item = (K, Permissions, &'r Rule)>,
+    names: &[(&'static str, u16)],
+    faults: &mut Collector,
+) {
+    let all = names.iter().fold(0, |bits, (_, bit)| bits | bit);
+    // Most rules name zones that no other one names together; a table that grows is filled again each time.
+    let most = rules.size_hint().1.unwrap_or_default();
+    let mut seen: HashMap<K, Vec<(Permissions, &'r Rule)>> = HashMap::with_capacity(most);
+    for (key, permissions, rule) in rules {
+        let own = Permissions {
+            grant: permissions.grant,
+            deny: permissions.deny,
+        };
+        let earlier = seen.entry(key).or_default();
+        // Within the rule first, then against each earlier rule that said something new.
+        for (other, other_rule) in std::iter::once((own, rule)).chain(earlier.iter().copied()) {
+            let both = own.grant & other.deny | own.deny & other.grant;
+            if both == 0 {
+                continue;
+            }
+            let permissions = names
+                .iter()
+                .filter(|(_, bit)| both & bit != 0)
+                .map(|(name, _)| *name)
+                .collect();
+            let empty = |p: Permissions| p.grant == 0 && p.deny == all;
+            let kind = DiagnosticKind::GrantAndDeny {
+                permissions,
+                empty: empty(own) || empty(other),
+            };
+            let mut fault = Diagnostic::new(kind, rule.span.clone());
+            if other_rule.id != rule.id {
+                fault = fault.with(other_rule.span.clone(), OTHER);
+            }
+            faults.push(fault);
+        }
+        let known = earlier
+            .iter()
+            .fold((0, 0), |(g, d), (p, _)| (g | p.grant, d | p.deny));
+        let new = Permissions {
+            grant: own.grant & !known.0,
+            deny: own.deny & !known.1,
+        };
+        if new.grant | new.deny != 0 {
+            earlier.push((new, rule));
+        }
+    }
+}
+
+/// Nothing says which of two transitions of the same processes is the exception, so they must agree wherever they overlap.
+/// One fault for each two rules is enough.
+fn transitions(rules: &[&Rule], faults: &mut Collector) {
+    let mut seen: HashMap<_, (u32, &Rule)> = HashMap::new();
+    for &rule in rules {
+        let RuleBody::Transition {
+            parent,
+            binary,
+            new,
+            whose,
+        } = &rule.body
+        else {
+            continue;
+        };
+        let mut against = HashSet::new();
+        for parent in parent.iter() {
+            for binary in binary.iter() {
+                let (other, first) = *seen.entry((parent, binary, whose)).or_insert((new.0, rule));
+                if other != new.0 && against.insert(first.id) {
+                    let kind = DiagnosticKind::TwoTransitions {
+                        parent: parent.0,
+                        binary: binary.0,
+                        new: new.0,
+                        other,
+                    };
+                    faults.push(
+                        Diagnostic::new(kind, rule.span.clone()).with(first.span.clone(), OTHER),
+                    );
+                }
+            }
+        }
+    }
+}
+
+/// Ranges that overlap with different ScIDs. Sorted by first port, a range contradicts if it starts within the one
+/// that reaches furthest so far, or within the furthest one of another ScID.
+fn labels(rules: &[&Rule], faults: &mut Collector) {
+    for (protocol, name) in [(6, "tcp"), (17, "udp")] {
+        let mut ranges: Vec<_> = rules
+            .iter()
+            .filter_map(|&rule| match rule.body {
+                RuleBody::SocketLabel {
+                    protocol: p,
+                    first,
+                    last,
+                    new,
+                } if p == protocol => Some((first, last, new.0, rule)),
+                _ => None,
+            })
+            .collect();
+        ranges.sort_by_key(|(first, _, _, rule)| (*first, rule.id));
+        // The furthest-reaching range, and the furthest-reaching one of any other ScID than its.
+        let mut furthest: Option<(u16, u32, &Rule)> = None;
+        let mut second: Option<(u16, u32, &Rule)> = None;
+        for (first, last, new, rule) in ranges {
+            for (reach, other, other_rule) in [furthest, second].into_iter().flatten() {
+                if other == new || reach < first {
+                    continue;
+                }
+                let (later, earlier) = if rule.id > other_rule.id {
+                    (rule, other_rule)
+                } else {
+                    (other_rule, rule)
+                };
+                let (new, other) = if rule.id > other_rule.id {
+                    (new, other)
+                } else {
+                    (other, new)
+                };
+                let kind = DiagnosticKind::TwoLabels {
+                    protocol: name,
+                    port: first,
+                    new,
+                    other,
+                };
+                faults.push(
+                    Diagnostic::new(kind, later.span.clone()).with(earlier.span.clone(), OTHER),
+                );
+            }
+            let this = (last, new, rule);
+            match furthest {
+                Some((reach, scid, _)) if scid == new => {
+                    if last > reach {
+                        furthest = Some(this);
+                    }
+                }
+                Some((reach, ..)) if last > reach => {
+                    second = furthest;
+                    furthest = Some(this);
+                }
+                Some(_) => {
+                    if second.is_none_or(|(reach, ..)| last > reach) {
+                        second = Some(this);
+                    }
+                }
+                None => furthest = Some(this),
+            }
+        }
+    }
+}

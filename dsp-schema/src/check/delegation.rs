@@ -1,0 +1,122 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Checks that the rules of a part stay within what its `<include>` delegates. A part can grant access only to its own
+//! zones.
+
+use crate::diagnostics::{Collector, Diagnostic, DiagnosticKind};
+use crate::model::members::Zones;
+use crate::model::{Dsp, Part, Permissions, RuleBody, lower};
+use dsi_engine::ScId;
+
+/// Faults of rules that go beyond what their part was given.
+pub(crate) fn faults(dsp: &Dsp, faults: &mut Collector) {
+    let parts = dsp.parts.iter().flat_map(|part| part.zones.runs());
+    let given = Zones::of(parts.copied().collect());
+    for rule in &dsp.rules {
+        let Some(part) = dsp.part(rule) else { continue };
+        if let Some(kind) = beyond(&given, part, &rule.body) {
+            let granted = part.span.clone();
+            faults
+                .push(Diagnostic::new(kind, rule.span.clone()).with(granted, "what it was given"));
+        }
+    }
+}
+
+/// `given` is what all parts were given.
+fn beyond(given: &Zones, part: &Part, body: &RuleBody) -> Option<DiagnosticKind> {
+    let own = &part.zones;
+    let not_own = |zones: &Zones| {
+        zones
+            .minus(own)
+            .first()
+            .map(|found| DiagnosticKind::NotOwn {
+                found: found.0,
+                part: part.name.clone(),
+            })
+    };
+    match body {
+        RuleBody::SocketLabel { .. } | RuleBody::Hosting { .. } => {
+            Some(DiagnosticKind::NotDelegated {
+                what: format!("a <{}>", body.kind()),
+            })
+        }
+        RuleBody::SystemPermission {
+            source,
+            permissions,
+            ..
+        } => not_own(source).or_else(|| {
+            (permissions.grant != 0).then(|| DiagnosticKind::NotDelegated {
+                what: "a grant of system permissions".to_owned(),
+            })
+        }),
+        RuleBody::Transition {
+            parent,
+            binary,
+            new,
+            ..
+        } => not_own(parent)
+            .or_else(|| not_own(binary))
+            .or_else(|| not_own(&Zones::one(*new))),
+        RuleBody::SocketPermission {
+            source,
+            target,
+            permissions,
+            ..
+        }
+        | RuleBody::ProcessPermission {
+            source,
+            target,
+            permissions,
+            ..
+        } => between(given, part, source, target, permissions, false),
+        RuleBody::NetworkPermission {
+            ends, permissions, ..
+        } => between(given, part, &ends.source, &ends.target, permissions, true),
+        // A part declares only its own zones, and `workloads` checks their selectors.
+        RuleBody::Workload { .. } => None,
+        RuleBody::Zone { nodes, .. } => (!nodes.is_any()).then(|| DiagnosticKind::NotDelegated {
+            what: "the attribute nodes of a <zone>".to_owned(),
+        }),
+        RuleBody::Access(_) => {
+            let mut first = None;
+            lower::pieces(body, |piece, _| {
+                first = first.take().or_else(|| beyond(given, part, piece));
+            });
+            first
+        }
+    }
+}
+
+/// A rule of two ends: one has to be the part's own, and a grant to zones of no part has to be within its reach.
+fn between(
+    given: &Zones,
+    part: &Part,
+    source: &Zones,
+    target: &Zones,
+    permissions: &Permissions,
+    network: bool,
+) -> Option<DiagnosticKind> {
+    let own = &part.zones;
+    let other = match (own.covers(source), own.covers(target)) {
+        (true, true) => return None,
+        (true, false) => target,
+        (false, true) => source,
+        (false, false) => {
+            let found = source.minus(own).first().unwrap_or(ScId::DEFAULT);
+            return Some(DiagnosticKind::NotOwn {
+                found: found.0,
+                part: part.name.clone(),
+            });
+        }
+    };
+    if permissions.grant == 0 {
+        return None;
+    }
+    let mut main = other.minus(given);
+    if network && let Some(reach) = &part.reach {
+        main = main.minus(reach);
+    }
+    main.first().map(|found| DiagnosticKind::OutOfReach {
+        found: found.0,
+        network,
+    })
+}

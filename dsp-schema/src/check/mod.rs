@@ -1,0 +1,16 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Checks of a policy's rules against each other, after each rule has been parsed.
+
+mod conflicts;
+mod consent;
+mod delegation;
+mod policy;
+mod size;
+mod warnings;
+mod workloads;
+
+pub(crate) use conflicts::topic;
+pub(crate) use consent::Sides;
+pub(crate) use policy::{expanded, policy};
+pub(crate) use size::Size;
+pub use warnings::warnings;

@@ -1,0 +1,75 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Checks that the rules fit in an image, and that no pair of zones has more port ranges than the kernel scans.
+
+use crate::diagnostics::{Diagnostic, DiagnosticKind};
+use crate::model::expand::{Merged, Placed};
+use crate::model::names::Names;
+use crate::model::{Dsp, Permissions, Rule, RuleBody, lower};
+use dsi_engine::condition::CONDITIONAL;
+use dsi_engine::image::{MAX_BUCKET_LEN, MAX_LEN};
+
+/// The first rule with which one pair of ends has more ranges of ports than the kernel scans.
+pub(super) fn crowded(dsp: &Dsp, rules: &[&Rule]) -> Option<Diagnostic> {
+    let mut placed = Merged::default();
+    for rule in rules {
+        lower::pieces(&rule.body, |piece, _| {
+            if let RuleBody::NetworkPermission {
+                ends,
+                place: Some(place),
+                permissions,
+            } = piece
+            {
+                placed.add_placed(ends, place, *permissions, rule.number());
+            }
+        });
+    }
+    let mut entries = placed.entries(Placed::words);
+    let pair = |(placed, ..): &(Placed, Permissions, u32)| (placed.tuple, placed.network);
+    entries.sort_unstable_by_key(|entry| (pair(entry), entry.2 & !CONDITIONAL));
+    let (placed, _, rule) = entries
+        .chunk_by(|a, b| pair(a) == pair(b))
+        .filter_map(|same| same.get(MAX_BUCKET_LEN as usize))
+        .min_by_key(|(.., rule)| rule & !CONDITIONAL)?;
+    let names = Names::of(dsp);
+    let kind = DiagnosticKind::TooManyPorts {
+        source: names.spell_context(placed.tuple.source.0),
+        target: names.spell_context(placed.tuple.target.0),
+    };
+    let id = rule & !CONDITIONAL;
+    let rule = rules.iter().find(|rule| rule.id == id)?;
+    Some(Diagnostic::new(kind, rule.span.clone()))
+}
+
+/// Bytes of the entries of rules.
+#[derive(Default)]
+pub(crate) struct Size(u128);
+
+impl Size {
+    /// Adds a rule's, and says whether an image has room for all so far.
+    #[inline]
+    pub(crate) fn admits(&mut self, body: &RuleBody) -> bool {
+        self.0 += body.size(None).1;
+        self.0 <= MAX_LEN as u128
+    }
+
+    /// Adds a rule or a piece of it; a fault if the image has no room for it. A few lines that name groups or lists can say
+    /// more than any memory holds, so this is asked before anything is expanded.
+    #[inline]
+    pub(super) fn overflow(
+        &mut self,
+        rule: &Rule,
+        body: &RuleBody,
+        path: Option<&str>,
+    ) -> Option<Diagnostic> {
+        let (factors, bytes) = body.size(path);
+        self.0 += bytes;
+        (self.0 > MAX_LEN as u128).then(|| {
+            let kind = DiagnosticKind::TooManyEntries {
+                parts: factors.into_iter().filter(|factor| *factor > 1).collect(),
+                combinations: factors.into_iter().map(u128::from).product(),
+                bytes: self.0,
+            };
+            Diagnostic::new(kind, rule.span.clone())
+        })
+    }
+}

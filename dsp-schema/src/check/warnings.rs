@@ -1,0 +1,415 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Warnings about a valid policy: rules without effect, unused names, and grants that are broader than they look. A
+//! warning never rejects a policy, and a rule that does what it says causes none.
+
+use super::consent::Sides;
+use super::workloads;
+use crate::diagnostics::{Collector, Diagnostic, DiagnosticKind, Diagnostics, Source};
+use crate::input::{encoding, files};
+use crate::model::members::{Nodes, Zones};
+use crate::model::{Dsp, Permissions, Place, Rule, RuleBody, lower};
+use crate::text::rfc3339;
+use dsi_engine::policy::REQUEST;
+use dsi_engine::{
+    NetworkPermission, ProcessPermission, ScId, SnId, SocketPermission, SystemPermission,
+};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+/// Most rules of which each is compared with each; of more only those are compared that name the same.
+const MOST_COMPARED: usize = 3000;
+/// Most pieces of an `<allow>` or `<deny>` that is compared with other rules.
+const MOST_PIECES: u64 = 16;
+/// Most ranges of zones and nodes that all comparisons together look at. It bounds their time.
+const MOST_STEPS: usize = 100_000_000;
+
+/// What is to be warned of in a document that was parsed from these bytes under this name; `None` if nothing is. `now`:
+/// seconds since 1970.
+pub fn warnings(name: &str, bytes: &[u8], dsp: &Dsp, now: u64) -> Option<Diagnostics> {
+    let mut found = Collector::default();
+    ended(dsp, now, &mut found);
+    unused(dsp, &mut found);
+    idle(dsp, &mut found);
+    workloads::repeated(dsp, &mut found);
+    unhosted(dsp, &mut found);
+    across(dsp, &mut found);
+    unanswered(dsp, &mut found);
+    if found.is_empty() {
+        return None;
+    }
+    let files = files::unpack(name, bytes).unwrap_or_default();
+    let texts = files
+        .iter()
+        .map(|file| encoding::decode(name, &file.bytes).unwrap_or_default());
+    let texts: Vec<_> = texts.collect();
+    let texts = texts.iter().map(|text| &**text);
+    Some(Diagnostics::warnings(
+        Source::of(files::labels(name, &files).zip(texts)),
+        found,
+    ))
+}
+
+/// Rules whose time is out.
+fn ended(dsp: &Dsp, now: u64, found: &mut Collector) {
+    for rule in dsp.rules.iter().filter(|r| r.condition.until <= now) {
+        let kind = DiagnosticKind::Ended {
+            until: rfc3339(u128::from(rule.condition.until)),
+        };
+        found.push(Diagnostic::new(kind, rule.span.clone()));
+    }
+}
+
+/// Contexts that no rule is about, and groups that nothing names.
+fn unused(dsp: &Dsp, found: &mut Collector) {
+    let mut runs = Vec::new();
+    for rule in &dsp.rules {
+        match &rule.body {
+            RuleBody::SocketLabel { new, .. } => runs.push((new.0, new.0)),
+            RuleBody::Transition {
+                parent,
+                binary,
+                new,
+                ..
+            } => {
+                runs.push((new.0, new.0));
+                runs.extend_from_slice(parent.runs());
+                runs.extend_from_slice(binary.runs());
+            }
+            RuleBody::Hosting { zones, .. } => runs.extend_from_slice(zones.runs()),
+            RuleBody::Zone { zone, .. } => runs.push((zone.0, zone.0)),
+            RuleBody::Access(access) => {
+                let ends = access.from.zones.iter().chain(&access.to.zones);
+                runs.extend(ends.flat_map(Zones::runs));
+            }
+            body => {
+                if let Some(said) = Said::of(body, None) {
+                    runs.extend_from_slice(said.source.runs());
+                    runs.extend(said.target.iter().flat_map(|zones| zones.runs()));
+                }
+            }
+        }
+    }
+    let named = Zones::of(runs);
+    for context in &dsp.contexts {
+        if context.zones().intersection(&named).is_empty() {
+            let kind = DiagnosticKind::UnusedContext {
+                name: context.name.clone(),
+            };
+            found.push(Diagnostic::new(kind, context.span.clone()));
+        }
+    }
+    let zones = dsp.groups.iter().map(|g| (g.used, &g.name, &g.span));
+    let nodes = dsp.node_groups.iter().map(|g| (g.used, &g.name, &g.span));
+    for (used, name, span) in zones.chain(nodes) {
+        if !used {
+            let kind = DiagnosticKind::UnusedGroup { name: name.clone() };
+            found.push(Diagnostic::new(kind, span.clone()));
+        }
+    }
+}
+
+/// A rule of permissions, or a piece of one, whatever its class.
+struct Said<'r> {
+    class: &'static str,
+    source: Zones,
+    source_nodes: Nodes,
+    target: Option<Zones>,
+    target_nodes: Option<Nodes>,
+    place: Option<Place>,
+    path: Option<&'r str>,
+    permissions: Permissions,
+}
+
+impl<'r> Said<'r> {
+    fn of(body: &RuleBody, path: Option<&'r str>) -> Option<Self> {
+        let (source, source_nodes, target, target_nodes, place, permissions) = match body {
+            RuleBody::SocketPermission {
+                source,
+                source_nodes,
+                target,
+                permissions,
+            }
+            | RuleBody::ProcessPermission {
+                source,
+                source_nodes,
+                target,
+                permissions,
+            } => (source, source_nodes, Some(target), None, None, permissions),
+            RuleBody::NetworkPermission {
+                ends,
+                place,
+                permissions,
+            } => (
+                &ends.source,
+                &ends.source_nodes,
+                Some(&ends.target),
+                Some(&ends.target_nodes),
+                *place,
+                permissions,
+            ),
+            RuleBody::SystemPermission {
+                source,
+                source_nodes,
+                permissions,
+            } => (source, source_nodes, None, None, None, permissions),
+            _ => return None,
+        };
+        Some(Self {
+            class: body.kind(),
+            source: source.clone(),
+            source_nodes: source_nodes.clone(),
+            target: target.cloned(),
+            target_nodes: target_nodes.cloned(),
+            place,
+            path,
+            permissions: *permissions,
+        })
+    }
+
+    /// Whether it is about all that the other one is about. Of networks and paths only the same one, or any.
+    fn covers(&self, other: &Self) -> bool {
+        let parts = |said: &Self| said.place.map_or((None, None), |p| (p.network, p.ports));
+        let ((network, ports), (other_network, other_ports)) = (parts(self), parts(other));
+        let has_ports = |(first, last)| other_ports.is_some_and(|(a, b)| first <= a && b <= last);
+        let targets = self.target.as_ref().zip(other.target.as_ref());
+        let nodes = self.target_nodes.as_ref().zip(other.target_nodes.as_ref());
+        self.source.covers(&other.source)
+            && targets.is_none_or(|(own, other)| own.covers(other))
+            && self.class == other.class
+            && (network.is_none() || network == other_network)
+            && ports.is_none_or(has_ports)
+            && (self.path.is_none() || self.path == other.path)
+            && self.source_nodes.covers(&other.source_nodes)
+            && nodes.is_none_or(|(own, other)| own.covers(other))
+    }
+
+    /// The most ranges that it takes to find whether another one covers it.
+    fn steps(&self) -> usize {
+        let zones = self.target.iter().chain([&self.source]).map(Zones::runs);
+        let nodes = self.target_nodes.iter().chain([&self.source_nodes]);
+        zones.chain(nodes.map(Nodes::runs)).map(<[_]>::len).sum()
+    }
+}
+
+/// The names of a rule's permissions in a class, as its form has them.
+fn names(rule: &Rule, class: &str, bits: u16) -> Vec<&'static str> {
+    let all = match class {
+        "network_permission" if rule.body.is_short() => {
+            &[("tcp", NetworkPermission::Connect.bit()), ("udp", REQUEST)][..]
+        }
+        _ if rule.body.is_short() => &[("unix", u16::MAX)],
+        "socket_permission" => SocketPermission::NAMED,
+        "network_permission" => NetworkPermission::NAMED,
+        "process_permission" => ProcessPermission::NAMED,
+        _ => SystemPermission::NAMED,
+    };
+    let named = all.iter().filter(|(_, bit)| bits & bit != 0);
+    named.map(|(name, _)| *name).collect()
+}
+
+/// Grants wholly beneath denies, and rules that say only what an earlier one says. What a `<zone>` implies is left out: it
+/// is there to be overridden.
+fn idle(dsp: &Dsp, found: &mut Collector) {
+    let mut said: Vec<(&Rule, Said<'_>)> = Vec::new();
+    for rule in &dsp.rules {
+        let is_compared = match &rule.body {
+            RuleBody::Zone { .. } => false,
+            RuleBody::Access(access) => {
+                let networks = access.from.networks.len() + access.to.networks.len();
+                let [.., services] = access.factors();
+                services * networks.max(1) as u64 <= MOST_PIECES
+            }
+            _ => true,
+        };
+        if is_compared {
+            lower::pieces(&rule.body, |piece, path| {
+                said.extend(Said::of(piece, path).map(|said| (rule, said)));
+            });
+        }
+    }
+    // With very many rules only those are compared that name the same zones.
+    let mut alike: HashMap<_, Vec<_>> = HashMap::new();
+    let few = said.len() <= MOST_COMPARED;
+    let key = |one: &Said<'_>| (!few).then(|| (one.source.clone(), one.target.clone()));
+    for piece in &said {
+        alike.entry(key(&piece.1)).or_default().push(piece);
+    }
+    let mut steps = 0;
+    for pieces in said.chunk_by(|(a, _), (b, _)| a.id == b.id) {
+        let rule = pieces[0].0;
+        let mut covers = Vec::new();
+        for (_, one) in pieces {
+            let others = &alike[&key(one)];
+            let others = &others[..others.len().min(MOST_COMPARED)];
+            steps += others.len() * one.steps();
+            if steps > MOST_STEPS {
+                return;
+            }
+            covers.push(Cover::of(rule, one, others));
+        }
+        let by_all = |by: fn(&Cover<'_>) -> bool| covers.iter().all(by);
+        if let Some(by) = covers[0]
+            .denied
+            .filter(|_| by_all(|cover| cover.denied.is_some()))
+        {
+            let mut permissions = Vec::new();
+            for (_, one) in pieces {
+                let mut new = names(rule, one.class, one.permissions.grant);
+                new.retain(|name| !permissions.contains(name));
+                permissions.extend(new);
+            }
+            let kind = DiagnosticKind::Shadowed { permissions };
+            found.push(Diagnostic::new(kind, rule.span.clone()).with(by.span.clone(), "the deny"));
+        } else if let Some(first) = covers[0]
+            .repeated
+            .filter(|_| by_all(|cover| cover.repeated.is_some()))
+        {
+            let kind = DiagnosticKind::Repeated;
+            found.push(
+                Diagnostic::new(kind, rule.span.clone()).with(first.span.clone(), "said here"),
+            );
+        }
+    }
+}
+
+/// The first of the rules that make a piece of another rule idle.
+struct Cover<'d> {
+    /// They deny all that it grants.
+    denied: Option<&'d Rule>,
+    /// They come earlier and say all that it says.
+    repeated: Option<&'d Rule>,
+}
+
+impl<'d> Cover<'d> {
+    fn of(rule: &Rule, one: &Said<'d>, others: &[&(&'d Rule, Said<'d>)]) -> Self {
+        let (mut denied, mut by) = (0, None);
+        let (mut repeated, mut first) = ((0, 0), None);
+        for (other_rule, other) in others {
+            let (condition, covering) = (&rule.condition, &other_rule.condition);
+            if other_rule.id == rule.id || !other.covers(one) || !covering.covers(condition) {
+                continue;
+            }
+            // A staged deny takes nothing away.
+            if !covering.staged && other.permissions.deny & one.permissions.grant & !denied != 0 {
+                denied |= other.permissions.deny & one.permissions.grant;
+                by.get_or_insert(*other_rule);
+            }
+            // What a part grants may lack the other part's consent, and then it says less than it seems to.
+            if other_rule.id < rule.id && (other_rule.part == 0 || other_rule.part == rule.part) {
+                repeated.0 |= other.permissions.grant & one.permissions.grant;
+                repeated.1 |= other.permissions.deny & one.permissions.deny;
+                if repeated != (0, 0) {
+                    first.get_or_insert(*other_rule);
+                }
+            }
+        }
+        Self {
+            denied: by.filter(|_| denied == one.permissions.grant),
+            repeated: first.filter(|_| repeated == (one.permissions.grant, one.permissions.deny)),
+        }
+    }
+}
+
+/// Network permissions for nodes none of which may speak for any of the zones.
+fn unhosted(dsp: &Dsp, found: &mut Collector) {
+    let mut hosts: BTreeMap<ScId, BTreeSet<u32>> = BTreeMap::new();
+    let mut host = |zone, nodes: &Nodes| {
+        hosts
+            .entry(zone)
+            .or_default()
+            .extend(nodes.iter().map(SnId::get))
+    };
+    for rule in &dsp.rules {
+        match &rule.body {
+            RuleBody::Hosting { nodes, zones } => zones.iter().for_each(|zone| host(zone, nodes)),
+            RuleBody::Zone { zone, nodes } if !nodes.is_any() => host(*zone, nodes),
+            _ => {}
+        }
+    }
+    let never = |zones: &Zones, nodes: &Nodes| {
+        !nodes.is_any()
+            && zones.count() <= hosts.len() as u64
+            && zones.iter().all(|zone| {
+                let of = hosts.get(&zone);
+                of.is_some_and(|hosts| {
+                    let mut runs = nodes.runs().iter();
+                    runs.all(|(first, last)| hosts.range(first..=last).next().is_none())
+                })
+            })
+    };
+    let (send, receive) = (
+        NetworkPermission::Send.bit(),
+        NetworkPermission::Receive.bit(),
+    );
+    for rule in &dsp.rules {
+        let RuleBody::NetworkPermission {
+            ends, permissions, ..
+        } = &rule.body
+        else {
+            continue;
+        };
+        if ends.has_outside() {
+            continue;
+        }
+        // Who sends has to be hosted where it sends from; of a connection both ends send.
+        let bits = permissions.grant | permissions.deny;
+        let zones = if bits & receive == 0 && never(&ends.source, &ends.source_nodes) {
+            &ends.source
+        } else if bits & send == 0 && never(&ends.target, &ends.target_nodes) {
+            &ends.target
+        } else {
+            continue;
+        };
+        let kind = DiagnosticKind::Unhosted {
+            found: zones.first().map_or(0, |zone| zone.0),
+        };
+        found.push(Diagnostic::new(kind, rule.span.clone()));
+    }
+}
+
+/// Grants of the main document from one part's zones to another's.
+fn across(dsp: &Dsp, found: &mut Collector) {
+    for rule in dsp.rules.iter().filter(|rule| rule.part == 0) {
+        let ends = match &rule.body {
+            RuleBody::Access(access) if access.allow => {
+                access.from.zones.clone().zip(access.to.zones.clone())
+            }
+            body => Said::of(body, None)
+                .filter(|said| said.permissions.grant != 0)
+                .and_then(|said| Some((said.source, said.target?))),
+        };
+        let Some((source, target)) = ends else {
+            continue;
+        };
+        let of = |zones: &Zones| -> Vec<&str> {
+            let parts = dsp.parts.iter();
+            let met = parts.filter(|part| !part.zones.intersection(zones).is_empty());
+            met.map(|part| part.name.as_str()).collect()
+        };
+        let (from, to) = (of(&source), of(&target));
+        let pair = from
+            .iter()
+            .flat_map(|a| to.iter().map(move |b| (*a, *b)))
+            .find(|(a, b)| a != b);
+        if let Some((from, to)) = pair {
+            let kind = DiagnosticKind::Across {
+                from: from.to_owned(),
+                to: to.to_owned(),
+            };
+            found.push(Diagnostic::new(kind, rule.span.clone()));
+        }
+    }
+}
+
+/// Grants of a part that another one does not answer.
+fn unanswered(dsp: &Dsp, found: &mut Collector) {
+    let sides = Sides::of(dsp);
+    for rule in dsp.rules.iter().filter(|rule| rule.part != 0) {
+        for ((part, class), bits) in sides.unanswered(rule) {
+            let kind = DiagnosticKind::Unanswered {
+                permissions: names(rule, class, bits),
+                part: dsp.parts[part - 1].name.clone(),
+            };
+            found.push(Diagnostic::new(kind, rule.span.clone()));
+        }
+    }
+}

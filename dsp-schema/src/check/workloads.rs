@@ -1,0 +1,153 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Checks of `<workload>` selectors against each other: ties, and what a part may select.
+//!
+//! A unit or cgroup belongs to the part that it is delegated to, unless a workload of the main document names it. A part's
+//! selector is accepted if the claim with the highest precedence among those that contain it is the part's own. So no
+//! selector of a part outranks a claim of another file.
+
+use crate::diagnostics::{Collector, Diagnostic, DiagnosticKind};
+use crate::model::short_form::Selector;
+use crate::model::{Dsp, Part, Rule, RuleBody};
+use dsi_engine::ScId;
+use dsi_engine::instance::{ANY_USER, Instance, Name};
+use std::collections::{HashMap, HashSet};
+
+/// The selector of a rule that is a `<workload>`.
+fn workload(rule: &Rule) -> Option<(&Rule, ScId, &Selector)> {
+    match &rule.body {
+        RuleBody::Workload { zone, selector } => Some((rule, *zone, selector)),
+        _ => None,
+    }
+}
+
+/// Reports identical selectors in two zones. Precedence orders all others.
+pub(crate) fn ties(rules: &[&Rule], faults: &mut Collector) {
+    let mut seen = HashMap::new();
+    for (rule, zone, selector) in rules.iter().filter_map(|rule| workload(rule)) {
+        let (other, first) = *seen.entry(selector).or_insert((zone, rule));
+        if other != zone {
+            let fault = Diagnostic::new(DiagnosticKind::WorkloadTie, rule.span.clone());
+            faults.push(fault.with(first.span.clone(), "the other workload"));
+        }
+    }
+}
+
+/// Warns of a selector that its zone already has.
+pub(crate) fn repeated(dsp: &Dsp, found: &mut Collector) {
+    let mut seen = HashMap::new();
+    for (rule, _, selector) in dsp.rules.iter().filter_map(workload) {
+        let first = *seen.entry(selector).or_insert(rule);
+        if first.id != rule.id {
+            let fault = Diagnostic::new(DiagnosticKind::Repeated, rule.span.clone());
+            found.push(fault.with(first.span.clone(), "said here"));
+        }
+    }
+}
+
+/// Reports what is delegated to two parts, and selectors of a part beyond what is delegated to it.
+pub(crate) fn delegated(dsp: &Dsp, faults: &mut Collector) {
+    let mut claims = Claims::default();
+    for (number, part) in (1..).zip(&dsp.parts) {
+        for name in &part.workloads.names {
+            claims.add(name, number);
+        }
+    }
+    shared_names(&dsp.parts, &claims, faults);
+    shared_users(&dsp.parts, faults);
+
+    // The main document's rules come first.
+    let mut main_users = HashSet::new();
+    for (rule, _, Selector { whose, .. }) in dsp.rules.iter().filter_map(workload) {
+        let Some(part) = dsp.part(rule) else {
+            if whose.name.is_empty() {
+                main_users.insert(whose.user);
+            } else {
+                claims.add(&whose.name, 0);
+            }
+            continue;
+        };
+        let (is_own, found) = if !whose.name.is_empty() {
+            let owner = claims.containing(&whose.name).pop();
+            (owner == Some(rule.part), whose.name.clone())
+        } else if whose.user != ANY_USER {
+            let is_own = part.workloads.has_user(whose.user) && !main_users.contains(&whose.user);
+            (is_own, format!("user {}", whose.user))
+        } else {
+            (false, "a path alone".to_owned())
+        };
+        if !is_own {
+            let kind = DiagnosticKind::WorkloadNotDelegated {
+                found,
+                part: part.name.clone(),
+            };
+            let fault = Diagnostic::new(kind, rule.span.clone());
+            faults.push(fault.with(part.span.clone(), "what it was given"));
+        }
+    }
+}
+
+fn shared_names(parts: &[Part], claims: &Claims<'_>, faults: &mut Collector) {
+    for (number, part) in (1..).zip(parts) {
+        for name in &part.workloads.names {
+            let mut owners = claims.containing(name).into_iter();
+            if let Some(other) = owners.find(|owner| *owner != number) {
+                faults.push(shared(name.clone(), part, &parts[other - 1]));
+            }
+        }
+    }
+}
+
+fn shared_users(parts: &[Part], faults: &mut Collector) {
+    let mut ranges: Vec<((u32, u32), &Part)> = Vec::new();
+    for part in parts {
+        ranges.extend(part.workloads.users.iter().map(|range| (*range, part)));
+    }
+    ranges.sort_by_key(|(range, _)| *range);
+    // If any two overlap, two neighbours do. Those of one part never do.
+    for (((_, last), other), ((first, _), part)) in ranges.iter().zip(ranges.iter().skip(1)) {
+        if first <= last {
+            faults.push(shared(format!("user {first}"), part, other));
+        }
+    }
+}
+
+fn shared(found: String, part: &Part, other: &Part) -> Diagnostic {
+    let fault = Diagnostic::new(DiagnosticKind::DelegatedTwice { found }, part.span.clone());
+    fault.with(other.span.clone(), "the other part")
+}
+
+/// Units, templates and cgroups by their hash, each with the number of the file that claims it; 0 is the main document.
+#[derive(Default)]
+struct Claims<'d>(HashMap<u64, Vec<(&'d str, usize)>>);
+
+impl<'d> Claims<'d> {
+    /// Replaces an earlier claim of the same name.
+    fn add(&mut self, name: &'d str, file: usize) {
+        let same_hash = self.0.entry(Name::whole(name.as_bytes()).hash());
+        let claims = same_hash.or_default();
+        claims.retain(|(other, _)| *other != name);
+        claims.push((name, file));
+    }
+
+    /// The files whose claims contain all processes of a unit, template or cgroup, in rising precedence.
+    fn containing(&self, name: &str) -> Vec<usize> {
+        // A unit may be in any slice, so it stands for a cgroup that no slice contains.
+        let (cgroup, is_unit) = match name.starts_with('/') {
+            true => (name.to_owned(), false),
+            false => (format!("/_{name}"), true),
+        };
+        let who = Instance {
+            cgroup: cgroup.as_bytes(),
+            user: ANY_USER,
+        };
+        let mut files = Vec::new();
+        who.each_name(|name| {
+            let claims = self.0.get(&name.hash()).into_iter().flatten();
+            let own = claims.filter(|(claim, _)| {
+                name.is(claim.as_bytes()) && !(is_unit && claim.starts_with('/'))
+            });
+            files.extend(own.map(|(_, file)| *file));
+        });
+        files
+    }
+}

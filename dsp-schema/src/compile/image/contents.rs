@@ -1,0 +1,116 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The input of the image writer: settings and the entries of each table.
+
+use dsi_engine::ScId;
+use dsi_engine::condition::ConditionEntry;
+use dsi_engine::image::{
+    HostingEntry, NetworkEntry, ProcessEntry, SocketEntry, SocketLabelEntry, SystemEntry,
+    TransitionEntry,
+};
+use dsi_engine::outside::OutsideEntry;
+use dsi_engine::ports::PortEntry;
+
+/// The settings and table entries of an image.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Contents {
+    /// Version of the policy, 1 or more.
+    pub version: u64,
+    /// UUID of the cluster.
+    pub cluster: [u8; 16],
+    /// SHA-256 of the XML.
+    pub source_sha256: [u8; 32],
+    /// Refusals are carried out.
+    pub enforcing: bool,
+    /// What no rule names is allowed.
+    pub default_allow: bool,
+    /// Refused packets are answered.
+    pub reject: bool,
+    /// The module may be unloaded while the policy is enforcing.
+    pub unload: bool,
+    /// Each TCP segment carries a label; otherwise those of the handshake do.
+    pub every_packet: bool,
+    /// Number of rules: the largest rule id.
+    pub rules: u32,
+    /// Socket labels, no key twice.
+    pub labels: Vec<SocketLabelEntry>,
+    /// Socket permissions, no key twice with the same rule.
+    pub sockets: Vec<SocketEntry>,
+    /// Network permissions, no key twice with the same rule.
+    pub networks: Vec<NetworkEntry>,
+    /// Transitions, no key twice.
+    pub transitions: Vec<TransitionEntry>,
+    /// Hostings, no key twice; for each ScID also the one of node 0.
+    pub hostings: Vec<HostingEntry>,
+    /// Process permissions, no key twice with the same rule.
+    pub processes: Vec<ProcessEntry>,
+    /// System permissions, no key twice with the same rule.
+    pub systems: Vec<SystemEntry>,
+    /// Network permissions for addresses outside.
+    pub outsides: Vec<OutsideEntry>,
+    /// Conditions, one for each rule whose entries have the bit of conditions.
+    pub conditions: Vec<ConditionEntry>,
+    /// Transitions with conditions, no two with the same parent, binary, name and user.
+    pub instances: Vec<Named>,
+}
+
+/// A transition with a condition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Named {
+    /// ScID of the process before.
+    pub parent: ScId,
+    /// ScID of the binary.
+    pub binary: ScId,
+    /// ScID of the process after.
+    pub new: ScId,
+    /// Real uid of the process, or [`ANY_USER`](dsi_engine::instance::ANY_USER).
+    pub user: u32,
+    /// Unit, template or cgroup; empty for any.
+    pub name: String,
+    /// Rule id.
+    pub rule: u32,
+}
+
+/// What version 6 adds to [`Contents`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Extensions {
+    /// Network permissions between zones for some ports.
+    pub ports: Vec<PortEntry>,
+    /// Workload selectors, one for each rule at most.
+    pub workloads: Vec<Workload>,
+    /// Permissions on AF_UNIX sockets by name; no two with the same zones, path and rule.
+    pub unix: Vec<UnixRule>,
+    /// The kernel's own sockets count as the default zone's.
+    pub kernel_as_default: bool,
+}
+
+/// A workload selector.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Workload {
+    /// The zone of the processes that it selects.
+    pub zone: ScId,
+    /// Their real uid, or [`ANY_USER`](dsi_engine::instance::ANY_USER).
+    pub user: u32,
+    /// Their unit, template or cgroup; empty for any.
+    pub name: String,
+    /// The absolute path of their program, of at most 512 bytes; empty for any.
+    pub path: String,
+    /// Rule id.
+    pub rule: u32,
+}
+
+/// What a zone may do with the AF_UNIX sockets of one name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnixRule {
+    /// The client's zone.
+    pub subject: ScId,
+    /// The zone that owns the socket.
+    pub target: ScId,
+    /// An absolute path, a directory followed by `/*`, or `@` and an abstract name.
+    pub path: String,
+    /// Process permissions granted.
+    pub allow: u16,
+    /// Process permissions denied.
+    pub deny: u16,
+    /// Rule id.
+    pub rule: u32,
+}

@@ -1,0 +1,185 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The byte layout of each kind of table entry.
+
+use dsi_engine::ScId;
+use dsi_engine::condition::ConditionEntry;
+use dsi_engine::image::{
+    AccessEntry, Entry, HostingEntry, NetworkEntry, SocketLabelEntry, SystemEntry, TransitionEntry,
+};
+use dsi_engine::instance::InstanceEntry;
+use dsi_engine::outside::OutsideEntry;
+use dsi_engine::ports::PortEntry;
+use dsi_engine::unix::UnixEntry;
+use dsi_engine::workload::WorkloadEntry;
+
+/// What is left of the bytes of an entry in an image.
+pub(super) struct Place<'i>(pub(super) &'i mut [u8]);
+
+impl Place<'_> {
+    #[inline]
+    fn put<const N: usize>(&mut self, field: [u8; N]) {
+        let (place, rest) = std::mem::take(&mut self.0).split_at_mut(N);
+        place.copy_from_slice(&field);
+        self.0 = rest;
+    }
+}
+
+/// Writes the fields of an entry, in the layout that [`Entry::read`] reads.
+pub(super) trait Write: Entry {
+    fn write(&self, out: &mut Place<'_>);
+}
+
+impl Write for SocketLabelEntry {
+    #[inline]
+    fn write(&self, out: &mut Place<'_>) {
+        out.put([self.protocol, self.prefix]);
+        out.put(self.port.to_le_bytes());
+        out.put(self.scid.0.to_le_bytes());
+        out.put(self.rule.to_le_bytes());
+    }
+}
+
+impl<const PROCESS: bool> Write for AccessEntry<PROCESS> {
+    #[inline]
+    fn write(&self, out: &mut Place<'_>) {
+        out.put(self.subject.0.to_le_bytes());
+        out.put(self.target.0.to_le_bytes());
+        out.put(node16(self.node));
+        out.put(self.allow.to_le_bytes());
+        out.put(self.deny.to_le_bytes());
+        out.put(self.reserved.to_le_bytes());
+        out.put(self.rule.to_le_bytes());
+    }
+}
+
+impl Write for NetworkEntry {
+    #[inline]
+    fn write(&self, out: &mut Place<'_>) {
+        out.put(self.source.0.to_le_bytes());
+        out.put(self.target.0.to_le_bytes());
+        out.put(node16(self.source_node));
+        out.put(node16(self.target_node));
+        out.put(self.allow.to_le_bytes());
+        out.put(self.deny.to_le_bytes());
+        out.put(self.rule.to_le_bytes());
+    }
+}
+
+impl Write for TransitionEntry {
+    #[inline]
+    fn write(&self, out: &mut Place<'_>) {
+        for ScId(scid) in [self.parent, self.binary, self.new] {
+            out.put(scid.to_le_bytes());
+        }
+        out.put(self.rule.to_le_bytes());
+    }
+}
+
+impl Write for HostingEntry {
+    #[inline]
+    fn write(&self, out: &mut Place<'_>) {
+        out.put(self.scid.0.to_le_bytes());
+        out.put(node16(self.node));
+        out.put(self.reserved.to_le_bytes());
+        out.put(self.rule.to_le_bytes());
+    }
+}
+
+impl Write for SystemEntry {
+    #[inline]
+    fn write(&self, out: &mut Place<'_>) {
+        out.put(self.subject.0.to_le_bytes());
+        out.put(node16(self.node));
+        out.put(self.allow.to_le_bytes());
+        out.put(self.deny.to_le_bytes());
+        out.put(self.reserved.to_le_bytes());
+        out.put(self.rule.to_le_bytes());
+    }
+}
+
+impl Write for OutsideEntry {
+    #[inline]
+    fn write(&self, out: &mut Place<'_>) {
+        out.put(self.source.0.to_le_bytes());
+        out.put(self.target.0.to_le_bytes());
+        out.put(node16(self.node));
+        out.put(self.allow.to_le_bytes());
+        out.put(self.deny.to_le_bytes());
+        out.put([self.prefix, self.reserved]);
+        out.put(self.address.0.to_be_bytes());
+        out.put(self.address.1.to_be_bytes());
+        out.put(self.first.to_le_bytes());
+        out.put(self.last.to_le_bytes());
+        out.put(self.rule.to_le_bytes());
+    }
+}
+
+impl Write for ConditionEntry {
+    #[inline]
+    fn write(&self, out: &mut Place<'_>) {
+        out.put(self.until.to_le_bytes());
+        out.put([self.staged, self.phases]);
+        out.put(self.reserved.to_le_bytes());
+        out.put(self.rule.to_le_bytes());
+    }
+}
+
+impl Write for InstanceEntry {
+    #[inline]
+    fn write(&self, out: &mut Place<'_>) {
+        for ScId(scid) in [self.parent, self.binary, self.new] {
+            out.put(scid.to_le_bytes());
+        }
+        out.put(self.user.to_le_bytes());
+        out.put(self.hash.to_le_bytes());
+        out.put(self.name.to_le_bytes());
+        out.put(self.len.to_le_bytes());
+        out.put(self.rule.to_le_bytes());
+    }
+}
+
+impl Write for PortEntry {
+    #[inline]
+    fn write(&self, out: &mut Place<'_>) {
+        out.put(self.source.0.to_le_bytes());
+        out.put(self.target.0.to_le_bytes());
+        out.put(node16(self.source_node));
+        out.put(node16(self.target_node));
+        for field in [self.allow, self.deny, self.first, self.last] {
+            out.put(field.to_le_bytes());
+        }
+        out.put(self.rule.to_le_bytes());
+    }
+}
+
+impl Write for WorkloadEntry {
+    fn write(&self, out: &mut Place<'_>) {
+        out.put(self.zone.0.to_le_bytes());
+        out.put(self.user.to_le_bytes());
+        out.put(self.hash.to_le_bytes());
+        for text in [self.name, self.path] {
+            out.put(text.offset.to_le_bytes());
+            out.put(text.len.to_le_bytes());
+        }
+        out.put(self.rule.to_le_bytes());
+    }
+}
+
+impl Write for UnixEntry {
+    fn write(&self, out: &mut Place<'_>) {
+        out.put(self.subject.0.to_le_bytes());
+        out.put(self.target.0.to_le_bytes());
+        out.put(self.allow.to_le_bytes());
+        out.put(self.deny.to_le_bytes());
+        out.put(self.hash.to_le_bytes());
+        for field in [self.path.offset, self.path.len, self.rule] {
+            out.put(field.to_le_bytes());
+        }
+    }
+}
+
+/// A SnID in an entry; it never has more than 16 bits.
+fn node16(node: dsi_engine::SnId) -> [u8; 2] {
+    let [low, high, ..] = node.get().to_le_bytes();
+    [low, high]
+}

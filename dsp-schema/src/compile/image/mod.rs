@@ -1,0 +1,10 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Writes policy images. The engine defines the format (`dsi_engine::image`, `docs/policy-image.md`). Every image that
+//! this module writes is valid.
+
+mod contents;
+mod encode;
+mod write;
+
+pub use contents::{Contents, Extensions, Named, UnixRule, Workload};
+pub use write::WriteError;

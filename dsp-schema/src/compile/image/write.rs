@@ -1,0 +1,337 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Lays out an image: chooses the format version and the hash seed, then writes the sections and the header.
+
+use super::contents::{Contents, Extensions, Named};
+use super::encode::{Place, Write};
+use dsi_engine::image::{
+    DESCRIPTOR_LEN, Entry, HEADER_LEN, Kind, MAGIC, MAGIC_CONDITIONS, MAGIC_INSTANCES,
+    MAGIC_WORKLOADS, MAX_BUCKET_BITS, MAX_BUCKET_LEN, MAX_LEN, NAMES, SECTIONS, TEXTS, Text, body,
+    flags, header,
+};
+use dsi_engine::instance::{InstanceEntry, Name};
+use dsi_engine::policy::{CHROOT, REQUEST};
+use dsi_engine::ports::PortEntry;
+use dsi_engine::table::{self, bucket_of};
+use dsi_engine::unix::{UnixEntry, canonical};
+use dsi_engine::workload::WorkloadEntry;
+use std::collections::{HashMap, HashSet};
+
+/// A bucket length that nearly every seed achieves; the search for a seed ends there.
+const GOOD_BUCKET_LEN: u32 = 16;
+/// Seeds that are tried.
+const SEEDS: u32 = 64;
+
+/// The entries of [`Extensions`] that refer to texts, and the section of texts, which holds each once.
+struct Texts {
+    workloads: Vec<WorkloadEntry>,
+    unix: Vec<UnixEntry>,
+    bytes: Vec<u8>,
+}
+
+impl Texts {
+    fn of<'e>(extensions: &'e Extensions) -> Self {
+        let mut bytes = Vec::new();
+        let mut known: HashMap<&[u8], Text> = HashMap::from([(&[][..], Text::default())]);
+        let mut text = |text: &'e [u8]| {
+            *known.entry(text).or_insert_with(|| {
+                // Lengths that do not fit in 32 bits are refused once the whole is known.
+                let (offset, len) = (bytes.len() as u32, text.len() as u32);
+                bytes.extend(text);
+                Text { offset, len }
+            })
+        };
+        let workloads = extensions.workloads.iter().map(|one| WorkloadEntry {
+            zone: one.zone,
+            user: one.user,
+            hash: WorkloadEntry::hash_of(one.name.as_bytes(), one.path.as_bytes()),
+            name: text(one.name.as_bytes()),
+            path: text(one.path.as_bytes()),
+            rule: one.rule,
+        });
+        let workloads = workloads.collect();
+        let unix = extensions.unix.iter().map(|one| {
+            let path = canonical(one.path.as_bytes());
+            UnixEntry {
+                subject: one.subject,
+                target: one.target,
+                allow: one.allow,
+                deny: one.deny,
+                hash: Name::whole(path).hash(),
+                path: text(path),
+                rule: one.rule,
+            }
+        });
+        let unix = unix.collect();
+        Self {
+            workloads,
+            unix,
+            bytes,
+        }
+    }
+}
+
+/// Why contents do not fit in an image.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum WriteError {
+    /// It would be larger than the kernel accepts.
+    #[error(
+        "the image would have {len} bytes, and the kernel accepts {MAX_LEN}; merge rules or split the cluster"
+    )]
+    TooLarge {
+        /// Bytes.
+        len: usize,
+    },
+    /// Some key has more entries than a look-up may visit.
+    #[error(
+        "a look-up would have to visit {len} entries, and {MAX_BUCKET_LEN} is the bound; merge rules of one tuple"
+    )]
+    Crowded {
+        /// Entries in the fullest bucket, under the best seed.
+        len: u32,
+    },
+}
+
+/// Buckets so that each holds one to two entries on average: with the index, four bytes at most for each entry.
+fn bucket_bits(entries: usize) -> u32 {
+    entries.checked_ilog2().unwrap_or(0).min(MAX_BUCKET_BITS)
+}
+
+/// Entries in the fullest bucket.
+fn fullest<E: Entry>(entries: &[E], seed: u32) -> u32 {
+    let bits = bucket_bits(entries.len());
+    let mut lens = vec![0_u32; 1 << bits];
+    for entry in entries {
+        lens[bucket_of(entry, seed, bits) as usize] += 1;
+    }
+    lens.into_iter().max().unwrap_or(0)
+}
+
+impl Contents {
+    /// The image. The same contents give the same bytes, in whatever order they come.
+    pub fn write(&self) -> Result<Vec<u8>, WriteError> {
+        self.write_with(&Extensions::default())
+    }
+
+    /// The image with extensions, in the oldest version of the format that can hold it. Texts, and a rule's entries for
+    /// the same ends, stay in the order in which they come.
+    pub fn write_with(&self, extensions: &Extensions) -> Result<Vec<u8>, WriteError> {
+        let texts = Texts::of(extensions);
+        let extended = self.needs_version_6() || *extensions != Extensions::default();
+        let instances: Vec<(InstanceEntry, &str)> = self.instances.iter().map(named).collect();
+        let seed = self.seed(&instances, &extensions.ports, &texts)?;
+        let conditional = !self.conditions.is_empty();
+        let (magic, sections) = match (instances.is_empty(), conditional) {
+            _ if extended => (MAGIC_WORKLOADS, TEXTS as usize),
+            (false, _) => (MAGIC_INSTANCES, SECTIONS + 3),
+            (true, true) => (MAGIC_CONDITIONS, SECTIONS + 1),
+            (true, false) => (MAGIC, SECTIONS),
+        };
+        let mut out = Sections {
+            seed,
+            descriptors: Vec::with_capacity(sections * DESCRIPTOR_LEN),
+            image: vec![0; body(sections)],
+        };
+        out.add(&self.labels);
+        out.add(&self.sockets);
+        out.add(&self.networks);
+        out.add(&self.transitions);
+        out.add(&self.hostings);
+        out.add(&self.processes);
+        out.add(&self.systems);
+        out.add(&self.outsides);
+        if sections > SECTIONS {
+            out.add(&self.conditions);
+        }
+        if extended || !instances.is_empty() {
+            out.add_named(instances);
+        }
+        if extended {
+            out.add(&extensions.ports);
+            out.add(&texts.workloads);
+            out.add(&texts.unix);
+            out.add_plain(TEXTS, texts.bytes);
+        }
+
+        let len = out.image.len();
+        let total_len = u32::try_from(len)
+            .ok()
+            .filter(|_| len <= MAX_LEN)
+            .ok_or(WriteError::TooLarge { len })?;
+        let mut image = out.image;
+        let mut put = |at: usize, bytes: &[u8]| image[at..at + bytes.len()].copy_from_slice(bytes);
+        put(header::MAGIC, &magic);
+        put(header::TOTAL_LEN, &total_len.to_le_bytes());
+        put(header::HEADER_LEN, &(HEADER_LEN as u32).to_le_bytes());
+        put(header::VERSION, &self.version.to_le_bytes());
+        put(header::CLUSTER, &self.cluster);
+        put(header::SOURCE, &self.source_sha256);
+        put(header::FLAGS, &self.flags(extensions).to_le_bytes());
+        put(header::SEED, &seed.to_le_bytes());
+        put(header::RULES, &self.rules.to_le_bytes());
+        put(header::SECTIONS, &(sections as u32).to_le_bytes());
+        let prefixes = self
+            .labels
+            .iter()
+            .fold(0_u32, |bits, label| bits | 1 << label.prefix);
+        put(header::PORT_PREFIXES, &prefixes.to_le_bytes());
+        put(HEADER_LEN, &out.descriptors);
+        Ok(image)
+    }
+
+    fn needs_version_6(&self) -> bool {
+        let networks = self.networks.iter().map(|e| e.allow | e.deny);
+        let outsides = self.outsides.iter().map(|e| e.allow | e.deny);
+        let mut systems = self.systems.iter().map(|e| e.allow | e.deny);
+        // Earlier versions have one range of ports for each rule and key.
+        let mut seen = HashSet::new();
+        self.outsides.iter().any(|e| !seen.insert(e.order()))
+            || networks.chain(outsides).any(|bits| bits & REQUEST != 0)
+            || systems.any(|bits| bits & CHROOT != 0)
+    }
+
+    fn flags(&self, extensions: &Extensions) -> u32 {
+        let ports = &extensions.ports;
+        let flag = |set: bool, bit: u32| if set { bit } else { 0 };
+        flag(self.enforcing, flags::ENFORCING)
+            | flag(self.default_allow, flags::DEFAULT_ALLOW)
+            | flag(self.reject, flags::REJECT)
+            | flag(extensions.kernel_as_default, flags::KERNEL_AS_DEFAULT)
+            | flag(self.unload, flags::UNLOAD)
+            | flag(self.every_packet, flags::EVERY_PACKET)
+            | flag(
+                self.networks.iter().any(|e| !e.source_node.is_none())
+                    || ports.iter().any(|e| !e.source_node.is_none()),
+                flags::SOURCE_NODES,
+            )
+            | flag(
+                self.networks.iter().any(|e| !e.target_node.is_none())
+                    || ports.iter().any(|e| !e.target_node.is_none()),
+                flags::TARGET_NODES,
+            )
+            | flag(
+                self.networks.iter().any(|e| e.deny != 0)
+                    || self.outsides.iter().any(|e| e.deny != 0)
+                    || ports.iter().any(|e| e.deny != 0),
+                flags::NETWORK_DENIES,
+            )
+            | flag(
+                self.sockets.iter().any(|e| !e.node.is_none()),
+                flags::SOCKET_NODES,
+            )
+    }
+
+    /// The first seed with short buckets, else the one with the shortest.
+    fn seed(
+        &self,
+        instances: &[(InstanceEntry, &str)],
+        ports: &[PortEntry],
+        texts: &Texts,
+    ) -> Result<u32, WriteError> {
+        let instances: Vec<InstanceEntry> = instances.iter().map(|(entry, _)| *entry).collect();
+        let mut best = (u32::MAX, 0);
+        for seed in 0..SEEDS {
+            let len = fullest(&self.labels, seed)
+                .max(fullest(&self.sockets, seed))
+                .max(fullest(&self.networks, seed))
+                .max(fullest(&self.transitions, seed))
+                .max(fullest(&self.hostings, seed))
+                .max(fullest(&self.processes, seed))
+                .max(fullest(&self.systems, seed))
+                .max(fullest(&self.outsides, seed))
+                .max(fullest(&self.conditions, seed))
+                .max(fullest(&instances, seed))
+                .max(fullest(ports, seed))
+                .max(fullest(&texts.workloads, seed))
+                .max(fullest(&texts.unix, seed));
+            best = best.min((len, seed));
+            if len <= GOOD_BUCKET_LEN {
+                break;
+            }
+        }
+        let (len, seed) = best;
+        if len <= MAX_BUCKET_LEN {
+            Ok(seed)
+        } else {
+            Err(WriteError::Crowded { len })
+        }
+    }
+}
+
+/// The entry of a transition with a condition, without a place for its name, and the name.
+fn named(one: &Named) -> (InstanceEntry, &str) {
+    let entry = InstanceEntry {
+        parent: one.parent,
+        binary: one.binary,
+        new: one.new,
+        user: one.user,
+        hash: Name::whole(one.name.as_bytes()).hash(),
+        name: 0,
+        // Names are bounded far below 2^32.
+        len: one.name.len() as u32,
+        rule: one.rule,
+    };
+    (entry, &one.name)
+}
+
+/// The sections of an image, as far as they are written.
+struct Sections {
+    seed: u32,
+    descriptors: Vec<u8>,
+    /// Begins with room for the header and the descriptors.
+    image: Vec<u8>,
+}
+
+impl Sections {
+    /// Transitions with conditions, and their names in the order of the entries.
+    fn add_named(&mut self, mut instances: Vec<(InstanceEntry, &str)>) {
+        let bits = bucket_bits(instances.len());
+        let seed = self.seed;
+        instances.sort_by_key(|(entry, name)| {
+            let apart = entry.told_apart_by(name.as_bytes());
+            (bucket_of(entry, seed, bits), entry.order(), apart)
+        });
+        let mut names: Vec<u8> = Vec::new();
+        for (entry, name) in &mut instances {
+            // Lengths that do not fit in 32 bits are refused once the whole is known.
+            entry.name = names.len() as u32;
+            names.extend(name.as_bytes());
+        }
+        let entries: Vec<InstanceEntry> = instances.into_iter().map(|(entry, _)| entry).collect();
+        self.add(&entries);
+        self.add_plain(NAMES, names);
+    }
+
+    /// A section that is no table.
+    fn add_plain(&mut self, kind: u32, bytes: Vec<u8>) {
+        let start = self.image.len();
+        for field in [kind, start as u32, bytes.len() as u32, 0] {
+            self.descriptors.extend(field.to_le_bytes());
+        }
+        self.image.extend(bytes);
+        let padded = self.image.len().next_multiple_of(8);
+        self.image.resize(padded, 0);
+    }
+
+    fn add<E: Write>(&mut self, entries: &[E]) {
+        let bits = bucket_bits(entries.len());
+        let kind: Kind = E::KIND;
+        // Lengths that do not fit in 32 bits are refused once the whole is known.
+        for field in [
+            kind as u32,
+            self.image.len() as u32,
+            entries.len() as u32,
+            bits,
+        ] {
+            self.descriptors.extend(field.to_le_bytes());
+        }
+        let put = |entry: &E, place: &mut [u8]| entry.write(&mut Place(place));
+        table::write_with(
+            entries.iter(),
+            |entry| *entry,
+            put,
+            self.seed,
+            bits,
+            &mut self.image,
+        );
+    }
+}

@@ -1,0 +1,38 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Compiles a model to a policy image. The output depends only on the model and the [`CompileInput`].
+
+pub mod image;
+mod tables;
+
+use crate::model::Dsp;
+use image::WriteError;
+use tables::contents;
+
+/// The header fields of an image that do not come from the document.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CompileInput {
+    /// UUID of the cluster that the policy is for.
+    pub cluster_uuid: [u8; 16],
+    /// Version of the policy: above that of the one in force.
+    pub version: u64,
+}
+
+/// Why a policy cannot be compiled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CompileError {
+    /// Versions start at 1.
+    #[error("policy version 0 is not possible; versions start at 1")]
+    VersionZero,
+    /// The image cannot be written.
+    #[error(transparent)]
+    Write(#[from] WriteError),
+}
+
+/// The image of a policy, ready to be signed.
+pub fn compile(dsp: &Dsp, input: &CompileInput) -> Result<Vec<u8>, CompileError> {
+    if input.version == 0 {
+        return Err(CompileError::VersionZero);
+    }
+    let (contents, extensions) = contents(dsp, input);
+    Ok(contents.write_with(&extensions)?)
+}

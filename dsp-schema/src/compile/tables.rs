@@ -1,0 +1,383 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Builds the tables of an image from rules. A rule about groups becomes one entry for each combination, and each entry
+//! carries the rule's number.
+
+use super::CompileInput;
+use super::image::{Contents, Extensions, Named, UnixRule, Workload};
+use crate::bloom;
+use crate::check::Sides;
+use crate::model::expand::{Merged, Placed, accesses, tuples};
+use crate::model::short_form::Selector;
+use crate::model::{Dsp, Permissions, Rule, RuleBody, Whose};
+use dsi_engine::condition::ConditionEntry;
+use dsi_engine::image::{
+    AccessEntry, Entry, HostingEntry, NetworkEntry, SocketLabelEntry, SystemEntry, TransitionEntry,
+};
+use dsi_engine::instance::Name;
+use dsi_engine::outside::OutsideEntry;
+use dsi_engine::policy::Tuple;
+use dsi_engine::ports::PortEntry;
+use dsi_engine::unix::ACTIVATION;
+use dsi_engine::{Mode, ScId, SnId, SystemPermission};
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The youngest permission, that older modules do not know.
+const CLOCK: u16 = SystemPermission::SetTime.bit();
+
+pub(super) fn contents<'d>(dsp: &'d Dsp, input: &CompileInput) -> (Contents, Extensions) {
+    let mut labels: BTreeMap<(u8, u8, u16), (ScId, u32)> = BTreeMap::new();
+    let mut sockets = Merged::default();
+    let mut networks = Merged::default();
+    let mut placed = Merged::default();
+    let mut unix = Merged::default();
+    let mut workloads: BTreeMap<Selector, (ScId, u32)> = BTreeMap::new();
+    let mut processes = Merged::default();
+    let mut systems = Merged::default();
+    let mut transitions = Vec::new();
+    let mut instances: BTreeMap<(ScId, ScId, Whose), (ScId, u32)> = BTreeMap::new();
+    let mut hostings = Vec::new();
+    let clock_is_granted = LazyCell::new(|| {
+        dsp.rules.iter().any(|rule| {
+        matches!(&rule.body, RuleBody::SystemPermission { permissions, .. } if permissions.grant & CLOCK != 0)
+    })
+    });
+    let mut conditions = Vec::new();
+    let mut add = |of: &Rule, body: &RuleBody, path: Option<&'d str>| {
+        let rule = of.number();
+        match body {
+            RuleBody::SocketLabel {
+                protocol,
+                first,
+                last,
+                new,
+            } => {
+                for (prefix, port) in prefixes(*first, *last) {
+                    labels
+                        .entry((*protocol, prefix, port))
+                        .or_insert((*new, rule));
+                }
+            }
+            RuleBody::SocketPermission {
+                source,
+                source_nodes,
+                target,
+                permissions,
+            } => {
+                accesses(source, source_nodes, target, |key| {
+                    sockets.add(key, *permissions, rule)
+                });
+            }
+            RuleBody::NetworkPermission {
+                ends,
+                place: None,
+                permissions,
+            } => {
+                tuples(ends, |tuple| networks.add(tuple, *permissions, rule));
+            }
+            RuleBody::NetworkPermission {
+                ends,
+                place: Some(place),
+                permissions,
+            } => {
+                placed.add_placed(ends, place, *permissions, rule);
+            }
+            RuleBody::ProcessPermission {
+                source,
+                source_nodes,
+                target,
+                permissions,
+            } => {
+                accesses(source, source_nodes, target, |key| match path {
+                    Some(path) => {
+                        let permissions = with_activation(*permissions, of, key.2, path);
+                        unix.add((key.0, key.2, path), permissions, rule);
+                    }
+                    None => processes.add(key, *permissions, rule),
+                });
+            }
+            RuleBody::SystemPermission {
+                source,
+                source_nodes,
+                permissions,
+            } => {
+                let mut permissions = *permissions;
+                // Who denies everything denies `sys_admin`, which decides where none says who may set the clock. Modules that
+                // are older than that permission take the image then.
+                if permissions.deny == SystemPermission::MASK && !*clock_is_granted {
+                    permissions.deny &= !CLOCK;
+                }
+                for source in source.iter() {
+                    for node in source_nodes.iter() {
+                        systems.add((source, node), permissions, rule);
+                    }
+                }
+            }
+            RuleBody::Transition {
+                parent,
+                binary,
+                new,
+                whose,
+            } => {
+                for parent in parent.iter() {
+                    for binary in binary.iter() {
+                        if whose.is_any() {
+                            transitions.push(TransitionEntry {
+                                parent,
+                                binary,
+                                new: *new,
+                                rule,
+                            });
+                        } else {
+                            let key = (parent, binary, whose.clone());
+                            instances.entry(key).or_insert((*new, rule));
+                        }
+                    }
+                }
+            }
+            RuleBody::Hosting { nodes, zones } => {
+                for scid in zones.iter() {
+                    for node in std::iter::once(SnId::NONE).chain(nodes.iter()) {
+                        hostings.push(HostingEntry {
+                            scid,
+                            node,
+                            reserved: 0,
+                            rule,
+                        });
+                    }
+                }
+            }
+            RuleBody::Workload { zone, selector } => {
+                workloads
+                    .entry((**selector).clone())
+                    .or_insert((*zone, rule));
+            }
+            // They arrive as their pieces.
+            RuleBody::Zone { .. } | RuleBody::Access(_) => {}
+        }
+    };
+    let sides = Sides::of(dsp);
+    for rule in &dsp.rules {
+        if !rule.condition.is_none() {
+            conditions.push(ConditionEntry::of(rule.id, &rule.condition));
+        }
+        sides.effects(dsp, rule, |piece, path| add(rule, piece, path));
+    }
+    let (ports, outsides) = placed.split();
+    let extensions = Extensions {
+        ports,
+        workloads: workloads
+            .into_iter()
+            .map(|(Selector { whose, path }, (zone, rule))| Workload {
+                zone,
+                user: whose.user,
+                name: whose.name,
+                path,
+                rule,
+            })
+            .collect(),
+        unix: unix.rules(),
+        kernel_as_default: dsp.kernel_as_default,
+    };
+    let contents = Contents {
+        version: input.version,
+        cluster: input.cluster_uuid,
+        source_sha256: dsp.source_sha256,
+        enforcing: dsp.mode == Mode::Enforcing,
+        default_allow: dsp.default_allow,
+        reject: dsp.reject,
+        unload: dsp.unload,
+        every_packet: dsp.every_packet,
+        // A document has fewer rules than bytes, and those are bounded far below 2^32.
+        rules: dsp.rules.len() as u32,
+        labels: labels
+            .into_iter()
+            .map(
+                |((protocol, prefix, port), (scid, rule))| SocketLabelEntry {
+                    protocol,
+                    prefix,
+                    port,
+                    scid,
+                    rule,
+                },
+            )
+            .collect(),
+        sockets: sockets.access(),
+        networks: networks
+            .entries(NetworkEntry::words)
+            .into_iter()
+            .map(|(tuple, p, rule)| {
+                let Tuple {
+                    source,
+                    source_node,
+                    target,
+                    target_node,
+                } = tuple;
+                NetworkEntry {
+                    source,
+                    target,
+                    source_node,
+                    target_node,
+                    allow: p.grant,
+                    deny: p.deny,
+                    rule,
+                }
+            })
+            .collect(),
+        outsides,
+        transitions: firsts(transitions),
+        hostings: firsts(hostings),
+        processes: processes.access(),
+        systems: systems
+            .entries(|(subject, node)| SystemEntry::words(*subject, *node))
+            .into_iter()
+            .map(|((subject, node), p, rule)| SystemEntry {
+                subject,
+                node,
+                allow: p.grant,
+                deny: p.deny,
+                reserved: 0,
+                rule,
+            })
+            .collect(),
+        conditions,
+        instances: instances
+            .into_iter()
+            .map(|((parent, binary, whose), (new, rule))| Named {
+                parent,
+                binary,
+                new,
+                user: whose.user,
+                name: whose.name,
+                rule,
+            })
+            .collect(),
+    };
+    (contents, extensions)
+}
+
+/// Extends a grant to the socket while systemd holds it for a service that has not started. The socket belongs to `default`
+/// until then, so only the main document may do that, and only for one exact path.
+fn with_activation(permissions: Permissions, rule: &Rule, target: ScId, path: &str) -> Permissions {
+    let activates =
+        permissions.grant != 0 && rule.part == 0 && target != ScId::DEFAULT && !path.ends_with('*');
+    Permissions {
+        grant: permissions.grant | if activates { ACTIVATION } else { 0 },
+        ..permissions
+    }
+}
+
+impl Merged<Placed> {
+    /// The entries between two zones, and those with an end outside.
+    fn split(self) -> (Vec<PortEntry>, Vec<OutsideEntry>) {
+        let (mut ports, mut outsides) = (Vec::new(), Vec::new());
+        for (placed, Permissions { grant, deny }, rule) in self.entries(Placed::words) {
+            let Tuple {
+                source,
+                source_node,
+                target,
+                target_node,
+            } = placed.tuple;
+            let ((address, prefix), (first, last)) = (placed.network, placed.ports);
+            if placed.network == Placed::INSIDE {
+                ports.push(PortEntry {
+                    source,
+                    target,
+                    source_node,
+                    target_node,
+                    allow: grant,
+                    deny,
+                    first,
+                    last,
+                    rule,
+                });
+            } else {
+                outsides.push(OutsideEntry {
+                    source,
+                    target,
+                    node: if source == ScId::OUTSIDE {
+                        target_node
+                    } else {
+                        source_node
+                    },
+                    allow: grant,
+                    deny,
+                    prefix,
+                    reserved: 0,
+                    address,
+                    first,
+                    last,
+                    rule,
+                });
+            }
+        }
+        (ports, outsides)
+    }
+}
+
+impl Merged<(ScId, ScId, &str)> {
+    /// The permissions on AF_UNIX sockets by path.
+    fn rules(self) -> Vec<UnixRule> {
+        self.entries(|(subject, target, path)| {
+            let zones = u64::from(subject.0) << 32 | u64::from(target.0);
+            (zones, Name::whole(path.as_bytes()).hash())
+        })
+        .into_iter()
+        .map(|((subject, target, path), p, rule)| UnixRule {
+            subject,
+            target,
+            path: path.to_owned(),
+            allow: p.grant,
+            deny: p.deny,
+            rule,
+        })
+        .collect()
+    }
+}
+
+impl Merged<(ScId, SnId, ScId)> {
+    /// The entries of socket or of process permissions.
+    fn access<const PROCESS: bool>(self) -> Vec<AccessEntry<PROCESS>> {
+        self.entries(|(subject, node, target)| {
+            AccessEntry::<PROCESS>::words(*subject, *node, *target)
+        })
+        .into_iter()
+        .map(|((subject, node, target), p, rule)| AccessEntry {
+            subject,
+            target,
+            node,
+            allow: p.grant,
+            deny: p.deny,
+            reserved: 0,
+            rule,
+        })
+        .collect()
+    }
+}
+
+/// Of the entries of each key the first one.
+fn firsts<E: Entry>(mut entries: Vec<E>) -> Vec<E> {
+    let mut repeated = vec![false; entries.len()];
+    for pair in bloom::alike(&entries, E::key, |key| *key).windows(2) {
+        repeated[pair[1].1 as usize] = pair[0].0 == pair[1].0;
+    }
+    let mut repeated = repeated.into_iter();
+    entries.retain(|_| repeated.next() == Some(false));
+    entries
+}
+
+/// The fewest prefixes (number of bits, first port) that cover a range of ports and nothing else.
+fn prefixes(first: u16, last: u16) -> BTreeSet<(u8, u16)> {
+    let mut found = BTreeSet::new();
+    let (mut next, last) = (u32::from(first), u32::from(last));
+    while next <= last {
+        // The largest aligned block that starts here and does not reach beyond the end.
+        let aligned = if next == 0 { 16 } else { next.trailing_zeros() };
+        let fitting = (last - next + 1).ilog2();
+        let block = aligned.min(fitting).min(16);
+        // Both fit: the block has at most 16 bits, and next is at most last, a port.
+        found.insert(((16 - block) as u8, next as u16));
+        next += 1 << block;
+    }
+    found
+}

@@ -1,0 +1,184 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! A diagnostic with its location, and the bounded, sorted list of a document's diagnostics.
+
+use super::kind::DiagnosticKind;
+use super::source::Source;
+use crate::text::printable;
+use std::fmt;
+use std::ops::Range;
+
+/// Most faults that one parse reports; the rest is only counted.
+pub const MAX_FAULTS: usize = 100;
+
+/// Another location that a diagnostic refers to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Related {
+    /// Range of the document's bytes.
+    pub span: Range<usize>,
+    /// What is there.
+    pub note: &'static str,
+}
+
+/// An error or warning, with its location.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Diagnostic {
+    /// What is wrong.
+    pub kind: DiagnosticKind,
+    /// Range of the document's bytes.
+    pub span: Range<usize>,
+    /// The other places that it is about.
+    pub related: Vec<Related>,
+}
+
+impl Diagnostic {
+    pub(crate) fn new(kind: DiagnosticKind, span: Range<usize>) -> Self {
+        Self {
+            kind,
+            span,
+            related: Vec::new(),
+        }
+    }
+
+    pub(crate) fn with(mut self, span: Range<usize>, note: &'static str) -> Self {
+        self.related.push(Related { span, note });
+        self
+    }
+}
+
+/// Collects diagnostics in any order. It keeps only the first [`MAX_FAULTS`] of the document, so a document that is full
+/// of errors needs no more memory than any other.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Collector {
+    faults: Vec<Diagnostic>,
+    omitted: usize,
+}
+
+impl Collector {
+    pub(crate) fn push(&mut self, fault: Diagnostic) {
+        self.faults.push(fault);
+        if self.faults.len() >= 10 * MAX_FAULTS {
+            self.settle();
+        }
+    }
+
+    /// How many have been found.
+    pub(crate) fn len(&self) -> usize {
+        self.faults.len() + self.omitted
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.faults.is_empty()
+    }
+
+    fn settle(&mut self) {
+        self.faults
+            .sort_by_key(|fault| (fault.span.start, fault.span.end));
+        self.omitted += self.faults.len().saturating_sub(MAX_FAULTS);
+        self.faults.truncate(MAX_FAULTS);
+    }
+}
+
+impl Extend<Diagnostic> for Collector {
+    fn extend<I: IntoIterator<Item = Diagnostic>>(&mut self, faults: I) {
+        faults.into_iter().for_each(|fault| self.push(fault));
+    }
+}
+
+impl From<Vec<Diagnostic>> for Collector {
+    fn from(faults: Vec<Diagnostic>) -> Self {
+        Self { faults, omitted: 0 }
+    }
+}
+
+/// All errors, or all warnings, of a document in source order. `Display` prints one line each,
+/// [`render`](super::render) underlines the text, and `Serialize` gives JSON.
+#[derive(Clone, Debug)]
+pub struct Diagnostics {
+    source: Source,
+    faults: Vec<Diagnostic>,
+    omitted: usize,
+    warnings: bool,
+}
+
+impl Diagnostics {
+    pub(crate) fn new(source: Source, found: impl Into<Collector>) -> Self {
+        let mut found: Collector = found.into();
+        found.settle();
+        Self {
+            source,
+            faults: found.faults,
+            omitted: found.omitted,
+            warnings: false,
+        }
+    }
+
+    /// Of a document without faults, what it is to be warned of.
+    pub(crate) fn warnings(source: Source, found: Collector) -> Self {
+        Self {
+            warnings: true,
+            ..Self::new(source, found)
+        }
+    }
+
+    /// Whether they are warnings only.
+    pub fn are_warnings(&self) -> bool {
+        self.warnings
+    }
+
+    /// The document.
+    pub fn source(&self) -> &Source {
+        &self.source
+    }
+
+    /// The faults, at least one.
+    pub fn iter(&self) -> impl Iterator<Item = &Diagnostic> {
+        self.faults.iter()
+    }
+
+    /// How many there are beyond those that are kept.
+    pub fn omitted(&self) -> usize {
+        self.omitted
+    }
+}
+
+impl fmt::Display for Diagnostics {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (n, fault) in self.faults.iter().enumerate() {
+            let at = self.source.position(fault.span.start);
+            if n > 0 {
+                writeln!(f)?;
+            }
+            write!(
+                f,
+                "{}:{}:{}: {}",
+                printable(self.source.file(fault.span.start)),
+                at.line,
+                at.column,
+                fault.kind.message()
+            )?;
+            for related in &fault.related {
+                let at = self.source.position(related.span.start);
+                write!(
+                    f,
+                    "; {} at {}:{}:{}",
+                    related.note,
+                    printable(self.source.file(related.span.start)),
+                    at.line,
+                    at.column
+                )?;
+            }
+            write!(f, "; {}", fault.kind.help())?;
+        }
+        if self.omitted > 0 {
+            write!(
+                f,
+                "\n{}: {} more faults",
+                printable(self.source.name()),
+                self.omitted
+            )?;
+        }
+        Ok(())
+    }
+}
+
+impl std::error::Error for Diagnostics {}

@@ -1,0 +1,22 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Errors and warnings about a document. Each has a stable code for scripts, a message, a location and a suggested fix.
+//!
+//! A new one needs a variant in `kind`, and an arm in each of `code`, `message` and `help`.
+
+mod code;
+mod diagnostic;
+mod help;
+mod json;
+mod kind;
+mod message;
+mod source;
+mod suggest;
+mod terminal;
+
+pub(crate) use diagnostic::Collector;
+pub use diagnostic::{Diagnostic, Diagnostics, MAX_FAULTS, Related};
+pub(crate) use kind::NAMESPACES;
+pub use kind::{DiagnosticKind, Id};
+pub use source::{Position, Source};
+pub(crate) use suggest::{bad_word, nearest, shown};
+pub use terminal::render;

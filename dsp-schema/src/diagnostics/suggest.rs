@@ -1,0 +1,43 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Quotes an invalid value in a message, and finds the known word that is closest to it.
+
+use super::kind::DiagnosticKind;
+use crate::language::MAX_NAME;
+
+/// Characters of a faulty value that a message shows.
+const SHOWN: usize = 40;
+/// A value as messages show it: not more than a line of it.
+pub(crate) fn shown(text: &str) -> String {
+    if text.chars().count() <= SHOWN {
+        text.to_owned()
+    } else {
+        text.chars().take(SHOWN).chain("...".chars()).collect()
+    }
+}
+
+pub(crate) fn bad_word(what: &str, found: &str, known: &[&'static str]) -> DiagnosticKind {
+    DiagnosticKind::BadWord {
+        what: what.to_owned(),
+        found: shown(found),
+        nearest: nearest(found, known.iter().copied()),
+        known: known.to_vec(),
+    }
+}
+
+/// The known word that somebody probably meant; of equally near ones the first in the alphabet.
+pub(crate) fn nearest<'k>(found: &str, known: impl Iterator<Item = &'k str>) -> Option<&'k str> {
+    if found.len() > 2 * MAX_NAME {
+        return None;
+    }
+    let lower = found.to_lowercase();
+    known
+        .map(|word| {
+            (
+                strsim::damerau_levenshtein(&lower, &word.to_lowercase()),
+                word,
+            )
+        })
+        .filter(|(distance, word)| *distance <= (word.chars().count() / 3).max(1))
+        .min()
+        .map(|(_, word)| word)
+}

@@ -1,0 +1,131 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Renders diagnostics for a terminal: file, line and column, the underlined text, related locations, and the hint.
+
+use super::diagnostic::{Diagnostic, Diagnostics};
+use super::source::{Position, Source};
+use crate::text::{is_unprintable, printable};
+use annotate_snippets::{AnnotationKind, Group, Level, Origin, Renderer, Snippet};
+use std::ops::Range;
+
+/// All faults, with colours if `color`.
+pub fn render(faults: &Diagnostics, color: bool) -> String {
+    let renderer = if color {
+        Renderer::styled()
+    } else {
+        Renderer::plain()
+    };
+    let mut out = String::new();
+    for fault in faults.iter() {
+        let level = if faults.are_warnings() {
+            Level::WARNING
+        } else {
+            Level::ERROR
+        };
+        out.push_str(&one(&renderer, faults.source(), fault, level));
+        out.push_str("\n\n");
+    }
+    let count = faults.iter().count() + faults.omitted();
+    let noun = match (faults.are_warnings(), count) {
+        (false, 1) => "error",
+        (false, _) => "errors",
+        (true, 1) => "warning",
+        (true, _) => "warnings",
+    };
+    out.push_str(&format!(
+        "{}: {count} {noun}",
+        printable(faults.source().name())
+    ));
+    if faults.omitted() > 0 {
+        out.push_str(&format!(", the first {} shown", faults.iter().count()));
+    }
+    out.push('\n');
+    out
+}
+
+fn one(renderer: &Renderer, source: &Source, fault: &Diagnostic, level: Level<'_>) -> String {
+    let (message, help) = (fault.kind.message(), fault.kind.help());
+    let title = Group::with_title(level.primary_title(&message).id(fault.kind.code()));
+    let mut error = place(title, source, &fault.span, AnnotationKind::Primary, None);
+    for related in &fault.related {
+        let (kind, note) = (AnnotationKind::Context, Some(related.note));
+        error = place(error, source, &related.span, kind, note);
+    }
+    let help = Group::with_title(Level::HELP.secondary_title(&help));
+    renderer.render(&[error, help])
+}
+
+/// Adds the lines of a place, cut out of the document so that a fault at the end of a large one costs no more.
+fn place<'a>(
+    group: Group<'a>,
+    source: &'a Source,
+    span: &Range<usize>,
+    kind: AnnotationKind,
+    note: Option<&'a str>,
+) -> Group<'a> {
+    let excerpt = source.excerpt(span);
+    let file = printable(source.file(span.start));
+    let (text, marked) = escaped(excerpt.text, &excerpt.span);
+    let lines = Snippet::source(text)
+        .line_start(excerpt.line)
+        .annotation(kind.span(marked).label(note));
+    if !excerpt.is_cut && !excerpt.text[..excerpt.span.start].contains(is_escaped) {
+        return group.element(lines.path(file));
+    }
+    // Its column is not that of what is shown.
+    let Position { line, column } = source.position(span.start);
+    let origin = Origin::path(file).line(line).char_column(column);
+    group.element(origin).element(lines)
+}
+
+/// The renderer lays out line feeds and tabs itself.
+fn is_escaped(c: char) -> bool {
+    is_unprintable(c) && !matches!(c, '\n' | '\t')
+}
+
+/// Lines of a document with their unprintable characters escaped, and where a range of them is then.
+fn escaped(text: &str, span: &Range<usize>) -> (String, Range<usize>) {
+    let escape = |range: Range<usize>| {
+        let mut out = String::new();
+        for (at, c) in text[range.clone()].char_indices() {
+            let rest = &text[range.start + at + c.len_utf8()..];
+            match c {
+                '\r' if rest.is_empty() || rest.starts_with('\n') => {}
+                c if is_escaped(c) => out.extend(c.escape_default()),
+                c => out.push(c),
+            }
+        }
+        out
+    };
+    let parts = [0..span.start, span.clone(), span.end..text.len()].map(escape);
+    (
+        parts.concat(),
+        parts[0].len()..parts[0].len() + parts[1].len(),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_place_on_an_enormous_line_is_told_exactly_and_shown_in_part() {
+        let lead = "<a/>".repeat(10_000);
+        let text = format!(
+            "\n<DSP xmlns=\"{}\" mode=\"on\">{lead}<b/></DSP>",
+            crate::NAMESPACE
+        );
+        let faults = crate::parse("one-line.xml", text.as_bytes()).unwrap_err();
+        let shown = render(&faults, false);
+        // The last one that is kept is the 99th <a>: one is of the mode.
+        let column = text.lines().nth(1).unwrap().find("<a/>").unwrap() + 98 * 4 + 2;
+        assert!(
+            shown.contains(&format!("one-line.xml:2:{column}")),
+            "{shown}"
+        );
+        assert!(
+            shown.contains("one-line.xml: 10002 errors, the first 100 shown"),
+            "{shown}"
+        );
+        assert!(shown.len() < 100_000, "{}", shown.len());
+    }
+}

@@ -1,0 +1,144 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! From the bytes of a file to its text, and back. The bytes are what is stored and hashed; the text is what the XML parser
+//! reads, and what spans index.
+//!
+//! A byte order mark, or the first character of UTF-16, decides the encoding whatever the declaration says, because
+//! editors convert a file without updating its declaration. Otherwise the declaration decides, and without one it is UTF-8.
+
+use crate::diagnostics::{Diagnostic, DiagnosticKind, Diagnostics, Source, shown};
+use encoding_rs::{DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use std::borrow::Cow;
+use std::ops::Range;
+
+const BOM: char = '\u{feff}';
+
+/// The text of one file. `name` is what errors call it.
+///
+/// White space before the XML declaration, which XML forbids, is moved behind it. A byte order mark stays.
+///
+/// # Errors
+/// The encoding is unknown, or the bytes are not text in it.
+pub fn decode<'b>(name: &str, bytes: &'b [u8]) -> Result<Cow<'b, str>, Diagnostics> {
+    let refuse = |text: &str, kind, span| {
+        Diagnostics::new(Source::new(name, text), vec![Diagnostic::new(kind, span)])
+    };
+    let encoding = encoding_of(bytes).map_err(|(kind, label)| {
+        // The declaration is ASCII.
+        let head = String::from_utf8_lossy(&bytes[..label.end]);
+        refuse(&head, kind, label)
+    })?;
+    let Some(text) = encoding.decode_without_bom_handling_and_without_replacement(bytes) else {
+        let (valid, offset) = valid_prefix(encoding, bytes);
+        let kind = match encoding == UTF_8 {
+            true => DiagnosticKind::NotUtf8 { offset },
+            false => DiagnosticKind::NotInEncoding {
+                offset,
+                encoding: encoding.name(),
+            },
+        };
+        return Err(refuse(&valid, kind, valid.len()..valid.len()));
+    };
+    if let Some(offset) = text.find('\0') {
+        let kind = DiagnosticKind::Nul { offset };
+        return Err(refuse(&text[..offset], kind, offset..offset));
+    }
+    Ok(match indented_declaration(&text) {
+        Some([mark, space, declaration, rest]) => [mark, declaration, space, rest].concat().into(),
+        None => text,
+    })
+}
+
+/// Saves an edited text the way its original was saved: the inverse of [`decode`]. A character that the encoding lacks
+/// becomes a character reference.
+pub fn encode(original: &[u8], text: &str) -> Vec<u8> {
+    let encoding = encoding_of(original).unwrap_or(UTF_8);
+    let (was, _) = encoding.decode_without_bom_handling(original);
+    let restored = indented_declaration(&was).and_then(|[mark, space, declaration, _]| {
+        let rest = text.strip_prefix(&[mark, declaration, space].concat())?;
+        Some([mark, space, declaration, rest].concat())
+    });
+    let text = restored.as_deref().unwrap_or(text);
+    // The library has no encoder for UTF-16.
+    if encoding == UTF_16LE {
+        text.encode_utf16().flat_map(u16::to_le_bytes).collect()
+    } else if encoding == UTF_16BE {
+        text.encode_utf16().flat_map(u16::to_be_bytes).collect()
+    } else {
+        encoding.encode(text).0.into_owned()
+    }
+}
+
+/// Whether an offset in the bytes of a file is the same offset in its text.
+pub(crate) fn is_utf8(bytes: &[u8]) -> bool {
+    encoding_of(bytes).is_ok_and(|encoding| encoding == UTF_8)
+}
+
+/// The encoding of a file, or what is wrong with the declared one and where its name is.
+fn encoding_of(bytes: &[u8]) -> Result<&'static Encoding, (DiagnosticKind, Range<usize>)> {
+    if let Some((encoding, _)) = Encoding::for_bom(bytes) {
+        return Ok(encoding);
+    }
+    match bytes {
+        [b'<' | b' ' | b'\t' | b'\r' | b'\n', 0, ..] => return Ok(UTF_16LE),
+        [0, b'<' | b' ' | b'\t' | b'\r' | b'\n', ..] => return Ok(UTF_16BE),
+        _ => {}
+    }
+    let Some(label) = declared_label(bytes) else {
+        return Ok(UTF_8);
+    };
+    let found = shown(&String::from_utf8_lossy(&bytes[label.clone()]));
+    match Encoding::for_label(&bytes[label.clone()]) {
+        // The declaration was readable as ASCII, so the file has been converted.
+        Some(encoding) if encoding == UTF_16LE || encoding == UTF_16BE => Ok(UTF_8),
+        // Probably converted too, but both readings are possible.
+        Some(encoding)
+            if encoding.is_single_byte()
+                && !bytes.is_ascii()
+                && std::str::from_utf8(bytes).is_ok() =>
+        {
+            Err((DiagnosticKind::LooksLikeUtf8 { found }, label))
+        }
+        // In the others, a reviewer would see markup that the parser does not.
+        Some(encoding) if encoding.is_ascii_compatible() => Ok(encoding),
+        _ => Err((DiagnosticKind::Encoding { found }, label)),
+    }
+}
+
+/// Where the declaration names an encoding. The XML parser checks its syntax later.
+fn declared_label(bytes: &[u8]) -> Option<Range<usize>> {
+    let rest = bytes.trim_ascii_start().strip_prefix(b"<?xml")?;
+    rest.first().filter(|byte| byte.is_ascii_whitespace())?;
+    let end = rest.iter().position(|byte| *byte == b'?')?;
+    let inner = std::str::from_utf8(&rest[..end]).ok()?;
+    let quoted = inner.split_once("encoding")?.1.trim_start();
+    let quoted = quoted.strip_prefix('=')?.trim_start();
+    let quote = quoted.chars().next().filter(|c| ['"', '\''].contains(c))?;
+    let (label, _) = quoted[1..].split_once(quote)?;
+    let start = label.as_ptr() as usize - bytes.as_ptr() as usize;
+    Some(start..start + label.len())
+}
+
+/// Of a text with white space before its declaration: the byte order mark, that space, the declaration and the rest.
+fn indented_declaration(text: &str) -> Option<[&str; 4]> {
+    let (mark, unmarked) = text.split_at(usize::from(text.starts_with(BOM)) * BOM.len_utf8());
+    let (space, rest) = unmarked.split_at(unmarked.len() - unmarked.trim_ascii_start().len());
+    if space.is_empty() || !rest.starts_with("<?xml") {
+        return None;
+    }
+    let (declaration, rest) = rest.split_at(rest.find("?>")? + "?>".len());
+    Some([mark, space, declaration, rest])
+}
+
+/// The text before the first malformed byte, and that byte's offset.
+fn valid_prefix(encoding: &'static Encoding, bytes: &[u8]) -> (String, usize) {
+    let mut decoder = encoding.new_decoder_without_bom_handling();
+    let room = decoder.max_utf8_buffer_length_without_replacement(bytes.len());
+    let mut text = String::with_capacity(room.unwrap_or_default());
+    let offset = match decoder.decode_to_string_without_replacement(bytes, &mut text, true) {
+        (DecoderResult::Malformed(bad, behind), read) => {
+            read.saturating_sub(usize::from(bad + behind))
+        }
+        (_, read) => read,
+    };
+    (text, offset)
+}

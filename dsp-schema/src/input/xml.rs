@@ -1,0 +1,271 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Parses text into an XML tree. It is the only caller of the XML parser, and knows nothing about policies.
+//!
+//! Input that would cost the parser too much memory or time is rejected before parsing. Input that this parser accepts
+//! and other XML parsers do not is rejected afterwards.
+
+use crate::diagnostics::{Diagnostic, DiagnosticKind, NAMESPACES, shown};
+use crate::text::is_space;
+use roxmltree::{Document, Error, Node, ParsingOptions};
+use std::ops::Range;
+
+/// Most nodes of a document's tree; a bound on memory, and more than a policy of the largest size has.
+pub(crate) const MAX_NODES: u32 = 12_000_000;
+/// Most tags and comments, and most attributes: the parser makes room for all of them before it reads the first.
+const MAX_TAGS: usize = 10_000_000;
+const MAX_ATTRIBUTES: usize = 5_000_000;
+/// Most quotation marks between two tags, two for each attribute: the parser compares each attribute of an element with
+/// each.
+const MAX_QUOTES: usize = 1000;
+/// Most prefixes: the parser notes for each element those that hold there.
+pub(crate) const MAX_PREFIXES: usize = 32;
+/// Fewer namespaces than the parser has numbers for.
+const SAFE_NAMESPACES: usize = 65_000;
+/// Longest message of the XML parser that is shown: it quotes names, which may be as long as the document.
+const MAX_MESSAGE: usize = 200;
+
+/// Why a text is not read. Its place is one in that text.
+pub(crate) enum Unread {
+    /// What the XML parser says; it names a line and column.
+    Xml(Error),
+    /// What we say.
+    Diagnostic(Box<Diagnostic>),
+}
+
+impl Unread {
+    fn fault(kind: DiagnosticKind, span: Range<usize>) -> Self {
+        Self::Diagnostic(Box::new(Diagnostic::new(kind, span)))
+    }
+}
+
+/// Reads a text of at most so many nodes.
+pub(crate) fn read(text: &str, nodes_limit: u32) -> Result<Document<'_>, Unread> {
+    if let Some((kind, span)) = excess(text) {
+        return Err(Unread::fault(kind, span));
+    }
+    let options = ParsingOptions {
+        allow_dtd: false,
+        nodes_limit,
+        ..ParsingOptions::default()
+    };
+    let document = Document::parse_with_options(text, options).map_err(|error| match error {
+        Error::DtdDetected => {
+            let start = text.find("<!DOCTYPE").unwrap_or(0);
+            let span = start..(start + "<!DOCTYPE".len()).min(text.len());
+            Unread::fault(DiagnosticKind::Dtd, span)
+        }
+        Error::NodesLimitReached => {
+            let (what, most) = ("elements, texts and comments", MAX_NODES as usize);
+            Unread::fault(DiagnosticKind::TooMany { what, most }, 0..0)
+        }
+        other => Unread::Xml(other),
+    })?;
+    let fault = declaration(text)
+        .or_else(|| instruction(&document, text))
+        .or_else(|| two_namespaces(&document, text));
+    match fault {
+        Some((kind, span)) => Err(Unread::fault(kind, span)),
+        None => Ok(document),
+    }
+}
+
+/// How much a text has of all that is bounded over a whole file. Pieces that are cut before a `<` add up to the whole.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Tally {
+    tags: usize,
+    attributes: usize,
+    prefixes: usize,
+    namespaces: usize,
+}
+
+impl Tally {
+    pub(crate) fn of(bytes: &[u8]) -> Self {
+        let text = String::from_utf8_lossy(bytes);
+        let count = |which: u8| bytes.iter().filter(|byte| **byte == which).count();
+        Self {
+            tags: count(b'<'),
+            attributes: count(b'='),
+            prefixes: text.matches("xmlns:").count(),
+            namespaces: text.matches("xmlns").count(),
+        }
+    }
+
+    /// That of the text without a piece of it.
+    pub(crate) fn minus(self, piece: Self) -> Option<Self> {
+        Some(Self {
+            tags: self.tags.checked_sub(piece.tags)?,
+            attributes: self.attributes.checked_sub(piece.attributes)?,
+            prefixes: self.prefixes.checked_sub(piece.prefixes)?,
+            namespaces: self.namespaces.checked_sub(piece.namespaces)?,
+        })
+    }
+
+    pub(crate) const fn plus(self, more: Self) -> Self {
+        Self {
+            tags: self.tags + more.tags,
+            attributes: self.attributes + more.attributes,
+            prefixes: self.prefixes + more.prefixes,
+            namespaces: self.namespaces + more.namespaces,
+        }
+    }
+
+    /// Whether it is certain that files of these have too much of nothing.
+    pub(crate) fn are_within_bounds(files: &[Self]) -> bool {
+        // A tag makes one node at most, and so does the text before it; one is the file itself.
+        let nodes: usize = files.iter().map(|file| 2 * file.tags + 1).sum();
+        nodes < MAX_NODES as usize
+            && files.iter().all(|file| {
+                file.tags <= MAX_TAGS
+                    && file.attributes <= MAX_ATTRIBUTES
+                    && file.prefixes <= MAX_PREFIXES
+                    && file.namespaces <= SAFE_NAMESPACES
+            })
+    }
+}
+
+/// What there is too much of, and where it gets too much.
+fn excess(text: &str) -> Option<(DiagnosticKind, Range<usize>)> {
+    let (mut tags, mut attributes, mut quotes) = (0, 0, 0);
+    for (at, byte) in text.bytes().enumerate() {
+        match byte {
+            b'<' => (tags, quotes) = (tags + 1, 0),
+            b'=' => attributes += 1,
+            b'"' | b'\'' => quotes += 1,
+            _ => continue,
+        }
+        let (what, most) = if tags > MAX_TAGS {
+            ("tags", MAX_TAGS)
+        } else if attributes > MAX_ATTRIBUTES {
+            ("attributes", MAX_ATTRIBUTES)
+        } else if quotes > MAX_QUOTES {
+            ("quotation marks between two tags", MAX_QUOTES)
+        } else {
+            continue;
+        };
+        return Some((DiagnosticKind::TooMany { what, most }, at..at + 1));
+    }
+    let (at, prefix) = text.match_indices("xmlns:").nth(MAX_PREFIXES)?;
+    let kind = DiagnosticKind::TooMany {
+        what: NAMESPACES,
+        most: MAX_PREFIXES,
+    };
+    Some((kind, at..at + prefix.len()))
+}
+
+/// What is wrong with the XML declaration, of which the parser looks at the syntax alone, and only after a blank.
+fn declaration(text: &str) -> Option<(DiagnosticKind, Range<usize>)> {
+    let start = text.len() - unmarked(text).len();
+    let inner = text[start..].strip_prefix("<?xml")?.split_once("?>")?.0;
+    let malformed = || {
+        let message = "this is no XML declaration".to_owned();
+        Some((
+            DiagnosticKind::Syntax { message },
+            start..start + "<?xml".len(),
+        ))
+    };
+    let mut names = ["version", "encoding", "standalone"].into_iter();
+    let mut rest = inner;
+    loop {
+        let next = rest.trim_start_matches(is_space);
+        if next.is_empty() {
+            // Without any there is no version.
+            return if rest.len() == inner.len() {
+                malformed()
+            } else {
+                None
+            };
+        }
+        let Some((name, quoted)) = next.split_once('=').filter(|_| next.len() < rest.len()) else {
+            return malformed();
+        };
+        let (name, quoted) = (
+            name.trim_end_matches(is_space),
+            quoted.trim_start_matches(is_space),
+        );
+        let is_first = rest.len() == inner.len();
+        if !names.any(|known| known == name) || (is_first && name != "version") {
+            return malformed();
+        }
+        let quote = quoted.chars().next().filter(|c| ['"', '\''].contains(c));
+        let Some((value, after)) = quote.and_then(|quote| quoted[1..].split_once(quote)) else {
+            return malformed();
+        };
+        let minor = value.strip_prefix("1.").unwrap_or("");
+        let is_fine = match name {
+            "version" => !minor.is_empty() && minor.bytes().all(|b| b.is_ascii_digit()),
+            // Behind a byte order mark, nothing else has looked at it.
+            "encoding" => encoding_rs::Encoding::for_label(value.as_bytes()).is_some(),
+            _ => ["yes", "no"].contains(&value),
+        };
+        if !is_fine {
+            let found = shown(value);
+            let kind = match name {
+                "encoding" => DiagnosticKind::Encoding { found },
+                name => DiagnosticKind::Syntax {
+                    message: format!("{found:?} is no {name} of XML"),
+                },
+            };
+            let at = value.as_ptr() as usize - text.as_ptr() as usize;
+            return Some((kind, at..at + value.len()));
+        }
+        rest = after;
+    }
+}
+
+/// An instruction with a name that is XML's own, other than the declaration.
+fn instruction(document: &Document<'_>, text: &str) -> Option<(DiagnosticKind, Range<usize>)> {
+    let begin = unmarked(text);
+    let start = text.len() - begin.len();
+    // Most documents have none, and need not be searched.
+    begin.strip_prefix("<?xml").unwrap_or(begin).find("<?")?;
+    let instructions = document.descendants().filter(Node::is_pi);
+    let mut own = instructions.filter(|node| {
+        let name = node.pi().map_or("", |pi| pi.target);
+        let is_declaration = name == "xml" && node.range().start == start;
+        name.eq_ignore_ascii_case("xml") && !is_declaration
+    });
+    let span = own.next()?.range();
+    let message = "an instruction is named xml".to_owned();
+    Some((DiagnosticKind::Syntax { message }, span))
+}
+
+/// An element with the attribute `xmlns` twice, which the parser takes for two namespaces.
+fn two_namespaces(document: &Document<'_>, text: &str) -> Option<(DiagnosticKind, Range<usize>)> {
+    text.match_indices("xmlns").nth(1)?;
+    let twice = document.descendants().find(|node| {
+        let mut unnamed = node
+            .namespaces()
+            .filter(|namespace| namespace.name().is_none());
+        unnamed.nth(1).is_some()
+    });
+    let start = twice?.range().start;
+    let message = "attribute 'xmlns' is already defined".to_owned();
+    Some((DiagnosticKind::Syntax { message }, start..start + 1))
+}
+
+/// A text without its byte order mark.
+fn unmarked(text: &str) -> &str {
+    text.strip_prefix('\u{feff}').unwrap_or(text)
+}
+
+/// What the XML parser says, without the place that it puts at the end: the fault carries a better one.
+pub(crate) fn message(error: &Error) -> String {
+    let message = error.to_string();
+    let bare = match message.rfind(" at ") {
+        Some(at)
+            if message[at + 4..]
+                .bytes()
+                .all(|b| b.is_ascii_digit() || b == b':') =>
+        {
+            &message[..at]
+        }
+        _ => &message,
+    };
+    if bare.chars().count() <= MAX_MESSAGE {
+        return bare.to_owned();
+    }
+    bare.chars()
+        .take(MAX_MESSAGE)
+        .chain("...".chars())
+        .collect()
+}

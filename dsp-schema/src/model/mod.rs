@@ -1,0 +1,18 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The model of a checked policy: names are resolved, values are in range, and no rule contradicts another. Only the
+//! parser creates one.
+
+pub(crate) mod expand;
+pub(crate) mod lower;
+pub mod members;
+pub mod names;
+mod policy;
+mod process;
+mod rule;
+pub mod short_form;
+mod size;
+
+pub use policy::{Context, Delegated, Dsp, Group, Node, Part};
+pub use process::Whose;
+pub(crate) use process::is_of_init;
+pub use rule::{Ends, Permissions, Place, Rule, RuleBody};

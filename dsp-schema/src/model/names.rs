@@ -1,0 +1,140 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The names of a policy's zones, nodes and rules, for the audit and the tools. No decision depends on them.
+
+use super::policy::Dsp;
+use dsi_engine::ScId;
+use std::collections::BTreeMap;
+
+/// Where a rule comes from.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct RuleName {
+    /// Its element.
+    pub kind: String,
+    /// The included file that it stands in; none for the main document.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file: Option<String>,
+    /// Line of its start tag.
+    pub line: usize,
+    /// Its `id` attribute.
+    pub id: Option<String>,
+    /// Its `comment` attribute.
+    pub comment: Option<String>,
+}
+
+/// The names of a policy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Names {
+    contexts: BTreeMap<u32, String>,
+    /// Ranges of zones by their first ScID: the last one, and the name of all.
+    ranges: BTreeMap<u32, (u32, String)>,
+    nodes: BTreeMap<u32, String>,
+    rules: Vec<RuleName>,
+}
+
+impl Names {
+    /// The names of a document.
+    pub fn of(dsp: &Dsp) -> Self {
+        Self {
+            contexts: dsp
+                .contexts
+                .iter()
+                .filter(|c| c.scid == c.last)
+                .map(|c| (c.scid.0, c.name.clone()))
+                .collect(),
+            ranges: dsp
+                .contexts
+                .iter()
+                .filter(|c| c.scid != c.last)
+                .map(|c| (c.scid.0, (c.last.0, c.name.clone())))
+                .collect(),
+            nodes: dsp
+                .nodes
+                .iter()
+                .map(|n| (n.snid.get(), n.name.clone()))
+                .collect(),
+            rules: dsp
+                .rules
+                .iter()
+                .map(|rule| RuleName {
+                    kind: rule.body.kind().to_owned(),
+                    file: dsp.part(rule).map(|part| part.name.clone()),
+                    line: rule.line,
+                    id: rule.xml_id.clone(),
+                    comment: rule.comment.clone(),
+                })
+                .collect(),
+        }
+    }
+
+    /// The name of a ScID, of the reserved ones too. A zone of a range has none of its own.
+    pub fn context(&self, scid: u32) -> Option<&str> {
+        if let Some(name) = self.contexts.get(&scid) {
+            return Some(name);
+        }
+        match ScId(scid) {
+            ScId::KERNEL => Some("kernel"),
+            ScId::MANAGEMENT => Some("management"),
+            ScId::DEFAULT => Some("default"),
+            ScId::OUTSIDE => Some("outside"),
+            _ => None,
+        }
+    }
+
+    /// The name of the range that a ScID is in.
+    fn range(&self, scid: u32) -> Option<&str> {
+        let (_, (last, name)) = self.ranges.range(..=scid).next_back()?;
+        (scid <= *last).then_some(name)
+    }
+
+    /// Whether there is such a ScID: reserved, or declared by itself or in a range.
+    pub fn declares(&self, scid: u32) -> bool {
+        self.context(scid).is_some() || self.range(scid).is_some()
+    }
+
+    /// How the policy language spells a ScID: by name, or by number if it has none.
+    pub fn spell_context(&self, scid: u32) -> String {
+        self.context(scid)
+            .map_or_else(|| scid.to_string(), str::to_owned)
+    }
+
+    /// The names that the policy gives to ScIDs.
+    pub fn contexts(&self) -> impl Iterator<Item = (u32, &str)> {
+        self.contexts
+            .iter()
+            .map(|(scid, name)| (*scid, name.as_str()))
+    }
+
+    /// The name of a node.
+    pub fn node(&self, snid: u32) -> Option<&str> {
+        self.nodes.get(&snid).map(String::as_str)
+    }
+
+    /// Where the rule of an id comes from; `None` for 0, which is no rule.
+    pub fn rule(&self, id: u32) -> Option<&RuleName> {
+        self.rules.get(usize::try_from(id.checked_sub(1)?).ok()?)
+    }
+
+    /// A rule in words: `socket_permission "own-sockets", line 17`, or `no rule (the policy's default)`.
+    pub fn explain_rule(&self, id: u32) -> String {
+        match self.rule(id) {
+            None if id == 0 => "no rule (the policy's default)".to_owned(),
+            None => format!("rule {id}, which this policy does not have"),
+            Some(rule) => {
+                let id = rule.id.as_ref();
+                let id = id.map_or_else(String::new, |id| format!(" \"{id}\""));
+                let file = rule.file.as_ref();
+                let file = file.map_or_else(String::new, |file| format!("{file} "));
+                format!("{}{id}, {file}line {}", rule.kind, rule.line)
+            }
+        }
+    }
+
+    /// A ScID with its name, or that of its range: `10 (phonemania)`.
+    pub fn explain_context(&self, scid: u32) -> String {
+        match self.context(scid).or_else(|| self.range(scid)) {
+            Some(name) if ScId(scid) == ScId::OUTSIDE => name.to_owned(),
+            Some(name) => format!("{scid} ({name})"),
+            None => scid.to_string(),
+        }
+    }
+}

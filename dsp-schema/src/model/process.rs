@@ -1,0 +1,39 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The unit, cgroup and user by which a transition or workload matches processes.
+
+use dsi_engine::instance::ANY_USER;
+
+/// The unit or cgroup, and the user, that a process must have to match.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Whose {
+    /// Name of a unit, as `shop.service`; of all instances of a template, as `shop@*.service`; or path of a cgroup, which
+    /// stands for those below it too. Empty for any.
+    pub name: String,
+    /// Their real uid; [`ANY_USER`] for any.
+    pub user: u32,
+}
+
+impl Whose {
+    /// Anybody's.
+    pub const ANY: Self = Self {
+        name: String::new(),
+        user: ANY_USER,
+    };
+
+    /// Whether it is about all processes.
+    pub fn is_any(&self) -> bool {
+        *self == Self::ANY
+    }
+}
+
+impl Default for Whose {
+    fn default() -> Self {
+        Self::ANY
+    }
+}
+
+/// Whether a name is that of the cgroup, or unit, that the node's first process is in. No transition names it.
+pub(crate) fn is_of_init(name: &str) -> bool {
+    let name = name.strip_prefix('/').unwrap_or(name);
+    name.split('/').next() == Some("init.scope")
+}

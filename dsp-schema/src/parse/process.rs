@@ -1,0 +1,145 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Reads the unit, cgroup and user that select processes. It follows systemd's naming rules and never queries the local
+//! machine, which may not be a node of the cluster.
+
+use super::elements::Value;
+use super::reader::Reader;
+use super::values::{Numeral, numeral};
+use crate::diagnostics::{DiagnosticKind, shown};
+use crate::model::short_form::cgroup_of_slice;
+use crate::model::{Whose, is_of_init};
+use dsi_engine::instance::{ANY_USER, MAX_LEVELS, MAX_NAME};
+use roxmltree::Node;
+
+/// Most bytes of a unit's name.
+const MAX_UNIT: usize = 255;
+/// Kinds of units that have processes. Those of a slice are other units'.
+const KINDS: [&str; 5] = ["service", "scope", "socket", "mount", "swap"];
+
+impl Reader<'_> {
+    /// Whose processes a rule's attributes name.
+    pub(super) fn whose(&mut self, node: Node<'_, '_>) -> Option<Whose> {
+        let [unit, cgroup, user] =
+            ["unit", "cgroup", "user"].map(|name| self.attribute(node, name));
+        if let (Some(_), Some(cgroup)) = (&unit, &cgroup) {
+            return self.none(DiagnosticKind::UnitAndCgroup, cgroup.span.clone());
+        }
+        let name = match (unit, cgroup) {
+            (Some(unit), _) => self.unit(&unit).and_then(|_| self.not_needed(&unit)),
+            (None, Some(cgroup)) => self.cgroup(&cgroup).and_then(|_| self.not_needed(&cgroup)),
+            (None, None) => Some(String::new()),
+        };
+        let user = match user {
+            Some(user) => self.user(&user),
+            None => Some(ANY_USER),
+        };
+        Some(Whose {
+            name: name?,
+            user: user?,
+        })
+    }
+
+    /// A unit, or all instances of a template.
+    pub(crate) fn unit(&mut self, value: &Value) -> Option<String> {
+        if !is_unit(&value.text) {
+            return self.bad_instance("unit", value, unit_instead(&value.text));
+        }
+        Some(value.text.clone())
+    }
+
+    /// A cgroup, and those below it.
+    pub(crate) fn cgroup(&mut self, value: &Value) -> Option<String> {
+        let text = &value.text;
+        let levels = text.strip_prefix('/').map(|rest| rest.split('/'));
+        let whole = levels.is_some_and(|mut levels| levels.all(is_level));
+        if !whole || text.len() > MAX_NAME || text.matches('/').count() > MAX_LEVELS {
+            let bare = text.trim_matches('/').trim_end_matches("/*");
+            let instead = Some(format!("/{bare}"))
+                .filter(|path| path != text && bare.split('/').all(is_level));
+            return self.bad_instance("cgroup", value, instead);
+        }
+        Some(value.text.clone())
+    }
+
+    /// `None` for a path that no process is in: one that begins with the mount point, or with a slice that lies in another.
+    pub(super) fn possible_cgroup(&mut self, value: &Value) -> Option<()> {
+        let path = value.text.strip_prefix("/sys/fs/cgroup");
+        let path = path.filter(|rest| rest.starts_with('/'));
+        let path = path.unwrap_or(&value.text).trim_start_matches('/');
+        let (first, rest) = path.split_at(path.find('/').unwrap_or(path.len()));
+        let real = cgroup_of_slice(first).unwrap_or_else(|| format!("/{first}")) + rest;
+        if real == value.text {
+            return Some(());
+        }
+        self.bad_instance("cgroup", value, Some(real))
+    }
+
+    /// A user, by his number: names are each node's own.
+    pub(crate) fn user(&mut self, value: &Value) -> Option<u32> {
+        if let Numeral::Number(user) = numeral(&value.text)
+            && let Some(user) = u32::try_from(user).ok().filter(|user| *user != ANY_USER)
+        {
+            return Some(user);
+        }
+        let instead = (value.text == "root").then(|| "0".to_owned());
+        self.bad_instance("user", value, instead)
+    }
+
+    /// `None` for what the node's first process is in: it would be taken along when it executes itself anew.
+    fn not_needed(&mut self, value: &Value) -> Option<String> {
+        if is_of_init(&value.text) {
+            let found = value.text.clone();
+            return self.none(DiagnosticKind::OfInit { found }, value.span.clone());
+        }
+        Some(value.text.clone())
+    }
+
+    fn bad_instance<T>(
+        &mut self,
+        what: &'static str,
+        value: &Value,
+        instead: Option<String>,
+    ) -> Option<T> {
+        let found = shown(&value.text);
+        let kind = DiagnosticKind::BadInstance {
+            what,
+            found,
+            instead,
+        };
+        self.none(kind, value.span.clone())
+    }
+}
+
+/// Whether it can be a level of a cgroup's path.
+fn is_level(level: &str) -> bool {
+    let plain = |b: u8| b.is_ascii_alphanumeric() || b":_.,=+%\\@-".contains(&b);
+    !level.is_empty() && level.bytes().all(plain)
+}
+
+fn is_unit(text: &str) -> bool {
+    let plain = |text: &str| {
+        let known = |b: u8| b.is_ascii_alphanumeric() || b":_.\\-".contains(&b);
+        !text.is_empty() && text.bytes().all(known)
+    };
+    let Some((stem, kind)) = text.rsplit_once('.') else {
+        return false;
+    };
+    let named = match stem.split_once('@') {
+        Some((name, "*")) => plain(name),
+        // A second @ is the instance's.
+        Some((name, instance)) => plain(name) && plain(&instance.replace('@', "_")),
+        None => plain(stem),
+    };
+    named && KINDS.contains(&kind) && text.len() <= MAX_UNIT
+}
+
+/// What somebody probably meant by a name that is no unit's.
+fn unit_instead(text: &str) -> Option<String> {
+    if text.ends_with(".slice") {
+        return cgroup_of_slice(text).map(|path| format!("cgroup=\"{path}\""));
+    }
+    if let Some((name, kind)) = text.split_once("@.") {
+        return Some(format!("{name}@*.{kind}")).filter(|unit| is_unit(unit));
+    }
+    Some(format!("{text}.service")).filter(|unit| is_unit(unit))
+}

@@ -1,0 +1,197 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Reads the root elements, `<DSP>` and `<part>`, and assembles the model from their sections.
+
+use super::declarations::Read;
+use super::groups::Written;
+use super::includes::Include;
+use super::reader::Reader;
+use crate::diagnostics::{DiagnosticKind, shown};
+use crate::input::files::File;
+use crate::language::NAMESPACE;
+use crate::model::Dsp;
+use dsi_engine::Mode;
+use roxmltree::{Document, Node};
+
+/// The children of `<DSP>`: the sections, which occur once, and then the short form.
+const CHILDREN: &[&str] = &[
+    "includes", "contexts", "nodes", "rules", "zone", "allow", "deny",
+];
+/// The same of `<part>`.
+const PART_CHILDREN: &[&str] = &["contexts", "rules", "zone", "allow", "deny"];
+
+/// Prefixes, and what they stand for.
+pub(super) type Namespaces = Vec<(Option<String>, String)>;
+
+impl Reader<'_> {
+    pub(super) fn dsp(
+        &mut self,
+        documents: &[Document<'_>],
+        files: &[File],
+    ) -> Option<(Dsp, Vec<Namespaces>)> {
+        let root = documents.first()?.root_element();
+        if root.has_tag_name((NAMESPACE, "part")) {
+            let kind = DiagnosticKind::WrongPart {
+                found: "part".to_owned(),
+                alone: true,
+            };
+            return self.none(kind, self.tag(root));
+        }
+        if root.tag_name().name() != "DSP" || root.tag_name().namespace() != Some(NAMESPACE) {
+            let kind = DiagnosticKind::WrongRoot {
+                found: shown(root.tag_name().name()),
+                namespace: root.tag_name().namespace().map(shown),
+            };
+            self.fault(kind, self.tag(root));
+            return None;
+        }
+        self.attributes(
+            root,
+            &[
+                "version_label",
+                "mode",
+                "default",
+                "refusal",
+                "unload",
+                "tcp_labels",
+                "copied_key",
+                "kernel_sockets",
+            ],
+        );
+        let version_label = root.attribute("version_label").map(str::to_owned);
+        let mode = match self.keyword_attribute(root, "mode", &["enforcing", "permissive"]) {
+            Some("enforcing") => Some(Mode::Enforcing),
+            Some(_) => Some(Mode::Permissive),
+            None => {
+                if root.attribute("mode").is_none() {
+                    self.missing_attribute(root, "mode");
+                }
+                None
+            }
+        };
+        let default_allow =
+            self.keyword_attribute(root, "default", &["deny", "allow"]) == Some("allow");
+        let reject = self.keyword_attribute(root, "refusal", &["drop", "reject"]) == Some("reject");
+        let unload =
+            self.keyword_attribute(root, "unload", &["refuse", "permit"]) == Some("permit");
+        let every_packet =
+            self.keyword_attribute(root, "tcp_labels", &["handshake", "every-packet"])
+                == Some("every-packet");
+        let quarantine = self.keyword_attribute(root, "copied_key", &["alarm", "quarantine"])
+            == Some("quarantine");
+        let kernel_as_default =
+            self.keyword_attribute(root, "kernel_sockets", &["exempt", "default"])
+                == Some("default");
+
+        let children = self.elements(root, CHILDREN);
+        let [includes, _, nodes, rules] = self.slots(root, &children, CHILDREN);
+        let includes = includes.map_or_else(Vec::new, |section| self.includes(section));
+        let main = self.declarations(&children);
+        let (nodes, node_groups) =
+            nodes.map_or_else(Default::default, |section| self.nodes(section));
+        let node_groups = self.node_groups(node_groups);
+        let parts = self.part_files(&includes, documents, files);
+
+        // All names are known before the first is looked up: what they stand for may be declared in another file.
+        let mut read = vec![main];
+        let mut rules_of = vec![(0, rules, children)];
+        for (n, part) in parts.iter().enumerate() {
+            let Some((file, root)) = part else {
+                read.push(Read::default());
+                rules_of.push((0, None, Vec::new()));
+                continue;
+            };
+            self.turn_to(n + 1, *file);
+            self.attributes(*root, &[]);
+            let children = self.elements(*root, PART_CHILDREN);
+            let [_, rules] = self.slots(*root, &children, PART_CHILDREN);
+            read.push(self.declarations(&children));
+            rules_of.push((*file, rules, children));
+        }
+        self.turn_to(0, 0);
+        let counts: Vec<usize> = read.iter().map(|read| read.groups.len()).collect();
+        let written: Vec<Written> = read
+            .iter_mut()
+            .flat_map(|read| std::mem::take(&mut read.groups))
+            .collect();
+        let (main_groups, groups) = (counts[0], self.zone_groups(&written));
+        let mut written = written.into_iter();
+        read[0].groups = written.by_ref().take(main_groups).collect();
+        let (parts, called) = self.parts(includes, &read[0]);
+        let mut first = main_groups;
+        for (n, part) in parts.iter().enumerate() {
+            let own = &groups[first..first + counts[n + 1]];
+            first += counts[n + 1];
+            self.declared_within(part, &read[n + 1].contexts, own);
+        }
+        let mut rules = Vec::new();
+        let mut namespaces = Vec::new();
+        for (n, (file, section, children)) in rules_of.into_iter().enumerate() {
+            self.turn_to(n, file);
+            let holding = section.iter().flat_map(Node::namespaces);
+            let holding = holding.map(|one| (one.name().map(str::to_owned), one.uri().to_owned()));
+            namespaces.push(holding.collect());
+            self.rules(&children, section, &mut rules);
+        }
+        self.turn_to(0, 0);
+        let contexts = read.into_iter().flat_map(|read| read.contexts).collect();
+        let mut dsp = Dsp {
+            version_label,
+            mode: mode.unwrap_or(Mode::Enforcing),
+            default_allow,
+            reject,
+            unload,
+            every_packet,
+            quarantine,
+            kernel_as_default,
+            contexts,
+            groups,
+            nodes,
+            node_groups,
+            rules,
+            parts,
+            source_sha256: [0; 32],
+        };
+        self.declared.mark_used(&mut dsp);
+        dsp.groups.extend(called);
+        Some((dsp, namespaces))
+    }
+
+    /// The number of each file that is included, and its outermost element if it is one of a part.
+    fn part_files<'d, 'i>(
+        &mut self,
+        includes: &[Include],
+        documents: &'d [Document<'i>],
+        files: &[File],
+    ) -> Vec<Option<(usize, Node<'d, 'i>)>> {
+        let mut roots = Vec::new();
+        let mut next = 1;
+        for (n, include) in includes.iter().enumerate() {
+            let href = &include.href.text;
+            let there = files.get(next).is_some_and(|file| file.name == *href);
+            let Some(document) = documents.get(next).filter(|_| there) else {
+                let href = href.clone();
+                self.fault(DiagnosticKind::NoFile { href }, include.href.span.clone());
+                roots.push(None);
+                continue;
+            };
+            let root = document.root_element();
+            if root.has_tag_name((NAMESPACE, "part")) {
+                roots.push(Some((next, root)));
+            } else {
+                self.turn_to(n + 1, next);
+                let kind = DiagnosticKind::WrongPart {
+                    found: shown(root.tag_name().name()),
+                    alone: false,
+                };
+                self.fault(kind, self.tag(root));
+                self.turn_to(0, 0);
+                roots.push(None);
+            }
+            next += 1;
+        }
+        if next < files.len() && self.faults.is_empty() {
+            self.fault(DiagnosticKind::BadFiles, 0..0);
+        }
+        roots
+    }
+}

@@ -1,0 +1,248 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Reads the short form: `<zone>`, `<workload>`, `<allow>` and `<deny>`.
+
+use super::elements::Value;
+use super::groups::range_of;
+use super::reader::Reader;
+use super::values::{Zone, is_netmask};
+use crate::diagnostics::{DiagnosticKind, Id, shown};
+use crate::language::MAX_GROUPED;
+use crate::model::members::{Nodes, Zones, join};
+use crate::model::short_form::{Access, Peers, Selector, Traffic, is_program_path, is_socket_path};
+use crate::model::{Context, RuleBody};
+use dsi_engine::ScId;
+use roxmltree::Node;
+use std::collections::HashSet;
+use std::net::IpAddr;
+
+impl Reader<'_> {
+    /// Declares the context of a `<zone>`. Its rule is read later, when all names are known.
+    pub(super) fn zone_context(&mut self, node: Node<'_, '_>) -> Option<Context> {
+        let number = self.required_attribute(node, "ScID");
+        let name = self.required_attribute(node, "name");
+        let name = name.and_then(|name| self.name(name));
+        let span = number.as_ref().map(|number| number.span.clone());
+        let context = self.context(node, name, number)?;
+        if context.scid != context.last || context.scid == ScId::DEFAULT {
+            let range = context.scid != context.last;
+            self.fault(DiagnosticKind::BadZone { range }, span?);
+        }
+        Some(context)
+    }
+
+    /// The zone that a `<zone>` has declared; `None` if its declaration was faulty.
+    fn declared_zone(&mut self, node: Node<'_, '_>) -> Option<ScId> {
+        let name = self.attribute(node, "name")?;
+        self.declared.zones_of.get(&name.text)?.only()
+    }
+
+    pub(super) fn zone(&mut self, node: Node<'_, '_>) -> Option<RuleBody> {
+        let nodes = match self.attribute(node, "nodes") {
+            Some(list) => self.node_list(&list)?,
+            None => Nodes::any(),
+        };
+        let zone = self.declared_zone(node)?;
+        Some(RuleBody::Zone { zone, nodes })
+    }
+
+    /// A `<workload>` of a zone, which is `None` if it was faulty.
+    pub(super) fn workload(&mut self, node: Node<'_, '_>, zone: Option<ScId>) -> Option<RuleBody> {
+        self.children::<0>(node, &[], []);
+        let whose = self.whose(node);
+        let path = match self.attribute(node, "path") {
+            Some(path) if is_program_path(&path.text) => path.text,
+            Some(path) => return self.bad_path(&path, false),
+            None => String::new(),
+        };
+        let whose = whose?;
+        if let Some(cgroup) = self.attribute(node, "cgroup") {
+            self.possible_cgroup(&cgroup)?;
+        }
+        if whose.is_any() && path.is_empty() {
+            return self.none(DiagnosticKind::EmptyWorkload, self.tag(node));
+        }
+        Some(RuleBody::Workload {
+            zone: zone?,
+            selector: Box::new(Selector { whose, path }),
+        })
+    }
+
+    pub(super) fn access(&mut self, node: Node<'_, '_>) -> Option<RuleBody> {
+        self.children::<0>(node, &[], []);
+        let [from, to] = ["from", "to"].map(|name| {
+            let list = self.required_attribute(node, name)?;
+            self.peers(name, &list)
+        });
+        let traffic = self.traffic(node);
+        let (from, to, traffic) = (from?, to?, traffic?);
+        if from.zones.is_none() && to.zones.is_none() {
+            return self.none(
+                DiagnosticKind::WrongEnds { multicast: false },
+                self.tag(node),
+            );
+        }
+        if let Some(unix) = node.attribute_node("unix")
+            && (from.has_outside() || to.has_outside())
+        {
+            return self.none(DiagnosticKind::UnixOutside, self.place(unix.range_qname()));
+        }
+        Some(RuleBody::Access(Box::new(Access {
+            allow: node.tag_name().name() == "allow",
+            from,
+            to,
+            traffic,
+        })))
+    }
+
+    fn traffic(&mut self, node: Node<'_, '_>) -> Option<Traffic> {
+        let [tcp, udp] = ["tcp", "udp"].map(|name| match self.attribute(node, name) {
+            Some(list) => self.port_list(name, &list),
+            None => Some(Vec::new()),
+        });
+        let echo = match self.attribute(node, "icmp") {
+            Some(value) => self.keyword(&value, "icmp", &["echo"]).map(|_| true),
+            None => Some(false),
+        };
+        let mut unix = match self.attribute(node, "unix") {
+            Some(list) => self.items("unix", &list, Self::socket_path)?,
+            None => Vec::new(),
+        };
+        unix.sort_unstable();
+        unix.dedup();
+        Some(Traffic {
+            tcp: tcp?,
+            udp: udp?,
+            echo: echo?,
+            unix,
+        })
+    }
+
+    /// Reads each distinct item of a list attribute. An empty list is an error: left out, it may mean "all".
+    pub(super) fn items<T>(
+        &mut self,
+        attribute: &'static str,
+        list: &Value,
+        mut read: impl FnMut(&mut Self, &Value) -> Option<T>,
+    ) -> Option<Vec<T>> {
+        let (mut seen, mut items) = (HashSet::new(), Vec::new());
+        for (word, span) in self.words(list).filter(|(word, _)| seen.insert(*word)) {
+            let text = word.to_owned();
+            items.extend(read(self, &Value { text, span }));
+        }
+        if seen.is_empty() {
+            return self.none(DiagnosticKind::EmptyList { attribute }, list.span.clone());
+        }
+        (items.len() == seen.len()).then_some(items)
+    }
+
+    fn port_list(&mut self, attribute: &'static str, list: &Value) -> Option<Vec<(u16, u16)>> {
+        let ranges = self.items(attribute, list, Self::ports)?.into_iter();
+        let ranges = join(ranges.map(|(a, b)| (a.into(), b.into())).collect());
+        // Joining makes no new bounds, so they still are ports.
+        Some(ranges.iter().map(|(a, b)| (*a as u16, *b as u16)).collect())
+    }
+
+    fn socket_path(&mut self, value: &Value) -> Option<String> {
+        if !is_socket_path(&value.text) {
+            return self.bad_path(value, true);
+        }
+        let canonical = dsi_engine::unix::canonical(value.text.as_bytes());
+        Some(String::from_utf8_lossy(canonical).into_owned())
+    }
+
+    pub(crate) fn bad_path<T>(&mut self, value: &Value, socket: bool) -> Option<T> {
+        let found = shown(&value.text);
+        self.none(
+            DiagnosticKind::BadPath { found, socket },
+            value.span.clone(),
+        )
+    }
+
+    fn peers(&mut self, attribute: &'static str, list: &Value) -> Option<Peers> {
+        let (mut peers, mut zones) = (Peers::default(), Vec::new());
+        self.items(attribute, list, |reader, item| {
+            if item.text == "outside" {
+                peers.outside = true;
+            } else if is_address(&item.text) {
+                peers.networks.push(reader.listed_network(item)?);
+            } else {
+                zones.push(reader.listed_zones(item)?);
+            }
+            Some(())
+        })?;
+        peers.zones = match zones.as_slice() {
+            [] | [_] => zones.pop(),
+            _ => Some(Zones::of(self.copied(zones.iter().map(Zones::runs), list)?)),
+        };
+        if peers.outside {
+            peers.networks.clear();
+        }
+        peers.networks.sort_unstable();
+        peers.networks.dedup();
+        Some(peers)
+    }
+
+    fn listed_network(&mut self, item: &Value) -> Option<(IpAddr, u8)> {
+        match self.network(item)? {
+            // 255.255.255.255 is the broadcast address, and no other address begins with 255.
+            (IpAddr::V4(mask), 32)
+                if mask.octets()[0] == 255 && !mask.is_broadcast() && is_netmask(mask) =>
+            {
+                let found = mask.to_string();
+                self.none(DiagnosticKind::LoneNetmask { found }, item.span.clone())
+            }
+            network => Some(network),
+        }
+    }
+
+    /// Declared zones by name, number or range.
+    fn listed_zones(&mut self, item: &Value) -> Option<Zones> {
+        let Some((first, last)) = range_of(&item.text) else {
+            return self.zones_of(item, Zone::InsideOrOutside, "");
+        };
+        let (first, last) = self.bounds(Id::ScId, first, last, item)?;
+        match self.declared.all().first_missing(first, last) {
+            Some(found) => self.none(DiagnosticKind::Undeclared { found }, item.span.clone()),
+            None => Some(Zones::of(vec![(first, last)])),
+        }
+    }
+
+    fn node_list(&mut self, list: &Value) -> Option<Nodes> {
+        let nodes = self.items("nodes", list, |reader, item| match range_of(&item.text) {
+            Some((first, last)) => Some(Nodes::of(vec![reader.bounds(
+                Id::SnId,
+                first,
+                last,
+                item,
+            )?])),
+            None => reader.nodes_of(item),
+        })?;
+        match nodes.as_slice() {
+            [one] => Some(one.clone()),
+            _ => Some(Nodes::of(self.copied(nodes.iter().map(Nodes::runs), list)?)),
+        }
+    }
+
+    /// The ranges of the items of a list, concatenated. A short name can stand for many ranges, so the copies are counted
+    /// over the whole policy before they are made.
+    fn copied<'r>(
+        &mut self,
+        items: impl Iterator<Item = &'r [(u32, u32)]> + Clone,
+        list: &Value,
+    ) -> Option<Vec<(u32, u32)>> {
+        self.declared.copied += items
+            .clone()
+            .map(|runs| runs.len().saturating_sub(1))
+            .sum::<usize>();
+        if self.declared.copied > MAX_GROUPED {
+            return self.none(DiagnosticKind::GroupsTooLarge, list.span.clone());
+        }
+        Some(items.flatten().copied().collect())
+    }
+}
+
+/// Whether a word is meant as an address: a name has no colon and does not begin with a digit.
+fn is_address(word: &str) -> bool {
+    let is_numeric = word.starts_with(|c: char| c.is_ascii_digit());
+    word.contains(':') || (is_numeric && word.contains(['.', '/']))
+}

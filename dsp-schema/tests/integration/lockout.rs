@@ -1,0 +1,150 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Shows which policies cut a port off that has to stay open, whom that is blamed on, and which do not.
+
+use dsp_schema::analysis::{Compiled, CutOff, cut_off};
+use dsp_schema::parse;
+
+/// 2026-12-01
+const NOW: u64 = 1_796_083_200;
+
+fn policy(mode: &str, rules: &str) -> Compiled {
+    let text = format!(
+        "<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"{mode}\"><contexts><context ScID=\"10\" name=\"shop\"/></contexts>\
+         <nodes><node SnID=\"1\" name=\"gate\"/></nodes><rules>{rules}</rules></DSP>"
+    );
+    Compiled::new(parse("policy", text.as_bytes()).unwrap()).unwrap()
+}
+
+fn held(new: &str, in_force: Option<&str>) -> Vec<CutOff> {
+    let (new, before) = (
+        policy("enforcing", new),
+        in_force.map(|rules| policy("enforcing", rules)),
+    );
+    let found = cut_off(
+        (&new, "new.xml"),
+        before.as_ref().map(|before| (before, "policy 3")),
+        &[22],
+        NOW,
+    );
+    // The images alone say where, and not in words.
+    let unread = |policy: &Compiled| Compiled::of_image(policy.image().to_vec(), &[22]).unwrap();
+    let (new, before) = (unread(&new), before.as_ref().map(unread));
+    let before = before.as_ref().map(|before| (before, "policy 3"));
+    let unread = cut_off((&new, "new.xml"), before, &[22], NOW);
+    assert_eq!(unread.len(), found.len(), "{unread:?}, {found:?}");
+    found
+}
+
+const FROM_OUTSIDE: &str = "<network_permission id=\"ssh\"><source_ScID>outside</source_ScID><target_ScID>default</target_ScID>\
+                            <port>22</port><grant>connect</grant></network_permission>";
+const AMONG_NODES: &str = "<network_permission><source_ScID>default</source_ScID><target_ScID>default</target_ScID>\
+                           <grant>connect</grant></network_permission>";
+
+fn at_the_gate() -> String {
+    FROM_OUTSIDE.replace("<port>", "<target_SnID>gate</target_SnID><port>")
+}
+
+#[test]
+fn a_first_policy_has_to_leave_the_port_open() {
+    assert_eq!(held(FROM_OUTSIDE, None), []);
+    let found = held("", None);
+    let [cut] = found.as_slice() else {
+        panic!("{found:?}")
+    };
+    assert_eq!(
+        cut.to_string(),
+        "TCP port 22 on every node: denied: no rule grants it"
+    );
+    // The cure is one.
+    let rule = cut.rule.as_ref().unwrap();
+    assert_eq!(held(rule, None), []);
+    let permissive = policy("permissive", "");
+    assert_eq!(cut_off((&permissive, "new.xml"), None, &[22], NOW), []);
+    assert_eq!(held(&FROM_OUTSIDE.replace("22", "23"), None).len(), 1);
+}
+
+#[test]
+fn a_node_may_be_reached_by_way_of_another() {
+    let by_the_gate = at_the_gate() + AMONG_NODES;
+    assert_eq!(held(&by_the_gate, None), []);
+    let found = held(&at_the_gate(), Some(&by_the_gate));
+    assert_eq!(found.len(), 1);
+    assert!(found[0].nodes == "node 2-65535", "{found:?}");
+    // Who is in nowhere gets nowhere.
+    assert_eq!(held(AMONG_NODES, None)[0].nodes, "every node");
+}
+
+#[test]
+fn what_the_policy_in_force_does_not_let_in_is_not_cut_off() {
+    assert_eq!(held("", Some("")), []);
+    assert_eq!(held("", Some(AMONG_NODES)), []);
+    let found = held("", Some(FROM_OUTSIDE));
+    let was = "policy 3 lets in by network_permission \"ssh\" (policy 3:1)";
+    assert_eq!(found[0].was.as_deref(), Some(was));
+}
+
+#[test]
+fn a_rule_that_denies_is_to_blame_and_a_narrower_grant_is_none() {
+    let banned = "<network_permission id=\"shut\"><source_ScID>outside</source_ScID><target_ScID>default</target_ScID>\
+                  <deny>connect</deny></network_permission>";
+    let found = held(&format!("{FROM_OUTSIDE}{banned}"), Some(FROM_OUTSIDE));
+    assert!(
+        found[0]
+            .why
+            .contains("denied by network_permission \"shut\" (new.xml:1)"),
+        "{found:?}"
+    );
+    assert_eq!(found[0].rule, None);
+    let narrow = FROM_OUTSIDE.replace("<port>", "<address>192.0.2.0/24</address><port>");
+    assert_eq!(held(&narrow, Some(FROM_OUTSIDE)), []);
+}
+
+#[test]
+fn a_label_of_the_port_takes_it_from_its_program() {
+    let label = "<socket_label><protocol>tcp</protocol><port>22</port><new_ScID>shop</new_ScID></socket_label>";
+    let labelled = format!("{FROM_OUTSIDE}{label}");
+    assert_eq!(held(&labelled, Some(FROM_OUTSIDE)).len(), 1);
+    let reached = FROM_OUTSIDE
+        .replace("default", "shop")
+        .replace("\"ssh\"", "\"shop-ssh\"");
+    let used = "<socket_permission><source_ScID>default</source_ScID><target_ScID>shop</target_ScID>\
+                <grant>send receive</grant></socket_permission>";
+    assert_eq!(
+        held(&format!("{labelled}{reached}"), Some(FROM_OUTSIDE)).len(),
+        1
+    );
+    assert_eq!(
+        held(&format!("{labelled}{reached}{used}"), Some(FROM_OUTSIDE)),
+        []
+    );
+}
+
+#[test]
+fn a_grant_that_ends_or_holds_in_one_phase_only_cuts_off() {
+    let limited = |by: &str| {
+        FROM_OUTSIDE.replace("<network_permission", &format!("<network_permission {by}"))
+    };
+    for by in [
+        "until=\"2026-01-01T00:00:00Z\"",
+        "until=\"2027-01-01T00:00:00Z\"",
+        "phase=\"installation\"",
+    ] {
+        assert_eq!(held(&limited(by), Some(FROM_OUTSIDE)).len(), 1, "{by}");
+        // What is lost with time anyway is no fault of the new policy.
+        assert_eq!(held(&limited(by), Some(&limited(by))), [], "{by}");
+    }
+    let staged = limited("stage=\"audit\"");
+    assert_eq!(held(&staged, Some(FROM_OUTSIDE)), []);
+}
+
+#[test]
+fn a_hop_between_nodes_needs_the_port() {
+    let hop = |port: u16| {
+        let rule = AMONG_NODES.replace("<grant>", &format!("<port>{port}</port><grant>"));
+        at_the_gate() + &rule
+    };
+    let before = at_the_gate() + AMONG_NODES;
+    assert_eq!(held(&hop(22), Some(&before)), []);
+    let found = held(&hop(80), Some(&before));
+    assert_eq!(found.len(), 1, "{found:?}");
+}

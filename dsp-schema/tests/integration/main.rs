@@ -1,0 +1,18 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The integration tests of `dsp-schema`, in one binary because linking is slow.
+
+mod analysis;
+mod analysis_short_form;
+mod diagnostics;
+mod docs;
+mod examples;
+mod groups;
+mod incremental;
+mod input;
+mod lockout;
+mod parts;
+mod properties;
+mod short_form;
+mod support;
+mod warnings;
+mod xsd;

@@ -1,0 +1,267 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! A policy as a person reads it: rule by rule, with no table, no image and no short cut. What it says is what the
+//! engine has to say; so it must never use the engine.
+
+use dsi_engine::{NetworkPermission, ScId, SnId, SystemPermission};
+use dsp_schema::analysis::{AccessRequest, Operation, Outcome, Point};
+use dsp_schema::model::{Permissions, Place};
+use dsp_schema::{Dsp, Nodes, RuleBody, Zones};
+use std::net::IpAddr;
+
+/// What becomes of something: told is what goes ahead now, and would not if staged denies were enforced and staged grants
+/// were not there.
+pub fn outcome(dsp: &Dsp, matter: &AccessRequest, at: &Point) -> Outcome {
+    match (
+        allows(dsp, matter, at, false),
+        allows(dsp, matter, at, true),
+    ) {
+        (false, _) => Outcome::Denied,
+        (true, false) => Outcome::Told,
+        (true, true) => Outcome::Allowed,
+    }
+}
+
+/// The rules of a document, read one by one, with deny before grant before default. Knows nothing of images. `meant`: as
+/// staged rules are meant to come out.
+fn allows(dsp: &Dsp, matter: &AccessRequest, at: &Point, meant: bool) -> bool {
+    let fits = |nodes: &Nodes, asked: SnId| nodes.is_any() || nodes.iter().any(|n| n == asked);
+    let is = |zones: &Zones, asked: ScId| zones.iter().any(|zone| zone == asked);
+    let placed = |place: &Option<Place>, port: u16| {
+        place.as_ref().is_none_or(|place| {
+            let ports = place
+                .ports
+                .is_none_or(|(first, last)| (first..=last).contains(&port));
+            let number = |address: IpAddr| match address {
+                IpAddr::V4(v4) => (u128::from(v4.to_bits()), 32_u32),
+                IpAddr::V6(v6) => (v6.to_bits(), 128),
+            };
+            let asked = if at.address.is_ipv4() {
+                (u128::from(at.address.1) & 0xFFFF_FFFF, 32)
+            } else {
+                (
+                    u128::from(at.address.0) << 64 | u128::from(at.address.1),
+                    128,
+                )
+            };
+            let network = place.network.is_none_or(|(address, bits)| {
+                let (first, width) = number(address);
+                let below = width - u32::from(bits);
+                asked.1 == width
+                    && asked.0.checked_shr(below).unwrap_or(0)
+                        == first.checked_shr(below).unwrap_or(0)
+            });
+            ports && network
+        })
+    };
+    let (mut grant, mut deny) = (false, false);
+    // Of those who administer: they may set the clock where no rule says who may.
+    let (mut administers, mut never) = (false, false);
+    for rule in &dsp.rules {
+        let condition = rule.condition;
+        let phase = 1 << at.moment.phase.number();
+        if condition.phases & phase == 0 || at.moment.time >= condition.until {
+            continue;
+        }
+        let mut note = |permissions: &Permissions, bit: u16| {
+            grant |= permissions.grant & bit != 0 && !(condition.staged && meant);
+            deny |= permissions.deny & bit != 0 && (!condition.staged || meant);
+        };
+        match (&rule.body, matter.deed) {
+            (
+                RuleBody::SocketPermission {
+                    source,
+                    source_nodes,
+                    target,
+                    permissions,
+                },
+                Operation::Socket(permission),
+            ) if is(source, matter.source)
+                && is(target, matter.target)
+                && fits(source_nodes, at.source_node) =>
+            {
+                note(permissions, permission.bit());
+            }
+            (
+                RuleBody::ProcessPermission {
+                    source,
+                    source_nodes,
+                    target,
+                    permissions,
+                },
+                Operation::Process(permission),
+            ) if is(source, matter.source)
+                && is(target, matter.target)
+                && fits(source_nodes, at.source_node) =>
+            {
+                note(permissions, permission.bit());
+            }
+            (
+                RuleBody::SystemPermission {
+                    source,
+                    source_nodes,
+                    permissions,
+                },
+                Operation::System(permission),
+            ) if is(source, matter.source) && fits(source_nodes, at.source_node) => {
+                note(permissions, permission.bit());
+                if permission == SystemPermission::SetTime {
+                    let bit = SystemPermission::SysAdmin.bit();
+                    administers |= permissions.grant & bit != 0 && !(condition.staged && meant);
+                    never |= permissions.deny & bit != 0 && (!condition.staged || meant);
+                }
+            }
+            (
+                RuleBody::NetworkPermission {
+                    ends,
+                    place,
+                    permissions,
+                },
+                deed,
+            ) => {
+                let port = if is(&ends.target, ScId::OUTSIDE) {
+                    at.remote_port
+                } else {
+                    at.own_port
+                };
+                let forth = is(&ends.source, matter.source)
+                    && is(&ends.target, matter.target)
+                    && fits(&ends.source_nodes, at.source_node)
+                    && fits(&ends.target_nodes, at.target_node);
+                let back = is(&ends.target, matter.source)
+                    && is(&ends.source, matter.target)
+                    && fits(&ends.target_nodes, at.source_node)
+                    && fits(&ends.source_nodes, at.target_node);
+                let bits = match deed {
+                    Operation::Datagram => (
+                        NetworkPermission::Send.bit(),
+                        NetworkPermission::Receive.bit(),
+                    ),
+                    Operation::Connection => (NetworkPermission::Connect.bit(), 0),
+                    Operation::Multicast => (NetworkPermission::Multicast.bit(), 0),
+                    _ => (0, 0),
+                };
+                if placed(place, port) {
+                    note(permissions, if forth { bits.0 } else { 0 });
+                    note(permissions, if back { bits.1 } else { 0 });
+                }
+            }
+            _ => {}
+        }
+    }
+    if !grant && !deny {
+        (grant, deny) = (administers, never);
+    }
+    let own = match matter.deed {
+        Operation::Socket(_) => (matter.source, matter.target) == (ScId::DEFAULT, ScId::DEFAULT),
+        Operation::Process(_) => matter.source == matter.target,
+        Operation::System(_) => matter.source == ScId::DEFAULT,
+        _ => false,
+    };
+    !deny && (grant || own || dsp.default_allow)
+}
+
+/// Whose a process is: its cgroup, level by level, and its user.
+#[derive(Clone, Debug)]
+pub struct Job {
+    pub levels: Vec<String>,
+    pub user: u32,
+}
+
+impl Job {
+    pub const NOBODYS: Self = Self {
+        levels: Vec::new(),
+        user: u32::MAX,
+    };
+
+    /// How well a name fits: the number of levels that it says something of, and whether it is a cgroup's, a unit's, or a
+    /// template's.
+    fn fits(&self, name: &str) -> Option<(usize, u8)> {
+        if name.is_empty() {
+            return Some((0, 0));
+        }
+        if let Some(path) = name.strip_prefix('/') {
+            let path: Vec<&str> = path.split('/').collect();
+            let within = self.levels.len() >= path.len();
+            return (within && path.iter().zip(&self.levels).all(|(a, b)| a == b))
+                .then_some((path.len(), 3));
+        }
+        let at = self
+            .levels
+            .iter()
+            .position(|level| !level.ends_with(".slice"))?;
+        let unit = &self.levels[at];
+        match name.split_once('*') {
+            None => (unit == name).then_some((at + 1, 2)),
+            Some((begin, end)) => {
+                let instance = unit.strip_prefix(begin)?.strip_suffix(end)?;
+                (!instance.is_empty()).then_some((at + 1, 1))
+            }
+        }
+    }
+}
+
+/// What a process becomes by a binary; none if it may not execute it.
+pub fn becomes(dsp: &Dsp, process: ScId, program: ScId) -> Option<ScId> {
+    becomes_of(dsp, &Job::NOBODYS, process, program)
+}
+
+/// The same of somebody's process: the rule counts that says most of it.
+pub fn becomes_of(dsp: &Dsp, job: &Job, process: ScId, program: ScId) -> Option<ScId> {
+    if program == ScId::KERNEL || program == process {
+        return Some(process);
+    }
+    let is = |zones: &Zones, asked: ScId| zones.iter().any(|zone| zone == asked);
+    let mut best = None;
+    for rule in &dsp.rules {
+        let RuleBody::Transition {
+            parent,
+            binary,
+            new,
+            whose,
+        } = &rule.body
+        else {
+            continue;
+        };
+        if !is(parent, process) || !is(binary, program) {
+            continue;
+        }
+        let any = whose.user == u32::MAX;
+        if let Some(fit) = job
+            .fits(&whose.name)
+            .filter(|_| any || whose.user == job.user)
+        {
+            let fit = (fit, !any);
+            if best.is_none_or(|(best, _)| best < fit) {
+                best = Some((fit, *new));
+            }
+        }
+    }
+    best.map(|(_, new)| new)
+        .or(dsp.default_allow.then_some(process))
+}
+
+/// The ScID that a label gives to a socket.
+pub fn socket(dsp: &Dsp, asked: u8, port: u16) -> Option<ScId> {
+    dsp.rules.iter().find_map(|rule| match rule.body {
+        RuleBody::SocketLabel {
+            protocol,
+            first,
+            last,
+            new,
+        } if protocol == asked && (first..=last).contains(&port) => Some(new),
+        _ => None,
+    })
+}
+
+/// Whether a node may speak for a zone.
+pub fn hosts(dsp: &Dsp, asked: SnId, zone: ScId) -> bool {
+    let mut hosts = dsp.rules.iter().filter_map(|rule| match &rule.body {
+        RuleBody::Hosting { nodes, zones } if zones.iter().any(|one| one == zone) => Some(nodes),
+        _ => None,
+    });
+    let is = |nodes: &Nodes| nodes.is_any() || nodes.iter().any(|node| node == asked);
+    match hosts.next() {
+        None => true,
+        Some(first) => is(first) || hosts.any(is),
+    }
+}
