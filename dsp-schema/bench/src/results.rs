@@ -207,16 +207,8 @@ impl Policy {
                     instructions(&[], &until(after))? - instructions(&[], &until(before))?;
             }
         }
-        for structure in Structure::ALL {
-            let asked = |number: usize| {
-                let number = number.to_string();
-                instructions(&[], &[&program, "ask", &image, structure.name(), &number])
-            };
-            let more = (ASKED.1 - ASKED.0) as f64;
-            let each = (asked(ASKED.1)? - asked(ASKED.0)?) / more;
-            policy.questions.entry(structure.name()).or_default().1 = each;
-        }
-        if fits {
+        policy.count_lookups(&program, &image)?;
+if fits {
             policy.wholes.entry("dsi").or_default().instructions = instructions(&[], &whole)?;
         }
         for (name, (prefix, command)) in PEERS.into_iter().zip(&peers) {
@@ -229,7 +221,21 @@ impl Policy {
         Ok(policy)
     }
 
-    fn whole(
+    /// Counts the instructions of one lookup in each structure.
+fn count_lookups(&mut self, program: &str, image: &str) -> Result<(), Failure> {
+for structure in Structure::ALL {
+            let asked = |number: usize| {
+                let number = number.to_string();
+                instructions(&[], &[program, "ask", image, structure.name(), &number])
+            };
+            let more = (ASKED.1 - ASKED.0) as f64;
+            let each = (asked(ASKED.1)? - asked(ASKED.0)?) / more;
+            self.questions.entry(structure.name()).or_default().1 = each;
+        }
+        Ok(())
+}
+
+fn whole(
         &mut self,
         name: &'static str,
         prefix: &[&str],
@@ -375,29 +381,19 @@ impl Policy {
     }
 }
 
-impl Results {
-    /// The tables as they are shown on a terminal.
-    pub fn text(&self) -> String {
-        let machine = &self.machine;
-        let mut text = format!(
-            "A policy of so many pairs of zones, revision {}\n{}, {} processors, Linux {}\n\
-             Time: median of {} runs [least, most]. Instructions: outside of the kernel, of one run.\n",
-            self.revision, machine.processor, machine.processors, machine.kernel, self.runs
-        );
-        for (name, version) in &machine.versions {
-            text += &format!("{name} {version}\n");
-        }
-        for policy in &self.policies {
-            let rules = f64::from(policy.rules);
-            text += &format!(
+impl Policy {
+/// The tables of this policy.
+fn text(&self) -> String {
+            let rules = f64::from(self.rules);
+            let mut text = format!(
                 "\n{} rules: {}, image of {} bytes, {:.1} a rule\n",
-                policy.rules,
-                policy.document.map_or_else(
+                self.rules,
+                self.document.map_or_else(
                     || "more than a document holds, so the model".to_owned(),
                     |bytes| format!("document of {bytes} bytes")
                 ),
-                policy.image,
-                policy.image as f64 / rules,
+                self.image,
+                self.image as f64 / rules,
             );
             let header = |what: &str| {
                 format!(
@@ -416,7 +412,7 @@ impl Results {
             };
             text += &header("stage");
             for (_, stage) in Stage::STEPS {
-                if let Some(step) = policy.steps.get(stage.name()) {
+                if let Some(step) = self.steps.get(stage.name()) {
                     text += &line(
                         stage.name(),
                         &step.seconds,
@@ -425,7 +421,7 @@ impl Results {
                     );
                 }
             }
-            let delta = &policy.delta;
+            let delta = &self.delta;
             text += &format!(
                 "  {CHANGES} other rules: {} bytes instead of {}, made in {:.4} s, applied in {:.4} s\n",
                 delta.bytes,
@@ -435,7 +431,7 @@ impl Results {
             );
             text += &header("process");
             for name in ["dsi"].into_iter().chain(PEERS) {
-                if let Some(whole) = policy.wholes.get(name) {
+                if let Some(whole) = self.wholes.get(name) {
                     let bytes = whole
                         .bytes
                         .map_or_else(String::new, |bytes| format!(", {bytes} bytes"));
@@ -452,9 +448,9 @@ impl Results {
                 "look-up", "nanoseconds", "instructions", "engine / this"
             );
             for structure in Structure::ALL {
-                if let Some((nanoseconds, count)) = policy.questions.get(structure.name()) {
+                if let Some((nanoseconds, count)) = self.questions.get(structure.name()) {
                     let (min, max) = nanoseconds.spread();
-                    let (time, instructions) = policy.ratio(structure);
+                    let (time, instructions) = self.ratio(structure);
                     text += &format!(
                         "  {:<28}{:>34}{count:>18.1}{:>28}\n",
                         structure.name(),
@@ -463,7 +459,25 @@ impl Results {
                     );
                 }
             }
+        text
+}
+}
+
+impl Results {
+    /// The tables as they are shown on a terminal.
+    pub fn text(&self) -> String {
+        let machine = &self.machine;
+        let mut text = format!(
+            "A policy of so many pairs of zones, revision {}\n{}, {} processors, Linux {}\n\
+             Time: median of {} runs [least, most]. Instructions: outside of the kernel, of one run.\n",
+            self.revision, machine.processor, machine.processors, machine.kernel, self.runs
+        );
+        for (name, version) in &machine.versions {
+            text += &format!("{name} {version}\n");
         }
+        for policy in &self.policies {
+text += &policy.text();
+}
         text
     }
 

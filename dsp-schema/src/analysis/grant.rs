@@ -281,15 +281,8 @@ impl Compiled {
     /// # Errors
     /// A rule cannot name its ends.
     pub fn grant(&self, question: &Question) -> Result<Grant, Obstacle> {
-        let zone = |scid: ScId| match scid {
-            ScId::KERNEL | ScId::MANAGEMENT => Err(Obstacle::Reserved { scid }),
-            scid if self.names().declares(scid.0) => Ok(self.names().spell_context(scid.0)),
-            scid => Err(Obstacle::Undeclared { scid }),
-        };
-        let node = |snid: u32| match self.names().node(snid) {
-            Some(name) => name.to_owned(),
-            None => snid.to_string(),
-        };
+        let zone = |scid| self.zone_in_rule(scid);
+
         let short = self.short(question);
         let allow = |question: &Question, from: &End, to: &End| {
             let peer = |end: &End| end.network.map(network).map_or_else(|| zone(end.scid), Ok);
@@ -312,7 +305,10 @@ impl Compiled {
                 Ok(Grant::new("transition", ends))
             }
             Question::Host { node: snid, scid } => {
-                let ends = vec![("SnID", node(snid.get())), ("ScID", zone(*scid)?)];
+                let ends = vec![
+                    ("SnID", self.node_in_rule(snid.get())),
+                    ("ScID", zone(*scid)?),
+                ];
                 Ok(Grant::new("hosting", ends))
             }
             // A workload is part of its `<zone>`, not a rule that can be added.
@@ -328,49 +324,74 @@ impl Compiled {
                 source,
                 target,
                 ..
-            } => {
-                let turned = question.is_turned();
-                let deed = deed.follows().map_or(*deed, |(general, _)| general);
-                let (from, to) = if turned {
-                    (target, source)
-                } else {
-                    (source, target)
-                };
-                let mut ends = vec![("source_ScID", zone(from.scid)?)];
-                let place = |end: &End| (!end.node.is_none()).then(|| node(end.node.get()));
-                ends.extend(place(from).map(|name| ("source_SnID", name)));
-                if !deed.is_system() {
-                    ends.push(("target_ScID", zone(to.scid)?));
-                }
-                ends.extend(place(to).map(|name| ("target_SnID", name)));
-                ends.extend(
-                    from.network
-                        .or(to.network)
-                        .map(|at| ("address", network(at))),
-                );
-                if let Some((first, last)) = to.ports {
-                    ends.push((
-                        "port",
-                        match first == last {
-                            true => first.to_string(),
-                            false => format!("{first}-{last}"),
-                        },
-                    ));
-                }
-                let element = match deed {
-                    Operation::Socket(_) => "socket_permission",
-                    Operation::Process(_) => "process_permission",
-                    deed if deed.is_system() => "system_permission",
-                    _ => "network_permission",
-                };
-                Ok(Grant {
-                    permissions: BTreeSet::from([match turned {
-                        true => NetworkPermission::Receive.name(),
-                        false => deed.permission(),
-                    }]),
-                    ..Grant::new(element, ends)
-                })
-            }
+            } => self.long_form_grant(*deed, source, target, question.is_turned()),
+        }
+    }
+
+    /// The long-form rule that grants an operation. If `turned`, it is the target's `receive`.
+    fn long_form_grant(
+        &self,
+        deed: Operation,
+        source: &End,
+        target: &End,
+        turned: bool,
+    ) -> Result<Grant, Obstacle> {
+        let deed = deed.follows().map_or(deed, |(general, _)| general);
+        let (from, to) = if turned {
+            (target, source)
+        } else {
+            (source, target)
+        };
+        let mut ends = vec![("source_ScID", self.zone_in_rule(from.scid)?)];
+        let place = |end: &End| (!end.node.is_none()).then(|| self.node_in_rule(end.node.get()));
+        ends.extend(place(from).map(|name| ("source_SnID", name)));
+        if !deed.is_system() {
+            ends.push(("target_ScID", self.zone_in_rule(to.scid)?));
+        }
+        ends.extend(place(to).map(|name| ("target_SnID", name)));
+        ends.extend(
+            from.network
+                .or(to.network)
+                .map(|at| ("address", network(at))),
+        );
+        if let Some((first, last)) = to.ports {
+            ends.push((
+                "port",
+                match first == last {
+                    true => first.to_string(),
+                    false => format!("{first}-{last}"),
+                },
+            ));
+        }
+        let element = match deed {
+            Operation::Socket(_) => "socket_permission",
+            Operation::Process(_) => "process_permission",
+            deed if deed.is_system() => "system_permission",
+            _ => "network_permission",
+        };
+        Ok(Grant {
+            permissions: BTreeSet::from([match turned {
+                true => NetworkPermission::Receive.name(),
+                false => deed.permission(),
+            }]),
+            ..Grant::new(element, ends)
+        })
+    }
+
+    /// How a rule refers to a zone.
+    fn zone_in_rule(&self, scid: ScId) -> Result<String, Obstacle> {
+        match scid {
+            ScId::KERNEL | ScId::MANAGEMENT => Err(Obstacle::Reserved { scid }),
+            scid if self.names().declares(scid.0) => Ok(self.names().spell_context(scid.0)),
+            scid => Err(Obstacle::Undeclared { scid }),
+        }
+    }
+
+    /// How a rule refers to a node.
+    fn node_in_rule(&self, snid: u32) -> String {
+        match self.names().node(snid) {
+            Some(name) => name.to_owned(),
+            None => snid.to_string(),
         }
     }
 

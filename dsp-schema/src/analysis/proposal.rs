@@ -141,23 +141,7 @@ impl Compiled {
     /// How many decisions are others in `after` that none of these questions is about, or are not allowed there.
     pub fn changes_beyond(&self, after: &Self, about: &[Question]) -> usize {
         let difference = difference(self, after);
-        let mut permissions: BTreeMap<AccessRequest, Vec<_>> = BTreeMap::new();
-        for question in about {
-            let Some((matter, space)) = question.scope() else {
-                continue;
-            };
-            // Who may administer may set the clock, where no rule says who may.
-            if matter.deed == Operation::System(SystemPermission::SysAdmin) {
-                let deed = Operation::System(SystemPermission::SetTime);
-                let time = permissions.entry(AccessRequest { deed, ..matter });
-                time.or_default().push((None, space.clone(), ()));
-            }
-            let asked = permissions.entry(matter).or_default();
-            asked.push((question.path(), space, ()));
-        }
-        for asked in permissions.values_mut() {
-            *asked = coalesce(std::mem::take(asked), |(), ()| ());
-        }
+        let permissions = requested(about);
         let is_granted = |matter: &AccessRequest, space: &Space, path: &str| {
             // What allows a deed allows those that follow it.
             let general = matter
@@ -231,6 +215,31 @@ impl Compiled {
         });
         difference.settings.len() + changes.count() + usize::from(difference.incomplete)
     }
+}
+
+/// A region of the space, with the socket path that it is limited to.
+type Region<'q> = (Option<&'q str>, Space, ());
+
+/// The regions that the questions about permissions cover, by request.
+fn requested(about: &[Question]) -> BTreeMap<AccessRequest, Vec<Region<'_>>> {
+    let mut permissions: BTreeMap<AccessRequest, Vec<_>> = BTreeMap::new();
+    for question in about {
+        let Some((matter, space)) = question.scope() else {
+            continue;
+        };
+        // Who may administer may set the clock, where no rule says who may.
+        if matter.deed == Operation::System(SystemPermission::SysAdmin) {
+            let deed = Operation::System(SystemPermission::SetTime);
+            let time = permissions.entry(AccessRequest { deed, ..matter });
+            time.or_default().push((None, space.clone(), ()));
+        }
+        let asked = permissions.entry(matter).or_default();
+        asked.push((question.path(), space, ()));
+    }
+    for asked in permissions.values_mut() {
+        *asked = coalesce(std::mem::take(asked), |(), ()| ());
+    }
+    permissions
 }
 
 /// Whether every point of a space lies in one of the others.

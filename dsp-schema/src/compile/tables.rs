@@ -7,6 +7,7 @@ use super::image::{Contents, Extensions, Named, UnixRule, Workload};
 use crate::bloom;
 use crate::check::Sides;
 use crate::model::expand::{Merged, Placed, accesses, tuples};
+use crate::model::members::{Nodes, Zones};
 use crate::model::short_form::Selector;
 use crate::model::{Dsp, Permissions, Rule, RuleBody, Whose};
 use dsi_engine::condition::ConditionEntry;
@@ -19,31 +20,55 @@ use dsi_engine::policy::Tuple;
 use dsi_engine::ports::PortEntry;
 use dsi_engine::unix::ACTIVATION;
 use dsi_engine::{Mode, ScId, SnId, SystemPermission};
-use std::cell::LazyCell;
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The youngest permission, that older modules do not know.
 const CLOCK: u16 = SystemPermission::SetTime.bit();
 
-pub(super) fn contents<'d>(dsp: &'d Dsp, input: &CompileInput) -> (Contents, Extensions) {
-    let mut labels: BTreeMap<(u8, u8, u16), (ScId, u32)> = BTreeMap::new();
-    let mut sockets = Merged::default();
-    let mut networks = Merged::default();
-    let mut placed = Merged::default();
-    let mut unix = Merged::default();
-    let mut workloads: BTreeMap<Selector, (ScId, u32)> = BTreeMap::new();
-    let mut processes = Merged::default();
-    let mut systems = Merged::default();
-    let mut transitions = Vec::new();
-    let mut instances: BTreeMap<(ScId, ScId, Whose), (ScId, u32)> = BTreeMap::new();
-    let mut hostings = Vec::new();
-    let clock_is_granted = LazyCell::new(|| {
-        dsp.rules.iter().any(|rule| {
-        matches!(&rule.body, RuleBody::SystemPermission { permissions, .. } if permissions.grant & CLOCK != 0)
-    })
-    });
-    let mut conditions = Vec::new();
-    let mut add = |of: &Rule, body: &RuleBody, path: Option<&'d str>| {
+/// The entries of a policy's image.
+pub(super) fn contents(dsp: &Dsp, input: &CompileInput) -> (Contents, Extensions) {
+    let mut tables = Tables {
+        rules: &dsp.rules,
+        ..Tables::default()
+    };
+    let sides = Sides::of(dsp);
+    for rule in &dsp.rules {
+        if !rule.condition.is_none() {
+            tables
+                .conditions
+                .push(ConditionEntry::of(rule.id, &rule.condition));
+        }
+        sides.effects(dsp, rule, |piece, path| tables.add(rule, piece, path));
+    }
+    tables.finish(dsp, input)
+}
+
+/// The entries that the rules so far expand to. A `u32` beside a zone is the number of the rule that gave it.
+#[derive(Default)]
+struct Tables<'d> {
+    rules: &'d [Rule],
+    /// Cache of [`Self::clock_is_granted`].
+    clock_is_granted: OnceCell<bool>,
+    /// By protocol, prefix length and first port.
+    labels: BTreeMap<(u8, u8, u16), (ScId, u32)>,
+    sockets: Merged<(ScId, SnId, ScId)>,
+    networks: Merged<Tuple>,
+    placed: Merged<Placed>,
+    unix: Merged<(ScId, ScId, &'d str)>,
+    workloads: BTreeMap<Selector, (ScId, u32)>,
+    processes: Merged<(ScId, SnId, ScId)>,
+    systems: Merged<(ScId, SnId)>,
+    transitions: Vec<TransitionEntry>,
+    /// Transitions with a unit, cgroup or user, by parent and binary.
+    instances: BTreeMap<(ScId, ScId, Whose), (ScId, u32)>,
+    hostings: Vec<HostingEntry>,
+    conditions: Vec<ConditionEntry>,
+}
+
+impl<'d> Tables<'d> {
+    /// Adds one piece of the rule `of`, with its socket path if it has one.
+    fn add(&mut self, of: &Rule, body: &RuleBody, path: Option<&'d str>) {
         let rule = of.number();
         match body {
             RuleBody::SocketLabel {
@@ -53,7 +78,7 @@ pub(super) fn contents<'d>(dsp: &'d Dsp, input: &CompileInput) -> (Contents, Ext
                 new,
             } => {
                 for (prefix, port) in prefixes(*first, *last) {
-                    labels
+                    self.labels
                         .entry((*protocol, prefix, port))
                         .or_insert((*new, rule));
                 }
@@ -65,7 +90,7 @@ pub(super) fn contents<'d>(dsp: &'d Dsp, input: &CompileInput) -> (Contents, Ext
                 permissions,
             } => {
                 accesses(source, source_nodes, target, |key| {
-                    sockets.add(key, *permissions, rule)
+                    self.sockets.add(key, *permissions, rule)
                 });
             }
             RuleBody::NetworkPermission {
@@ -73,14 +98,14 @@ pub(super) fn contents<'d>(dsp: &'d Dsp, input: &CompileInput) -> (Contents, Ext
                 place: None,
                 permissions,
             } => {
-                tuples(ends, |tuple| networks.add(tuple, *permissions, rule));
+                tuples(ends, |tuple| self.networks.add(tuple, *permissions, rule));
             }
             RuleBody::NetworkPermission {
                 ends,
                 place: Some(place),
                 permissions,
             } => {
-                placed.add_placed(ends, place, *permissions, rule);
+                self.placed.add_placed(ends, place, *permissions, rule);
             }
             RuleBody::ProcessPermission {
                 source,
@@ -91,120 +116,182 @@ pub(super) fn contents<'d>(dsp: &'d Dsp, input: &CompileInput) -> (Contents, Ext
                 accesses(source, source_nodes, target, |key| match path {
                     Some(path) => {
                         let permissions = with_activation(*permissions, of, key.2, path);
-                        unix.add((key.0, key.2, path), permissions, rule);
+                        self.unix.add((key.0, key.2, path), permissions, rule);
                     }
-                    None => processes.add(key, *permissions, rule),
+                    None => self.processes.add(key, *permissions, rule),
                 });
             }
             RuleBody::SystemPermission {
                 source,
                 source_nodes,
                 permissions,
-            } => {
-                let mut permissions = *permissions;
-                // Who denies everything denies `sys_admin`, which decides where none says who may set the clock. Modules that
-                // are older than that permission take the image then.
-                if permissions.deny == SystemPermission::MASK && !*clock_is_granted {
-                    permissions.deny &= !CLOCK;
-                }
-                for source in source.iter() {
-                    for node in source_nodes.iter() {
-                        systems.add((source, node), permissions, rule);
-                    }
-                }
-            }
+            } => self.add_system(source, source_nodes, *permissions, rule),
             RuleBody::Transition {
                 parent,
                 binary,
                 new,
                 whose,
-            } => {
-                for parent in parent.iter() {
-                    for binary in binary.iter() {
-                        if whose.is_any() {
-                            transitions.push(TransitionEntry {
-                                parent,
-                                binary,
-                                new: *new,
-                                rule,
-                            });
-                        } else {
-                            let key = (parent, binary, whose.clone());
-                            instances.entry(key).or_insert((*new, rule));
-                        }
-                    }
-                }
-            }
-            RuleBody::Hosting { nodes, zones } => {
-                for scid in zones.iter() {
-                    for node in std::iter::once(SnId::NONE).chain(nodes.iter()) {
-                        hostings.push(HostingEntry {
-                            scid,
-                            node,
-                            reserved: 0,
-                            rule,
-                        });
-                    }
-                }
-            }
+            } => self.add_transition(parent, binary, *new, whose, rule),
+            RuleBody::Hosting { nodes, zones } => self.add_hosting(nodes, zones, rule),
             RuleBody::Workload { zone, selector } => {
-                workloads
+                self.workloads
                     .entry((**selector).clone())
                     .or_insert((*zone, rule));
             }
             // They arrive as their pieces.
             RuleBody::Zone { .. } | RuleBody::Access(_) => {}
         }
-    };
-    let sides = Sides::of(dsp);
-    for rule in &dsp.rules {
-        if !rule.condition.is_none() {
-            conditions.push(ConditionEntry::of(rule.id, &rule.condition));
-        }
-        sides.effects(dsp, rule, |piece, path| add(rule, piece, path));
     }
-    let (ports, outsides) = placed.split();
-    let extensions = Extensions {
-        ports,
-        workloads: workloads
-            .into_iter()
-            .map(|(Selector { whose, path }, (zone, rule))| Workload {
-                zone,
-                user: whose.user,
-                name: whose.name,
-                path,
-                rule,
+
+    fn add_system(
+        &mut self,
+        source: &Zones,
+        source_nodes: &Nodes,
+        mut permissions: Permissions,
+        rule: u32,
+    ) {
+        // Who denies everything denies `sys_admin`, which decides where none says who may set the clock. Modules that
+        // are older than that permission take the image then.
+        if permissions.deny == SystemPermission::MASK && !self.clock_is_granted() {
+            permissions.deny &= !CLOCK;
+        }
+        for source in source.iter() {
+            for node in source_nodes.iter() {
+                self.systems.add((source, node), permissions, rule);
+            }
+        }
+    }
+
+    /// Whether any rule grants the permission to set the clock.
+    fn clock_is_granted(&self) -> bool {
+        *self.clock_is_granted.get_or_init(|| {
+            self.rules.iter().any(|rule| {
+                matches!(&rule.body, RuleBody::SystemPermission { permissions, .. } if permissions.grant & CLOCK != 0)
             })
-            .collect(),
-        unix: unix.rules(),
-        kernel_as_default: dsp.kernel_as_default,
-    };
-    let contents = Contents {
-        version: input.version,
-        cluster: input.cluster_uuid,
-        source_sha256: dsp.source_sha256,
-        enforcing: dsp.mode == Mode::Enforcing,
-        default_allow: dsp.default_allow,
-        reject: dsp.reject,
-        unload: dsp.unload,
-        every_packet: dsp.every_packet,
-        // A document has fewer rules than bytes, and those are bounded far below 2^32.
-        rules: dsp.rules.len() as u32,
-        labels: labels
-            .into_iter()
-            .map(
-                |((protocol, prefix, port), (scid, rule))| SocketLabelEntry {
-                    protocol,
-                    prefix,
-                    port,
+        })
+    }
+
+    fn add_transition(
+        &mut self,
+        parent: &Zones,
+        binary: &Zones,
+        new: ScId,
+        whose: &Whose,
+        rule: u32,
+    ) {
+        for parent in parent.iter() {
+            for binary in binary.iter() {
+                if whose.is_any() {
+                    self.transitions.push(TransitionEntry {
+                        parent,
+                        binary,
+                        new,
+                        rule,
+                    });
+                } else {
+                    let key = (parent, binary, whose.clone());
+                    self.instances.entry(key).or_insert((new, rule));
+                }
+            }
+        }
+    }
+
+    fn add_hosting(&mut self, nodes: &Nodes, zones: &Zones, rule: u32) {
+        for scid in zones.iter() {
+            for node in std::iter::once(SnId::NONE).chain(nodes.iter()) {
+                self.hostings.push(HostingEntry {
                     scid,
+                    node,
+                    reserved: 0,
                     rule,
-                },
-            )
-            .collect(),
-        sockets: sockets.access(),
-        networks: networks
-            .entries(NetworkEntry::words)
+                });
+            }
+        }
+    }
+
+    /// Drops repeated entries, and adds the policy's settings.
+    fn finish(self, dsp: &Dsp, input: &CompileInput) -> (Contents, Extensions) {
+        let (ports, outsides) = self.placed.split();
+        let extensions = Extensions {
+            ports,
+            workloads: self
+                .workloads
+                .into_iter()
+                .map(|(Selector { whose, path }, (zone, rule))| Workload {
+                    zone,
+                    user: whose.user,
+                    name: whose.name,
+                    path,
+                    rule,
+                })
+                .collect(),
+            unix: self.unix.rules(),
+            kernel_as_default: dsp.kernel_as_default,
+        };
+        let contents = Contents {
+            version: input.version,
+            cluster: input.cluster_uuid,
+            source_sha256: dsp.source_sha256,
+            enforcing: dsp.mode == Mode::Enforcing,
+            default_allow: dsp.default_allow,
+            reject: dsp.reject,
+            unload: dsp.unload,
+            every_packet: dsp.every_packet,
+            // A document has fewer rules than bytes, and those are bounded far below 2^32.
+            rules: dsp.rules.len() as u32,
+            labels: self
+                .labels
+                .into_iter()
+                .map(
+                    |((protocol, prefix, port), (scid, rule))| SocketLabelEntry {
+                        protocol,
+                        prefix,
+                        port,
+                        scid,
+                        rule,
+                    },
+                )
+                .collect(),
+            sockets: self.sockets.access(),
+            networks: self.networks.networks(),
+            outsides,
+            transitions: firsts(self.transitions),
+            hostings: firsts(self.hostings),
+            processes: self.processes.access(),
+            systems: self.systems.systems(),
+            conditions: self.conditions,
+            instances: self
+                .instances
+                .into_iter()
+                .map(|((parent, binary, whose), (new, rule))| Named {
+                    parent,
+                    binary,
+                    new,
+                    user: whose.user,
+                    name: whose.name,
+                    rule,
+                })
+                .collect(),
+        };
+        (contents, extensions)
+    }
+}
+
+/// Extends a grant to the socket while systemd holds it for a service that has not started. The socket belongs to `default`
+/// until then, so only the main document may do that, and only for one exact path.
+fn with_activation(permissions: Permissions, rule: &Rule, target: ScId, path: &str) -> Permissions {
+    let activates =
+        permissions.grant != 0 && rule.part == 0 && target != ScId::DEFAULT && !path.ends_with('*');
+    Permissions {
+        grant: permissions.grant | if activates { ACTIVATION } else { 0 },
+        ..permissions
+    }
+}
+
+impl Merged<Tuple> {
+    /// The entries of network permissions without an address or port.
+    fn networks(self) -> Vec<NetworkEntry> {
+        self.entries(NetworkEntry::words)
             .into_iter()
             .map(|(tuple, p, rule)| {
                 let Tuple {
@@ -223,13 +310,14 @@ pub(super) fn contents<'d>(dsp: &'d Dsp, input: &CompileInput) -> (Contents, Ext
                     rule,
                 }
             })
-            .collect(),
-        outsides,
-        transitions: firsts(transitions),
-        hostings: firsts(hostings),
-        processes: processes.access(),
-        systems: systems
-            .entries(|(subject, node)| SystemEntry::words(*subject, *node))
+            .collect()
+    }
+}
+
+impl Merged<(ScId, SnId)> {
+    /// The entries of system permissions.
+    fn systems(self) -> Vec<SystemEntry> {
+        self.entries(|(subject, node)| SystemEntry::words(*subject, *node))
             .into_iter()
             .map(|((subject, node), p, rule)| SystemEntry {
                 subject,
@@ -239,31 +327,7 @@ pub(super) fn contents<'d>(dsp: &'d Dsp, input: &CompileInput) -> (Contents, Ext
                 reserved: 0,
                 rule,
             })
-            .collect(),
-        conditions,
-        instances: instances
-            .into_iter()
-            .map(|((parent, binary, whose), (new, rule))| Named {
-                parent,
-                binary,
-                new,
-                user: whose.user,
-                name: whose.name,
-                rule,
-            })
-            .collect(),
-    };
-    (contents, extensions)
-}
-
-/// Extends a grant to the socket while systemd holds it for a service that has not started. The socket belongs to `default`
-/// until then, so only the main document may do that, and only for one exact path.
-fn with_activation(permissions: Permissions, rule: &Rule, target: ScId, path: &str) -> Permissions {
-    let activates =
-        permissions.grant != 0 && rule.part == 0 && target != ScId::DEFAULT && !path.ends_with('*');
-    Permissions {
-        grant: permissions.grant | if activates { ACTIVATION } else { 0 },
-        ..permissions
+            .collect()
     }
 }
 

@@ -169,22 +169,8 @@ impl Reader<'_> {
                             continue;
                         }
                         State::Open(depth) => {
-                            let name = |n: usize| groups[n].name.text.clone();
-                            let between = &path[*depth..];
-                            let shown = between.iter().take(MAX_CYCLE - 3);
-                            let mut path: Vec<String> = shown.map(|(n, ..)| name(*n)).collect();
-                            if path.len() < between.len() {
-                                path.push("...".to_owned());
-                            }
-                            path.extend([name(n), name(*inner)]);
-                            let first = groups[*inner].name.span.clone();
-                            self.faults.push(
-                                Diagnostic::new(
-                                    DiagnosticKind::GroupCycle { path },
-                                    value.span.clone(),
-                                )
-                                .with(first, "the group"),
-                            );
+                            let between = path[*depth..].iter().map(|(n, ..)| *n);
+                            self.faults.push(cycle(groups, between, (n, *inner), value));
                             &[]
                         }
                     },
@@ -242,6 +228,25 @@ impl Reader<'_> {
             self.fault(DiagnosticKind::Undeclared { found }, span);
         }
     }
+}
+
+/// The error for group `n`, whose member `value` is the group `inner` that contains it through the groups `between`.
+fn cycle(
+    groups: &[Written],
+    between: impl ExactSizeIterator<Item = usize>,
+    (n, inner): (usize, usize),
+    value: &Value,
+) -> Diagnostic {
+    let name = |n: usize| groups[n].name.text.clone();
+    let len = between.len();
+    let mut path: Vec<String> = between.take(MAX_CYCLE - 3).map(name).collect();
+    if path.len() < len {
+        path.push("...".to_owned());
+    }
+    path.extend([name(n), name(inner)]);
+    let first = groups[inner].name.span.clone();
+    Diagnostic::new(DiagnosticKind::GroupCycle { path }, value.span.clone())
+        .with(first, "the group")
 }
 
 enum State {

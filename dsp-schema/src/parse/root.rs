@@ -29,58 +29,8 @@ impl Reader<'_> {
         files: &[File],
     ) -> Option<(Dsp, Vec<Namespaces>)> {
         let root = documents.first()?.root_element();
-        if root.has_tag_name((NAMESPACE, "part")) {
-            let kind = DiagnosticKind::WrongPart {
-                found: "part".to_owned(),
-                alone: true,
-            };
-            return self.none(kind, self.tag(root));
-        }
-        if root.tag_name().name() != "DSP" || root.tag_name().namespace() != Some(NAMESPACE) {
-            let kind = DiagnosticKind::WrongRoot {
-                found: shown(root.tag_name().name()),
-                namespace: root.tag_name().namespace().map(shown),
-            };
-            self.fault(kind, self.tag(root));
-            return None;
-        }
-        self.attributes(
-            root,
-            &[
-                "version_label",
-                "mode",
-                "default",
-                "refusal",
-                "unload",
-                "tcp_labels",
-                "copied_key",
-                "kernel_sockets",
-            ],
-        );
-        let version_label = root.attribute("version_label").map(str::to_owned);
-        let mode = match self.keyword_attribute(root, "mode", &["enforcing", "permissive"]) {
-            Some("enforcing") => Some(Mode::Enforcing),
-            Some(_) => Some(Mode::Permissive),
-            None => {
-                if root.attribute("mode").is_none() {
-                    self.missing_attribute(root, "mode");
-                }
-                None
-            }
-        };
-        let default_allow =
-            self.keyword_attribute(root, "default", &["deny", "allow"]) == Some("allow");
-        let reject = self.keyword_attribute(root, "refusal", &["drop", "reject"]) == Some("reject");
-        let unload =
-            self.keyword_attribute(root, "unload", &["refuse", "permit"]) == Some("permit");
-        let every_packet =
-            self.keyword_attribute(root, "tcp_labels", &["handshake", "every-packet"])
-                == Some("every-packet");
-        let quarantine = self.keyword_attribute(root, "copied_key", &["alarm", "quarantine"])
-            == Some("quarantine");
-        let kernel_as_default =
-            self.keyword_attribute(root, "kernel_sockets", &["exempt", "default"])
-                == Some("default");
+        self.check_root(root)?;
+        let settings = self.settings(root);
 
         let children = self.elements(root, CHILDREN);
         let [includes, _, nodes, rules] = self.slots(root, &children, CHILDREN);
@@ -135,6 +85,79 @@ impl Reader<'_> {
         self.turn_to(0, 0);
         let contexts = read.into_iter().flat_map(|read| read.contexts).collect();
         let mut dsp = Dsp {
+            contexts,
+            groups,
+            nodes,
+            node_groups,
+            rules,
+            parts,
+            ..settings
+        };
+        self.declared.mark_used(&mut dsp);
+        dsp.groups.extend(called);
+        Some((dsp, namespaces))
+    }
+
+    /// Reports a main document whose root is not `<DSP>`.
+    fn check_root(&mut self, root: Node<'_, '_>) -> Option<()> {
+        if root.has_tag_name((NAMESPACE, "part")) {
+            let kind = DiagnosticKind::WrongPart {
+                found: "part".to_owned(),
+                alone: true,
+            };
+            return self.none(kind, self.tag(root));
+        }
+        if root.tag_name().name() != "DSP" || root.tag_name().namespace() != Some(NAMESPACE) {
+            let kind = DiagnosticKind::WrongRoot {
+                found: shown(root.tag_name().name()),
+                namespace: root.tag_name().namespace().map(shown),
+            };
+            self.fault(kind, self.tag(root));
+            return None;
+        }
+        Some(())
+    }
+
+    /// An empty policy with the settings that the attributes of `<DSP>` give.
+    fn settings(&mut self, root: Node<'_, '_>) -> Dsp {
+        self.attributes(
+            root,
+            &[
+                "version_label",
+                "mode",
+                "default",
+                "refusal",
+                "unload",
+                "tcp_labels",
+                "copied_key",
+                "kernel_sockets",
+            ],
+        );
+        let version_label = root.attribute("version_label").map(str::to_owned);
+        let mode = match self.keyword_attribute(root, "mode", &["enforcing", "permissive"]) {
+            Some("enforcing") => Some(Mode::Enforcing),
+            Some(_) => Some(Mode::Permissive),
+            None => {
+                if root.attribute("mode").is_none() {
+                    self.missing_attribute(root, "mode");
+                }
+                None
+            }
+        };
+        let default_allow =
+            self.keyword_attribute(root, "default", &["deny", "allow"]) == Some("allow");
+        let reject = self.keyword_attribute(root, "refusal", &["drop", "reject"]) == Some("reject");
+        let unload =
+            self.keyword_attribute(root, "unload", &["refuse", "permit"]) == Some("permit");
+        let every_packet =
+            self.keyword_attribute(root, "tcp_labels", &["handshake", "every-packet"])
+                == Some("every-packet");
+        let quarantine = self.keyword_attribute(root, "copied_key", &["alarm", "quarantine"])
+            == Some("quarantine");
+        let kernel_as_default =
+            self.keyword_attribute(root, "kernel_sockets", &["exempt", "default"])
+                == Some("default");
+        Dsp {
             version_label,
             mode: mode.unwrap_or(Mode::Enforcing),
             default_allow,
@@ -143,17 +166,14 @@ impl Reader<'_> {
             every_packet,
             quarantine,
             kernel_as_default,
-            contexts,
-            groups,
-            nodes,
-            node_groups,
-            rules,
-            parts,
+            contexts: Vec::new(),
+            groups: Vec::new(),
+            nodes: Vec::new(),
+            node_groups: Vec::new(),
+            rules: Vec::new(),
+            parts: Vec::new(),
             source_sha256: [0; 32],
-        };
-        self.declared.mark_used(&mut dsp);
-        dsp.groups.extend(called);
-        Some((dsp, namespaces))
+        }
     }
 
     /// The number of each file that is included, and its outermost element if it is one of a part.

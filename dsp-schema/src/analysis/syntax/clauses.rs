@@ -8,6 +8,7 @@ use crate::parse::{Reader, Value, Zone};
 use dsi_engine::ScId;
 use dsi_engine::instance::ANY_USER;
 use std::ops::Range;
+use std::slice::Iter;
 
 /// The clauses after a question's object.
 #[derive(Default)]
@@ -52,25 +53,7 @@ impl Reader<'_> {
                     tail.when.time = self.time(time);
                 }
                 found @ ("unit" | "cgroup" | "user") => {
-                    let what = ["unit", "cgroup", "user"].into_iter().find(|w| *w == found);
-                    let what = what.unwrap_or_default();
-                    let Some(value) = rest.next() else {
-                        return self.none(DiagnosticKind::MissingPart { what }, end);
-                    };
-                    let whose = &mut tail.when.whose;
-                    let twice = match what {
-                        "user" => whose.user != ANY_USER,
-                        _ => !whose.name.is_empty(),
-                    };
-                    if twice {
-                        self.fault(DiagnosticKind::RepeatedPart { what }, word.span.clone());
-                    }
-                    match what {
-                        "unit" => whose.name = self.unit(value)?,
-                        "cgroup" => whose.name = self.cgroup(value)?,
-                        _ => whose.user = self.user(value)?,
-                    }
-                    tail.whose.get_or_insert(word.span.clone());
+                    self.process_clause(found, word, &mut rest, &end, &mut tail)?
                 }
                 "path" => {
                     let what = "path";
@@ -95,36 +78,7 @@ impl Reader<'_> {
                     tail.becomes = Some((scid, word.span.clone()));
                 }
                 found @ ("port" | "from") => {
-                    let from = found == "from";
-                    let number = if from {
-                        match rest.next() {
-                            Some(port) if port.text.eq_ignore_ascii_case("port") => rest.next(),
-                            Some(other) => {
-                                let kind = bad_word("part of a question", &other.text, &["port"]);
-                                return self.none(kind, other.span.clone());
-                            }
-                            None => None,
-                        }
-                    } else {
-                        rest.next()
-                    };
-                    let Some(number) = number else {
-                        return self.none(DiagnosticKind::MissingPart { what: "port" }, end);
-                    };
-                    let slot = if from { &mut tail.from } else { &mut tail.port };
-                    let twice = slot.is_some();
-                    if twice {
-                        let what = if from { "from port" } else { "port" };
-                        self.fault(DiagnosticKind::RepeatedPart { what }, word.span.clone());
-                    }
-                    let ports = self.ports(number);
-                    whole &= ports.is_some();
-                    let ports = ports.map(|ports| (ports, word.span.clone()));
-                    if from {
-                        tail.from = ports;
-                    } else {
-                        tail.port = ports;
-                    }
+                    whole &= self.port_clause(found == "from", word, &mut rest, &end, &mut tail)?
                 }
                 other => {
                     let kind = match nearest(other, known.into_iter()) {
@@ -138,5 +92,77 @@ impl Reader<'_> {
             }
         }
         whole.then_some(tail)
+    }
+
+    /// Reads the value of a `unit`, `cgroup` or `user` clause.
+    fn process_clause(
+        &mut self,
+        found: &str,
+        word: &Value,
+        rest: &mut Iter<'_, Value>,
+        end: &Range<usize>,
+        tail: &mut Clauses,
+    ) -> Option<()> {
+        let what = ["unit", "cgroup", "user"].into_iter().find(|w| *w == found);
+        let what = what.unwrap_or_default();
+        let Some(value) = rest.next() else {
+            return self.none(DiagnosticKind::MissingPart { what }, end.clone());
+        };
+        let whose = &mut tail.when.whose;
+        let twice = match what {
+            "user" => whose.user != ANY_USER,
+            _ => !whose.name.is_empty(),
+        };
+        if twice {
+            self.fault(DiagnosticKind::RepeatedPart { what }, word.span.clone());
+        }
+        match what {
+            "unit" => whose.name = self.unit(value)?,
+            "cgroup" => whose.name = self.cgroup(value)?,
+            _ => whose.user = self.user(value)?,
+        }
+        tail.whose.get_or_insert(word.span.clone());
+        Some(())
+    }
+
+    /// Reads the rest of a `port` or `from port` clause, and returns whether its ports are valid. `None` ends the question.
+    fn port_clause(
+        &mut self,
+        from: bool,
+        word: &Value,
+        rest: &mut Iter<'_, Value>,
+        end: &Range<usize>,
+        tail: &mut Clauses,
+    ) -> Option<bool> {
+        let number = if from {
+            match rest.next() {
+                Some(port) if port.text.eq_ignore_ascii_case("port") => rest.next(),
+                Some(other) => {
+                    let kind = bad_word("part of a question", &other.text, &["port"]);
+                    return self.none(kind, other.span.clone());
+                }
+                None => None,
+            }
+        } else {
+            rest.next()
+        };
+        let Some(number) = number else {
+            return self.none(DiagnosticKind::MissingPart { what: "port" }, end.clone());
+        };
+        let slot = if from { &mut tail.from } else { &mut tail.port };
+        let twice = slot.is_some();
+        if twice {
+            let what = if from { "from port" } else { "port" };
+            self.fault(DiagnosticKind::RepeatedPart { what }, word.span.clone());
+        }
+        let ports = self.ports(number);
+        let valid = ports.is_some();
+        let ports = ports.map(|ports| (ports, word.span.clone()));
+        if from {
+            tail.from = ports;
+        } else {
+            tail.port = ports;
+        }
+        Some(valid)
     }
 }

@@ -52,25 +52,7 @@ impl Reader<'_> {
         }
         let rest = words.get(if system { 2 } else { 3 }..).unwrap_or(&[]);
         let before = self.faults.len();
-        let subject_end = match verbs.as_slice() {
-            [Verb::Host] => self
-                .snid_of(subject)
-                .map(|node| End::of(ScId::KERNEL, node)),
-            [Verb::Start] => self
-                .keyword(subject, "subject of start", &["default"])
-                .map(|_| End::of(ScId::DEFAULT, SnId::NONE)),
-            [Verb::Execute] => self
-                .scid_of(subject, Zone::Inside, "subject")
-                .map(|scid| End::of(scid, SnId::NONE)),
-            verbs => self.end(subject, "subject", verbs),
-        };
-        let object_end = match object {
-            Some(object) if verbs == [Verb::Host] || verbs == [Verb::Execute] => self
-                .scid_of(object, Zone::Inside, "object")
-                .map(|scid| End::of(scid, SnId::NONE)),
-            Some(object) => self.end(object, "object", &verbs),
-            None => Some(End::of(ScId::KERNEL, SnId::NONE)),
-        };
+        let (subject_end, object_end) = self.ends(subject, object, &verbs);
         let tail = self.tail(rest, end);
         let (subject_end, object_end) = (subject_end?, object_end?);
         let tail = tail?;
@@ -98,6 +80,35 @@ impl Reader<'_> {
             })
             .collect::<Option<Vec<_>>>()?;
         (self.faults.len() == before).then_some((questions, tail.when))
+    }
+
+    /// Reads the subject and the object as these verbs need them.
+    fn ends(
+        &mut self,
+        subject: &Value,
+        object: Option<&Value>,
+        verbs: &[Verb],
+    ) -> (Option<End>, Option<End>) {
+        let subject_end = match verbs {
+            [Verb::Host] => self
+                .snid_of(subject)
+                .map(|node| End::of(ScId::KERNEL, node)),
+            [Verb::Start] => self
+                .keyword(subject, "subject of start", &["default"])
+                .map(|_| End::of(ScId::DEFAULT, SnId::NONE)),
+            [Verb::Execute] => self
+                .scid_of(subject, Zone::Inside, "subject")
+                .map(|scid| End::of(scid, SnId::NONE)),
+            verbs => self.end(subject, "subject", verbs),
+        };
+        let object_end = match object {
+            Some(object) if verbs == [Verb::Host] || verbs == [Verb::Execute] => self
+                .scid_of(object, Zone::Inside, "object")
+                .map(|scid| End::of(scid, SnId::NONE)),
+            Some(object) => self.end(object, "object", verbs),
+            None => Some(End::of(ScId::KERNEL, SnId::NONE)),
+        };
+        (subject_end, object_end)
     }
 
     /// A zone, perhaps on a node, or outside, perhaps somewhere.
@@ -148,60 +159,20 @@ impl Reader<'_> {
         tail: &Clauses,
         at: Option<&Value>,
     ) -> Option<Question> {
-        let stray =
-            |of: &Option<((u16, u16), Range<usize>)>| of.as_ref().map(|(_, span)| span.clone());
         let (port, from) = (
             tail.port.as_ref().map(|(p, _)| *p),
             tail.from.as_ref().map(|(p, _)| *p),
         );
         let deed = match verb {
             Verb::Execute | Verb::Host | Verb::Start => {
-                for span in [stray(&tail.port), stray(&tail.from)].into_iter().flatten() {
-                    self.fault(DiagnosticKind::IdlePort { outside: false }, span);
-                }
-                if verb == Verb::Host {
-                    if let Some((_, span)) = &tail.becomes {
-                        self.fault(
-                            DiagnosticKind::StrayPart {
-                                found: "becomes".to_owned(),
-                            },
-                            span.clone(),
-                        );
-                    }
-                    return Some(Question::Host {
-                        node: subject.node,
-                        scid: object.scid,
-                    });
-                }
-                let becomes = match &tail.becomes {
-                    Some((scid, _)) => Some((*scid)?),
-                    None => None,
-                };
-                if verb == Verb::Start {
-                    let program = Program::Any;
-                    return Some(Question::Start { program, becomes });
-                }
-                return Some(Question::Execute {
-                    parent: subject.scid,
-                    binary: object.scid,
-                    becomes,
-                });
+                return self.put_placement(verb, subject, object, tail);
             }
             Verb::Operation(deed) => deed,
             Verb::Receive => Operation::Datagram,
         };
-        if let Some((_, span)) = &tail.becomes {
-            self.fault(
-                DiagnosticKind::StrayPart {
-                    found: "becomes".to_owned(),
-                },
-                span.clone(),
-            );
-        }
+        self.reject_becomes(tail);
         if !deed.is_network() {
-            for span in [stray(&tail.port), stray(&tail.from)].into_iter().flatten() {
-                self.fault(DiagnosticKind::IdlePort { outside: false }, span);
-            }
+            self.reject_ports(tail);
         } else if let (Some((_, span)), Operation::Connection | Operation::Multicast) =
             (&tail.from, deed)
         {
@@ -239,6 +210,56 @@ impl Reader<'_> {
                 },
             }
         })
+    }
+
+    /// A question about where a process runs: a transition, a hosting rule or a workload.
+    fn put_placement(
+        &mut self,
+        verb: Verb,
+        subject: End,
+        object: End,
+        tail: &Clauses,
+    ) -> Option<Question> {
+        self.reject_ports(tail);
+        if verb == Verb::Host {
+            self.reject_becomes(tail);
+            return Some(Question::Host {
+                node: subject.node,
+                scid: object.scid,
+            });
+        }
+        let becomes = match &tail.becomes {
+            Some((scid, _)) => Some((*scid)?),
+            None => None,
+        };
+        if verb == Verb::Start {
+            let program = Program::Any;
+            return Some(Question::Start { program, becomes });
+        }
+        Some(Question::Execute {
+            parent: subject.scid,
+            binary: object.scid,
+            becomes,
+        })
+    }
+
+    /// Reports the port clauses of a question that has no ports.
+    fn reject_ports(&mut self, tail: &Clauses) {
+        for (_, span) in [&tail.port, &tail.from].into_iter().flatten() {
+            self.fault(DiagnosticKind::IdlePort { outside: false }, span.clone());
+        }
+    }
+
+    /// Reports the `becomes` clause of a question in which no process changes its zone.
+    fn reject_becomes(&mut self, tail: &Clauses) {
+        if let Some((_, span)) = &tail.becomes {
+            self.fault(
+                DiagnosticKind::StrayPart {
+                    found: "becomes".to_owned(),
+                },
+                span.clone(),
+            );
+        }
     }
 
     /// A question about the AF_UNIX socket, or the program, at a path.
