@@ -36,18 +36,15 @@ pub use parse::{IncrementalParser, parse};
 
 /// Limits on a policy beyond those of the XML schema: what is counted, and its maximum.
 pub const LIMITS: &[(&str, usize)] = &[
-    ("bytes of all its files", MAX_SOURCE_LEN),
+    ("total bytes of all files", MAX_SOURCE_LEN),
     (
         "elements, texts and comments",
         input::xml::MAX_NODES as usize,
     ),
-    ("prefixes of namespaces", input::xml::MAX_PREFIXES),
+    ("namespace prefixes", input::xml::MAX_PREFIXES),
     (
-        "ranges in all groups, with those of the groups in them",
+        "ranges in all groups, including nested groups",
         language::MAX_GROUPED,
     ),
-    (
-        "bytes of the image that the kernel gets",
-        dsi_engine::image::MAX_LEN,
-    ),
+    ("bytes of the compiled image", dsi_engine::image::MAX_LEN),
 ];

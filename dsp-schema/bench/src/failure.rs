@@ -16,19 +16,19 @@ pub enum Failure {
         source: io::Error,
     },
     /// A policy cannot be written.
-    #[error("writing a policy: {0}")]
+    #[error("cannot write a policy: {0}")]
     Write(#[from] io::Error),
     /// The document that was made is no DSP.
     #[error("{0}")]
     Document(#[from] Box<dsp_schema::Diagnostics>),
     /// The model gives no image.
-    #[error("compiling: {0}")]
+    #[error("cannot compile the policy: {0}")]
     Compile(#[from] dsp_schema::CompileError),
     /// The image is not what it should be.
-    #[error("the image is wrong: {0}")]
+    #[error("invalid image: {0}")]
     Image(String),
     /// A program cannot be run.
-    #[error("{program} cannot be run ({source}); `scripts/bench-policy` installs what is needed")]
+    #[error("cannot run {program}: {source}; `scripts/bench-policy` installs the required tools")]
     Run {
         /// Its name.
         program: String,
@@ -44,10 +44,10 @@ pub enum Failure {
         said: String,
     },
     /// A program answered something else than a figure.
-    #[error("not understood: {0}")]
+    #[error("unexpected output: {0}")]
     Answer(String),
     /// Two structures give different answers.
-    #[error("of the same questions, {one} says yes to {to_one} and {other} to {to_other}")]
+    #[error("the lookups disagree: {one} allows {to_one} of the queries, and {other} allows {to_other}")]
     Disagree {
         /// One structure.
         one: &'static str,

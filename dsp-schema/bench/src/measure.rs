@@ -94,7 +94,7 @@ pub fn instructions(prefix: &[&str], command: &[&str]) -> Result<f64, Failure> {
 /// A figure as text.
 pub fn number(text: &str) -> Result<f64, Failure> {
     text.parse()
-        .map_err(|_| Failure::Answer(format!("'{text}' is no number")))
+        .map_err(|_| Failure::Answer(format!("'{text}' is not a number")))
 }
 
 /// Bytes of a file.

@@ -386,10 +386,10 @@ impl Policy {
 fn text(&self) -> String {
             let rules = f64::from(self.rules);
             let mut text = format!(
-                "\n{} rules: {}, image of {} bytes, {:.1} a rule\n",
+                "\n{} rules: {}, image of {} bytes, {:.1} per rule\n",
                 self.rules,
                 self.document.map_or_else(
-                    || "more than a document holds, so the model".to_owned(),
+                    || "too many for a document, built as a model".to_owned(),
                     |bytes| format!("document of {bytes} bytes")
                 ),
                 self.image,
@@ -398,7 +398,7 @@ fn text(&self) -> String {
             let header = |what: &str| {
                 format!(
                     "  {what:<28}{:>34}{:>12}{:>18}{:>14}\n",
-                    "seconds", "peak MiB", "instructions", "a rule"
+                    "seconds", "peak MiB", "instructions", "per rule"
                 )
             };
             let line = |name: &str, seconds: &Runs, peak: &Runs, count: f64| {
@@ -423,7 +423,7 @@ fn text(&self) -> String {
             }
             let delta = &self.delta;
             text += &format!(
-                "  {CHANGES} other rules: {} bytes instead of {}, made in {:.4} s, applied in {:.4} s\n",
+                "  {CHANGES} changed rules: {} bytes instead of {}, made in {:.4} s, applied in {:.4} s\n",
                 delta.bytes,
                 delta.whole,
                 delta.make.median(),
@@ -445,7 +445,7 @@ fn text(&self) -> String {
             }
             text += &format!(
                 "  {:<28}{:>34}{:>18}{:>28}\n",
-                "look-up", "nanoseconds", "instructions", "engine / this"
+                "lookup", "nanoseconds", "instructions", "engine / this"
             );
             for structure in Structure::ALL {
                 if let Some((nanoseconds, count)) = self.questions.get(structure.name()) {
@@ -468,8 +468,8 @@ impl Results {
     pub fn text(&self) -> String {
         let machine = &self.machine;
         let mut text = format!(
-            "A policy of so many pairs of zones, revision {}\n{}, {} processors, Linux {}\n\
-             Time: median of {} runs [least, most]. Instructions: outside of the kernel, of one run.\n",
+            "Policies with one rule per pair of zones, revision {}\n{}, {} processors, Linux {}\nTime: median of {} \
+             runs [min, max]. Instructions: user space only, from one run.\n",
             self.revision, machine.processor, machine.processors, machine.kernel, self.runs
         );
         for (name, version) in &machine.versions {

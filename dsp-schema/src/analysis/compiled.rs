@@ -21,7 +21,7 @@ pub enum AnalysisError {
     #[error("{0}")]
     Image(ImageError),
     /// The image was made from another document.
-    #[error("the image was not made from this document")]
+    #[error("the image was not compiled from this document")]
     OtherDocument,
 }
 

@@ -88,10 +88,10 @@ impl Compiled {
                 let zone = words.zone(zone);
                 match (reason, finding.rule) {
                     (Reason::None, 0) => {
-                        format!("any node may speak for {zone}: no hosting rule names it")
+                        format!("any node may host {zone}: no hosting rule names it")
                     }
-                    (Reason::None, _) => format!("the node may speak for {zone} by {rule}"),
-                    _ => format!("denied: only other nodes may speak for {zone}, as by {rule}"),
+                    (Reason::None, _) => format!("the node may host {zone} by {rule}"),
+                    _ => format!("denied: only other nodes may host {zone}, by {rule}"),
                 }
             }
             (Step::Workload, _) => match finding.becomes.filter(|_| finding.rule != 0) {
@@ -110,8 +110,7 @@ impl Compiled {
                 }
                 (_, Some(scid)) => format!("it becomes {}, by {rule}", words.zone(scid)),
                 _ if self.tells_jobs_apart(question) => {
-                    "denied: no transition is for processes of this unit, cgroup and user"
-                        .to_owned()
+                    "denied: no transition matches this unit, cgroup and user".to_owned()
                 }
                 _ => "denied: no transition grants it".to_owned(),
             },
@@ -122,11 +121,11 @@ impl Compiled {
                 format!("allowed by {rule}{}", self.way(question, finding))
             }
             (Step::Permission, Reason::StagedGrant) => format!(
-                "allowed and told, by {rule}{} alone, which is staged for the audit",
+                "allowed and audited: only {rule}{} grants it, and that rule is staged",
                 self.way(question, finding)
             ),
             (Step::Permission, Reason::StagedDeny) => format!(
-                "allowed and told: {rule}{} would deny it, and is staged for the audit",
+                "allowed and audited: {rule}{} would deny it, but that rule is staged",
                 self.way(question, finding)
             ),
             (Step::Permission, Reason::DeniedByRule) => {

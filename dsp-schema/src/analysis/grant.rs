@@ -32,7 +32,7 @@ pub struct Grant {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {
     /// A deny beats every grant.
-    #[error("rule {rule} denies it, and a deny beats every grant")]
+    #[error("rule {rule} denies it, and a deny overrides every grant")]
     Denied {
         /// Number of the rule.
         rule: u32,
@@ -51,11 +51,12 @@ pub enum Obstacle {
     },
     /// Some processes may execute it, by their unit, cgroup or user, and whose this one is was not asked.
     #[error(
-        "it depends on the unit, cgroup or user of the process, and a transition that names none would be for everybody"
+        "it depends on the unit, cgroup or user of the process, and a transition without one would apply to every \
+         process"
     )]
     OfSome,
     /// It is refused, and not because no rule grants it.
-    #[error("it is refused as `{}`, which is not for want of a rule", .reason.name())]
+    #[error("it is denied as `{}`, which adding a rule cannot fix", .reason.name())]
     NotForWantOfARule {
         /// What the engine says.
         reason: Reason,

@@ -244,7 +244,7 @@ fn blame(
         Some((why, helps.then(|| new.remedy(question)).flatten()))
     });
     let (why, rule) = refusal.unwrap_or_else(|| {
-        let why = "the nodes by way of which it was reached are cut off themselves";
+        let why = "it was reachable only through other nodes, which are cut off too";
         (why.to_owned(), None)
     });
     let was = in_force.and_then(|(policy, name)| {
@@ -254,7 +254,7 @@ fn blame(
         let case = answer.cases.iter().find(|case| case.is_allowed())?;
         let by = case.findings.iter().find(|finding| finding.rule != 0)?;
         Some(format!(
-            "{name} lets in by {}",
+            "{name} allows it by {}",
             policy.rule_in_words(by.rule, name)
         ))
     });

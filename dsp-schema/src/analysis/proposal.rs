@@ -51,19 +51,19 @@ pub enum ProposalError {
     #[error(transparent)]
     Obstacle(#[from] Obstacle),
     /// The document cannot be added to.
-    #[error("the document has no place to add a rule to")]
+    #[error("cannot find where to add a rule in the document")]
     NoPlace,
     /// The document with the rules is none.
-    #[error("with the rules added it is no policy: {0}")]
+    #[error("the policy is invalid with the rules added: {0}")]
     Faults(Box<Diagnostics>),
     /// It cannot be asked.
-    #[error("with the rules added it cannot be asked: {0}")]
+    #[error("the policy cannot be analysed with the rules added: {0}")]
     Foresight(#[from] AnalysisError),
     /// With the rules something is refused all the same.
-    #[error("with the rules added it is refused all the same")]
+    #[error("it is still denied with the rules added")]
     Refused,
     /// The rules would change more than they say.
-    #[error("the rules would change {0} decisions that they are not about")]
+    #[error("the rules would change {0} unrelated decisions")]
     Beyond(usize),
 }
 

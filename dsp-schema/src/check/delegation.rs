@@ -15,8 +15,9 @@ pub(crate) fn faults(dsp: &Dsp, faults: &mut Collector) {
         let Some(part) = dsp.part(rule) else { continue };
         if let Some(kind) = beyond(&given, part, &rule.body) {
             let granted = part.span.clone();
-            faults
-                .push(Diagnostic::new(kind, rule.span.clone()).with(granted, "what it was given"));
+            faults.push(
+                Diagnostic::new(kind, rule.span.clone()).with(granted, "the part's delegation"),
+            );
         }
     }
 }
@@ -74,7 +75,7 @@ fn beyond(given: &Zones, part: &Part, body: &RuleBody) -> Option<DiagnosticKind>
         // A part declares only its own zones, and `workloads` checks their selectors.
         RuleBody::Workload { .. } => None,
         RuleBody::Zone { nodes, .. } => (!nodes.is_any()).then(|| DiagnosticKind::NotDelegated {
-            what: "the attribute nodes of a <zone>".to_owned(),
+            what: "the nodes attribute of a <zone>".to_owned(),
         }),
         RuleBody::Access(_) => {
             let mut first = None;

@@ -265,7 +265,8 @@ fn idle(dsp: &Dsp, found: &mut Collector) {
         {
             let kind = DiagnosticKind::Repeated;
             found.push(
-                Diagnostic::new(kind, rule.span.clone()).with(first.span.clone(), "said here"),
+                Diagnostic::new(kind, rule.span.clone())
+                    .with(first.span.clone(), "the earlier rule"),
             );
         }
     }

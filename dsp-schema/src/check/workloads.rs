@@ -39,7 +39,7 @@ pub(crate) fn repeated(dsp: &Dsp, found: &mut Collector) {
         let first = *seen.entry(selector).or_insert(rule);
         if first.id != rule.id {
             let fault = Diagnostic::new(DiagnosticKind::Repeated, rule.span.clone());
-            found.push(fault.with(first.span.clone(), "said here"));
+            found.push(fault.with(first.span.clone(), "the earlier rule"));
         }
     }
 }
@@ -81,7 +81,7 @@ pub(crate) fn delegated(dsp: &Dsp, faults: &mut Collector) {
                 part: part.name.clone(),
             };
             let fault = Diagnostic::new(kind, rule.span.clone());
-            faults.push(fault.with(part.span.clone(), "what it was given"));
+            faults.push(fault.with(part.span.clone(), "the part's delegation"));
         }
     }
 }

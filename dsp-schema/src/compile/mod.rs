@@ -21,7 +21,7 @@ pub struct CompileInput {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CompileError {
     /// Versions start at 1.
-    #[error("policy version 0 is not possible; versions start at 1")]
+    #[error("invalid policy version 0; versions start at 1")]
     VersionZero,
     /// The image cannot be written.
     #[error(transparent)]

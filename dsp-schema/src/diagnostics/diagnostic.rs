@@ -172,7 +172,7 @@ impl fmt::Display for Diagnostics {
         if self.omitted > 0 {
             write!(
                 f,
-                "\n{}: {} more faults",
+                "\n{}: {} more errors",
                 printable(self.source.name()),
                 self.omitted
             )?;

@@ -5,7 +5,7 @@ use dsi_engine::SnId;
 use std::net::Ipv4Addr;
 
 /// What a document may declare but few of.
-pub(crate) const NAMESPACES: &str = "prefixes of namespaces (xmlns:)";
+pub(crate) const NAMESPACES: &str = "namespace prefixes (xmlns:)";
 
 /// Number space of an identifier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -17,12 +17,12 @@ impl DiagnosticKind {
         match self {
             Self::TooLarge { len } => {
                 format!(
-                    "the document has {len} bytes; at most {} are read",
+                    "the document is too large: {len} bytes, and the limit is {}",
                     MAX_SOURCE_LEN
                 )
             }
-            Self::NotUtf8 { offset } => format!("byte {offset} is not UTF-8"),
-            Self::Nul { offset } => format!("byte {offset} is 0, which no text has"),
+            Self::NotUtf8 { offset } => format!("invalid UTF-8 at byte {offset}"),
+            Self::Nul { offset } => format!("NUL character at byte {offset}"),
             Self::Encoding { found } => {
                 format!("the document declares the encoding {found}, which is not supported")
             }
@@ -31,14 +31,16 @@ impl DiagnosticKind {
             Self::Syntax { message } => format!("not well-formed XML: {message}"),
             Self::WrongRoot { found, namespace } => match namespace {
                 Some(namespace) => {
-                    format!("the document is a <{found}> of namespace {namespace}, not a DSP")
+                    format!("the root element is <{found}> in namespace {namespace}, not a DSP")
                 }
-                None => format!("the document is a <{found}> without a namespace, not a DSP"),
+                None => format!("the root element is <{found}> without a namespace, not a DSP"),
             },
             Self::UnknownElement { found, parent, .. } => {
                 format!("unknown element <{found}> in <{parent}>")
             }
-            Self::WrongNamespace { found } => format!("element <{found}> is of another namespace"),
+            Self::WrongNamespace { found } => {
+                format!("element <{found}> is in the wrong namespace")
+            }
             Self::UnknownAttribute { found, element, .. } => {
                 format!("unknown attribute {found} of <{element}>")
             }
@@ -46,54 +48,58 @@ impl DiagnosticKind {
             Self::MissingAttribute { name, element } => {
                 format!("<{element}> has no attribute {name}")
             }
-            Self::RepeatedElement { name, parent } => format!("second <{name}> in <{parent}>"),
-            Self::StrayText { parent } => format!("text in <{parent}>, which holds elements only"),
+            Self::RepeatedElement { name, parent } => format!("duplicate <{name}> in <{parent}>"),
+            Self::StrayText { parent } => {
+                format!("unexpected text in <{parent}>, which may contain only elements")
+            }
             Self::Empty { element } => format!("<{element}> is empty"),
-            Self::BadWord { what, found, .. } => format!("{found} is no {what}"),
+            Self::BadWord { what, found, .. } => format!("{found} is not a valid {what}"),
             Self::BadId { id, found } => format!("{found} is neither a {} nor a name", id.name()),
             Self::BadNumber { found } => format!("the number {found} has a sign or leading zeros"),
             Self::OutOfRange { id, found } => format!("{} {found} is out of range", id.name()),
             Self::Reserved { found } => format!(
-                "ScID {found} is the {}, which no policy can name",
+                "ScID {found} is reserved for {} and cannot be used in a policy",
                 if *found == 0 {
-                    "kernel's"
+                    "the kernel"
                 } else {
-                    "management's"
+                    "management"
                 }
             ),
             Self::Undeclared { found } => format!("ScID {found} is not declared"),
             Self::UnknownName { id, found, .. } => match id {
-                Id::ScId => format!("no context is named {found}"),
-                Id::SnId => format!("no node is named {found}"),
+                Id::ScId => format!("unknown zone {found}"),
+                Id::SnId => format!("unknown node {found}"),
             },
             Self::OutsideNotAllowed { element } => format!("<{element}> cannot be outside"),
-            Self::NodeOutside => "a node is named for a peer outside of the cluster".into(),
-            Self::BadName { found } => format!("{found:?} cannot be a name"),
-            Self::ReservedName { found } => format!("the name {found} has a meaning already"),
+            Self::NodeOutside => "a peer outside the cluster cannot have a node".into(),
+            Self::BadName { found } => format!("{found:?} is not a valid name"),
+            Self::ReservedName { found } => format!("the name {found} is reserved"),
             Self::Redeclared { what, found } => format!("{what} {found} is declared twice"),
             Self::BadAddress {
                 found,
                 instead: None,
-            } => format!("{found} is no IP address or network"),
-            Self::BadAddress { found, .. } => format!("{found} is IPv4 written as IPv6"),
-            Self::HostBits { .. } => "the address has bits below its prefix".into(),
+            } => format!("{found} is not an IP address or network"),
+            Self::BadAddress { found, .. } => {
+                format!("{found} is an IPv4 address in IPv6 notation")
+            }
+            Self::HostBits { .. } => "the address has host bits set".into(),
             Self::PlaceInside { element } => {
-                format!("<{element}> needs a rule with one end outside")
+                format!("<{element}> requires a rule with exactly one end outside")
             }
             Self::BadPort { found } => format!("{found} is neither a port nor a range of ports"),
             Self::PortsReversed { first, last } => {
-                format!("the range of ports {first}-{last} is empty")
+                format!("the port range {first}-{last} is empty")
             }
             Self::RangeReversed { first, last } => format!("the range {first}-{last} is empty"),
-            Self::Overlap { found, name } => format!("ScID {found} is declared already, as {name}"),
+            Self::Overlap { found, name } => format!("ScID {found} is already declared as {name}"),
             Self::SeveralZones { found, zones } => {
-                format!("{found} is {zones} zones, and one zone is needed here")
+                format!("expected one zone, but {found} has {zones}")
             }
             Self::SeveralNodes { found, nodes } => {
-                format!("{found} is {nodes} nodes, and one node is needed here")
+                format!("expected one node, but {found} has {nodes}")
             }
-            Self::GroupCycle { path } => format!("a group holds itself: {}", path.join(" > ")),
-            Self::GroupsTooLarge => format!("the groups hold more than {MAX_GROUPED} ranges"),
+            Self::GroupCycle { path } => format!("a group contains itself: {}", path.join(" > ")),
+            Self::GroupsTooLarge => format!("the groups contain more than {MAX_GROUPED} ranges"),
             Self::TooManyEntries {
                 parts,
                 combinations,
@@ -105,46 +111,46 @@ impl DiagnosticKind {
                     parts => format!("{} = {combinations}", parts.join(" x ")),
                 };
                 format!(
-                    "the rule is about {product} combinations; with it the image would have {bytes} bytes"
+                    "the rule expands to {product} combinations, which would grow the image to {bytes} bytes"
                 )
             }
-            Self::NoFile { href } => format!("the included file {href} is not there"),
+            Self::NoFile { href } => format!("included file {href} not found"),
             Self::BadHref { found } => {
-                format!("{found:?} is no path below the document's directory")
+                format!("{found:?} is not a path below the document's directory")
             }
             Self::IncludedTwice { href } => format!("{href} is included twice"),
-            Self::BadFiles => "the policy's files are not those that the document includes".into(),
+            Self::BadFiles => "the policy's files do not match the document's includes".into(),
             Self::WrongPart { alone: true, .. } => {
-                "this is a part of a policy, and no policy".into()
+                "this file is a part, not a complete policy".into()
             }
             Self::WrongPart { found, .. } => {
-                format!("an included file is a <part>, and this is a <{found}>")
+                format!("the root of an included file must be <part>, not <{found}>")
             }
             Self::NotGrantable { found, part } => match part {
-                Some(part) => format!("ScID {found} is given to {part} already"),
-                None => format!("ScID {found} can be given to no part"),
+                Some(part) => format!("ScID {found} is already delegated to {part}"),
+                None => format!("ScID {found} cannot be delegated to a part"),
             },
-            Self::NotOwn { found, part } => format!("{} was not given to {part}", zone(*found)),
-            Self::NotDelegated { what } => format!("{what} is for the main document"),
+            Self::NotOwn { found, part } => format!("{} is not delegated to {part}", zone(*found)),
+            Self::NotDelegated { what } => format!("{what} is allowed only in the main document"),
             Self::OutOfReach { found, .. } => {
                 format!(
-                    "{} is the main document's, which does not let this part reach it",
+                    "{} belongs to the main document, which does not let this part reach it",
                     zone(*found)
                 )
             }
-            Self::UnusedContext { name } => format!("no rule is about {name}"),
-            Self::UnusedGroup { name } => format!("nothing names the group {name}"),
+            Self::UnusedContext { name } => format!("no rule uses {name}"),
+            Self::UnusedGroup { name } => format!("the group {name} is unused"),
             Self::Shadowed { permissions } => {
                 format!(
                     "the grant of {} has no effect: it is denied",
                     permissions.join(", ")
                 )
             }
-            Self::Ended { until } => format!("the rule decides nothing: it ended at {until}"),
-            Self::Repeated => "the rule decides nothing that an earlier one does not decide".into(),
+            Self::Ended { until } => format!("the rule has no effect: it expired at {until}"),
+            Self::Repeated => "the rule is redundant: an earlier rule covers it".into(),
             Self::Unhosted { found } => {
                 format!(
-                    "the rule decides nothing: no node that it names may speak for {}",
+                    "the rule has no effect: none of its nodes may host {}",
                     zone(*found)
                 )
             }
@@ -152,20 +158,20 @@ impl DiagnosticKind {
                 format!("the rule lets zones of {from} reach zones of {to}")
             }
             Self::Unanswered { permissions, part } => format!(
-                "the grant of {} has no effect towards {part}, which does not grant it",
+                "the grant of {} has no effect on {part}, which has no matching grant",
                 permissions.join(", ")
             ),
-            Self::BadTime { found } => format!("{found} is no time"),
+            Self::BadTime { found } => format!("{found} is not a valid time"),
             Self::ConditionNotAllowed { attribute, element } => {
                 format!("a <{element}> cannot have the condition {attribute}")
             }
             Self::BadInstance { what, found, .. } => match *what {
-                "unit" => format!("{found} is no unit that has processes"),
-                "cgroup" => format!("{found} is no path of a cgroup"),
-                _ => format!("{found} is no number of a user"),
+                "unit" => format!("{found} is not the name of a unit that runs processes"),
+                "cgroup" => format!("{found} is not a cgroup path"),
+                _ => format!("{found} is not a numeric user ID"),
             },
-            Self::OfInit { found } => format!("{found} holds the node's first process"),
-            Self::UnitAndCgroup => "a unit and a cgroup are named".into(),
+            Self::OfInit { found } => format!("{found} contains the node's init process"),
+            Self::UnitAndCgroup => "unit and cgroup cannot be used together".into(),
             Self::GrantAndDeny { permissions, .. } => {
                 format!(
                     "contradictory rules: {} is granted and denied",
@@ -189,19 +195,19 @@ impl DiagnosticKind {
             } => format!(
                 "contradictory rules: sockets of {protocol} port {port} get ScID {new} here and {other} elsewhere"
             ),
-            Self::NotInEncoding { offset, encoding } => format!("byte {offset} is not {encoding}"),
+            Self::NotInEncoding { offset, encoding } => {
+                format!("invalid {encoding} at byte {offset}")
+            }
             Self::LooksLikeUtf8 { found } => {
                 format!("the document declares the encoding {found}, but its bytes look like UTF-8")
             }
-            Self::NoBreakSpace => {
-                "a no-break space stands where XML needs an ordinary space".into()
-            }
+            Self::NoBreakSpace => "no-break space where XML needs an ordinary space".into(),
             Self::NoTimeZone { found } => format!("{found} has no time zone"),
             Self::BadNetmask { mask } => {
-                format!("{mask} is not a netmask: its ones are not a prefix")
+                format!("{mask} is not a netmask: its one bits do not form a prefix")
             }
             Self::LoneNetmask { found } => {
-                format!("{found} is a netmask, but stands in the list as an address")
+                format!("{found} is a netmask, but is listed as an address")
             }
             Self::EmptyList { attribute } => format!("the list {attribute} is empty"),
             Self::BadZone { range: true } => "a <zone> has one ScID, not a range".into(),
@@ -212,13 +218,15 @@ impl DiagnosticKind {
                 socket: true,
             } => format!("{found} is not the name of an AF_UNIX socket"),
             Self::BadPath { found, .. } => format!("{found} is not the absolute path of a program"),
-            Self::UnixOutside => "the rule has unix sockets, and peers outside the cluster".into(),
+            Self::UnixOutside => {
+                "the rule combines unix sockets with peers outside the cluster".into()
+            }
             Self::WorkloadTie => "two zones select the same processes".into(),
             Self::AllowAndDeny => {
                 "contradictory rules: the same traffic is allowed and denied".into()
             }
             Self::TooManyPorts { source, target } => format!(
-                "with this rule, {source} -> {target} has more than {MAX_BUCKET_LEN} ranges of ports"
+                "with this rule, {source} -> {target} has more than {MAX_BUCKET_LEN} port ranges"
             ),
             Self::WorkloadNotDelegated { found, part } => {
                 format!("{part} may not select processes by {found}")
@@ -227,8 +235,8 @@ impl DiagnosticKind {
                 format!("processes of {found} are delegated to two parts")
             }
             Self::MissingPart { what } => format!("the {what} is missing"),
-            Self::StrayPart { found } => format!("{found} has no place here"),
-            Self::RepeatedPart { what } => format!("{what} stands here twice"),
+            Self::StrayPart { found } => format!("unexpected {found}"),
+            Self::RepeatedPart { what } => format!("{what} is given twice"),
             Self::Ambiguous { word, classes } => {
                 format!(
                     "{word} is a permission of several classes: {}",
@@ -236,15 +244,15 @@ impl DiagnosticKind {
                 )
             }
             Self::IdlePort { outside: true } => {
-                "of a connection, and of multicast, no rule names this port".into()
+                "connections and multicast are not checked by source port".into()
             }
-            Self::IdlePort { .. } => "no rule names a port for this permission".into(),
+            Self::IdlePort { .. } => "this permission does not depend on a port".into(),
             Self::WrongEnds { multicast: true } => {
-                "multicast is a permission between a zone and outside".into()
+                "multicast applies only between a zone and outside".into()
             }
-            Self::WrongEnds { .. } => "one end has to be a zone".into(),
+            Self::WrongEnds { .. } => "at least one end must be a zone".into(),
             Self::NodeOfObject => {
-                "a process reaches sockets and processes of its own node only".into()
+                "a process can access only sockets and processes on its own node".into()
             }
         }
     }

@@ -33,7 +33,7 @@ pub struct File {
 
 /// Bytes that begin like a policy of several files and are none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("byte {at} of the policy's files is not as `dsictl` packs them")]
+#[error("the policy's files are not in the format that `dsictl` packs: error at byte {at}")]
 pub struct PackError {
     /// Offset of the faulty byte.
     pub at: usize,

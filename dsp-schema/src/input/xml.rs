@@ -157,7 +157,7 @@ fn declaration(text: &str) -> Option<(DiagnosticKind, Range<usize>)> {
     let start = text.len() - unmarked(text).len();
     let inner = text[start..].strip_prefix("<?xml")?.split_once("?>")?.0;
     let malformed = || {
-        let message = "this is no XML declaration".to_owned();
+        let message = "invalid XML declaration".to_owned();
         Some((
             DiagnosticKind::Syntax { message },
             start..start + "<?xml".len(),
@@ -202,7 +202,9 @@ fn declaration(text: &str) -> Option<(DiagnosticKind, Range<usize>)> {
             let kind = match name {
                 "encoding" => DiagnosticKind::Encoding { found },
                 name => DiagnosticKind::Syntax {
-                    message: format!("{found:?} is no {name} of XML"),
+                    message: format!(
+                        "{found:?} is not a valid {name} value in the XML declaration"
+                    ),
                 },
             };
             let at = value.as_ptr() as usize - text.as_ptr() as usize;
@@ -225,7 +227,7 @@ fn instruction(document: &Document<'_>, text: &str) -> Option<(DiagnosticKind, R
         name.eq_ignore_ascii_case("xml") && !is_declaration
     });
     let span = own.next()?.range();
-    let message = "an instruction is named xml".to_owned();
+    let message = "a processing instruction cannot be named xml".to_owned();
     Some((DiagnosticKind::Syntax { message }, span))
 }
 

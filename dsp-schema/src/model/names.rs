@@ -118,7 +118,7 @@ impl Names {
     pub fn explain_rule(&self, id: u32) -> String {
         match self.rule(id) {
             None if id == 0 => "no rule (the policy's default)".to_owned(),
-            None => format!("rule {id}, which this policy does not have"),
+            None => format!("rule {id}, which is not in this policy"),
             Some(rule) => {
                 let id = rule.id.as_ref();
                 let id = id.map_or_else(String::new, |id| format!(" \"{id}\""));

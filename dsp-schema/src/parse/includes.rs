@@ -259,7 +259,7 @@ impl Reader<'_> {
                 };
                 self.faults.push(
                     Diagnostic::new(kind, span.clone())
-                        .with(part.span.clone(), "what it was given"),
+                        .with(part.span.clone(), "the part's delegation"),
                 );
             }
         }

@@ -138,7 +138,7 @@ fn what_is_no_text_is_refused() {
     assert!(
         faults
             .to_string()
-            .starts_with("policy.xml:2:2: byte 7 is not UTF-8"),
+            .starts_with("policy.xml:2:2: invalid UTF-8 at byte 7"),
         "{faults}"
     );
 }
@@ -174,7 +174,7 @@ fn an_unknown_element_is_told_with_the_one_that_was_meant() {
     assert!(text.contains("^^^^^^^^^"), "{text}");
     let text = one("<firewall/>", "unknown-element", 7, 2, "firewall");
     assert!(
-        text.contains("known here: <socket_label>, <socket_permission>"),
+        text.contains("expected one of: <socket_label>, <socket_permission>"),
         "{text}"
     );
     let rule = transition("2", "10", "10").replace("</transition>", "<port>1</port></transition>");
@@ -234,7 +234,7 @@ fn a_scid_out_of_range_is_told() {
         "4294967296",
     );
     assert!(
-        text.contains("a policy's ScIDs go from 2 to 4294967294"),
+        text.contains("a policy's ScIDs range from 2 to 4294967294"),
         "{text}"
     );
     one(
@@ -252,7 +252,7 @@ fn a_scid_out_of_range_is_told() {
         "99999999999999999999999999",
     );
     let text = one(&transition("2", "1", "10"), "reserved-ScID", 7, at, "1");
-    assert!(text.contains("management's"), "{text}");
+    assert!(text.contains("reserved for management"), "{text}");
     one(&transition("2", "0", "10"), "reserved-ScID", 7, at, "0");
     one(&transition("2", "-10", "10"), "bad-number", 7, at, "-10");
     one(&transition("2", "010", "10"), "bad-number", 7, at, "010");
@@ -338,7 +338,10 @@ fn a_wrong_word_is_told_with_the_one_that_was_meant() {
     assert!(text.contains("did you mean bind?"), "{text}");
     let rule = network("10", "10", "<deny>bind</deny>");
     let text = one(&rule, "bad-word", 7, rule.find("bind").unwrap() + 1, "bind");
-    assert!(text.contains("bind is no network permission"), "{text}");
+    assert!(
+        text.contains("bind is not a valid network permission"),
+        "{text}"
+    );
     let rule = label("icmp", "1", "10");
     one(&rule, "bad-word", 7, rule.find("icmp").unwrap() + 1, "icmp");
     let rule = network("10", "10", "<grant/>");
@@ -501,7 +504,7 @@ fn contradictory_permissions_are_told_with_both_places() {
         2,
         "socket_permission",
     );
-    assert!(text.contains("no permission at all"), "{text}");
+    assert!(text.contains("denies every permission"), "{text}");
     sound(&format!("{empty}{}", socket("20", "10", "")));
 }
 
@@ -548,7 +551,7 @@ fn contradictory_process_and_system_permissions_are_told_with_both_places() {
         "system_permission",
     );
     assert!(text.contains("bpf is granted and denied"), "{text}");
-    assert!(text.contains("no permission at all"), "{text}");
+    assert!(text.contains("denies every permission"), "{text}");
     sound(&format!(
         "{}{}",
         system("10", "<grant>bpf</grant><deny>boot</deny>"),
@@ -766,7 +769,7 @@ fn conditions_are_words_times_and_phases_of_permissions() {
     assert!(told.contains("did you mean installation?"), "{told}");
     let label = transition("2", "10", "10").replacen('>', " phase=\"execution\">", 1);
     let told = one(&label, "condition-not-allowed", 7, 13, "phase");
-    assert!(told.contains("only rules of permissions"), "{told}");
+    assert!(told.contains("only permission rules"), "{told}");
 }
 
 #[test]
@@ -806,7 +809,7 @@ fn transitions_name_units_cgroups_and_users() {
             "system.slice/*",
             "write /system.slice",
         ),
-        ("cgroup=\"/\"", 21, "/", "write one like /system.slice/"),
+        ("cgroup=\"/\"", 21, "/", "write a path like /system.slice/"),
         ("user=\"root\"", 19, "root", "write 0"),
         ("user=\"postgres\"", 19, "postgres", "`id -u NAME`"),
     ] {
@@ -829,7 +832,7 @@ fn no_transition_takes_the_nodes_first_process_along() {
         ("cgroup=\"/init.scope\" user=\"0\"", 21, "/init.scope"),
     ] {
         let told = one(&of(whose), "unit-of-init", 7, column, text);
-        assert!(told.contains("first process"), "{told}");
+        assert!(told.contains("init process"), "{told}");
     }
     sound(&of("unit=\"init.service\""));
     sound(&of("cgroup=\"/init.scopes\""));
@@ -912,7 +915,7 @@ fn faults_serialize_for_scripts() {
         error["help"]
             .as_str()
             .unwrap()
-            .contains("take the permission out")
+            .contains("remove the permission from")
     );
     assert_eq!(json["omitted"], 0);
 }

@@ -286,7 +286,7 @@ fn names_explain_decisions() {
             .unwrap()
             .contains("PhoneManiaEP")
     );
-    assert!(names.explain_rule(1000).contains("does not have"));
+    assert!(names.explain_rule(1000).contains("is not in this policy"));
     assert_eq!(
         NetworkPermission::from_name("connect"),
         Some(NetworkPermission::Connect)

@@ -252,7 +252,7 @@ fn a_group_cannot_hold_itself_and_its_members_are_declared() {
         "x",
     );
     assert!(
-        told.contains("a group holds itself: x > y > z > x"),
+        told.contains("a group contains itself: x > y > z > x"),
         "{told}"
     );
     one(&group("x", "x default"), "", "group-cycle", "x");
@@ -395,7 +395,7 @@ fn a_range_declares_zones_and_names_all_of_them() {
         "1500-2500",
     );
     assert!(
-        told.contains("ScID 1500 is declared already, as tenants"),
+        told.contains("ScID 1500 is already declared as tenants"),
         "{told}"
     );
     one(
@@ -441,7 +441,7 @@ fn what_has_to_be_one_zone_cannot_be_a_group() {
         "tenants",
     );
     assert!(
-        told.contains("tenants is 1000 zones, and one zone is needed here"),
+        told.contains("expected one zone, but tenants has 1000"),
         "{told}"
     );
     image(&transition("default", "tenants", "1000"));
@@ -455,12 +455,12 @@ fn what_has_to_be_one_zone_cannot_be_a_group() {
         .questions("question", "operators connect 1500")
         .unwrap_err()
         .to_string();
-    assert!(told.contains("operators is 2 zones"), "{told}");
+    assert!(told.contains("one zone, but operators has 2"), "{told}");
     let told = policy
         .questions("question", "edge host ringbell")
         .unwrap_err()
         .to_string();
-    assert!(told.contains("edge is 3 nodes"), "{told}");
+    assert!(told.contains("one node, but edge has 3"), "{told}");
     let asked = policy
         .questions("question", "phonemania network:connect 1500")
         .unwrap()
@@ -492,7 +492,10 @@ fn a_rule_about_too_much_is_refused_before_it_is_expanded() {
         "network_permission",
     );
     assert!(told.contains("4294962295 x 3 x 4294962295 = "), "{told}");
-    assert!(told.contains("the kernel takes 67108864 bytes"), "{told}");
+    assert!(
+        told.contains("the kernel accepts at most 67108864 bytes"),
+        "{told}"
+    );
     // Each alone would do: the rule with which it becomes too much is named. What is too much is not compared either.
     let some = |permission: &str| {
         network(

@@ -114,7 +114,7 @@ fn each_file_has_its_own_encoding() {
     assert!(
         warned
             .to_string()
-            .starts_with("a.xml:2:36: no rule is about idle"),
+            .starts_with("a.xml:2:36: no rule uses idle"),
         "{warned}"
     );
 }
@@ -157,18 +157,18 @@ fn ambiguous_input_gets_an_error_that_names_the_cause() {
     let with = |from: &str, to: &str| CLEAN.replacen(from, to, 1).into_bytes();
     let mut cut = utf_16(CLEAN, u16::to_le_bytes);
     cut.pop();
+    let at = CLEAN.find('\u{e9}').unwrap();
+    let not_utf8 =
+        format!("invalid UTF-8 at byte {at}; save the file as UTF-8, or declare its encoding");
     for (bytes, expected) in [
-        (
-            latin_1(CLEAN),
-            "is not UTF-8; save the file as UTF-8, or declare its encoding",
-        ),
+        (latin_1(CLEAN), not_utf8.as_str()),
         (with("UTF-8", "ISO-8859-1"), "its bytes look like UTF-8"),
         (with("UTF-8", "UTF-7"), "UTF-7, which is not supported"),
         (
             with("UTF-8", "ISO-2022-JP"),
             "ISO-2022-JP, which is not supported",
         ),
-        (cut, "is not UTF-16LE"),
+        (cut, "invalid UTF-16LE at byte"),
         (with("00:00:00Z", "00:00:00"), "has no time zone"),
         (with("00:00:00Z", "00:00:00.5Z"), "in whole seconds"),
         (
@@ -178,9 +178,9 @@ fn ambiguous_input_gets_an_error_that_names_the_cause() {
         (with("/24", "/255.0.255.0"), "is not a netmask"),
         (
             with("/24", " 255.255.255.0"),
-            "is a netmask, but stands in the list as an address",
+            "is a netmask, but is listed as an address",
         ),
-        (with(" mode=", "\u{a0}mode="), "a no-break space"),
+        (with(" mode=", "\u{a0}mode="), "no-break space where"),
         (with("send receive", ","), "<grant> is empty"),
         (with(">web<", ">Web<"), "did you mean web?"),
     ] {

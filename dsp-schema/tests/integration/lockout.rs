@@ -79,7 +79,7 @@ fn what_the_policy_in_force_does_not_let_in_is_not_cut_off() {
     assert_eq!(held("", Some("")), []);
     assert_eq!(held("", Some(AMONG_NODES)), []);
     let found = held("", Some(FROM_OUTSIDE));
-    let was = "policy 3 lets in by network_permission \"ssh\" (policy 3:1)";
+    let was = "policy 3 allows it by network_permission \"ssh\" (policy 3:1)";
     assert_eq!(found[0].was.as_deref(), Some(was));
 }
 

@@ -263,7 +263,7 @@ fn a_deny_of_either_holds_without_consent_and_is_no_contradiction_between_files(
 fn a_part_reaches_no_further_than_it_was_given() {
     let told = refused(&network("ay", "5", "<grant>send</grant>"), "not-own");
     assert!(
-        told.contains("ScID 10 was not given to parts/b.xml"),
+        told.contains("ScID 10 is not delegated to parts/b.xml"),
         "{told}"
     );
     assert!(
@@ -275,7 +275,10 @@ fn a_part_reaches_no_further_than_it_was_given() {
         &network("bee", "default", "<grant>connect</grant>"),
         "out-of-reach",
     );
-    assert!(told.contains("default is the main document's"), "{told}");
+    assert!(
+        told.contains("default belongs to the main document"),
+        "{told}"
+    );
     refused(
         &network("5", "bee", "<grant>connect</grant>"),
         "out-of-reach",
@@ -453,7 +456,7 @@ fn the_files_are_those_that_the_document_includes() {
     let (codes, told) = code(&[one.clone(), three.clone()]);
     assert_eq!(codes, "no-file");
     assert!(
-        told.starts_with("main.xml:2:26: the included file a.xml is not there"),
+        told.starts_with("main.xml:2:26: included file a.xml not found"),
         "{told}"
     );
     assert_eq!(

@@ -82,7 +82,7 @@ impl Reader<'_> {
                 }
                 other => {
                     let kind = match nearest(other, known.into_iter()) {
-                        Some(_) => bad_word("part of a question", other, &known),
+                        Some(_) => bad_word("keyword in a question", other, &known),
                         None => DiagnosticKind::StrayPart {
                             found: shown(other),
                         },
@@ -138,7 +138,7 @@ impl Reader<'_> {
             match rest.next() {
                 Some(port) if port.text.eq_ignore_ascii_case("port") => rest.next(),
                 Some(other) => {
-                    let kind = bad_word("part of a question", &other.text, &["port"]);
+                    let kind = bad_word("keyword in a question", &other.text, &["port"]);
                     return self.none(kind, other.span.clone());
                 }
                 None => None,

@@ -94,7 +94,7 @@ impl Reader<'_> {
                 .snid_of(subject)
                 .map(|node| End::of(ScId::KERNEL, node)),
             [Verb::Start] => self
-                .keyword(subject, "subject of start", &["default"])
+                .keyword(subject, "subject for start", &["default"])
                 .map(|_| End::of(ScId::DEFAULT, SnId::NONE)),
             [Verb::Execute] => self
                 .scid_of(subject, Zone::Inside, "subject")

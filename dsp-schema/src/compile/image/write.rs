@@ -75,7 +75,7 @@ impl Texts {
 pub enum WriteError {
     /// It would be larger than the kernel accepts.
     #[error(
-        "the image would have {len} bytes, and the kernel accepts {MAX_LEN}; merge rules or split the cluster"
+        "the image would have {len} bytes, and the kernel accepts at most {MAX_LEN}; merge rules or split the cluster"
     )]
     TooLarge {
         /// Bytes.
@@ -83,7 +83,8 @@ pub enum WriteError {
     },
     /// Some key has more entries than a look-up may visit.
     #[error(
-        "a look-up would have to visit {len} entries, and {MAX_BUCKET_LEN} is the bound; merge rules of one tuple"
+        "a lookup would visit {len} entries, and the limit is {MAX_BUCKET_LEN}; merge rules that have the same source \
+         and target"
     )]
     Crowded {
         /// Entries in the fullest bucket, under the best seed.
