@@ -1,8 +1,8 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <!-- SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0 -->
 <!--
-  A shop whose rules do not all hold always: packages are fetched while software is installed, the old till may be asked
-  until the new year, and it is being tried out whether mail is still needed.
+  A shop with conditional rules: packages may be fetched during installation, access to the old till expires at the
+  new year, and a staged rule tests whether mail is still needed.
 -->
 <DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
   <contexts>

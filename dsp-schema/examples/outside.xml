@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- A shop on the Internet: who reaches it from outside of the cluster, and whom it reaches there, by address, port and
+<!-- A shop on the Internet: which peers outside the cluster may reach it, and which it may reach, by address, port and
      direction. -->
 <DSP xmlns="urn:dsi:dsp:1" version_label="shop" mode="enforcing" default="deny" unload="permit">
   <contexts>
@@ -22,7 +22,7 @@
     <network_permission id="names" comment="and asks one name server">
       <source_ScID>shop</source_ScID><target_ScID>outside</target_ScID><address>192.0.2.53</address><port>53</port><grant>send receive</grant></network_permission>
 
-    <!-- The rest of the system: updates and names, and administrators from one network. -->
+    <!-- The rest of the system: updates, DNS, and administrators from one network. -->
     <network_permission><source_ScID>default</source_ScID><target_ScID>default</target_ScID><grant>send receive connect</grant></network_permission>
     <network_permission><source_ScID>default</source_ScID><target_ScID>outside</target_ScID><port>443</port><grant>connect</grant></network_permission>
     <network_permission><source_ScID>default</source_ScID><target_ScID>outside</target_ScID><address>192.0.2.53</address><port>53</port><grant>send receive</grant></network_permission>

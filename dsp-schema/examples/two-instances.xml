@@ -2,8 +2,8 @@
 <!-- SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0 -->
 <!--
   Two operators run the same program, /usr/bin/postgres: as postgres@phonemania.service and postgres@ringbell.service.
-  It has one label, and each job of it gets the zone of its unit. What is started otherwise, by hand or by another unit, is
-  refused: there is no transition without a condition. Dumps are made by one user within one slice.
+  It has one label, and each instance gets the zone of its unit. Starting it by hand or from another unit is
+  denied, because every transition has a condition. One user makes dumps, within one slice.
 -->
 <DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
   <contexts>
@@ -21,7 +21,7 @@
     <transition id="dump-job" cgroup="/dumps.slice" user="900">
       <parent_ScID>default</parent_ScID><binary_ScID>postgres</binary_ScID><new_ScID>dumps</new_ScID></transition>
 
-    <!-- A server that executes itself anew stays where it is. -->
+    <!-- A server that re-executes itself stays in its zone. -->
     <transition><parent_ScID>phonemania</parent_ScID><binary_ScID>postgres</binary_ScID><new_ScID>phonemania</new_ScID></transition>
     <transition><parent_ScID>ringbell</parent_ScID><binary_ScID>postgres</binary_ScID><new_ScID>ringbell</new_ScID></transition>
 
@@ -40,8 +40,8 @@
 
     <process_permission><source_ScID>default</source_ScID><target_ScID>operators</target_ScID><grant>signal</grant></process_permission>
     <process_permission><source_ScID>default</source_ScID><target_ScID>dumps</target_ScID><grant>signal</grant></process_permission>
-    <!-- The journal, and telling systemd that it is ready. Never unix_connect: who is root and may connect to systemd has it
-         start whatever he likes, in whatever unit. -->
+    <!-- The journal, and readiness notification. Never grant unix_connect: a root process that may connect to systemd
+         can make it start any program in any unit. -->
     <process_permission id="journal"><source_ScID>operators</source_ScID><target_ScID>default</target_ScID><grant>unix_send</grant></process_permission>
     <process_permission><source_ScID>dumps</source_ScID><target_ScID>default</target_ScID><grant>unix_send</grant></process_permission>
   </rules>

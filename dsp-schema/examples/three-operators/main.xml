@@ -1,6 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Three operators on 100 nodes. What the cluster owes each of them, and what is whose, stands here; what happens
-     within an operator's own zones stands in a file of his own, which he writes. -->
+<!-- Three operators on 100 nodes. This file delegates zones to them and grants what the cluster provides to each.
+     Each operator writes the rules for their own zones in a separate file. -->
 <DSP xmlns="urn:dsi:dsp:1" version_label="three operators" mode="enforcing" default="deny" refusal="reject">
   <includes>
     <include href="phonemania.xml" contexts="100-199" name="phonemania-range" reach="outside"/>
@@ -19,12 +19,12 @@
     <group name="tenderly-nodes">71-100</group>
   </nodes>
   <rules>
-    <!-- Who may run where: of each operator all zones, whatever he calls them. -->
+    <!-- Which nodes may host each operator's zones, whatever the operator names them. -->
     <hosting><SnID>phonemania-nodes</SnID><ScID>phonemania-range</ScID></hosting>
     <hosting><SnID>ringbell-nodes</SnID><ScID>ringbell-range</ScID></hosting>
     <hosting><SnID>tenderly-nodes</SnID><ScID>tenderly-range</ScID></hosting>
     <hosting><SnID>cluster</SnID><ScID>names</ScID></hosting>
-    <!-- Administrators start the operators' programs, and may end them. -->
+    <!-- Administrators start the operators' programs, and may stop them. -->
     <transition id="start-phonemania"><parent_ScID>default</parent_ScID><binary_ScID>phonemania-all</binary_ScID>
       <new_ScID>phonemania</new_ScID></transition>
     <transition id="start-ringbell"><parent_ScID>default</parent_ScID><binary_ScID>ringbell-all</binary_ScID>
@@ -35,7 +35,7 @@
       <new_ScID>names</new_ScID></transition>
     <process_permission><source_ScID>default</source_ScID><target_ScID>operators</target_ScID>
       <grant>signal</grant></process_permission>
-    <!-- Everybody asks the name server of the cluster. -->
+    <!-- Every operator may query the cluster's name server. -->
     <socket_label><protocol>udp</protocol><port>53</port><new_ScID>names</new_ScID></socket_label>
     <socket_permission><source_ScID>names</source_ScID><target_ScID>names</target_ScID>
       <grant>create bind send receive</grant></socket_permission>

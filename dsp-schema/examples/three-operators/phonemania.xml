@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- PhoneMania's part: a front end that the world calls, and a back end that only the front end reaches. -->
+<!-- PhoneMania's part: a public front end, and a back end that only the front end reaches. -->
 <part xmlns="urn:dsi:dsp:1">
   <contexts>
     <context ScID="100" name="phonemania"/>
@@ -15,7 +15,7 @@
       <grant>connect</grant></network_permission>
     <network_permission id="customers"><source_ScID>outside</source_ScID><target_ScID>phonemania</target_ScID>
       <target_SnID>edge</target_SnID><port>5060</port><grant>connect send receive</grant></network_permission>
-    <!-- Calls to RingBell's customers: ringbell.xml says so too. -->
+    <!-- Calls to RingBell's customers: ringbell.xml has the matching grant. -->
     <network_permission id="peering"><source_ScID>phonemania</source_ScID><target_ScID>ringbell</target_ScID>
       <grant>send receive</grant></network_permission>
   </rules>

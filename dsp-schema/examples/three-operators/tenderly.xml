@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Tenderly's part: it keeps to itself. -->
+<!-- Tenderly's part: no traffic with other operators. -->
 <part xmlns="urn:dsi:dsp:1">
   <contexts>
     <context ScID="300-399" name="tenderly-zones"/>
