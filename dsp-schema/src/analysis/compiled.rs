@@ -2,7 +2,6 @@
 //! A policy together with its image and the indexes that the analysis builds from it.
 
 use super::claims::Claims;
-use super::workloads::MOST_COMBINATIONS;
 use crate::compile::{CompileError, CompileInput, compile};
 use crate::model::names::Names;
 use crate::model::{Dsp, Rule, Whose};
@@ -10,6 +9,9 @@ use dsi_engine::image::ImageError;
 use dsi_engine::workload::WorkloadEntry;
 use dsi_engine::{Image, Policy, PolicyMeta, ScId};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Most combinations of a path with a selector that has none. Beyond it, a path is combined only with its own selectors.
+const MOST_COMBINATIONS: usize = 100_000;
 
 /// Why a policy cannot be analysed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

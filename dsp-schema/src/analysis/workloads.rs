@@ -13,9 +13,6 @@ use dsi_engine::workload::file_name;
 use dsi_engine::{Reason, ScId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Most combinations of a path with a selector that has none. Beyond it, a path is combined only with its own selectors.
-pub(super) const MOST_COMBINATIONS: usize = 100_000;
-
 impl Compiled {
     /// The program at a path, for a question to this policy.
     pub fn program(&self, path: &str) -> Program {

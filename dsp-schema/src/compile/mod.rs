@@ -4,18 +4,11 @@
 pub mod image;
 mod tables;
 
+pub use tables::CompileInput;
+
 use crate::model::Dsp;
 use image::WriteError;
 use tables::contents;
-
-/// The header fields of an image that do not come from the document.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CompileInput {
-    /// UUID of the cluster that the policy is for.
-    pub cluster_uuid: [u8; 16],
-    /// Version of the policy: above that of the one in force.
-    pub version: u64,
-}
 
 /// Why a policy cannot be compiled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -2,7 +2,6 @@
 //! Builds the tables of an image from rules. A rule about groups becomes one entry for each combination, and each entry
 //! carries the rule's number.
 
-use super::CompileInput;
 use super::image::{Contents, Extensions, Named, UnixRule, Workload};
 use crate::bloom;
 use crate::check::Sides;
@@ -25,6 +24,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The youngest permission, that older modules do not know.
 const CLOCK: u16 = SystemPermission::SetTime.bit();
+
+/// The header fields of an image that do not come from the document.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CompileInput {
+    /// UUID of the cluster that the policy is for.
+    pub cluster_uuid: [u8; 16],
+    /// Version of the policy: above that of the one in force.
+    pub version: u64,
+}
 
 /// The entries of a policy's image.
 pub(super) fn contents(dsp: &Dsp, input: &CompileInput) -> (Contents, Extensions) {

@@ -3,7 +3,6 @@
 //! that of ordinary changes only a part is read. PROPTEST_CASES in the environment is the number of cases of each property.
 
 use crate::support::generate::{cases, document, jobs, rule};
-#[expect(dead_code, reason = "other tests use the rest")]
 use crate::support::mutate;
 use dsp_schema::input::files::{self, File};
 use dsp_schema::{IncrementalParser, NAMESPACE, parse};
