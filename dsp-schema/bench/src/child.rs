@@ -113,7 +113,9 @@ pub fn stages(
         })?
         .map_err(|error| Failure::Image(error.to_string()))?;
         if rules as usize != dsp.rules.len() {
-            return Err(Failure::Image(format!("it has {rules} rules, which differs from the document")));
+            return Err(Failure::Image(format!(
+                "it has {rules} rules, which differs from the document"
+            )));
         }
     }
     match image {
@@ -176,13 +178,16 @@ pub fn delta(rules: u32) -> Result<(), Failure> {
     };
     let (base, next) = (parts(1, &image, &source), parts(2, &next.0, &next.1));
     let begin = Instant::now();
-    let delta = make(base, next).ok_or_else(|| Failure::Image("no delta can be made from it".into()))?;
+    let delta =
+        make(base, next).ok_or_else(|| Failure::Image("no delta can be made from it".into()))?;
     let made = begin.elapsed().as_secs_f64();
     let begin = Instant::now();
     let policy = apply(base, &delta).map_err(|fault| Failure::Image(fault.to_string()))?;
     let applied = begin.elapsed().as_secs_f64();
     if policy.image != next.image || policy.source != next.source {
-        return Err(Failure::Image("applying the delta gives a different policy".into()));
+        return Err(Failure::Image(
+            "applying the delta gives a different policy".into(),
+        ));
     }
     let whole = next.image.len() + next.source.len();
     println!("{made} {applied} {} {whole}", delta.encoded_len());

@@ -47,7 +47,9 @@ pub enum Failure {
     #[error("unexpected output: {0}")]
     Answer(String),
     /// Two structures give different answers.
-    #[error("the lookups disagree: {one} allows {to_one} of the queries, and {other} allows {to_other}")]
+    #[error(
+        "the lookups disagree: {one} allows {to_one} of the queries, and {other} allows {to_other}"
+    )]
     Disagree {
         /// One structure.
         one: &'static str,

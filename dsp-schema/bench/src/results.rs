@@ -208,7 +208,7 @@ impl Policy {
             }
         }
         policy.count_lookups(&program, &image)?;
-if fits {
+        if fits {
             policy.wholes.entry("dsi").or_default().instructions = instructions(&[], &whole)?;
         }
         for (name, (prefix, command)) in PEERS.into_iter().zip(&peers) {
@@ -222,8 +222,8 @@ if fits {
     }
 
     /// Counts the instructions of one lookup in each structure.
-fn count_lookups(&mut self, program: &str, image: &str) -> Result<(), Failure> {
-for structure in Structure::ALL {
+    fn count_lookups(&mut self, program: &str, image: &str) -> Result<(), Failure> {
+        for structure in Structure::ALL {
             let asked = |number: usize| {
                 let number = number.to_string();
                 instructions(&[], &[program, "ask", image, structure.name(), &number])
@@ -233,9 +233,9 @@ for structure in Structure::ALL {
             self.questions.entry(structure.name()).or_default().1 = each;
         }
         Ok(())
-}
+    }
 
-fn whole(
+    fn whole(
         &mut self,
         name: &'static str,
         prefix: &[&str],
@@ -382,85 +382,85 @@ fn whole(
 }
 
 impl Policy {
-/// The tables of this policy.
-fn text(&self) -> String {
-            let rules = f64::from(self.rules);
-            let mut text = format!(
-                "\n{} rules: {}, image of {} bytes, {:.1} per rule\n",
-                self.rules,
-                self.document.map_or_else(
-                    || "too many for a document, built as a model".to_owned(),
-                    |bytes| format!("document of {bytes} bytes")
-                ),
-                self.image,
-                self.image as f64 / rules,
-            );
-            let header = |what: &str| {
-                format!(
-                    "  {what:<28}{:>34}{:>12}{:>18}{:>14}\n",
-                    "seconds", "peak MiB", "instructions", "per rule"
-                )
-            };
-            let line = |name: &str, seconds: &Runs, peak: &Runs, count: f64| {
-                let (min, max) = seconds.spread();
-                format!(
-                    "  {name:<28}{:>34}{:>12.1}{count:>18.0}{:>14.0}\n",
-                    format!("{:.4} [{min:.4}, {max:.4}]", seconds.median()),
-                    peak.median() / 1024.0,
-                    count / rules,
-                )
-            };
-            text += &header("stage");
-            for (_, stage) in Stage::STEPS {
-                if let Some(step) = self.steps.get(stage.name()) {
-                    text += &line(
-                        stage.name(),
-                        &step.seconds,
-                        &step.peak_kib,
-                        step.instructions,
-                    );
-                }
+    /// The tables of this policy.
+    fn text(&self) -> String {
+        let rules = f64::from(self.rules);
+        let mut text = format!(
+            "\n{} rules: {}, image of {} bytes, {:.1} per rule\n",
+            self.rules,
+            self.document.map_or_else(
+                || "too many for a document, built as a model".to_owned(),
+                |bytes| format!("document of {bytes} bytes")
+            ),
+            self.image,
+            self.image as f64 / rules,
+        );
+        let header = |what: &str| {
+            format!(
+                "  {what:<28}{:>34}{:>12}{:>18}{:>14}\n",
+                "seconds", "peak MiB", "instructions", "per rule"
+            )
+        };
+        let line = |name: &str, seconds: &Runs, peak: &Runs, count: f64| {
+            let (min, max) = seconds.spread();
+            format!(
+                "  {name:<28}{:>34}{:>12.1}{count:>18.0}{:>14.0}\n",
+                format!("{:.4} [{min:.4}, {max:.4}]", seconds.median()),
+                peak.median() / 1024.0,
+                count / rules,
+            )
+        };
+        text += &header("stage");
+        for (_, stage) in Stage::STEPS {
+            if let Some(step) = self.steps.get(stage.name()) {
+                text += &line(
+                    stage.name(),
+                    &step.seconds,
+                    &step.peak_kib,
+                    step.instructions,
+                );
             }
-            let delta = &self.delta;
-            text += &format!(
-                "  {CHANGES} changed rules: {} bytes instead of {}, made in {:.4} s, applied in {:.4} s\n",
-                delta.bytes,
-                delta.whole,
-                delta.make.median(),
-                delta.apply.median()
-            );
-            text += &header("process");
-            for name in ["dsi"].into_iter().chain(PEERS) {
-                if let Some(whole) = self.wholes.get(name) {
-                    let bytes = whole
-                        .bytes
-                        .map_or_else(String::new, |bytes| format!(", {bytes} bytes"));
-                    text += &line(
-                        &format!("{name}{bytes}"),
-                        &whole.seconds,
-                        &whole.peak_kib,
-                        whole.instructions,
-                    );
-                }
+        }
+        let delta = &self.delta;
+        text += &format!(
+            "  {CHANGES} changed rules: {} bytes instead of {}, made in {:.4} s, applied in {:.4} s\n",
+            delta.bytes,
+            delta.whole,
+            delta.make.median(),
+            delta.apply.median()
+        );
+        text += &header("process");
+        for name in ["dsi"].into_iter().chain(PEERS) {
+            if let Some(whole) = self.wholes.get(name) {
+                let bytes = whole
+                    .bytes
+                    .map_or_else(String::new, |bytes| format!(", {bytes} bytes"));
+                text += &line(
+                    &format!("{name}{bytes}"),
+                    &whole.seconds,
+                    &whole.peak_kib,
+                    whole.instructions,
+                );
             }
-            text += &format!(
-                "  {:<28}{:>34}{:>18}{:>28}\n",
-                "lookup", "nanoseconds", "instructions", "engine / this"
-            );
-            for structure in Structure::ALL {
-                if let Some((nanoseconds, count)) = self.questions.get(structure.name()) {
-                    let (min, max) = nanoseconds.spread();
-                    let (time, instructions) = self.ratio(structure);
-                    text += &format!(
-                        "  {:<28}{:>34}{count:>18.1}{:>28}\n",
-                        structure.name(),
-                        format!("{:.1} [{min:.1}, {max:.1}]", nanoseconds.median()),
-                        format!("time {time:.2}, instr. {instructions:.2}"),
-                    );
-                }
+        }
+        text += &format!(
+            "  {:<28}{:>34}{:>18}{:>28}\n",
+            "lookup", "nanoseconds", "instructions", "engine / this"
+        );
+        for structure in Structure::ALL {
+            if let Some((nanoseconds, count)) = self.questions.get(structure.name()) {
+                let (min, max) = nanoseconds.spread();
+                let (time, instructions) = self.ratio(structure);
+                text += &format!(
+                    "  {:<28}{:>34}{count:>18.1}{:>28}\n",
+                    structure.name(),
+                    format!("{:.1} [{min:.1}, {max:.1}]", nanoseconds.median()),
+                    format!("time {time:.2}, instr. {instructions:.2}"),
+                );
             }
+        }
         text
-}
+    }
 }
 
 impl Results {
@@ -476,8 +476,8 @@ impl Results {
             text += &format!("{name} {version}\n");
         }
         for policy in &self.policies {
-text += &policy.text();
-}
+            text += &policy.text();
+        }
         text
     }
 
