@@ -7,7 +7,11 @@
 
 extern crate alloc;
 
+mod compat;
 mod engine;
 pub mod table;
 
+#[doc(hidden)]
+pub use compat::ports;
+pub use compat::{condition, instance, outside, policy, unix, workload};
 pub use engine::*;

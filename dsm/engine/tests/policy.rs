@@ -2,14 +2,14 @@
 //! Shows that images decide as their rules say: against a naive oracle that walks over all rules, that adding a grant
 //! never removes a permit, and that no bytes make validation or a look-up panic.
 
-use dsi_engine::condition::{ConditionEntry, CONDITIONAL};
+use dsi_engine::condition::CONDITIONAL;
 use dsi_engine::image::{
-    header, port_mask, HostingEntry, Image, ImageError, NetworkEntry, ProcessEntry, SocketEntry,
-    SocketLabelEntry, SystemEntry, TransitionEntry,
+    header, port_mask, ConditionEntry, HostingEntry, Image, ImageError, NetworkEntry, OutsideEntry,
+    ProcessEntry, SocketEntry, SocketLabelEntry, SystemEntry, TransitionEntry,
 };
 use dsi_engine::instance::ANY_USER;
-use dsi_engine::outside::{Address, OutsideEntry, IPV4_PREFIX};
-use dsi_engine::policy::Tuple;
+use dsi_engine::outside::{Address, IPV4_PREFIX};
+use dsi_engine::permission::Tuple;
 use dsi_engine::{
     Condition, Decision, Instance, Moment, NetworkPermission, Peer, Phase, Policy, PolicyMeta,
     ProcessPermission, Reason, Remote, ScId, SnId, SocketPermission, SystemPermission,

@@ -2,11 +2,10 @@
 //! What image version 6 adds: ports between zones, replies, socket paths, workloads and chroot; and that no damage to
 //! such an image makes the engine panic.
 
-use dsi_engine::image::{Image, NetworkEntry, SystemEntry};
+use dsi_engine::image::{Image, NetworkEntry, PortEntry, SystemEntry};
 use dsi_engine::instance::{Instance, ANY_USER};
 use dsi_engine::outside::Address;
-use dsi_engine::policy::{CHROOT, REQUEST};
-use dsi_engine::ports::PortEntry;
+use dsi_engine::permission::{CHROOT, REQUEST};
 use dsi_engine::unix::{ACTIVATION, UNIX_MASK};
 use dsi_engine::{
     NetworkPermission, Peer, Policy, ProcessPermission, Remote, ScId, SnId, SystemPermission,

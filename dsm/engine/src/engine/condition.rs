@@ -3,8 +3,6 @@
 //! until when. An entry's rule number has the bit [`CONDITIONAL`] if its rule has any, so that all others cost nothing.
 //! They are held against a [`Moment`] that the asker gives, never against a clock: equal questions get equal answers.
 
-use super::bytes::{u16_at, u32_at, u64_at, u8_at};
-use super::image::{Entry, Kind};
 use super::reason::Phase;
 
 /// Beside the number of a rule in an entry: it has conditions. In a finding: it is staged.
@@ -73,97 +71,5 @@ impl Condition {
 impl Default for Condition {
     fn default() -> Self {
         Self::NONE
-    }
-}
-
-/// The conditions of a rule.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ConditionEntry {
-    /// The first second in which it holds no longer; 2^64 − 1: none.
-    pub until: u64,
-    /// 1 if it is staged, else 0.
-    pub staged: u8,
-    /// The phases in which it holds, by the bits of their numbers.
-    pub phases: u8,
-    /// Zero.
-    pub reserved: u16,
-    /// Rule id.
-    pub rule: u32,
-}
-
-impl ConditionEntry {
-    /// The entry of a rule.
-    pub const fn of(rule: u32, condition: &Condition) -> Self {
-        Self {
-            until: condition.until,
-            staged: condition.staged as u8,
-            phases: condition.phases,
-            reserved: 0,
-            rule,
-        }
-    }
-
-    /// What it says.
-    #[inline]
-    pub const fn condition(&self) -> Condition {
-        Condition {
-            staged: self.staged != 0,
-            phases: self.phases,
-            until: self.until,
-        }
-    }
-
-    /// The words of a key.
-    #[inline]
-    pub const fn words(rule: u32) -> (u64, u64) {
-        (rule as u64, Kind::Condition as u64)
-    }
-}
-
-impl Entry for ConditionEntry {
-    const LEN: usize = 16;
-    const KIND: Kind = Kind::Condition;
-
-    #[inline]
-    fn read(bytes: &[u8], at: usize) -> Self {
-        let e: [u8; 16] = super::bytes::array_at(bytes, at);
-        Self {
-            until: u64_at(&e, 0),
-            staged: u8_at(&e, 8),
-            phases: u8_at(&e, 9),
-            reserved: u16_at(&e, 10),
-            rule: u32_at(&e, 12),
-        }
-    }
-
-    fn key(&self) -> (u64, u64) {
-        Self::words(self.rule)
-    }
-
-    fn rule(&self) -> u32 {
-        self.rule
-    }
-
-    fn order(&self) -> (u64, u64, u32) {
-        let (a, b) = self.key();
-        (a, b, 0)
-    }
-
-    fn fault(&self) -> Option<(usize, &'static str, u64)> {
-        if self.until == 0 {
-            return Some((0, "an end after 1970", 0));
-        }
-        if self.staged > 1 {
-            return Some((8, "0 or 1 for staged", self.staged as u64));
-        }
-        if self.phases == 0 || self.phases & !Condition::ANY_PHASE != 0 {
-            return Some((9, "known phases, at least one", self.phases as u64));
-        }
-        if self.reserved != 0 {
-            return Some((10, "reserved bytes of zero", self.reserved as u64));
-        }
-        self.condition()
-            .is_none()
-            .then_some((0, "a condition that says something", self.until))
     }
 }

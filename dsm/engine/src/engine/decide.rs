@@ -8,10 +8,11 @@ use super::condition::CONDITIONAL;
 use super::ids::{ScId, SnId};
 use super::instance::{Instance, Name};
 use super::outside::Remote;
-use super::policy::{
-    Finding, NetworkPermission, Policy, ProcessPermission, SocketPermission, SystemPermission,
-    Tuple, CHROOT, REQUEST,
+use super::permission::{
+    NetworkPermission, ProcessPermission, SocketPermission, SystemPermission, Tuple, CHROOT,
+    REQUEST,
 };
+use super::policy::{Finding, Policy};
 use super::reason::{Mode, Reason};
 use super::unix::{canonical, ACTIVATION};
 

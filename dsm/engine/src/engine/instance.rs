@@ -6,10 +6,6 @@
 //! own, and that of all instances of a template has a star for the instance. Names are compared whole, piece by piece of
 //! the path: never as beginnings of each other.
 
-use super::bytes::{array_at, u32_at, u64_at};
-use super::ids::ScId;
-use super::image::{zone_fault, Entry, Kind};
-
 /// Most bytes of a name.
 pub const MAX_NAME: usize = 512;
 /// Bytes of a process' cgroup path that are looked at, more than the longest name that a policy can have.
@@ -112,88 +108,5 @@ impl<'a> Name<'a> {
             rest = rest.and_then(|rest| rest.strip_prefix(piece));
         }
         rest.is_some_and(<[u8]>::is_empty)
-    }
-}
-
-/// A transition with a condition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct InstanceEntry {
-    /// ScID of the process before exec.
-    pub parent: ScId,
-    /// ScID of the binary.
-    pub binary: ScId,
-    /// ScID of the process after exec.
-    pub new: ScId,
-    /// Real uid of the process, or [`ANY_USER`].
-    pub user: u32,
-    /// [`Name::hash`] of the name.
-    pub hash: u64,
-    /// Where the name starts in the section of names.
-    pub name: u32,
-    /// Bytes of the name; 0: whatever the cgroup.
-    pub len: u32,
-    /// Rule id.
-    pub rule: u32,
-}
-
-impl InstanceEntry {
-    /// The words of a key.
-    #[inline]
-    pub const fn words(parent: ScId, binary: ScId, hash: u64, user: u32) -> (u64, u64) {
-        (
-            (parent.0 as u64 | (binary.0 as u64) << 32) ^ hash,
-            Kind::Instance as u64 | (user as u64) << 32,
-        )
-    }
-
-    /// What tells it from others of its key, in the order in which they stand. `name` is its own.
-    pub const fn told_apart_by<'n>(&self, name: &'n [u8]) -> (u32, u32, &'n [u8]) {
-        (self.parent.0, self.binary.0, name)
-    }
-}
-
-impl Entry for InstanceEntry {
-    const LEN: usize = 36;
-    const KIND: Kind = Kind::Instance;
-
-    #[inline]
-    fn read(bytes: &[u8], at: usize) -> Self {
-        let e: [u8; 36] = array_at(bytes, at);
-        Self {
-            parent: ScId(u32_at(&e, 0)),
-            binary: ScId(u32_at(&e, 4)),
-            new: ScId(u32_at(&e, 8)),
-            user: u32_at(&e, 12),
-            hash: u64_at(&e, 16),
-            name: u32_at(&e, 24),
-            len: u32_at(&e, 28),
-            rule: u32_at(&e, 32),
-        }
-    }
-
-    fn key(&self) -> (u64, u64) {
-        Self::words(self.parent, self.binary, self.hash, self.user)
-    }
-
-    fn rule(&self) -> u32 {
-        self.rule
-    }
-
-    /// Different ones may have one key: [`InstanceEntry::told_apart_by`] goes on from here.
-    fn order(&self) -> (u64, u64, u32) {
-        let (a, b) = self.key();
-        (a, b, 0)
-    }
-
-    fn fault(&self) -> Option<(usize, &'static str, u64)> {
-        if self.len as usize > MAX_NAME {
-            return Some((28, "a name of at most 512 bytes", self.len as u64));
-        }
-        if self.len == 0 && self.user == ANY_USER {
-            return Some((12, "a name or a user", self.user as u64));
-        }
-        zone_fault(0, self.parent)
-            .or_else(|| zone_fault(4, self.binary))
-            .or_else(|| zone_fault(8, self.new))
     }
 }

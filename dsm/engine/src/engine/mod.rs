@@ -20,13 +20,12 @@ pub mod image;
 pub mod instance;
 pub mod label;
 pub mod outside;
+pub mod permission;
 pub mod policy;
-pub mod ports;
 pub mod reason;
 pub mod signers;
 pub mod told;
 pub mod unix;
-mod validate;
 pub mod workload;
 pub mod xattr;
 
@@ -37,9 +36,8 @@ pub use image::{Image, ImageError, PolicyMeta};
 pub use instance::Instance;
 pub use label::{Flow, Label, LabelError, Prf, Start};
 pub use outside::Remote;
-pub use policy::{
-    NetworkPermission, Policy, ProcessPermission, SocketPermission, SystemPermission,
-};
+pub use permission::{NetworkPermission, ProcessPermission, SocketPermission, SystemPermission};
+pub use policy::Policy;
 pub use reason::{Class, Mode, Phase, Reason};
 pub use signers::SignerSet;
 pub use told::Told;

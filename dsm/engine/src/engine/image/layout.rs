@@ -1,0 +1,98 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The constants of the image format: magic numbers, sizes, limits and the kinds of section.
+
+/// First bytes of an image; the last one is the format's version.
+pub const MAGIC: [u8; 8] = *b"DSIPOL\0\x03";
+/// The same of one whose rules have conditions.
+pub const MAGIC_CONDITIONS: [u8; 8] = *b"DSIPOL\0\x04";
+/// The same of one whose transitions have conditions.
+pub const MAGIC_INSTANCES: [u8; 8] = *b"DSIPOL\0\x05";
+/// The same of one that needs anything that version 6 adds.
+pub const MAGIC_WORKLOADS: [u8; 8] = *b"DSIPOL\0\x06";
+/// The newest version of the format that this release reads.
+pub const FORMAT: u32 = 6;
+/// Bytes of the header.
+pub const HEADER_LEN: usize = 128;
+/// Bytes of one section descriptor.
+pub const DESCRIPTOR_LEN: usize = 16;
+/// Sections, one of each kind, in the order of their kinds; that of conditions comes on top, and then those of instances
+/// and of their names.
+pub const SECTIONS: usize = 8;
+/// Kind of the section of names, which is no table: bytes that the entries of [`Kind::Instance`] point into.
+pub const NAMES: u32 = 11;
+/// Kind of the last section of version 6, which is no table either: the bytes that each [`Text`](super::Text) points into.
+pub const TEXTS: u32 = 15;
+
+/// Where the first of so many sections starts.
+pub const fn body(sections: usize) -> usize {
+    HEADER_LEN + sections * DESCRIPTOR_LEN
+}
+
+/// Bytes of the largest image that is accepted.
+pub const MAX_LEN: usize = 64 << 20;
+/// Largest logarithm of a section's number of buckets.
+pub const MAX_BUCKET_BITS: u32 = 22;
+/// Most entries that one bucket may hold: the bound of every look-up.
+pub const MAX_BUCKET_LEN: u32 = 64;
+
+/// Kinds of section.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(u32)]
+pub enum Kind {
+    /// (protocol, port prefix) → ScID of the socket.
+    SocketLabel = 1,
+    /// (subject, its node, target) → permissions.
+    SocketPermission = 2,
+    /// (sender, its node, receiver, its node) → permissions.
+    NetworkPermission = 3,
+    /// (parent, binary) → new ScID.
+    Transition = 4,
+    /// (node, ScID): the node may speak for the ScID; (0, ScID): only nodes that are named may.
+    Hosting = 5,
+    /// (subject, its node, target) → what it may do to processes of the target.
+    ProcessPermission = 6,
+    /// (subject, its node) → what of the machine it may use with its capabilities.
+    SystemPermission = 7,
+    /// (source, target, node of the one that is a zone, address prefix) → ports and permissions.
+    OutsidePermission = 8,
+    /// rule → when it holds, and whether it is enforced.
+    Condition = 9,
+    /// (parent, binary, unit or cgroup, user) → new ScID.
+    Instance = 10,
+    /// (sender, its node, receiver, its node) → ports and permissions.
+    PortPermission = 12,
+    /// (unit or cgroup, user, name of the program) → zone.
+    Workload = 13,
+    /// (subject, name of an AF_UNIX socket) → its owner and permissions.
+    UnixPermission = 14,
+}
+
+impl Kind {
+    /// The kinds of version 5, in the order of their sections.
+    pub const ALL: [Self; SECTIONS + 2] = [
+        Self::SocketLabel,
+        Self::SocketPermission,
+        Self::NetworkPermission,
+        Self::Transition,
+        Self::Hosting,
+        Self::ProcessPermission,
+        Self::SystemPermission,
+        Self::OutsidePermission,
+        Self::Condition,
+        Self::Instance,
+    ];
+
+    /// Whether rules of its entries may have conditions.
+    pub(crate) const fn takes_conditions(self) -> bool {
+        matches!(
+            self,
+            Self::SocketPermission
+                | Self::NetworkPermission
+                | Self::ProcessPermission
+                | Self::SystemPermission
+                | Self::OutsidePermission
+                | Self::PortPermission
+                | Self::UnixPermission
+        )
+    }
+}

@@ -1,0 +1,159 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The result of validation: the values of the header and the location of each table.
+
+use super::super::outside::Prefixes;
+use super::header::flags;
+use super::table::Table;
+
+/// Everything that look-ups need besides the bytes of the image. Only validation creates one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PolicyMeta {
+    pub(in super::super) total_len: u32,
+    pub(in super::super) flags: u32,
+    pub(in super::super) seed: u32,
+    pub(in super::super) rules: u32,
+    pub(in super::super) port_prefixes: u32,
+    pub(in super::super) labels: Table,
+    pub(in super::super) sockets: Table,
+    pub(in super::super) networks: Table,
+    pub(in super::super) transitions: Table,
+    pub(in super::super) hostings: Table,
+    pub(in super::super) processes: Table,
+    pub(in super::super) systems: Table,
+    pub(in super::super) outsides: Table,
+    pub(in super::super) conditions: Table,
+    pub(in super::super) instances: Table,
+    /// Where the names of instances start.
+    pub(in super::super) names: u32,
+    pub(in super::super) ports: Table,
+    pub(in super::super) workloads: Table,
+    pub(in super::super) unix: Table,
+    /// Where the texts of workloads and socket paths start.
+    pub(in super::super) texts: u32,
+    pub(in super::super) format: u8,
+    /// Whether some entry has the bit [`REQUEST`](super::super::permission::REQUEST).
+    pub(in super::super) requests: bool,
+    pub(in super::super) outside_prefixes: Prefixes,
+    pub(in super::super) version: u64,
+    pub(in super::super) cluster: [u8; 16],
+    pub(in super::super) source: [u8; 32],
+}
+
+/// What stands in for a policy whose bytes are not those that were validated: nothing is named, nothing is allowed.
+pub(crate) static REFUSE_ALL: PolicyMeta = PolicyMeta {
+    total_len: 0,
+    flags: flags::ENFORCING,
+    seed: 0,
+    rules: 0,
+    port_prefixes: 0,
+    labels: Table::EMPTY,
+    sockets: Table::EMPTY,
+    networks: Table::EMPTY,
+    transitions: Table::EMPTY,
+    hostings: Table::EMPTY,
+    processes: Table::EMPTY,
+    systems: Table::EMPTY,
+    outsides: Table::EMPTY,
+    conditions: Table::EMPTY,
+    instances: Table::EMPTY,
+    names: 0,
+    ports: Table::EMPTY,
+    workloads: Table::EMPTY,
+    unix: Table::EMPTY,
+    texts: 0,
+    format: 3,
+    requests: false,
+    outside_prefixes: Prefixes::NONE,
+    version: 0,
+    cluster: [0; 16],
+    source: [0; 32],
+};
+
+impl PolicyMeta {
+    /// Bytes of the image.
+    pub const fn len(&self) -> usize {
+        self.total_len as usize
+    }
+
+    /// Never true of a validated image; here because `len` is.
+    pub const fn is_empty(&self) -> bool {
+        self.total_len == 0
+    }
+
+    /// Version of the policy.
+    pub const fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// UUID of the cluster that the policy is for.
+    pub const fn cluster(&self) -> &[u8; 16] {
+        &self.cluster
+    }
+
+    /// SHA-256 of the XML that it was compiled from.
+    pub const fn source_sha256(&self) -> &[u8; 32] {
+        &self.source
+    }
+
+    /// Whether refusals are carried out.
+    pub const fn enforcing(&self) -> bool {
+        self.flags & flags::ENFORCING != 0
+    }
+
+    /// Whether what no rule names is allowed.
+    pub const fn default_allow(&self) -> bool {
+        self.flags & flags::DEFAULT_ALLOW != 0
+    }
+
+    /// Whether a refused packet is answered with a rejection; otherwise it is dropped.
+    pub const fn reject(&self) -> bool {
+        self.flags & flags::REJECT != 0
+    }
+
+    /// Whether the module may be unloaded while this policy is in force: always while it is permissive.
+    pub const fn unload(&self) -> bool {
+        self.flags & flags::UNLOAD != 0 || !self.enforcing()
+    }
+
+    /// Whether each TCP segment carries a label; otherwise those of the handshake do.
+    pub const fn every_packet(&self) -> bool {
+        self.flags & flags::EVERY_PACKET != 0
+    }
+
+    /// Whether some transition depends on whose the process is.
+    pub const fn asks_whose(&self) -> bool {
+        self.instances.count != 0
+    }
+
+    /// Version of the image's format: the oldest that can hold this policy.
+    pub const fn format(&self) -> u32 {
+        self.format as u32
+    }
+
+    /// Whether the policy selects processes for zones by itself.
+    pub const fn has_workloads(&self) -> bool {
+        self.workloads.count != 0
+    }
+
+    /// Whether some permission between two zones depends on ports.
+    #[inline(always)]
+    pub const fn has_port_rules(&self) -> bool {
+        self.ports.count != 0
+    }
+
+    /// Whether it matters that a datagram is a reply.
+    #[inline(always)]
+    pub const fn has_requests(&self) -> bool {
+        self.requests
+    }
+
+    /// Whether the kernel's own sockets count as the default zone's; otherwise they are exempt.
+    pub const fn kernel_as_default(&self) -> bool {
+        self.flags & flags::KERNEL_AS_DEFAULT != 0
+    }
+
+    /// Rules of the document.
+    pub const fn rules(&self) -> u32 {
+        self.rules
+    }
+}

@@ -1,0 +1,34 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The policy image, versions 3 to 6: its layout and validation. Normative together with `docs/policy-image.md`.
+//!
+//! An image is a header, the section descriptors and the sections, all little-endian. Most sections are hash tables.
+//!
+//! | version | sections | adds |
+//! |---|---|---|
+//! | 3 | 8 | |
+//! | 4 | 9 | conditions on permissions |
+//! | 5 | 11 | conditions on transitions |
+//! | 6 | 15 | workloads, ports between zones, socket paths |
+//!
+//! Validation accepts only the canonical encoding of a policy: padding is zero, sections are contiguous, entries are
+//! sorted, and the flags match the rules. Look-ups therefore need no further checks. They cannot read beyond the end,
+//! and such a read would be harmless.
+
+mod entries;
+mod error;
+pub mod header;
+mod layout;
+mod meta;
+mod table;
+mod validate;
+mod validated;
+
+pub use entries::*;
+pub use error::ImageError;
+pub use header::flags;
+pub use layout::*;
+pub use meta::PolicyMeta;
+pub(super) use meta::REFUSE_ALL;
+pub use table::hash;
+pub(super) use table::Table;
+pub use validated::Image;

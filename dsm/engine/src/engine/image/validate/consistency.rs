@@ -1,0 +1,214 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Checks across sections: the header must match the rules, and the entries that others refer to must exist.
+
+use super::super::super::bytes::u64_at;
+use super::super::super::condition::CONDITIONAL;
+use super::super::super::ids::SnId;
+use super::super::super::outside::Prefixes;
+use super::super::super::permission::{CHROOT, REQUEST};
+use super::super::entries::{
+    ConditionEntry, Entry, HostingEntry, NetworkEntry, OutsideEntry, PortEntry, ProcessEntry,
+    SocketEntry, SocketLabelEntry, SystemEntry, UnixEntry,
+};
+use super::super::error::ImageError;
+use super::super::header::{self, flags};
+use super::super::meta::PolicyMeta;
+use super::super::table::Table;
+use super::check::{check, each};
+
+/// What the rules of an image use.
+pub(super) struct Summary {
+    /// The flags of the header that follow from the rules.
+    flags: u32,
+    /// The prefix lengths of the socket labels, a bit each.
+    port_prefixes: u32,
+    /// The prefix lengths of the addresses outside.
+    pub(super) outside_prefixes: Prefixes,
+    /// Whether an entry has the bit [`REQUEST`].
+    pub(super) requests: bool,
+    /// Whether an entry has the bit [`CHROOT`].
+    chroots: bool,
+    /// Whether a rule for addresses outside has several port ranges.
+    port_lists: bool,
+}
+
+impl Summary {
+    /// Reads the rules. Fails if one has a permission that the image's version lacks.
+    pub(super) fn of(bytes: &[u8], meta: &PolicyMeta) -> Result<Self, ImageError> {
+        let mut summary = Self {
+            flags: 0,
+            port_prefixes: 0,
+            outside_prefixes: Prefixes::NONE,
+            requests: false,
+            chroots: false,
+            port_lists: false,
+        };
+        summary.add_sockets(bytes, meta)?;
+        summary.add_networks(bytes, meta)?;
+        summary.add_outsides(bytes, meta)?;
+        summary.add_systems(bytes, meta)?;
+        Ok(summary)
+    }
+
+    fn add_sockets(&mut self, bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageError> {
+        each(bytes, &meta.labels, |_, e: SocketLabelEntry| {
+            self.port_prefixes |= 1_u32.wrapping_shl(e.prefix as u32);
+            Ok(())
+        })?;
+        each(bytes, &meta.sockets, |_, e: SocketEntry| {
+            if !e.node.is_none() {
+                self.flags |= flags::SOCKET_NODES;
+            }
+            Ok(())
+        })
+    }
+
+    fn add_networks(&mut self, bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageError> {
+        each(bytes, &meta.networks, |at, e: NetworkEntry| {
+            self.flags |= network_flags([e.source_node, e.target_node], e.deny);
+            self.requests |=
+                has_version_6_bit(meta, REQUEST, at.wrapping_add(12), [e.allow, e.deny])?;
+            Ok(())
+        })?;
+        each(bytes, &meta.ports, |_, e: PortEntry| {
+            self.flags |= network_flags([e.source_node, e.target_node], e.deny);
+            self.requests |= (e.allow | e.deny) & REQUEST != 0;
+            Ok(())
+        })
+    }
+
+    fn add_outsides(&mut self, bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageError> {
+        let mut before = None;
+        each(bytes, &meta.outsides, |at, e: OutsideEntry| {
+            self.port_lists |= before.replace(e.order()) == Some(e.order());
+            self.outside_prefixes.add(e.prefix);
+            self.flags |= network_flags([SnId::NONE; 2], e.deny);
+            self.requests |=
+                has_version_6_bit(meta, REQUEST, at.wrapping_add(10), [e.allow, e.deny])?;
+            Ok(())
+        })
+    }
+
+    fn add_systems(&mut self, bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageError> {
+        each(bytes, &meta.systems, |at, e: SystemEntry| {
+            self.chroots |= has_version_6_bit(meta, CHROOT, at.wrapping_add(6), [e.allow, e.deny])?;
+            Ok(())
+        })
+    }
+}
+
+/// Whether the permissions of an entry, which start at this byte, have a bit that only version 6 knows.
+fn has_version_6_bit(
+    meta: &PolicyMeta,
+    bit: u16,
+    at: usize,
+    [allow, deny]: [u16; 2],
+) -> Result<bool, ImageError> {
+    for (at, mask) in [(at, allow), (at.wrapping_add(2), deny)] {
+        let is_known = meta.format >= 6 || mask & bit == 0;
+        check(is_known, at, "known permissions only", mask as u64)?;
+    }
+    Ok((allow | deny) & bit != 0)
+}
+
+/// The flags that a network permission with these nodes and denied permissions sets.
+fn network_flags([source, target]: [SnId; 2], deny: u16) -> u32 {
+    let flag = |set: bool, bit: u32| if set { bit } else { 0 };
+    flag(!source.is_none(), flags::SOURCE_NODES)
+        | flag(!target.is_none(), flags::TARGET_NODES)
+        | flag(deny != 0, flags::NETWORK_DENIES)
+}
+
+/// Checks that an image of version 6 uses something that older versions lack.
+pub(super) fn check_needs_version_6(
+    bytes: &[u8],
+    meta: &PolicyMeta,
+    summary: &Summary,
+) -> Result<(), ImageError> {
+    check(
+        meta.format != 6
+            || summary.requests
+            || summary.chroots
+            || summary.port_lists
+            || meta.flags & flags::KERNEL_AS_DEFAULT != 0
+            || meta.ports.count | meta.workloads.count | meta.unix.count != 0,
+        header::MAGIC,
+        "version 3 to 5 of a policy that needs nothing of version 6",
+        u64_at(bytes, header::MAGIC),
+    )
+}
+
+/// Checks the flags that follow from the rules.
+pub(super) fn check_flags(meta: &PolicyMeta, summary: &Summary) -> Result<(), ImageError> {
+    let derived =
+        flags::SOCKET_NODES | flags::SOURCE_NODES | flags::TARGET_NODES | flags::NETWORK_DENIES;
+    check(
+        meta.flags & derived == summary.flags,
+        header::FLAGS,
+        "flags that say what the rules hold",
+        meta.flags as u64,
+    )
+}
+
+/// Checks the header's list of port prefixes against the socket labels.
+pub(super) fn check_port_prefixes(meta: &PolicyMeta, summary: &Summary) -> Result<(), ImageError> {
+    check(
+        meta.port_prefixes == summary.port_prefixes,
+        header::PORT_PREFIXES,
+        "the port prefixes of the socket labels",
+        meta.port_prefixes as u64,
+    )
+}
+
+/// Checks that each ScID with a hosting also has the entry for node 0, which excludes all other nodes.
+pub(super) fn check_hostings(bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageError> {
+    each(bytes, &meta.hostings, |at, e: HostingEntry| {
+        let mut is_marked = false;
+        let words = HostingEntry::words(SnId::NONE, e.scid);
+        meta.hostings
+            .scan(bytes, meta.seed, words, |mark: &HostingEntry| {
+                is_marked = mark.scid == e.scid && mark.node == SnId::NONE;
+                is_marked
+            });
+        check(
+            is_marked,
+            at,
+            "the mark of node 0 beside a hosting",
+            e.scid.0 as u64,
+        )
+    })
+}
+
+/// Checks that an entry has the bit [`CONDITIONAL`] exactly if its rule has a condition.
+pub(super) fn check_conditions(bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageError> {
+    conditioned::<SocketEntry>(bytes, meta, &meta.sockets)?;
+    conditioned::<NetworkEntry>(bytes, meta, &meta.networks)?;
+    conditioned::<ProcessEntry>(bytes, meta, &meta.processes)?;
+    conditioned::<SystemEntry>(bytes, meta, &meta.systems)?;
+    conditioned::<OutsideEntry>(bytes, meta, &meta.outsides)?;
+    conditioned::<PortEntry>(bytes, meta, &meta.ports)?;
+    conditioned::<UnixEntry>(bytes, meta, &meta.unix)
+}
+
+fn conditioned<E: Entry>(bytes: &[u8], meta: &PolicyMeta, table: &Table) -> Result<(), ImageError> {
+    each(bytes, table, |at, e: E| {
+        let rule = e.rule();
+        check(
+            (rule & CONDITIONAL != 0) == has_condition(bytes, meta, rule & !CONDITIONAL),
+            at.wrapping_add(E::LEN).wrapping_sub(4),
+            "the bit of conditions on rules that have some, and no others",
+            rule as u64,
+        )
+    })
+}
+
+fn has_condition(bytes: &[u8], meta: &PolicyMeta, rule: u32) -> bool {
+    let mut found = false;
+    let words = ConditionEntry::words(rule);
+    meta.conditions
+        .scan(bytes, meta.seed, words, |e: &ConditionEntry| {
+            found = e.rule == rule;
+            found
+        });
+    found
+}

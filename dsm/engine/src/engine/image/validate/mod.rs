@@ -1,0 +1,31 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Validation of a policy image. It checks every byte and stops at the first error, so the order of the checks decides
+//! which error an image gives.
+
+mod check;
+mod consistency;
+mod preamble;
+mod sections;
+
+use super::error::ImageError;
+use super::meta::PolicyMeta;
+use consistency::Summary;
+use preamble::Header;
+
+pub(super) fn validate(bytes: &[u8]) -> Result<PolicyMeta, ImageError> {
+    let header = Header::read(bytes)?;
+    let mut meta = sections::read(bytes, &header)?;
+
+    let summary = Summary::of(bytes, &meta)?;
+    consistency::check_needs_version_6(bytes, &meta, &summary)?;
+    consistency::check_flags(&meta, &summary)?;
+    consistency::check_port_prefixes(&meta, &summary)?;
+    consistency::check_hostings(bytes, &meta)?;
+    if header.has_conditions() {
+        consistency::check_conditions(bytes, &meta)?;
+    }
+
+    meta.requests = summary.requests;
+    meta.outside_prefixes = summary.outside_prefixes;
+    Ok(meta)
+}

@@ -1,0 +1,102 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Look-ups of the workload selector that matches a process or a socket unit.
+
+use super::super::ids::ScId;
+use super::super::image::{Entry, WorkloadEntry};
+use super::super::instance::{Instance, Name, ANY_USER};
+use super::super::workload::{file_name, socket_unit, Selected};
+use super::Policy;
+
+impl<'a> Policy<'a> {
+    /// The selector that decides the zone of a process in the default zone.
+    ///
+    /// `file_names` are the last components by which its program is known, and `is_program` says whether a path leads to
+    /// the program. Precedence is that of transitions; of otherwise equal selectors, one with a path wins.
+    pub fn workload(
+        &self,
+        who: &Instance<'_>,
+        file_names: &[&[u8]],
+        is_program: impl Fn(&[u8]) -> bool,
+    ) -> Option<Selected<'a>> {
+        let mut below = u32::MAX;
+        loop {
+            let selected = self.workload_below(who, file_names, below)?;
+            if selected.path.is_empty() || is_program(selected.path) {
+                return Some(selected);
+            }
+            below = selected.rank;
+        }
+    }
+
+    /// One step of [`Self::workload`], for a caller that cannot resolve a path while it holds the policy: the matching
+    /// selector with the highest rank below `below`.
+    pub fn workload_below(
+        &self,
+        who: &Instance<'_>,
+        file_names: &[&[u8]],
+        below: u32,
+    ) -> Option<Selected<'a>> {
+        if !self.meta().has_workloads() {
+            return None;
+        }
+        let (mut rank, mut best) = (0_u32, None);
+        let mut probe = |name: &Name<'_>, hash: u64, user: u32, file: &[u8]| {
+            let words = WorkloadEntry::words(WorkloadEntry::mix(hash, file), user);
+            self.scan(&self.meta().workloads, words, |e: &WorkloadEntry| {
+                let path = self.text(e.path);
+                let matches =
+                    e.key() == words && name.is(self.text(e.name)) && file_name(path) == file;
+                if matches && rank < below {
+                    best = Some(Selected {
+                        zone: e.zone,
+                        rule: e.rule,
+                        path,
+                        by_path_alone: e.name.len == 0 && e.user == ANY_USER,
+                        rank,
+                    });
+                    rank = rank.wrapping_add(1);
+                }
+                false
+            });
+        };
+        who.each_name(|name| {
+            let hash = name.hash();
+            let own = (who.user != ANY_USER).then_some(who.user);
+            for user in [ANY_USER].into_iter().chain(own) {
+                probe(&name, hash, user, b"");
+                for file in file_names.iter().filter(|file| !file.is_empty()) {
+                    probe(&name, hash, user, file);
+                }
+            }
+        });
+        best
+    }
+
+    /// The zone of the sockets that systemd creates for a socket unit, whose cgroup this is: the zone that selects the
+    /// socket unit, or else the one that selects the service or template of the same name.
+    pub fn socket_unit_zone(&self, cgroup: &[u8]) -> Option<ScId> {
+        let stem = socket_unit(cgroup)?;
+        // systemd prefixes names that could clash with the kernel's files.
+        let stem = stem.strip_prefix(b"_").unwrap_or(stem);
+        let template = stem.split(|byte| *byte == b'@').next().unwrap_or(stem);
+        let by_name = |name: Name<'_>| {
+            let words = WorkloadEntry::words(WorkloadEntry::mix(name.hash(), b""), ANY_USER);
+            let mut zone = None;
+            self.scan(&self.meta().workloads, words, |e: &WorkloadEntry| {
+                if e.key() == words && e.path.len == 0 && name.is(self.text(e.name)) {
+                    zone = Some(e.zone);
+                }
+                zone.is_some()
+            });
+            zone
+        };
+        let unit = Instance {
+            cgroup,
+            user: ANY_USER,
+        };
+        by_name(Name::of([stem, b".socket", b""]))
+            .or_else(|| by_name(Name::of([stem, b".service", b""])))
+            .or_else(|| by_name(Name::of([template, b"@*.service", b""])))
+            .or_else(|| Some(self.workload_below(&unit, &[], u32::MAX)?.zone))
+    }
+}
