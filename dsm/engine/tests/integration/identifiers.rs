@@ -55,7 +55,7 @@ fn zones_are_what_a_policy_may_name() {
 
 #[test]
 fn numbers_and_names_are_those_of_the_netlink_specification() {
-    let yaml = include_str!("../../../proto/netlink/dsi.yaml");
+    let yaml = include_str!("../../../../proto/netlink/dsi.yaml");
     assert_eq!(
         entries(yaml, "reason"),
         Reason::ALL.iter().map(|r| r.name()).collect::<Vec<_>>()

@@ -1,0 +1,9 @@
+//! Tests of the engine through its public interface.
+
+mod identifiers;
+mod instance;
+mod label;
+mod outside;
+mod policy;
+mod signers;
+mod version6;
