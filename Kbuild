@@ -1,26 +1,26 @@
 # SPDX-License-Identifier: GPL-2.0
-# dsm.ko: Rust from dsm/main.rs, the C shim in dsm/sys. Built by scripts/build-module; holds no
+# dsm.ko: Rust from dsm/main.rs, the C shim in dsm/sys/shim. Built by scripts/build-module; holds no
 # paths of any machine and never downloads anything.
 
 obj-m := dsm.o
 dsm-y := dsm/main.o
-dsm-y += $(addprefix dsm/sys/,addrs.o audit.o cgroup.o clock.o cms.o genl.o known.o local.o mem.o net.o net6.o params.o program.o queue.o reject.o revoke.o slots.o stream.o system.o task.o)
+dsm-y += $(addprefix dsm/sys/shim/,addrs.o audit.o cgroup.o clock.o cms.o genl.o known.o local.o mem.o net.o net6.o params.o program.o queue.o reject.o revoke.o slots.o stream.o system.o task.o)
 
-# The C shim is declared once, in dsm/sys/shim.h; Rust sees it through bindgen. The header names
+# The C shim is declared once, in dsm/sys/shim/shim.h; Rust sees it through bindgen. The header names
 # kernel types only as opaque ones, so the kernel's include path is all that clang needs.
-dsm-bindings := $(obj)/dsm/sys/bindings.rs
+dsm-bindings := $(obj)/dsm/sys/shim/bindings.rs
 export DSM_BINDINGS := $(abspath $(dsm-bindings))
 
 quiet_cmd_dsm_bindgen = BINDGEN $@
       cmd_dsm_bindgen = $(BINDGEN) $< --use-core --ctypes-prefix kernel::ffi \
 	--rust-target 1.85 --with-derive-default --no-layout-tests --no-doc-comments --no-debug '.*' \
-	--allowlist-file '.*/dsm/sys/[a-z_]*\.h' --formatter none --default-enum-style consts \
+	--allowlist-file '.*/dsm/sys/shim/[a-z_]*\.h' --formatter none --default-enum-style consts \
 	--no-prepend-enum-name \
 	-o $@ -- $(LINUXINCLUDE) -D__KERNEL__ -w --target=x86_64-linux-gnu -fno-builtin \
 	-funsigned-char -fshort-wchar
 
-$(dsm-bindings): $(src)/dsm/sys/shim.h $(wildcard $(src)/dsm/sys/*.h) FORCE
+$(dsm-bindings): $(src)/dsm/sys/shim/shim.h $(wildcard $(src)/dsm/sys/shim/*.h) FORCE
 	$(call if_changed,dsm_bindgen)
-targets += dsm/sys/bindings.rs
+targets += dsm/sys/shim/bindings.rs
 
 $(obj)/dsm/main.o: $(dsm-bindings)

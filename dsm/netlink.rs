@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
 //! What the commands of the netlink family mean (`proto/netlink/dsi.yaml`). Senders and attribute
-//! types have been checked in `sys/genl.c`; here each command is carried out whole or refused with
+//! types have been checked in `sys/shim/genl.c`; here each command is carried out whole or refused with
 //! a reason. Decides nothing about packets or processes.
 
 pub(crate) mod refusal;
@@ -21,8 +21,9 @@ use crate::state::{
 use crate::sys::{
     addrs, cms,
     genl::{self, attribute},
-    lock, params, ptrmap,
+    params,
     secret::Secret,
+    sync::{lock, ptrmap},
     task::TaskRef,
 };
 use core::net::IpAddr;

@@ -16,7 +16,7 @@ use crate::state::sockets::{self, Proof, Role, Socket, Turn};
 use crate::state::{self, nodes, policy};
 use crate::sys::net::{Ends, Incoming, LabelWords, Packet, SockRef, TCP, UDP};
 use crate::sys::prf::KernelPrf;
-use crate::sys::ptrmap::Held;
+use crate::sys::sync::ptrmap::Held;
 
 const HOOK: &str = "socket_sock_rcv_skb";
 

@@ -12,7 +12,7 @@ use crate::engine::{Class, Peer, Reason, ScId};
 use crate::state::owners::CREDS;
 use crate::state::{self, nodes, policy, tasks};
 use crate::sys::net::Sleeper;
-use crate::sys::ptrmap::{self, Context, Held};
+use crate::sys::sync::ptrmap::{self, Context, Held};
 use crate::sys::task::{self, CredRef};
 use kernel::prelude::*;
 

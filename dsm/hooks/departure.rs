@@ -15,7 +15,7 @@ use crate::sys::net::{
     summed_words_of, words_of6, Departure, Ends, LabelWords, Packet, SockRef, SockView, TCP, UDP,
 };
 use crate::sys::prf::KernelPrf;
-use crate::sys::ptrmap::Held;
+use crate::sys::sync::ptrmap::Held;
 
 const HOOK: &str = "local_out";
 

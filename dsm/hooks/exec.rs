@@ -17,7 +17,7 @@ use crate::state::launch::{self, Launch};
 use crate::state::{nodes, owners, policy, tasks};
 use crate::sys::net::Sleeper;
 use crate::sys::params;
-use crate::sys::ptrmap::{self, Context};
+use crate::sys::sync::ptrmap::{self, Context};
 use crate::sys::task::{self, Image, Program, Replacement, TaskRef};
 use kernel::prelude::*;
 

@@ -12,7 +12,7 @@ use super::{carry_out, cred, is_open, unless_told, Object, Question, Verdict};
 use crate::engine::{decide, Class, Decision, Peer, ScId, SystemPermission, Told};
 use crate::state::{self, nodes, policy, tasks};
 use crate::sys::params;
-use crate::sys::ptrmap;
+use crate::sys::sync::ptrmap;
 use crate::sys::task::CredRef;
 
 /// May whoever acts use it?

@@ -11,7 +11,7 @@ use super::{Refused, Verdict};
 use crate::engine::{xattr, ScId};
 use crate::state::tasks;
 use crate::sys::net::{Family, SockView};
-use crate::sys::{ptrmap, task};
+use crate::sys::{sync::ptrmap, task};
 use kernel::prelude::*;
 
 const SOL_IP: i32 = 0;

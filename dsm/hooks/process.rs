@@ -12,7 +12,7 @@ use super::{carry_out, carry_out_to, is_open, refuse, unless_told, workload, Obj
 use crate::engine::{decide, Class, Decision, Peer, ProcessPermission, Reason, ScId, Told};
 use crate::state::{self, nodes, owners, policy, tasks};
 use crate::sys::params;
-use crate::sys::ptrmap::{self, Held};
+use crate::sys::sync::ptrmap::{self, Held};
 use crate::sys::task::{self, TaskRef};
 
 fn scid(task: TaskRef<'_>, held: &Held<'_>) -> ScId {

@@ -14,7 +14,7 @@ use crate::state::recent::{self, Asked, Handshake};
 use crate::state::sockets::{self, Role, Socket, Turn};
 use crate::state::{self, launch, nodes, policy, tasks};
 use crate::sys::net::{Cloned, Destination, Family, Sleeper, SockRef, SockView, TCP, UDP};
-use crate::sys::ptrmap::{self, Context, Held};
+use crate::sys::sync::ptrmap::{self, Context, Held};
 use crate::sys::task::TaskRef;
 use core::net::IpAddr;
 use core::sync::atomic::{fence, Ordering};

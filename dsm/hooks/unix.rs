@@ -11,7 +11,7 @@ use super::{carry_out, is_open, process, workload, Object, Question, Refused, Ve
 use crate::engine::{Decision, ProcessPermission, ScId};
 use crate::state::{self, nodes, policy, sockets, tasks};
 use crate::sys::net::SockRef;
-use crate::sys::ptrmap::{self, Context};
+use crate::sys::sync::ptrmap::{self, Context};
 use crate::sys::{local::UnixName, task};
 
 /// Asks whether the running process may do something to the owner of a socket, which is not known

@@ -6,7 +6,7 @@
 //! systemd built the sandbox. A parent's pid cannot prove that, because orphans are adopted by PID 1. So children of
 //! PID 1 are marked when they are created.
 
-use crate::sys::ptrmap::{self, Context, PtrMap};
+use crate::sys::sync::ptrmap::{self, Context, PtrMap};
 use crate::sys::task::{self, TaskRef};
 use core::sync::atomic::{AtomicU64, Ordering};
 use kernel::prelude::*;

@@ -38,7 +38,7 @@ static CLOSING: AtomicBool = AtomicBool::new(false);
 /// Nothing is to be set up any more that outlives a hook. Waits until nobody is doing so. Sleeps.
 pub(crate) fn close() {
     CLOSING.store(true, Ordering::Release);
-    crate::sys::ptrmap::synchronize();
+    crate::sys::sync::ptrmap::synchronize();
 }
 
 /// Whether the module is about to go. To be asked under RCU.

@@ -7,14 +7,8 @@
 use crate::engine::{label, SnId};
 use crate::netlink::{refusal::Refusal, text::Text};
 use crate::state::keys::{Key, Keys, Ring};
-use crate::sys::{
-    genl::attribute,
-    lock,
-    prf::KernelPrf,
-    ptrmap::Held,
-    rcu::{Prepared, RcuMap, Writer},
-    secret::Secret,
-};
+use crate::sys::sync::{lock, ptrmap::Held, rcu::{Prepared, RcuMap, Writer}};
+use crate::sys::{genl::attribute, prf::KernelPrf, secret::Secret};
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use core::sync::atomic::{AtomicU32, Ordering};
 use kernel::{

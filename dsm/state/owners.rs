@@ -5,7 +5,7 @@
 //! the name of whoever made them. What has no entry is older than the module, or the default zone's.
 
 use crate::engine::ScId;
-use crate::sys::ptrmap::{self, Context, Held, PtrMap};
+use crate::sys::sync::ptrmap::{self, Context, Held, PtrMap};
 use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use kernel::prelude::*;
 

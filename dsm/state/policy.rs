@@ -5,7 +5,8 @@
 
 use crate::engine::{Image, Mode, Moment, Phase, Policy, PolicyMeta};
 use crate::netlink::refusal::Refusal;
-use crate::sys::{clock, lock, params, ptrmap::Held, rcu::RcuCell, revoke::Stay};
+use crate::sys::sync::{lock, ptrmap::Held, rcu::RcuCell};
+use crate::sys::{clock, params, revoke::Stay};
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use kernel::{alloc::KVVec, prelude::*};
 

@@ -10,7 +10,7 @@ use super::sockets::{Proof, Role};
 use crate::engine::{Peer, ScId, SnId, SocketPermission};
 use crate::sys::count;
 use crate::sys::net::LabelWords;
-use crate::sys::seqcell::SeqCell;
+use crate::sys::sync::seqcell::SeqCell;
 
 const BITS: u32 = 9;
 

@@ -6,7 +6,7 @@
 
 use crate::engine::signers::{brings_certificates, signatures, SignerSet, MAX_SIGNERS};
 use crate::netlink::refusal::{errno, Refusal};
-use crate::sys::{cms, lock};
+use crate::sys::{cms, sync::lock};
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use kernel::{alloc::KVec, prelude::*};
 

@@ -4,7 +4,7 @@
 //! ScID 0. Entries are made at exec, clone or by a manager's command, and go with their task.
 
 use crate::engine::ScId;
-use crate::sys::ptrmap::{self, Context, Held, PtrMap};
+use crate::sys::sync::ptrmap::{self, Context, Held, PtrMap};
 use crate::sys::task::{self, Hold, TaskRef};
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use kernel::prelude::*;

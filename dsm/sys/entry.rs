@@ -5,7 +5,7 @@
 
 use super::{bindings, errors};
 use super::net::{self, Departure, Ends, Incoming, LabelWords, Packet, SockRef, SockView};
-use super::ptrmap::{self, Context, Held};
+use super::sync::ptrmap::{self, Context, Held};
 use super::system::{self, Part};
 use super::task::{CredRef, Image, Program, Replacement, TaskRef};
 use crate::engine::{ScId, SystemPermission};

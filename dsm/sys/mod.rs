@@ -3,7 +3,7 @@
 //! Everything unsafe: the kernel's pointers go in, safe types come out. Nothing here decides
 //! whether anything is allowed.
 
-/// The C shim, as bindgen reads `shim.h`.
+/// The C shim, as bindgen reads `shim/shim.h`.
 #[expect(
     non_camel_case_types,
     dead_code,
@@ -22,16 +22,13 @@ mod entry;
 pub(crate) mod errors;
 pub(crate) mod genl;
 pub(crate) mod local;
-pub(crate) mod lock;
 pub(crate) mod lsm;
 pub(crate) mod net;
 pub(crate) mod params;
 pub(crate) mod prf;
-pub(crate) mod ptrmap;
-pub(crate) mod rcu;
 pub(crate) mod revoke;
 pub(crate) mod secret;
-pub(crate) mod seqcell;
 pub(crate) mod sockets;
+pub(crate) mod sync;
 mod system;
 pub(crate) mod task;

@@ -3,7 +3,7 @@
 //! Sockets and packets as plain values.
 
 use super::bindings;
-use super::ptrmap::Held;
+use super::sync::ptrmap::Held;
 use crate::engine::{Flow, Start};
 use core::marker::PhantomData;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};

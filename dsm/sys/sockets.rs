@@ -3,7 +3,7 @@
 //! From the socket table's keys back to sockets.
 
 use super::net::HeldSock;
-use super::ptrmap::Object;
+use super::sync::ptrmap::Object;
 
 /// Buckets of the socket table, a power of two.
 pub(crate) const BUCKETS: usize = 1 << 15;

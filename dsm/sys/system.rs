@@ -3,7 +3,7 @@
 //! Which part of the machine something belongs to, and whether the kernel only wonders.
 
 use super::bindings;
-use super::ptrmap::Held;
+use super::sync::ptrmap::Held;
 use super::task::TaskRef;
 use crate::engine::SystemPermission;
 use crate::hooks::machine::Capability;

@@ -3,7 +3,7 @@
 //! Tasks and the files that they execute.
 
 use super::net::Sleeper;
-use super::ptrmap::Held;
+use super::sync::ptrmap::Held;
 use super::{bindings, errors};
 use crate::engine::instance::{Instance, MAX_LEVELS, MAX_PATH};
 use crate::engine::ScId;
@@ -86,7 +86,7 @@ pub(crate) fn is_init() -> bool {
 /// Shows PID 1 to `f`, which may sleep.
 pub(crate) fn with_init<R>(f: impl FnOnce(TaskRef<'_>) -> R) -> R {
     // SAFETY: under the RCU read lock the task is not freed, so a reference can be taken.
-    let init = super::ptrmap::read(|_| unsafe {
+    let init = super::sync::ptrmap::read(|_| unsafe {
         ARef::from(&*bindings::dsm_init_task().cast::<kernel::task::Task>())
     });
     // SAFETY: the reference is held until `f` has returned.

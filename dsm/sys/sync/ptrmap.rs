@@ -4,7 +4,7 @@
 //! boot. Readers take no lock; writers hold one lock of many for a few instructions, with
 //! interrupts off, because objects are freed in any context.
 
-use super::bindings;
+use crate::sys::bindings;
 use core::marker::PhantomData;
 use core::mem::{needs_drop, size_of};
 use core::ptr::{null_mut, NonNull};
@@ -19,7 +19,7 @@ impl Held<'_> {
     ///
     /// The RCU read lock is held for as long as the value lives.
     #[inline(always)]
-    pub(super) unsafe fn assume() -> Self {
+    pub(in crate::sys) unsafe fn assume() -> Self {
         Self(PhantomData)
     }
 }
@@ -62,7 +62,7 @@ pub(crate) struct Object<'a>(usize, PhantomData<&'a ()>);
 
 impl Object<'_> {
     /// Its address.
-    pub(super) fn key(&self) -> usize {
+    pub(in crate::sys) fn key(&self) -> usize {
         self.0
     }
 }
