@@ -3,67 +3,19 @@
 //! Tells of each refusal: a line in the kernel log and an event for those who listen, both within
 //! limits, so that whoever is refused cannot flood either. Callable where packets are handled;
 //! never sleeps, never decides, and never says more of a packet than addresses, ports and labels.
+#![forbid(unsafe_code)]
 
 use crate::counters::{self, Event};
 use crate::engine::unix::MAX_SOCKET_PATH;
-use crate::engine::{Class, Peer, Phase, Reason, ScId};
-use crate::netlink::text::Text;
+use crate::engine::{Peer, Phase, Reason, ScId};
 use crate::state::{nodes, policy};
-use crate::sys::audit::{self as sys, Channel, Origin};
-pub(crate) use crate::sys::audit::{current, Comm};
+use crate::sys::audit::{self as sys, By, Channel, Origin};
+pub(crate) use crate::sys::audit::{current, Comm, Denial};
+use crate::text::Text;
 use core::fmt;
-use core::net::{IpAddr, SocketAddr};
+use core::net::SocketAddr;
 use core::sync::atomic::{AtomicU64, Ordering};
 use kernel::prelude::*;
-
-/// Something that was, or in permissive mode would have been, refused.
-pub(crate) struct Denial<'a> {
-    /// Whether it was.
-    pub(crate) enforced: bool,
-    /// Why.
-    pub(crate) reason: Reason,
-    /// What kind of question it was.
-    pub(crate) class: Class,
-    /// Name of the permission that was asked for.
-    pub(crate) permission: &'a str,
-    /// Who acts: the process, or the sender of the packet.
-    pub(crate) source: Peer,
-    /// On what: the socket, the receiver, or the binary.
-    pub(crate) target: Peer,
-    /// IP protocol number, 0 if it is about no packet or socket.
-    pub(crate) protocol: u8,
-    /// Source address, unspecified if there is none.
-    pub(crate) saddr: IpAddr,
-    /// Destination address, likewise.
-    pub(crate) daddr: IpAddr,
-    /// Source port.
-    pub(crate) sport: u16,
-    /// Destination port.
-    pub(crate) dport: u16,
-    /// The process; 0 if it is not known, as in softirq.
-    pub(crate) pid: u32,
-    /// Its name.
-    pub(crate) comm: Comm,
-    /// Rule that decided, 0 if none did.
-    pub(crate) rule: u32,
-    /// Hook that asked.
-    pub(crate) hook: &'a str,
-    /// Name of the AF_UNIX socket; empty if it is about none.
-    pub(crate) path: &'a [u8],
-    /// Number of the system call that needed a part of the machine; 0 if none did.
-    pub(crate) call: u32,
-    /// Whether those who listen can be told: it wakes them, and may signal a process group.
-    pub(crate) heard: bool,
-}
-
-/// By what it was decided.
-#[derive(Clone, Copy)]
-pub(crate) struct By {
-    /// Version of the policy in force, 0 if there is none.
-    pub(crate) version: u64,
-    /// Phase of the node's life.
-    pub(crate) phase: Phase,
-}
 
 /// Bytes of the longest name of an AF_UNIX socket, escaped.
 const ESCAPED_PATH: usize = 4 * MAX_SOCKET_PATH;

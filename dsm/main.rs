@@ -9,10 +9,13 @@ mod audit;
 mod counters;
 #[path = "engine/src/engine/mod.rs"]
 mod engine;
+mod entry;
 mod hooks;
 mod netlink;
+mod refusal;
 mod state;
 mod sys;
+mod text;
 
 module! {
     type: Dsm,

@@ -3,14 +3,14 @@
 //! What the commands of the netlink family mean (`proto/netlink/dsi.yaml`). Senders and attribute
 //! types have been checked in `sys/shim/genl.c`; here each command is carried out whole or refused with
 //! a reason. Decides nothing about packets or processes.
+#![forbid(unsafe_code)]
 
-pub(crate) mod refusal;
-pub(crate) mod text;
 pub(crate) mod transfer;
 
 use crate::audit;
 use crate::engine::{Mode, Phase, ScId, SnId};
 use crate::hooks::{revoke, workload};
+use crate::refusal::Refusal;
 use crate::state::{
     self,
     keys::Key,
@@ -28,7 +28,6 @@ use crate::sys::{
 };
 use core::net::IpAddr;
 use kernel::{alloc::KVec, prelude::*};
-use refusal::Refusal;
 use transfer::Port;
 
 /// What commands and packet path share: anchor, node map, keys, policy. Made before the hooks are

@@ -13,6 +13,7 @@ use crate::engine::{decide, Class, Decision, Peer, ScId, SystemPermission, Told}
 use crate::state::{self, nodes, policy, tasks};
 use crate::sys::params;
 use crate::sys::sync::ptrmap;
+use crate::sys::system::Capability;
 use crate::sys::task::CredRef;
 
 /// May whoever acts use it?
@@ -22,15 +23,6 @@ pub(crate) fn access(permission: SystemPermission, hook: &'static str) -> Verdic
     }
     let subject = ptrmap::read(tasks::current);
     conclude(decide(subject, permission), subject, permission, hook)
-}
-
-/// What a capability takes besides itself.
-#[derive(Clone, Copy)]
-pub(crate) enum Capability {
-    /// This permission.
-    Of(SystemPermission),
-    /// `sys_admin`, or a zone of the short form.
-    Chroot,
 }
 
 /// May these credentials' capability be used for it? `quiet`: nobody has asked to, the kernel wonders

@@ -13,6 +13,7 @@ use crate::engine::{decide, Class, Decision, Peer, ProcessPermission, Reason, Sc
 use crate::state::{self, nodes, owners, policy, tasks};
 use crate::sys::params;
 use crate::sys::sync::ptrmap::{self, Held};
+use crate::sys::system::Look;
 use crate::sys::task::{self, TaskRef};
 
 fn scid(task: TaskRef<'_>, held: &Held<'_>) -> ScId {
@@ -139,17 +140,6 @@ pub(crate) fn ready(file: usize, target: TaskRef<'_>) -> Verdict {
         }
         None => Err(Refused),
     }
-}
-
-/// How a process wants to look into another one.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Look {
-    /// It has not asked to: the kernel wonders what it may show.
-    Unasked,
-    /// It reads what there is to read of it, as who lists all processes does with each.
-    Reading,
-    /// It takes hold of it.
-    Attaching,
 }
 
 /// May the running process look into the task?

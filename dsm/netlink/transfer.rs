@@ -4,7 +4,7 @@
 //! are only collected here; nothing is believed before the commit.
 
 use crate::engine::image::MAX_LEN;
-use crate::netlink::refusal::Refusal;
+use crate::refusal::Refusal;
 use kernel::{alloc::KVVec, prelude::*};
 
 /// Most open transactions on the node.

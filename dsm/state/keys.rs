@@ -3,7 +3,7 @@
 //! Keys by epoch: of each kind the two that are valid during a change. Pure book-keeping; who may
 //! change them is asked before, who uses them reads copies made by `nodes`.
 
-use crate::netlink::refusal::Refusal;
+use crate::refusal::Refusal;
 use crate::sys::secret::Secret;
 
 /// A key and the epoch that it is of.

@@ -5,10 +5,11 @@
 //! and nothing becomes visible before all of a change has been allocated.
 
 use crate::engine::{label, SnId};
-use crate::netlink::{refusal::Refusal, text::Text};
+use crate::refusal::Refusal;
 use crate::state::keys::{Key, Keys, Ring};
 use crate::sys::sync::{lock, ptrmap::Held, rcu::{Prepared, RcuMap, Writer}};
 use crate::sys::{genl::attribute, prf::KernelPrf, secret::Secret};
+use crate::text::Text;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use core::sync::atomic::{AtomicU32, Ordering};
 use kernel::{

@@ -4,7 +4,7 @@
 //! place as a whole, after everything about it has been verified, or not at all.
 
 use crate::engine::{Image, Mode, Moment, Phase, Policy, PolicyMeta};
-use crate::netlink::refusal::Refusal;
+use crate::refusal::Refusal;
 use crate::sys::sync::{lock, ptrmap::Held, rcu::RcuCell};
 use crate::sys::{clock, params, revoke::Stay};
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};

@@ -5,7 +5,7 @@
 //! included, but by loading the module anew.
 
 use crate::engine::signers::{brings_certificates, signatures, SignerSet, MAX_SIGNERS};
-use crate::netlink::refusal::{errno, Refusal};
+use crate::refusal::{errno, Refusal};
 use crate::sys::{cms, sync::lock};
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use kernel::{alloc::KVec, prelude::*};

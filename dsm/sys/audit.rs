@@ -4,9 +4,57 @@
 //! group. Any context but NMI.
 
 use super::bindings::{self, dsm_nl_address, dsm_nl_blob, dsm_nl_event};
-use crate::audit::{By, Denial};
-use crate::engine::{ScId, SnId};
+use crate::engine::{Class, Peer, Phase, Reason, ScId, SnId};
 use core::net::IpAddr;
+
+/// Something that was, or in permissive mode would have been, refused.
+pub(crate) struct Denial<'a> {
+    /// Whether it was.
+    pub(crate) enforced: bool,
+    /// Why.
+    pub(crate) reason: Reason,
+    /// What kind of question it was.
+    pub(crate) class: Class,
+    /// Name of the permission that was asked for.
+    pub(crate) permission: &'a str,
+    /// Who acts: the process, or the sender of the packet.
+    pub(crate) source: Peer,
+    /// On what: the socket, the receiver, or the binary.
+    pub(crate) target: Peer,
+    /// IP protocol number, 0 if it is about no packet or socket.
+    pub(crate) protocol: u8,
+    /// Source address, unspecified if there is none.
+    pub(crate) saddr: IpAddr,
+    /// Destination address, likewise.
+    pub(crate) daddr: IpAddr,
+    /// Source port.
+    pub(crate) sport: u16,
+    /// Destination port.
+    pub(crate) dport: u16,
+    /// The process; 0 if it is not known, as in softirq.
+    pub(crate) pid: u32,
+    /// Its name.
+    pub(crate) comm: Comm,
+    /// Rule that decided, 0 if none did.
+    pub(crate) rule: u32,
+    /// Hook that asked.
+    pub(crate) hook: &'a str,
+    /// Name of the AF_UNIX socket; empty if it is about none.
+    pub(crate) path: &'a [u8],
+    /// Number of the system call that needed a part of the machine; 0 if none did.
+    pub(crate) call: u32,
+    /// Whether those who listen can be told: it wakes them, and may signal a process group.
+    pub(crate) heard: bool,
+}
+
+/// By what it was decided.
+#[derive(Clone, Copy)]
+pub(crate) struct By {
+    /// Version of the policy in force, 0 if there is none.
+    pub(crate) version: u64,
+    /// Phase of the node's life.
+    pub(crate) phase: Phase,
+}
 
 /// Where a denial is told.
 #[derive(Clone, Copy)]
@@ -87,7 +135,7 @@ fn blob(text: &str) -> dsm_nl_blob {
 }
 
 /// An address in network order, and its length.
-pub(super) fn address(address: IpAddr) -> dsm_nl_address {
+pub(crate) fn address(address: IpAddr) -> dsm_nl_address {
     let mut to = dsm_nl_address::default();
     match address {
         IpAddr::V4(address) => {

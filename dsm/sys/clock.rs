@@ -3,7 +3,6 @@
 //! The time of day, and a call when it is to be looked at again.
 
 use super::bindings;
-use crate::hooks::revoke;
 use kernel::{error::to_result, prelude::*};
 
 /// Who is woken, while somebody may be.
@@ -31,15 +30,9 @@ pub(crate) fn now() -> u64 {
     unsafe { bindings::dsm_clock_now() }
 }
 
-/// Has [`revoke::as_time_passes`] called after so many seconds, and not when it was asked for before. Any context.
+/// Has `dsm_clock_on_wake` called after so many seconds, and not when it was asked for before. Any context.
 pub(crate) fn wake_in(seconds: u32) {
     // SAFETY: there is a worker: only commands, which begin after `Clock::new` and end before its drop, and the worker
     // itself look at the time of a policy.
     unsafe { bindings::dsm_clock_wake_in(seconds) };
 }
-
-#[no_mangle]
-extern "C" fn dsm_clock_on_wake() {
-    revoke::as_time_passes();
-}
-const _: unsafe extern "C" fn() = bindings::dsm_clock_on_wake;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Everything unsafe: the kernel's pointers go in, safe types come out. Nothing here decides
-//! whether anything is allowed.
+//! Safe wrappers around the kernel: its pointers go in, safe types come out. Only this folder and
+//! `entry` use `unsafe`. Nothing here decides whether anything is allowed.
 
 /// The C shim, as bindgen reads `shim/shim.h`.
 #[expect(
@@ -18,7 +18,6 @@ pub(crate) mod audit;
 pub(crate) mod clock;
 pub(crate) mod cms;
 pub(crate) mod count;
-mod entry;
 pub(crate) mod errors;
 pub(crate) mod genl;
 pub(crate) mod local;
@@ -30,5 +29,5 @@ pub(crate) mod revoke;
 pub(crate) mod secret;
 pub(crate) mod sockets;
 pub(crate) mod sync;
-mod system;
+pub(crate) mod system;
 pub(crate) mod task;

@@ -34,7 +34,7 @@ impl SockRef<'_> {
     ///
     /// The socket is not freed while the value lives.
     #[inline(always)]
-    pub(super) unsafe fn from_raw(sk: *const bindings::sock) -> Self {
+    pub(crate) unsafe fn from_raw(sk: *const bindings::sock) -> Self {
         Self(sk, PhantomData)
     }
 
@@ -43,7 +43,7 @@ impl SockRef<'_> {
     /// # Safety
     ///
     /// It is a TCP socket, and locked.
-    pub(super) unsafe fn peer_start(self) -> Option<u32> {
+    pub(crate) unsafe fn peer_start(self) -> Option<u32> {
         let mut start = 0;
         // SAFETY: by the caller's promise; the socket is not freed meanwhile, by the type's.
         unsafe { bindings::dsm_peer_start(self.0, &mut start) }.then_some(start)
@@ -94,7 +94,7 @@ impl SockRef<'_> {
     /// # Safety
     ///
     /// It is an IPv4 or IPv6 TCP socket, and locked.
-    pub(super) unsafe fn reserve_locked(self, _sleeper: Sleeper) -> Result {
+    pub(crate) unsafe fn reserve_locked(self, _sleeper: Sleeper) -> Result {
         // SAFETY: by the caller's promise; the socket is not freed meanwhile, by the type's.
         to_result(unsafe { bindings::dsm_reserve_locked(self.0.cast_mut()) })
     }
@@ -107,7 +107,7 @@ impl<'a> Cloned<'a> {
     /// # Safety
     ///
     /// As for [`SockRef`], and nobody else sees the clone while the value lives.
-    pub(super) unsafe fn from_raw(sk: *mut bindings::sock) -> Self {
+    pub(crate) unsafe fn from_raw(sk: *mut bindings::sock) -> Self {
         // SAFETY: by the caller's promise.
         Self(unsafe { SockRef::from_raw(sk) })
     }
@@ -149,7 +149,7 @@ impl Drop for Sleeper {
 /// # Safety
 ///
 /// The socket is that of a hook, which runs as long as the value lives.
-pub(super) unsafe fn sock_of<'a>(socket: *const bindings::socket) -> Option<SockRef<'a>> {
+pub(crate) unsafe fn sock_of<'a>(socket: *const bindings::socket) -> Option<SockRef<'a>> {
     // SAFETY: by the caller's promise.
     let sk = unsafe { bindings::dsm_sock(socket) };
     // SAFETY: as above.
@@ -161,7 +161,7 @@ pub(super) unsafe fn sock_of<'a>(socket: *const bindings::socket) -> Option<Sock
 /// # Safety
 ///
 /// The socket is that of a hook that is running, in process context.
-pub(super) unsafe fn unix_peer(socket: *const bindings::socket) -> Option<HeldSock> {
+pub(crate) unsafe fn unix_peer(socket: *const bindings::socket) -> Option<HeldSock> {
     // SAFETY: by the caller's promise.
     let peer = unsafe { bindings::dsm_unix_peer(socket) };
     // SAFETY: the shim gives its reference away.
@@ -173,7 +173,7 @@ pub(super) unsafe fn unix_peer(socket: *const bindings::socket) -> Option<HeldSo
 /// # Safety
 ///
 /// The socket is that of a hook that is running.
-pub(super) unsafe fn is_unmediated(socket: *const bindings::socket) -> bool {
+pub(crate) unsafe fn is_unmediated(socket: *const bindings::socket) -> bool {
     // SAFETY: by the caller's promise.
     unsafe { bindings::dsm_sock_unmediated(socket) }
 }
@@ -183,7 +183,7 @@ pub(super) unsafe fn is_unmediated(socket: *const bindings::socket) -> bool {
 /// # Safety
 ///
 /// As [`is_unmediated`].
-pub(super) unsafe fn is_ping(socket: *const bindings::socket) -> bool {
+pub(crate) unsafe fn is_ping(socket: *const bindings::socket) -> bool {
     // SAFETY: by the caller's promise.
     unsafe { bindings::dsm_sock_pings(socket) }
 }
@@ -302,7 +302,7 @@ impl<'a> SockView<'a> {
     /// The arguments are those of a socket hook, which runs as long as the value lives; `msg` and
     /// `address` may be null.
     #[inline(always)]
-    pub(super) unsafe fn from_raw(
+    pub(crate) unsafe fn from_raw(
         socket: *const bindings::socket,
         (msg, size): (*const bindings::msghdr, i32),
         (address, len): (*const bindings::sockaddr, i32),
@@ -472,7 +472,7 @@ impl<'a> Packet<'a> {
     ///
     /// The shim filled `raw` in, and the packet it is about lives as long as the value.
     #[inline(always)]
-    pub(super) unsafe fn from_raw(raw: &'a bindings::dsm_packet, ipv4: bool) -> Self {
+    pub(crate) unsafe fn from_raw(raw: &'a bindings::dsm_packet, ipv4: bool) -> Self {
         Self { raw, ipv4 }
     }
 
@@ -766,7 +766,7 @@ impl Incoming<'_> {
     /// The arguments are those of the receive hook, which runs as long as the value lives, under the
     /// RCU read lock.
     #[inline(always)]
-    pub(super) unsafe fn from_raw(sk: *const bindings::sock, skb: *mut bindings::sk_buff) -> Self {
+    pub(crate) unsafe fn from_raw(sk: *const bindings::sock, skb: *mut bindings::sk_buff) -> Self {
         Self {
             sk,
             skb,

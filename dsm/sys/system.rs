@@ -6,8 +6,26 @@ use super::bindings;
 use super::sync::ptrmap::Held;
 use super::task::TaskRef;
 use crate::engine::SystemPermission;
-use crate::hooks::machine::Capability;
-use crate::hooks::process::Look;
+
+/// What a capability takes besides itself.
+#[derive(Clone, Copy)]
+pub(crate) enum Capability {
+    /// This permission.
+    Of(SystemPermission),
+    /// `sys_admin`, or a zone of the short form.
+    Chroot,
+}
+
+/// How a process wants to look into another one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Look {
+    /// It has not asked to: the kernel wonders what it may show.
+    Unasked,
+    /// It reads what there is to read of it, as who lists all processes does with each.
+    Reading,
+    /// It takes hold of it.
+    Attaching,
+}
 
 fn permission(part: u32) -> Option<SystemPermission> {
     match part {
@@ -30,7 +48,7 @@ fn permission(part: u32) -> Option<SystemPermission> {
 ///
 /// `ns` is a user name space.
 #[inline]
-pub(super) unsafe fn of_capability(
+pub(crate) unsafe fn of_capability(
     ns: *const bindings::user_namespace,
     capability: i32,
 ) -> Option<Capability> {
@@ -42,7 +60,7 @@ pub(super) unsafe fn of_capability(
 }
 
 /// What a file belongs to.
-pub(super) enum Part {
+pub(crate) enum Part {
     /// Nothing that is asked about.
     None,
     /// A device that talks to other machines past the sockets.
@@ -59,7 +77,7 @@ pub(super) enum Part {
 ///
 /// `file` is a file that is being opened.
 #[inline]
-pub(super) unsafe fn of_file(file: *const bindings::file) -> Part {
+pub(crate) unsafe fn of_file(file: *const bindings::file) -> Part {
     // SAFETY: by the caller's promise.
     match unsafe { bindings::dsm_part_of_file(file) } {
         bindings::DSM_PART_NETWORK => Part::Network,
@@ -73,7 +91,7 @@ pub(super) unsafe fn of_file(file: *const bindings::file) -> Part {
 /// # Safety
 ///
 /// `file` is a file that is being opened.
-pub(super) unsafe fn process_of<'a>(
+pub(crate) unsafe fn process_of<'a>(
     file: *const bindings::file,
     _held: &'a Held<'_>,
 ) -> Option<TaskRef<'a>> {
@@ -89,7 +107,7 @@ pub(super) unsafe fn process_of<'a>(
 ///
 /// `dentry` is that of a file whose attributes are about to be changed.
 #[inline]
-pub(super) unsafe fn of_chown(
+pub(crate) unsafe fn of_chown(
     dentry: *const bindings::dentry,
     attributes: *const bindings::iattr,
 ) -> Option<SystemPermission> {
@@ -98,31 +116,31 @@ pub(super) unsafe fn of_chown(
 }
 
 /// What a kernel that can be locked down would refuse.
-pub(super) fn of_lockdown(reason: u32) -> Option<SystemPermission> {
+pub(crate) fn of_lockdown(reason: u32) -> Option<SystemPermission> {
     // SAFETY: any number may be asked about.
     permission(unsafe { bindings::dsm_part_of_lockdown(reason) })
 }
 
 /// What a kind of performance event takes.
-pub(super) fn of_perf(kind: i32) -> Option<SystemPermission> {
+pub(crate) fn of_perf(kind: i32) -> Option<SystemPermission> {
     // SAFETY: any number may be asked about.
     permission(unsafe { bindings::dsm_part_of_perf(kind) })
 }
 
 /// What it takes to make a task so.
-pub(super) fn of_clone(flags: u64) -> Option<SystemPermission> {
+pub(crate) fn of_clone(flags: u64) -> Option<SystemPermission> {
     // SAFETY: called in process context; any number may be asked about.
     permission(unsafe { bindings::dsm_part_of_clone(flags) })
 }
 
 /// Whether the kernel asks for a capability without the caller having asked for what needs it.
-pub(super) fn is_quiet_capability(options: u32) -> bool {
+pub(crate) fn is_quiet_capability(options: u32) -> bool {
     // SAFETY: any number may be asked about.
     unsafe { bindings::dsm_capability_quiet(options) }
 }
 
 /// What for the kernel asks for access to a process.
-pub(super) fn look_of_trace(mode: u32) -> Look {
+pub(crate) fn look_of_trace(mode: u32) -> Look {
     // SAFETY: any number may be asked about.
     match unsafe { bindings::dsm_look_of_ptrace(mode) } {
         bindings::DSM_LOOK_UNASKED => Look::Unasked,

@@ -25,7 +25,7 @@ impl TaskRef<'_> {
     ///
     /// The task is not freed while the value lives.
     #[inline(always)]
-    pub(super) unsafe fn from_raw(task: *const bindings::task_struct) -> Self {
+    pub(crate) unsafe fn from_raw(task: *const bindings::task_struct) -> Self {
         Self(task, PhantomData)
     }
 
@@ -178,7 +178,7 @@ impl CredRef<'_> {
     ///
     /// The credentials are not freed while the value lives.
     #[inline(always)]
-    pub(super) unsafe fn from_raw(cred: *const bindings::cred) -> Self {
+    pub(crate) unsafe fn from_raw(cred: *const bindings::cred) -> Self {
         Self(cred, PhantomData)
     }
 
@@ -262,7 +262,7 @@ impl Replacement<'_> {
     /// # Safety
     ///
     /// Source and target are the arguments of `inode_rename`, which runs as long as the value lives.
-    pub(super) unsafe fn of(new: *mut bindings::dentry, old: *mut bindings::dentry) -> Option<Self> {
+    pub(crate) unsafe fn of(new: *mut bindings::dentry, old: *mut bindings::dentry) -> Option<Self> {
         // SAFETY: by the caller's promise.
         unsafe { bindings::dsm_replaces_program(new, old) }.then_some(Self {
             new,
@@ -285,7 +285,7 @@ impl Image<'_> {
     /// # Safety
     ///
     /// It is the argument of a hook of exec, which runs as long as the value lives.
-    pub(super) unsafe fn from_raw(bprm: *const bindings::linux_binprm) -> Self {
+    pub(crate) unsafe fn from_raw(bprm: *const bindings::linux_binprm) -> Self {
         Self(bprm, PhantomData)
     }
 
@@ -308,7 +308,7 @@ impl Program<'_> {
     /// # Safety
     ///
     /// Both are the arguments of `bprm_creds_from_file`, which runs as long as the value lives.
-    pub(super) unsafe fn from_raw(
+    pub(crate) unsafe fn from_raw(
         bprm: *mut bindings::linux_binprm,
         file: *const bindings::file,
     ) -> Self {

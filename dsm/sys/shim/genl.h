@@ -273,7 +273,7 @@ int dsm_addrs_watch(void);
 void dsm_addrs_unwatch(void);
 
 /*
- * Implemented in sys/genl.rs and sys/addrs.rs. Each returns 0 or a negative errno, and fills the
+ * Implemented in entry/netlink.rs and entry/notifier.rs. Each returns 0 or a negative errno, and fills the
  * fault in the latter case. All run in process context and may sleep, unless they say otherwise.
  */
 void dsm_nl_on_status(struct dsm_nl_status *status);

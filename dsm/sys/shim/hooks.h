@@ -2,7 +2,7 @@
 /*
  * The LSM hooks that the module claims, in the order in which they go live: state keepers first,
  * then what a process does, then what arrives. One line here, one `extern "C"` function of the
- * same name in sys/entry.rs, or one in known.c; all are checked against the kernel's own prototype.
+ * same name in dsm/entry/, or one in known.c; all are checked against the kernel's own prototype.
  */
 #ifndef DSM_SYS_HOOKS_H
 #define DSM_SYS_HOOKS_H

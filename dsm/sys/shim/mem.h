@@ -137,7 +137,7 @@ u32 dsm_part_of_chown(const struct dentry *dentry, const struct iattr *attr);
 bool dsm_capability_quiet(u32 opts);
 u32 dsm_look_of_ptrace(u32 mode);
 
-/* In entry.rs, called under rcu_read_lock for each thread of a process. */
+/* In entry/task.rs, called under rcu_read_lock for each thread of a process. */
 int dsm_on_thread(const struct task_struct *thread, u32 scid);
 
 #endif

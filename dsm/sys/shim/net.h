@@ -166,7 +166,7 @@ bool dsm_segment_establishes(const struct sock *sk, const struct sk_buff *skb);
 bool dsm_is_raw(const struct sock *sk);
 
 /*
- * In entry.rs, under rcu_read_lock or rcu_read_lock_sched: whether the same was let go ahead before, and
+ * In dsm/entry/, under rcu_read_lock or rcu_read_lock_sched: whether the same was let go ahead before, and
  * nothing has changed since. The task is the one that acts.
  */
 bool dsm_known_stream(const struct sock *sk, const struct task_struct *task, u32 port);
@@ -193,7 +193,7 @@ bool dsm_known_label(const struct sock *sk, u64 addrs, u32 ports, u64 *label);
 /* The same, if not the one before: as any lately. */
 bool dsm_recent_label(const struct sock *sk, u64 addrs, u32 ports, u64 *label);
 
-/* In entry.rs: the hooks of known.c in full. */
+/* In dsm/entry/: the hooks of known.c in full. */
 int dsm_on_sendmsg(struct socket *sock, struct msghdr *msg, int size);
 int dsm_on_recvmsg(const struct socket *sock, bool errors);
 int dsm_on_errors(bool more);
@@ -201,7 +201,7 @@ int dsm_on_file_read(const struct socket *sock);
 int dsm_on_device(void);
 int dsm_on_arrival(struct sock *sk, struct sk_buff *skb);
 
-/* In entry.rs: asks what becomes of a packet; fills the label for DSM_OUT_LABEL. */
+/* In dsm/entry/: asks what becomes of a packet; fills the label for DSM_OUT_LABEL. */
 u32 dsm_departure(const struct sock *sk, const struct dsm_packet *packet, u64 *label);
 u32 dsm_departure6(const struct sock *sk, const struct dsm_packet *packet, u8 *header);
 

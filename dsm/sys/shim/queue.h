@@ -10,7 +10,7 @@ struct sock;
 
 u32 dsm_queue_withdraw(struct sock *sk);
 
-/* In entry.rs: whether a datagram may be read that lies in the queue. Under rcu_read_lock and the queue's lock. */
+/* In entry/packet.rs: whether a datagram may be read that lies in the queue. Under rcu_read_lock and the queue's lock. */
 bool dsm_may_stay(const struct sock *sk, const struct dsm_packet *packet, bool ipv4);
 
 #endif

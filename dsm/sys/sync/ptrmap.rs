@@ -19,7 +19,7 @@ impl Held<'_> {
     ///
     /// The RCU read lock is held for as long as the value lives.
     #[inline(always)]
-    pub(in crate::sys) unsafe fn assume() -> Self {
+    pub(crate) unsafe fn assume() -> Self {
         Self(PhantomData)
     }
 }

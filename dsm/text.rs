@@ -2,6 +2,7 @@
 
 //! Text in a buffer of fixed size, for places that cannot allocate. What does not fit is cut off;
 //! never more is written, and never half a character.
+#![forbid(unsafe_code)]
 
 use core::fmt;
 

@@ -2,6 +2,7 @@
 
 //! Why a command was refused: each fault with its fields, its errno, the attribute at fault, and
 //! a message that names the fault and the fix in the 79 bytes that netlink has for it.
+#![forbid(unsafe_code)]
 
 use crate::sys::errors;
 use crate::sys::genl::attribute;

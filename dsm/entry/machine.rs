@@ -1,0 +1,60 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Hooks for system permissions: capabilities, lockdown, BPF and performance events.
+
+use super::define::entries;
+use super::errno::errno;
+use crate::engine::SystemPermission;
+use crate::hooks::machine;
+use crate::sys::system;
+use crate::sys::task::CredRef;
+use crate::sys::bindings;
+use kernel::ffi::c_int;
+use kernel::prelude::*;
+
+/// Whoever acts uses a part of the machine, or none.
+#[inline(always)]
+pub(super) fn on_machine(part: Option<SystemPermission>, hook: &'static str, error: Error) -> c_int {
+    match part {
+        Some(part) => errno(machine::access(part, hook), error),
+        None => 0,
+    }
+}
+
+entries! {
+    fn dsm_hook_capable(
+        cred: *const bindings::cred,
+        ns: *mut bindings::user_namespace,
+        capability: c_int,
+        options: u32,
+    ) -> c_int {
+        // SAFETY: the hook's argument.
+        let Some(part) = (unsafe { system::of_capability(ns, capability) }) else {
+            return 0;
+        };
+        // SAFETY: the hook's argument.
+        let cred = unsafe { CredRef::from_raw(cred) };
+        errno(
+            machine::capability(part, cred, system::is_quiet_capability(options)),
+            EPERM,
+        )
+    }
+
+    fn dsm_hook_locked_down(what: u32) -> c_int {
+        on_machine(system::of_lockdown(what), "locked_down", EPERM)
+    }
+
+    fn dsm_hook_bpf(
+        _command: c_int,
+        _attributes: *mut bindings::bpf_attr,
+        _size: u32,
+        kernel: bool,
+    ) -> c_int {
+        let part = (!kernel).then_some(SystemPermission::Bpf);
+        on_machine(part, "bpf", EPERM)
+    }
+
+    fn dsm_hook_perf_event_open(kind: c_int) -> c_int {
+        on_machine(system::of_perf(kind), "perf_event_open", EACCES)
+    }
+}

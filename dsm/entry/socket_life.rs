@@ -1,0 +1,128 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Hooks for the life of a socket: creation, cloning for a new connection, and release.
+
+use super::define::entries;
+use super::errno::{errno, status};
+use crate::hooks::socket;
+use crate::state::recent::Handshake;
+use crate::sys::net::{self, SockRef};
+use crate::sys::bindings;
+use core::net::IpAddr;
+use kernel::ffi::c_int;
+use kernel::prelude::*;
+
+/// A socket that the module mediates.
+///
+/// # Safety
+///
+/// `sk` is null or a socket that is not freed while the value lives.
+unsafe fn mediated<'a>(sk: *const bindings::sock) -> Option<SockRef<'a>> {
+    // SAFETY: by the caller's promise.
+    let sk = unsafe { bindings::dsm_sock_mediated(sk) };
+    // SAFETY: by the caller's promise.
+    (!sk.is_null()).then(|| unsafe { SockRef::from_raw(sk) })
+}
+
+entries! {
+    fn dsm_hook_sk_free_security(sk: *mut bindings::sock) {
+        // SAFETY: the socket is freed only after the hook.
+        crate::state::sockets::forget(unsafe { SockRef::from_raw(sk) });
+    }
+
+    fn dsm_hook_inet_conn_request(
+        sk: *const bindings::sock,
+        _skb: *mut bindings::sk_buff,
+        req: *mut bindings::request_sock,
+    ) -> c_int {
+        // SAFETY: the hook's argument, which is in no table yet.
+        unsafe { bindings::dsm_request_prepare(req) };
+        // SAFETY: the hook's argument.
+        status(socket::requested(unsafe { SockRef::from_raw(sk) }))
+    }
+
+    fn dsm_hook_sk_clone_security(sk: *const bindings::sock, newsk: *mut bindings::sock) {
+        // SAFETY: both live while one is cloned from the other.
+        let parent = unsafe { mediated(sk) };
+        if newsk.is_null() {
+            return;
+        }
+        // SAFETY: as above; the clone is its maker's alone.
+        let clone = unsafe { net::Cloned::from_raw(newsk) };
+        match parent {
+            Some(parent) => socket::cloned(parent, &clone),
+            // SAFETY: as above.
+            None => socket::cloned_other(unsafe { SockRef::from_raw(sk) }, &clone),
+        }
+    }
+
+    fn dsm_hook_inet_csk_clone(
+        newsk: *mut bindings::sock,
+        req: *const bindings::request_sock,
+    ) {
+        // SAFETY: the socket has just been made and is not shown to anybody yet.
+        if let Some(child) = unsafe { mediated(newsk) } {
+            // SAFETY: the request is that of the socket, and lives while the hook runs.
+            let mut from = [0; 16];
+            // SAFETY: as above; there is room for 16 bytes.
+            let len = unsafe { bindings::dsm_request_peer(newsk, req, from.as_mut_ptr()) };
+            let [a, b, c, d, ..] = from;
+            let from = match len {
+                4 => Some(IpAddr::from([a, b, c, d])),
+                16 => Some(IpAddr::from(from)),
+                _ => None,
+            };
+            let (mut theirs, mut ours) = (0, 0);
+            // SAFETY: as above; it is a TCP request.
+            unsafe { bindings::dsm_request_starts(req, &mut theirs, &mut ours) };
+            let (mut addrs, mut ports) = ([0; 4], 0);
+            // SAFETY: as above; there is room for four words.
+            unsafe { bindings::dsm_request_ends(req, addrs.as_mut_ptr(), &mut ports) };
+            let of = Handshake {
+                addrs,
+                ports,
+                starts: [theirs, ours],
+            };
+            // SAFETY: as above; the socket takes its options from it after this hook.
+            let reserve = || unsafe { bindings::dsm_reserve_child(req) };
+            // SAFETY: as above; it is a TCP socket.
+            let part = unsafe { bindings::dsm_is_part(newsk) };
+            socket::connection(child, from, part, &of, reserve);
+        }
+    }
+
+    fn dsm_hook_mptcp_add_subflow(sk: *mut bindings::sock, ssk: *mut bindings::sock) -> c_int {
+        // SAFETY: both live while one becomes a part of the other.
+        let (whole, part) = unsafe { (SockRef::from_raw(sk), SockRef::from_raw(ssk)) };
+        // SAFETY: a part is a TCP socket, and locked by the hook's caller.
+        let reserve = |sleeper| unsafe { part.reserve_locked(sleeper) };
+        status(socket::adopt_part(whole, part, reserve))
+    }
+
+    fn dsm_hook_socket_create(
+        family: c_int,
+        kind: c_int,
+        protocol: c_int,
+        kern: c_int,
+    ) -> c_int {
+        errno(socket::create(family, kind, protocol, kern != 0), EACCES)
+    }
+
+    fn dsm_hook_socket_post_create(
+        sock: *mut bindings::socket,
+        _family: c_int,
+        _kind: c_int,
+        _protocol: c_int,
+        kern: c_int,
+    ) -> c_int {
+        // SAFETY: the hook's argument, whose socket has just been made.
+        match unsafe { mediated(bindings::dsm_sock(sock)) } {
+            Some(sock) => status(socket::created(sock, kern != 0)),
+            // SAFETY: the hook's argument.
+            None => match unsafe { net::sock_of(sock) } {
+                Some(sock) => status(socket::created_other(sock, kern != 0)),
+                None => 0,
+            },
+        }
+    }
+}

@@ -1,0 +1,68 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Hooks for the life of a task and for exec.
+
+use super::define::entries;
+use super::errno::{errno, status};
+use super::machine::on_machine;
+use crate::engine::ScId;
+use crate::hooks::exec;
+use crate::state::{owners, tasks};
+use crate::sys::sync::ptrmap::{self, Context};
+use crate::sys::system;
+use crate::sys::task::{Image, Program, Replacement, TaskRef};
+use crate::sys::bindings;
+use kernel::ffi::c_int;
+use kernel::prelude::*;
+
+entries! {
+    fn dsm_hook_task_free(task: *mut bindings::task_struct) {
+        // SAFETY: the task is freed only after the hook.
+        exec::ended(unsafe { TaskRef::from_raw(task) });
+    }
+
+    fn dsm_hook_task_alloc(task: *mut bindings::task_struct, flags: u64) -> c_int {
+        let refusal = on_machine(system::of_clone(flags), "task_alloc", EPERM);
+        if refusal != 0 {
+            return refusal;
+        }
+        // SAFETY: the task is being made.
+        status(exec::cloned(unsafe { TaskRef::from_raw(task) }))
+    }
+
+    fn dsm_hook_bprm_creds_from_file(
+        bprm: *mut bindings::linux_binprm,
+        file: *const bindings::file,
+    ) -> c_int {
+        // SAFETY: the hook's arguments.
+        errno(exec::execute(&unsafe { Program::from_raw(bprm, file) }), EACCES)
+    }
+
+    fn dsm_hook_bprm_committed_creds(bprm: *const bindings::linux_binprm) {
+        // SAFETY: the hook's argument.
+        exec::executed(&unsafe { Image::from_raw(bprm) });
+    }
+
+    fn dsm_hook_inode_rename(
+        _from: *mut bindings::inode,
+        source: *mut bindings::dentry,
+        _to: *mut bindings::inode,
+        target: *mut bindings::dentry,
+    ) -> c_int {
+        // SAFETY: the hook's arguments.
+        match unsafe { Replacement::of(source, target) } {
+            Some(replacement) => status(exec::replaced(&replacement)),
+            None => 0,
+        }
+    }
+
+    fn dsm_on_thread(thread: *const bindings::task_struct, scid: u32) -> c_int {
+        // SAFETY: the shim holds the RCU read lock, so the thread is not freed.
+        let thread = unsafe { TaskRef::from_raw(thread) };
+        let kept = ptrmap::read(|held| {
+            let cred = thread.credentials(held);
+            owners::CREDS.try_set(cred.key(), ScId(scid), Context::Atomic)
+        });
+        status(kept.and_then(|()| tasks::set(thread, ScId(scid), Context::Atomic)))
+    }
+}

@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Hooks for AF_UNIX sockets, and for descriptors that are passed over them.
+
+use super::define::entries;
+use super::errno::errno;
+use crate::hooks::unix;
+use crate::sys::net::{self, SockRef};
+use crate::sys::{bindings, errors};
+use kernel::ffi::c_int;
+use kernel::prelude::*;
+
+entries! {
+    fn dsm_hook_unix_stream_connect(
+        _sock: *mut bindings::sock,
+        other: *mut bindings::sock,
+        newsk: *mut bindings::sock,
+    ) -> c_int {
+        // SAFETY: the hook's arguments; the new socket is not shown to anybody yet.
+        let (other, newsk) = unsafe { (SockRef::from_raw(other), SockRef::from_raw(newsk)) };
+        errno(unix::connect(other, newsk), EACCES)
+    }
+
+    fn dsm_hook_unix_may_send(
+        sock: *mut bindings::socket,
+        other: *mut bindings::socket,
+    ) -> c_int {
+        if other.is_null() {
+            // It is being closed.
+            return errors::connection_refused().to_errno();
+        }
+        // SAFETY: the hook's arguments.
+        match unsafe { (net::sock_of(sock), net::sock_of(other)) } {
+            (Some(own), Some(other)) => errno(unix::send(own, other), EACCES),
+            _ => errors::connection_refused().to_errno(),
+        }
+    }
+
+    fn dsm_hook_file_receive(file: *mut bindings::file) -> c_int {
+        // SAFETY: the hook's argument.
+        let socket = unsafe { bindings::dsm_file_socket(file) };
+        if socket.is_null() {
+            return 0;
+        }
+        // SAFETY: the file holds its socket.
+        match unsafe { net::sock_of(socket) } {
+            Some(sock) => errno(unix::take(sock), EACCES),
+            None => 0,
+        }
+    }
+}
