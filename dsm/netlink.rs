@@ -28,7 +28,7 @@ use crate::sys::{
 };
 use core::net::IpAddr;
 use kernel::{alloc::KVec, prelude::*};
-use transfer::Port;
+use transfer::{Port, TRANSFERS};
 
 /// What commands and packet path share: anchor, node map, keys, policy. Made before the hooks are
 /// claimed, dropped after they have been given back.
@@ -46,7 +46,7 @@ impl Drop for Shared {
         policy::clear();
         signers::clear();
         let map = {
-            let mut map = lock::NODES.lock();
+            let mut map = nodes::MAP.lock();
             if let Some(map) = map.as_mut() {
                 // In its place, for what is taken out is a copy.
                 map.forget_keys();
@@ -64,7 +64,7 @@ impl State {
         lock::init();
         audit::init();
         let map = Map::new()?;
-        *lock::NODES.lock() = Some(map);
+        *nodes::MAP.lock() = Some(map);
         let shared = Shared;
         if let Some(path) = params::anchor() {
             let taken = cms::read(path, |der| {
@@ -98,7 +98,7 @@ impl Family {
 impl Drop for Family {
     fn drop(&mut self) {
         self.0 = None;
-        lock::TRANSFERS.lock().clear();
+        TRANSFERS.lock().clear();
     }
 }
 
@@ -132,7 +132,7 @@ pub(crate) struct Status {
 
 /// `status-get`.
 pub(crate) fn status() -> Status {
-    let mut map = lock::NODES.lock();
+    let mut map = nodes::MAP.lock();
     let map = map.as_mut();
     Status {
         mode: policy::mode(),
@@ -152,7 +152,7 @@ pub(crate) fn status() -> Status {
 
 /// Runs a change of the node map.
 fn change<T>(f: impl FnOnce(&mut Map) -> Result<T, Refusal>) -> Result<T, Refusal> {
-    let mut map = lock::NODES.lock();
+    let mut map = nodes::MAP.lock();
     // Without a map nothing is set up, and no command comes in.
     let result = f(map.as_mut().ok_or(Refusal::NoMemory)?)?;
     state::changed();
@@ -231,7 +231,7 @@ pub(crate) fn signers_set(set: Option<&[u8]>, signature: Option<&[u8]>) -> Resul
 /// `policy-begin`.
 pub(crate) fn policy_begin(port: Port, size: Option<u32>) -> Result<(), Refusal> {
     let size = need(size, attribute::POLICY_SIZE, "size")?;
-    lock::TRANSFERS.lock().begin(port, size)
+    TRANSFERS.lock().begin(port, size)
 }
 
 /// `policy-data`.
@@ -242,12 +242,12 @@ pub(crate) fn policy_data(
 ) -> Result<(), Refusal> {
     let offset = need(offset, attribute::POLICY_OFFSET, "offset")?;
     let data = need(data, attribute::POLICY_DATA, "data")?;
-    lock::TRANSFERS.lock().data(port, offset, data)
+    TRANSFERS.lock().data(port, offset, data)
 }
 
 /// `policy-commit`; the version that is in force now. Closes the transaction in any case.
 pub(crate) fn policy_commit(port: Port, signature: Option<&[u8]>) -> Result<u64, Refusal> {
-    let transfer = lock::TRANSFERS.lock().take(port);
+    let transfer = TRANSFERS.lock().take(port);
     let image = transfer.ok_or(Refusal::NoTransfer)?.complete()?;
     let signature = need(signature, attribute::POLICY_SIGNATURE, "signature")?;
     let version = policy::install(image, signature)?;
@@ -259,13 +259,13 @@ pub(crate) fn policy_commit(port: Port, signature: Option<&[u8]>) -> Result<u64,
 
 /// `policy-abort`.
 pub(crate) fn policy_abort(port: Port) -> Result<(), Refusal> {
-    let transfer = lock::TRANSFERS.lock().take(port);
+    let transfer = TRANSFERS.lock().take(port);
     transfer.map(drop).ok_or(Refusal::NoTransfer)
 }
 
 /// A netlink socket was closed.
 pub(crate) fn port_released(port: Port) {
-    let transfer = lock::TRANSFERS.lock().take(port);
+    let transfer = TRANSFERS.lock().take(port);
     drop(transfer);
 }
 
@@ -338,7 +338,7 @@ pub(crate) fn node_del(snid: Option<u32>) -> Result<(), Refusal> {
 
 /// One step of `node-get`: the node after `after`.
 pub(crate) fn node_next(after: u32) -> Option<Shown> {
-    lock::NODES.lock().as_mut()?.next(after)
+    nodes::MAP.lock().as_mut()?.next(after)
 }
 
 /// `key-set`.

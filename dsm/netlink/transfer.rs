@@ -5,7 +5,12 @@
 
 use crate::engine::image::MAX_LEN;
 use crate::refusal::Refusal;
+use crate::sys::sync::lock::{self, Guarded};
 use kernel::{alloc::KVVec, prelude::*};
+
+/// Images on their way in.
+pub(super) static TRANSFERS: Guarded<lock::TRANSFERS, Transfers> =
+    Guarded::new(&lock::TRANSFERS, Transfers::none());
 
 /// Most open transactions on the node.
 const MOST: usize = 4;

@@ -7,7 +7,8 @@
 use crate::engine::{label, SnId};
 use crate::refusal::Refusal;
 use crate::state::keys::{Key, Keys, Ring};
-use crate::sys::sync::{lock, ptrmap::Held, rcu::{Prepared, RcuMap, Writer}};
+use crate::sys::sync::lock::{self, Guarded};
+use crate::sys::sync::{ptrmap::Held, rcu::{Prepared, RcuMap, Writer}};
 use crate::sys::{genl::attribute, prf::KernelPrf, secret::Secret};
 use crate::text::Text;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -18,6 +19,9 @@ use kernel::{
     rbtree::RBTree,
     sync::Arc,
 };
+
+/// Node map, identity and keys; none while the module is not set up.
+pub(crate) static MAP: Guarded<lock::NODES, Option<Map>> = Guarded::new(&lock::NODES, None);
 
 /// Most nodes of a map.
 pub(crate) const MOST_NODES: usize = SnId::MAX as usize;
@@ -577,7 +581,7 @@ pub(crate) fn on_local_address(address: Ipv4Addr, here: bool) {
     if !is_unicast(address) {
         return;
     }
-    let mut map = lock::NODES.lock();
+    let mut map = MAP.lock();
     let Some(map) = map.as_mut() else {
         return;
     };
@@ -600,7 +604,7 @@ fn note_local(map: &mut Map, address: IpAddr) {
 
 /// Called with all IPv6 addresses of this node's interfaces when any has come or gone.
 pub(crate) fn on_local_addresses6(addresses: &[[u8; 16]]) {
-    let mut map = lock::NODES.lock();
+    let mut map = MAP.lock();
     let Some(map) = map.as_mut() else {
         return;
     };

@@ -3,12 +3,17 @@
 //! The policy in force. Readers ask it under RCU, without lock or allocation; a new one takes its
 //! place as a whole, after everything about it has been verified, or not at all.
 
+use super::{nodes, signers};
 use crate::engine::{Image, Mode, Moment, Phase, Policy, PolicyMeta};
 use crate::refusal::Refusal;
-use crate::sys::sync::{lock, ptrmap::Held, rcu::RcuCell};
+use crate::sys::sync::lock::{self, Guarded};
+use crate::sys::sync::{ptrmap::Held, rcu::RcuCell};
 use crate::sys::{clock, params, revoke::Stay};
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use kernel::{alloc::KVVec, prelude::*};
+
+/// What keeps the module loaded while the active policy forbids unloading.
+static INSTALL: Guarded<lock::INSTALL, Option<Stay>> = Guarded::new(&lock::INSTALL, None);
 
 /// # Invariants
 ///
@@ -87,7 +92,7 @@ pub(crate) fn phase() -> Phase {
 
 /// Sets it; whether it was another one. Process context.
 pub(crate) fn set_phase(phase: Phase) -> bool {
-    let _install = lock::INSTALL.lock();
+    let _install = INSTALL.lock();
     let differs = PHASE.swap(phase.number(), Ordering::Relaxed) != phase.number();
     if differs {
         super::changed();
@@ -98,7 +103,7 @@ pub(crate) fn set_phase(phase: Phase) -> bool {
 
 /// Takes the time. Whether a rule holds no longer for that, or again, as the clock was set back. Process context.
 pub(crate) fn take_time() -> bool {
-    let _install = lock::INSTALL.lock();
+    let _install = INSTALL.lock();
     let now = clock::now();
     let before = TIME.swap(now, Ordering::Relaxed);
     let (from, to) = (before.min(now), before.max(now));
@@ -152,7 +157,7 @@ pub(crate) fn version() -> u64 {
 
 /// Verifies an image and puts it in force; returns its version. May take seconds on a large one.
 pub(crate) fn install(image: KVVec<u8>, signature: &[u8]) -> Result<u64, Refusal> {
-    let signers = lock::SIGNERS.lock();
+    let signers = signers::SIGNERS.lock();
     let believed = signers.as_ref().ok_or(Refusal::NoAnchor)?;
     believed.verify(&image, signature)?;
     let meta = Image::validate(&image)
@@ -163,8 +168,8 @@ pub(crate) fn install(image: KVVec<u8>, signature: &[u8]) -> Result<u64, Refusal
         })?
         .meta();
     // From the comparison with what is in force to the swap nobody else may install.
-    let mut stay = lock::INSTALL.lock();
-    let ours = lock::NODES
+    let mut stay = INSTALL.lock();
+    let ours = nodes::MAP
         .lock()
         .as_ref()
         .and_then(|map| map.cluster().copied())
@@ -222,9 +227,9 @@ pub(crate) fn check_cluster(cluster: &[u8; 16]) -> Result<(), Refusal> {
 
 /// Sets the node's cluster.
 pub(crate) fn set_cluster(cluster: &[u8; 16]) -> Result<(), Refusal> {
-    let _install = lock::INSTALL.lock();
+    let _install = INSTALL.lock();
     check_cluster(cluster)?;
-    if let Some(map) = lock::NODES.lock().as_mut() {
+    if let Some(map) = nodes::MAP.lock().as_mut() {
         map.set_cluster(*cluster);
     }
     Ok(())

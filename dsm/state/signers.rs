@@ -4,11 +4,17 @@
 //! rmmod; each change since is a set of signers that those in force have signed. Nobody else can change it, root
 //! included, but by loading the module anew.
 
+use super::nodes;
 use crate::engine::signers::{brings_certificates, signatures, SignerSet, MAX_SIGNERS};
 use crate::refusal::{errno, Refusal};
-use crate::sys::{cms, sync::lock};
+use crate::sys::cms;
+use crate::sys::sync::lock::{self, Guarded};
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use kernel::{alloc::KVec, prelude::*};
+
+/// Who signs policies; none without an anchor.
+pub(super) static SIGNERS: Guarded<lock::SIGNERS, Option<Signers>> =
+    Guarded::new(&lock::SIGNERS, None);
 
 /// Longest certificate that is taken for an anchor.
 const MOST_ANCHOR: usize = 64 << 10;
@@ -40,7 +46,7 @@ pub(crate) fn version() -> u64 {
 
 /// Takes the anchor, an X.509 certificate in DER. Another one than before is refused.
 pub(crate) fn set_anchor(der: &[u8]) -> Result<(), Refusal> {
-    let mut signers = lock::SIGNERS.lock();
+    let mut signers = SIGNERS.lock();
     if let Some(signers) = signers.as_ref() {
         return if *signers.anchor == *der {
             Ok(())
@@ -81,9 +87,9 @@ pub(crate) fn change(set: &[u8], signature: &[u8]) -> Result<(), Refusal> {
         offset: fault.offset,
         expected: fault.expected,
     })?;
-    let mut in_force = lock::SIGNERS.lock();
+    let mut in_force = SIGNERS.lock();
     let in_force = in_force.as_mut().ok_or(Refusal::NoAnchor)?;
-    let cluster = lock::NODES
+    let cluster = nodes::MAP
         .lock()
         .as_ref()
         .and_then(|map| map.cluster().copied());
@@ -184,7 +190,7 @@ fn signed(
 
 /// Forgets all of them; for unloading, when no command comes any more.
 pub(crate) fn clear() {
-    let signers = lock::SIGNERS.lock().take();
+    let signers = SIGNERS.lock().take();
     drop(signers);
     ANCHORED.store(false, Ordering::Release);
     VERSION.store(0, Ordering::Release);

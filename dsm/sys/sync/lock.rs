@@ -4,37 +4,38 @@
 //!
 //! Order: [`SIGNERS`] before [`INSTALL`] before [`NODES`]; [`TRANSFERS`] and [`SWEEP`] alone. The kernel's rtnl may be held when
 //! [`NODES`] is taken, so it must never be taken under one of these.
+//!
+//! The data lives with its owner, in a [`Guarded`] that names its lock.
 
-use crate::netlink::transfer::Transfers;
-use crate::state::{nodes::Map, signers::Signers};
-use crate::sys::revoke::Stay;
+use core::cell::UnsafeCell;
+use core::ops::{Deref, DerefMut};
 use core::sync::atomic::{AtomicBool, Ordering};
 use kernel::prelude::*;
+use kernel::sync::{GlobalGuard, GlobalLock, GlobalLockBackend};
 
 kernel::sync::global_lock! {
-    /// Node map, identity and keys; none while the module is not set up.
+    /// Node map, identity and keys.
     // SAFETY: `init` runs before any command, notifier or hook can.
-    pub(crate) unsafe(uninit) static NODES: Mutex<Option<Map>> = None;
+    pub(crate) unsafe(uninit) static NODES: Mutex<()> = ();
 }
 
 kernel::sync::global_lock! {
-    /// Who signs policies; none without an anchor. Held from the verification of a policy to its installation, so that
+    /// Who signs policies. Held from the verification of a policy to its installation, so that
     /// none comes into force whose signer was revoked before.
     // SAFETY: as for `NODES`.
-    pub(crate) unsafe(uninit) static SIGNERS: Mutex<Option<Signers>> = None;
+    pub(crate) unsafe(uninit) static SIGNERS: Mutex<()> = ();
 }
 
 kernel::sync::global_lock! {
-    /// Held from the comparison with the policy in force to the swap; what keeps the module loaded
-    /// while that policy is.
+    /// Held from the comparison with the policy in force to the swap.
     // SAFETY: as for `NODES`.
-    pub(crate) unsafe(uninit) static INSTALL: Mutex<Option<Stay>> = None;
+    pub(crate) unsafe(uninit) static INSTALL: Mutex<()> = ();
 }
 
 kernel::sync::global_lock! {
     /// Images on their way in.
     // SAFETY: as for `NODES`.
-    pub(crate) unsafe(uninit) static TRANSFERS: Mutex<Transfers> = Transfers::none();
+    pub(crate) unsafe(uninit) static TRANSFERS: Mutex<()> = ();
 }
 
 kernel::sync::global_lock! {
@@ -56,5 +57,54 @@ pub(crate) fn init() {
         INSTALL.init();
         TRANSFERS.init();
         SWEEP.init();
+    }
+}
+
+/// A value that is reachable only while the lock `B` is held.
+pub(crate) struct Guarded<B: GlobalLockBackend + 'static, T> {
+    lock: &'static GlobalLock<B>,
+    value: UnsafeCell<T>,
+}
+
+// SAFETY: the lock gives the value to one thread at a time.
+unsafe impl<B: GlobalLockBackend, T: Send> Sync for Guarded<B, T> {}
+
+impl<B: GlobalLockBackend, T> Guarded<B, T> {
+    /// Puts a value under a lock.
+    pub(crate) const fn new(lock: &'static GlobalLock<B>, value: T) -> Self {
+        Self {
+            lock,
+            value: UnsafeCell::new(value),
+        }
+    }
+
+    /// Takes the lock. Sleeps.
+    pub(crate) fn lock(&self) -> Guard<'_, B, T> {
+        Guard {
+            _held: self.lock.lock(),
+            value: &self.value,
+        }
+    }
+}
+
+/// Access to a [`Guarded`] value. Dropping it releases the lock.
+pub(crate) struct Guard<'a, B: GlobalLockBackend, T> {
+    _held: GlobalGuard<B>,
+    value: &'a UnsafeCell<T>,
+}
+
+impl<B: GlobalLockBackend, T> Deref for Guard<'_, B, T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        // SAFETY: the value's lock is held, so this is its only guard.
+        unsafe { &*self.value.get() }
+    }
+}
+
+impl<B: GlobalLockBackend, T> DerefMut for Guard<'_, B, T> {
+    fn deref_mut(&mut self) -> &mut T {
+        // SAFETY: as in `deref`, and the guard is borrowed exclusively.
+        unsafe { &mut *self.value.get() }
     }
 }
