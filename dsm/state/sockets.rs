@@ -343,11 +343,12 @@ pub(crate) fn is_management(key: usize, held: &Held<'_>) -> bool {
 pub(crate) fn give(sock: SockRef<'_>, zone: ScId) -> Result {
     if !sock.is_mediated() {
         room(zone)?;
-        OTHERS.remove(sock.key());
-        return match zone {
-            ScId::DEFAULT => Ok(()),
-            _ => OTHERS.insert(sock.key(), Context::Atomic, || Other::new(zone, true)),
-        };
+        if zone == ScId::DEFAULT {
+            OTHERS.remove(sock.key());
+            return Ok(());
+        }
+        // In one step: a socket without an entry belongs to the default zone.
+        return OTHERS.replace(sock.key(), Context::Atomic, || Other::new(zone, true));
     }
     let set = || ptrmap::read(|held| get(sock, held).map(|socket| socket.give_to(zone)));
     if set().is_none() {

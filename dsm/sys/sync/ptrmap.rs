@@ -157,16 +157,13 @@ impl<E: Sync, const BUCKETS: usize> PtrMap<E, BUCKETS> {
         unsafe { Self::find(bucket, object).map(|node| &(*node.as_ptr()).value) }
     }
 
-    /// Puts an entry in, unless the object has one. Its value is made where it stays.
+    /// Allocates a node that is in no chain. Its value is made where it stays.
     #[inline(always)]
-    pub(crate) fn insert(
-        &self,
+    fn new_node(
         object: usize,
         context: Context,
         value: impl FnOnce() -> E,
-    ) -> Result {
-        let index = Self::index(object);
-        let bucket = self.bucket(index);
+    ) -> Result<*mut Node<E>> {
         // SAFETY: the caller said whether this may sleep.
         let node = unsafe { bindings::dsm_alloc(size_of::<Node<E>>(), context == Context::Atomic) };
         let node = node.cast::<Node<E>>();
@@ -181,6 +178,20 @@ impl<E: Sync, const BUCKETS: usize> PtrMap<E, BUCKETS> {
             (&raw mut (*node).key).write(object);
             (&raw mut (*node).value).write(value());
         }
+        Ok(node)
+    }
+
+    /// Puts an entry in, unless the object has one. Its value is made where it stays.
+    #[inline(always)]
+    pub(crate) fn insert(
+        &self,
+        object: usize,
+        context: Context,
+        value: impl FnOnce() -> E,
+    ) -> Result {
+        let index = Self::index(object);
+        let bucket = self.bucket(index);
+        let node = Self::new_node(object, context, value)?;
         let taken = locked(index, || {
             // SAFETY: the bucket's lock is held.
             if unsafe { Self::find(bucket, object) }.is_some() {
@@ -199,6 +210,41 @@ impl<E: Sync, const BUCKETS: usize> PtrMap<E, BUCKETS> {
         } else {
             // SAFETY: allocated above and never published.
             unsafe { bindings::dsm_free(node.cast()) };
+        }
+        Ok(())
+    }
+
+    /// Puts an entry in, in place of the one that the object has, if any. A reader finds the old
+    /// entry or the new one, never neither. On failure the old one stays.
+    pub(crate) fn replace(
+        &self,
+        object: usize,
+        context: Context,
+        value: impl FnOnce() -> E,
+    ) -> Result {
+        let index = Self::index(object);
+        let node = Self::new_node(object, context, value)?;
+        let old = locked(index, || {
+            // The link to the object's node, or else the null link that ends the chain.
+            let mut link = self.bucket(index);
+            // SAFETY: the bucket's lock is held, so its nodes stay.
+            while let Some(seen) = unsafe { link.load(Ordering::Relaxed).as_ref() } {
+                if seen.key == object {
+                    let next = seen.next.load(Ordering::Relaxed);
+                    // SAFETY: nobody else sees the node yet.
+                    unsafe { &*node }.next.store(next, Ordering::Relaxed);
+                    break;
+                }
+                link = &seen.next;
+            }
+            // INVARIANT: a node from `dsm_alloc`.
+            link.swap(node, Ordering::Release)
+        });
+        if old.is_null() {
+            self.count.fetch_add(1, Ordering::Relaxed);
+        } else {
+            // SAFETY: from `dsm_alloc`, unlinked by this caller alone; starts with its rcu_head.
+            unsafe { bindings::dsm_free_rcu(old.cast()) };
         }
         Ok(())
     }
