@@ -72,7 +72,7 @@ impl State {
             });
             if let Err(error) = taken.and_then(|taken| taken) {
                 pr_err!(
-                    "parameter anchor={path}: error {}; name a readable X.509 certificate in DER\n",
+                    "cannot load anchor={path} (error {}): specify a readable X.509 certificate in DER\n",
                     -error.to_errno()
                 );
                 return Err(error);

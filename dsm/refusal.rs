@@ -194,82 +194,82 @@ pub(crate) mod errno {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
-            Self::Missing { name, .. } => write!(f, "attribute {name} is missing: send it"),
-            Self::NoMemory => write!(f, "the kernel has no memory for it: try again"),
+            Self::Missing { name, .. } => write!(f, "missing required attribute {name}"),
+            Self::NoMemory => write!(f, "the kernel is out of memory: try again"),
             Self::SnidRange { found, .. } => {
-                write!(f, "SnID {found} is no node's: use 1 to 65535")
+                write!(f, "invalid SnID {found}: use 1 to 65535")
             }
             Self::UnknownPhase { found } => {
-                write!(f, "there is no phase {found}: use 0 to 3, or load a newer dsm")
+                write!(f, "unknown phase {found}: use 0 to 3, or load a newer dsm")
             }
             Self::ClusterInForce => write!(
                 f,
-                "cluster differs from that of the policy in force: reload dsm to change it"
+                "cluster differs from the active policy's: reload dsm to change it"
             ),
             Self::AnchorTaken => write!(
                 f,
-                "another anchor is loaded and stays until rmmod: reload dsm to change it"
+                "a different anchor is already loaded: reload dsm to change it"
             ),
             Self::AnchorUnusable { error } => write!(
                 f,
-                "anchor is no usable X.509 certificate (error {error}): send it in DER"
+                "anchor is not a usable X.509 certificate (error {error}): send it in DER"
             ),
 
             Self::ImageSize { found, most } => {
-                write!(f, "image size {found}: give 1 to {most} bytes")
+                write!(f, "invalid image size {found}: use 1 to {most} bytes")
             }
             Self::Transfers { most } => write!(
                 f,
-                "{most} policy transactions are open already: wait or close their sockets"
+                "{most} policy transactions are already open: wait or close their sockets"
             ),
             Self::NoTransfer => write!(
                 f,
-                "no policy transaction is open on this socket: policy-begin first"
+                "no policy transaction is open on this socket: send policy-begin first"
             ),
             Self::ChunkOffset { found, next } => {
-                write!(f, "chunk at offset {found}, expected {next}: send in order")
+                write!(f, "chunk at offset {found}, expected {next}: send chunks in order")
             }
             Self::ChunkBeyond { end, size } => write!(
                 f,
-                "chunk ends at {end}, image size is {size}: begin with the true size"
+                "chunk ends at {end}, image size is {size}: fix policy-begin's size"
             ),
             Self::Incomplete { have, size } => write!(
                 f,
-                "image is cut off, {have} of {size} bytes came: send all before commit"
+                "incomplete image, {have} of {size} bytes: send the rest before commit"
             ),
             Self::NoAnchor => write!(
                 f,
-                "no policy anchor is loaded: insmod with anchor= or config-set anchor"
+                "no policy anchor is loaded: use insmod anchor= or config-set anchor"
             ),
-            Self::NoCluster => write!(f, "the node has no cluster yet: config-set cluster first"),
+            Self::NoCluster => write!(f, "the node has no cluster: set it with config-set first"),
             Self::SignatureWrong => {
                 write!(
                     f,
-                    "signature is not over this image: sign these very bytes, -noattr"
+                    "signature does not match the image: sign these exact bytes with -noattr"
                 )
             }
             Self::SignatureForeign => write!(
                 f,
-                "signer is none of this node's signers: sign with the key of one"
+                "signer is not trusted by this node: sign with a current signer's key"
             ),
             Self::SignatureUnreadable { error } => write!(
                 f,
-                "signature is no usable CMS in DER (error {error}): sign detached, binary"
+                "signature is not usable CMS in DER (error {error}): sign detached, binary"
             ),
             Self::SignatureBrings => write!(
                 f,
-                "signature brings certificates, which nobody believes: sign with -nocerts"
+                "signature contains certificates, which are not trusted: sign with -nocerts"
             ),
             Self::SignaturesFew { count, needed } => write!(
                 f,
-                "signed by {count} of the {needed} signers it needs: have others sign it too"
+                "only {count} of {needed} required signatures: have more signers sign it"
             ),
             Self::Signers { offset, expected } => {
-                write!(f, "set of signers, byte {offset}: expected {expected}")
+                write!(f, "signer set, byte {offset}: expected {expected}")
             }
             Self::SignersNotNext { found, in_force } => write!(
                 f,
-                "signers version {found} does not follow {in_force} in force: send the next one"
+                "signer set version {found} does not follow current version {in_force}: send the next one"
             ),
             Self::Image {
                 offset,
@@ -280,41 +280,41 @@ impl fmt::Display for Refusal {
                 "recompile; image byte {offset}: expected {expected}, found {found}"
             ),
             Self::OtherCluster { found } => {
-                write!(f, "header field cluster is ")?;
+                write!(f, "policy is for another cluster (")?;
                 for byte in found.iter().take(4) {
                     write!(f, "{byte:02x}")?;
                 }
-                write!(f, "-..., not ours: compile for this cluster")
+                write!(f, "-...): compile it for this cluster")
             }
             Self::VersionNotRising { found, in_force } => write!(
                 f,
-                "policy version {found} does not rise above {in_force} in force: raise it"
+                "policy version {found} is not above active version {in_force}: increase it"
             ),
 
             Self::Nodes { most } => {
-                write!(f, "the map is full with {most} nodes: node-del one first")
+                write!(f, "the node map is full ({most} nodes): remove one with node-del")
             }
             Self::Addresses { found, most } => {
                 write!(
                     f,
-                    "{found} addresses, a node has at most {most}: send fewer"
+                    "too many addresses ({found}): a node can have at most {most}"
                 )
             }
             Self::AddressLength { found } => {
-                write!(f, "address of {found} bytes: IPv4 has 4, IPv6 has 16")
+                write!(f, "invalid address length {found}: use 4 bytes for IPv4, 16 for IPv6")
             }
             Self::AddressUnusable { address } => {
-                write!(f, "address {address} is no node's: use its unicast address")
+                write!(f, "invalid node address {address}: use a unicast address")
             }
             Self::AddressTwice { address } => {
-                write!(f, "address {address} is there twice: send it once")
+                write!(f, "duplicate address {address}: send it once")
             }
             Self::AddressTaken { address, snid } => write!(
                 f,
-                "address {address} belongs to node {snid}: take it from there first"
+                "address {address} belongs to node {snid}: remove it there first"
             ),
             Self::UnknownNode { snid } => {
-                write!(f, "node {snid} is not in the map: node-get shows who is")
+                write!(f, "node {snid} is not in the node map: list nodes with node-get")
             }
             Self::NewNodeWithoutAddress { snid } => {
                 write!(f, "node {snid} is new: send its addresses too")
@@ -323,22 +323,22 @@ impl fmt::Display for Refusal {
             Self::EpochWithoutKey => write!(f, "key-epoch without tx-key: send both"),
             Self::OwnKey => write!(
                 f,
-                "the key to this node itself is derived: leave tx-key out"
+                "the key for this node itself is derived: omit tx-key"
             ),
 
-            Self::EpochZero { .. } => write!(f, "key epoch 0: epochs count from 1"),
+            Self::EpochZero { .. } => write!(f, "invalid key epoch 0: epochs start at 1"),
             Self::EpochOld { found, oldest, .. } => write!(
                 f,
-                "key epoch {found} is older than {oldest} and newer: use a later one"
+                "key epoch {found} is older than the oldest kept, {oldest}: use a later one"
             ),
             Self::EpochClash { found, other, .. } => write!(
                 f,
-                "key epoch {found} looks like {other} in a label: use the next one"
+                "key epoch {found} collides with {other} in labels: use the next one"
             ),
             Self::EpochUnknown { found } => {
-                write!(f, "key epoch {found} has no secret: send it with active")
+                write!(f, "key epoch {found} has no secret: send the secret with active")
             }
-            Self::KeyWithoutEffect => write!(f, "neither secret nor active=1: send one of them"),
+            Self::KeyWithoutEffect => write!(f, "neither secret nor active=1 is set: send at least one"),
         }
     }
 }

@@ -47,7 +47,7 @@ pub(crate) fn what_is_forbidden() {
     drop(one);
     settle(sweep, any_ended);
     if withdrawn > 0 {
-        pr_notice!("{withdrawn} datagrams that nobody had read yet are no longer permitted and were taken back\n");
+        pr_notice!("dropped {withdrawn} unread datagrams that are no longer permitted\n");
     }
 }
 
@@ -98,7 +98,7 @@ fn settle(sweep: Sweep, any_ended: bool) {
 fn tell(sweep: Sweep) {
     let ended = sweep.end();
     if ended > 0 {
-        pr_notice!("{ended} connections are no longer permitted and were aborted\n");
+        pr_notice!("aborted {ended} connections that are no longer permitted\n");
     }
 }
 

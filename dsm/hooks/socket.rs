@@ -450,7 +450,7 @@ fn reserve(view: &SockView<'_>, family: Family) {
     });
     if let Some(sleeper) = sleeper {
         if view.sock().reserve(family, sleeper).is_err() {
-            kernel::pr_warn_once!("no memory to reserve room for labels; they are inserted\n");
+            kernel::pr_warn_once!("out of memory reserving room for labels; inserting them into each packet instead\n");
         }
     }
 }

@@ -124,7 +124,7 @@ pub(super) fn pass_sockets(task: TaskRef<'_>, zone: ScId) {
         false => reassign(task, |sock, _| unit_socket_zone(sock)),
     };
     if passed.is_err() {
-        pr_warn!("no memory to give a service's sockets to ScID {}; restart it\n", zone.0);
+        pr_warn!("out of memory assigning a service's sockets to ScID {}; restart the service\n", zone.0);
     }
 }
 
@@ -153,7 +153,7 @@ pub(super) fn assign_unit_socket(sock: SockRef<'_>) {
     };
     match sockets::give(sock, zone) {
         Ok(()) => state::changed(),
-        Err(_) => pr_warn!("no memory to give a socket unit's socket to ScID {}; retrying\n", zone.0),
+        Err(_) => pr_warn!("out of memory assigning a socket unit's socket to ScID {}; retrying\n", zone.0),
     }
 }
 

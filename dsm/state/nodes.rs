@@ -596,7 +596,7 @@ pub(crate) fn on_local_address(address: Ipv4Addr, here: bool) {
 fn note_local(map: &mut Map, address: IpAddr) {
     if map.add_local(address).is_err() {
         pr_err!(
-            "no memory to note address {} as this node's own: its packets count as outside\n",
+            "out of memory recording local address {}: its packets are treated as outside\n",
             Text::<45>::of(&address).as_str()
         );
     }

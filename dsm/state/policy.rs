@@ -111,7 +111,7 @@ pub(crate) fn take_time() -> bool {
     let differs = ends.is_some_and(|end| end <= to);
     if differs {
         super::changed();
-        pr_notice!("policy {}: the time of a rule is out\n", version());
+        pr_notice!("policy {}: a rule has expired\n", version());
     }
     watch(now);
     differs
@@ -206,7 +206,7 @@ pub(crate) fn install(image: KVVec<u8>, signature: &[u8]) -> Result<u64, Refusal
         *stay = None;
     }
     pr_notice!(
-        "policy {} in force, {}, {} rules, epoch {}\n",
+        "policy {} is active, {}, {} rules, epoch {}\n",
         meta.version(),
         mode().name(),
         meta.rules(),

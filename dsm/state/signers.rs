@@ -115,7 +115,7 @@ pub(crate) fn change(set: &[u8], signature: &[u8]) -> Result<(), Refusal> {
     in_force.keeps = next.keeps();
     VERSION.store(next.version(), Ordering::Release);
     pr_notice!(
-        "policy signers changed: version {}, {} signers, {} needed\n",
+        "policy signers changed: version {}, {} signers, {} signatures required\n",
         in_force.version,
         in_force.keys.len(),
         in_force.needed

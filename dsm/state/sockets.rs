@@ -237,7 +237,7 @@ fn room(owner: ScId) -> Result {
     }
     counters::add(Event::Full);
     if !FULL.swap(true, Ordering::Relaxed) {
-        pr_warn!("there are {count} sockets, and state is kept of {most} at most: no further ones are made\n");
+        pr_warn!("socket limit reached ({count} of {most}, parameter sockets=): refusing new sockets\n");
     }
     Err(ENOMEM)
 }

@@ -31,7 +31,7 @@ pub(crate) fn find() -> Result<Found> {
         return Ok(Found(()));
     }
     if missing.is_null() {
-        pr_err!("the table of LSM hooks cannot be found; this kernel needs CONFIG_KPROBES and CONFIG_KALLSYMS_ALL\n");
+        pr_err!("cannot find the LSM hook table; the kernel needs CONFIG_KPROBES and CONFIG_KALLSYMS_ALL\n");
     } else {
         // SAFETY: on -EBUSY the shim stores the name of the hook, a string constant.
         let name = unsafe { CStr::from_char_ptr(missing) };

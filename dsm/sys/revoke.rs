@@ -55,7 +55,8 @@ impl Sweep {
     pub(crate) fn end(self) -> u64 {
         // SAFETY: from `begin`, which it ends.
         if !unsafe { bindings::dsm_sweep_end(self.raw) } {
-            pr_warn!("processes hold the locks of sockets whose connections are to end: they end later, and their packets are refused\n");
+            pr_warn!("some connections will be aborted later, because processes hold their socket locks; their packets \
+                 are already denied\n");
         }
         self.asked
     }

@@ -506,12 +506,12 @@ static int do_task_set(struct sk_buff *skb, struct genl_info *info)
 	int ret;
 
 	if (GENL_REQ_ATTR_CHECK(info, DSI_A_TASK_SCID)) {
-		NL_SET_ERR_MSG(info->extack, "attribute scid is missing: give the ScID to set");
+		NL_SET_ERR_MSG(info->extack, "missing required attribute scid");
 		return -EINVAL;
 	}
 	scid = nla_get_u32(info->attrs[DSI_A_TASK_SCID]);
 	if (!scid || scid == OUTSIDE_SCID) {
-		NL_SET_ERR_MSG_FMT(info->extack, "ScID %u is no process': use 1 to 4294967294",
+		NL_SET_ERR_MSG_FMT(info->extack, "invalid process ScID %u: use 1 to 4294967294",
 				   scid);
 		NL_SET_BAD_ATTR(info->extack, info->attrs[DSI_A_TASK_SCID]);
 		return -EINVAL;
@@ -520,22 +520,22 @@ static int do_task_set(struct sk_buff *skb, struct genl_info *info)
 	if (!task)
 		return -ESRCH;
 	if (task->flags & PF_KTHREAD) {
-		NL_SET_ERR_MSG(info->extack, "a kernel thread keeps ScID 0: give a process' pid");
+		NL_SET_ERR_MSG(info->extack, "a kernel thread always has ScID 0: specify the pid of a process");
 		NL_SET_BAD_ATTR(info->extack, info->attrs[DSI_A_TASK_PID]);
 		ret = -EINVAL;
 	} else {
 		ret = dsm_nl_on_task_set(task, scid, adopt);
 		if (ret == -ENOMEM)
-			NL_SET_ERR_MSG(info->extack, "no memory for the task's entry: try again");
+			NL_SET_ERR_MSG(info->extack, "out of memory for the task's entry: try again");
 		else if (ret == -EBUSY && dsm_shares_memory(task))
 			NL_SET_ERR_MSG(info->extack,
-				       "another process shares its memory (vfork): end that one first");
+				       "another process shares its memory (vfork): terminate that process first");
 		else if (ret == -EBUSY && adopt && !dsm_watched(task))
 			NL_SET_ERR_MSG(info->extack,
 				       "only a process in the default zone without MPTCP sockets can be adopted");
 		else if (ret == -EBUSY)
 			NL_SET_ERR_MSG(info->extack,
-				       "somebody traces or measures it: end strace, gdb or perf on it first");
+				       "the process is being traced or profiled: detach strace, gdb or perf first");
 	}
 	put_task_struct(task);
 	return ret;

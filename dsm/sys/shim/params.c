@@ -10,24 +10,24 @@
 
 bool dsm_param_hooks_only;
 module_param_named(hooks_only, dsm_param_hooks_only, bool, 0444);
-MODULE_PARM_DESC(hooks_only, "claim the hooks and let everything pass (for measuring)");
+MODULE_PARM_DESC(hooks_only, "install the hooks but allow everything (for benchmarks)");
 
 bool dsm_param_enrolled;
 module_param_named(enrolled, dsm_param_enrolled, bool, 0444);
-MODULE_PARM_DESC(enrolled, "deny all but management until a policy is installed");
+MODULE_PARM_DESC(enrolled, "deny everything except management until a policy is installed");
 
 char *dsm_param_anchor;
 module_param_named(anchor, dsm_param_anchor, charp, 0444);
-MODULE_PARM_DESC(anchor, "path of the policy signers' certificate (DER)");
+MODULE_PARM_DESC(anchor, "path of the anchor, the first policy signer's certificate (DER)");
 
 bool dsm_param_unload;
 module_param_named(unload, dsm_param_unload, bool, 0444);
-MODULE_PARM_DESC(unload, "may be unloaded whatever the policy in force says");
+MODULE_PARM_DESC(unload, "allow unloading even if the active policy forbids it");
 
 unsigned int dsm_param_sockets = 1 << 20;
 module_param_named(sockets, dsm_param_sockets, uint, 0444);
-MODULE_PARM_DESC(sockets, "sockets that state is kept of at most; further ones are not made");
+MODULE_PARM_DESC(sockets, "maximum number of tracked sockets; creating more fails");
 
 unsigned int dsm_param_log_lines = 100;
 module_param_named(log_lines, dsm_param_log_lines, uint, 0444);
-MODULE_PARM_DESC(log_lines, "refusals told in the kernel's log in five seconds, 10 to 1000000; all are counted");
+MODULE_PARM_DESC(log_lines, "maximum denials in the kernel log per five seconds, 10 to 1000000; all are counted");

@@ -159,7 +159,7 @@ pub enum LabelError {
 impl fmt::Display for LabelError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Truncated { offset } => write!(f, "option at byte {offset} is cut off"),
+            Self::Truncated { offset } => write!(f, "option at byte {offset} is truncated"),
             Self::Kind { found } => {
                 write!(f, "expected option {OPTION_TYPE}, found option {found}")
             }
@@ -169,9 +169,9 @@ impl fmt::Display for LabelError {
                     "label at byte {offset}: expected length {OPTION_LEN}, found {found}"
                 )
             }
-            Self::Duplicate { offset } => write!(f, "second label at byte {offset}"),
+            Self::Duplicate { offset } => write!(f, "duplicate label at byte {offset}"),
             Self::Place { offset } => {
-                write!(f, "label at byte {offset} is not where a label stands")
+                write!(f, "misplaced label at byte {offset}")
             }
             Self::Header { found } => write!(f, "unexpected header {found}"),
             Self::Version { found } => {

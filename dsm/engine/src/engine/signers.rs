@@ -55,7 +55,7 @@ impl fmt::Display for SetError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "set of signers, byte {}: expected {}",
+            "signer set, byte {}: expected {}",
             self.offset, self.expected
         )
     }
@@ -104,12 +104,12 @@ fn signer_at(bytes: &[u8], offset: usize) -> Result<(Signer<'_>, usize), SetErro
     check(
         (1..=MAX_NAME).contains(&name_len),
         offset,
-        "the length of a name",
+        "a valid name length",
     )?;
     check(
         (1..=MAX_CERTIFICATE).contains(&certificate_len),
         offset + 2,
-        "the length of a certificate",
+        "a valid certificate length",
     )?;
     let name_at = offset + ENTRY_LEN;
     let (certificate_at, end) = (name_at + name_len, name_at + name_len + certificate_len);
@@ -123,7 +123,7 @@ fn signer_at(bytes: &[u8], offset: usize) -> Result<(Signer<'_>, usize), SetErro
         }),
         (_, None) => Err(SetError {
             offset: certificate_at,
-            expected: "a whole certificate",
+            expected: "a complete certificate",
         }),
     }
 }
@@ -131,11 +131,15 @@ fn signer_at(bytes: &[u8], offset: usize) -> Result<(Signer<'_>, usize), SetErro
 impl<'a> SignerSet<'a> {
     /// Validates a set. Exactly one spelling of each is taken.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, SetError> {
-        check(bytes.len() <= MAX_LEN, MAX_LEN, "the end")?;
-        check(bytes.starts_with(&MAGIC), header::MAGIC, "DSISGN, format 1")?;
+        check(bytes.len() <= MAX_LEN, MAX_LEN, "the end of the data")?;
+        check(
+            bytes.starts_with(&MAGIC),
+            header::MAGIC,
+            "the magic DSISGN, format 1",
+        )?;
         let set = Self { bytes };
         let count = usize::from(u8_at(bytes, header::COUNT));
-        check(set.version() > 0, header::VERSION, "1 or more")?;
+        check(set.version() > 0, header::VERSION, "a version of 1 or more")?;
         check(
             (1..=MAX_SIGNERS).contains(&count),
             header::COUNT,
@@ -144,7 +148,7 @@ impl<'a> SignerSet<'a> {
         check(
             (1..=count).contains(&set.needed()),
             header::NEEDED,
-            "1 to as many signatures as there are signers",
+            "a threshold from 1 to the number of signers",
         )?;
         check(
             array_at::<6>(bytes, header::RESERVED) == [0; 6],
@@ -158,10 +162,10 @@ impl<'a> SignerSet<'a> {
                 .signers()
                 .take(index)
                 .any(|other| other.name == signer.name || other.certificate == signer.certificate);
-            check(!known, offset, "another signer than those before")?;
+            check(!known, offset, "a unique signer name and certificate")?;
             offset = end;
         }
-        check(offset == bytes.len(), offset, "the end")?;
+        check(offset == bytes.len(), offset, "the end of the data")?;
         // INVARIANT: all of it has been looked at.
         Ok(set)
     }

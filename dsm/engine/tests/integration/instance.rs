@@ -201,7 +201,10 @@ fn no_condition_comes_twice_whatever_lies_between() {
         for new in [10, 20] {
             let twice = vec![named(ALIKE[0], user, 10, 2), named(ALIKE[0], user, new, 3)];
             let refused = Image::validate(&image(twice.clone(), None)).unwrap_err();
-            assert!(refused.expected.contains("none twice"), "{what}: {refused}");
+            assert!(
+                refused.expected.contains("without duplicates"),
+                "{what}: {refused}"
+            );
             let between = [twice, vec![named(ALIKE[1], user, 30, 4)]].concat();
             assert!(Image::validate(&image(between, None)).is_err(), "{what}");
         }

@@ -94,7 +94,7 @@ impl<const PROCESS: bool> Entry for AccessEntry<PROCESS> {
             .or_else(|| zone_fault(4, self.target))
             .or_else(|| mask_fault(10, self.allow, self.deny, Self::MASK))
             .or_else(|| {
-                (self.reserved != 0).then_some((14, "reserved bytes of zero", self.reserved as u64))
+                (self.reserved != 0).then_some((14, "zero in reserved bytes", self.reserved as u64))
             })
     }
 }
@@ -161,7 +161,7 @@ impl Entry for SystemEntry {
         zone_fault(0, self.subject)
             .or_else(|| mask_fault(6, self.allow, self.deny, SystemPermission::MASK | CHROOT))
             .or_else(|| {
-                (self.reserved != 0).then_some((10, "reserved bytes of zero", self.reserved as u64))
+                (self.reserved != 0).then_some((10, "zero in reserved bytes", self.reserved as u64))
             })
     }
 }

@@ -81,19 +81,19 @@ impl Entry for ConditionEntry {
 
     fn fault(&self) -> Option<(usize, &'static str, u64)> {
         if self.until == 0 {
-            return Some((0, "an end after 1970", 0));
+            return Some((0, "an expiry after 1970", 0));
         }
         if self.staged > 1 {
             return Some((8, "0 or 1 for staged", self.staged as u64));
         }
         if self.phases == 0 || self.phases & !Condition::ANY_PHASE != 0 {
-            return Some((9, "known phases, at least one", self.phases as u64));
+            return Some((9, "one or more known phases", self.phases as u64));
         }
         if self.reserved != 0 {
-            return Some((10, "reserved bytes of zero", self.reserved as u64));
+            return Some((10, "zero in reserved bytes", self.reserved as u64));
         }
         self.condition()
             .is_none()
-            .then_some((0, "a condition that says something", self.until))
+            .then_some((0, "staging, a phase limit or an expiry", self.until))
     }
 }

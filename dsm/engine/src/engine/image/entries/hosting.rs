@@ -60,7 +60,7 @@ impl Entry for HostingEntry {
 
     fn fault(&self) -> Option<(usize, &'static str, u64)> {
         zone_fault(0, self.scid).or_else(|| {
-            (self.reserved != 0).then_some((6, "reserved bytes of zero", self.reserved as u64))
+            (self.reserved != 0).then_some((6, "zero in reserved bytes", self.reserved as u64))
         })
     }
 }

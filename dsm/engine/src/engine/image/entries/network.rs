@@ -88,14 +88,14 @@ impl Entry for NetworkEntry {
         if self.source == ScId::OUTSIDE && !self.source_node.is_none() {
             return Some((
                 8,
-                "no node for a source outside",
+                "no node when the source is outside",
                 self.source_node.get() as u64,
             ));
         }
         if self.target == ScId::OUTSIDE && !self.target_node.is_none() {
             return Some((
                 10,
-                "no node for a target outside",
+                "no node when the target is outside",
                 self.target_node.get() as u64,
             ));
         }
@@ -180,7 +180,7 @@ impl Entry for PortEntry {
             .or_else(|| {
                 (self.first > self.last).then_some((
                     16,
-                    "a first port not above the last one",
+                    "first port <= last port",
                     self.first as u64,
                 ))
             })
@@ -298,13 +298,17 @@ impl Entry for OutsideEntry {
 
     fn fault(&self) -> Option<(usize, &'static str, u64)> {
         let zone = |offset, scid: ScId| {
-            (!scid.is_zone()).then_some((offset, "a ScID from 2 beside outside", scid.0 as u64))
+            (!scid.is_zone()).then_some((
+                offset,
+                "a zone's ScID when the other end is outside",
+                scid.0 as u64,
+            ))
         };
         let ends = match (self.source, self.target) {
             (ScId::OUTSIDE, ScId::OUTSIDE) => zone(4, self.target),
             (ScId::OUTSIDE, target) => zone(4, target),
             (source, ScId::OUTSIDE) => zone(0, source),
-            (_, target) => Some((4, "outside as one end", target.0 as u64)),
+            (_, target) => Some((4, "outside as source or target", target.0 as u64)),
         };
         ends.or_else(|| mask_fault(10, self.allow, self.deny, NetworkPermission::MASK | REQUEST))
             .or_else(|| {
@@ -317,21 +321,21 @@ impl Entry for OutsideEntry {
             .or_else(|| {
                 (self.reserved != 0).then_some((
                     15,
-                    "a reserved byte of zero",
+                    "zero in the reserved byte",
                     self.reserved as u64,
                 ))
             })
             .or_else(|| {
                 (self.address != self.address.first(self.prefix)).then_some((
                     16,
-                    "an address without bits below its prefix",
+                    "an address aligned to its prefix",
                     self.address.1,
                 ))
             })
             .or_else(|| {
                 (self.first > self.last).then_some((
                     32,
-                    "a first port not above the last one",
+                    "first port <= last port",
                     self.first as u64,
                 ))
             })

@@ -79,7 +79,7 @@ impl Entry for SocketLabelEntry {
             return Some((1, "a port prefix of 0 to 16 bits", self.prefix as u64));
         }
         if self.port & !port_mask(self.prefix) != 0 {
-            return Some((2, "a port without bits below its prefix", self.port as u64));
+            return Some((2, "a port aligned to its prefix", self.port as u64));
         }
         zone_fault(4, self.scid)
     }

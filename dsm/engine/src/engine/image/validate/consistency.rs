@@ -133,7 +133,7 @@ pub(super) fn check_needs_version_6(
             || meta.flags & flags::KERNEL_AS_DEFAULT != 0
             || meta.ports.count | meta.workloads.count | meta.unix.count != 0,
         header::MAGIC,
-        "version 3 to 5 of a policy that needs nothing of version 6",
+        "version 3 to 5 for a policy without version 6 features",
         u64_at(bytes, header::MAGIC),
     )
 }
@@ -145,7 +145,7 @@ pub(super) fn check_flags(meta: &PolicyMeta, summary: &Summary) -> Result<(), Im
     check(
         meta.flags & derived == summary.flags,
         header::FLAGS,
-        "flags that say what the rules hold",
+        "flags that match the rules",
         meta.flags as u64,
     )
 }
@@ -173,7 +173,7 @@ pub(super) fn check_hostings(bytes: &[u8], meta: &PolicyMeta) -> Result<(), Imag
         check(
             is_marked,
             at,
-            "the mark of node 0 beside a hosting",
+            "a node 0 entry for each hosted ScID",
             e.scid.0 as u64,
         )
     })
@@ -196,7 +196,7 @@ fn conditioned<E: Entry>(bytes: &[u8], meta: &PolicyMeta, table: &Table) -> Resu
         check(
             (rule & CONDITIONAL != 0) == has_condition(bytes, meta, rule & !CONDITIONAL),
             at.wrapping_add(E::LEN).wrapping_sub(4),
-            "the bit of conditions on rules that have some, and no others",
+            "a conditional bit that matches the rule",
             rule as u64,
         )
     })

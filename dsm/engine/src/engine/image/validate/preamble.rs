@@ -39,7 +39,7 @@ impl Header {
             bytes,
             header::RESERVED,
             HEADER_LEN,
-            "reserved bytes of zero",
+            "zero in reserved bytes",
         )?;
         let rules = read_rule_count(bytes)?;
         Ok(Self {
@@ -91,7 +91,7 @@ fn read_total_len(bytes: &[u8]) -> Result<u32, ImageError> {
     check(
         total_len as usize == bytes.len(),
         header::TOTAL_LEN,
-        "the number of bytes handed over",
+        "the actual image length",
         total_len as u64,
     )?;
     Ok(total_len)

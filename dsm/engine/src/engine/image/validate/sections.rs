@@ -71,7 +71,7 @@ fn check_needs_version_4(bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageErr
     check(
         meta.format != 4 || meta.conditions.count > 0,
         header::MAGIC,
-        "version 3 of a policy without conditions",
+        "version 3 for a policy without conditions",
         u64_at(bytes, header::MAGIC),
     )
 }
@@ -80,7 +80,7 @@ fn check_needs_version_5(bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageErr
     check(
         meta.format != 5 || meta.instances.count > 0,
         header::MAGIC,
-        "version 3 or 4 of a policy without conditions of transitions",
+        "version 3 or 4 for a policy without conditional transitions",
         u64_at(bytes, header::MAGIC),
     )
 }
@@ -104,7 +104,7 @@ impl Reader<'_> {
     fn section<E: Entry>(&mut self, n: usize) -> Result<Table, ImageError> {
         let (table, end, next) = self.descriptor::<E>(n)?;
         self.buckets::<E>(n, &table)?;
-        zeros(self.bytes, end, next, "padding of zero")?;
+        zeros(self.bytes, end, next, "zero padding")?;
         self.next = next;
         Ok(table)
     }
@@ -123,14 +123,14 @@ impl Reader<'_> {
         check(
             offset as usize == self.next,
             at,
-            "a section right behind the one before it",
+            "contiguous sections",
             offset as u64,
         )?;
         let (at, bits) = descriptor_field(bytes, n, 3);
         check(
             bits <= MAX_BUCKET_BITS,
             at,
-            "at most 22 bits of bucket number",
+            "at most 22 bucket bits",
             bits as u64,
         )?;
         let (at, count) = descriptor_field(bytes, n, 2);
@@ -175,7 +175,7 @@ impl Reader<'_> {
             check(
                 end >= start && end <= count,
                 at,
-                "a bucket index that rises up to the number of entries",
+                "an ascending bucket index within the entry count",
                 end as u64,
             )?;
             let len = end.wrapping_sub(start);
@@ -192,7 +192,7 @@ impl Reader<'_> {
         check(
             start == count,
             at,
-            "as many entries as the buckets hold",
+            "an entry count that matches the buckets",
             count as u64,
         )
     }
@@ -224,7 +224,7 @@ impl Reader<'_> {
             check(
                 rule >= 1 && rule <= self.header.rules,
                 at.wrapping_add(E::LEN).wrapping_sub(4),
-                "the id of a rule of the document",
+                "the ID of a rule in the policy",
                 rule as u64,
             )?;
             let home = table.bucket_of(self.header.seed, entry.key());
@@ -244,7 +244,7 @@ impl Reader<'_> {
             check(
                 before.is_none_or(|b| b < order || (may_repeat && b == order)),
                 at,
-                "entries in rising order, no key twice",
+                "sorted entries without duplicate keys",
                 n as u64,
             )?;
             before = Some(order);
@@ -256,16 +256,16 @@ impl Reader<'_> {
     fn plain(&mut self, n: usize, expected: u32) -> Result<(u32, u32), ImageError> {
         let bytes = self.bytes;
         let (at, kind) = descriptor_field(bytes, n, 0);
-        check(kind == expected, at, "the section of names", kind as u64)?;
+        check(kind == expected, at, "a string section", kind as u64)?;
         let (at, start) = descriptor_field(bytes, n, 1);
         check(
             start as usize == self.next,
             at,
-            "a section right behind the one before it",
+            "contiguous sections",
             start as u64,
         )?;
         let (at, bits) = descriptor_field(bytes, n, 3);
-        check(bits == 0, at, "no buckets of names", bits as u64)?;
+        check(bits == 0, at, "no buckets in a string section", bits as u64)?;
         let (at, len) = descriptor_field(bytes, n, 2);
         // Neither sum can overflow: an image has less than 2^32 bytes.
         let end = (start as u64).wrapping_add(len as u64);
@@ -276,7 +276,7 @@ impl Reader<'_> {
             "a section within the image",
             len as u64,
         )?;
-        zeros(bytes, end as usize, next as usize, "padding of zero")?;
+        zeros(bytes, end as usize, next as usize, "zero padding")?;
         self.next = next as usize;
         Ok((start, len))
     }
@@ -287,7 +287,7 @@ impl Reader<'_> {
         let (start, len) = self.plain(n, TEXTS)?;
         let text = |at: usize, text: Text| {
             let end = (text.offset as u64).wrapping_add(text.len as u64);
-            check(end <= len as u64, at, "a text within its section", end)?;
+            check(end <= len as u64, at, "a string within its section", end)?;
             Ok(text.within(bytes, start))
         };
         each(bytes, workloads, |at, e: WorkloadEntry| {
@@ -325,7 +325,7 @@ impl Reader<'_> {
             check(
                 e.name == used && e.len <= len.wrapping_sub(used),
                 at.wrapping_add(24),
-                "a name right behind the one before it",
+                "contiguous names",
                 e.name as u64,
             )?;
             used = used.wrapping_add(e.len);
@@ -344,14 +344,19 @@ impl Reader<'_> {
             check(
                 before.is_none_or(rises),
                 at,
-                "instances in rising order, none twice",
+                "sorted instances without duplicates",
                 e.rule as u64,
             )?;
             before = Some(e);
             Ok(())
         })?;
         let count = body(n).wrapping_add(8);
-        check(used == len, count, "no more than the names", len as u64)?;
+        check(
+            used == len,
+            count,
+            "no unused bytes after the names",
+            len as u64,
+        )?;
         Ok(start)
     }
 
