@@ -1,8 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! What can go wrong, said once: the sentence, what to do about it, and the exit code.
+//! The errors of all commands, with their messages. `exit_code` gives each its exit code, and `help` its advice.
 
-use std::{io, net::IpAddr, path::PathBuf, process::ExitCode};
+mod exit_code;
+mod help;
 
+use std::{io, net::IpAddr, path::PathBuf};
+
+use dsi_advisor::{event::denial::EventError, infer::InferError, policy::AnalysisError};
 use dsi_proto::{
     files::FileError,
     netlink::NetlinkError,
@@ -15,42 +19,14 @@ use dsi_proto::{
 };
 use dsp_schema::{
     CompileError, Faults,
-    foresight::{CutOff, ForesightError, ProposalError},
+    foresight::{CutOff, ProposalError},
 };
 use ssd::{
     bootstrap::InitError,
     journal::{Fault, NoHead},
 };
-use tonic::Code;
 
-use crate::{event::NotARefusal, infer::InferError, label::LabelError, token::TokenError};
-
-/// The exit codes that scripts rely on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Exit {
-    /// Done.
-    Ok = 0,
-    /// Refused or failed.
-    Failed = 1,
-    /// The command line is wrong. Of `policy can`, `test` and `diff` also that there is no answer.
-    Usage = 2,
-    /// No server, or no module, could be reached.
-    Unreachable = 3,
-    /// The policy is invalid.
-    InvalidPolicy = 4,
-    /// Not permitted.
-    NotPermitted = 5,
-    /// `run`: the command was found but could not be executed.
-    CannotExecute = 126,
-    /// `run`: the command was not found.
-    NoCommand = 127,
-}
-
-impl From<Exit> for ExitCode {
-    fn from(exit: Exit) -> Self {
-        Self::from(exit as u8)
-    }
-}
+use crate::{exit::Exit, file_label::LabelError, pkcs11::TokenError};
 
 /// The request to apply a policy, in whose refusals an invalid argument is an invalid policy.
 pub const APPLYING: &str = "applying the policy";
@@ -58,7 +34,7 @@ pub const APPLYING: &str = "applying the policy";
 /// The request for one event.
 pub const EXPLAINING: &str = "looking the event up";
 
-/// Why a command did not do what it was told.
+/// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
     /// The kernel module refused or is not there.
@@ -236,7 +212,7 @@ pub enum Failure {
     Questions(Box<Faults>),
     /// What is to be explained is no refusal.
     #[error("{0}")]
-    NotARefusal(NotARefusal),
+    NotARefusal(EventError),
     /// A line of a file of events is none.
     #[error("{}:{line}: {fault}", file.display())]
     NoEvent {
@@ -245,7 +221,7 @@ pub enum Failure {
         /// The line.
         line: usize,
         /// What is wrong with it.
-        fault: NotARefusal,
+        fault: EventError,
     },
     /// A token to join with is none.
     #[error(transparent)]
@@ -273,13 +249,8 @@ pub enum Failure {
         source: Box<ProposalError>,
     },
     /// The policy cannot be asked.
-    #[error("{policy}: {source}")]
-    Foresight {
-        /// What it is called.
-        policy: String,
-        /// Why.
-        source: ForesightError,
-    },
+    #[error(transparent)]
+    Analysis(#[from] AnalysisError),
     /// Why a command has no answer, of those that end with 1 to say no.
     #[error(transparent)]
     Unanswered(Box<Failure>),
@@ -508,280 +479,5 @@ impl Failure {
     /// A refusal by the server.
     pub fn server(action: &'static str) -> impl FnOnce(tonic::Status) -> Self {
         move |status| Self::Server { action, status }
-    }
-
-    /// How the program ends.
-    pub fn exit(&self) -> Exit {
-        match self {
-            Self::Module(error) => module_exit(error),
-            Self::Profile {
-                source: ProfileError::File(error),
-                ..
-            }
-            | Self::SignerFile { source: error } => file_exit(error),
-            Self::File(error) => file_exit(error),
-            Self::Bootstrap(InitError::File(error)) => file_exit(error),
-            Self::Bootstrap(InitError::Name(_)) => Exit::Usage,
-            Self::CertificateEnded { .. } => Exit::NotPermitted,
-            Self::Unreachable { .. } => Exit::Unreachable,
-            Self::Server { action, status } => match status.code() {
-                Code::Unavailable | Code::DeadlineExceeded => Exit::Unreachable,
-                Code::InvalidArgument if *action == APPLYING => Exit::InvalidPolicy,
-                Code::PermissionDenied | Code::Unauthenticated => Exit::NotPermitted,
-                _ => Exit::Failed,
-            },
-            Self::Token(error) => match **error {
-                TokenError::Uri { .. } => Exit::Usage,
-                TokenError::WrongPin { .. } | TokenError::NoPin { .. } => Exit::NotPermitted,
-                _ => Exit::Failed,
-            },
-            Self::KeyInToken | Self::OtherKey | Self::StdinTwice => Exit::Usage,
-            Self::RootExists { .. } => Exit::Failed,
-            Self::Label(error) => error.exit(),
-            Self::SomeFiles { exit, .. } => *exit,
-            Self::Faults(_)
-            | Self::IncludeOutside { .. }
-            | Self::Compile { .. }
-            | Self::Foresight { .. }
-            | Self::NoLongerCompiles { .. } => Exit::InvalidPolicy,
-            Self::Unanswered(cause) => match cause.exit() {
-                Exit::Failed => Exit::Usage,
-                other => other,
-            },
-            Self::Questions(_)
-            | Self::NotARefusal(_)
-            | Self::NoEvent { .. }
-            | Self::NameWithoutPolicy { .. }
-            | Self::UnknownName { .. } => Exit::Usage,
-            Self::Infer(InferError::Read { source, .. })
-                if source.kind() == io::ErrorKind::PermissionDenied =>
-            {
-                Exit::NotPermitted
-            }
-            Self::Execute { source, .. } if source.kind() == io::ErrorKind::NotFound => {
-                Exit::NoCommand
-            }
-            Self::Execute { .. } => Exit::CannotExecute,
-            Self::System { source, .. } if source.kind() == io::ErrorKind::PermissionDenied => {
-                Exit::NotPermitted
-            }
-            Self::UnknownSigner { .. } | Self::SignerNamed { .. } => Exit::Usage,
-            Self::NotASigner { .. } => Exit::NotPermitted,
-            Self::Profile { .. }
-            | Self::Signer { .. }
-            | Self::Certificate { .. }
-            | Self::SignersUntrusted { .. }
-            | Self::Signers(_)
-            | Self::NothingToSign { .. }
-            | Self::SignersNotKnown { .. }
-            | Self::Untrusted { .. }
-            | Self::NothingEarlier { .. }
-            | Self::CutsOff { .. }
-            | Self::CutsOffPorts { .. }
-            | Self::ConfinesLogin { .. }
-            | Self::Unconfirmed { .. }
-            | Self::TakenBack { .. }
-            | Self::NothingToConfirm { .. }
-            | Self::NoWayBack
-            | Self::NoCanary
-            | Self::NoCanaries
-            | Self::NoArbiters
-            | Self::Protocol { .. }
-            | Self::Signing(_)
-            | Self::InTheWay { .. }
-            | Self::NodesAhead { .. }
-            | Self::NotInForce { .. }
-            | Self::NoQuorum { .. }
-            | Self::NotToldYet { .. }
-            | Self::NotInPhaseYet { .. }
-            | Self::KeysNotInUse { .. }
-            | Self::Proposal { .. }
-            | Self::UnknownNode { .. }
-            | Self::System { .. }
-            | Self::Infer(_)
-            | Self::JoinToken(_)
-            | Self::Key(_)
-            | Self::Journal(_)
-            | Self::JournalHead { .. }
-            | Self::Bootstrap(_) => Exit::Failed,
-        }
-    }
-
-    /// What to do about it, if there is more to say than the sentence says.
-    pub fn help(&self) -> Option<String> {
-        let help = match self {
-            Self::Module(NetlinkError::ModuleNotLoaded) => {
-                "the module is built by `make module`; `lsmod | grep dsm` shows whether it is loaded".to_owned()
-            }
-            Self::Profile { directory, source: ProfileError::File(error) } if error.is_not_found() => format!(
-                "`dsictl cluster init` makes a profile; if yours is not in {}, name it with --profile or DSI_PROFILE",
-                directory.display()
-            ),
-            Self::SignerFile { source } if source.is_not_found() => {
-                "only a profile that holds the policy signer's signer.key and anchor.der can sign policies".to_owned()
-            }
-            Self::Token(error) => return error.help(),
-            Self::KeyInToken => {
-                "make one there (`pkcs11-tool --login --keypairgen --key-type EC:prime256v1 --label NEW --id ID`, label and id \
-                 being no other key's), and name it: `dsictl signer rotate --key 'pkcs11:object=NEW'`"
-                    .to_owned()
-            }
-            Self::OtherKey => {
-                "nothing was changed; leave out --signer-key, and unset DSI_SIGNER_KEY, to change the profile's own key; to have \
-                 another one in the place of the named key, run it with the profile that this is the key of (--profile)"
-                    .to_owned()
-            }
-            Self::CertificateEnded { .. } => {
-                "take the profile's admin.pem to one of the servers, where root renews it (`ssd renew-administrator admin.pem`), and \
-                 back; or have a security officer remove you and add you again (`dsictl admin`)"
-                    .to_owned()
-            }
-            Self::Unreachable { management: Some(reason), .. } => format!(
-                "the kernel module is loaded and may have refused the connection, for dsictl could not take \
-                 management's ScID ({reason}); run it as root"
-            ),
-            Self::Unreachable { management: None, .. } => {
-                "is ssd running there? `systemctl status ssd`, and its address in the profile's cluster.json".to_owned()
-            }
-            Self::Server { action, status } => match status.code() {
-                Code::Unauthenticated => {
-                    "this needs an administrator's certificate of this cluster (admin.pem of the profile)".to_owned()
-                }
-                Code::FailedPrecondition if *action == APPLYING => {
-                    "`dsictl policy history` and `dsictl status` show what the server holds; then try again".to_owned()
-                }
-                Code::NotFound if *action == EXPLAINING => {
-                    "`dsictl audit tail --replay 20` shows the newest with their ids; of older ones the server keeps two \
-                     files ([audit] in ssd.toml). A line of the kernel's log is explained without the server having it: \
-                     `journalctl -k | grep ID | dsictl explain -`"
-                        .to_owned()
-                }
-                Code::Unavailable => "the connection broke; try again".to_owned(),
-                _ => return None,
-            },
-            Self::IncludeOutside { .. } => {
-                "put the file itself there, not a link: what is signed has to be what lies beside the policy".to_owned()
-            }
-            Self::InTheWay { .. } => "nothing was written; name an empty directory".to_owned(),
-            Self::NotASigner { .. } => {
-                "`dsictl signer create` makes a key, and a signer adds it with `dsictl signer add`".to_owned()
-            }
-            Self::SignersNotKnown { .. } => {
-                "the server goes on telling them; `dsictl node list` shows what went wrong on a node".to_owned()
-            }
-            Self::Untrusted { .. } | Self::SignersUntrusted { .. } => {
-                "do not use it; compare the profile's anchor.der with that of another administrator".to_owned()
-            }
-            Self::Proposal { source, .. } if matches!(**source, ProposalError::Foresight(_)) => {
-                "there may be too many ports of one address: --any-port, --ipv4-networks and --ipv6-networks make fewer rules".to_owned()
-            }
-            Self::Journal(Fault::CutShort { .. } | Fault::Rewritten { .. }) => {
-                "was the servers' store restored from a backup? Then what was done since is in nobody's journal: remove \
-                 journal.head from the profile to go on from here; if it was not, somebody has tampered with it"
-                    .to_owned()
-            }
-            Self::Journal(_) => {
-                "somebody has tampered with it, or the file is damaged; compare it with what another server has, or with a \
-                 copy of `dsictl --json journal ls`"
-                    .to_owned()
-            }
-            Self::NotARefusal(_) => {
-                "an event's id ends each line of `dsictl audit tail`; `journalctl -k | grep dsm:` shows the lines of this node".to_owned()
-            }
-            Self::Label(error) => return error.help(),
-            Self::Infer(error) => error.help()?.to_owned(),
-            Self::Unanswered(cause) => return cause.help(),
-            Self::NoLongerCompiles { version, .. } => format!(
-                "`dsictl policy show {version} --xml > {version}.xml`, mend it, and `dsictl policy apply {version}.xml`"
-            ),
-            Self::CutsOff { rules, .. } => {
-                let add = match rules.as_slice() {
-                    [] => String::new(),
-                    rules => format!("this would keep it: {}; or ", rules.concat()),
-                };
-                format!(
-                    "{add}let all nodes go back by themselves: --confirm-within 2m; --force applies it all the same"
-                )
-            }
-            Self::CutsOffPorts { found, .. } => {
-                let rules: Vec<&str> = found.iter().filter_map(|cut| cut.rule.as_deref()).collect();
-                let add = match rules.as_slice() {
-                    [] => String::new(),
-                    rules => format!("this would keep it: {}; or ", rules.concat()),
-                };
-                format!(
-                    "{add}narrow what denies it; --force applies the policy all the same; which ports they are says \
-                     fail_safe_ports in the server's ssd.toml"
-                )
-            }
-            Self::ConfinesLogin { .. } => {
-                "sessions inherit the zone of their login service, so administrators would lose `default`; remove or \
-                 narrow the workload, or apply the policy with --force"
-                    .to_owned()
-            }
-            Self::Unconfirmed { .. } => {
-                "`dsictl policy rollback` without a version takes it back, `dsictl policy confirm` keeps it".to_owned()
-            }
-            Self::TakenBack { version, .. } => {
-                format!("`dsictl policy rollback {version}` brings it back under a new version")
-            }
-            Self::NoWayBack => {
-                "apply a first policy without --confirm-within; in permissive mode it refuses nothing".to_owned()
-            }
-            Self::NoCanary | Self::NothingToConfirm { .. } | Self::NothingEarlier { .. } => "`dsictl policy history` lists what there is".to_owned(),
-            Self::NoArbiters => "upgrade all servers first".to_owned(),
-            Self::NoCanaries => {
-                "bring the server up to date, or have all nodes go back by themselves: --confirm-within 2m".to_owned()
-            }
-            Self::NodesAhead { next, .. } => format!(
-                "nothing was applied; its data are older than those of the nodes, as after an old backup: restore a newer one, \
-                 or go on from the nodes' with --force, which makes this policy {next}"
-            ),
-            Self::NotInForce { .. } | Self::NoQuorum { .. } => {
-                "`dsictl status` shows each node's state; a node that comes back gets the policy by itself".to_owned()
-            }
-            Self::NotToldYet { .. } | Self::NotInPhaseYet { .. } => {
-                "the server goes on telling them; `dsictl node list` shows what went wrong on a node".to_owned()
-            }
-            Self::KeysNotInUse { .. } => {
-                "the server goes on by itself; a node that stays silent is expelled with `dsictl node remove`, or left \
-                 behind with `dsictl key rotate --force`"
-                    .to_owned()
-            }
-            Self::UnknownNode { .. } => "`dsictl node list` shows the nodes".to_owned(),
-            Self::NameWithoutPolicy { .. } => "give the number, or the policy with --policy FILE".to_owned(),
-            Self::UnknownName { known, .. } if known.is_empty() => "it names no context at all".to_owned(),
-            Self::UnknownName { known, .. } => format!("it names {}", known.join(", ")),
-            Self::Bootstrap(InitError::Exists(_)) => {
-                "a cluster's keys are never overwritten: --data-dir and --profile name other directories".to_owned()
-            }
-            Self::Execute { source, .. } if source.kind() == io::ErrorKind::PermissionDenied => {
-                "if the file may be executed, then its label may not be under this ScID: `dsictl label get`, and the \
-                 policy's transitions"
-                    .to_owned()
-            }
-            _ => return None,
-        };
-        Some(help)
-    }
-}
-
-fn module_exit(error: &NetlinkError) -> Exit {
-    match error {
-        NetlinkError::ModuleNotLoaded
-        | NetlinkError::NoAnswer { .. }
-        | NetlinkError::Socket { .. } => Exit::Unreachable,
-        NetlinkError::Permission { .. } => Exit::NotPermitted,
-        _ => Exit::Failed,
-    }
-}
-
-fn file_exit(error: &FileError) -> Exit {
-    match error {
-        FileError::Io { source, .. } if source.kind() == io::ErrorKind::PermissionDenied => {
-            Exit::NotPermitted
-        }
-        FileError::NotPrivate { .. } => Exit::NotPermitted,
-        _ => Exit::Failed,
     }
 }

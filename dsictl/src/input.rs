@@ -1,5 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! File arguments for which `-` means standard input.
+//! Reads the files that arguments name. `-` means standard input.
+
+pub mod lines;
+pub mod name;
+pub mod policy_file;
+pub mod scid;
 
 use std::{
     io::{self, Read},
@@ -7,7 +12,10 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
-use dsi_proto::files::{self, FileError};
+use dsi_proto::{
+    files::{self, FileError},
+    pki,
+};
 
 use crate::failure::Failure;
 
@@ -55,4 +63,13 @@ pub fn read(file: &Path, limit: u64) -> Result<Vec<u8>, Failure> {
             source,
         })),
     }
+}
+
+/// All certificates of a file in PEM.
+pub fn certificates(path: &Path) -> Result<Vec<u8>, Failure> {
+    let pem = files::read(path, ssd::config::MAX_FILE)?;
+    pki::chain_from_pem(&pem).map_err(|source| Failure::Certificate {
+        path: path.to_owned(),
+        source,
+    })
 }

@@ -1,35 +1,27 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl`: what an administrator tells his cluster, and what it tells him.
+//! `dsictl`, the administrator's command.
 //!
-//! Reads the command line, runs one command, renders its failure, and ends with an exit code that a script can
-//! rely on. It holds the policy signers' key only while it signs, and starts no other program but that of `run`, and `rpm` to read its database.
+//! It parses the command line, runs one command, prints any error, and exits with a code that scripts can rely on. It
+//! holds a signing key only while it signs. The only programs that it starts are that of `dsictl run`, and `rpm` to read
+//! a package database.
 
 mod cli;
+mod client;
 mod commands;
-mod event;
+mod exit;
 mod failure;
-mod infer;
+mod file_label;
 mod input;
-mod label;
-mod lines;
-mod management;
-mod naming;
+mod load_policy;
 mod output;
-mod questions;
-mod quorum;
-mod reasons;
-mod recorded;
-mod scid;
-mod session;
-mod system_units;
-mod terminal;
-mod token;
+mod pkcs11;
+mod signing_key;
 
 use std::process::ExitCode;
 
 use clap::Parser;
 
-use crate::{cli::Cli, output::Output};
+use crate::{cli::Cli, exit::Exit, output::Output};
 
 fn main() -> ExitCode {
     let cli = match Cli::try_parse() {
@@ -37,16 +29,16 @@ fn main() -> ExitCode {
         Err(error) => {
             // Help and version are errors to clap, but not to the caller.
             let code = if error.use_stderr() {
-                failure::Exit::Usage
+                Exit::Usage
             } else {
-                failure::Exit::Ok
+                Exit::Ok
             };
             let _ = error.print();
             return code.into();
         }
     };
     let output = Output::new(cli.json);
-    match commands::run(cli, &output) {
+    match cli.run(&output) {
         Ok(exit) => exit.into(),
         Err(failure) => {
             output.failure(&failure);

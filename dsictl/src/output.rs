@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Where results and failures go: text for people, JSON for programs. Results to the standard output only,
-//! everything else to the standard error. All but a redirected document goes through the [filter](crate::terminal).
+//! Prints results and errors, as text or as JSON. Only results go to standard output, and everything else goes to standard
+//! error. All but a redirected document passes through the [filter](terminal).
+
+pub mod terminal;
 
 use std::{
     cell::RefCell,
     io::{self, BufWriter, IsTerminal, Write},
 };
 
+use dsi_advisor::{lockout::Warning, text::printable};
 use serde::Serialize;
 
-use crate::{
-    event::printable,
-    failure::{Exit, Failure},
-    terminal::{Filter, is_filtered},
-};
+use self::terminal::{Filter, is_filtered};
+use crate::{exit::Exit, failure::Failure};
 
 /// A result: the same facts, as JSON by `Serialize`, as text by `text`.
 pub trait Report: Serialize {
@@ -26,17 +26,6 @@ pub struct Output {
     json: bool,
     /// Warnings that the next JSON line will carry.
     pending: RefCell<Vec<Warning>>,
-}
-
-/// A warning about what a policy would do to this cluster.
-#[derive(Debug, Serialize)]
-pub struct Warning {
-    /// Its kind, for programs.
-    pub code: &'static str,
-    /// What would happen.
-    pub message: String,
-    /// What to do about it.
-    pub help: String,
 }
 
 #[derive(Serialize)]
@@ -268,32 +257,15 @@ pub fn table(out: &mut dyn Write, heads: &[&str], rows: &[Vec<String>]) -> io::R
     Ok(())
 }
 
-/// A moment given in milliseconds since 1970, in UTC.
-pub fn moment_ms(unix_ms: i64) -> String {
-    u64::try_from(unix_ms).map_or_else(
-        |_| "-".to_owned(),
-        |ms| moment_ns(i128::from(ms) * 1_000_000),
-    )
+/// Seconds that are left, the last one whole.
+pub fn seconds(left_ms: u64) -> u64 {
+    left_ms.div_ceil(1000)
 }
 
-/// Now, in seconds since 1970.
-pub fn now() -> u64 {
-    let since = std::time::UNIX_EPOCH.elapsed();
-    since.map_or(0, |since| since.as_secs())
-}
-
-/// A moment given in nanoseconds since 1970, in UTC and to the millisecond.
-pub fn moment_ns(unix_ns: i128) -> String {
-    /// The year 9999, the last that RFC 3339 can write.
-    const LAST: i128 = 253_402_300_799 * 1_000_000_000;
-    let Some(ns) = u64::try_from(unix_ns)
-        .ok()
-        .filter(|_| (1..LAST).contains(&unix_ns))
-    else {
-        return "-".to_owned();
-    };
-    let time = std::time::UNIX_EPOCH + std::time::Duration::from_nanos(ns);
-    humantime::format_rfc3339_millis(time).to_string()
+/// A time that is left.
+pub fn left_in_words(left_ms: u64) -> String {
+    let left = std::time::Duration::from_secs(seconds(left_ms));
+    humantime::format_duration(left).to_string()
 }
 
 #[cfg(test)]
@@ -312,14 +284,5 @@ mod tests {
             String::from_utf8(out).unwrap(),
             "SnID  NAME     ERROR\n1     munster\n12    x        y\n"
         );
-    }
-
-    #[test]
-    fn moments_are_utc_and_impossible_ones_are_a_dash() {
-        assert_eq!(moment_ms(1_700_000_000_123), "2023-11-14T22:13:20.123Z");
-        for impossible in [i64::MIN, -1, 0] {
-            assert_eq!(moment_ms(impossible), "-");
-        }
-        assert_eq!(moment_ns(i128::MAX), "-");
     }
 }

@@ -1,15 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl admin`: the cluster's administrators, what each may do, and who is to become one. Keys are made where they are used,
-//! and stay there.
+//! `dsictl admin`: manages administrators and their roles. A key is generated on the machine that uses it, and stays there.
 
 use std::{
     io::{self, Read, Write},
-    path::Path,
+    path::{Path, PathBuf},
+    time::Duration,
 };
 
+use clap::{Args, Subcommand};
+use dsi_advisor::time::moment_ms;
 use dsi_proto::{
     files,
-    pki::{Identity, PrivateKey, Role},
+    pki::{self, Identity, PrivateKey},
     profile::{Description, Profile},
     servers,
     tls::{self, ClientCredentials, OwnCredentials},
@@ -17,28 +19,125 @@ use dsi_proto::{
     v1::{self, enrolment_client::EnrolmentClient},
 };
 use serde::Serialize;
+use ssd::roles::Role;
 use tokio::runtime::Builder;
 use uuid::Uuid;
 use zeroize::Zeroizing;
 
-use super::join_token::{Made, Newcomer, hand_over, ttl_seconds};
+use super::shared::join_token::{IssuedToken, Joiner, hand_over, ttl_seconds};
 use crate::{
-    cli,
+    client::{management, session::Session},
     failure::Failure,
-    management,
-    output::{self, Output, Report, moment_ms},
-    session::{ANCHOR, Session},
+    input::name::valid_name,
+    output::{self, Output, Report},
+    signing_key::ANCHOR,
 };
+
+/// `dsictl admin`
+#[derive(Debug, Subcommand)]
+pub enum AdminCommand {
+    /// Create a one-time token for a new administrator
+    ///
+    /// The new administrator passes the token to `admin join` on their own machine. Their key is generated there and
+    /// never leaves it.
+    #[command(
+        after_help = "Examples:\n  dsictl admin add bert --role operate --out bert.token\n  dsictl admin add carl --role policy,security-officer > carl.token"
+    )]
+    Add(AdminAdd),
+    /// Become an administrator with a token from `admin add`; creates a key and a profile
+    #[command(
+        after_help = "Examples:\n  dsictl admin join --token-file bert.token\n  dsictl admin join --token-file - --profile ~/dsi < bert.token"
+    )]
+    Join(AdminJoin),
+    /// List the administrators and their roles
+    #[command(
+        after_help = "Examples:\n  dsictl admin ls\n  dsictl --json admin ls | jq -r '.administrators[] | select(.roles | index(\"policy\")) | .name'"
+    )]
+    #[command(visible_alias = "list")]
+    Ls,
+    /// Replace an administrator's roles
+    #[command(after_help = "Examples:\n  dsictl admin set bert --role operate,policy")]
+    Set(AdminSet),
+    /// Remove an administrator, with immediate effect
+    ///
+    /// Closes their open streams and revokes their unused tokens.
+    #[command(after_help = "Examples:\n  dsictl admin remove bert")]
+    #[command(visible_alias = "rm")]
+    Remove(AdminRemove),
+}
+
+/// `dsictl admin add`
+#[derive(Debug, Args)]
+pub struct AdminAdd {
+    /// Name of the administrator
+    #[arg(value_parser = valid_name)]
+    pub name: String,
+    /// Roles to grant: read, operate (nodes, keys, phases), policy, security-officer (administrators, servers, signers)
+    #[arg(
+        long = "role",
+        value_name = "ROLE,…",
+        required = true,
+        value_delimiter = ','
+    )]
+    pub roles: Vec<Role>,
+    /// Lifetime of the token, such as 10m or 2h. Default: one hour
+    #[arg(long, value_parser = humantime::parse_duration)]
+    pub ttl: Option<Duration>,
+    /// Write the token to a file that only its owner can read, instead of printing it
+    #[arg(long, value_name = "FILE")]
+    pub out: Option<PathBuf>,
+}
+
+/// `dsictl admin join`
+#[derive(Debug, Args)]
+pub struct AdminJoin {
+    /// File that contains the token; - for standard input
+    #[arg(long, value_name = "FILE")]
+    pub token_file: PathBuf,
+}
+
+/// `dsictl admin set`
+#[derive(Debug, Args)]
+pub struct AdminSet {
+    /// Name of the administrator
+    pub name: String,
+    /// The complete new list of roles
+    #[arg(
+        long = "role",
+        value_name = "ROLE,…",
+        required = true,
+        value_delimiter = ','
+    )]
+    pub roles: Vec<Role>,
+}
+
+/// `dsictl admin remove`
+#[derive(Debug, Args)]
+pub struct AdminRemove {
+    /// Name of the administrator
+    pub name: String,
+}
+
+/// Runs a `dsictl admin` command.
+pub fn run(command: AdminCommand, profile: &Path, output: &Output) -> Result<(), Failure> {
+    match command {
+        AdminCommand::Add(arguments) => add(&arguments, profile, output),
+        AdminCommand::Join(arguments) => join(&arguments, profile, output),
+        AdminCommand::Ls => ls(profile, output),
+        AdminCommand::Set(arguments) => set(&arguments, profile, output),
+        AdminCommand::Remove(arguments) => remove(&arguments, profile, output),
+    }
+}
 
 /// Longest file of a token.
 const MAX_TOKEN: u64 = 16 << 10;
 
-fn names(roles: &[ssd::roles::Role]) -> Vec<String> {
+fn names(roles: &[Role]) -> Vec<String> {
     roles.iter().map(ToString::to_string).collect()
 }
 
 /// `dsictl admin add`
-pub fn add(arguments: &cli::AdminAdd, profile: &Path, output: &Output) -> Result<(), Failure> {
+fn add(arguments: &AdminAdd, profile: &Path, output: &Output) -> Result<(), Failure> {
     let session = Session::open(profile)?;
     let name = &arguments.name;
     let request = v1::CreateAdministratorTokenRequest {
@@ -52,15 +151,15 @@ pub fn add(arguments: &cli::AdminAdd, profile: &Path, output: &Output) -> Result
             .map_err(Failure::server("making the token"))?
             .into_inner())
     })?;
-    let made = Made {
+    let made = IssuedToken {
         secret: answer.token,
         expires_unix_ms: answer.expires_unix_ms,
         ca_der: answer.ca_der,
     };
-    let administrator = Newcomer {
+    let administrator = Joiner {
         name: name.clone(),
         roles: Some(names(&arguments.roles)),
-        ..Newcomer::default()
+        ..Joiner::default()
     };
     let (who, out) = (
         (Joining::Administrator, administrator),
@@ -91,7 +190,7 @@ impl Report for Joined {
 }
 
 /// `dsictl admin join`
-pub fn join(arguments: &cli::AdminJoin, profile: &Path, output: &Output) -> Result<(), Failure> {
+fn join(arguments: &AdminJoin, profile: &Path, output: &Output) -> Result<(), Failure> {
     let text = if arguments.token_file == Path::new("-") {
         let mut text = Zeroizing::new(Vec::new());
         let read = io::stdin().take(MAX_TOKEN).read_to_end(&mut text);
@@ -145,7 +244,7 @@ pub fn join(arguments: &cli::AdminJoin, profile: &Path, output: &Output) -> Resu
         let uuid = Uuid::from_slice(&joined.cluster_uuid).map_err(|error| error.to_string())?;
         let expected = Identity {
             cluster: uuid,
-            role: Role::Administrator {
+            role: pki::Role::Administrator {
                 name: token.name.clone(),
             },
         };
@@ -212,7 +311,7 @@ impl Report for Administrators {
 }
 
 /// `dsictl admin ls`
-pub fn ls(profile: &Path, output: &Output) -> Result<(), Failure> {
+fn ls(profile: &Path, output: &Output) -> Result<(), Failure> {
     let administrators = Session::open(profile)?.talk(async |mut client| {
         let answer = client
             .list_administrators(v1::ListAdministratorsRequest {})
@@ -254,7 +353,7 @@ impl Report for Changed {
 }
 
 /// `dsictl admin set`
-pub fn set(arguments: &cli::AdminSet, profile: &Path, output: &Output) -> Result<(), Failure> {
+fn set(arguments: &AdminSet, profile: &Path, output: &Output) -> Result<(), Failure> {
     let (name, roles) = (arguments.name.clone(), names(&arguments.roles));
     let request = v1::SetRolesRequest {
         name: name.clone(),
@@ -269,11 +368,7 @@ pub fn set(arguments: &cli::AdminSet, profile: &Path, output: &Output) -> Result
 }
 
 /// `dsictl admin remove`
-pub fn remove(
-    arguments: &cli::AdminRemove,
-    profile: &Path,
-    output: &Output,
-) -> Result<(), Failure> {
+fn remove(arguments: &AdminRemove, profile: &Path, output: &Output) -> Result<(), Failure> {
     let name = arguments.name.clone();
     let request = v1::RemoveAdministratorRequest { name: name.clone() };
     Session::open(profile)?.talk(async |mut client| {

@@ -1,22 +1,62 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl audit`: what the kernels of the cluster refused, live, with the names that the policy gives.
+//! `dsictl audit`: follows the denials of all nodes, with the names that the policy gives.
 
 use std::{
     io::{self, Write},
     path::Path,
 };
 
+use clap::{Args, Subcommand};
+use dsi_advisor::{
+    event::denial::Denial,
+    text::{endpoint, printable},
+    time::moment_ns,
+};
 use dsi_proto::v1;
 use serde::Serialize;
 
 use crate::{
-    cli::AuditTail,
-    event::{Refusal, endpoint, printable},
+    client::{names::NameCache, session::Session},
     failure::Failure,
-    naming::Naming,
-    output::{Output, Report, moment_ns},
-    session::Session,
+    output::{Output, Report},
 };
+
+/// `dsictl audit`
+#[derive(Debug, Subcommand)]
+pub enum AuditCommand {
+    /// Follow the denials of all nodes
+    #[command(
+        after_help = "Examples:\n  dsictl audit tail\n  dsictl audit tail --replay 20 --node munster\n  dsictl audit tail --replay 100 --count 100 --json"
+    )]
+    Tail(AuditTail),
+}
+
+/// `dsictl audit tail`
+#[derive(Debug, Args)]
+pub struct AuditTail {
+    /// Print this many of the most recent events first
+    #[arg(long, default_value_t = 0, value_name = "N")]
+    pub replay: u32,
+    /// Only events from this node, by name or SnID
+    #[arg(long, value_name = "NODE")]
+    pub node: Option<String>,
+    /// Only alarms: forged labels, copied keys and tokens, and unconfined processes
+    #[arg(long)]
+    pub alarms: bool,
+    /// Only events with this ScID as source or target
+    #[arg(long, value_name = "N")]
+    pub scid: Option<u32>,
+    /// Exit after this many events
+    #[arg(long, value_name = "N")]
+    pub count: Option<u64>,
+}
+
+/// Runs a `dsictl audit` command.
+pub fn run(command: AuditCommand, profile: &Path, output: &Output) -> Result<(), Failure> {
+    match command {
+        AuditCommand::Tail(arguments) => tail(&arguments, profile, output),
+    }
+}
 
 /// One end of what was refused.
 #[derive(Serialize)]
@@ -53,7 +93,7 @@ struct Event {
     target: Party,
     rule_text: String,
     #[serde(flatten)]
-    refusal: Refusal,
+    refusal: Denial,
 }
 
 impl Report for Event {
@@ -110,9 +150,9 @@ impl Report for Event {
 }
 
 /// `dsictl audit tail`
-pub fn tail(arguments: &AuditTail, profile: &Path, output: &Output) -> Result<(), Failure> {
+fn tail(arguments: &AuditTail, profile: &Path, output: &Output) -> Result<(), Failure> {
     Session::open(profile)?.talk(async |mut client| {
-        let mut naming = Naming::fetch(client.clone()).await?;
+        let mut naming = NameCache::fetch(client.clone()).await?;
         let node_snid = match &arguments.node {
             Some(name) => naming
                 .node_number(name)
@@ -152,8 +192,8 @@ pub fn tail(arguments: &AuditTail, profile: &Path, output: &Output) -> Result<()
     })
 }
 
-async fn name(event: v1::AuditEvent, naming: &mut Naming) -> Event {
-    let node = |naming: &Naming, snid| naming.node(snid).map(str::to_owned);
+async fn name(event: v1::AuditEvent, naming: &mut NameCache) -> Event {
+    let node = |naming: &NameCache, snid| naming.node(snid).map(str::to_owned);
     let (source_node, target_node) = (node(naming, event.ssnid), node(naming, event.tsnid));
     let names = naming.policy(event.policy_version).await;
     let party = |scid, snid, cluster: Option<String>| Party {
@@ -191,7 +231,7 @@ mod tests {
                 node: None,
             },
             rule_text: "no rule (the policy's default)".to_owned(),
-            refusal: Refusal {
+            refusal: Denial {
                 id: "2-0badcafe-5".to_owned(),
                 node_name: "munster".to_owned(),
                 node_snid: 2,
@@ -215,7 +255,7 @@ mod tests {
                 phase: "installation".to_owned(),
                 path: String::new(),
                 hook: "socket_sock_rcv_skb".to_owned(),
-                ..Refusal::default()
+                ..Denial::default()
             },
         }
     }

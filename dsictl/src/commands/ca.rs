@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl ca`: the cluster's root. `create` and `sign`, which have its key, need neither a profile nor a network.
+//! `dsictl ca`: manages the cluster's root CA. `create` and `sign`, which use its key, need neither a profile nor a network.
 
 use std::{
     io::{self, Write},
-    path::Path,
+    path::{Path, PathBuf},
     time::SystemTime,
 };
 
+use clap::Subcommand;
+use dsi_advisor::time::moment_ms;
 use dsi_proto::{
     files,
     pki::{self, Authority, PkiError, PrivateKey, RootId},
@@ -17,11 +19,58 @@ use ssd::config::MAX_FILE;
 use zeroize::Zeroizing;
 
 use crate::{
-    cli::Ca,
+    client::session::Session,
     failure::Failure,
-    output::{self, Output, Report, moment_ms},
-    session::{self, Session},
+    input,
+    output::{self, Output, Report},
 };
+
+/// `dsictl ca`
+#[derive(Debug, Subcommand)]
+pub enum CaCommand {
+    /// Create a root CA; works offline
+    #[command(after_help = "Examples:\n  dsictl ca create /media/safe/root")]
+    Create {
+        /// Directory for root.key, which stays there, and root.pem
+        directory: PathBuf,
+    },
+    /// Make the cluster trust a second root CA in addition to its current one
+    #[command(after_help = "Examples:\n  dsictl ca add root.pem")]
+    Add {
+        /// The root's certificate
+        file: PathBuf,
+    },
+    /// Sign a server's issuing CA; run this on the machine that has the root key
+    #[command(after_help = "Examples:\n  dsictl ca sign a.csr --root /media/safe/root --out a.pem")]
+    Sign {
+        /// The certificate request printed by `ssd issuer request`
+        request: PathBuf,
+        /// The directory created by `dsictl ca create`
+        #[arg(long, value_name = "DIR")]
+        root: PathBuf,
+        /// Output file for the certificate, to be installed with `ssd issuer install`
+        #[arg(long, value_name = "FILE")]
+        out: PathBuf,
+    },
+    /// List the root CAs, and the servers and nodes certified under each
+    #[command(
+        after_help = "Examples:\n  dsictl ca ls\n  dsictl --json ca ls | jq '.roots[0].nodes'"
+    )]
+    #[command(visible_alias = "list")]
+    Ls,
+    /// Stop trusting one of the two root CAs
+    ///
+    /// This locks out administrators who have not used dsictl since the servers got their issuing CAs. Remove those
+    /// administrators and add them again.
+    #[command(after_help = "Examples:\n  dsictl ca retire 5be1c07a9d3f2264")]
+    Retire {
+        /// ID of the root, as shown by `ca ls`
+        id: String,
+        /// Retire the root even if nodes or servers still use it, which cuts them off
+        #[arg(long)]
+        force: bool,
+    },
+}
 
 /// The files of a root's directory.
 const KEY: &str = "root.key";
@@ -31,14 +80,14 @@ const CERTIFICATE: &str = "root.pem";
 const NAMED: usize = 8;
 
 /// `dsictl ca`
-pub fn run(command: Ca, profile: &Path, output: &Output) -> Result<(), Failure> {
+pub fn run(command: CaCommand, profile: &Path, output: &Output) -> Result<(), Failure> {
     match command {
-        Ca::Create { directory } => output.report(&create(&directory)?),
-        Ca::Sign { root, request, out } => output.report(&sign(&root, &request, &out)?),
-        Ca::Ls => output.report(&list(profile)?),
-        Ca::Add { file } => {
+        CaCommand::Create { directory } => output.report(&create(&directory)?),
+        CaCommand::Sign { root, request, out } => output.report(&sign(&root, &request, &out)?),
+        CaCommand::Ls => output.report(&list(profile)?),
+        CaCommand::Add { file } => {
             let request = v1::AddRootRequest {
-                root_der: session::certificates(&file)?,
+                root_der: input::certificates(&file)?,
             };
             Session::open(profile)?.talk(async |mut client| {
                 client
@@ -50,7 +99,7 @@ pub fn run(command: Ca, profile: &Path, output: &Output) -> Result<(), Failure> 
                 .note("next `dsictl server backup`, and then on each server `ssd issuer request`");
             output.report(&list(profile)?)
         }
-        Ca::Retire { id, force } => {
+        CaCommand::Retire { id, force } => {
             // Renews the administrator's own certificate in passing.
             Session::open(profile)?.talk(async |_| Ok(()))?;
             Session::open(profile)?.talk(async |mut client| {
@@ -110,7 +159,7 @@ fn sign(directory: &Path, request: &Path, out: &Path) -> Result<Written, Failure
     let pem = Zeroizing::new(files::read_private(&key, MAX_FILE)?);
     let key = PrivateKey::from_pem(&pem).map_err(at(&key))?;
     let root =
-        Authority::load(session::certificates(&certificate)?, key).map_err(at(&certificate))?;
+        Authority::load(input::certificates(&certificate)?, key).map_err(at(&certificate))?;
     let issued = root.issue_issuer(&files::read(request, MAX_FILE)?, SystemTime::now());
     write(out, &issued.map_err(at(request))?)
 }

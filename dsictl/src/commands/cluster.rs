@@ -1,20 +1,54 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl cluster`: DciInit of old. What a cluster consists of is the server's to know; here it is only told.
+//! `dsictl cluster`: creates a cluster (DciInit). The server's crate writes the files, and this command reports them.
 
 use std::{
     io::{self, Write},
-    path::Path,
+    path::{Path, PathBuf},
     time::SystemTime,
 };
 
+use clap::{Args, Subcommand};
+use dsi_proto::address::ServerAddress;
 use serde::Serialize;
 use ssd::bootstrap::{self, NewCluster};
 
 use crate::{
-    cli::ClusterInit,
     failure::Failure,
     output::{Output, Report},
 };
+
+/// `dsictl cluster`
+#[derive(Debug, Subcommand)]
+pub enum ClusterCommand {
+    /// Create a cluster: the first server's data directory, and an administrator's profile with the policy signing key
+    #[command(
+        after_help = "Examples:\n  dsictl cluster init telecom --server ss.example --data-dir /var/lib/dsi/server\n  dsictl cluster init telecom --server 10.0.0.1:7430 --data-dir ./ss --profile ./admin"
+    )]
+    Init(ClusterInit),
+}
+
+/// `dsictl cluster init`
+#[derive(Debug, Args)]
+pub struct ClusterInit {
+    /// Name of the cluster
+    pub name: String,
+    /// Address of the server: name:port, 192.0.2.1:port or [2001:db8::1]:port
+    #[arg(long = "server", required = true, value_name = "ADDRESS")]
+    pub servers: Vec<ServerAddress>,
+    /// Data directory to create for the server. It belongs on the server's machine
+    #[arg(long, default_value = "/var/lib/dsi/server", value_name = "DIR")]
+    pub data_dir: PathBuf,
+    /// Name of the first administrator
+    #[arg(long, default_value = "admin")]
+    pub admin: String,
+}
+
+/// Runs a `dsictl cluster` command.
+pub fn run(command: ClusterCommand, profile: &Path, output: &Output) -> Result<(), Failure> {
+    match command {
+        ClusterCommand::Init(arguments) => init(&arguments, profile, output),
+    }
+}
 
 #[derive(Serialize)]
 struct Made {
@@ -43,7 +77,7 @@ impl Report for Made {
 }
 
 /// `dsictl cluster init`
-pub fn init(arguments: &ClusterInit, profile: &Path, output: &Output) -> Result<(), Failure> {
+fn init(arguments: &ClusterInit, profile: &Path, output: &Output) -> Result<(), Failure> {
     let new = NewCluster {
         name: &arguments.name,
         servers: &arguments.servers,

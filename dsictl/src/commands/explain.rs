@@ -1,237 +1,47 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl explain`: one refusal in plain words. Who wanted what of whom, why a kernel refused it, by which rule of the
-//! policy that was in force, whether the newest still would, and the least rule that would allow it, tried.
-//! Changes nothing. Says of what it cannot know that it does not.
+//! `dsictl explain`: finds a denial and the policies that it concerns, and prints what [`dsi_advisor::explain`] makes of them.
 
 use std::{
-    collections::BTreeMap,
     io::{self, Write},
-    path::Path,
+    path::{Path, PathBuf},
 };
 
-use dsi_engine::{Phase, ScId};
+use clap::Args;
+use dsi_advisor::{
+    event::denial::{Denial, EventError},
+    explain::{Context, Explanation, explain_denial},
+    time::now,
+};
+use dsi_engine::Phase;
 use dsi_proto::v1;
-use dsp_schema::foresight::{Answer, Case, Finding, Obstacle, ProposalError, Question, Step, When};
-use serde::Serialize;
 use tonic::Code;
 
-use super::{
-    phase::phase_of,
-    policy::{Asked, RuleReport},
-};
+use super::shared::nodes::phase_of;
 use crate::{
-    cli::Explain,
-    event::{NotARefusal, Refusal, endpoint, printable},
+    client::session::Session,
     failure::{EXPLAINING, Failure},
-    input,
-    lines::Lines,
-    output::{Output, Report, moment_ns, now},
-    questions::{self, asked, is_for_the_rules},
-    reasons::meaning,
-    session::Session,
+    input::{self, lines::Lines},
+    load_policy,
+    output::{Output, Report},
 };
+
+/// `dsictl explain`
+#[derive(Debug, Args)]
+pub struct Explain {
+    /// The event's ID, its line in the kernel log, or - for standard input
+    #[arg(required = true, value_name = "EVENT")]
+    pub event: Vec<String>,
+    /// Policy file to evaluate instead of the newest policy on the server
+    #[arg(long, value_name = "FILE")]
+    pub policy: Option<PathBuf>,
+}
 
 /// Most policies that are kept at a time; events that somebody made up may name any number of them.
 const MAX_POLICIES: usize = 8;
 
-/// One end of what was refused.
-#[derive(Serialize)]
-struct End {
-    scid: u32,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    context: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    node: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    address: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pid: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    binary: Option<String>,
-    /// Name of its AF_UNIX socket, with `\xNN` escapes.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    path: Option<String>,
-    /// Where the process can be asked for, if it is not known here.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ask: Option<String>,
-    /// What the zone is of, for people.
-    #[serde(skip)]
-    of: &'static str,
-}
-
-impl End {
+impl Report for Explanation {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
-        write!(out, "{}", self.of)?;
-        match &self.context {
-            Some(name) if self.scid == ScId::OUTSIDE.0 => write!(out, "{}", printable(name))?,
-            Some(name) => write!(out, "{} (ScID {})", printable(name), self.scid)?,
-            None => write!(out, "ScID {}", self.scid)?,
-        }
-        if let Some(node) = &self.node {
-            write!(out, " on node {}", printable(node))?;
-        }
-        if let Some(address) = &self.address {
-            write!(out, ", {address}")?;
-        }
-        if let Some(path) = &self.path {
-            write!(out, ", socket {}", printable(path))?;
-        }
-        if let (Some(pid), Some(binary)) = (self.pid, &self.binary) {
-            write!(out, ", process {pid} ({})", printable(binary))?;
-        }
-        if let Some(ask) = &self.ask {
-            write!(out, "; its process is not known here: {ask}")?;
-        }
-        writeln!(out)
-    }
-}
-
-/// What a policy says of it.
-#[derive(Serialize)]
-struct Said {
-    policy: String,
-    mode: &'static str,
-    allowed: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    rule: Option<RuleReport>,
-    text: String,
-    /// Whether it is allowed only if it is a reply.
-    #[serde(skip)]
-    is_reply: bool,
-}
-
-#[derive(Serialize)]
-struct Why {
-    name: String,
-    says: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    check: Option<&'static str>,
-    /// Whether rules settle it.
-    is_policy: bool,
-}
-
-/// Rules that were tried.
-#[derive(Serialize)]
-struct Allowing {
-    /// To be put into this policy.
-    policy: String,
-    rules: Vec<String>,
-    /// What is taken to be so, and what the language cannot say more narrowly.
-    remarks: Vec<&'static str>,
-    /// Why the rules would undo the zone's confinement.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    warning: Option<&'static str>,
-}
-
-#[derive(Serialize)]
-struct Explained {
-    id: String,
-    /// RFC 3339; `-` if nobody said.
-    time: String,
-    decided_on: String,
-    verdict: &'static str,
-    who: End,
-    class: String,
-    permission: String,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    protocol: String,
-    whom: End,
-    reason: Why,
-    /// The policy by which it was decided.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    decided_by: Option<Said>,
-    /// Why that policy is not shown, or what is odd about its answer.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    remark: Option<String>,
-    /// The newest policy, or the one that was given.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    now: Option<Said>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    allow: Option<Allowing>,
-    /// Why no rule would.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    no_rule: Option<String>,
-    event: Refusal,
-}
-
-impl Report for Explained {
-    fn text(&self, out: &mut dyn Write) -> io::Result<()> {
-        let verdict = match self.verdict {
-            _ if self.event.reason == "unconfined" => "UNCONFINED",
-            "refused" => "REFUSED",
-            "told" => "went ahead, and is told for a staged rule,",
-            _ => "would be refused (only audited)",
-        };
-        let phase = self.event.odd_phase();
-        writeln!(
-            out,
-            "{} {}: {verdict} on node {}{}",
-            printable(&self.id),
-            self.time,
-            printable(&self.decided_on),
-            phase.map_or_else(String::new, |phase| format!(", {phase}")),
-        )?;
-        write!(out, "  who    ")?;
-        self.who.text(out)?;
-        write!(
-            out,
-            "  what   {} {}",
-            printable(&self.class),
-            printable(&self.permission)
-        )?;
-        match self.protocol.as_str() {
-            "" => writeln!(out)?,
-            protocol => writeln!(out, ", {}", printable(protocol))?,
-        }
-        write!(out, "  whom   ")?;
-        self.whom.text(out)?;
-        writeln!(
-            out,
-            "  why    {} [{}]",
-            self.reason.says,
-            printable(&self.reason.name)
-        )?;
-        if let Some(check) = self.reason.check {
-            writeln!(out, "  check  {check}")?;
-        }
-        if let Some(said) = &self.decided_by {
-            writeln!(out, "  rule   {}: {}", said.policy, said.text)?;
-        }
-        if let Some(remark) = &self.remark {
-            writeln!(out, "         {}", printable(remark))?;
-        }
-        if let Some(said) = &self.now {
-            let still = match (said.allowed, said.mode) {
-                (true, _) => "would let it pass",
-                (false, "permissive") => "would refuse it, were it not permissive",
-                (false, _) => "would still refuse it",
-            };
-            writeln!(out, "  now    {} {still}: {}", said.policy, said.text)?;
-        }
-        if let Some(allow) = &self.allow {
-            let (these, say) = match allow.rules.len() {
-                1 => ("this rule", "it says"),
-                _ => ("these rules", "they say"),
-            };
-            writeln!(
-                out,
-                "  allow  {} allows it with {these}, and nothing changes but what {say} (tried):",
-                allow.policy
-            )?;
-            for rule in &allow.rules {
-                writeln!(out, "         {rule}")?;
-            }
-            for remark in &allow.remarks {
-                writeln!(out, "         {remark}")?;
-            }
-            if let Some(warning) = allow.warning {
-                writeln!(out, "         WARNING: {warning}")?;
-            }
-        }
-        if let Some(why) = &self.no_rule {
-            writeln!(out, "  allow  no rule more would: {why}")?;
-        }
-        Ok(())
+        self.write_text(out)
     }
 }
 
@@ -239,37 +49,30 @@ impl Report for Explained {
 struct Policies<'a> {
     profile: &'a Path,
     file: Option<&'a Path>,
-    newest: Option<Asked>,
-    versions: BTreeMap<u64, Result<Asked, String>>,
-    /// Cluster's nodes by SnID.
-    nodes: BTreeMap<u32, String>,
-    /// The phases that they are in, as far as that is known.
-    phases: BTreeMap<u32, Phase>,
-    /// Seconds since 1970.
-    now: u64,
+    known: Context,
 }
 
 impl Policies<'_> {
     /// Fetches what an event needs, as far as there is a policy.
     fn prepare(&mut self, version: u64) -> Result<(), Failure> {
-        if self.newest.is_none() {
-            self.newest = match Asked::open(self.file, self.profile) {
+        if self.known.newest.is_none() {
+            self.known.newest = match load_policy::open(self.file, self.profile) {
                 // A cluster without a policy has refusals too, and they can be explained.
                 Err(Failure::Server { status, .. }) if status.code() == Code::NotFound => None,
                 opened => Some(opened?),
             };
         }
-        if version != 0 && !self.versions.contains_key(&version) {
-            if self.versions.len() == MAX_POLICIES {
-                self.versions.clear();
+        if version != 0 && !self.known.versions.contains_key(&version) {
+            if self.known.versions.len() == MAX_POLICIES {
+                self.known.versions.clear();
             }
-            let found = Asked::version(self.profile, Some(version));
+            let found = load_policy::version(self.profile, Some(version));
             let found = match found {
                 // A policy that nobody signed is a finding, not a gap.
                 Err(failure @ Failure::Untrusted { .. }) => return Err(failure),
                 other => other.map_err(|failure| failure.to_string()),
             };
-            self.versions.insert(version, found);
+            self.known.versions.insert(version, found);
         }
         Ok(())
     }
@@ -281,36 +84,35 @@ pub fn explain(arguments: &Explain, profile: &Path, output: &Output) -> Result<(
     let mut policies = Policies {
         profile,
         file: arguments.policy.as_deref(),
-        newest: None,
-        versions: BTreeMap::new(),
-        phases: BTreeMap::new(),
-        nodes: BTreeMap::new(),
-        now: now(),
+        known: Context {
+            now: now(),
+            ..Context::default()
+        },
     };
     if given == "-" {
         return explain_input(&mut policies, output);
     }
     let refusal = if given.contains(char::is_whitespace) || given.starts_with('{') {
-        Refusal::read(&given).map_err(Failure::NotARefusal)?
+        Denial::read(&given).map_err(Failure::NotARefusal)?
     } else {
         let (event, nodes) = fetch(&given, profile)?;
-        policies.phases = nodes
+        policies.known.phases = nodes
             .iter()
             .filter_map(|node| Some((node.snid, Phase::from_name(&phase_of(node))?)))
             .collect();
-        policies.nodes = nodes
+        policies.known.nodes = nodes
             .into_iter()
             .map(|node| (node.snid, node.name))
             .collect();
         event
     };
     policies.prepare(refusal.policy_version)?;
-    output.report(&explained(refusal, &policies))
+    output.report(&explain_denial(refusal, &policies.known))
 }
 
 /// Explains each line of the standard input that is a refusal, as it comes. Others are passed over, unless there is none.
 fn explain_input(policies: &mut Policies<'_>, output: &Output) -> Result<(), Failure> {
-    let mut last = NotARefusal::Neither;
+    let mut last = EventError::Neither;
     let lines = Lines::of(input::stdin()?.lock()).filter_map(|line| {
         let text = match line {
             Ok((_, text)) => text,
@@ -322,8 +124,8 @@ fn explain_input(policies: &mut Policies<'_>, output: &Output) -> Result<(), Fai
         if text.as_ref().is_some_and(|text| text.trim().is_empty()) {
             return None;
         }
-        let refusal = text.ok_or(NotARefusal::TooLong);
-        match refusal.and_then(|text| Refusal::read(&text)) {
+        let refusal = text.ok_or(EventError::TooLong);
+        match refusal.and_then(|text| Denial::read(&text)) {
             Ok(refusal) => Some(Ok(refusal)),
             Err(fault) => {
                 last = fault;
@@ -336,7 +138,7 @@ fn explain_input(policies: &mut Policies<'_>, output: &Output) -> Result<(), Fai
     while let Some(refusal) = refusals.next() {
         let refusal = refusal?;
         policies.prepare(refusal.policy_version)?;
-        let explained = explained(refusal, policies);
+        let explained = explain_denial(refusal, &policies.known);
         // Whoever follows a log is told at once.
         if output.is_json() && (told > 0 || refusals.peek().is_some()) {
             output.line(&explained)?;
@@ -356,7 +158,7 @@ fn explain_input(policies: &mut Policies<'_>, output: &Output) -> Result<(), Fai
 }
 
 /// An event of the server's, and the cluster's nodes.
-fn fetch(id: &str, profile: &Path) -> Result<(Refusal, Vec<v1::Node>), Failure> {
+fn fetch(id: &str, profile: &Path) -> Result<(Denial, Vec<v1::Node>), Failure> {
     Session::open(profile)?.talk(async |mut client| {
         let request = v1::ReadAuditRequest {
             id: id.to_owned(),
@@ -384,597 +186,49 @@ fn fetch(id: &str, profile: &Path) -> Result<(Refusal, Vec<v1::Node>), Failure> 
     })
 }
 
-fn explained(refusal: Refusal, policies: &Policies<'_>) -> Explained {
-    let found = policies.versions.get(&refusal.policy_version);
-    let by = found.and_then(|found| found.as_ref().ok());
-    let newest = policies.newest.as_ref();
-    // Numbers are named as they were then, or as they are now if that is not known any more.
-    let names = by.or(newest).map(|asked| asked.policy.names());
-    let node = |snid: u32| {
-        let named = names.and_then(|names| names.node(snid));
-        let named = named.or_else(|| policies.nodes.get(&snid).map(String::as_str));
-        named.map_or_else(|| snid.to_string(), str::to_owned)
-    };
-    let decided_on = match refusal.node_name.as_str() {
-        "" => node(refusal.node_snid),
-        name => name.to_owned(),
-    };
-    let meaning = meaning(&refusal);
-    let is_policy = is_for_the_rules(&refusal);
-    let question = asked(&refusal, by.map(|asked| &asked.policy)).filter(|_| is_policy);
-
-    let mut remark = match (refusal.policy_version, found) {
-        (_, Some(Err(why))) => Some(format!(
-            "policy {} cannot be shown: {why}",
-            refusal.policy_version
-        )),
-        (0, _) => Some("there was no policy in force".to_owned()),
-        _ => None,
-    };
-    let mut decided_by = None;
-    if let Some(by) = by {
-        let then = When {
-            phase: Phase::from_name(&refusal.phase),
-            time: u64::try_from(refusal.time_unix_ns / 1_000_000_000)
-                .ok()
-                .filter(|time| *time > 0),
-            ..When::default()
-        };
-        let said = question.map(|asked| say(by, &asked.question, &then));
-        let odd = |said: &Said| odd(&refusal, said).filter(|_| !refusal.is_staged());
-        remark = remark.or_else(|| said.as_ref().and_then(odd));
-        decided_by = match said {
-            Some(said) if !said.allowed => Some(said),
-            // The kernel's own answer counts; foresight asks about less than it knew.
-            _ if refusal.rule != 0 => Some(Said {
-                policy: by.name.clone(),
-                mode: by.policy.document().mode.name(),
-                allowed: refusal.is_staged(),
-                rule: by.rule(refusal.rule),
-                text: by.policy.rule_in_words(refusal.rule, &by.name),
-                is_reply: false,
-            }),
-            _ => None,
-        };
-    }
-    let mut now = None;
-    let (mut allow, mut no_rule) = (None, None);
-    if let (Some(newest), Some(asked)) = (newest, &question) {
-        let today = When {
-            phase: policies.phases.get(&refusal.node_snid).copied(),
-            time: Some(policies.now),
-            ..When::default()
-        };
-        let said = say(newest, &asked.question, &today);
-        if !said.allowed {
-            let question = newest.policy.in_its_terms(&asked.question);
-            match newest.policy.propose(&newest.source, &[question]) {
-                Ok(proposal) => {
-                    let mut remarks: Vec<&str> = asked.taken_in(&question).into_iter().collect();
-                    remarks.extend(questions::generalised(&question, &newest.policy));
-                    allow = Some(Allowing {
-                        policy: newest.name.clone(),
-                        rules: proposal.rules,
-                        remarks,
-                        warning: questions::danger(&question),
-                    });
-                }
-                Err(error) => no_rule = Some(stands_in_the_way(newest, &asked.question, &error)),
-            }
-        }
-        now = Some(said);
-    } else if is_policy && newest.is_some() {
-        no_rule = Some("no rule of the language is about this".to_owned());
-    }
-
-    let end = |scid: u32, snid: u32, address: &str, port: u32, of: &'static str| End {
-        scid,
-        context: names
-            .and_then(|names| names.context(scid))
-            .map(str::to_owned),
-        node: (snid != 0).then(|| node(snid)),
-        address: (!address.is_empty()).then(|| endpoint(address, port)),
-        pid: None,
-        binary: None,
-        path: None,
-        ask: None,
-        of,
-    };
-    let mut who = end(
-        refusal.sscid,
-        refusal.ssnid,
-        &refusal.source_address,
-        refusal.source_port,
-        "",
-    );
-    let mut whom = end(
-        refusal.tscid,
-        refusal.tsnid,
-        &refusal.target_address,
-        refusal.target_port,
-        match refusal.class.as_str() {
-            "socket" => "sockets of ",
-            "process" => "processes of ",
-            "transition" => "a binary labelled ",
-            _ => "",
-        },
-    );
-    if refusal.class == "system" {
-        whom.context = Some("the machine".to_owned());
-    }
-    whom.path = Some(refusal.path.clone()).filter(|path| !path.is_empty());
-    if refusal.is_arrival() {
-        who.ask = ask(&refusal, &who, refusal.source_port);
-        whom.ask = ask(&refusal, &whom, refusal.target_port);
-    } else if refusal.pid != 0 {
-        who.pid = Some(refusal.pid);
-        who.binary = Some(refusal.comm.clone());
-    }
-    Explained {
-        id: match refusal.id.as_str() {
-            "" => "-".to_owned(),
-            id => id.to_owned(),
-        },
-        time: moment_ns(refusal.time_unix_ns.into()),
-        decided_on,
-        verdict: match refusal.enforced {
-            true => "refused",
-            false if refusal.is_staged() => "told",
-            false => "would-be-refused",
-        },
-        who,
-        class: refusal.class.clone(),
-        permission: refusal.permission.clone(),
-        protocol: refusal.protocol.clone(),
-        whom,
-        reason: Why {
-            name: refusal.reason.clone(),
-            says: meaning.says,
-            check: meaning.check,
-            is_policy,
-        },
-        decided_by,
-        remark,
-        now,
-        allow,
-        no_rule,
-        event: refusal,
-    }
-}
-
-/// What a policy says to a question, then.
-fn say(asked: &Asked, question: &Question, when: &When) -> Said {
-    let alone = asked.policy.answer_at(question, when);
-    let question = &asked.policy.in_its_terms(question);
-    let answer: Answer = asked.policy.answer_at(question, when);
-    let allowed = answer.goes_ahead();
-    let is_reply = allowed && !alone.goes_ahead();
-    let decides = |case: &Case| {
-        let refused = case.findings.iter().find(|finding| !finding.is_allowed());
-        let permission =
-            |finding: &&Finding| matches!(finding.step, Step::Permission | Step::Transition);
-        refused
-            .or_else(|| case.findings.iter().find(permission))
-            .or(case.findings.first())
-            .copied()
-    };
-    // The allowed cases come first.
-    let finding = match allowed {
-        true => answer.cases.first().and_then(decides),
-        false => answer.cases.last().and_then(decides),
-    };
-    Said {
-        policy: asked.name.clone(),
-        mode: asked.policy.document().mode.name(),
-        allowed,
-        is_reply,
-        rule: finding.and_then(|finding| asked.rule(finding.rule)),
-        text: finding.map_or_else(String::new, |finding| {
-            asked.policy.in_words(question, &finding, &asked.name)
-        }),
-    }
-}
-
-/// What is odd if the policy does not say of it what the kernel did.
-fn odd(refusal: &Refusal, said: &Said) -> Option<String> {
-    if !said.allowed {
-        return None;
-    }
-    let why = match (refusal.hook.as_str(), refusal.rule) {
-        _ if said.is_reply => {
-            "it is no reply to a recent datagram of that socket, and the policy allows only replies"
-        }
-        ("socket_sock_rcv_skb", _) => {
-            "the process that owns the socket is in another zone than the socket, and that zone may not have it"
-        }
-        ("local_out", 0) => {
-            "a socket that several zones hold: whose the packet is could not be told, so nobody may send it"
-        }
-        _ => "the kernel knew more than the event tells",
-    };
-    Some(format!(
-        "{} allows what the event names ({}); it was refused nevertheless: {why}",
-        said.policy, said.text
-    ))
-}
-
-/// Why there is no rule, with the rule that stands in the way.
-fn stands_in_the_way(asked: &Asked, question: &Question, error: &ProposalError) -> String {
-    match error {
-        ProposalError::Obstacle(Obstacle::OfSome) => {
-            let names = asked.policy.names();
-            let whom = match question {
-                Question::Execute { parent, binary, .. } => format!(
-                    "{} execute {}",
-                    names.spell_context(parent.0),
-                    names.spell_context(binary.0)
-                ),
-                _ => String::new(),
-            };
-            format!("{error}; `dsictl policy can {whom} --unit UNIT` proposes one for a unit")
-        }
-        ProposalError::Obstacle(Obstacle::Denied { rule }) => format!(
-            "a deny beats every grant, so {} would have to go or say less",
-            asked.policy.rule_in_words(*rule, &asked.name)
-        ),
-        ProposalError::Obstacle(Obstacle::Undeclared { scid }) => format!(
-            "{} declares no context with ScID {scid}; declare it first",
-            asked.name
-        ),
-        other => other.to_string(),
-    }
-}
-
-/// How the process of an end can be found.
-fn ask(refusal: &Refusal, end: &End, port: u32) -> Option<String> {
-    let node = end.node.as_ref()?;
-    let flag = match refusal.protocol.as_str() {
-        "tcp" => 't',
-        "udp" => 'u',
-        _ => return Some(format!("`dsictl ps` on {}", printable(node))),
-    };
-    Some(format!(
-        "`ss -an{flag}p 'sport = :{port}'` on {} while it runs",
-        printable(node)
-    ))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dsi_advisor::event::reasons::{ALARMS, Meaning, meaning};
     use dsi_engine::Reason;
 
-    /// Shop, that speaks for itself on node 1 alone and serves port 443 but for one network; rules by their order.
-    const POLICY: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
-  <contexts><context ScID="10" name="shop"/><context ScID="20" name="till"/></contexts>
-  <nodes><node SnID="1" name="munster"/></nodes>
-  <rules>
-    <hosting><SnID>munster</SnID><ScID>shop</ScID></hosting>
-    <network_permission id="banned"><source_ScID>outside</source_ScID><target_ScID>shop</target_ScID><address>198.51.100.0/24</address><deny>connect send</deny></network_permission>
-    <network_permission id="door"><source_ScID>outside</source_ScID><target_ScID>shop</target_ScID><port>443</port><grant>connect</grant></network_permission>
-  </rules>
-</DSP>
-"#;
-
-    fn explain_by(policy: &str, refusal: Refusal) -> Explained {
-        let asked = || {
-            let document = dsp_schema::parse("policy 3", policy.as_bytes()).unwrap();
-            Asked {
-                name: "policy 3".to_owned(),
-                source: policy.as_bytes().to_vec(),
-                policy: dsp_schema::foresight::Compiled::new(document).unwrap(),
-            }
+    /// The table's rows for a reason: one for each meaning that it can have.
+    fn rows(reason: &str) -> String {
+        let event = |class: &str, permission: &str, sscid| Denial {
+            reason: reason.to_owned(),
+            class: class.to_owned(),
+            permission: permission.to_owned(),
+            sscid,
+            ..Denial::default()
         };
-        let policies = Policies {
-            profile: Path::new("/nonexistent"),
-            file: None,
-            newest: Some(asked()),
-            versions: BTreeMap::from([(3, Ok(asked()))]),
-            nodes: BTreeMap::from([(2, "colby".to_owned())]),
-            phases: BTreeMap::new(),
-            now: 0,
+        let mut seen = Vec::new();
+        for event in [
+            event("network", "connect", u32::MAX),
+            event("socket", "send", 10),
+            event("transition", "execute", 10),
+            event("process", "use_credentials", 10),
+        ] {
+            seen.extend(Some(meaning(&event)).filter(|it| !seen.contains(it)));
+        }
+        let row = |it: &Meaning| {
+            let check = it
+                .check
+                .unwrap_or("`dsictl explain` names the rule, or proposes one");
+            dsi_reference::row(&[&format!("`{reason}`"), it.says, check])
         };
-        explained(refusal, &policies)
-    }
-
-    fn refusal(class: &str, permission: &str, reason: &str) -> Refusal {
-        Refusal {
-            id: "1-0badcafe-5".into(),
-            node_snid: 1,
-            enforced: true,
-            reason: reason.into(),
-            class: class.into(),
-            permission: permission.into(),
-            sscid: 20,
-            ssnid: 2,
-            tscid: 10,
-            tsnid: 1,
-            policy_version: 3,
-            pid: 42,
-            comm: "sh".into(),
-            hook: "somewhere".into(),
-            ..Refusal::default()
-        }
-    }
-
-    fn packet(
-        permission: &str,
-        reason: &str,
-        protocol: &str,
-        from: (&str, u32),
-        to: (&str, u32),
-    ) -> Refusal {
-        Refusal {
-            protocol: protocol.into(),
-            source_address: from.0.into(),
-            source_port: from.1,
-            target_address: to.0.into(),
-            target_port: to.1,
-            pid: 0,
-            hook: "socket_sock_rcv_skb".into(),
-            ..refusal("network", permission, reason)
-        }
-    }
-
-    fn from_outside(refusal: Refusal) -> Refusal {
-        Refusal {
-            sscid: u32::MAX,
-            ssnid: 0,
-            ..refusal
-        }
-    }
-
-    fn text(explained: &Explained) -> String {
-        let mut out = Vec::new();
-        explained.text(&mut out).unwrap();
-        String::from_utf8(out).unwrap()
+        seen.iter().map(row).collect()
     }
 
     #[test]
-    fn every_reason_of_every_kind_is_explained() {
-        for reason in Reason::ALL {
-            for (class, permission) in [
-                ("socket", "bind"),
-                ("network", "send"),
-                ("network", "connect"),
-                ("network", "multicast"),
-                ("transition", "execute"),
-                ("process", "signal"),
-                ("process", "use_credentials"),
-                ("system", "bpf"),
-            ] {
-                let of_zone = refusal(class, permission, reason.name());
-                let mut outside = from_outside(packet(
-                    permission,
-                    reason.name(),
-                    "udp",
-                    ("192.0.2.7", 1),
-                    ("10.0.0.1", 2),
-                ));
-                outside.class = class.into();
-                for refusal in [of_zone, outside] {
-                    if class != "network" && refusal.sscid == u32::MAX {
-                        continue;
-                    }
-                    let explained = explain_by(POLICY, refusal.clone());
-                    let text = text(&explained);
-                    assert!(text.contains(&format!("[{}]", reason.name())), "{text}");
-                    let rules = is_for_the_rules(&refusal);
-                    assert_eq!(explained.reason.is_policy, rules, "{text}");
-                    // Where rules settle it, there is a rule, or why there is none; elsewhere never one.
-                    let answered = explained.allow.is_some() || explained.no_rule.is_some();
-                    let passes = explained.now.as_ref().is_some_and(|now| now.allowed);
-                    assert_eq!(answered || passes, rules, "{text}");
-                    let check = explained.reason.check.is_some();
-                    assert!(rules || check || *reason == Reason::None, "{text}");
-                    serde_json::to_string(&explained).unwrap();
-                }
-            }
-        }
-        let lost = Refusal {
-            reason: "lost".into(),
-            suppressed: 9,
-            ..Refusal::default()
-        };
-        let explained = explain_by(POLICY, lost);
-        assert!(explained.allow.is_none() && text(&explained).contains("no refusal"));
-    }
-
-    #[test]
-    fn a_port_of_a_zone_is_opened_to_one_address_and_no_further() {
-        let explained = explain_by(
-            POLICY,
-            from_outside(packet(
-                "connect",
-                "no-label",
-                "tcp",
-                ("192.0.2.7", 40000),
-                ("10.0.0.1", 22),
-            )),
+    fn reference_page_is_current() {
+        const HEAD: &str = "| reason | meaning | what to check |\n|---|---|---|\n";
+        let denials = Reason::ALL.iter().filter(|it| **it != Reason::None);
+        let denials: String = denials.map(|it| rows(it.name())).collect();
+        let alarms: String = ALARMS.iter().map(|it| rows(it.0)).collect();
+        let body = format!(
+            "Every event has a reason: `reason=` in the kernel's log, and `reason` in `dsictl audit tail --json`.\n\n\
+             ## Denials\n\n{HEAD}{denials}\n## Alarms and other events\n\n{HEAD}{alarms}"
         );
-        let allow = explained.allow.as_ref().unwrap();
-        assert_eq!(
-            allow.rules,
-            [
-                "<network_permission><source_ScID>outside</source_ScID><target_ScID>shop</target_ScID>\
-              <target_SnID>munster</target_SnID><address>192.0.2.7</address><port>22</port><grant>connect</grant>\
-              </network_permission>"
-            ]
-        );
-        assert_eq!(allow.remarks, [""; 0]);
-        assert!(explained.who.ask.is_none() && explained.whom.ask.is_some());
-    }
-
-    #[test]
-    fn what_the_rule_says_more_than_was_asked_for_is_remarked() {
-        let ping = Refusal {
-            sscid: 20,
-            tscid: u32::MAX,
-            tsnid: 0,
-            ..packet(
-                "send",
-                "no-permission",
-                "icmp",
-                ("10.0.0.2", 0),
-                ("192.0.2.7", 0),
-            )
-        };
-        let allow = explain_by(POLICY, ping).allow.unwrap();
-        assert!(!allow.rules[0].contains("<port>"), "{:?}", allow.rules);
-        assert!(
-            allow.remarks[0].contains("every port"),
-            "{:?}",
-            allow.remarks
-        );
-
-        let answer = from_outside(packet(
-            "send",
-            "no-label",
-            "udp",
-            ("192.0.2.53", 53),
-            ("10.0.0.1", 40000),
-        ));
-        let allow = explain_by(POLICY, answer).allow.unwrap();
-        assert!(
-            allow.rules[0].contains("<source_ScID>shop</source_ScID>")
-                && allow.rules[0].contains("<port>53</port><grant>receive</grant>"),
-            "{:?}",
-            allow.rules
-        );
-        assert_eq!(
-            allow.remarks.len(),
-            2,
-            "an answer, and to every port: {:?}",
-            allow.remarks
-        );
-    }
-
-    #[test]
-    fn a_deny_is_named_with_its_place_and_no_rule_is_proposed() {
-        let mut banned = from_outside(packet(
-            "connect",
-            "denied-by-rule",
-            "tcp",
-            ("198.51.100.7", 40000),
-            ("10.0.0.1", 443),
-        ));
-        banned.rule = 2;
-        let explained = explain_by(POLICY, banned);
-        let text = text(&explained);
-        assert!(
-            text.contains("rule   policy 3: denied by network_permission \"banned\" (policy 3:6)"),
-            "{text}"
-        );
-        assert!(
-            text.contains(
-                "no rule more would: a deny beats every grant, so network_permission \"banned\""
-            ),
-            "{text}"
-        );
-        assert!(explained.allow.is_none());
-    }
-
-    #[test]
-    fn a_node_that_may_not_speak_for_a_zone_is_proposed_as_its_host() {
-        let mut claims = packet(
-            "send",
-            "not-hosted",
-            "udp",
-            ("10.0.0.2", 1),
-            ("10.0.0.1", 2),
-        );
-        (claims.sscid, claims.tscid) = (10, 20);
-        let explained = explain_by(POLICY, claims);
-        let allow = explained.allow.as_ref().unwrap();
-        assert_eq!(
-            allow.rules[0],
-            "<hosting><SnID>2</SnID><ScID>shop</ScID></hosting>"
-        );
-        assert_eq!(
-            allow.rules.len(),
-            2,
-            "it may not send either: {:?}",
-            allow.rules
-        );
-        assert!(explained.reason.check.is_some());
-    }
-
-    #[test]
-    fn what_the_rules_allow_and_the_kernel_refused_is_said_to_be_so() {
-        let mut owned = from_outside(packet(
-            "connect",
-            "no-label",
-            "tcp",
-            ("192.0.2.7", 40000),
-            ("10.0.0.1", 443),
-        ));
-        owned.enforced = false;
-        let explained = explain_by(POLICY, owned);
-        let remark = explained.remark.as_ref().unwrap();
-        assert!(
-            remark.contains("the process that owns the socket"),
-            "{remark}"
-        );
-        let text = text(&explained);
-        assert!(
-            text.contains("would be refused (only audited) on node munster"),
-            "{text}"
-        );
-    }
-
-    #[test]
-    fn a_transition_for_everybody_is_not_proposed_where_some_have_one() {
-        let mut executed = refusal("transition", "execute", "no-transition");
-        let of_some = "<transition unit=\"shop.service\"><parent_ScID>till</parent_ScID><binary_ScID>shop</binary_ScID>\
-                       <new_ScID>shop</new_ScID></transition></rules>";
-        let policy = POLICY.replacen("</rules>", of_some, 1);
-        let explained = explain_by(&policy, executed.clone());
-        assert!(explained.allow.is_none());
-        let why = explained.no_rule.unwrap();
-        assert!(why.contains("unit, cgroup or user of the process"), "{why}");
-        assert!(
-            why.contains("`dsictl policy can till execute shop --unit UNIT`"),
-            "{why}"
-        );
-        // The twin, that nobody has one for.
-        executed.sscid = 2;
-        let allow = explain_by(&policy, executed).allow.unwrap();
-        assert!(
-            allow.rules[0].starts_with("<transition><parent_ScID>default<"),
-            "{:?}",
-            allow.rules
-        );
-    }
-
-    #[test]
-    fn who_sets_the_clock_is_proposed_though_a_rule_denies_him_to_administer() {
-        let clock = refusal("system", "set_time", "denied-by-rule");
-        let denied = |list: &str| {
-            let rule = format!(
-                "<system_permission><source_ScID>till</source_ScID>{list}</system_permission></rules>"
-            );
-            explain_by(&POLICY.replacen("</rules>", &rule, 1), clock.clone())
-        };
-        let allow = denied("<deny>sys_admin</deny>").allow.unwrap();
-        assert!(
-            allow.rules[0].contains("<grant>set_time</grant>"),
-            "{:?}",
-            allow.rules
-        );
-        for list in ["<deny>set_time</deny>", ""] {
-            let explained = denied(list);
-            assert!(explained.allow.is_none(), "{list}");
-            let why = explained.no_rule.unwrap();
-            assert!(why.contains("a deny beats every grant"), "{why}");
-        }
-    }
-
-    #[test]
-    fn zones_that_are_not_declared_any_more_are_to_be_declared_first() {
-        let mut other = refusal("process", "signal", "no-permission");
-        other.tscid = 77;
-        let explained = explain_by(POLICY, other);
-        let why = explained.no_rule.unwrap();
-        assert!(why.contains("declares no context with ScID 77"), "{why}");
+        dsi_reference::check("denial-reasons", "Denial reasons", &body);
     }
 }

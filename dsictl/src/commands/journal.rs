@@ -1,23 +1,70 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl journal`: what administrators did, and whether it still says so. The last entry that was verified is remembered in
-//! the profile, out of the servers' reach.
+//! `dsictl journal`: lists and verifies the journal of administrators' actions. The last verified entry is stored in the
+//! profile, where the servers cannot change it.
 
 use std::{
     io::{self, IsTerminal, Write},
-    path::Path,
+    path::{Path, PathBuf},
 };
 
+use clap::{Args, Subcommand};
+use dsi_advisor::time::moment_ms;
 use dsi_proto::{files, v1};
 use serde::Serialize;
 use ssd::journal::{self, Entry, Fault, Head};
 
 use crate::{
-    cli,
+    client::session::Session,
     failure::Failure,
-    output::{Output, Report, moment_ms},
-    session::Session,
-    terminal::Filter,
+    output::{Output, Report, terminal::Filter},
 };
+
+/// `dsictl journal`
+#[derive(Debug, Subcommand)]
+pub enum JournalCommand {
+    /// List administrators' actions, including refused ones, oldest first
+    ///
+    /// With --json, each line is an entry exactly as it is hashed, so that an exported copy can be verified.
+    #[command(
+        after_help = "Examples:\n  dsictl journal ls\n  dsictl --json journal ls > journal.jsonl\n  dsictl --json journal ls --from 120 >> journal.jsonl"
+    )]
+    #[command(visible_alias = "list")]
+    Ls(JournalLs),
+    /// Verify the journal's hash chain, and report the first entry that is modified, missing or out of order
+    ///
+    /// Entries missing from the end can be detected only by comparison with a known entry. dsictl uses the last entry
+    /// that this profile verified, or --head.
+    #[command(
+        after_help = "Examples:\n  dsictl journal verify\n  dsictl journal verify journal.jsonl\n  dsictl journal verify --head 120:9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08"
+    )]
+    Verify(JournalVerify),
+}
+
+/// `dsictl journal ls`
+#[derive(Debug, Args)]
+pub struct JournalLs {
+    /// Number of the first entry to list
+    #[arg(long, default_value_t = 1, value_name = "N")]
+    pub from: u64,
+}
+
+/// `dsictl journal verify`
+#[derive(Debug, Args)]
+pub struct JournalVerify {
+    /// Journal file written by `journal ls --json`. Default: the server's journal
+    pub file: Option<PathBuf>,
+    /// Number and hash of an entry that the journal must contain. `dsictl status` shows those of the last entry
+    #[arg(long, value_name = "N:HASH")]
+    pub head: Option<Head>,
+}
+
+/// Runs a `dsictl journal` command.
+pub fn run(command: JournalCommand, profile: &Path, output: &Output) -> Result<(), Failure> {
+    match command {
+        JournalCommand::Ls(arguments) => ls(&arguments, profile, output),
+        JournalCommand::Verify(arguments) => verify(&arguments, profile, output),
+    }
+}
 
 /// File of the last entry that was verified, in a profile.
 const HEAD: &str = "journal.head";
@@ -60,7 +107,7 @@ impl Report for Shown {
 }
 
 /// `dsictl journal ls`
-pub fn ls(arguments: &cli::JournalLs, profile: &Path, output: &Output) -> Result<(), Failure> {
+fn ls(arguments: &JournalLs, profile: &Path, output: &Output) -> Result<(), Failure> {
     read(&Session::open(profile)?, arguments.from, |line| {
         if output.is_json() {
             // The hash chain covers these bytes, so a copy gets them unchanged.
@@ -119,11 +166,7 @@ impl Report for Verified {
 }
 
 /// `dsictl journal verify`
-pub fn verify(
-    arguments: &cli::JournalVerify,
-    profile: &Path,
-    output: &Output,
-) -> Result<(), Failure> {
+fn verify(arguments: &JournalVerify, profile: &Path, output: &Output) -> Result<(), Failure> {
     let mut lines = Vec::new();
     let mut known: Vec<Head> = arguments.head.iter().cloned().collect();
     let remembered = profile.join(HEAD);

@@ -1,21 +1,54 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl key`: the keys of the labels.
+//! `dsictl key`: rotates the keys that authenticate labels.
 
 use std::{
     io::{self, Write},
     path::Path,
+    time::Duration,
 };
 
+use clap::{Args, Subcommand};
 use dsi_proto::v1;
 use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
-    cli::RotateKeys,
+    client::session::Session,
     failure::Failure,
     output::{Output, Report},
-    session::Session,
 };
+
+/// `dsictl key`
+#[derive(Debug, Subcommand)]
+pub enum KeyCommand {
+    /// Rotate the label keys of all nodes without packet loss
+    ///
+    /// Labels made with the previous keys stay valid until the next rotation starts. A rotation is refused while a node
+    /// still depends on keys that it would retire.
+    #[command(
+        after_help = "Examples:\n  dsictl key rotate\n  dsictl key rotate --timeout 10m\n  dsictl --json key rotate | jq '.waiting'"
+    )]
+    Rotate(RotateKeys),
+}
+
+/// `dsictl key rotate`
+#[derive(Debug, Args)]
+pub struct RotateKeys {
+    /// Do not wait for lagging nodes: finish the rotation in progress, or start one even if a node has not completed
+    /// the last. Such a node is cut off until it reconnects
+    #[arg(long)]
+    pub force: bool,
+    /// How long to wait for the nodes. The rotation continues after a timeout
+    #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
+    pub timeout: Duration,
+}
+
+/// Runs a `dsictl key` command.
+pub fn run(command: KeyCommand, profile: &Path, output: &Output) -> Result<(), Failure> {
+    match command {
+        KeyCommand::Rotate(arguments) => rotate(&arguments, profile, output),
+    }
+}
 
 const ROTATING: &str = "changing the keys";
 
@@ -85,7 +118,7 @@ impl Report for Step {
 }
 
 /// `dsictl key rotate`
-pub fn rotate(arguments: &RotateKeys, profile: &Path, output: &Output) -> Result<(), Failure> {
+fn rotate(arguments: &RotateKeys, profile: &Path, output: &Output) -> Result<(), Failure> {
     let request = v1::RotateKeysRequest {
         force: arguments.force,
     };

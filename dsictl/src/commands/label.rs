@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl label`: SetSID and ls_dsi of old.
+//! `dsictl label`: sets, shows and removes the labels of programs (SetSID and ls_dsi).
 
 use std::{
     fs,
     io::{self, Write},
-    path::Path,
+    path::{Path, PathBuf},
 };
 
+use clap::{Args, Subcommand};
+use dsi_advisor::text::printable;
 use dsi_engine::ScId;
 use dsp_schema::Names;
 use rustix::fs::FileType;
@@ -14,13 +16,85 @@ use serde::Serialize;
 use uzers::{get_group_by_gid, get_user_by_uid};
 
 use crate::{
-    cli::{LabelFiles, LabelLs, LabelSet},
-    commands::policy,
-    event::printable,
-    failure::{Exit, Failure},
-    label::{LabelError, Labelled},
+    exit::Exit,
+    failure::Failure,
+    file_label::{LabelError, LabelledFile},
+    input::{policy_file, scid::ScidArgument},
     output::{Output, Report},
 };
+
+/// `dsictl label`
+#[derive(Debug, Subcommand)]
+pub enum LabelCommand {
+    /// Label files (SetSID)
+    ///
+    /// A `<workload>` in the policy puts a service in a zone without a label, and is the only way to do so for a
+    /// script. A label takes effect only through a `<transition>`. Labels work under systemd's hardening options, and
+    /// survive package upgrades while the module is loaded.
+    #[command(
+        after_help = "Examples:\n  dsictl label set PhoneManiaEP PhoneManiaBE --scid 10\n  dsictl label set PhoneManiaEP --scid phonemania --policy telecom.xml"
+    )]
+    Set(LabelSet),
+    /// Print the labels of files
+    #[command(after_help = "Examples:\n  dsictl label get PhoneManiaEP")]
+    Get(LabelFiles),
+    /// List the files in a directory with their labels (ls_dsi)
+    #[command(
+        after_help = "Examples:\n  dsictl label ls\n  dsictl label ls /opt/telecom/bin --policy telecom.xml"
+    )]
+    #[command(visible_alias = "list")]
+    Ls(LabelLs),
+    /// Remove the labels of files
+    #[command(after_help = "Examples:\n  dsictl label rm PhoneManiaEP")]
+    #[command(visible_alias = "remove")]
+    Rm(LabelFiles),
+}
+
+/// `dsictl label set`
+#[derive(Debug, Args)]
+pub struct LabelSet {
+    /// The files, and whether links are followed
+    #[command(flatten)]
+    pub files: LabelFiles,
+    /// The ScID: a number, or a zone name if --policy is given
+    #[arg(long)]
+    pub scid: ScidArgument,
+    /// Policy file in which to look up the zone name
+    #[arg(long, value_name = "FILE")]
+    pub policy: Option<PathBuf>,
+}
+
+/// Files of a label command.
+#[derive(Debug, Args)]
+pub struct LabelFiles {
+    /// The files
+    #[arg(required = true, value_name = "FILE")]
+    pub files: Vec<PathBuf>,
+    /// Follow symbolic links
+    #[arg(short = 'L', long)]
+    pub dereference: bool,
+}
+
+/// `dsictl label ls`
+#[derive(Debug, Args)]
+pub struct LabelLs {
+    /// The directory to list
+    #[arg(default_value = ".", value_name = "DIR")]
+    pub directory: PathBuf,
+    /// Policy file from which to take zone names
+    #[arg(long, value_name = "FILE")]
+    pub policy: Option<PathBuf>,
+}
+
+/// Runs a `dsictl label` command.
+pub fn run(command: LabelCommand, output: &Output) -> Result<(), Failure> {
+    match command {
+        LabelCommand::Set(arguments) => set(&arguments, output),
+        LabelCommand::Get(arguments) => get(&arguments, output),
+        LabelCommand::Ls(arguments) => ls(&arguments, output),
+        LabelCommand::Rm(arguments) => rm(&arguments, output),
+    }
+}
 
 #[derive(Serialize)]
 struct Change {
@@ -44,7 +118,7 @@ impl Report for Change {
 }
 
 /// `dsictl label set`
-pub fn set(arguments: &LabelSet, output: &Output) -> Result<(), Failure> {
+fn set(arguments: &LabelSet, output: &Output) -> Result<(), Failure> {
     let scid = arguments.scid.resolve(arguments.policy.as_deref())?;
     each(&arguments.files, output, |file| {
         let from = mendable(file.get())?;
@@ -53,7 +127,7 @@ pub fn set(arguments: &LabelSet, output: &Output) -> Result<(), Failure> {
     })?;
     let files = &arguments.files;
     let (scripts, programs): (Vec<_>, Vec<_>) = files.files.iter().partition(|path| {
-        Labelled::open(path, files.dereference).is_ok_and(|file| file.is_script())
+        LabelledFile::open(path, files.dereference).is_ok_and(|file| file.is_script())
     });
     for script in scripts {
         output.note(&format!(
@@ -72,7 +146,7 @@ pub fn set(arguments: &LabelSet, output: &Output) -> Result<(), Failure> {
 }
 
 /// `dsictl label rm`
-pub fn rm(arguments: &LabelFiles, output: &Output) -> Result<(), Failure> {
+fn rm(arguments: &LabelFiles, output: &Output) -> Result<(), Failure> {
     each(arguments, output, |file| {
         let from = mendable(file.get())?;
         file.remove()?;
@@ -93,10 +167,10 @@ fn mendable(label: Result<ScId, LabelError>) -> Result<Option<ScId>, LabelError>
 fn each(
     arguments: &LabelFiles,
     output: &Output,
-    change: impl Fn(&Labelled) -> Result<(Option<ScId>, ScId), LabelError>,
+    change: impl Fn(&LabelledFile) -> Result<(Option<ScId>, ScId), LabelError>,
 ) -> Result<(), Failure> {
     over(arguments, output, |path| {
-        let (from, to) = change(&Labelled::open(path, arguments.dereference)?)?;
+        let (from, to) = change(&LabelledFile::open(path, arguments.dereference)?)?;
         Ok(Change {
             file: path.display().to_string(),
             from: from.map(|scid| scid.0),
@@ -118,9 +192,9 @@ impl Report for Label {
 }
 
 /// `dsictl label get`
-pub fn get(arguments: &LabelFiles, output: &Output) -> Result<(), Failure> {
+fn get(arguments: &LabelFiles, output: &Output) -> Result<(), Failure> {
     over(arguments, output, |path| {
-        let scid = Labelled::open(path, arguments.dereference)?.get()?;
+        let scid = LabelledFile::open(path, arguments.dereference)?.get()?;
         Ok(Label {
             file: path.display().to_string(),
             scid: scid.0,
@@ -229,11 +303,11 @@ impl Report for Listing {
 }
 
 /// `dsictl label ls`
-pub fn ls(arguments: &LabelLs, output: &Output) -> Result<(), Failure> {
+fn ls(arguments: &LabelLs, output: &Output) -> Result<(), Failure> {
     let names = arguments
         .policy
         .as_deref()
-        .map(|file| policy::parse_file(file).map(|dsp| Names::of(&dsp)))
+        .map(|file| policy_file::parse_file(file).map(|dsp| Names::of(&dsp)))
         .transpose()?;
     let directory = &arguments.directory;
     let fail = |source| {
@@ -264,7 +338,7 @@ fn entry(item: &fs::DirEntry, names: Option<&Names>) -> Option<Entry> {
     let metadata = item.metadata().ok()?;
     let name = item.file_name().to_string_lossy().into_owned();
     let (scid, error) = if metadata.is_file() {
-        match Labelled::open(&item.path(), false).and_then(|file| file.get()) {
+        match LabelledFile::open(&item.path(), false).and_then(|file| file.get()) {
             Ok(scid) => (Some(scid.0), None),
             Err(error) => (None, Some(error.to_string())),
         }

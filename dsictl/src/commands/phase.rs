@@ -1,21 +1,71 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl phase`: in which phase of their lives nodes are.
+//! `dsictl phase`: sets and shows the lifecycle phase of nodes.
 
 use std::{
     io::{self, Write},
     path::Path,
+    time::Duration,
 };
 
+use clap::{Args, Subcommand};
 use dsi_proto::v1;
 use serde::Serialize;
 use tokio::time::Instant;
 
+use super::shared::nodes::phase_of;
 use crate::{
-    cli,
+    client::session::{self, Session},
     failure::Failure,
     output::{self, Output, Report},
-    session::{self, Session},
 };
+
+/// `dsictl phase`
+#[derive(Debug, Subcommand)]
+pub enum PhaseCommand {
+    /// Set the phase of nodes, and wait until their kernels have applied it
+    ///
+    /// Access that the policy allows only in other phases ends, including established connections. A node keeps its
+    /// phase across restarts. New nodes start in the execution phase.
+    #[command(
+        after_help = "Examples:\n  dsictl phase set installation --node munster\n  dsictl phase set execution --all"
+    )]
+    Set(SetPhase),
+    /// Show the phase of each node
+    #[command(
+        after_help = "Examples:\n  dsictl phase show\n  dsictl --json phase show | jq -r '.nodes[] | select(.phase != \"execution\").name'"
+    )]
+    Show,
+}
+
+/// `dsictl phase set`
+#[derive(Debug, Args)]
+pub struct SetPhase {
+    /// The new phase
+    #[arg(value_parser = clap::builder::PossibleValuesParser::new(dsi_engine::Phase::ALL.iter().map(|phase| phase.name())))]
+    pub phase: String,
+    /// Name of a node; can be repeated
+    #[arg(
+        long = "node",
+        value_name = "NODE",
+        required_unless_present = "all",
+        conflicts_with = "all"
+    )]
+    pub nodes: Vec<String>,
+    /// Set the phase of all current nodes
+    #[arg(long)]
+    pub all: bool,
+    /// How long to wait for the nodes
+    #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
+    pub timeout: Duration,
+}
+
+/// Runs a `dsictl phase` command.
+pub fn run(command: PhaseCommand, profile: &Path, output: &Output) -> Result<(), Failure> {
+    match command {
+        PhaseCommand::Set(arguments) => set(&arguments, profile, output),
+        PhaseCommand::Show => show(profile, output),
+    }
+}
 
 #[derive(Serialize)]
 struct Set {
@@ -45,7 +95,7 @@ impl Report for Set {
 }
 
 /// `dsictl phase set`
-pub fn set(arguments: &cli::SetPhase, profile: &Path, output: &Output) -> Result<(), Failure> {
+fn set(arguments: &SetPhase, profile: &Path, output: &Output) -> Result<(), Failure> {
     let request = v1::SetPhaseRequest {
         phase: arguments.phase.clone(),
         names: arguments.nodes.clone(),
@@ -93,7 +143,7 @@ impl Report for Phases {
 }
 
 /// `dsictl phase show`
-pub fn show(profile: &Path, output: &Output) -> Result<(), Failure> {
+fn show(profile: &Path, output: &Output) -> Result<(), Failure> {
     let nodes = Session::open(profile)?.nodes()?;
     let nodes = nodes.into_iter().map(|node| InPhase {
         phase: phase_of(&node),
@@ -103,12 +153,4 @@ pub fn show(profile: &Path, output: &Output) -> Result<(), Failure> {
     output.report(&Phases {
         nodes: nodes.collect(),
     })
-}
-
-/// A node's phase. A server of an earlier release names none: all are in execution then.
-pub fn phase_of(node: &v1::Node) -> String {
-    match node.phase.as_str() {
-        "" => dsi_engine::Phase::Execution.name().to_owned(),
-        phase => phase.to_owned(),
-    }
 }

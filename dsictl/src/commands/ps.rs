@@ -1,24 +1,32 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl ps`: the ScIDs of this node's processes.
+//! The command line: what can be written, with examples. Nothing is done here.
 
 use std::{
     fs,
     io::{self, Write},
-    path::Path,
+    path::{Path, PathBuf},
 };
 
+use clap::Args;
+use dsi_advisor::text::printable;
 use dsi_proto::{files, netlink::Netlink, policy::MAX_MESSAGE, v1::PolicyBundle};
 use dsp_schema::Names;
 use prost::Message as _;
 use serde::Serialize;
 
 use crate::{
-    cli::Ps,
-    commands::policy,
-    event::printable,
     failure::Failure,
+    input::policy_file,
     output::{self, Output, Report},
 };
+
+/// `dsictl ps`
+#[derive(Debug, Args)]
+pub struct Ps {
+    /// Policy file from which to take zone names. Default: the policy stored on this node
+    #[arg(long, value_name = "FILE")]
+    pub policy: Option<PathBuf>,
+}
 
 /// Where `smd` keeps the policy in force, unless it is given another directory. Only root can read it.
 const STORED_POLICY: &str = "/var/lib/dsi/node/policy.bin";
@@ -59,7 +67,7 @@ impl Report for Processes {
 /// `dsictl ps`
 pub fn ps(arguments: &Ps, output: &Output) -> Result<(), Failure> {
     let names = match &arguments.policy {
-        Some(file) => Names::of(&policy::parse_file(file)?),
+        Some(file) => Names::of(&policy_file::parse_file(file)?),
         None => stored_names(Path::new(STORED_POLICY)).unwrap_or_default(),
     };
     let mut tasks = Netlink::open()?.task_list()?;

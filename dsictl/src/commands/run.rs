@@ -1,15 +1,31 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl run`: takes a ScID and becomes the program.
+//! `dsictl run`: takes a ScID and executes a program.
 
-use std::{ffi::OsString, os::unix::process::CommandExt, process::Command};
+use std::{ffi::OsString, os::unix::process::CommandExt, path::PathBuf, process::Command};
 
+use clap::Args;
 use dsi_proto::netlink::Netlink;
 
-use crate::{
-    cli::{KEY_VARIABLE, Run},
-    failure::Failure,
-    token,
-};
+use crate::{failure::Failure, input::scid::ScidArgument, pkcs11, signing_key::KEY_VARIABLE};
+
+/// `dsictl run`
+#[derive(Debug, Args)]
+pub struct Run {
+    /// The ScID: a number, or a zone name if --policy is given
+    #[arg(long)]
+    pub scid: ScidArgument,
+    /// Policy file in which to look up the zone name
+    #[arg(long, value_name = "FILE")]
+    pub policy: Option<PathBuf>,
+    /// The program and its arguments
+    #[arg(
+        required = true,
+        trailing_var_arg = true,
+        allow_hyphen_values = true,
+        value_name = "COMMAND"
+    )]
+    pub command: Vec<OsString>,
+}
 
 /// `dsictl run`. Returns only if it failed.
 pub fn run(arguments: &Run) -> Result<(), Failure> {
@@ -31,7 +47,7 @@ fn program(command: &[OsString]) -> Command {
     let mut program = Command::new(program);
     program
         .args(rest)
-        .env_remove(token::PIN)
+        .env_remove(pkcs11::PIN)
         .env_remove(KEY_VARIABLE);
     program
 }

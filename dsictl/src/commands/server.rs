@@ -1,24 +1,95 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl server`: the security servers of the cluster, who of them leads, and who is to join or to go.
+//! `dsictl server`: adds, lists, backs up and removes security servers.
 
 use std::{
     io::{self, Write},
-    path::Path,
+    path::{Path, PathBuf},
+    time::Duration,
 };
 
+use clap::{Args, Subcommand};
 use dsi_proto::{files, token::Joining, v1};
 use serde::Serialize;
 
-use super::join_token::{Made, Newcomer, hand_over, ttl_seconds};
+use super::shared::join_token::{IssuedToken, Joiner, hand_over, ttl_seconds};
 use crate::{
-    cli,
+    client::session::Session,
     failure::Failure,
     output::{self, Output, Report},
-    session::Session,
 };
 
+/// `dsictl server`
+#[derive(Debug, Subcommand)]
+pub enum ServerCommand {
+    /// Create a one-time token for another server or an arbiter to join the cluster
+    ///
+    /// A server token gives its holder the CA key and the whole cluster state. To survive the loss of one server, a
+    /// cluster needs three servers, or two and an arbiter. An arbiter can run on any machine: it votes, but cannot read
+    /// the data that it stores.
+    #[command(
+        after_help = "Examples:\n  dsictl server add b --out b.token\n  dsictl server add w --arbiter --ttl 10m > w.token"
+    )]
+    Add(AddServer),
+    /// List the servers, and show which is the leader, which vote and which are offline
+    #[command(
+        after_help = "Examples:\n  dsictl server ls\n  dsictl --json server ls | jq -r '.servers[] | select(.state == \"away\") | .name'"
+    )]
+    #[command(visible_alias = "list")]
+    Ls,
+    /// Remove a server permanently
+    #[command(after_help = "Examples:\n  dsictl server remove b")]
+    #[command(visible_alias = "rm")]
+    Remove(RemoveServer),
+    /// Back up the cluster state to a file, for recovery after the loss of all servers
+    ///
+    /// The file contains the CA key and the label keys of all nodes, so keep it secret. `ssd restore` creates a server
+    /// from it.
+    #[command(after_help = "Examples:\n  dsictl server backup /media/safe/telecom.dsi")]
+    Backup(Backup),
+}
+
 /// `dsictl server add`
-pub fn add(arguments: &cli::AddServer, profile: &Path, output: &Output) -> Result<(), Failure> {
+#[derive(Debug, Args)]
+pub struct AddServer {
+    /// Name of the new server
+    pub name: String,
+    /// Add an arbiter, which only votes: the third vote in a cluster of two servers
+    #[arg(long)]
+    pub arbiter: bool,
+    /// Lifetime of the token, such as 10m or 2h; at most one day. Default: one hour
+    #[arg(long, value_parser = humantime::parse_duration)]
+    pub ttl: Option<Duration>,
+    /// Write the token to a file that only its owner can read, instead of printing it
+    #[arg(long, value_name = "FILE")]
+    pub out: Option<PathBuf>,
+}
+
+/// `dsictl server remove`
+#[derive(Debug, Args)]
+pub struct RemoveServer {
+    /// Name of the server
+    pub name: String,
+}
+
+/// `dsictl server backup`
+#[derive(Debug, Args)]
+pub struct Backup {
+    /// Output file, which only its owner can read. An existing file is replaced
+    pub file: PathBuf,
+}
+
+/// Runs a `dsictl server` command.
+pub fn run(command: ServerCommand, profile: &Path, output: &Output) -> Result<(), Failure> {
+    match command {
+        ServerCommand::Add(arguments) => add(&arguments, profile, output),
+        ServerCommand::Ls => ls(profile, output),
+        ServerCommand::Remove(arguments) => remove(&arguments, profile, output),
+        ServerCommand::Backup(arguments) => backup(&arguments, profile, output),
+    }
+}
+
+/// `dsictl server add`
+fn add(arguments: &AddServer, profile: &Path, output: &Output) -> Result<(), Failure> {
     let session = Session::open(profile)?;
     let name = &arguments.name;
     let request = v1::CreateServerTokenRequest {
@@ -35,14 +106,14 @@ pub fn add(arguments: &cli::AddServer, profile: &Path, output: &Output) -> Resul
     if arguments.arbiter && !answer.arbiter {
         return Err(Failure::NoArbiters);
     }
-    let made = Made {
+    let made = IssuedToken {
         secret: answer.token,
         expires_unix_ms: answer.expires_unix_ms,
         ca_der: answer.ca_der,
     };
-    let server = Newcomer {
+    let server = Joiner {
         name: name.clone(),
-        ..Newcomer::default()
+        ..Joiner::default()
     };
     let (who, out) = ((Joining::Server, server), arguments.out.as_deref());
     let expires = hand_over(&session, profile, who, made, out, output)?;
@@ -122,7 +193,7 @@ impl Report for Servers {
 }
 
 /// `dsictl server ls`
-pub fn ls(profile: &Path, output: &Output) -> Result<(), Failure> {
+fn ls(profile: &Path, output: &Output) -> Result<(), Failure> {
     let servers = Session::open(profile)?.talk(async |mut client| {
         let answer = client.list_servers(v1::ListServersRequest {}).await;
         Ok(answer
@@ -147,11 +218,7 @@ impl Report for Removed {
 }
 
 /// `dsictl server remove`
-pub fn remove(
-    arguments: &cli::RemoveServer,
-    profile: &Path,
-    output: &Output,
-) -> Result<(), Failure> {
+fn remove(arguments: &RemoveServer, profile: &Path, output: &Output) -> Result<(), Failure> {
     let name = arguments.name.clone();
     let request = v1::RemoveServerRequest { name: name.clone() };
     Session::open(profile)?.talk(async |mut client| {
@@ -177,7 +244,7 @@ impl Report for BackedUp {
 }
 
 /// `dsictl server backup`
-pub fn backup(arguments: &cli::Backup, profile: &Path, output: &Output) -> Result<(), Failure> {
+fn backup(arguments: &Backup, profile: &Path, output: &Output) -> Result<(), Failure> {
     const ACTION: &str = "making the backup";
     let bytes = Session::open(profile)?.talk(async |mut client| {
         let answer = client.back_up(v1::BackUpRequest {}).await;

@@ -1,27 +1,34 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl status`: the cluster as the server sees it, or this node as its kernel does.
-
-pub mod unconfined;
+//! The command line: what can be written, with examples. Nothing is done here.
 
 use std::{
     io::{self, Write},
     path::Path,
 };
 
+use clap::Args;
+use dsi_advisor::time::moment_ms;
 use dsi_proto::{netlink::Netlink, v1};
 use serde::Serialize;
 use uuid::Uuid;
 
-use self::unconfined::Unconfined;
-use super::{
-    node::{NodeReport, node_table},
-    policy::{left_in_words, seconds},
+use super::shared::{
+    nodes::{NodeReport, node_table},
+    unconfined::Unconfined,
 };
 use crate::{
+    client::session::Session,
     failure::Failure,
-    output::{Output, Report, moment_ms},
-    session::Session,
+    output::{Output, Report, left_in_words, seconds},
 };
+
+/// `dsictl status`
+#[derive(Debug, Args)]
+pub struct Status {
+    /// Query this node's kernel module instead of the server
+    #[arg(long)]
+    pub local: bool,
+}
 
 #[derive(Serialize)]
 struct ClusterStatus {

@@ -1,16 +1,54 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl policy apply`: validate, compile, sign, send, and watch it arrive.
+//! `dsictl policy apply`: validates, compiles, signs and sends a policy, and follows it to the nodes.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use clap::Args;
+use dsi_advisor::policy::NamedPolicy;
 use dsi_proto::policy::MAX_CONFIRM;
 
 use super::{
-    delivery::{Content, Delivery, Trial, next_version, status},
-    foresight::Asked,
-    lifeline, parse, read, warn,
+    delivery::{Content, Delivery, Trial, TrialOption, Waiting, next_version},
+    lockout,
+    validate::warn,
 };
-use crate::{cli::PolicyApply, failure::Failure, input, output::Output, session::Session};
+use crate::{
+    client::{policies::status, session::Session},
+    failure::Failure,
+    input::{
+        self,
+        policy_file::{parse, read},
+    },
+    output::Output,
+};
+
+/// `dsictl policy apply`
+#[derive(Debug, Args)]
+pub struct PolicyApply {
+    /// The policy file (XML); - for standard input
+    pub file: PathBuf,
+    /// Apply the policy even if it would put a login service in a zone, or cut off this SSH session or a fail-safe
+    /// port, or if offline nodes may have modules that are too old for it. If nodes have newer policies than the
+    /// server, as after restoring an old backup, give it a version above theirs
+    #[arg(long)]
+    pub force: bool,
+    /// Comment for the policy history
+    #[arg(long, default_value = "")]
+    pub comment: String,
+    /// Whether the policy needs confirmation
+    #[command(flatten)]
+    pub trial: TrialOption,
+    /// Apply the policy only to these nodes until `policy promote`. Unless it is promoted, they roll back automatically
+    /// after one day, or after the --confirm-within time
+    #[arg(long, value_name = "NODE,…", value_delimiter = ',')]
+    pub canary: Vec<String>,
+    /// Roll back the canary automatically after this many denials
+    #[arg(long, value_name = "N", requires = "canary", value_parser = clap::value_parser!(u64).range(1..))]
+    pub abandon_after: Option<u64>,
+    /// How long to wait for the nodes
+    #[command(flatten)]
+    pub waiting: Waiting,
+}
 
 /// `dsictl policy apply`
 pub fn apply(arguments: &PolicyApply, profile: &Path, output: &Output) -> Result<(), Failure> {
@@ -30,14 +68,14 @@ pub fn apply(arguments: &PolicyApply, profile: &Path, output: &Output) -> Result
         // A canary that is forgotten goes back, too.
         let forgotten = (!arguments.canary.is_empty()).then_some(MAX_CONFIRM);
         let within = arguments.trial.confirm_within.or(forgotten);
-        let asked = Asked::unsigned(
+        let asked = NamedPolicy::unsigned(
             &content.name,
             content.source.clone(),
             content.document.clone(),
         )?;
         let (force, trial) = (arguments.force, within.is_some());
         let asked = (&asked, status.policy_version);
-        lifeline::hold(&session, &mut client, asked, force, trial, output).await?;
+        lockout::check(&session, &mut client, asked, force, trial, output).await?;
         let version = next_version(&status, force)?;
         let mut trial =
             Trial::sign(within, version, &session, &signer, &mut client, &status).await?;

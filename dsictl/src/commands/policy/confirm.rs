@@ -1,30 +1,49 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl policy confirm`: the content of a policy that waits, signed again above its way back. The signature is the
-//! confirmation: no server can give it.
+//! `dsictl policy confirm` and `promote`: sign an unconfirmed policy again, with a version above its rollback policy. The
+//! signature is the confirmation, so no server can give it.
 
 use std::{
     io::{self, Write},
     path::Path,
 };
 
+use clap::Args;
+use dsi_advisor::{text::printable, time::moment_ms};
 use dsi_proto::v1;
 use serde::Serialize;
 
 use super::{
-    delivery::{Client, Content, Delivery, applied_in_words, next_version, status},
+    delivery::{Content, Delivery, Waiting, applied_in_words, next_version},
     diff::{Summary, summary},
-    fetch_from,
-    foresight::Asked,
-    lifeline,
-    rollback::{commented, list, taken_back},
+    lockout,
+    rollback::{commented, taken_back},
 };
 use crate::{
-    cli::PolicyConfirm,
-    event::printable,
+    client::{
+        policies::{fetch_from, list, status},
+        session::{Client, Session},
+    },
     failure::Failure,
-    output::{Output, Report, moment_ms},
-    session::Session,
+    load_policy,
+    output::{Output, Report},
 };
+
+/// `dsictl policy confirm`
+#[derive(Debug, Args)]
+pub struct PolicyConfirm {
+    /// Confirm only this version. Default: the version that awaits confirmation
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    pub version: Option<u64>,
+    /// Confirm the policy even if it would cut off a fail-safe port or, for a canary, this SSH session
+    #[arg(long)]
+    pub force: bool,
+    /// Comment for the policy history
+    #[arg(long, default_value = "")]
+    pub comment: String,
+    /// How long to wait for the nodes
+    #[command(flatten)]
+    pub waiting: Waiting,
+}
 
 /// What is about to be confirmed, where the server has said which it is; one JSON line.
 #[derive(Serialize)]
@@ -70,7 +89,10 @@ pub fn confirm(arguments: &PolicyConfirm, profile: &Path, output: &Output) -> Re
         // Who names the version knows it, and has perhaps no time to lose.
         if let Some(way_back) = way_back {
             let (_, before) = fetch_from(&session, &mut client, Some(way_back)).await?;
-            let (before, after) = (Asked::signed(before)?, Asked::signed(policy.clone())?);
+            let (before, after) = (
+                load_policy::signed(before)?,
+                load_policy::signed(policy.clone())?,
+            );
             output.line(&Plan {
                 step: "plan",
                 version,
@@ -83,9 +105,9 @@ pub fn confirm(arguments: &PolicyConfirm, profile: &Path, output: &Output) -> Re
         // The nodes that did not have it yet may be those that he reaches the cluster by.
         let pending = status.pending.as_ref();
         if pending.is_some_and(|pending| !pending.canary.is_empty()) {
-            let asked = Asked::signed(policy.clone())?;
+            let asked = load_policy::signed(policy.clone())?;
             let (asked, force) = ((&asked, status.policy_version), arguments.force);
-            lifeline::hold(&session, &mut client, asked, force, false, output).await?;
+            lockout::check(&session, &mut client, asked, force, false, output).await?;
         }
         let content = Content::again(policy)?;
         let next = next_version(&status, arguments.force)?;

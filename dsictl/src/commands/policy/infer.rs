@@ -1,22 +1,40 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl policy infer`: a policy to begin with, from what is installed.
+//! `dsictl policy infer`: prints the policy that [`dsi_advisor::infer`] proposes for what is installed.
 
 use std::{
     io::{self, Write},
-    path::Path,
+    path::{Path, PathBuf},
 };
 
+use clap::Args;
+use dsi_advisor::infer::{self, Left, Zone};
 use dsi_proto::files;
 use dsp_schema::encoding;
 use serde::Serialize;
 
-use super::Asked;
 use crate::{
-    cli::PolicyInfer,
     failure::Failure,
-    infer::{self, Left, Zone},
+    file_label::LabelledFile,
+    load_policy,
     output::{Output, Report},
 };
+
+/// `dsictl policy infer`
+#[derive(Debug, Args)]
+pub struct PolicyInfer {
+    /// Root directory of the system to inspect. The listening ports of running services are read only for /
+    #[arg(long, default_value = "/", value_name = "DIR")]
+    pub root: PathBuf,
+    /// Existing policy file (XML) to extend
+    #[arg(long, value_name = "FILE")]
+    pub existing: Option<PathBuf>,
+    /// First ScID for new zones
+    #[arg(long, default_value_t = 1000, value_name = "SCID", value_parser = clap::value_parser!(u32).range(3..=4_294_967_294))]
+    pub base: u32,
+    /// Write a script that labels the programs for which the existing policy has transitions
+    #[arg(long, value_name = "FILE")]
+    pub labels: Option<PathBuf>,
+}
 
 #[derive(Serialize)]
 struct Inferred {
@@ -37,10 +55,15 @@ impl Report for Inferred {
 /// `dsictl policy infer`
 pub fn infer(arguments: &PolicyInfer, output: &Output) -> Result<(), Failure> {
     let file = arguments.existing.as_deref();
-    let existing = file.map(|file| Asked::open(Some(file), Path::new("")));
+    let existing = file.map(|file| load_policy::open(Some(file), Path::new("")));
     let existing = existing.transpose()?;
     let policy = existing.as_ref().map(|asked| &asked.policy);
-    let proposal = infer::infer(&arguments.root, policy, arguments.base)?;
+    let label_of = |path: &Path| {
+        LabelledFile::open(path, false)
+            .and_then(|file| file.get())
+            .ok()
+    };
+    let proposal = infer::infer(&arguments.root, policy, arguments.base, label_of)?;
     let invalid = |faults| Failure::Faults(Box::new(faults));
     // Of several files the main one is added to. The parser has accepted them, so they unpack.
     let mut parts = existing.as_ref().map_or_else(Vec::new, |asked| {

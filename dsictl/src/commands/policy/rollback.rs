@@ -1,31 +1,66 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl policy rollback`: an earlier content under the next version. Nothing is applied that today's compiler does
-//! not take, nor what decides the same as the policy in force.
+//! `dsictl policy rollback` and `abandon`: apply earlier content under the next version. Content that the current compiler
+//! rejects is not applied, nor, without `--force`, content that decides like the active policy.
 
 use std::{
     io::{self, Write},
     path::Path,
 };
 
+use clap::Args;
+use dsi_advisor::{policy::NamedPolicy, text::printable, time::moment_ms};
 use dsi_proto::v1;
 use serde::Serialize;
 
 use super::{
     delivery::{
-        Client, Content, Delivery, Trial, applied_in_words, next_version, status, take_back,
+        Content, Delivery, Trial, TrialOption, Waiting, applied_in_words, next_version, take_back,
     },
     diff::{Summary, summary},
-    fetch_former, fetch_from,
-    foresight::Asked,
-    lifeline,
+    lockout,
 };
 use crate::{
-    cli::{PolicyAbandon, PolicyRollback, Waiting},
-    event::printable,
+    client::{
+        policies::{fetch_former, fetch_from, list, status},
+        session::{Client, Session},
+    },
     failure::Failure,
-    output::{Output, Report, moment_ms},
-    session::Session,
+    load_policy,
+    output::{Output, Report},
 };
+
+/// `dsictl policy rollback`
+#[derive(Debug, Args)]
+pub struct PolicyRollback {
+    /// Version to restore. Default: the previous policy. While a policy awaits confirmation, omit the version to roll
+    /// that policy back
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    pub version: Option<u64>,
+    /// Comment for the policy history
+    #[arg(long, default_value = "")]
+    pub comment: String,
+    /// Roll back even if the policy makes the same decisions as the active one, would put a login service in a zone, or
+    /// would cut off this SSH session or a fail-safe port
+    #[arg(long)]
+    pub force: bool,
+    /// Whether the policy needs confirmation
+    #[command(flatten)]
+    pub trial: TrialOption,
+    /// How long to wait for the nodes
+    #[command(flatten)]
+    pub waiting: Waiting,
+}
+
+/// `dsictl policy abandon`
+#[derive(Debug, Args)]
+pub struct PolicyAbandon {
+    /// Comment for the policy history
+    #[arg(long, default_value = "")]
+    pub comment: String,
+    /// How long to wait for the nodes
+    #[command(flatten)]
+    pub waiting: Waiting,
+}
 
 /// What a rollback is about to do, or need not do; one JSON line.
 #[derive(Serialize)]
@@ -68,7 +103,7 @@ impl Report for Plan {
 }
 
 impl Plan {
-    fn new(info: v1::PolicyInfo, before: &Asked, after: &Asked, force: bool) -> Self {
+    fn new(info: v1::PolicyInfo, before: &NamedPolicy, after: &NamedPolicy, force: bool) -> Self {
         let changes = summary(before, after);
         Self {
             step: "plan",
@@ -124,12 +159,17 @@ pub fn rollback(
         let (_, in_force) = fetch_from(&session, &mut client, Some(newest)).await?;
         let (info, policy) = fetch_former(&session, &mut client, Some(to)).await?;
         let content = Content::again(policy)?;
-        let after = Asked::unsigned(
+        let after = NamedPolicy::unsigned(
             &content.name,
             content.source.clone(),
             content.document.clone(),
         )?;
-        let plan = Plan::new(info, &Asked::signed(in_force)?, &after, arguments.force);
+        let plan = Plan::new(
+            info,
+            &load_policy::signed(in_force)?,
+            &after,
+            arguments.force,
+        );
         output.line(&plan)?;
         if !plan.goes_ahead {
             return Ok(());
@@ -137,7 +177,7 @@ pub fn rollback(
         let within = arguments.trial.confirm_within;
         let (force, trial) = (arguments.force, within.is_some());
         let asked = (&after, newest);
-        lifeline::hold(&session, &mut client, asked, force, trial, output).await?;
+        lockout::check(&session, &mut client, asked, force, trial, output).await?;
         let version = next_version(&status, force)?;
         let trial = Trial::sign(within, version, &session, &signer, &mut client, &status).await?;
         let delivery = Delivery {
@@ -165,7 +205,7 @@ async fn undo(
 ) -> Result<(), Failure> {
     let (_, trial) = fetch_from(session, client, Some(pending.version)).await?;
     let (info, way_back) = fetch_from(session, client, Some(pending.way_back)).await?;
-    let (trial, way_back) = (Asked::signed(trial)?, Asked::signed(way_back)?);
+    let (trial, way_back) = (load_policy::signed(trial)?, load_policy::signed(way_back)?);
     output.line(&Plan::new(info, &trial, &way_back, true))?;
     take_back(client, pending, comment.to_owned(), waiting, output).await
 }
@@ -183,15 +223,6 @@ pub fn abandon(arguments: &PolicyAbandon, profile: &Path, output: &Output) -> Re
             _ => Err(Failure::NoCanary),
         }
     })
-}
-
-/// The policies that the server holds, newest first.
-pub async fn list(client: &mut Client) -> Result<Vec<v1::PolicyInfo>, Failure> {
-    let answer = client.list_policies(v1::ListPoliciesRequest {}).await;
-    Ok(answer
-        .map_err(Failure::server("listing the policies"))?
-        .into_inner()
-        .policies)
 }
 
 /// What became of a policy whose way back is in force.

@@ -1,30 +1,53 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl policy sign`: the agreement of another signer, where a policy needs more than one. Nothing is signed whose image
-//! is not what its source says, nor what is not shown; with the last signature it is applied.
+//! `dsictl policy sign`: adds a signature to a policy that needs several. The last one applies it.
+//!
+//! It signs nothing that it has not shown, and no image that differs from what its source compiles to.
 
 use std::{
     io::{self, Write},
-    path::Path,
+    path::{Path, PathBuf},
 };
 
+use clap::Args;
+use dsi_advisor::{policy::NamedPolicy, text::printable};
 use dsi_proto::{policy::MAX_TRIAL, signers::add_signature, v1};
 use prost::Message as _;
 use serde::Serialize;
 
 use super::{
-    delivery::{Content, Sending, next_version, status},
+    delivery::{Content, Sending, Waiting, next_version},
     diff::{Summary, differs, summary},
-    foresight::Asked,
-    image, in_force, lifeline, parse,
+    lockout,
 };
 use crate::{
-    cli::PolicySign,
-    event::printable,
+    client::{
+        policies::{in_force, status},
+        session::Session,
+    },
     failure::Failure,
-    input,
+    input::{
+        self,
+        policy_file::{image, parse},
+    },
+    load_policy,
     output::{Output, Report},
-    session::Session,
 };
+
+/// `dsictl policy sign`
+#[derive(Debug, Args)]
+pub struct PolicySign {
+    /// The file with the policy, written by another signer's `dsictl policy` command
+    pub file: PathBuf,
+    /// Show the changes, as `policy diff` does, without signing
+    #[arg(long, conflicts_with = "force")]
+    pub show: bool,
+    /// Sign the policy even if it would put a login service in a zone, or cut off this SSH session or a fail-safe port
+    #[arg(long)]
+    pub force: bool,
+    /// How long to wait for the nodes
+    #[command(flatten)]
+    pub waiting: Waiting,
+}
 
 /// What is about to be signed; one JSON line.
 #[derive(Serialize)]
@@ -65,14 +88,14 @@ impl Report for Plan {
 }
 
 /// What the first policy is compared with.
-fn empty() -> Result<Asked, Failure> {
+fn empty() -> Result<NamedPolicy, Failure> {
     const NAME: &str = "an empty policy";
     let source = format!(
         "<DSP xmlns=\"{}\" mode=\"enforcing\"/>",
         dsp_schema::NAMESPACE
     );
     let document = parse(Path::new(NAME), source.as_bytes())?;
-    Asked::unsigned(NAME, source.into_bytes(), document)
+    Ok(NamedPolicy::unsigned(NAME, source.into_bytes(), document)?)
 }
 
 /// `dsictl policy sign`
@@ -125,8 +148,8 @@ pub fn sign(arguments: &PolicySign, profile: &Path, output: &Output) -> Result<(
             }
             read(way_back)?;
         }
-        let before = before.map(Asked::signed).transpose()?;
-        let after = Asked::unsigned(
+        let before = before.map(load_policy::signed).transpose()?;
+        let after = NamedPolicy::unsigned(
             &content.name,
             content.source.clone(),
             content.document.clone(),
@@ -152,7 +175,7 @@ pub fn sign(arguments: &PolicySign, profile: &Path, output: &Output) -> Result<(
         request.force |= arguments.force;
         let (force, trial) = (request.force, request.way_back.is_some());
         let asked = (&after, status.policy_version);
-        lifeline::hold(&session, &mut client, asked, force, trial, output).await?;
+        lockout::check(&session, &mut client, asked, force, trial, output).await?;
         for bundle in request.policy.iter_mut().chain(&mut request.way_back) {
             add_signature(&mut bundle.signature, &signer, &bundle.image)
                 .map_err(Failure::Signing)?;

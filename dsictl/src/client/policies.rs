@@ -1,0 +1,114 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Fetches policies from the server and verifies their signatures. The server is trusted to store policies, not to make
+//! them.
+
+use std::path::Path;
+
+use dsi_proto::{
+    policy::{self, PolicyFault, VerifiedPolicy},
+    signers::Signers,
+    v1,
+};
+use uuid::Uuid;
+
+use super::session::{Client, Session};
+use crate::failure::Failure;
+
+/// A policy from the server, the newest if no version is given, and what the server says of it.
+pub fn fetch(
+    profile: &Path,
+    version: Option<u64>,
+) -> Result<(v1::PolicyInfo, VerifiedPolicy), Failure> {
+    let session = Session::open(profile)?;
+    session.talk(async |mut client| match version {
+        Some(_) => fetch_former(&session, &mut client, version).await,
+        None => fetch_from(&session, &mut client, None).await,
+    })
+}
+
+/// When a policy is believed.
+type Check = fn(v1::PolicyBundle, &Signers, Uuid) -> Result<VerifiedPolicy, PolicyFault>;
+
+/// The same in a conversation that goes on, for what is in force or is to be signed again: only the signers of today are
+/// believed, and what their set has kept.
+pub async fn fetch_from(
+    session: &Session,
+    client: &mut Client,
+    version: Option<u64>,
+) -> Result<(v1::PolicyInfo, VerifiedPolicy), Failure> {
+    fetch_as(session, client, version, policy::verify).await
+}
+
+/// The same for what is shown before anything comes of it: it may be by somebody who is no signer any more.
+pub async fn fetch_former(
+    session: &Session,
+    client: &mut Client,
+    version: Option<u64>,
+) -> Result<(v1::PolicyInfo, VerifiedPolicy), Failure> {
+    fetch_as(session, client, version, policy::verify_former).await
+}
+
+async fn fetch_as(
+    session: &Session,
+    client: &mut Client,
+    version: Option<u64>,
+    check: Check,
+) -> Result<(v1::PolicyInfo, VerifiedPolicy), Failure> {
+    let request = v1::GetPolicyRequest {
+        version: version.unwrap_or_default(),
+    };
+    let answer = client
+        .get_policy(request)
+        .await
+        .map_err(Failure::server("fetching the policy"))?
+        .into_inner();
+    let (Some(info), Some(bundle)) = (answer.info, answer.policy) else {
+        return Err(Failure::Protocol {
+            detail: "it holds no policy".to_owned(),
+        });
+    };
+    let given = bundle.version;
+    // The server is trusted to keep policies, not to make them, nor to give another one for the one that was asked for.
+    let signers = session.signers(client).await?;
+    let policy = check(bundle, signers, session.profile.cluster.uuid).map_err(|source| {
+        Failure::Untrusted {
+            version: given,
+            source,
+        }
+    })?;
+    let claimed = version.unwrap_or(info.version);
+    if policy.version() != claimed || info.version != claimed {
+        return Err(Failure::Protocol {
+            detail: format!("policy {claimed} was asked for, it gives policy {given}"),
+        });
+    }
+    Ok((info, policy))
+}
+
+/// The policy in force, if there is one.
+pub async fn in_force(
+    session: &Session,
+    client: &mut Client,
+) -> Result<Option<VerifiedPolicy>, Failure> {
+    match status(client).await?.policy_version {
+        0 => Ok(None),
+        version => Ok(Some(fetch_from(session, client, Some(version)).await?.1)),
+    }
+}
+
+/// What the server has in force, and what waits there.
+pub async fn status(client: &mut Client) -> Result<v1::GetStatusResponse, Failure> {
+    let status = client.get_status(v1::GetStatusRequest {}).await;
+    Ok(status
+        .map_err(Failure::server("asking for the newest policy"))?
+        .into_inner())
+}
+
+/// The policies that the server holds, newest first.
+pub async fn list(client: &mut Client) -> Result<Vec<v1::PolicyInfo>, Failure> {
+    let answer = client.list_policies(v1::ListPoliciesRequest {}).await;
+    Ok(answer
+        .map_err(Failure::server("listing the policies"))?
+        .into_inner()
+        .policies)
+}

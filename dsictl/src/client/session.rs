@@ -1,0 +1,250 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! A session with the cluster's leader: the administrator's profile, a connection under mutual TLS, and the renewal of
+//! the administrator's certificate.
+
+use std::{
+    cell::{Cell, OnceCell},
+    path::{Path, PathBuf},
+};
+
+use dsi_advisor::time;
+use dsi_proto::{
+    pki::{self, Life},
+    policy::{MAX_MESSAGE, MAX_TRIAL},
+    profile::Profile,
+    signature::Signer,
+    signers::Signers,
+    v1::{self, admin_client::AdminClient, enrolment_client::EnrolmentClient},
+};
+use tokio::{
+    runtime::{Builder, Runtime},
+    time::{Instant, timeout_at},
+};
+use tonic::{Code, Response, Status, Streaming, transport::Channel};
+
+use super::management::{self, Management, Place};
+use crate::{
+    failure::Failure,
+    signing_key::{anchor, own_certificate, signer},
+};
+
+/// The client of the `Admin` service.
+pub type Client = AdminClient<Channel>;
+
+/// An administrator's profile, and the runtime for their calls.
+pub struct Session {
+    directory: PathBuf,
+    /// The profile.
+    pub profile: Profile,
+    management: Management,
+    place: Place,
+    runtime: Runtime,
+    signers: OnceCell<Signers>,
+    /// Whether it was tried in this run to renew his certificate.
+    renewed: Cell<bool>,
+}
+
+/// Now, in seconds since 1970.
+fn now() -> i64 {
+    i64::try_from(time::now()).unwrap_or(i64::MAX)
+}
+
+impl Session {
+    /// Loads the profile. Nothing is sent yet.
+    pub fn open(directory: &Path) -> Result<Self, Failure> {
+        // First, while the process has one thread and no socket.
+        let (management, place) = management::assume();
+        let profile = Profile::load(directory).map_err(|source| Failure::Profile {
+            directory: directory.to_owned(),
+            source,
+        })?;
+        let runtime = Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .map_err(|source| Failure::System {
+                action: "starting the event loop",
+                source,
+            })?;
+        Ok(Self {
+            directory: directory.to_owned(),
+            profile,
+            management,
+            place,
+            runtime,
+            signers: OnceCell::new(),
+            renewed: Cell::new(false),
+        })
+    }
+
+    /// Where this process was before it became management's: of this cluster, and in no other.
+    pub fn place(&self) -> Place {
+        let mut place = self.place;
+        if place.cluster != Some(*self.profile.cluster.uuid.as_bytes()) {
+            place.snid = None;
+        }
+        place
+    }
+
+    /// Connects, and runs one conversation to its end.
+    pub fn talk<R>(
+        &self,
+        conversation: impl AsyncFnOnce(AdminClient<Channel>) -> Result<R, Failure>,
+    ) -> Result<R, Failure> {
+        self.runtime.block_on(async {
+            let leader = self
+                .profile
+                .find()
+                .await
+                .map_err(|source| match self.life() {
+                    Some(life) if life.ends <= now() => Failure::CertificateEnded {
+                        ended: time::moment_ms(life.ends.saturating_mul(1000)),
+                    },
+                    _ => Failure::Unreachable {
+                        source,
+                        management: match &self.management {
+                            Management::Ready => None,
+                            Management::Without(error) => Some(error.to_string()),
+                        },
+                    },
+                })?;
+            // Where this fails the list stays as it is, which was good enough just now.
+            let _ = self.profile.keep_servers(&self.directory, &leader.servers);
+            self.renew(leader.channel.clone()).await;
+            let client = AdminClient::new(leader.channel)
+                .max_decoding_message_size(MAX_MESSAGE)
+                .max_encoding_message_size(MAX_TRIAL);
+            conversation(client).await
+        })
+    }
+
+    /// That of the administrator's certificate.
+    fn life(&self) -> Option<Life> {
+        let own = self.profile.credentials.own.as_ref()?;
+        Life::of_certificate(&own.certificate_der).ok()
+    }
+
+    /// Keeps the cluster's roots. Whether the administrator's certificate is to come under another one.
+    async fn follow_roots(&self, channel: Channel) -> bool {
+        let answer = EnrolmentClient::new(channel)
+            .get_roots(v1::GetRootsRequest {})
+            .await;
+        // An earlier release has one root for good.
+        let roots = answer.map(Response::into_inner).unwrap_or_default();
+        let known = &self.profile.credentials;
+        if roots.replace(&known.ca_der)
+            && let Err(error) = Profile::keep_roots(&self.directory, &roots.ca_der)
+        {
+            eprintln!("dsictl: the cluster's roots have changed and could not be kept: {error}");
+            return false;
+        }
+        known
+            .own
+            .as_ref()
+            .is_some_and(|own| roots.outdate(&own.certificate_der))
+    }
+
+    /// Renews the administrator's certificate if half of its life is over, or for another root. What he has come for does not
+    /// depend on it.
+    async fn renew(&self, channel: Channel) {
+        if self.renewed.replace(true) {
+            return;
+        }
+        let outdated = self.follow_roots(channel.clone()).await;
+        let Some(life) = self.life().filter(|life| outdated || life.renewal <= now()) else {
+            return;
+        };
+        let client = AdminClient::new(channel);
+        if let Err(error) = self.renew_now(client).await {
+            let ends = time::moment_ms(life.ends.saturating_mul(1000));
+            eprintln!("dsictl: your certificate ends at {ends} and could not be renewed: {error}");
+        }
+    }
+
+    async fn renew_now(&self, mut client: AdminClient<Channel>) -> Result<(), Failure> {
+        let answer = client
+            .renew_certificate(v1::RenewCertificateRequest {})
+            .await;
+        let renewed = answer.map_err(Failure::server("renewing the certificate"))?;
+        let renewed = renewed.into_inner().certificate_der;
+        let own = self.profile.credentials.own.as_ref();
+        let is_his = own.is_some_and(|own| {
+            let key = |der: &[u8]| pki::key_sha256(der).ok();
+            key(&renewed).is_some_and(|new| key(&own.certificate_der) == Some(new))
+        });
+        if !is_his {
+            return Err(Failure::Protocol {
+                detail: "the certificate is for another key".to_owned(),
+            });
+        }
+        Ok(Profile::keep_certificate(&self.directory, &renewed)?)
+    }
+
+    /// Who signs the cluster's policies: what the server says, as far as it can be followed from the anchor.
+    pub async fn signers(&self, client: &mut AdminClient<Channel>) -> Result<&Signers, Failure> {
+        if let Some(signers) = self.signers.get() {
+            return Ok(signers);
+        }
+        let changes = match client.get_signers(v1::GetSignersRequest {}).await {
+            Ok(answer) => answer.into_inner().changes,
+            // An earlier release, whose signer is the anchor's.
+            Err(status) if status.code() == Code::Unimplemented => Vec::new(),
+            Err(status) => return Err(Failure::server("asking for the policy signers")(status)),
+        };
+        let signers = Signers::follow(anchor(&self.directory)?, self.profile.cluster.uuid, changes)
+            .map_err(|source| Failure::SignersUntrusted { source })?;
+        Ok(self.signers.get_or_init(|| signers))
+    }
+
+    /// The nodes of the cluster.
+    pub fn nodes(&self) -> Result<Vec<v1::Node>, Failure> {
+        Ok(self.list_nodes()?.nodes)
+    }
+
+    /// The same, and who waits to become one.
+    pub fn list_nodes(&self) -> Result<v1::ListNodesResponse, Failure> {
+        self.talk(async |mut client| {
+            let answer = client.list_nodes(v1::ListNodesRequest {}).await;
+            let nodes = answer.map_err(Failure::server("listing the nodes"))?;
+            Ok(nodes.into_inner())
+        })
+    }
+
+    /// The profile's directory.
+    pub fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    /// The policy signer.
+    pub fn signer(&self) -> Result<Signer, Failure> {
+        signer(&self.directory)
+    }
+
+    /// His certificate, for who only looks.
+    pub fn own_certificate(&self) -> Option<Vec<u8>> {
+        own_certificate(&self.directory)
+    }
+}
+
+/// What a server last says of how far something has come, when it is done or the time is out.
+pub async fn last<M>(
+    action: &'static str,
+    answer: Result<Response<Streaming<M>>, Status>,
+    deadline: Instant,
+    is_done: impl Fn(&M) -> bool,
+) -> Result<M, Failure> {
+    let mut progress = answer.map_err(Failure::server(action))?.into_inner();
+    let mut last = None;
+    while let Ok(next) = timeout_at(deadline, progress.message()).await {
+        let Some(message) = next.map_err(Failure::server(action))? else {
+            break;
+        };
+        let done = is_done(&message);
+        last = Some(message);
+        if done {
+            break;
+        }
+    }
+    last.ok_or_else(|| Failure::Protocol {
+        detail: format!("{action}: it does not say what came of it"),
+    })
+}

@@ -1,0 +1,238 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! `dsictl node remove`, `quarantine` and `restore`. Each waits until the other nodes have applied the change.
+
+use std::{
+    io::{self, Write},
+    path::Path,
+    time::Duration,
+};
+
+use clap::Args;
+use dsi_proto::v1;
+use serde::Serialize;
+use tokio::time::Instant;
+
+use crate::{
+    client::session::{self, Session},
+    failure::Failure,
+    output::{Output, Report},
+};
+
+/// `dsictl node remove`
+#[derive(Debug, Args)]
+pub struct RemoveNode {
+    /// Name of the node
+    pub name: String,
+    /// How long to wait until the other nodes deny its traffic. The server continues to update them after a timeout
+    #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
+    pub timeout: Duration,
+}
+
+/// `dsictl node remove`
+pub fn remove(arguments: &RemoveNode, profile: &Path, output: &Output) -> Result<(), Failure> {
+    let request = v1::RemoveNodeRequest {
+        name: arguments.name.clone(),
+    };
+    let removed = Session::open(profile)?.talk(async |mut client| {
+        let deadline = Instant::now() + arguments.timeout;
+        let answer = client.remove_node(request).await;
+        session::last("expelling the node", answer, deadline, |m| m.done).await
+    })?;
+    let removed = Removed::from(removed);
+    output.report(&removed)?;
+    told(
+        removed.name,
+        "is expelled, and not refused yet",
+        removed.waiting,
+    )
+}
+
+#[derive(Serialize)]
+struct Removed {
+    name: String,
+    snid: u32,
+    refused_by: Vec<String>,
+    /// Connected, and have not said that they refuse it.
+    waiting: Vec<String>,
+    /// Not connected; they refuse it when they are back.
+    away: Vec<String>,
+}
+
+impl From<v1::RemoveNodeProgress> for Removed {
+    fn from(progress: v1::RemoveNodeProgress) -> Self {
+        let node = progress.node.unwrap_or_default();
+        Self {
+            name: node.name,
+            snid: node.snid,
+            refused_by: progress.refusing,
+            waiting: progress.waiting,
+            away: progress.away,
+        }
+    }
+}
+
+impl Report for Removed {
+    fn text(&self, out: &mut dyn Write) -> io::Result<()> {
+        let (refusing, waiting) = (self.refused_by.len(), self.waiting.len());
+        writeln!(
+            out,
+            "{}: SnID {} is expelled, and refused by {refusing} of {} connected nodes",
+            self.name,
+            self.snid,
+            refusing + waiting
+        )?;
+        absent(out, "will refuse it", &self.away)
+    }
+}
+
+/// `dsictl node quarantine`
+#[derive(Debug, Args)]
+pub struct Quarantine {
+    /// Name of the node
+    pub name: String,
+    /// Reason for the quarantine, shown by `dsictl node list`
+    #[arg(long, default_value = "", hide_default_value = true)]
+    pub reason: String,
+    /// How long to wait until the other nodes deny its traffic. The server continues to update them after a timeout
+    #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
+    pub timeout: Duration,
+}
+
+/// `dsictl node quarantine`
+pub fn quarantine(arguments: &Quarantine, profile: &Path, output: &Output) -> Result<(), Failure> {
+    let request = v1::SetQuarantineRequest {
+        name: arguments.name.clone(),
+        held: true,
+        reason: arguments.reason.clone(),
+    };
+    let progress = set_quarantine(request, arguments.timeout, profile)?;
+    let node = progress.node.unwrap_or_default();
+    let held = Held {
+        name: node.name,
+        snid: node.snid,
+        refused_by: progress.done,
+        waiting: progress.waiting,
+        away: progress.away,
+    };
+    output.report(&held)?;
+    told(
+        held.name,
+        "is in quarantine, and not refused yet",
+        held.waiting,
+    )
+}
+
+/// `dsictl node restore`
+#[derive(Debug, Args)]
+pub struct Restore {
+    /// Name of the node
+    pub name: String,
+    /// How long to wait until the other nodes accept it again. The server continues to update them after a timeout
+    #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
+    pub timeout: Duration,
+}
+
+/// `dsictl node restore`
+pub fn restore(arguments: &Restore, profile: &Path, output: &Output) -> Result<(), Failure> {
+    let request = v1::SetQuarantineRequest {
+        name: arguments.name.clone(),
+        ..v1::SetQuarantineRequest::default()
+    };
+    let progress = set_quarantine(request, arguments.timeout, profile)?;
+    let node = progress.node.unwrap_or_default();
+    let restored = Restored {
+        name: node.name,
+        snid: node.snid,
+        known_to: progress.done,
+        waiting: progress.waiting,
+        away: progress.away,
+    };
+    output.report(&restored)?;
+    told(
+        restored.name,
+        "is out of quarantine, and still refused",
+        restored.waiting,
+    )
+}
+
+fn set_quarantine(
+    request: v1::SetQuarantineRequest,
+    timeout: Duration,
+    profile: &Path,
+) -> Result<v1::SetQuarantineProgress, Failure> {
+    Session::open(profile)?.talk(async |mut client| {
+        let deadline = Instant::now() + timeout;
+        let answer = client.set_quarantine(request).await;
+        session::last("the quarantine", answer, deadline, |m| m.finished).await
+    })
+}
+
+/// Fails if connected nodes have not heard yet.
+fn told(name: String, standing: &'static str, nodes: Vec<String>) -> Result<(), Failure> {
+    if nodes.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::NotToldYet {
+        name,
+        standing,
+        nodes,
+    })
+}
+
+#[derive(Serialize)]
+struct Held {
+    name: String,
+    snid: u32,
+    refused_by: Vec<String>,
+    /// Connected, and have not said that they refuse it.
+    waiting: Vec<String>,
+    /// Not connected; they refuse it when they are back.
+    away: Vec<String>,
+}
+
+impl Report for Held {
+    fn text(&self, out: &mut dyn Write) -> io::Result<()> {
+        let (refusing, waiting) = (self.refused_by.len(), self.waiting.len());
+        let (name, snid, connected) = (&self.name, self.snid, refusing + waiting);
+        writeln!(
+            out,
+            "{name}: SnID {snid} is in quarantine, and refused by {refusing} of {connected} connected nodes"
+        )?;
+        absent(out, "will refuse it", &self.away)
+    }
+}
+
+#[derive(Serialize)]
+struct Restored {
+    name: String,
+    snid: u32,
+    known_to: Vec<String>,
+    /// Connected, and have not said that they know it again.
+    waiting: Vec<String>,
+    /// Not connected; they know it again when they are back.
+    away: Vec<String>,
+}
+
+impl Report for Restored {
+    fn text(&self, out: &mut dyn Write) -> io::Result<()> {
+        let (knowing, waiting) = (self.known_to.len(), self.waiting.len());
+        let (name, snid, connected) = (&self.name, self.snid, knowing + waiting);
+        writeln!(
+            out,
+            "{name}: SnID {snid} is out of quarantine, and known again to {knowing} of {connected} connected nodes"
+        )?;
+        absent(out, "will know it again", &self.away)
+    }
+}
+
+/// Those that are away, and what they will do.
+fn absent(out: &mut dyn Write, will: &str, away: &[String]) -> io::Result<()> {
+    match away {
+        [] => Ok(()),
+        away => writeln!(
+            out,
+            "not connected, {will} when they are back: {}",
+            away.join(", ")
+        ),
+    }
+}

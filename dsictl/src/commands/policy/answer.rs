@@ -1,0 +1,221 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! A policy's answer to a query, as `policy can`, `test` and `diff` report it.
+
+use std::io::{self, Write};
+
+use dsi_advisor::{
+    event::query::danger,
+    policy::{NamedPolicy, RuleReport},
+    text::printable,
+};
+use dsp_schema::foresight::{
+    Answer, Brief, Case, Finding, Question, Space, Span, Step, When, Words,
+};
+use serde::Serialize;
+
+use crate::output::Output;
+
+/// Cases of an answer that people are shown; machines get all of them.
+const SHOWN_CASES: usize = 12;
+/// Units, cgroups and users of one case that people are shown.
+const SHOWN_JOBS: usize = 6;
+
+/// A part of what a question is about. What is missing is not restricted.
+#[derive(Serialize)]
+pub struct Where {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    source_nodes: Option<Brief>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    target_nodes: Option<Brief>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    addresses: Option<Brief>,
+    /// Ports of the end that is outside; between zones, of the source.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    remote_ports: Option<Brief>,
+    /// Ports of the end that is a zone; between zones, of the target.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    own_ports: Option<Brief>,
+    /// Phases of the node's life.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    phases: Option<Vec<&'static str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    times: Option<Vec<Span>>,
+}
+
+impl Where {
+    /// A part of a whole.
+    pub fn of(words: &Words<'_>, space: &Space, whole: &Space) -> Self {
+        Self {
+            source_nodes: words.nodes(space.source_nodes(), whole.source_nodes()),
+            target_nodes: words.nodes(space.target_nodes(), whole.target_nodes()),
+            addresses: words.addresses(space.addresses(), whole.addresses()),
+            remote_ports: words.ports(space.remote_ports(), whole.remote_ports()),
+            own_ports: words.ports(space.own_ports(), whole.own_ports()),
+            phases: words.phases(space.phases(), whole.phases()),
+            times: words.times(space.times(), whole.times()),
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct FindingReport {
+    step: &'static str,
+    allowed: bool,
+    reason: &'static str,
+    rule: Option<RuleReport>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    becomes: Option<u32>,
+    #[serde(skip)]
+    text: String,
+}
+
+#[derive(Serialize)]
+pub struct CaseReport {
+    allowed: bool,
+    #[serde(flatten)]
+    place: Where,
+    findings: Vec<FindingReport>,
+    /// Whose processes, or which AF_UNIX sockets, it is about; all if it is empty.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    jobs: Vec<String>,
+    /// Source and target, if there are several cases.
+    #[serde(skip)]
+    ends: Option<String>,
+}
+
+/// The answer to one query, case by case.
+#[derive(Serialize)]
+pub struct AnswerReport {
+    pub(super) class: &'static str,
+    pub(super) permission: &'static str,
+    pub(super) verdict: &'static str,
+    pub(super) cases: Vec<CaseReport>,
+    /// The rule that would allow what no rule grants.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) remedy: Option<String>,
+    /// Why that rule would undo the zone's confinement.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) warning: Option<&'static str>,
+}
+
+impl AnswerReport {
+    pub fn of(asked: &NamedPolicy, question: &Question, when: &When, answer: &Answer) -> Self {
+        let (class, permission) = match question {
+            Question::Permission { receive: true, .. } => ("network", "receive"),
+            Question::Permission { deed, .. } => (deed.class(), deed.permission()),
+            Question::Execute { .. } => ("transition", "execute"),
+            Question::Host { .. } => ("hosting", "host"),
+            Question::Unix { permission, .. } => ("process", permission.name()),
+            Question::Start { .. } => ("workload", "start"),
+        };
+        let words = Words::of(asked.policy.names());
+        let case = |case: &Case| CaseReport {
+            allowed: case.is_allowed(),
+            place: Where::of(&words, &case.space, &answer.asked),
+            findings: case
+                .findings
+                .iter()
+                .map(|finding| FindingReport {
+                    step: finding.step.name(),
+                    allowed: finding.is_allowed(),
+                    reason: finding.reason.name(),
+                    rule: asked.rule(finding.rule),
+                    becomes: finding.becomes.map(|scid| scid.0),
+                    text: asked.policy.in_words(question, finding, &asked.name),
+                })
+                .collect(),
+            jobs: case.jobs.clone(),
+            ends: match (
+                ends(&words, question, &case.space, answer),
+                in_short(&case.jobs),
+            ) {
+                (Some(ends), Some(jobs)) => Some(format!("{ends}, {jobs}")),
+                (ends, jobs) => ends.or(jobs),
+            },
+        };
+        // A rule more helps where none grants, and not against one that denies.
+        let helps = |finding: &Finding| {
+            !finding.is_allowed() && finding.rule == 0 && finding.becomes.is_none()
+        };
+        let remedy = match answer.cases.as_slice() {
+            [only]
+                if only.findings.iter().all(|f| f.is_allowed() || helps(f))
+                    && !only.is_allowed() =>
+            {
+                asked.policy.remedy_of(question, &when.whose)
+            }
+            _ => None,
+        };
+        Self {
+            class,
+            permission,
+            verdict: answer.verdict().name(),
+            cases: answer.cases.iter().map(case).collect(),
+            warning: danger(question).filter(|_| remedy.is_some()),
+            remedy,
+        }
+    }
+
+    /// The lines below the verdict.
+    pub fn text(&self, out: &mut dyn Write, indent: &str) -> io::Result<()> {
+        for case in self.cases.iter().take(SHOWN_CASES) {
+            // What hosting did not refuse and no rule restricts needs no words beside a permission.
+            let told: Vec<&str> = case
+                .findings
+                .iter()
+                .filter(|f| {
+                    case.findings.len() == 1
+                        || f.step == Step::Permission.name()
+                        || f.rule.is_some()
+                })
+                .map(|finding| finding.text.as_str())
+                .collect();
+            match &case.ends {
+                None => {
+                    for text in told {
+                        writeln!(out, "{indent}{text}")?;
+                    }
+                }
+                Some(ends) => writeln!(out, "{indent}{}: {}", printable(ends), told.join("; "))?,
+            }
+        }
+        if let more @ 1.. = self.cases.len().saturating_sub(SHOWN_CASES) {
+            writeln!(out, "{indent}and {more} more cases; --json shows all")?;
+        }
+        if let Some(rule) = &self.remedy {
+            writeln!(out, "{indent}this would allow it: {rule}")?;
+        }
+        match self.warning {
+            Some(warning) => writeln!(out, "{indent}WARNING: {warning}"),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The first of what a case is about, if there are others.
+pub fn in_short(jobs: &[String]) -> Option<String> {
+    let shown = jobs.len().min(SHOWN_JOBS);
+    match jobs.len() - shown {
+        0 if shown == 0 => None,
+        0 => Some(jobs.join("; ")),
+        more => Some(format!("{}; and {more} more", jobs[..shown].join("; "))),
+    }
+}
+
+/// Where a case is, if there are others.
+fn ends(words: &Words<'_>, question: &Question, space: &Space, answer: &Answer) -> Option<String> {
+    let (matter, _) = question.scope().filter(|_| answer.cases.len() > 1)?;
+    let (source, target) = words.ends(&matter, space, &answer.asked);
+    let when = words.when(space, &answer.asked);
+    Some(match matter.deed.is_system() {
+        true => format!("{source}{when}"),
+        false => format!("{source} -> {target}{when}"),
+    })
+}
+
+/// Notes that a permissive policy does not enforce its denials.
+pub fn note_mode(asked: &NamedPolicy, output: &Output) {
+    if asked.is_permissive() {
+        output.note("the policy is permissive: what it denies goes ahead and is audited");
+    }
+}

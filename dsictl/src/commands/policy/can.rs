@@ -1,0 +1,145 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! `dsictl policy can`: evaluates one query against a policy.
+
+use std::{
+    io::{self, Write},
+    path::{Path, PathBuf},
+};
+
+use clap::Args;
+use dsi_advisor::text::printable;
+use dsp_schema::foresight::{Answer, Question, Verdict};
+use serde::Serialize;
+
+use super::answer::{AnswerReport, note_mode};
+use crate::{
+    exit::Exit,
+    failure::Failure,
+    load_policy,
+    output::{Output, Report},
+};
+
+/// `dsictl policy can`
+#[derive(Debug, Args)]
+pub struct PolicyCan {
+    /// The subject: ZONE, ZONE@NODE or outside[:ADDRESS]
+    pub subject: String,
+    /// The permission: PERMISSION or CLASS:PERMISSION
+    pub permission: String,
+    /// The object: ZONE, ZONE@NODE or outside[:ADDRESS]
+    pub object: Option<String>,
+    /// Policy file to query. Default: the newest policy on the server
+    #[arg(long, value_name = "FILE")]
+    pub policy: Option<PathBuf>,
+    /// The object's port or port range
+    #[arg(long, value_name = "PORTS")]
+    pub port: Option<String>,
+    /// The subject's port or port range, for datagrams and replies
+    #[arg(long, value_name = "PORTS")]
+    pub from_port: Option<String>,
+    /// For `execute` and `start`: the zone that the process must enter
+    #[arg(long, value_name = "ZONE")]
+    pub becomes: Option<String>,
+    /// For `execute` and `start`: the systemd unit of the process. Default: any
+    #[arg(long, value_name = "UNIT", conflicts_with = "cgroup")]
+    pub unit: Option<String>,
+    /// For `execute` and `start`: the cgroup that the process is in or below
+    #[arg(long, value_name = "PATH")]
+    pub cgroup: Option<String>,
+    /// For `execute` and `start`: the numeric user ID of the process
+    #[arg(long, value_name = "UID")]
+    pub user: Option<String>,
+    /// For `unix_connect` and `unix_send`: the socket's name. For `start`: the program. Default: any
+    #[arg(long, value_name = "PATH")]
+    pub path: Option<String>,
+    /// Lifecycle phase of the nodes. Default: any
+    #[arg(long)]
+    pub phase: Option<String>,
+    /// Time of the access, such as 2027-01-01T00:00:00Z. Default: any
+    #[arg(long, value_name = "TIME")]
+    pub at: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Can {
+    policy: String,
+    mode: &'static str,
+    question: String,
+    verdict: &'static str,
+    answers: Vec<AnswerReport>,
+}
+
+impl Report for Can {
+    fn text(&self, out: &mut dyn Write) -> io::Result<()> {
+        writeln!(out, "{}: {}", self.verdict, printable(&self.question))?;
+        for answer in &self.answers {
+            if self.answers.len() > 1 {
+                writeln!(
+                    out,
+                    "  {}:{}: {}",
+                    answer.class, answer.permission, answer.verdict
+                )?;
+                answer.text(out, "    ")?;
+            } else {
+                answer.text(out, "  ")?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// All of several answers in one.
+fn together(verdicts: &[Verdict]) -> Verdict {
+    match verdicts {
+        [first, rest @ ..] if rest.iter().all(|verdict| verdict == first) => *first,
+        _ => Verdict::Depends,
+    }
+}
+
+/// `dsictl policy can`
+pub fn can(arguments: &PolicyCan, profile: &Path, output: &Output) -> Result<Exit, Failure> {
+    let asked = load_policy::open(arguments.policy.as_deref(), profile)?;
+    let mut text = format!("{} {}", arguments.subject, arguments.permission);
+    let parts = [
+        ("", &arguments.object),
+        ("port ", &arguments.port),
+        ("from port ", &arguments.from_port),
+        ("becomes ", &arguments.becomes),
+        ("unit ", &arguments.unit),
+        ("cgroup ", &arguments.cgroup),
+        ("user ", &arguments.user),
+        ("path ", &arguments.path),
+        ("phase ", &arguments.phase),
+        ("at ", &arguments.at),
+    ];
+    for (word, value) in parts {
+        if let Some(value) = value {
+            text += &format!(" {word}{value}");
+        }
+    }
+    let (questions, when) = asked
+        .policy
+        .questions("question", &text)
+        .map_err(|faults| Failure::Questions(Box::new(faults)))?;
+    let answers: Vec<(Question, Answer)> = questions
+        .into_iter()
+        .map(|question| (question, asked.policy.answer_at(&question, &when)))
+        .collect();
+    let verdicts: Vec<Verdict> = answers.iter().map(|(_, answer)| answer.verdict()).collect();
+    let verdict = together(&verdicts);
+    output.report(&Can {
+        policy: asked.name.clone(),
+        mode: asked.policy.document().mode.name(),
+        question: text,
+        verdict: verdict.name(),
+        answers: answers
+            .iter()
+            .map(|(question, answer)| AnswerReport::of(&asked, question, &when, answer))
+            .collect(),
+    })?;
+    note_mode(&asked, output);
+    Ok(match verdict {
+        Verdict::Allowed => Exit::Ok,
+        Verdict::Denied | Verdict::Depends => Exit::Failed,
+    })
+}

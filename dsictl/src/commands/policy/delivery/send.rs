@@ -1,0 +1,247 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Sends a signed policy or a rollback request to the server. A policy that lacks signatures goes to a file instead.
+
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use dsi_proto::{delta, files, v1};
+use prost::Message as _;
+use tokio::time::Instant;
+use tonic::{Code, Response, Status, Streaming};
+
+use super::{
+    options::Waiting,
+    signing::{Content, Trial},
+    step::Step,
+    watch::watch,
+};
+use crate::{
+    client::session::{Client, Session},
+    failure::{APPLYING, Failure},
+    output::Output,
+};
+
+/// A signed policy, and how to deliver it.
+pub struct Delivery<'a> {
+    /// What it says.
+    pub content: &'a Content,
+    /// It, signed.
+    pub bundle: v1::PolicyBundle,
+    /// For the history.
+    pub comment: String,
+    /// Whether it has to be confirmed.
+    pub trial: Option<Trial>,
+    /// The version that it confirms; 0 for none.
+    pub confirms: u64,
+    /// Whether it may cut off fail-safe ports.
+    pub force: bool,
+    /// How long to wait for the nodes.
+    pub waiting: &'a Waiting,
+    /// Where to say it.
+    pub output: &'a Output,
+}
+
+impl Delivery<'_> {
+    /// Sends the policy, says so, and watches it arrive as long as the caller wants to wait. If more signers have to agree,
+    /// it is written to a file for them instead.
+    pub async fn run(self, session: &Session, client: &mut Client) -> Result<(), Failure> {
+        let stored = self.content.stored(&self.bundle);
+        let file = PathBuf::from(format!("policy-{}.unsigned", self.bundle.version));
+        let mut request = v1::ApplyPolicyRequest {
+            policy: Some(self.bundle),
+            comment: self.comment,
+            confirms: self.confirms,
+            force: self.force,
+            ..v1::ApplyPolicyRequest::default()
+        };
+        let mut before = 0;
+        if let Some(trial) = self.trial {
+            before = trial.before;
+            request.confirm_within_ms = u64::try_from(trial.within.as_millis()).unwrap_or(u64::MAX);
+            request.way_back = Some(trial.way_back);
+            request.canary = trial.canary;
+            request.abandon_after = trial.abandon_after;
+        }
+        let sending = Sending {
+            request,
+            stored,
+            before,
+            waiting: self.waiting,
+            output: self.output,
+        };
+        sending.run(session, client, &file).await
+    }
+}
+
+/// A request with at least one signature.
+pub struct Sending<'a> {
+    /// The request.
+    pub request: v1::ApplyPolicyRequest,
+    /// What is told once the server has stored it.
+    pub stored: Step,
+    /// The policy in force before, if this one has to be confirmed.
+    pub before: u64,
+    /// How long to wait for the nodes.
+    pub waiting: &'a Waiting,
+    /// Where to say it.
+    pub output: &'a Output,
+}
+
+impl Sending<'_> {
+    /// Sends it if it is signed by as many as are needed; otherwise writes it to a file for the others.
+    pub async fn run(
+        mut self,
+        session: &Session,
+        client: &mut Client,
+        file: &Path,
+    ) -> Result<(), Failure> {
+        let signers = session.signers(client).await?;
+        let policy = self.request.policy.as_ref();
+        let version = policy.map_or(0, |policy| policy.version);
+        let signed = policy.map_or_else(Vec::new, |policy| {
+            signers.who_signed(&policy.image, &policy.signature)
+        });
+        if signed.is_empty() {
+            return Err(Failure::not_a_signer(signers));
+        }
+        if signed.len() < signers.needed() {
+            files::write_public(file, &self.request.encode_to_vec())?;
+            return self.output.line(&Step::NeedsSignatures {
+                version,
+                signed: signed.into_iter().map(str::to_owned).collect(),
+                needed: signers.needed(),
+                file: file.display().to_string(),
+            });
+        }
+        if !self.request.canary.is_empty() {
+            let answer = client.get_signers(v1::GetSignersRequest {}).await;
+            answer.map_err(knows_no_canaries)?;
+        }
+        self.request.wait = !self.waiting.no_wait;
+        let within = Duration::from_millis(self.request.confirm_within_ms);
+        let way_back = self.request.way_back.as_ref().map(|bundle| bundle.version);
+        let canary = self.request.canary.clone();
+        let mut timeout = self.waiting.timeout;
+        if way_back.is_some() {
+            // Whoever waits for a node to the end cannot confirm any more.
+            timeout = timeout.min(within / 2);
+        }
+        let remind = |left: Duration| match way_back {
+            None => Ok(()),
+            Some(way_back) => self.output.line(&Step::Unconfirmed {
+                version,
+                way_back,
+                left_seconds: left.as_secs(),
+                before: self.before,
+                canary: canary.clone(),
+            }),
+        };
+        let shortened = delta::shortened(client, &self.request).await;
+        let begun = Instant::now();
+        let answer = match shortened {
+            Some(shortened) => match client.apply_policy(shortened).await {
+                Err(status) if status.code() == Code::Aborted => {
+                    client.apply_policy(self.request).await
+                }
+                answer => answer,
+            },
+            None => client.apply_policy(self.request).await,
+        };
+        let mut progress = begin(answer).await?;
+        self.output.line(&self.stored)?;
+        remind(within)?;
+        if self.waiting.no_wait {
+            return Ok(());
+        }
+        let deadline = begun + timeout;
+        let watched = watch(
+            client,
+            version,
+            &canary,
+            &mut progress,
+            deadline,
+            self.waiting.quorum,
+            self.output,
+        )
+        .await;
+        // The last word, whatever became of it.
+        remind(within.saturating_sub(begun.elapsed()))?;
+        watched
+    }
+}
+
+/// What it means that a server does not name the signers. An earlier release, which cannot, drops the canary of a request,
+/// too, and applies the policy everywhere.
+fn knows_no_canaries(status: Status) -> Failure {
+    match status.code() {
+        Code::Unimplemented => Failure::NoCanaries,
+        _ => Failure::server("asking whether the server knows canaries")(status),
+    }
+}
+
+/// Takes a policy back that waits for its confirmation, and watches its way back arrive.
+pub async fn take_back(
+    client: &mut Client,
+    pending: &v1::PendingPolicy,
+    comment: String,
+    waiting: &Waiting,
+    output: &Output,
+) -> Result<(), Failure> {
+    let request = v1::TakePolicyBackRequest {
+        version: pending.version,
+        comment,
+        wait: !waiting.no_wait,
+    };
+    let deadline = Instant::now() + waiting.timeout;
+    let answer = client.take_policy_back(request).await;
+    let mut progress = begin(answer).await?;
+    output.line(&Step::TakenBack {
+        version: pending.version,
+        way_back: pending.way_back,
+    })?;
+    if waiting.no_wait {
+        return Ok(());
+    }
+    watch(
+        client,
+        pending.way_back,
+        &[],
+        &mut progress,
+        deadline,
+        waiting.quorum,
+        output,
+    )
+    .await
+}
+
+/// The answers to a policy, once the server has stored what was asked.
+async fn begin(
+    answer: Result<Response<Streaming<v1::ApplyPolicyProgress>>, Status>,
+) -> Result<Streaming<v1::ApplyPolicyProgress>, Failure> {
+    let mut progress = answer.map_err(Failure::server(APPLYING))?.into_inner();
+    match progress
+        .message()
+        .await
+        .map_err(Failure::server(APPLYING))?
+    {
+        Some(_) => Ok(progress),
+        None => Err(Failure::Protocol {
+            detail: "it does not say that the policy is stored".to_owned(),
+        }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_that_does_not_know_canaries_is_told_from_one_that_is_away() {
+        let failure = knows_no_canaries(Status::unimplemented(""));
+        assert!(matches!(failure, Failure::NoCanaries), "{failure}");
+        let failure = knows_no_canaries(Status::unavailable("gone"));
+        assert!(failure.to_string().contains("gone"), "{failure}");
+    }
+}

@@ -1,0 +1,198 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Prepares what is sent: the next version, the signed policy, and its signed rollback policy.
+
+use std::{path::Path, time::Duration};
+
+use dsi_advisor::time::now;
+use dsi_engine::Image;
+use dsi_proto::{
+    policy::VerifiedPolicy,
+    signature::{self, Signer},
+    v1,
+};
+use dsp_schema::Dsp;
+use ssd::policies;
+use uuid::Uuid;
+
+use super::step::Step;
+use crate::{
+    client::{
+        policies::fetch_from,
+        session::{Client, Session},
+    },
+    failure::Failure,
+    input::policy_file::{image, mode_name, parse},
+};
+
+/// A policy that is about to be signed.
+pub struct Content {
+    /// What faults call it: its file, or the version that it comes from.
+    pub name: String,
+    /// The XML.
+    pub source: Vec<u8>,
+    /// What it says.
+    pub document: Dsp,
+}
+
+impl Content {
+    /// Of a policy that is signed already: read anew, as today's compiler reads it.
+    pub fn again(policy: VerifiedPolicy) -> Result<Self, Failure> {
+        let bundle = policy.into_bundle();
+        let name = format!("policy {}", bundle.version);
+        let again = parse(Path::new(&name), &bundle.source).and_then(|document| {
+            // Found wanting now, rather than when half of it is done.
+            image(Path::new(&name), &document, bundle.version, Uuid::nil())?;
+            Ok(document)
+        });
+        let document = again.map_err(|cause| Failure::NoLongerCompiles {
+            version: bundle.version,
+            cause: Box::new(cause),
+        })?;
+        Ok(Self {
+            name,
+            source: bundle.source,
+            document,
+        })
+    }
+
+    /// Compiles it to a version of a cluster's policy, and signs that.
+    pub fn sign(
+        &self,
+        signer: &Signer,
+        version: u64,
+        cluster: Uuid,
+    ) -> Result<v1::PolicyBundle, Failure> {
+        let image = image(Path::new(&self.name), &self.document, version, cluster)?;
+        // Nothing is signed that a kernel would refuse.
+        Image::validate(&image).map_err(|error| Failure::Protocol {
+            detail: error.to_string(),
+        })?;
+        let signature = signature::sign_detached(signer, &image).map_err(Failure::Signing)?;
+        Ok(v1::PolicyBundle {
+            version,
+            image,
+            source: self.source.clone(),
+            signature,
+        })
+    }
+
+    /// What is told once the server has stored it.
+    pub fn stored(&self, bundle: &v1::PolicyBundle) -> Step {
+        Step::Stored {
+            version: bundle.version,
+            mode: mode_name(&self.document),
+            rules: self.document.rules.len(),
+            image_bytes: bundle.image.len(),
+            warnings: dsp_schema::warnings(&self.name, &self.source, &self.document, now())
+                .map(Box::new),
+        }
+    }
+}
+
+/// The terms of a policy that needs confirmation, and its rollback policy.
+pub struct Trial {
+    pub(super) within: Duration,
+    /// The policy in force before.
+    pub(super) before: u64,
+    pub(super) way_back: v1::PolicyBundle,
+    /// The nodes that get it before it is confirmed; all if there are none.
+    pub canary: Vec<String>,
+    /// After how many refusals these are to go back; 0 for none.
+    pub abandon_after: u64,
+}
+
+impl Trial {
+    /// Signs the way back from a version to the policy in force, if there has to be one.
+    pub async fn sign(
+        within: Option<Duration>,
+        from: u64,
+        session: &Session,
+        signer: &Signer,
+        client: &mut Client,
+        status: &v1::GetStatusResponse,
+    ) -> Result<Option<Self>, Failure> {
+        let Some(within) = within else {
+            return Ok(None);
+        };
+        let before = status.policy_version;
+        if before == 0 {
+            return Err(Failure::NoWayBack);
+        }
+        let (_, policy) = fetch_from(session, client, Some(before)).await?;
+        let content = Content::again(policy)?;
+        Ok(Some(Self {
+            within,
+            before,
+            way_back: content.sign(signer, above(from)?, session.profile.cluster.uuid)?,
+            canary: Vec::new(),
+            abandon_after: 0,
+        }))
+    }
+}
+
+/// The version that a new policy gets: above every one that was ever signed. Where nodes have newer ones than the server, only
+/// who forces it goes on from theirs: what else the server has lost, he has to know.
+pub fn next_version(status: &v1::GetStatusResponse, force: bool) -> Result<u64, Failure> {
+    let newest = status.highest_policy_version.max(status.policy_version);
+    let of_nodes = status.nodes.iter().map(|node| node.policy_version);
+    let lost = policies::lost(newest, of_nodes).unwrap_or(newest);
+    if lost > newest && !force {
+        let ahead = status
+            .nodes
+            .iter()
+            .filter(|node| node.policy_version > newest);
+        let described = ahead.map(|node| {
+            let by = node.policy_version - newest;
+            format!("{} (policy {}, {by} above)", node.name, node.policy_version)
+        });
+        return Err(Failure::NodesAhead {
+            newest,
+            next: above(lost)?,
+            nodes: described.collect(),
+        });
+    }
+    above(lost)
+}
+
+/// The version after one that the server has told.
+fn above(version: u64) -> Result<u64, Failure> {
+    version.checked_add(1).ok_or_else(|| Failure::Protocol {
+        detail: format!("there is no policy version above {version}"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn versions_that_are_used_up_are_said_to_be() {
+        let status = |highest_policy_version, policy_version| v1::GetStatusResponse {
+            highest_policy_version,
+            policy_version,
+            ..v1::GetStatusResponse::default()
+        };
+        assert_eq!(next_version(&status(7, 3), false).unwrap(), 8);
+        assert_eq!(
+            next_version(&status(0, u64::MAX - 1), false).unwrap(),
+            u64::MAX
+        );
+        let ahead = |policy_version| v1::Node {
+            policy_version,
+            ..v1::Node::default()
+        };
+        let nodes_ahead = v1::GetStatusResponse {
+            nodes: [7, 12, u64::MAX].map(ahead).into(),
+            ..status(7, 3)
+        };
+        assert!(next_version(&nodes_ahead, false).is_err());
+        assert_eq!(next_version(&nodes_ahead, true).unwrap(), 13);
+        for used_up in [status(u64::MAX, 3), status(3, u64::MAX)] {
+            let failure = next_version(&used_up, false).unwrap_err();
+            assert!(
+                failure.to_string().contains("above 18446744073709551615"),
+                "{failure}"
+            );
+        }
+    }
+}

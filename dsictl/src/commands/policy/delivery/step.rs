@@ -1,0 +1,174 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The progress reports of a delivery.
+
+use std::io::{self, Write};
+
+use dsi_advisor::text::printable;
+use dsp_schema::Faults;
+use serde::Serialize;
+
+use crate::{
+    commands::shared::unconfined::Unconfined,
+    output::{Report, left_in_words},
+};
+
+/// One step of a delivery. Each is one line of JSON.
+#[derive(Serialize)]
+#[serde(tag = "step", rename_all = "snake_case")]
+pub enum Step {
+    /// The server has stored it.
+    Stored {
+        version: u64,
+        mode: String,
+        rules: usize,
+        image_bytes: usize,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        warnings: Option<Box<Faults>>,
+    },
+    /// More signers have to agree first.
+    NeedsSignatures {
+        version: u64,
+        signed: Vec<String>,
+        needed: usize,
+        /// What they are to sign.
+        file: String,
+    },
+    /// It has to be confirmed.
+    Unconfirmed {
+        version: u64,
+        way_back: u64,
+        left_seconds: u64,
+        /// The policy in force before.
+        before: u64,
+        /// The nodes that have it meanwhile; all if there are none.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        canary: Vec<String>,
+    },
+    /// A policy that had to be confirmed is taken back.
+    TakenBack { version: u64, way_back: u64 },
+    /// A node has taken or refused it.
+    Node {
+        node: String,
+        snid: u32,
+        in_force: bool,
+        policy_version: u64,
+        mode: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        error: Option<String>,
+        enforcing: u32,
+        expected: u32,
+    },
+    /// A node has processes that run outside their zones under it.
+    Unconfined(Unconfined),
+    /// All is said.
+    Done {
+        version: u64,
+        in_force: Vec<String>,
+        lagging: Vec<String>,
+        away: Vec<String>,
+    },
+}
+
+impl Report for Step {
+    fn text(&self, out: &mut dyn Write) -> io::Result<()> {
+        match self {
+            Self::Stored {
+                version,
+                mode,
+                rules,
+                image_bytes,
+                ..
+            } => {
+                writeln!(
+                    out,
+                    "policy {version} is signed and stored: {mode}, {rules} rules, {image_bytes} bytes"
+                )
+            }
+            Self::NeedsSignatures {
+                version,
+                signed,
+                needed,
+                file,
+            } => writeln!(
+                out,
+                "policy {version} is signed by {}, and needs {needed} signatures: nothing is applied yet; have another \
+                 signer run `dsictl policy sign {file}`",
+                signed.join(", ")
+            ),
+            Self::Unconfirmed {
+                version,
+                way_back,
+                left_seconds,
+                before,
+                canary,
+            } if !canary.is_empty() => writeln!(
+                out,
+                "policy {version} is for {} alone, for {}: `dsictl status` counts refusals under it, `dsictl policy promote \
+                 {version}` gives it to all nodes, `dsictl policy abandon` takes it back; without either these go back to \
+                 what policy {before} says, as policy {way_back}",
+                canary.join(", "),
+                left_in_words(left_seconds * 1000)
+            ),
+            Self::Unconfirmed {
+                version,
+                way_back,
+                left_seconds,
+                before,
+                ..
+            } => writeln!(
+                out,
+                "policy {version} has to be confirmed within {}: `dsictl policy confirm {version}`; without that every node \
+                 goes back to what policy {before} says, as policy {way_back}",
+                left_in_words(left_seconds * 1000)
+            ),
+            Self::TakenBack { version, way_back } => {
+                writeln!(out, "policy {version} is taken back, by policy {way_back}")
+            }
+            Self::Node {
+                node,
+                in_force: true,
+                mode,
+                enforcing,
+                expected,
+                ..
+            } => {
+                writeln!(out, "{node}: in force, {mode} ({enforcing} of {expected})")
+            }
+            Self::Node {
+                node,
+                error: Some(error),
+                ..
+            } => writeln!(out, "{node}: refused: {error}"),
+            Self::Node { node, .. } => writeln!(out, "{node}: not yet"),
+            Self::Unconfined(found) => found.text(out),
+            Self::Done {
+                version,
+                in_force,
+                lagging,
+                away,
+            } => {
+                let connected = in_force.len() + lagging.len();
+                writeln!(
+                    out,
+                    "policy {version} is in force on {} of {connected} connected nodes",
+                    in_force.len()
+                )?;
+                if !lagging.is_empty() {
+                    writeln!(out, "not in force on: {}", lagging.join(", "))?;
+                }
+                match away.as_slice() {
+                    [] => Ok(()),
+                    away => writeln!(out, "not connected, will get it later: {}", away.join(", ")),
+                }
+            }
+        }
+    }
+}
+
+/// Who applied a version, and when, for people.
+pub fn applied_in_words(applied: &str, by: &str, comment: &str) -> String {
+    match printable(comment).as_str() {
+        "" => format!("applied {applied} by {by}"),
+        comment => format!("applied {applied} by {by} ({comment})"),
+    }
+}

@@ -1,0 +1,272 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Builds the report from the changes that policy analysis finds.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dsi_advisor::policy::NamedPolicy;
+use dsi_engine::ScId;
+use dsp_schema::foresight::{
+    Change, Difference, Outcome, Pairing, Pairs, Set, What, Words, difference,
+};
+
+use super::{
+    report::{About, ChangeReport, DiffReport, End, Group, Line, Summary, Zones},
+    sentences::{Sentence, other, paths, protocol_name, verb, verdict},
+};
+use crate::commands::policy::answer::Where;
+
+/// The two policies.
+pub struct Pair<'p> {
+    pub(super) before: &'p NamedPolicy,
+    pub(super) after: &'p NamedPolicy,
+    /// Recorded flows of each change, if they were counted.
+    pub(super) hits: Vec<u64>,
+}
+
+impl Pair<'_> {
+    fn words(&self) -> Words<'_> {
+        Words::of_both(self.before.policy.names(), self.after.policy.names())
+    }
+
+    fn end(&self, scid: ScId) -> End {
+        let name = |asked: &NamedPolicy| asked.policy.names().context(scid.0).map(str::to_owned);
+        End {
+            scid: scid.0,
+            name: name(self.after).or_else(|| name(self.before)),
+        }
+    }
+
+    fn zones(&self, zones: &Set) -> Zones {
+        let name = |asked: &NamedPolicy| asked.policy.group_of(zones).map(str::to_owned);
+        Zones {
+            ranges: zones.ranges().to_vec(),
+            name: name(self.after).or_else(|| name(self.before)),
+        }
+    }
+
+    /// The words for the sources and the targets of a change. The name of a group comes with its members, as it may have
+    /// had others before.
+    fn called(&self, words: &Words<'_>, what: &What) -> [String; 2] {
+        let Some(pairs) = what.pairs() else {
+            let ends = what.ends().map(|(source, target)| [source, target]);
+            return ends.map_or_else(Default::default, |ends| ends.map(|scid| words.zone(scid)));
+        };
+        let called = |zones: &Set| match (zones.only(), self.zones(zones).name) {
+            (Some(_), _) => words.zones(zones).to_string(),
+            (None, Some(name)) => format!("{name} ({})", words.zones(zones)),
+            (None, None) => format!("({})", words.zones(zones)),
+        };
+        let (sources, targets) = (called(&pairs.sources), called(&pairs.targets));
+        match pairs.pairing {
+            Pairing::All => [sources, targets],
+            Pairing::Others => [sources, format!("other zones of {targets}")],
+            Pairing::Own => [sources, "the same zone".to_owned()],
+        }
+    }
+
+    /// A change, for machines.
+    fn report(&self, words: &Words<'_>, change: &Change, flows: Option<u64>) -> ChangeReport {
+        let rules = |asked: &NamedPolicy, ids: &BTreeSet<u32>| {
+            ids.iter().filter_map(|id| asked.rule(*id)).collect()
+        };
+        let group = change.what.pairs().map(|pairs| Group {
+            sources: self.zones(&pairs.sources),
+            targets: (!pairs.targets.contains(ScId::KERNEL.0.into()))
+                .then(|| self.zones(&pairs.targets)),
+            pairing: pairs.pairing,
+            pairs: pairs.count(),
+        });
+        ChangeReport {
+            about: self.about(words, &change.what),
+            group,
+            before: rules(self.before, &change.before),
+            after: rules(self.after, &change.after),
+            flows,
+        }
+    }
+
+    fn about(&self, words: &Words<'_>, what: &What) -> About {
+        match what {
+            What::Group { what, .. } => self.about(words, what),
+            What::Workload {
+                path,
+                jobs,
+                before,
+                after,
+            } => About::Workload {
+                path: path.clone(),
+                jobs: jobs.clone(),
+                was: before.map(|scid| self.end(scid)),
+                now: after.map(|scid| self.end(scid)),
+            },
+            What::Permission {
+                matter,
+                space,
+                before,
+                after,
+            }
+            | What::Unix {
+                matter,
+                space,
+                before,
+                after,
+                ..
+            } => About::Permission {
+                class: matter.deed.class(),
+                permission: matter.deed.permission(),
+                source: self.end(matter.source),
+                target: (!matter.deed.is_system()).then(|| self.end(matter.target)),
+                place: Box::new(Where::of(words, space, &matter.domain())),
+                paths: paths(what).to_vec(),
+                was: before.name(),
+                now: after.name(),
+            },
+            What::Transition {
+                parent,
+                binary,
+                before,
+                after,
+                jobs,
+            } => About::Transition {
+                parent: self.end(*parent),
+                binary: self.end(*binary),
+                was: before.map(|scid| self.end(scid)),
+                now: after.map(|scid| self.end(scid)),
+                jobs: jobs.clone(),
+            },
+            What::SocketLabel {
+                protocol,
+                ports,
+                before,
+                after,
+            } => About::SocketLabel {
+                protocol: protocol_name(*protocol),
+                ports: words.port_list(ports),
+                was: before.map(|scid| self.end(scid)),
+                now: after.map(|scid| self.end(scid)),
+            },
+            What::Hosting {
+                scid,
+                nodes,
+                allowed,
+            } => About::Hosting {
+                zone: self.end(*scid),
+                nodes: words.all_nodes(nodes),
+                now: verdict(*allowed),
+            },
+        }
+    }
+
+    /// The changes for people: what may be done by the same to the same in one line.
+    fn lines(&self, words: &Words<'_>, changes: &[Change]) -> Vec<Line> {
+        type Rules = (BTreeSet<u32>, BTreeSet<u32>, Option<u64>);
+        let mut lines: Vec<(Sentence, Rules)> = Vec::new();
+        type Alike<'c> = (&'static str, [Outcome; 2], [String; 3], Option<&'c Pairs>);
+        let mut known: BTreeMap<Alike<'_>, usize> = BTreeMap::new();
+        for (n, change) in changes.iter().enumerate() {
+            let flows = self.hits.get(n).copied();
+            let rules = (change.before.clone(), change.after.clone(), flows);
+            let called = self.called(words, &change.what);
+            let (What::Permission {
+                matter,
+                space,
+                before,
+                after,
+            }
+            | What::Unix {
+                matter,
+                space,
+                before,
+                after,
+                ..
+            }) = change.what.first()
+            else {
+                lines.push((Sentence::Whole(other(words, &change.what, called)), rules));
+                continue;
+            };
+            let (source, mut target) = words.ends_called(called, matter, space, &matter.domain());
+            // All of them: one that is left out could be the one that commands systemd.
+            if let paths @ [_, ..] = paths(change.what.first()) {
+                target += &format!(" at {}", paths.join(", "));
+            }
+            let when = words.when(space, &matter.domain());
+            let key = (
+                matter.deed.class(),
+                [*before, *after],
+                [source.clone(), target.clone(), when.clone()],
+                change.what.pairs(),
+            );
+            let verb = verb(matter.deed);
+            match known.get(&key).and_then(|n| lines.get_mut(*n)) {
+                Some((Sentence::May { verbs, .. }, all)) => {
+                    verbs.push(verb);
+                    all.0.extend(rules.0);
+                    all.1.extend(rules.1);
+                    all.2 = all.2.zip(rules.2).map(|(flows, more)| flows + more);
+                }
+                _ => {
+                    known.insert(key, lines.len());
+                    lines.push((
+                        Sentence::May {
+                            outcomes: [*before, *after],
+                            class: matter.deed.class(),
+                            source,
+                            verbs: vec![verb],
+                            target,
+                            when,
+                        },
+                        rules,
+                    ));
+                }
+            }
+        }
+        let told = |asked: &NamedPolicy, rules: BTreeSet<u32>| {
+            rules
+                .into_iter()
+                .map(|id| asked.policy.rule_in_words(id, &asked.name))
+                .collect()
+        };
+        lines
+            .into_iter()
+            .map(|(sentence, (before, after, flows))| Line {
+                text: sentence.text(),
+                before: told(self.before, before),
+                after: told(self.after, after),
+                flows,
+            })
+            .collect()
+    }
+}
+
+/// How much differs between two policies.
+pub fn summary(before: &NamedPolicy, after: &NamedPolicy) -> Summary {
+    Summary::of(&differs(before, after))
+}
+
+/// What differs between two policies.
+pub fn differs(before: &NamedPolicy, after: &NamedPolicy) -> DiffReport {
+    let found = difference(&before.policy, &after.policy);
+    let hits = Vec::new();
+    let pair = Pair {
+        before,
+        after,
+        hits,
+    };
+    compare(&pair, found)
+}
+
+pub fn compare(pair: &Pair<'_>, found: Difference) -> DiffReport {
+    let words = pair.words();
+    let changes = found.changes.iter().enumerate();
+    DiffReport {
+        before: pair.before.name.clone(),
+        after: pair.after.name.clone(),
+        changes: changes
+            .map(|(n, change)| pair.report(&words, change, pair.hits.get(n).copied()))
+            .collect(),
+        lines: pair.lines(&words, &found.changes),
+        settings: found.settings,
+        incomplete: found.incomplete,
+        recorded: None,
+    }
+}

@@ -1,0 +1,162 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Puts a changed decision into a sentence.
+
+use dsi_engine::ScId;
+use dsp_schema::foresight::{Deed, Outcome, What, Words};
+
+use crate::commands::policy::answer::in_short;
+
+pub enum Sentence {
+    May {
+        outcomes: [Outcome; 2],
+        class: &'static str,
+        source: String,
+        verbs: Vec<&'static str>,
+        target: String,
+        when: String,
+    },
+    Whole(String),
+}
+
+impl Sentence {
+    pub(super) fn text(self) -> String {
+        match self {
+            Self::Whole(text) => text,
+            Self::May {
+                outcomes,
+                class,
+                source,
+                verbs,
+                target,
+                when,
+            } => {
+                let (sign, may, told) = match outcomes {
+                    [_, Outcome::Denied] => ('-', "may no longer", ""),
+                    [Outcome::Denied, Outcome::Told] => ('+', "may now", ", which is told"),
+                    [Outcome::Denied, _] => ('+', "may now", ""),
+                    [_, Outcome::Told] => ('~', "may still", ", which is now told"),
+                    [..] => ('~', "may still", ", which is no longer told"),
+                };
+                let object = match class {
+                    "network" => format!(" to {target}"),
+                    "socket" => format!(" sockets of {target}"),
+                    "process" => format!(" processes of {target}"),
+                    _ => String::new(),
+                };
+                format!(
+                    "{sign} {source} {may} {}{object}{when}{told} ({class})",
+                    verbs.join(", ")
+                )
+            }
+        }
+    }
+}
+
+pub fn paths(what: &What) -> &[String] {
+    match what {
+        What::Unix { paths, .. } => paths,
+        _ => &[],
+    }
+}
+
+pub fn verb(deed: Deed) -> &'static str {
+    match deed {
+        Deed::Datagram => "send datagrams",
+        deed => deed.permission(),
+    }
+}
+
+pub const fn verdict(allowed: bool) -> &'static str {
+    if allowed { "allowed" } else { "denied" }
+}
+
+pub const fn protocol_name(protocol: u8) -> &'static str {
+    if protocol == 6 { "tcp" } else { "udp" }
+}
+
+/// A change that is none of a permission.
+pub fn other(words: &Words<'_>, what: &What, [source, target]: [String; 2]) -> String {
+    match what.first() {
+        What::Workload {
+            path,
+            jobs,
+            before,
+            after,
+        } => {
+            let program = path.as_ref().map(|path| format!(" of {path}"));
+            let whose = (!jobs.is_empty()).then(|| format!(" ({})", jobs.join("; ")));
+            let zone = |scid: &Option<ScId>| words.zone(scid.unwrap_or(ScId::DEFAULT));
+            format!(
+                "~ processes{}{} now run in {}, ran in {} (workload)",
+                program.unwrap_or_default(),
+                whose.unwrap_or_default(),
+                zone(after),
+                zone(before)
+            )
+        }
+        What::Transition {
+            parent,
+            before,
+            after,
+            jobs,
+            ..
+        } => {
+            let whose = in_short(jobs).map_or_else(String::new, |jobs| format!(" ({jobs})"));
+            let who = format!("{source}{whose} that executes a binary of {target}");
+            let became = |scid: &ScId| match what.pairs() {
+                Some(pairs) if scid == parent && pairs.sources.only().is_none() => {
+                    "its own zone".to_owned()
+                }
+                _ => words.zone(*scid),
+            };
+            match (before, after) {
+                (Some(before), Some(after)) => {
+                    format!(
+                        "~ {who} now becomes {}, became {} (transition)",
+                        became(after),
+                        became(before)
+                    )
+                }
+                (None, Some(after)) => {
+                    format!("+ {who} now becomes {} (transition)", became(after))
+                }
+                (before, _) => format!(
+                    "- {who} is now refused, became {} (transition)",
+                    before.as_ref().map_or_else(String::new, became)
+                ),
+            }
+        }
+        What::SocketLabel {
+            protocol,
+            ports,
+            before,
+            after,
+        } => {
+            let whose = |scid: &Option<ScId>| {
+                scid.map_or_else(
+                    || "their process'".to_owned(),
+                    |scid| format!("{}'s", words.zone(scid)),
+                )
+            };
+            format!(
+                "~ sockets of {} port {} are now {}, were {} (socket_label)",
+                protocol_name(*protocol),
+                words.port_list(ports).join(", "),
+                whose(after),
+                whose(before)
+            )
+        }
+        What::Hosting { nodes, allowed, .. } => {
+            let nodes = words
+                .all_nodes(nodes)
+                .map_or_else(|| "any node".to_owned(), |nodes| format!("node {nodes}"));
+            let (sign, may) = match allowed {
+                true => ('+', "may now"),
+                false => ('-', "may no longer"),
+            };
+            format!("{sign} {nodes} {may} speak for {source} (hosting)")
+        }
+        // Told with others of its kind.
+        What::Permission { .. } | What::Unix { .. } | What::Group { .. } => String::new(),
+    }
+}

@@ -1,0 +1,122 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! `dsictl policy test`: checks a policy against files of expectations.
+
+use std::{
+    io::{self, Write},
+    path::{Path, PathBuf},
+};
+
+use clap::Args;
+use dsi_advisor::{policy::NamedPolicy, text::printable};
+use dsp_schema::{MAX_SOURCE_LEN, foresight::Verdict};
+use serde::Serialize;
+
+use super::answer::{AnswerReport, note_mode};
+use crate::{
+    exit::Exit,
+    failure::Failure,
+    input, load_policy,
+    output::{Output, Report},
+};
+
+/// `dsictl policy test`
+#[derive(Debug, Args)]
+pub struct PolicyTest {
+    /// Files of expectations; - for standard input
+    #[arg(required = true, value_name = "FILE")]
+    pub files: Vec<PathBuf>,
+    /// Policy file to test. Default: the newest policy on the server
+    #[arg(long, value_name = "FILE")]
+    pub policy: Option<PathBuf>,
+}
+
+#[derive(Serialize)]
+struct Outcome {
+    file: String,
+    line: usize,
+    expectation: String,
+    met: bool,
+    #[serde(flatten)]
+    answer: AnswerReport,
+}
+
+#[derive(Serialize)]
+struct Tested {
+    policy: String,
+    mode: &'static str,
+    passed: usize,
+    failed: usize,
+    expectations: Vec<Outcome>,
+}
+
+impl Report for Tested {
+    fn text(&self, out: &mut dyn Write) -> io::Result<()> {
+        for outcome in self.expectations.iter().filter(|outcome| !outcome.met) {
+            writeln!(
+                out,
+                "FAILED {}:{}: {}",
+                outcome.file,
+                outcome.line,
+                printable(&outcome.expectation)
+            )?;
+            if outcome.answer.verdict == Verdict::Depends.name() {
+                writeln!(out, "  it depends:")?;
+                outcome.answer.text(out, "    ")?;
+            } else {
+                outcome.answer.text(out, "  ")?;
+            }
+        }
+        writeln!(
+            out,
+            "{}: {} passed, {} failed",
+            self.policy, self.passed, self.failed
+        )
+    }
+}
+
+/// `dsictl policy test`
+pub fn test(arguments: &PolicyTest, profile: &Path, output: &Output) -> Result<Exit, Failure> {
+    let asked = load_policy::open(arguments.policy.as_deref(), profile)?;
+    let mut outcomes = Vec::new();
+    for file in &arguments.files {
+        outcomes.extend(check_file(&asked, file)?);
+    }
+    let failed = outcomes.iter().filter(|outcome| !outcome.met).count();
+    output.report(&Tested {
+        policy: asked.name.clone(),
+        mode: asked.policy.document().mode.name(),
+        passed: outcomes.len() - failed,
+        failed,
+        expectations: outcomes,
+    })?;
+    note_mode(&asked, output);
+    Ok(if failed == 0 { Exit::Ok } else { Exit::Failed })
+}
+
+/// What becomes of the expectations of a file.
+fn check_file(asked: &NamedPolicy, file: &Path) -> Result<Vec<Outcome>, Failure> {
+    let text = input::read(file, MAX_SOURCE_LEN as u64 + 1)?;
+    let name = input::name(file);
+    let expectations = asked
+        .policy
+        .expectations(&name, &text)
+        .map_err(|faults| Failure::Questions(Box::new(faults)))?;
+    let held = expectations.into_iter().map(|expectation| {
+        let answer = asked
+            .policy
+            .answer_at(&expectation.question, &expectation.when);
+        let expected = if expectation.allowed {
+            Verdict::Allowed
+        } else {
+            Verdict::Denied
+        };
+        Outcome {
+            file: name.clone(),
+            line: expectation.line,
+            met: answer.verdict() == expected,
+            answer: AnswerReport::of(asked, &expectation.question, &expectation.when, &answer),
+            expectation: expectation.text,
+        }
+    });
+    Ok(held.collect())
+}

@@ -1,0 +1,138 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! `dsictl policy history`: lists the stored policies and their states.
+
+use std::{
+    io::{self, Write},
+    path::Path,
+};
+
+use dsi_advisor::time::moment_ms;
+use dsi_proto::v1;
+use serde::Serialize;
+
+use crate::{
+    client::session::Session,
+    failure::Failure,
+    output::{self, Output, Report, left_in_words, seconds},
+};
+
+/// A policy in the server's store.
+#[derive(Serialize)]
+pub struct Stored {
+    pub(super) version: u64,
+    pub(super) mode: String,
+    pub(super) version_label: String,
+    pub(super) comment: String,
+    pub(super) applied_by: String,
+    /// RFC 3339.
+    pub(super) applied: String,
+    pub(super) rules: u32,
+    pub(super) image_bytes: u64,
+    pub(super) source_sha256: String,
+    /// What it is beside being a policy, and what became of it.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(super) state: String,
+    /// So many seconds it waits for its confirmation yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) confirm_within_seconds: Option<u64>,
+}
+
+/// What a policy is beside being one, and what became of it; nothing of most.
+fn state_of(info: &v1::PolicyInfo) -> String {
+    match info {
+        v1::PolicyInfo {
+            unconfirmed_ms: left @ 1..,
+            ..
+        } => format!("unconfirmed, {} left", left_in_words(*left)),
+        v1::PolicyInfo {
+            taken_back_by: by @ 1..,
+            ..
+        } => format!("taken back by {by}"),
+        v1::PolicyInfo {
+            confirmed_by: by @ 1..,
+            ..
+        } => format!("confirmed by {by}"),
+        v1::PolicyInfo {
+            confirms: of @ 1.., ..
+        } => format!("confirms {of}"),
+        v1::PolicyInfo {
+            way_back_of: of @ 1..,
+            unused: true,
+            ..
+        } => format!("way back from {of}, not used"),
+        v1::PolicyInfo {
+            way_back_of: of @ 1..,
+            ..
+        } => format!("way back from {of}"),
+        _ => String::new(),
+    }
+}
+
+impl From<v1::PolicyInfo> for Stored {
+    fn from(info: v1::PolicyInfo) -> Self {
+        Self {
+            state: state_of(&info),
+            confirm_within_seconds: Some(seconds(info.unconfirmed_ms)).filter(|left| *left > 0),
+            version: info.version,
+            mode: info.mode,
+            version_label: info.label,
+            comment: info.comment,
+            applied_by: info.applied_by,
+            applied: moment_ms(info.applied_unix_ms),
+            rules: info.rules,
+            image_bytes: info.image_bytes,
+            source_sha256: info
+                .source_sha256
+                .iter()
+                .map(|byte| format!("{byte:02x}"))
+                .collect(),
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct History {
+    policies: Vec<Stored>,
+}
+
+impl Report for History {
+    fn text(&self, out: &mut dyn Write) -> io::Result<()> {
+        let rows: Vec<_> = self
+            .policies
+            .iter()
+            .map(|policy| {
+                vec![
+                    policy.version.to_string(),
+                    policy.mode.clone(),
+                    policy.rules.to_string(),
+                    policy.applied.clone(),
+                    policy.applied_by.clone(),
+                    policy.state.clone(),
+                    policy.version_label.clone(),
+                    policy.comment.clone(),
+                ]
+            })
+            .collect();
+        output::table(
+            out,
+            &[
+                "VERSION", "MODE", "RULES", "APPLIED", "BY", "STATE", "LABEL", "COMMENT",
+            ],
+            &rows,
+        )
+    }
+}
+
+/// `dsictl policy history`
+pub fn history(profile: &Path, output: &Output) -> Result<(), Failure> {
+    let policies = Session::open(profile)?.talk(async |mut client| {
+        let answer = client.list_policies(v1::ListPoliciesRequest {}).await;
+        Ok(answer
+            .map_err(Failure::server("listing the policies"))?
+            .into_inner()
+            .policies)
+    })?;
+    output.report(&History {
+        policies: policies.into_iter().map(Stored::from).collect(),
+    })
+}

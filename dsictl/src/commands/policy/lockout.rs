@@ -1,0 +1,167 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Runs the [lockout checks](dsi_advisor::lockout) before a policy is signed. A policy must not put a login service in a
+//! zone, cut off a fail-safe port, or cut off the SSH session of the administrator who applies it.
+
+use dsi_advisor::{
+    lockout::{
+        Warning, addresses, dhcp_ntp, logins,
+        ssh::{Connection, SshSession},
+    },
+    policy::NamedPolicy,
+    time::now,
+};
+use dsi_proto::v1;
+use dsp_schema::foresight::{Compiled, cut_off};
+
+use crate::{
+    client::{
+        policies::{fetch_from, status},
+        session::{Client, Session},
+    },
+    failure::Failure,
+    load_policy,
+    output::Output,
+};
+
+/// Refuses a policy, or only warns if the administrator has overridden the check.
+fn refuse(
+    code: &'static str,
+    failure: Failure,
+    is_overridden: bool,
+    output: &Output,
+) -> Result<(), Failure> {
+    if !is_overridden {
+        return Err(failure);
+    }
+    output.warn(Warning {
+        code,
+        message: failure.to_string(),
+        help: "`dsictl policy rollback` restores the previous policy".to_owned(),
+    });
+    Ok(())
+}
+
+fn named(asked: &NamedPolicy) -> (&Compiled, &str) {
+    (&asked.policy, &asked.name)
+}
+
+/// Runs all checks. `force` turns every refusal into a warning, and `has_to_be_confirmed` the one about the SSH session.
+/// `asked` is the policy and the version in force, 0 for none.
+pub async fn check(
+    session: &Session,
+    client: &mut Client,
+    (asked, in_force): (&NamedPolicy, u64),
+    force: bool,
+    has_to_be_confirmed: bool,
+    output: &Output,
+) -> Result<(), Failure> {
+    let workloads = logins::confined(asked);
+    if !workloads.is_empty() {
+        let policy = asked.name.clone();
+        // A rollback does not move processes out of a zone, so a trial is no excuse.
+        refuse(
+            "confines-login",
+            Failure::ConfinesLogin { policy, workloads },
+            force,
+            output,
+        )?;
+    }
+    let now = now();
+    let ports = status(client).await?.fail_safe_ports.into_iter();
+    let ports: Vec<u16> = ports.filter_map(|port| port.try_into().ok()).collect();
+    let nodes = client
+        .list_nodes(v1::ListNodesRequest {})
+        .await
+        .map_err(Failure::server("listing the nodes"))?
+        .into_inner()
+        .nodes;
+    let (connection, place) = (Connection::found(), session.place());
+    let lifeline = connection.and_then(|it| SshSession::of(it, &nodes, place.scid, place.snid));
+    let lifeline = lifeline.filter(|it| it.is_denied_by(asked));
+    for warning in addresses::warnings(asked, &nodes) {
+        output.warn(warning);
+    }
+    // The policy in force is fetched only if the new one denies something that matters.
+    if lifeline.is_none()
+        && cut_off(named(asked), None, &ports, now).is_empty()
+        && dhcp_ntp::warnings(asked, None, &nodes).is_empty()
+    {
+        return Ok(());
+    }
+    // One that cannot be had or read counts as none: it is no reason to let a policy pass, nor to stop what mends it.
+    let in_force = match in_force {
+        0 => None,
+        version => fetch_from(session, client, Some(version))
+            .await
+            .and_then(|(_, policy)| load_policy::signed(policy))
+            .ok(),
+    };
+    for warning in dhcp_ntp::warnings(asked, in_force.as_ref(), &nodes) {
+        output.warn(warning);
+    }
+    // The server checks this too, but only after the policy is signed.
+    let found = cut_off(named(asked), in_force.as_ref().map(named), &ports, now);
+    if !found.is_empty() {
+        let policy = asked.name.clone();
+        refuse(
+            "cuts-off-port",
+            Failure::CutsOffPorts { policy, found },
+            force,
+            output,
+        )?;
+    }
+    match lifeline {
+        Some(lifeline) => {
+            let is_overridden = force || has_to_be_confirmed;
+            check_ssh(
+                &lifeline,
+                asked,
+                in_force.as_ref(),
+                &nodes,
+                is_overridden,
+                output,
+            )
+        }
+        None => Ok(()),
+    }
+}
+
+/// Refuses a policy that takes from the SSH session what the active policy allows.
+fn check_ssh(
+    lifeline: &SshSession,
+    asked: &NamedPolicy,
+    in_force: Option<&NamedPolicy>,
+    nodes: &[v1::Node],
+    is_overridden: bool,
+    output: &Output,
+) -> Result<(), Failure> {
+    let connection = lifeline.connection;
+    let (taken, never) = lifeline.lacks(asked, in_force);
+    let node = nodes
+        .iter()
+        .find(|node| node.snid == lifeline.node.get())
+        .map_or_else(|| lifeline.node.get().to_string(), |node| node.name.clone());
+    let server = format!("port {} of {node}", connection.port);
+    if !never.is_empty() {
+        let reasons: Vec<_> = never.into_iter().map(|(reason, _)| reason).collect();
+        output.note(&format!(
+            "{} does not grant this SSH session, from {} to {server}, nor does the policy in force; it is not as it is \
+             taken to be here, and nothing is refused for it:\n  {}",
+            asked.name,
+            connection.client,
+            reasons.join("\n  ")
+        ));
+    }
+    if taken.is_empty() {
+        return Ok(());
+    }
+    let (reasons, rules): (Vec<_>, Vec<_>) = taken.into_iter().unzip();
+    let failure = Failure::CutsOff {
+        policy: asked.name.clone(),
+        client: connection.client,
+        server,
+        reasons,
+        rules: rules.into_iter().flatten().collect(),
+    };
+    refuse("cuts-off-ssh", failure, is_overridden, output)
+}

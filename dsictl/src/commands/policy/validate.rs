@@ -1,0 +1,92 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! `dsictl policy validate`: checks that a policy parses and compiles.
+
+use std::{
+    io::{self, Write},
+    path::{Path, PathBuf},
+};
+
+use clap::Args;
+use dsi_advisor::{text::printable, time};
+use dsp_schema::{Dsp, Faults};
+use serde::Serialize;
+use uuid::Uuid;
+
+use crate::{
+    failure::Failure,
+    input::{
+        self,
+        policy_file::{image, mode_name, parse, read},
+    },
+    output::{Output, Report},
+};
+
+/// `dsictl policy validate`
+#[derive(Debug, Args)]
+pub struct PolicyValidate {
+    /// The policy file (XML); - for standard input
+    pub file: PathBuf,
+}
+
+#[derive(Serialize)]
+struct Valid {
+    file: String,
+    valid: bool,
+    mode: String,
+    default: &'static str,
+    version_label: Option<String>,
+    contexts: usize,
+    nodes: usize,
+    rules: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warnings: Option<Box<Faults>>,
+}
+
+impl Report for Valid {
+    fn text(&self, out: &mut dyn Write) -> io::Result<()> {
+        writeln!(
+            out,
+            "{}: valid, {}, {} rules, what no rule names is {}",
+            printable(&self.file),
+            self.mode,
+            self.rules,
+            if self.default == "allow" {
+                "allowed"
+            } else {
+                "denied"
+            }
+        )
+    }
+}
+
+/// `dsictl policy validate`
+pub fn validate(arguments: &PolicyValidate, output: &Output) -> Result<(), Failure> {
+    let source = read(&arguments.file)?;
+    let document = parse(&arguments.file, &source)?;
+    // A document can be valid and still give no image; better said here than at apply.
+    image(&arguments.file, &document, 1, Uuid::nil())?;
+    let warnings = warn(&arguments.file, &source, &document, output);
+    output.report(&Valid {
+        file: input::name(&arguments.file),
+        valid: true,
+        mode: mode_name(&document),
+        default: if document.default_allow {
+            "allow"
+        } else {
+            "deny"
+        },
+        version_label: document.version_label.clone(),
+        contexts: document.contexts.len(),
+        nodes: document.nodes.len(),
+        rules: document.rules.len(),
+        warnings,
+    })
+}
+
+/// Tells people what a policy is to be warned of, and returns it for machines.
+pub fn warn(file: &Path, source: &[u8], document: &Dsp, output: &Output) -> Option<Box<Faults>> {
+    let name = input::name(file);
+    let found = dsp_schema::warnings(&name, source, document, time::now())?;
+    output.warnings(&found);
+    Some(Box::new(found))
+}

@@ -1,0 +1,6 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! What several commands have in common.
+
+pub mod join_token;
+pub mod nodes;
+pub mod unconfined;

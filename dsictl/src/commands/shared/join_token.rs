@@ -1,0 +1,111 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Hands out a join token for a node, a server or an administrator. Its secret goes to a private file or to standard
+//! output, and nowhere else.
+
+use std::{
+    io::{self, Write},
+    path::Path,
+};
+
+use dsi_advisor::time::moment_ms;
+use dsi_proto::{
+    files,
+    token::{JoinToken, Joining, TokenSecret},
+};
+use serde::Serialize;
+
+use crate::{
+    client::session::Session,
+    failure::Failure,
+    output::{Output, Report},
+    signing_key::anchor,
+};
+
+/// A token as the server issued it.
+pub struct IssuedToken {
+    /// The secret, as text.
+    pub secret: String,
+    /// When it expires, ms since 1970.
+    pub expires_unix_ms: i64,
+    /// The cluster CA's certificate.
+    pub ca_der: Vec<u8>,
+}
+
+/// The node, server or administrator that a token is for.
+#[derive(Default, Serialize)]
+pub struct Joiner {
+    /// The name that he will bear.
+    pub name: String,
+    /// The id that a node will have.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub snid: Option<u32>,
+    /// What an administrator may do.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub roles: Option<Vec<String>>,
+}
+
+#[derive(Serialize)]
+struct Token {
+    #[serde(flatten)]
+    newcomer: Joiner,
+    /// RFC 3339.
+    expires: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    token: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    file: Option<String>,
+}
+
+impl Report for Token {
+    /// The token alone, so that it can be put into a file or a pipe.
+    fn text(&self, out: &mut dyn Write) -> io::Result<()> {
+        match &self.token {
+            Some(token) => writeln!(out, "{token}"),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Seconds that a token is to be good for; 0: as long as the server likes.
+pub fn ttl_seconds(ttl: Option<std::time::Duration>) -> i64 {
+    ttl.map_or(0, |ttl| i64::try_from(ttl.as_secs()).unwrap_or(i64::MAX))
+}
+
+/// Makes the token's line, and puts it into the file `out`, or prints it. Gives when it expires.
+pub fn hand_over(
+    session: &Session,
+    profile: &Path,
+    (joining, newcomer): (Joining, Joiner),
+    made: IssuedToken,
+    out: Option<&Path>,
+    output: &Output,
+) -> Result<String, Failure> {
+    let secret: TokenSecret = made.secret.parse().map_err(|error| Failure::Protocol {
+        detail: format!("the token: {error}"),
+    })?;
+    let token = JoinToken {
+        joining,
+        servers: session.profile.cluster.servers.clone(),
+        name: newcomer.name.clone(),
+        secret,
+        ca_der: made.ca_der,
+        // Whose policies the new one will believe is for the old one to say, not for a server.
+        anchor_der: anchor(profile)?,
+    };
+    let text = token.to_text();
+    let mut report = Token {
+        newcomer,
+        expires: moment_ms(made.expires_unix_ms),
+        token: None,
+        file: None,
+    };
+    match out {
+        Some(path) => {
+            files::write_private(path, format!("{}\n", *text).as_bytes())?;
+            report.file = Some(path.display().to_string());
+        }
+        None => report.token = Some(text.to_string()),
+    }
+    output.report(&report)?;
+    Ok(report.expires)
+}

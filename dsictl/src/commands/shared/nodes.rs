@@ -1,0 +1,176 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The state of nodes, as `status` and `node list` report it.
+
+use std::io::{self, Write};
+
+use dsi_advisor::time::{self, moment_ms};
+use dsi_proto::v1;
+use serde::Serialize;
+
+use crate::output;
+
+/// A node as the server sees it.
+#[derive(Serialize)]
+pub struct NodeReport {
+    name: String,
+    snid: u32,
+    addresses: Vec<String>,
+    connected: bool,
+    policy_version: u64,
+    mode: String,
+    module_version: String,
+    /// The newest policy image version that it reads; absent if the server does not know.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    image_format: Option<u32>,
+    key_epoch: u32,
+    /// Of its life.
+    phase: String,
+    /// RFC 3339, or `-`.
+    last_seen: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_error: Option<String>,
+    /// Why it is held off, if it is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    quarantine: Option<Quarantine>,
+    /// When its manager's certificate ends, RFC 3339; not there if the server does not know.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    certificate_ends: Option<String>,
+    /// What is wrong with that, in words.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    certificate_fault: Option<String>,
+    /// Connected, and not at the newest policy; only where that is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lags: Option<bool>,
+}
+
+#[derive(Serialize)]
+struct Quarantine {
+    /// RFC 3339.
+    since: String,
+    by: String,
+    reason: String,
+}
+
+impl From<v1::Quarantine> for Quarantine {
+    fn from(held: v1::Quarantine) -> Self {
+        Self {
+            since: moment_ms(held.since_unix_ms),
+            by: held.by,
+            reason: held.reason,
+        }
+    }
+}
+
+impl std::fmt::Display for Quarantine {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "in quarantine since {} by {}", self.since, self.by)?;
+        match self.reason.as_str() {
+            "" => Ok(()),
+            reason => write!(f, ": {reason}"),
+        }
+    }
+}
+
+impl NodeReport {
+    /// From the server's message. `newest`, if given, is the policy that it should have.
+    pub fn new(node: v1::Node, newest: Option<u64>) -> Self {
+        let ends = node.certificate_ends_unix_ms;
+        let known = (ends != 0).then(|| moment_ms(ends));
+        Self {
+            certificate_fault: known.as_ref().and_then(|at| {
+                match i64::try_from(time::now()).map_or(i64::MAX, |now| now.saturating_mul(1000)) {
+                    now if now >= ends => Some(format!("its certificate ended at {at}")),
+                    now if now >= node.certificate_overdue_unix_ms => {
+                        Some(format!("its certificate was not renewed, and ends at {at}"))
+                    }
+                    _ => None,
+                }
+            }),
+            certificate_ends: known,
+            phase: phase_of(&node),
+            lags: newest.map(|version| node.connected && node.policy_version != version),
+            name: node.name,
+            snid: node.snid,
+            addresses: node.addresses,
+            connected: node.connected,
+            policy_version: node.policy_version,
+            mode: node.mode,
+            module_version: node.module_version,
+            image_format: Some(node.image_format).filter(|format| *format != 0),
+            key_epoch: node.key_epoch,
+            last_seen: moment_ms(node.last_seen_unix_ms),
+            last_error: Some(node.last_error).filter(|error| !error.is_empty()),
+            quarantine: node.quarantine.map(Quarantine::from),
+        }
+    }
+
+    /// It is connected without the newest policy.
+    pub fn lags(&self) -> bool {
+        self.lags == Some(true)
+    }
+
+    /// It is connected.
+    pub fn is_connected(&self) -> bool {
+        self.connected
+    }
+}
+
+/// The nodes as a table.
+pub fn node_table(out: &mut dyn Write, nodes: &[NodeReport]) -> io::Result<()> {
+    let or_dash = |text: &str| {
+        if text.is_empty() {
+            "-".to_owned()
+        } else {
+            text.to_owned()
+        }
+    };
+    let rows: Vec<_> = nodes
+        .iter()
+        .map(|node| {
+            let state = match (node.connected, node.lags()) {
+                (true, false) => "connected",
+                (true, true) => "LAGS",
+                (false, _) if node.quarantine.is_some() => "QUARANTINE",
+                (false, _) => "away",
+            };
+            let held = node.quarantine.as_ref().map(ToString::to_string);
+            let faults = [&node.certificate_fault, &node.last_error];
+            let faults: Vec<&str> = faults.into_iter().flatten().map(String::as_str).collect();
+            vec![
+                node.snid.to_string(),
+                node.name.clone(),
+                state.to_owned(),
+                node.policy_version.to_string(),
+                or_dash(&node.mode),
+                node.key_epoch.to_string(),
+                node.phase.clone(),
+                or_dash(&node.module_version),
+                node.last_seen.clone(),
+                or_dash(&node.addresses.join(",")),
+                held.unwrap_or_else(|| faults.join("; ")),
+            ]
+        })
+        .collect();
+    let heads = [
+        "SnID",
+        "NAME",
+        "STATE",
+        "POLICY",
+        "MODE",
+        "KEYS",
+        "PHASE",
+        "MODULE",
+        "LAST SEEN",
+        "ADDRESSES",
+        "ERROR",
+    ];
+    output::table(out, &heads, &rows)
+}
+
+/// A node's phase. A server of an earlier release names none: all are in execution then.
+pub fn phase_of(node: &v1::Node) -> String {
+    match node.phase.as_str() {
+        "" => dsi_engine::Phase::Execution.name().to_owned(),
+        phase => phase.to_owned(),
+    }
+}

@@ -1,0 +1,170 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Processes that run outside their zones, as `status` and `policy apply` report them.
+
+use std::io::{self, Write};
+
+use dsi_advisor::text::printable;
+use dsi_proto::v1::{self, UnconfinedCause, admin_client::AdminClient};
+use serde::Serialize;
+use tonic::transport::Channel;
+
+use crate::{client::names::NameCache, failure::Failure};
+
+/// What one node's process scan found.
+#[derive(Serialize)]
+pub struct Unconfined {
+    node: String,
+    /// The policy under which it scanned.
+    policy_version: u64,
+    /// All of them; `units` is bounded and may list fewer.
+    processes: u32,
+    units: Vec<Unit>,
+    /// Why the scan failed.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    error: String,
+}
+
+#[derive(Serialize)]
+struct Unit {
+    /// Empty for processes outside of any unit.
+    unit: String,
+    /// Of the oldest process.
+    pid: u32,
+    comm: String,
+    processes: u32,
+    zone: String,
+    scid: u32,
+    current_zone: String,
+    current_scid: u32,
+    rule: u32,
+    cause: &'static str,
+    /// The cause in words.
+    why: &'static str,
+    fix: String,
+}
+
+impl Unconfined {
+    /// The findings of those nodes that have any.
+    pub async fn of<'a>(
+        client: &AdminClient<Channel>,
+        nodes: impl Iterator<Item = &'a v1::Node>,
+    ) -> Result<Vec<Self>, Failure> {
+        let scans = nodes.filter_map(|node| Some((node, node.scan.as_ref()?)));
+        let scans: Vec<_> = scans.filter(|(_, scan)| !scan.is_clean()).collect();
+        let mut all = Vec::new();
+        if scans.is_empty() {
+            return Ok(all);
+        }
+        let mut naming = NameCache::fetch(client.clone()).await?;
+        for (node, scan) in scans {
+            let names = naming.policy(scan.policy_version).await;
+            let zone = |scid: u32| {
+                let name = names.context(scid);
+                name.map_or_else(|| format!("ScID {scid}"), str::to_owned)
+            };
+            let units = scan.units.iter().map(|unit| Unit {
+                unit: unit.unit.clone(),
+                pid: unit.pid,
+                comm: unit.comm.clone(),
+                processes: unit.processes,
+                zone: zone(unit.scid),
+                scid: unit.scid,
+                current_zone: zone(unit.current_scid),
+                current_scid: unit.current_scid,
+                rule: unit.rule,
+                cause: unit.cause().name(),
+                why: why(unit.cause()),
+                fix: match unit.cause() {
+                    UnconfinedCause::OtherName | UnconfinedCause::AfterExec => {
+                        "select the unit by the name shown here".to_owned()
+                    }
+                    _ => fix(&unit.unit),
+                },
+            });
+            all.push(Self {
+                node: node.name.clone(),
+                policy_version: scan.policy_version,
+                processes: scan.processes,
+                units: units.collect(),
+                error: scan.error.clone(),
+            });
+        }
+        Ok(all)
+    }
+
+    /// Writes one line for each unit.
+    pub fn text(&self, out: &mut dyn Write) -> io::Result<()> {
+        let node = &self.node;
+        if !self.error.is_empty() {
+            let error = printable(&self.error);
+            writeln!(
+                out,
+                "{node}: cannot check for unconfined processes: {error}"
+            )?;
+        }
+        let mut unlisted = self.processes;
+        for unit in &self.units {
+            unlisted = unlisted.saturating_sub(unit.processes);
+            let mut who = format!("{}[{}]", unit.comm, unit.pid);
+            if unit.processes > 1 {
+                who = format!("{who} and {} more", unit.processes - 1);
+            }
+            if !unit.unit.is_empty() {
+                who = format!("{} ({who})", unit.unit);
+            }
+            let line = format!(
+                "{node}: UNCONFINED: {who} runs in {} instead of {}: {}; {}",
+                unit.current_zone, unit.zone, unit.why, unit.fix
+            );
+            writeln!(out, "{}", printable(&line))?;
+        }
+        match unlisted {
+            0 => Ok(()),
+            count => writeln!(out, "{node}: UNCONFINED: {count} more processes"),
+        }
+    }
+}
+
+fn why(cause: UnconfinedCause) -> &'static str {
+    match cause {
+        UnconfinedCause::Connected => "it has established TCP connections",
+        UnconfinedCause::Traced => "it is being traced",
+        UnconfinedCause::PartlySelected => {
+            "the policy selects only some processes of the unit (select the unit if a restart does not help)"
+        }
+        UnconfinedCause::NotAService => "it is selected by path and is not a system service",
+        UnconfinedCause::Label => "its file label did not apply when it started",
+        UnconfinedCause::OtherZone => "processes are never moved between zones",
+        UnconfinedCause::Unconfirmed => "processes are moved only once the policy is confirmed",
+        UnconfinedCause::Refused => "the kernel refused to move it",
+        UnconfinedCause::OtherName => {
+            "the policy has another name of the unit, which selects nothing"
+        }
+        UnconfinedCause::AfterExec => "it changes its user or loads its script after the exec",
+        UnconfinedCause::Unspecified => "it was not moved",
+    }
+}
+
+/// The node chooses the unit's name. It appears in a command only if it is safe to paste into a shell.
+fn fix(unit: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "@:._-".contains(c);
+    let is_safe = unit.chars().all(is_plain) && !unit.starts_with('-');
+    match unit.ends_with(".service") && !unit.starts_with("user@") {
+        true if is_safe => format!("run `systemctl restart {unit}`"),
+        true => "restart the unit".to_owned(),
+        false => "restart the process".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_plain_service_name_appears_in_a_command() {
+        assert_eq!(fix("db@1.service"), "run `systemctl restart db@1.service`");
+        assert_eq!(fix("a;reboot;.service"), "restart the unit");
+        assert_eq!(fix("-Hhost.service"), "restart the unit");
+        assert_eq!(fix("session-3.scope"), "restart the process");
+    }
+}

@@ -1,0 +1,190 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! `dsictl signer add`, `revoke`, `require` and `sign`: propose a change of the signers, or sign one.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use dsi_proto::{
+    files,
+    signers::{Named, add_signature},
+    v1,
+};
+use prost::Message as _;
+
+use super::submit::{Plan, Step, WaitForNodes, named, next, parse, sign, submit};
+use crate::{
+    client::session::Session, failure::Failure, input::name::valid_name, output::Output,
+    signing_key,
+};
+
+/// Largest file of a change: the largest set, and a signature of each signer.
+const MAX_FILE: u64 = 256 << 10;
+
+/// `dsictl signer add`
+#[derive(Debug, Args)]
+pub struct SignerAdd {
+    /// Name of the signer
+    #[arg(value_parser = valid_name)]
+    pub name: String,
+    /// The signer's X.509 certificate (PEM or DER), with an ECDSA P-256 key
+    pub certificate: PathBuf,
+    /// Number of signatures that a policy needs after this change. Default: unchanged
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=8))]
+    pub signatures: Option<u8>,
+    /// How long to wait for the nodes
+    #[command(flatten)]
+    pub waiting: WaitForNodes,
+}
+
+/// `dsictl signer add`
+pub fn add(arguments: &SignerAdd, profile: &Path, output: &Output) -> Result<(), Failure> {
+    let path = &arguments.certificate;
+    let certificate_der = signing_key::certificate(path, &files::read(path, MAX_FILE)?)?;
+    let edit = |list: &mut Vec<Named>| {
+        let name = arguments.name.clone();
+        if list.iter().any(|signer| signer.name == name) {
+            return Err(Failure::SignerNamed { name });
+        }
+        list.push(Named {
+            name,
+            certificate_der,
+        });
+        Ok(())
+    };
+    let (needed, waiting) = (arguments.signatures, &arguments.waiting);
+    change(profile, needed, waiting, output, edit)
+}
+
+/// `dsictl signer revoke`
+#[derive(Debug, Args)]
+pub struct SignerRevoke {
+    /// Name of the signer
+    pub name: String,
+    /// Number of signatures that a policy needs after this change. Default: unchanged
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=8))]
+    pub signatures: Option<u8>,
+    /// How long to wait for the nodes
+    #[command(flatten)]
+    pub waiting: WaitForNodes,
+}
+
+/// `dsictl signer revoke`
+pub fn revoke(arguments: &SignerRevoke, profile: &Path, output: &Output) -> Result<(), Failure> {
+    let edit = |list: &mut Vec<Named>| {
+        let known: Vec<_> = list.iter().map(|signer| signer.name.clone()).collect();
+        list.retain(|signer| signer.name != arguments.name);
+        if list.len() == known.len() {
+            let name = arguments.name.clone();
+            return Err(Failure::UnknownSigner { name, known });
+        }
+        Ok(())
+    };
+    let (needed, waiting) = (arguments.signatures, &arguments.waiting);
+    change(profile, needed, waiting, output, edit)
+}
+
+/// `dsictl signer require`
+#[derive(Debug, Args)]
+pub struct SignerRequire {
+    /// Number of signatures that a policy needs
+    #[arg(value_name = "N", value_parser = clap::value_parser!(u8).range(1..=8))]
+    pub signatures: u8,
+    /// How long to wait for the nodes
+    #[command(flatten)]
+    pub waiting: WaitForNodes,
+}
+
+/// `dsictl signer require`
+pub fn require(arguments: &SignerRequire, profile: &Path, output: &Output) -> Result<(), Failure> {
+    let needed = Some(arguments.signatures);
+    change(profile, needed, &arguments.waiting, output, |_| Ok(()))
+}
+
+/// Changes the signers, with the profile's own signature.
+fn change(
+    profile: &Path,
+    needed: Option<u8>,
+    waiting: &WaitForNodes,
+    output: &Output,
+    edit: impl FnOnce(&mut Vec<Named>) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let session = Session::open(profile)?;
+    let signer = session.signer()?;
+    session.talk(async |mut client| {
+        let signers = session.signers(&mut client).await?;
+        let mut list = signers.list().to_vec();
+        edit(&mut list)?;
+        let needed = needed.map_or(signers.needed(), usize::from);
+        let set = next(&session, &mut client, needed, &list).await?;
+        let own = Some(signer.certificate_der());
+        output.line(&Step::Plan(Plan::of(signers, &set, own)?))?;
+        let change = v1::SignerChange {
+            signature: sign(&signer, &set)?,
+            set,
+        };
+        let file = PathBuf::from(format!("signers-{}.unsigned", signers.version() + 1));
+        submit(&session, &mut client, change, &file, waiting, output)
+            .await
+            .map(drop)
+    })
+}
+
+/// `dsictl signer sign`
+#[derive(Debug, Args)]
+pub struct SignerSign {
+    /// The file with the change, written by another signer's `dsictl signer` command
+    pub file: PathBuf,
+    /// Show the change without signing it
+    #[arg(long)]
+    pub show: bool,
+    /// How long to wait for the nodes
+    #[command(flatten)]
+    pub waiting: WaitForNodes,
+}
+
+/// `dsictl signer sign`
+pub fn agree(arguments: &SignerSign, profile: &Path, output: &Output) -> Result<(), Failure> {
+    let file = arguments.file.as_path();
+    let change = v1::SignerChange::decode(files::read(file, MAX_FILE)?.as_slice());
+    let mut change = change.map_err(|_| Failure::NothingToSign {
+        path: file.to_owned(),
+        detail: "it is none of the files that `dsictl signer` writes for other signers".to_owned(),
+    })?;
+    let session = Session::open(profile)?;
+    session.talk(async |mut client| {
+        let signers = session.signers(&mut client).await?;
+        let set = parse(&change.set)?;
+        let (needed, list) = (set.needed(), named(&set));
+        // What it keeps believed is not shown, nor could anybody read it.
+        if next(&session, &mut client, needed, &list).await? != change.set {
+            return Err(Failure::NothingToSign {
+                path: file.to_owned(),
+                detail: "it does not follow from the signers and the policy that are in force now: begin the change again"
+                    .to_owned(),
+            });
+        }
+        let own = session.own_certificate();
+        let plan = Plan::of(signers, &change.set, own.as_deref())?;
+        output.line(&Step::Plan(plan))?;
+        if arguments.show {
+            return Ok(());
+        }
+        let signer = session.signer()?;
+        let own = signer.certificate_der();
+        let mut concerned = signers.list().iter().chain(&list);
+        if !concerned.any(|named| named.certificate_der == own) {
+            return Err(Failure::not_a_signer(signers));
+        }
+        add_signature(&mut change.signature, &signer, &change.set).map_err(Failure::Signing)?;
+        submit(
+            &session,
+            &mut client,
+            change.clone(),
+            file,
+            &arguments.waiting,
+            output,
+        )
+        .await
+        .map(drop)
+    })
+}

@@ -1,0 +1,225 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Describes a change of the signers, submits it once it has enough signatures, and follows it to the nodes.
+
+use std::{
+    io::{self, Write},
+    path::Path,
+    time::Duration,
+};
+
+use clap::Args;
+use dsi_engine::SignerSet;
+use dsi_proto::{
+    files,
+    signature::{self, SignatureError, Signer},
+    signers::{Named, Signers, SignersFault},
+    v1,
+};
+use prost::Message as _;
+use serde::Serialize;
+use tokio::time::{Instant, timeout_at};
+
+use super::list::List;
+use crate::{
+    client::{
+        policies::in_force,
+        session::{Client, Session},
+    },
+    failure::Failure,
+    output::{Output, Report},
+};
+
+const CHANGING: &str = "changing the policy signers";
+
+/// How long a command waits for the nodes to apply a change of signers.
+#[derive(Debug, Args)]
+pub struct WaitForNodes {
+    /// How long to wait for the nodes. The server continues to update them after a timeout
+    #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
+    pub timeout: Duration,
+}
+
+/// What a change comes to; said before it is signed.
+#[derive(Serialize)]
+pub struct Plan {
+    added: Vec<String>,
+    revoked: Vec<String>,
+    /// Those with another key under the same name.
+    rotated: Vec<String>,
+    needed_before: usize,
+    #[serde(flatten)]
+    list: List,
+}
+
+impl Plan {
+    pub(super) fn of(signers: &Signers, set: &[u8], own: Option<&[u8]>) -> Result<Self, Failure> {
+        let set = parse(set)?;
+        let (before, after) = (signers.list(), named(&set));
+        let names = |list: &[Named], is: &dyn Fn(&Named) -> bool| {
+            let these = list.iter().filter(|signer| is(signer));
+            these.map(|signer| signer.name.clone()).collect::<Vec<_>>()
+        };
+        let has = |list: &[Named], name: &str| list.iter().any(|signer| signer.name == name);
+        Ok(Self {
+            added: names(&after, &|signer| !has(before, &signer.name)),
+            revoked: names(before, &|signer| !has(&after, &signer.name)),
+            rotated: names(&after, &|signer| {
+                has(before, &signer.name) && !before.contains(signer)
+            }),
+            needed_before: signers.needed(),
+            list: List::of((set.version(), set.needed()), &after, own)?,
+        })
+    }
+}
+
+impl Report for Plan {
+    fn text(&self, out: &mut dyn Write) -> io::Result<()> {
+        for (what, names) in [
+            ("signs from now on", &self.added),
+            ("signs no more", &self.revoked),
+            ("has another key", &self.rotated),
+        ] {
+            for name in names {
+                writeln!(out, "{name} {what}")?;
+            }
+        }
+        if self.needed_before != self.list.needed {
+            writeln!(
+                out,
+                "a policy needed {} signatures before",
+                self.needed_before
+            )?;
+        }
+        self.list.text(out)
+    }
+}
+
+pub fn parse(set: &[u8]) -> Result<SignerSet<'_>, Failure> {
+    SignerSet::parse(set).map_err(|fault| Failure::Signers(fault.into()))
+}
+
+pub fn named(set: &SignerSet<'_>) -> Vec<Named> {
+    set.signers().map(Named::from).collect()
+}
+
+pub fn sign(signer: &Signer, set: &[u8]) -> Result<Vec<u8>, Failure> {
+    signature::sign_detached(signer, set).map_err(Failure::Signing)
+}
+
+/// The next set of signers, under which the policy in force stays believed.
+pub async fn next(
+    session: &Session,
+    client: &mut Client,
+    needed: usize,
+    list: &[Named],
+) -> Result<Vec<u8>, Failure> {
+    let policy = in_force(session, client).await?;
+    let image = policy
+        .as_ref()
+        .map(|policy| policy.bundle().image.as_slice());
+    let signers = session.signers(client).await?;
+    Ok(signers.next(session.profile.cluster.uuid, needed, list, image))
+}
+
+/// What becomes of a change, one JSON line each.
+#[derive(Serialize)]
+#[serde(tag = "step", rename_all = "snake_case")]
+pub enum Step {
+    /// What it comes to.
+    Plan(Plan),
+    /// More signers have to agree first.
+    NeedsSignatures { why: String, file: String },
+    /// The server has stored it, and the nodes are told.
+    Stored {
+        version: u64,
+        known: Vec<String>,
+        waiting: Vec<String>,
+        away: Vec<String>,
+    },
+}
+
+impl Report for Step {
+    fn text(&self, out: &mut dyn Write) -> io::Result<()> {
+        match self {
+            Self::Plan(plan) => plan.text(out),
+            Self::NeedsSignatures { why, file } => writeln!(
+                out,
+                "nothing is changed yet: {why}; have them run `dsictl signer sign {file}`"
+            ),
+            Self::Stored {
+                version,
+                known,
+                waiting,
+                away,
+            } => {
+                write!(
+                    out,
+                    "signers {version}: known to {} of {} connected nodes",
+                    known.len(),
+                    known.len() + waiting.len()
+                )?;
+                match away.as_slice() {
+                    [] => writeln!(out),
+                    away => writeln!(out, "; not connected, told later: {}", away.join(", ")),
+                }
+            }
+        }
+    }
+}
+
+/// Sends a change if all who have to have signed it, and watches the nodes take it; otherwise writes it to a file for the
+/// others. Whether it was sent.
+pub async fn submit(
+    session: &Session,
+    client: &mut Client,
+    change: v1::SignerChange,
+    file: &Path,
+    waiting: &WaitForNodes,
+    output: &Output,
+) -> Result<bool, Failure> {
+    let mut signers = session.signers(client).await?.clone();
+    match signers.change(session.profile.cluster.uuid, change.clone()) {
+        Ok(()) => {}
+        // Some have signed, or those who are named have not yet.
+        Err(
+            fault @ (SignersFault::NotAuthorised(SignatureError::TooFew { .. })
+            | SignersFault::NotProven(
+                SignatureError::TooFew { .. } | SignatureError::Foreign { .. },
+            )),
+        ) => {
+            files::write_public(file, &change.encode_to_vec())?;
+            output.line(&Step::NeedsSignatures {
+                why: fault.to_string(),
+                file: file.display().to_string(),
+            })?;
+            return Ok(false);
+        }
+        Err(fault) => return Err(Failure::Signers(fault)),
+    }
+    let deadline = Instant::now() + waiting.timeout;
+    let request = v1::ChangeSignersRequest {
+        change: Some(change),
+    };
+    let answer = client.change_signers(request).await;
+    let mut progress = answer.map_err(Failure::server(CHANGING))?.into_inner();
+    let mut nodes = vec!["any node".to_owned()];
+    while let Ok(next) = timeout_at(deadline, progress.message()).await {
+        let Some(message) = next.map_err(Failure::server(CHANGING))? else {
+            break;
+        };
+        nodes.clone_from(&message.waiting);
+        output.line(&Step::Stored {
+            version: message.version,
+            known: message.done,
+            waiting: message.waiting,
+            away: message.away,
+        })?;
+        if message.finished && nodes.is_empty() {
+            return Ok(true);
+        }
+        if message.finished {
+            break;
+        }
+    }
+    Err(Failure::SignersNotKnown { nodes })
+}

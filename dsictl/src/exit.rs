@@ -1,0 +1,31 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The exit codes.
+
+use std::process::ExitCode;
+
+/// The exit codes that scripts rely on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Exit {
+    /// Done.
+    Ok = 0,
+    /// Refused or failed.
+    Failed = 1,
+    /// The command line is wrong. Of `policy can`, `test` and `diff` also that there is no answer.
+    Usage = 2,
+    /// No server, or no module, could be reached.
+    Unreachable = 3,
+    /// The policy is invalid.
+    InvalidPolicy = 4,
+    /// Not permitted.
+    NotPermitted = 5,
+    /// `run`: the command was found but could not be executed.
+    CannotExecute = 126,
+    /// `run`: the command was not found.
+    NoCommand = 127,
+}
+
+impl From<Exit> for ExitCode {
+    fn from(exit: Exit) -> Self {
+        Self::from(exit as u8)
+    }
+}

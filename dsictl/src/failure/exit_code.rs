@@ -1,0 +1,131 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The exit code of each error.
+
+use std::io;
+
+use dsi_advisor::infer::InferError;
+use dsi_proto::{files::FileError, netlink::NetlinkError, profile::ProfileError};
+use ssd::bootstrap::InitError;
+use tonic::Code;
+
+use super::{APPLYING, Failure};
+use crate::{exit::Exit, pkcs11::TokenError};
+
+impl Failure {
+    /// How the program ends.
+    pub fn exit(&self) -> Exit {
+        match self {
+            Self::Module(error) => module_exit(error),
+            Self::Profile {
+                source: ProfileError::File(error),
+                ..
+            }
+            | Self::SignerFile { source: error } => file_exit(error),
+            Self::File(error) => file_exit(error),
+            Self::Bootstrap(InitError::File(error)) => file_exit(error),
+            Self::Bootstrap(InitError::Name(_)) => Exit::Usage,
+            Self::CertificateEnded { .. } => Exit::NotPermitted,
+            Self::Unreachable { .. } => Exit::Unreachable,
+            Self::Server { action, status } => match status.code() {
+                Code::Unavailable | Code::DeadlineExceeded => Exit::Unreachable,
+                Code::InvalidArgument if *action == APPLYING => Exit::InvalidPolicy,
+                Code::PermissionDenied | Code::Unauthenticated => Exit::NotPermitted,
+                _ => Exit::Failed,
+            },
+            Self::Token(error) => match **error {
+                TokenError::Uri { .. } => Exit::Usage,
+                TokenError::WrongPin { .. } | TokenError::NoPin { .. } => Exit::NotPermitted,
+                _ => Exit::Failed,
+            },
+            Self::KeyInToken | Self::OtherKey | Self::StdinTwice => Exit::Usage,
+            Self::RootExists { .. } => Exit::Failed,
+            Self::Label(error) => error.exit(),
+            Self::SomeFiles { exit, .. } => *exit,
+            Self::Faults(_)
+            | Self::IncludeOutside { .. }
+            | Self::Compile { .. }
+            | Self::Analysis(_)
+            | Self::NoLongerCompiles { .. } => Exit::InvalidPolicy,
+            Self::Unanswered(cause) => match cause.exit() {
+                Exit::Failed => Exit::Usage,
+                other => other,
+            },
+            Self::Questions(_)
+            | Self::NotARefusal(_)
+            | Self::NoEvent { .. }
+            | Self::NameWithoutPolicy { .. }
+            | Self::UnknownName { .. } => Exit::Usage,
+            Self::Infer(InferError::Read { source, .. })
+                if source.kind() == io::ErrorKind::PermissionDenied =>
+            {
+                Exit::NotPermitted
+            }
+            Self::Execute { source, .. } if source.kind() == io::ErrorKind::NotFound => {
+                Exit::NoCommand
+            }
+            Self::Execute { .. } => Exit::CannotExecute,
+            Self::System { source, .. } if source.kind() == io::ErrorKind::PermissionDenied => {
+                Exit::NotPermitted
+            }
+            Self::UnknownSigner { .. } | Self::SignerNamed { .. } => Exit::Usage,
+            Self::NotASigner { .. } => Exit::NotPermitted,
+            Self::Profile { .. }
+            | Self::Signer { .. }
+            | Self::Certificate { .. }
+            | Self::SignersUntrusted { .. }
+            | Self::Signers(_)
+            | Self::NothingToSign { .. }
+            | Self::SignersNotKnown { .. }
+            | Self::Untrusted { .. }
+            | Self::NothingEarlier { .. }
+            | Self::CutsOff { .. }
+            | Self::CutsOffPorts { .. }
+            | Self::ConfinesLogin { .. }
+            | Self::Unconfirmed { .. }
+            | Self::TakenBack { .. }
+            | Self::NothingToConfirm { .. }
+            | Self::NoWayBack
+            | Self::NoCanary
+            | Self::NoCanaries
+            | Self::NoArbiters
+            | Self::Protocol { .. }
+            | Self::Signing(_)
+            | Self::InTheWay { .. }
+            | Self::NodesAhead { .. }
+            | Self::NotInForce { .. }
+            | Self::NoQuorum { .. }
+            | Self::NotToldYet { .. }
+            | Self::NotInPhaseYet { .. }
+            | Self::KeysNotInUse { .. }
+            | Self::Proposal { .. }
+            | Self::UnknownNode { .. }
+            | Self::System { .. }
+            | Self::Infer(_)
+            | Self::JoinToken(_)
+            | Self::Key(_)
+            | Self::Journal(_)
+            | Self::JournalHead { .. }
+            | Self::Bootstrap(_) => Exit::Failed,
+        }
+    }
+}
+
+fn module_exit(error: &NetlinkError) -> Exit {
+    match error {
+        NetlinkError::ModuleNotLoaded
+        | NetlinkError::NoAnswer { .. }
+        | NetlinkError::Socket { .. } => Exit::Unreachable,
+        NetlinkError::Permission { .. } => Exit::NotPermitted,
+        _ => Exit::Failed,
+    }
+}
+
+fn file_exit(error: &FileError) -> Exit {
+    match error {
+        FileError::Io { source, .. } if source.kind() == io::ErrorKind::PermissionDenied => {
+            Exit::NotPermitted
+        }
+        FileError::NotPrivate { .. } => Exit::NotPermitted,
+        _ => Exit::Failed,
+    }
+}

@@ -1,0 +1,93 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Reads a policy file with the files that it includes, parses it and compiles it.
+
+use std::path::Path;
+
+use dsi_proto::files;
+use dsp_schema::{CompileInput, Dsp, MAX_SOURCE_LEN, files::File};
+use uuid::Uuid;
+
+use crate::{failure::Failure, input};
+
+/// What the file of a policy is called that had only one: the server keeps its bytes, not its name.
+pub const ALONE: &str = "policy.xml";
+
+/// Reads and checks a policy.
+pub fn parse_file(file: &Path) -> Result<Dsp, Failure> {
+    parse(file, &read(file)?)
+}
+
+/// A policy with the files that it includes, as one. A file that is not there is left out: the parser says where it is
+/// included. `-` is standard input, and its includes are relative to the current directory.
+pub fn read(file: &Path) -> Result<Vec<u8>, Failure> {
+    // One byte more than is ever parsed, so that the parser is the one to say that it is too large.
+    let mut left = MAX_SOURCE_LEN as u64 + 1;
+    let main = input::read(file, left)?;
+    let includes = dsp_schema::files::includes(&main);
+    if includes.is_empty() {
+        return Ok(main);
+    }
+    left -= main.len() as u64;
+    let name = file.file_name().map(|name| name.to_string_lossy());
+    let mut parts = vec![File {
+        name: name
+            .filter(|name| !name.contains('\n') && !input::is_stdin(file))
+            .map_or_else(|| ALONE.to_owned(), |name| name.into_owned()),
+        bytes: main,
+    }];
+    for href in includes {
+        let path = file.with_file_name(&href);
+        let bytes = match files::read(&path, left) {
+            Err(error) if error.is_not_found() => continue,
+            read => read?,
+        };
+        within(file, &path)?;
+        left -= bytes.len() as u64;
+        parts.push(File { name: href, bytes });
+    }
+    Ok(dsp_schema::files::pack(&parts))
+}
+
+/// Refuses a file that a symbolic link puts elsewhere than below the directory of the document that includes it.
+fn within(main: &Path, path: &Path) -> Result<(), Failure> {
+    let real = |path: &Path| {
+        path.canonicalize().map_err(|source| Failure::System {
+            action: "finding an included file",
+            source,
+        })
+    };
+    let directory = match main.parent() {
+        Some(directory) if directory != Path::new("") => real(directory)?,
+        _ => real(Path::new("."))?,
+    };
+    if real(path)?.starts_with(directory) {
+        Ok(())
+    } else {
+        Err(Failure::IncludeOutside {
+            path: path.to_owned(),
+        })
+    }
+}
+
+/// Parses a policy's source. Errors name `file`.
+pub fn parse(file: &Path, source: &[u8]) -> Result<Dsp, Failure> {
+    dsp_schema::parse(&input::name(file), source)
+        .map_err(|faults| Failure::Faults(Box::new(faults)))
+}
+
+/// Compiles a policy to the image of a version and a cluster.
+pub fn image(file: &Path, document: &Dsp, version: u64, cluster: Uuid) -> Result<Vec<u8>, Failure> {
+    let input = CompileInput {
+        cluster_uuid: cluster.into_bytes(),
+        version,
+    };
+    dsp_schema::compile(document, &input).map_err(|source| Failure::Compile {
+        file: file.to_owned(),
+        source,
+    })
+}
+
+/// The name of a policy's mode.
+pub fn mode_name(document: &Dsp) -> String {
+    document.mode.name().to_owned()
+}

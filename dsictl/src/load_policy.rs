@@ -1,0 +1,43 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Loads a policy for analysis, from a file or from the server.
+
+use std::path::Path;
+
+use dsi_advisor::policy::NamedPolicy;
+use dsi_proto::policy::VerifiedPolicy;
+
+use crate::{
+    client::policies::fetch,
+    failure::Failure,
+    input::{
+        self,
+        policy_file::{parse, read},
+    },
+};
+
+/// The policy of a file; without one the newest that the server holds: its own image, as it was signed.
+pub fn open(file: Option<&Path>, profile: &Path) -> Result<NamedPolicy, Failure> {
+    match file {
+        Some(file) => {
+            let source = read(file)?;
+            let document = parse(file, &source)?;
+            Ok(NamedPolicy::unsigned(&input::name(file), source, document)?)
+        }
+        None => version(profile, None),
+    }
+}
+
+/// A policy that the server holds, the newest if no version is given.
+pub fn version(profile: &Path, version: Option<u64>) -> Result<NamedPolicy, Failure> {
+    let (_, policy) = fetch(profile, version)?;
+    signed(policy)
+}
+
+/// A policy of the server: its own image, as it was signed.
+pub fn signed(policy: VerifiedPolicy) -> Result<NamedPolicy, Failure> {
+    let bundle = policy.into_bundle();
+    let name = format!("policy {}", bundle.version);
+    let document = dsp_schema::parse(&name, &bundle.source)
+        .map_err(|faults| Failure::Faults(Box::new(faults)))?;
+    NamedPolicy::with_image(name, bundle.source, document, bundle.image).map_err(Failure::from)
+}

@@ -1,0 +1,222 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Parses `pkcs11:` URIs (RFC 7512), which name a key, its token, the module and the source of the PIN. Nothing is opened
+//! here.
+
+use std::{fmt, path::PathBuf};
+
+use percent_encoding::percent_decode_str;
+use zeroize::Zeroizing;
+
+/// What such URIs begin with.
+const SCHEME: &str = "pkcs11:";
+
+/// The attribute that holds a PIN itself.
+const PIN_VALUE: &str = "pin-value";
+
+/// Where a PIN is, if the URI says it.
+pub enum Pin {
+    /// In the URI.
+    Value(Zeroizing<String>),
+    /// In a file.
+    File(PathBuf),
+}
+
+/// A key in a token. What is not named may be anything.
+#[derive(Default)]
+pub struct TokenUri {
+    /// As it was written, without a PIN.
+    shown: String,
+    /// The token's label.
+    pub token: Option<String>,
+    /// Its maker.
+    pub manufacturer: Option<String>,
+    /// Its model.
+    pub model: Option<String>,
+    /// Its serial number.
+    pub serial: Option<String>,
+    /// The slot that it is in.
+    pub slot: Option<u64>,
+    /// The key's label.
+    pub object: Option<String>,
+    /// The key's id.
+    pub id: Option<Vec<u8>>,
+    /// File of the module that speaks to the token.
+    pub module: Option<PathBuf>,
+    /// Where the PIN is.
+    pub pin: Option<Pin>,
+}
+
+/// Without a PIN.
+impl fmt::Display for TokenUri {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.shown)
+    }
+}
+
+/// Whether it is such a URI, and not the name of a file.
+pub fn is_token(text: &str) -> bool {
+    text.get(..SCHEME.len())
+        .is_some_and(|scheme| scheme.eq_ignore_ascii_case(SCHEME))
+}
+
+impl TokenUri {
+    /// Reads a URI; what is wrong with it, without a PIN in the words.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let rest = text.get(SCHEME.len()..).unwrap_or_default();
+        let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
+        // In the wrong place it would be part of what is shown.
+        let attributes = query.split('&').filter(|text| !text.is_empty());
+        let mut others = attributes.clone().filter(|text| !holds_pin(text));
+        if others.any(names_pin) || names_pin(path) || query.contains(';') {
+            return Err(
+                "what follows the ? is separated by & and not by ;, and a pin-value stands there: ?module-path=FILE&pin-value=PIN"
+                    .to_owned(),
+            );
+        }
+        let mut uri = Self::default();
+        for attribute in path.split(';').filter(|text| !text.is_empty()) {
+            let (name, value) = pair(attribute)?;
+            let text = || decoded(name, value);
+            match name {
+                "token" => uri.token = Some(text()?),
+                "manufacturer" => uri.manufacturer = Some(text()?),
+                "model" => uri.model = Some(text()?),
+                "serial" => uri.serial = Some(text()?),
+                "object" => uri.object = Some(text()?),
+                "id" => uri.id = Some(percent_decode_str(value).collect()),
+                "slot-id" => {
+                    let slot = text()?.parse();
+                    uri.slot = Some(slot.map_err(|_| "slot-id is no number".to_owned())?);
+                }
+                "type" if value == "private" => {}
+                "type" => return Err(format!("type is `{value}`: a private key signs")),
+                _ => return Err(format!("`{name}` says nothing of a signer's key")),
+            }
+        }
+        let mut kept = Vec::new();
+        for attribute in attributes {
+            let (name, value) = pair(attribute)?;
+            match name {
+                "module-path" => {
+                    uri.module = Some(decoded(name, value)?.into());
+                    kept.push(attribute);
+                }
+                "module-name" => {
+                    return Err(
+                        "module-name is not known here: name the module's file, with module-path"
+                            .to_owned(),
+                    );
+                }
+                PIN_VALUE => uri.pin = Some(Pin::Value(Zeroizing::new(decoded(name, value)?))),
+                "pin-source" => {
+                    let path = decoded(name, value)?;
+                    // Of a file: URI only the path is of a file here.
+                    let path = path.strip_prefix("file:").unwrap_or(&path);
+                    let path = path.strip_prefix("//").unwrap_or(path);
+                    if path.starts_with('|') {
+                        return Err(
+                            "pin-source is a command, which is not run: name a file".to_owned()
+                        );
+                    }
+                    uri.pin = Some(Pin::File(path.into()));
+                    kept.push(attribute);
+                }
+                // What is not known in a query is to be passed over. It is not shown either: it may be the rest of a PIN
+                // that has an & in it.
+                _ => {}
+            }
+        }
+        let mark = if kept.is_empty() { "" } else { "?" };
+        uri.shown = format!("{SCHEME}{path}{mark}{}", kept.join("&"));
+        Ok(uri)
+    }
+}
+
+/// Whether an attribute is a PIN.
+fn holds_pin(attribute: &str) -> bool {
+    attribute
+        .split_once('=')
+        .is_some_and(|(name, _)| name == PIN_VALUE)
+}
+
+/// Whether a text has the name of such an attribute in it.
+fn names_pin(text: &str) -> bool {
+    text.to_ascii_lowercase().contains(PIN_VALUE)
+}
+
+fn pair(attribute: &str) -> Result<(&str, &str), String> {
+    attribute
+        .split_once('=')
+        .ok_or_else(|| "an attribute has no value".to_owned())
+}
+
+fn decoded(name: &str, value: &str) -> Result<String, String> {
+    percent_decode_str(value)
+        .decode_utf8()
+        .map(|text| text.into_owned())
+        .map_err(|_| format!("{name} is not UTF-8"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_uri_says_which_key_and_never_shows_its_pin() {
+        let text = "pkcs11:token=Policy%20signers;object=anna;id=%01%ff?pin-value=12%2034&module-path=/opt/a%26b.so&x=1";
+        assert!(is_token(text) && is_token("PKCS11:") && !is_token("signer.key"));
+        let uri = TokenUri::parse(text).unwrap();
+        assert_eq!(uri.token.as_deref(), Some("Policy signers"));
+        assert_eq!(uri.object.as_deref(), Some("anna"));
+        assert_eq!(uri.id, Some(vec![1, 255]));
+        assert_eq!(uri.module, Some("/opt/a&b.so".into()));
+        assert!(matches!(&uri.pin, Some(Pin::Value(pin)) if **pin == "12 34"));
+        let shown = uri.to_string();
+        assert_eq!(
+            shown,
+            "pkcs11:token=Policy%20signers;object=anna;id=%01%ff?module-path=/opt/a%26b.so"
+        );
+        // What is shown names the same key.
+        assert_eq!(TokenUri::parse(&shown).unwrap().to_string(), shown);
+        for source in ["/run/pin", "file:/run/pin", "file:///run/pin"] {
+            let uri = TokenUri::parse(&format!("pkcs11:?pin-source={source}")).unwrap();
+            assert!(
+                matches!(&uri.pin, Some(Pin::File(path)) if path == std::path::Path::new("/run/pin"))
+            );
+        }
+    }
+
+    #[test]
+    fn a_pin_in_the_wrong_place_is_not_shown() {
+        for text in [
+            "pkcs11:object=a?module-path=/m.so;pin-value=1234",
+            "pkcs11:object=a?module-path=/m.so,pin-value=1234",
+            "pkcs11:object=a?module-path=/m.so&PIN-VALUE=1234",
+            "pkcs11:object=a?pin-value=99;1234",
+            "pkcs11:object=a;pin-value=1234",
+            "pkcs11:type=private&pin-value=1234",
+        ] {
+            let fault = TokenUri::parse(text).err().expect(text);
+            assert!(fault.contains("&pin-value=PIN"), "{text}: {fault}");
+            assert!(!fault.contains("1234"), "{text}: {fault}");
+        }
+        let uri = TokenUri::parse("pkcs11:object=a?pin-value=12&34=5").unwrap();
+        assert_eq!(uri.to_string(), "pkcs11:object=a");
+    }
+
+    #[test]
+    fn what_is_no_key_is_refused() {
+        for (text, word) in [
+            ("pkcs11:object", "no value"),
+            ("pkcs11:type=cert", "private"),
+            ("pkcs11:colour=red", "colour"),
+            ("pkcs11:slot-id=one", "number"),
+            ("pkcs11:object=%ff", "UTF-8"),
+            ("pkcs11:?module-name=soft", "module-path"),
+            ("pkcs11:?pin-source=%7Cpinentry", "command"),
+        ] {
+            let fault = TokenUri::parse(text).err().expect(text);
+            assert!(fault.contains(word), "{text}: {fault}");
+        }
+    }
+}

@@ -1,0 +1,41 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The period that a series of events covers, and how many denials are missing from it.
+
+use serde::{Serialize, Serializer};
+
+use super::denial::Denial;
+use crate::time::moment_ns;
+
+/// How complete a series of recorded events is.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Coverage {
+    /// Nanoseconds since 1970, shown as a time.
+    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "moment")]
+    first: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "moment")]
+    last: Option<i64>,
+    /// Refusals that no event tells of, because kernels, managers or readers held them back or lost them.
+    pub missing: u64,
+}
+
+fn moment<S: Serializer>(time: &Option<i64>, to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_str(&moment_ns(time.unwrap_or_default().into()))
+}
+
+impl Coverage {
+    /// Takes one event into it.
+    pub fn note(&mut self, refusal: &Denial) {
+        self.missing = self.missing.saturating_add(refusal.suppressed);
+        let at = refusal.time_unix_ns;
+        if at > 0 && refusal.reason != "lost" {
+            self.first = Some(self.first.map_or(at, |first| first.min(at)));
+            self.last = self.last.max(Some(at));
+        }
+    }
+
+    /// From when to when they are; none if nobody says.
+    pub fn period(&self) -> Option<String> {
+        let [first, last] = [self.first?, self.last?].map(|at| moment_ns(at.into()));
+        Some(format!("from {first} to {last}"))
+    }
+}

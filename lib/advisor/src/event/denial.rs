@@ -1,0 +1,397 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! A denial, parsed from the server's message, a line of JSON (`audit tail --json` or the server's audit file), or a line
+//! of the kernel log. Processes choose its strings, so display them only through [`printable`].
+
+use dsi_engine::{Phase, Reason, ScId, SnId};
+use dsi_proto::v1;
+use serde::{Deserialize, Serialize};
+
+use crate::text::printable;
+
+/// A denial, or what permissive mode would have denied. The numbers are those of the kernel's event.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Denial {
+    /// `<snid>-<load of dsm>-<serial>`.
+    pub id: String,
+    /// Nanoseconds since 1970; 0 if nobody said.
+    pub time_unix_ns: i64,
+    /// Node that decided.
+    #[serde(alias = "node")]
+    pub node_name: String,
+    /// Its SnID.
+    pub node_snid: u32,
+    /// Whether it was refused, not merely noted.
+    pub enforced: bool,
+    /// Why.
+    pub reason: String,
+    /// Kind of permission.
+    pub class: String,
+    /// The permission.
+    pub permission: String,
+    /// ScID of who acts.
+    pub sscid: u32,
+    /// Its node.
+    pub ssnid: u32,
+    /// ScID of the other end.
+    pub tscid: u32,
+    /// Its node.
+    pub tsnid: u32,
+    /// IP protocol; empty if it is about no packet or socket.
+    pub protocol: String,
+    /// Address of the packet's source.
+    pub source_address: String,
+    /// Its port.
+    pub source_port: u32,
+    /// Address of its destination.
+    pub target_address: String,
+    /// Its port.
+    pub target_port: u32,
+    /// Process at which it happened, 0 if none.
+    pub pid: u32,
+    /// Its name.
+    pub comm: String,
+    /// Rule that decided, 0 if none did.
+    pub rule: u32,
+    /// Policy by which it was decided.
+    pub policy_version: u64,
+    /// Refusals before it that nobody was told of.
+    pub suppressed: u64,
+    /// Hook that asked.
+    pub hook: String,
+    /// Phase of the node's life when it decided; empty if nobody said.
+    pub phase: String,
+    /// Name of the AF_UNIX socket, with `\` and bytes outside of `!` to `~` as `\xNN`; empty if there is none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub path: String,
+}
+
+/// Why a text is not a denial.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum EventError {
+    /// It is neither a line of dsm's nor JSON.
+    #[error(
+        "it is no refusal: expected an event's id, a line of dsm's in the kernel's log, or a line of `audit tail --json`"
+    )]
+    Neither,
+    /// It is no JSON, where only that is read.
+    #[error(
+        "it is no line of `audit tail --json`, and nothing else is learned from: into a log, anybody may write"
+    )]
+    NotJson,
+    /// A line of dsm's without something.
+    #[error("the line has no usable {0}=: it is cut off, or of an older dsm")]
+    Field(&'static str),
+    /// A line that is longer than any event.
+    #[error("it is no event: no event is so long")]
+    TooLong,
+    /// JSON of something else.
+    #[error("it is no event in JSON: {0}")]
+    Json(String),
+}
+
+impl Denial {
+    /// Why, if this build knows the reason.
+    pub fn cause(&self) -> Option<Reason> {
+        let named = |reason: &&Reason| reason.name() == self.reason;
+        Reason::ALL.iter().find(named).copied()
+    }
+
+    /// Whether it went ahead, whatever the mode, and is told because a staged rule decides on it.
+    pub fn is_staged(&self) -> bool {
+        matches!(self.cause(), Some(Reason::StagedDeny | Reason::StagedGrant))
+    }
+
+    /// The phase in which the node was, in words; none for the one that nodes are in by default.
+    pub fn odd_phase(&self) -> Option<String> {
+        let usual = ["", Phase::Execution.name()].contains(&self.phase.as_str());
+        (!usual).then(|| format!("in phase {}", printable(&self.phase)))
+    }
+
+    /// Who acts.
+    pub fn source(&self) -> (ScId, SnId) {
+        (ScId(self.sscid), node(self.ssnid))
+    }
+
+    /// On whom.
+    pub fn target(&self) -> (ScId, SnId) {
+        (ScId(self.tscid), node(self.tsnid))
+    }
+
+    /// Whether it is told by where packets arrive, where the sender's process is not known.
+    pub fn is_arrival(&self) -> bool {
+        self.hook == "socket_sock_rcv_skb"
+    }
+
+    /// The name of the AF_UNIX socket without its escapes; `None` if it is not UTF-8.
+    pub fn socket_path(&self) -> Option<String> {
+        let mut parts = self.path.split("\\x");
+        let mut bytes = Vec::from(parts.next()?);
+        for part in parts {
+            let (digits, rest) = part.split_at_checked(2)?;
+            bytes.push(u8::from_str_radix(digits, 16).ok()?);
+            bytes.extend(rest.as_bytes());
+        }
+        String::from_utf8(bytes).ok()
+    }
+
+    /// Reads a line of the kernel's log or of JSON.
+    pub fn read(text: &str) -> Result<Self, EventError> {
+        match Self::read_json(text) {
+            Err(EventError::NotJson) => Self::of_kernel(text.trim()),
+            read => read,
+        }
+    }
+
+    /// Reads a line of JSON alone: into a log, others than the kernel write too.
+    pub fn read_json(text: &str) -> Result<Self, EventError> {
+        let text = text.trim();
+        if !text.starts_with('{') {
+            return Err(EventError::NotJson);
+        }
+        let event: Self =
+            serde_json::from_str(text).map_err(|error| EventError::Json(error.to_string()))?;
+        match event.reason.is_empty() {
+            true => Err(EventError::Json("it has no `reason`".to_owned())),
+            false => Ok(event),
+        }
+    }
+
+    /// Reads what dsm writes into the kernel's log, whatever the log has put before it. Who wrote the line, it does not
+    /// say: that is for the log that it is taken from.
+    fn of_kernel(text: &str) -> Result<Self, EventError> {
+        // The module's name is a word of its own, and the first such one counts: a later one may be part of a text.
+        let (_, words) = text
+            .match_indices("dsm: ")
+            .find(|(at, _)| *at == 0 || text[..*at].ends_with(' '))
+            .map(|(at, name)| text.split_at(at + name.len()))
+            .ok_or(EventError::Neither)?;
+        let enforced = match words.split_once(" sscid=") {
+            Some(("denied", _)) => true,
+            Some(("would-deny", _)) => false,
+            _ => return Err(EventError::Neither),
+        };
+        let words = words.split_whitespace();
+        let mut event = Self {
+            enforced,
+            ..Self::default()
+        };
+        let mut fields = std::collections::BTreeMap::new();
+        let mut place: Vec<&str> = Vec::new();
+        for word in words.skip(1) {
+            match word.split_once('=') {
+                Some((name, value)) => drop(fields.entry(name).or_insert(value)),
+                None => place.push(word),
+            }
+        }
+        let text = |name: &'static str| {
+            let value = fields.get(name).copied();
+            value.ok_or(EventError::Field(name))
+        };
+        fn number<N: std::str::FromStr>(
+            name: &'static str,
+            value: Result<&str, EventError>,
+        ) -> Result<N, EventError> {
+            value?.parse().map_err(|_| EventError::Field(name))
+        }
+        let zone = |name| match text(name)? {
+            "outside" => Ok(u32::MAX),
+            value => number(name, Ok(value)),
+        };
+        event.sscid = zone("sscid")?;
+        event.tscid = zone("tscid")?;
+        event.ssnid = number("ssnid", text("ssnid"))?;
+        event.tsnid = number("tsnid", text("tsnid"))?;
+        event.permission = text("perm")?.to_owned();
+        event.reason = text("reason")?.to_owned();
+        event.hook = text("hook")?.to_owned();
+        event.pid = number("pid", text("pid"))?;
+        event.comm = text("comm")?.to_owned();
+        event.rule = number("rule", text("rule"))?;
+        event.policy_version = number("policy", text("policy"))?;
+        event.class = text("class")?.to_owned();
+        event.id = text("id")?.to_owned();
+        event.node_snid = number(
+            "id",
+            event.id.split('-').next().ok_or(EventError::Field("id")),
+        )?;
+        event.suppressed = match fields.get("suppressed") {
+            Some(value) => number("suppressed", Ok(value))?,
+            None => 0,
+        };
+        event.path = text("path").unwrap_or_default().to_owned();
+        // The kernel says it of the others only.
+        let phase = fields.get("phase").copied();
+        event.phase = phase.unwrap_or(Phase::Execution.name()).to_owned();
+        if let Some(protocol) = place.first() {
+            event.protocol = match protocol.strip_prefix("ip-") {
+                Some("1") => "icmp".to_owned(),
+                Some("132") => "sctp".to_owned(),
+                Some(number) => number.to_owned(),
+                None => (*protocol).to_owned(),
+            };
+        }
+        if let [_, from, "->", to] = place.as_slice() {
+            let end = |text: &str| {
+                text.parse::<std::net::SocketAddr>()
+                    .map(|at| (at.ip().to_string(), u32::from(at.port())))
+                    .map_err(|_| EventError::Field("address"))
+            };
+            (event.source_address, event.source_port) = end(from)?;
+            (event.target_address, event.target_port) = end(to)?;
+        }
+        Ok(event)
+    }
+}
+
+fn node(snid: u32) -> SnId {
+    SnId::node(snid).unwrap_or(SnId::NONE)
+}
+
+impl From<v1::AuditEvent> for Denial {
+    fn from(event: v1::AuditEvent) -> Self {
+        Self {
+            id: event.id,
+            time_unix_ns: event.time_unix_ns,
+            node_name: event.node_name,
+            node_snid: event.node_snid,
+            enforced: event.enforced,
+            reason: event.reason,
+            class: event.class,
+            permission: event.permission,
+            sscid: event.sscid,
+            ssnid: event.ssnid,
+            tscid: event.tscid,
+            tsnid: event.tsnid,
+            protocol: event.protocol,
+            source_address: event.source_address,
+            source_port: event.source_port,
+            target_address: event.target_address,
+            target_port: event.target_port,
+            pid: event.pid,
+            comm: event.comm,
+            rule: event.rule,
+            policy_version: event.policy_version,
+            suppressed: event.suppressed,
+            hook: event.hook,
+            phase: event.phase,
+            path: event.path,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LINE: &str = "[   12.345678] dsm: denied sscid=10 ssnid=1 tscid=20 tsnid=2 udp 10.0.0.1:8800 -> 10.0.0.2:9001 \
+                        perm=send reason=no-permission hook=socket_sock_rcv_skb pid=0 comm= rule=0 policy=3 \
+                        class=network id=2-0badcafe-5 suppressed=4";
+
+    #[test]
+    fn a_line_of_the_kernels_log_is_read_whatever_stands_before_it() {
+        let event = Denial::read(LINE).unwrap();
+        assert_eq!(
+            event,
+            Denial {
+                id: "2-0badcafe-5".into(),
+                node_snid: 2,
+                enforced: true,
+                reason: "no-permission".into(),
+                class: "network".into(),
+                permission: "send".into(),
+                sscid: 10,
+                ssnid: 1,
+                tscid: 20,
+                tsnid: 2,
+                protocol: "udp".into(),
+                source_address: "10.0.0.1".into(),
+                source_port: 8800,
+                target_address: "10.0.0.2".into(),
+                target_port: 9001,
+                policy_version: 3,
+                suppressed: 4,
+                hook: "socket_sock_rcv_skb".into(),
+                phase: "execution".into(),
+                ..Denial::default()
+            }
+        );
+        let earlier = Denial::read(&format!("{LINE} phase=installation")).unwrap();
+        let phase = earlier.odd_phase();
+        assert_eq!(phase.as_deref(), Some("in phase installation"));
+        assert_eq!(event.odd_phase(), None);
+        let unix = Denial::read(&LINE.replace(" id=", r" path=/run/a\x20id=b id=")).unwrap();
+        assert_eq!(
+            (unix.socket_path().unwrap(), unix.id),
+            ("/run/a id=b".to_owned(), event.id)
+        );
+        let six = LINE
+            .replace("10.0.0.1:8800", "[2001:db8::1]:0")
+            .replace("10.0.0.2:9001", "[2001:db8::2]:0")
+            .replace("udp", "ip-58")
+            .replace("denied", "would-deny")
+            .replace("sscid=10 ssnid=1", "sscid=outside ssnid=0");
+        let event = Denial::read(&six).unwrap();
+        assert_eq!(
+            (
+                event.enforced,
+                event.sscid,
+                event.protocol.as_str(),
+                event.source_address.as_str()
+            ),
+            (false, u32::MAX, "58", "2001:db8::1")
+        );
+        let none = LINE.replace(" udp 10.0.0.1:8800 -> 10.0.0.2:9001", "");
+        assert_eq!(Denial::read(&none).unwrap().protocol, "");
+        let bare = LINE.replace(" 10.0.0.1:8800 -> 10.0.0.2:9001", "");
+        let event = Denial::read(&bare).unwrap();
+        assert_eq!(
+            (event.protocol.as_str(), event.source_address.as_str()),
+            ("udp", "")
+        );
+    }
+
+    #[test]
+    fn a_process_cannot_name_itself_into_another_field() {
+        // The kernel escapes blanks; were one to come through, the first field of a name would stand.
+        let line = LINE.replace("comm=", r"comm=x\x20rule=9");
+        let event = Denial::read(&line).unwrap();
+        assert_eq!((event.rule, event.comm.as_str()), (0, r"x\x20rule=9"));
+    }
+
+    #[test]
+    fn what_is_no_refusal_is_said_to_be_none() {
+        assert_eq!(
+            Denial::read("dsm: loaded, 80 hooks"),
+            Err(EventError::Neither)
+        );
+        for other in [
+            LINE.replace("dsm: denied", "denied"),
+            LINE.replace("dsm: denied", "somebody: denied"),
+            LINE.replace("dsm: denied", "not-dsm: denied"),
+            LINE.replace("dsm: denied", "dsm: loaded, dsm: denied"),
+        ] {
+            assert_eq!(Denial::read(&other), Err(EventError::Neither), "{other}");
+        }
+        let journal = LINE.replace("[   12.345678]", "Nov 29 15:36:20 munster kernel:");
+        assert_eq!(Denial::read(&journal), Denial::read(LINE));
+        assert_eq!(Denial::read_json(LINE), Err(EventError::NotJson));
+        let cut = LINE.split(" class=").next().unwrap();
+        assert_eq!(Denial::read(cut), Err(EventError::Field("class")));
+        assert_eq!(
+            Denial::read(&LINE.replace("rule=0", "rule=x")),
+            Err(EventError::Field("rule"))
+        );
+        assert!(matches!(Denial::read("{}"), Err(EventError::Json(_))));
+    }
+
+    #[test]
+    fn json_of_the_server_and_of_the_follower_is_read() {
+        let event = Denial::read(LINE).unwrap();
+        let json = serde_json::to_string(&event).unwrap();
+        assert_eq!(Denial::read(&json).unwrap(), event);
+        assert_eq!(Denial::read_json(&json).unwrap(), event);
+        let of_the_file = json.replace("\"node_name\"", "\"node\"");
+        assert_eq!(Denial::read(&of_the_file).unwrap(), event);
+    }
+}

@@ -1,0 +1,514 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Reconstructs the policy query that the kernel evaluated for a denial. It does not evaluate the query.
+
+use std::net::IpAddr;
+
+use dsi_engine::{
+    NetworkPermission, ProcessPermission, Reason, ScId, SnId, SocketPermission, SystemPermission,
+};
+use dsp_schema::{
+    RuleBody,
+    foresight::{Compiled, Deed, End, Question, SocketPath, Verdict},
+};
+
+use super::denial::Denial;
+
+/// The lowest port that a Linux kernel gives by itself to who asks for none.
+pub const FIRST_EPHEMERAL: u32 = 32768;
+
+/// A policy query, and what had to be assumed to derive it from an event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Query {
+    /// The question.
+    pub question: Question,
+    /// What is taken to be so, for people.
+    pub taken: Option<&'static str>,
+}
+
+impl Query {
+    /// What is taken to be so, if it still matters once the question is in a policy's terms. Without ports, an answer is a
+    /// datagram like any other.
+    pub fn taken_in(&self, question: &Question) -> Option<&'static str> {
+        let is_plain = matches!(
+            question,
+            Question::Permission {
+                deed: Deed::Datagram,
+                receive: false,
+                ..
+            }
+        );
+        self.taken.filter(|_| !is_plain)
+    }
+}
+
+/// Whether it is for the rules of a policy that something was refused: then a rule can change it.
+pub fn is_for_the_rules(refusal: &Denial) -> bool {
+    match refusal.cause() {
+        Some(
+            Reason::NoPermission
+            | Reason::DeniedByRule
+            | Reason::NotHosted
+            | Reason::NoTransition
+            | Reason::StagedDeny
+            | Reason::StagedGrant,
+        ) => true,
+        // Who comes without a label is outside; a zone that cannot send one is no matter of rules.
+        Some(Reason::NoLabel) => refusal.source().0 == ScId::OUTSIDE,
+        _ => false,
+    }
+}
+
+/// The same as [`asked`], of a packet that is known to go from the server to the client, or known not to.
+pub fn asked_of_packet(refusal: &Denial, is_reply: bool) -> Option<Query> {
+    let direction = match is_reply {
+        true => Direction::Reply,
+        false => Direction::Request,
+    };
+    question(refusal, direction)
+}
+
+/// Which way a packet goes.
+#[derive(Clone, Copy)]
+enum Direction<'p> {
+    Request,
+    Reply,
+    /// It is taken from the ports, and from the policy that refused it.
+    Unknown(Option<&'p Compiled>),
+}
+
+/// What the kernel asked; `None` if no rule is about it. `policy` is the one by which it was refused: where the event does
+/// not say which end opened a connection, it is the one that this policy refuses.
+pub fn asked(refusal: &Denial, policy: Option<&Compiled>) -> Option<Query> {
+    question(refusal, Direction::Unknown(policy))
+}
+
+fn question(refusal: &Denial, direction: Direction<'_>) -> Option<Query> {
+    let (source, source_node) = refusal.source();
+    let (target, target_node) = refusal.target();
+    let plain = |question| {
+        Some(Query {
+            question,
+            taken: None,
+        })
+    };
+    let local = |deed, target| {
+        plain(Question::Permission {
+            deed,
+            receive: false,
+            source: End::of(source, source_node),
+            target: End::of(target, SnId::NONE),
+        })
+    };
+    match refusal.class.as_str() {
+        "socket" => local(
+            Deed::Socket(SocketPermission::from_name(&refusal.permission)?),
+            target,
+        ),
+        "process" => {
+            let permission = ProcessPermission::from_name(&refusal.permission)?;
+            let deed = Deed::Process(permission);
+            match socket_path(refusal).filter(|_| deed.is_unix()) {
+                Some(path) => {
+                    let service = match direction {
+                        Direction::Unknown(Some(policy)) if target == ScId::DEFAULT => {
+                            service_at(policy, path.as_str())
+                        }
+                        _ => None,
+                    };
+                    Some(Query {
+                        question: Question::Unix {
+                            permission,
+                            source: End::of(source, source_node),
+                            target: service.unwrap_or(target),
+                            path,
+                        },
+                        taken: service.map(
+                            |_| "systemd held the socket for the zone that the policy lists it for",
+                        ),
+                    })
+                }
+                None => local(deed, target),
+            }
+        }
+        "system" if refusal.permission == Deed::Chroot.permission() => {
+            local(Deed::Chroot, ScId::KERNEL)
+        }
+        "system" => local(
+            Deed::System(SystemPermission::from_name(&refusal.permission)?),
+            ScId::KERNEL,
+        ),
+        "transition" => plain(Question::Execute {
+            parent: source,
+            binary: target,
+            becomes: None,
+        }),
+        "network" => {
+            let ends = [
+                end(source, source_node, &refusal.source_address)?,
+                end(target, target_node, &refusal.target_address)?,
+            ];
+            if source == ScId::OUTSIDE && target == ScId::OUTSIDE {
+                return None;
+            }
+            match NetworkPermission::from_name(&refusal.permission)? {
+                NetworkPermission::Connect => connection(refusal, ends, direction),
+                // A labelled packet to a group is a datagram like any other.
+                NetworkPermission::Multicast
+                    if source == ScId::OUTSIDE || target == ScId::OUTSIDE =>
+                {
+                    multicast(refusal, ends).and_then(plain)
+                }
+                _ => datagram(refusal, ends, direction),
+            }
+        }
+        _ => None,
+    }
+}
+
+/// The one zone for which a policy's rules list this very socket. Until a socket unit's service has started, events name
+/// `default` as the owner, and a rule for `default` would stop working with that start.
+fn service_at(policy: &Compiled, path: &str) -> Option<ScId> {
+    let rules = policy.document().rules.iter();
+    let mut owners = rules.filter_map(|rule| match &rule.body {
+        RuleBody::Access(rule) if rule.traffic.unix.iter().any(|it| it == path) => {
+            Some(rule.to.zones.as_ref()?.only())
+        }
+        _ => None,
+    });
+    let first = owners.next()?;
+    first.filter(|zone| *zone != ScId::DEFAULT && owners.all(|other| other == first))
+}
+
+/// What the least rule about a question allows besides, because the language cannot say less.
+pub fn generalised(question: &Question, policy: &Compiled) -> Option<&'static str> {
+    if policy.grant(question).is_ok_and(|grant| grant.is_short()) {
+        return match question {
+            Question::Permission {
+                deed: Deed::Datagram | Deed::Reply | Deed::Multicast,
+                ..
+            } => Some("the rule holds on every node, and covers requests and their replies"),
+            _ => Some("the rule holds on every node"),
+        };
+    }
+    let rule = question.as_a_rule_says_it();
+    let (Question::Permission { .. }, true) = (question, rule != *question) else {
+        return None;
+    };
+    let ports = match question {
+        Question::Permission { source, target, .. } => [source.ports, target.ports],
+        _ => [None, None],
+    };
+    match ports {
+        [Some((0, 0)), _] | [_, Some((0, 0))] => Some(
+            "it had no port, as a ping has none; the rule is about every port, as no rule can name only that",
+        ),
+        _ => Some(
+            "the rule is about every port of its source, as a rule names the port of its target alone",
+        ),
+    }
+}
+
+/// Why a rule for a question would undo the confinement of its zone.
+pub fn danger(question: &Question) -> Option<&'static str> {
+    /// Ends of the names of sockets that start programs on request: systemd, the buses, and container runtimes.
+    const COMMANDING: [&str; 7] = [
+        "/systemd/private",
+        "/system_bus_socket",
+        "/bus",
+        "/systemd/io.systemd.Manager",
+        "/docker.sock",
+        "/containerd.sock",
+        "/podman.sock",
+    ];
+    match question {
+        Question::Unix { path, .. } => {
+            let path = path.as_str();
+            let is_above = |directory: &str| {
+                ["/run/systemd/", "/run/dbus/"]
+                    .iter()
+                    .any(|at| at.starts_with(directory))
+            };
+            let commands = COMMANDING.iter().any(|end| path.ends_with(end))
+                || path.strip_suffix('*').is_some_and(is_above);
+            commands.then_some(
+                "through this socket the zone can ask systemd or a container runtime to start programs outside of the zone",
+            )
+        }
+        Question::Permission {
+            deed: Deed::Process(ProcessPermission::UnixConnect),
+            source,
+            target,
+            ..
+        } if target.scid == ScId::DEFAULT && source.scid != ScId::DEFAULT => Some(
+            "this opens every AF_UNIX socket of default, so the zone can ask systemd to start programs outside of the zone",
+        ),
+        _ => None,
+    }
+}
+
+/// The name of the socket in an event, if a rule can name it and no other. Its server chose it: a `*` must not become a
+/// wildcard, nor a comma or a space a list.
+fn socket_path(refusal: &Denial) -> Option<SocketPath> {
+    let path = refusal.socket_path()?;
+    SocketPath::new(&path).filter(|_| !path.contains('*'))
+}
+
+fn end(scid: ScId, node: SnId, address: &str) -> Option<End> {
+    if scid != ScId::OUTSIDE {
+        return Some(End::of(scid, node));
+    }
+    let address: IpAddr = address.parse().ok()?;
+    let address = address.to_canonical();
+    Some(End {
+        network: Some((address, if address.is_ipv4() { 32 } else { 128 })),
+        ..End::of(scid, SnId::NONE)
+    })
+}
+
+fn port(number: u32) -> Option<(u16, u16)> {
+    let number = u16::try_from(number).ok()?;
+    Some((number, number))
+}
+
+/// Whether packets from there to here look like answers: from a port that somebody chose to one that a kernel gave.
+pub fn is_answer(refusal: &Denial) -> bool {
+    (1..FIRST_EPHEMERAL).contains(&refusal.source_port) && refusal.target_port >= FIRST_EPHEMERAL
+}
+
+/// Whether they look like the other way round.
+pub fn is_request(refusal: &Denial) -> bool {
+    (1..FIRST_EPHEMERAL).contains(&refusal.target_port) && refusal.source_port >= FIRST_EPHEMERAL
+}
+
+fn datagram(
+    refusal: &Denial,
+    [mut source, mut target]: [End; 2],
+    direction: Direction<'_>,
+) -> Option<Query> {
+    source.ports = Some(port(refusal.source_port)?);
+    target.ports = Some(port(refusal.target_port)?);
+    let receive = match direction {
+        Direction::Request => false,
+        Direction::Reply => true,
+        Direction::Unknown(_) => is_answer(refusal),
+    };
+    Some(Query {
+        question: Question::Permission {
+            deed: Deed::Datagram,
+            receive,
+            source,
+            target,
+        },
+        taken: receive.then_some(
+            "by its ports it is an answer, so the rule names the port that it comes from",
+        ),
+    })
+}
+
+fn multicast(refusal: &Denial, [mut source, mut target]: [End; 2]) -> Option<Question> {
+    // Rules are about the port of their target, and nothing else is asked.
+    target.ports = Some(port(refusal.target_port)?);
+    source.ports = None;
+    Some(Question::Permission {
+        deed: Deed::Multicast,
+        receive: false,
+        source,
+        target,
+    })
+}
+
+/// A packet of a connection: the event names who sent the packet, the rule who opens the connection.
+fn connection(
+    refusal: &Denial,
+    [source, target]: [End; 2],
+    direction: Direction<'_>,
+) -> Option<Query> {
+    let question = |from: End, mut to: End, number: u32| {
+        to.ports = port(number).filter(|ports| ports.0 != 0);
+        if from.scid == ScId::OUTSIDE || to.scid == ScId::OUTSIDE {
+            to.ports?;
+        }
+        Some(Question::Permission {
+            deed: Deed::Connection,
+            receive: false,
+            source: from,
+            target: to,
+        })
+    };
+    let forth = question(source, target, refusal.target_port)?;
+    let forth = Query {
+        question: forth,
+        taken: None,
+    };
+    // What a process asks for before it sends anything is no packet of anybody's.
+    let back = match refusal.is_arrival() {
+        true => question(target, source, refusal.source_port),
+        false => None,
+    };
+    let Some(back) = back else {
+        return Some(forth);
+    };
+    let back = Query {
+        question: back,
+        taken: Some(
+            "by its ports and the policy it is a packet of a connection that the target opened",
+        ),
+    };
+    let policy = match direction {
+        Direction::Request => return Some(forth),
+        Direction::Reply => return Some(back),
+        Direction::Unknown(policy) => policy,
+    };
+    let refuses = |question: &Question| {
+        policy.is_none_or(|policy| policy.answer(question).verdict() != Verdict::Allowed)
+    };
+    match (refuses(&forth.question), refuses(&back.question)) {
+        (false, true) if !is_request(refusal) => Some(back),
+        (true, true) if is_answer(refusal) => Some(back),
+        _ => Some(forth),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn refusal(class: &str, permission: &str) -> Denial {
+        Denial {
+            class: class.into(),
+            permission: permission.into(),
+            reason: "no-permission".into(),
+            sscid: 10,
+            ssnid: 1,
+            tscid: 20,
+            tsnid: 2,
+            hook: "socket_sock_rcv_skb".into(),
+            ..Denial::default()
+        }
+    }
+
+    fn from_outside(permission: &str, address: &str, from: u32, to: u32) -> Denial {
+        Denial {
+            sscid: u32::MAX,
+            ssnid: 0,
+            source_address: address.into(),
+            source_port: from,
+            target_address: "10.0.0.2".into(),
+            target_port: to,
+            ..refusal("network", permission)
+        }
+    }
+
+    fn ends(refusal: &Denial) -> (Deed, bool, End, End) {
+        match asked(refusal, None).unwrap().question {
+            Question::Permission {
+                deed,
+                receive,
+                source,
+                target,
+            } => (deed, receive, source, target),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn what_is_done_on_one_node_names_the_node_of_who_does_it() {
+        let (deed, _, source, target) = ends(&refusal("socket", "bind"));
+        assert_eq!(deed, Deed::Socket(SocketPermission::Bind));
+        assert_eq!(source, End::of(ScId(10), SnId::node(1).unwrap()));
+        assert_eq!(target, End::of(ScId(20), SnId::NONE));
+        let (deed, _, _, target) = ends(&refusal("system", "bpf"));
+        assert_eq!(
+            (deed, target.scid),
+            (Deed::System(SystemPermission::Bpf), ScId::KERNEL)
+        );
+        assert_eq!(
+            asked(&refusal("transition", "execute"), None)
+                .unwrap()
+                .question,
+            Question::Execute {
+                parent: ScId(10),
+                binary: ScId(20),
+                becomes: None
+            }
+        );
+        // The kernel's own, which no rule is about.
+        assert_eq!(asked(&refusal("process", "use_credentials"), None), None);
+    }
+
+    #[test]
+    fn datagrams_name_both_ports() {
+        let mut inside = refusal("network", "send");
+        (inside.source_port, inside.target_port) = (8800, 9001);
+        let (deed, receive, source, target) = ends(&inside);
+        assert_eq!((deed, receive), (Deed::Datagram, false));
+        assert_eq!(
+            (source.ports, target.ports),
+            (Some((8800, 8800)), Some((9001, 9001)))
+        );
+
+        let (_, receive, source, target) = ends(&from_outside("send", "192.0.2.7", 40000, 443));
+        assert!(!receive);
+        assert_eq!(source.network, Some(("192.0.2.7".parse().unwrap(), 32)));
+        assert_eq!(
+            (source.ports, target.ports),
+            (Some((40000, 40000)), Some((443, 443)))
+        );
+
+        let (_, receive, source, _) = ends(&from_outside("send", "2001:db8::53", 53, 40000));
+        assert!(receive, "an answer");
+        assert_eq!(source.network, Some(("2001:db8::53".parse().unwrap(), 128)));
+    }
+
+    #[test]
+    fn connections_are_asked_about_from_who_opens_them() {
+        let (_, _, source, target) = ends(&from_outside("connect", "192.0.2.7", 40000, 443));
+        assert_eq!(
+            (source.scid, target.ports),
+            (ScId::OUTSIDE, Some((443, 443)))
+        );
+        let (_, _, source, target) = ends(&from_outside("connect", "192.0.2.7", 443, 40000));
+        assert_eq!(
+            (source.scid, target.scid, target.ports),
+            (ScId(20), ScId::OUTSIDE, Some((443, 443)))
+        );
+        let mut leaving = refusal("network", "connect");
+        leaving.hook = "socket_connect".into();
+        (leaving.source_port, leaving.target_port) = (443, 40000);
+        let (_, _, source, _) = ends(&leaving);
+        assert_eq!(source.scid, ScId(10), "no packet yet, so nothing to answer");
+    }
+
+    #[test]
+    fn a_socket_cannot_name_itself_into_a_wildcard_or_a_list() {
+        let path = |path: &str| {
+            let event = Denial {
+                path: path.into(),
+                ..refusal("process", "unix_connect")
+            };
+            asked(&event, None)
+                .unwrap()
+                .question
+                .path()
+                .map(str::to_owned)
+        };
+        assert_eq!(path("/var/run/db.sock").as_deref(), Some("/run/db.sock"));
+        assert_eq!(path(r"@caf\xc3\xa9").as_deref(), Some("@caf\u{e9}"));
+        for name in [
+            "",
+            "db.sock",
+            "/run/*",
+            "/a,/run/systemd/private",
+            r"/a\x20/b",
+            r"/\xff",
+            r"/\x0",
+        ] {
+            assert_eq!(path(name), None, "{name}");
+        }
+    }
+
+    #[test]
+    fn who_is_outside_without_an_address_cannot_be_asked_about() {
+        assert_eq!(asked(&from_outside("send", "", 1, 2), None), None);
+    }
+}

@@ -1,0 +1,229 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! What each reason of a denial or alarm means, and what to check. docs/reference/denial-reasons.md is generated from it.
+
+use dsi_engine::Reason;
+
+use super::{denial::Denial, query::is_for_the_rules};
+
+/// A reason in words.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Meaning {
+    /// What happened.
+    pub says: &'static str,
+    /// What to check; none where a rule decides.
+    pub check: Option<&'static str>,
+}
+
+/// The reasons of events that no kernel reports: name, meaning, and what to check.
+pub const ALARMS: [(&str, &str, &str); 7] = [
+    (
+        "lost",
+        "no refusal: events were lost before they reached the server, and only their number is known",
+        "the node's own log: `dmesg | grep dsm:`; a manager keeps 16,384 events while it has no server",
+    ),
+    (
+        "unconfined",
+        "no refusal: the process runs outside the zone that the policy selects it for",
+        "`dsictl status` names the unit and the fix",
+    ),
+    (
+        "spent-token",
+        "a client presented the node's token after it had been used",
+        "`dsictl journal ls` shows where the first client joined from; if that was not the node, remove it",
+    ),
+    (
+        "other-source",
+        "a client presented the node's token or key from an address that the node does not use",
+        "if the node has moved, create a token with `--from`; otherwise its token or key was copied",
+    ),
+    (
+        "other-address",
+        "a client presented the node's token with an address that the token does not allow",
+        "`smd join --address` on the node; if nobody ran that, the token was copied",
+    ),
+    (
+        "not-attested",
+        "a client presented the node's token, but is another machine or has booted other software",
+        "the server's log says which; check whether firmware, boot loader or kernel have changed since `smd tpm`",
+    ),
+    (
+        "replaced-certificate",
+        "a client presented a certificate that the node has since replaced",
+        "if the node was restored from a snapshot or backup, enrol it again with `dsictl node join-token NODE \
+         --again`; otherwise its key was copied, so treat the node as compromised",
+    ),
+];
+
+/// What the reason of an event means.
+pub fn meaning(refusal: &Denial) -> Meaning {
+    let Some(reason) = refusal.cause() else {
+        return match ALARMS.iter().find(|(name, ..)| *name == refusal.reason) {
+            Some((_, says, check)) => Meaning {
+                says,
+                check: Some(check),
+            },
+            None => Meaning {
+                says: "this dsictl does not know the reason: the node runs a newer dsm",
+                check: Some("use the dsictl of that version"),
+            },
+        };
+    };
+    let (says, check) = match reason {
+        Reason::None => ("it was not denied", None),
+        Reason::NoPermission if refusal.permission == "use_credentials" => (
+            "the process would use credentials of another zone, which no rule can allow",
+            Some(
+                "the program passes io_uring credentials between zones; each zone must register its own",
+            ),
+        ),
+        Reason::NoPermission => ("no rule allows it, and the policy denies by default", None),
+        Reason::DeniedByRule => ("a rule of the policy denies it", None),
+        Reason::NoLabel if is_for_the_rules(refusal) => (
+            "the packet has no label, so its sender counts as outside, and no rule allows that sender",
+            Some(
+                "if the sender is a node: `dsictl status` shows whether it has the module and keys, and `dsictl \
+                 node list` whether its address is known; routers and firewalls may drop or strip IP options",
+            ),
+        ),
+        Reason::NoLabel => (
+            "a raw socket sent a fragment, which cannot be labelled and could be reassembled into another zone's \
+             packet",
+            Some("have the program send smaller packets, or leave fragmentation to the kernel"),
+        ),
+        Reason::BadLabel if refusal.class == "transition" => (
+            "the program's file label (security.dsi) cannot be read",
+            Some(
+                "`dsictl label get FILE` on that node, then `dsictl label set` or `rm`; find out who wrote it",
+            ),
+        ),
+        Reason::BadLabel => (
+            "the packet's label is malformed, duplicated or of an unknown version",
+            Some(
+                "a device that rewrites packets, or a node with another version of dsm (`dsictl status`); \
+                 otherwise the label is forged",
+            ),
+        ),
+        Reason::BadMac => (
+            "the label's MAC does not verify: it was not made for this packet with the keys of the node that it \
+             names",
+            Some(
+                "NAT or a proxy between the nodes, or different key epochs in `dsictl status`; otherwise the \
+                 packet is forged or replayed, so find out who can send from that address",
+            ),
+        ),
+        Reason::WrongSource => (
+            "the label names one node, and the source address belongs to another",
+            Some(
+                "whether the address has moved between nodes (`dsictl node list`); otherwise the address or the \
+                 label is forged",
+            ),
+        ),
+        Reason::UnknownNode => (
+            "one of the addresses belongs to no node, so that end counts as outside whatever the label claims",
+            Some(
+                "`dsictl node list`: NAT between the nodes, an address that a node has not registered, or a \
+                 removed node",
+            ),
+        ),
+        Reason::UnknownEpoch => (
+            "the label was made with keys of an epoch that this node does not have",
+            Some(
+                "the key epochs in `dsictl status`: a node that missed a rotation gets the keys when its manager \
+                 reconnects; otherwise old packets are being replayed",
+            ),
+        ),
+        Reason::NotHosted => (
+            "the zone's hosting rules do not include the sending node",
+            Some(
+                "whether the zone should run there; if not, run `dsictl ps` on that node, which may be \
+                 compromised",
+            ),
+        ),
+        Reason::NoTransition => (
+            "no transition lets a process of this zone execute a program with this label",
+            None,
+        ),
+        Reason::KernelLabel => (
+            "the label claims that a kernel sent the packet, and kernels send no such packets",
+            Some(
+                "labels are being forged with that node's keys: treat it as compromised (`dsictl node remove`)",
+            ),
+        ),
+        Reason::NoPolicy => (
+            "the node is enrolled and has no policy yet, so it allows only management traffic",
+            Some(
+                "`dsictl status`: whether its manager is connected, and whether a policy was applied or rejected",
+            ),
+        ),
+        Reason::NoMemory => (
+            "the kernel had no memory for the state that the decision needs, so it denied",
+            Some(
+                "the node's memory (`free -m`, `dmesg`); sockets created at that time must be reopened",
+            ),
+        ),
+        Reason::NotBound => (
+            "the label is not the one that opened the connection, or the connection is unknown",
+            Some(
+                "connections from before a restart of the module or the node must be reopened; otherwise packets \
+                 are being injected into the connection",
+            ),
+        ),
+        Reason::UnsafeExec => (
+            "the program would enter another zone while its caller can control it: it is traced, shares memory or \
+             its working directory, runs under no_new_privs or in its own user namespace, or is a script that an \
+             ordinary user starts; or a workload's path with the program's name cannot be resolved",
+            Some(
+                "start it without a debugger, as a service of the node's systemd or from a process that is \
+                 already in the zone",
+            ),
+        ),
+        Reason::SourceRoute => (
+            "the packet has a source route, so its destination address is not its final one",
+            Some("remove IP_OPTIONS or the routing header from the program"),
+        ),
+        Reason::StagedDeny => (
+            "it was allowed, and a staged deny would deny it",
+            Some(
+                "to keep allowing it, narrow the deny; otherwise remove stage=\"audit\" from the deny",
+            ),
+        ),
+        Reason::StagedGrant => (
+            "it was allowed only by a staged grant",
+            Some(
+                "to keep allowing it, remove stage=\"audit\" from the grant or have `dsictl policy learn` propose \
+                 a narrower one; otherwise remove the grant",
+            ),
+        ),
+    };
+    Meaning { says, check }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_reason_has_words_of_its_own_and_those_no_rule_settles_say_what_to_look_at() {
+        let mut said = std::collections::BTreeSet::new();
+        for reason in Reason::ALL {
+            let refusal = Denial {
+                reason: reason.name().to_owned(),
+                ..Denial::default()
+            };
+            let meaning = meaning(&refusal);
+            assert!(said.insert(meaning.says), "{}", reason.name());
+            let settled = matches!(
+                reason,
+                Reason::None | Reason::NoPermission | Reason::DeniedByRule | Reason::NoTransition
+            );
+            assert_eq!(meaning.check.is_none(), settled, "{}", reason.name());
+        }
+        for reason in ALARMS.iter().map(|it| it.0).chain(["from-the-future"]) {
+            let refusal = Denial {
+                reason: reason.to_owned(),
+                ..Denial::default()
+            };
+            assert!(said.insert(meaning(&refusal).says));
+        }
+    }
+}

@@ -1,0 +1,665 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Explains a denial: the subject and object, the reason, the deciding rule of the policy at that time, whether the newest
+//! policy still denies it, and the narrowest rule that would allow it. That rule is tested against the policy.
+//!
+//! Where a fact is unknown, the explanation says so.
+
+mod report;
+
+use std::collections::BTreeMap;
+
+use dsi_engine::Phase;
+use dsp_schema::{
+    Names,
+    foresight::{Answer, Case, Finding, Obstacle, ProposalError, Question, Step, When},
+};
+
+use self::report::{Decision, End, ProposedRules, Why};
+use crate::{
+    event::{
+        denial::Denial,
+        query::{self, Query, asked, is_for_the_rules},
+        reasons::meaning,
+    },
+    policy::NamedPolicy,
+    text::{endpoint, printable},
+    time::moment_ns,
+};
+
+pub use self::report::Explanation;
+
+/// What is known about the cluster's policies and nodes.
+#[derive(Default)]
+pub struct Context {
+    /// The newest policy, or the one to evaluate in its place.
+    pub newest: Option<NamedPolicy>,
+    /// The policies that events name, by version, or why one is unavailable.
+    pub versions: BTreeMap<u64, Result<NamedPolicy, String>>,
+    /// Cluster's nodes by SnID.
+    pub nodes: BTreeMap<u32, String>,
+    /// The phases that they are in, as far as that is known.
+    pub phases: BTreeMap<u32, Phase>,
+    /// Seconds since 1970.
+    pub now: u64,
+}
+
+/// Explains a denial.
+pub fn explain_denial(refusal: Denial, policies: &Context) -> Explanation {
+    let found = policies.versions.get(&refusal.policy_version);
+    let by = found.and_then(|found| found.as_ref().ok());
+    let newest = policies.newest.as_ref();
+    // Numbers are named as they were then, or as they are now if that is not known any more.
+    let names = by.or(newest).map(|asked| asked.policy.names());
+    let node = |snid: u32| {
+        let named = names.and_then(|names| names.node(snid));
+        let named = named.or_else(|| policies.nodes.get(&snid).map(String::as_str));
+        named.map_or_else(|| snid.to_string(), str::to_owned)
+    };
+    let decided_on = match refusal.node_name.as_str() {
+        "" => node(refusal.node_snid),
+        name => name.to_owned(),
+    };
+    let meaning = meaning(&refusal);
+    let is_policy = is_for_the_rules(&refusal);
+    let question = asked(&refusal, by.map(|asked| &asked.policy)).filter(|_| is_policy);
+
+    let (decided_by, remark) = original_decision(&refusal, found, question.as_ref());
+    let (now, allow, no_rule) = match (newest, &question) {
+        (Some(newest), Some(asked)) => {
+            let today = When {
+                phase: policies.phases.get(&refusal.node_snid).copied(),
+                time: Some(policies.now),
+                ..When::default()
+            };
+            let said = say(newest, &asked.question, &today);
+            match (!said.allowed).then(|| propose(newest, asked)) {
+                None => (Some(said), None, None),
+                Some(Ok(allow)) => (Some(said), Some(allow), None),
+                Some(Err(why)) => (Some(said), None, Some(why)),
+            }
+        }
+        (Some(_), None) if is_policy => (
+            None,
+            None,
+            Some("no rule of the language is about this".to_owned()),
+        ),
+        _ => (None, None, None),
+    };
+    let (who, whom) = ends(&refusal, names, node);
+    Explanation {
+        id: match refusal.id.as_str() {
+            "" => "-".to_owned(),
+            id => id.to_owned(),
+        },
+        time: moment_ns(refusal.time_unix_ns.into()),
+        decided_on,
+        verdict: match refusal.enforced {
+            true => "refused",
+            false if refusal.is_staged() => "told",
+            false => "would-be-refused",
+        },
+        who,
+        class: refusal.class.clone(),
+        permission: refusal.permission.clone(),
+        protocol: refusal.protocol.clone(),
+        whom,
+        reason: Why {
+            name: refusal.reason.clone(),
+            says: meaning.says,
+            check: meaning.check,
+            is_policy,
+        },
+        decided_by,
+        remark,
+        now,
+        allow,
+        no_rule,
+        event: refusal,
+    }
+}
+
+/// The decision of the policy that the event names, and a remark if that policy is unavailable or disagrees with the
+/// kernel.
+fn original_decision(
+    refusal: &Denial,
+    found: Option<&Result<NamedPolicy, String>>,
+    question: Option<&Query>,
+) -> (Option<Decision>, Option<String>) {
+    let by = found.and_then(|found| found.as_ref().ok());
+    let mut remark = match (refusal.policy_version, found) {
+        (_, Some(Err(why))) => Some(format!(
+            "policy {} cannot be shown: {why}",
+            refusal.policy_version
+        )),
+        (0, _) => Some("there was no policy in force".to_owned()),
+        _ => None,
+    };
+    let mut decided_by = None;
+    if let Some(by) = by {
+        let then = When {
+            phase: Phase::from_name(&refusal.phase),
+            time: u64::try_from(refusal.time_unix_ns / 1_000_000_000)
+                .ok()
+                .filter(|time| *time > 0),
+            ..When::default()
+        };
+        let said = question.map(|asked| say(by, &asked.question, &then));
+        let odd = |said: &Decision| odd(refusal, said).filter(|_| !refusal.is_staged());
+        remark = remark.or_else(|| said.as_ref().and_then(odd));
+        decided_by = match said {
+            Some(said) if !said.allowed => Some(said),
+            // The kernel's own answer counts; foresight asks about less than it knew.
+            _ if refusal.rule != 0 => Some(Decision {
+                policy: by.name.clone(),
+                mode: by.policy.document().mode.name(),
+                allowed: refusal.is_staged(),
+                rule: by.rule(refusal.rule),
+                text: by.policy.rule_in_words(refusal.rule, &by.name),
+                is_reply: false,
+            }),
+            _ => None,
+        };
+    }
+    (decided_by, remark)
+}
+
+/// The narrowest rules with which a policy allows a query, or why there are none.
+fn propose(newest: &NamedPolicy, asked: &Query) -> Result<ProposedRules, String> {
+    let question = newest.policy.in_its_terms(&asked.question);
+    match newest.policy.propose(&newest.source, &[question]) {
+        Ok(proposal) => {
+            let mut remarks: Vec<&str> = asked.taken_in(&question).into_iter().collect();
+            remarks.extend(query::generalised(&question, &newest.policy));
+            Ok(ProposedRules {
+                policy: newest.name.clone(),
+                rules: proposal.rules,
+                remarks,
+                warning: query::danger(&question),
+            })
+        }
+        Err(error) => Err(stands_in_the_way(newest, &asked.question, &error)),
+    }
+}
+
+/// The subject and the object of a denial. `node` gives the name of a node.
+fn ends(refusal: &Denial, names: Option<&Names>, node: impl Fn(u32) -> String) -> (End, End) {
+    let end = |scid: u32, snid: u32, address: &str, port: u32, of: &'static str| End {
+        scid,
+        context: names
+            .and_then(|names| names.context(scid))
+            .map(str::to_owned),
+        node: (snid != 0).then(|| node(snid)),
+        address: (!address.is_empty()).then(|| endpoint(address, port)),
+        pid: None,
+        binary: None,
+        path: None,
+        ask: None,
+        of,
+    };
+    let mut who = end(
+        refusal.sscid,
+        refusal.ssnid,
+        &refusal.source_address,
+        refusal.source_port,
+        "",
+    );
+    let mut whom = end(
+        refusal.tscid,
+        refusal.tsnid,
+        &refusal.target_address,
+        refusal.target_port,
+        match refusal.class.as_str() {
+            "socket" => "sockets of ",
+            "process" => "processes of ",
+            "transition" => "a binary labelled ",
+            _ => "",
+        },
+    );
+    if refusal.class == "system" {
+        whom.context = Some("the machine".to_owned());
+    }
+    whom.path = Some(refusal.path.clone()).filter(|path| !path.is_empty());
+    if refusal.is_arrival() {
+        who.ask = ask(refusal, &who, refusal.source_port);
+        whom.ask = ask(refusal, &whom, refusal.target_port);
+    } else if refusal.pid != 0 {
+        who.pid = Some(refusal.pid);
+        who.binary = Some(refusal.comm.clone());
+    }
+    (who, whom)
+}
+
+/// What a policy says to a question, then.
+fn say(asked: &NamedPolicy, question: &Question, when: &When) -> Decision {
+    let alone = asked.policy.answer_at(question, when);
+    let question = &asked.policy.in_its_terms(question);
+    let answer: Answer = asked.policy.answer_at(question, when);
+    let allowed = answer.goes_ahead();
+    let is_reply = allowed && !alone.goes_ahead();
+    let decides = |case: &Case| {
+        let refused = case.findings.iter().find(|finding| !finding.is_allowed());
+        let permission =
+            |finding: &&Finding| matches!(finding.step, Step::Permission | Step::Transition);
+        refused
+            .or_else(|| case.findings.iter().find(permission))
+            .or(case.findings.first())
+            .copied()
+    };
+    // The allowed cases come first.
+    let finding = match allowed {
+        true => answer.cases.first().and_then(decides),
+        false => answer.cases.last().and_then(decides),
+    };
+    Decision {
+        policy: asked.name.clone(),
+        mode: asked.policy.document().mode.name(),
+        allowed,
+        is_reply,
+        rule: finding.and_then(|finding| asked.rule(finding.rule)),
+        text: finding.map_or_else(String::new, |finding| {
+            asked.policy.in_words(question, &finding, &asked.name)
+        }),
+    }
+}
+
+/// What is odd if the policy does not say of it what the kernel did.
+fn odd(refusal: &Denial, said: &Decision) -> Option<String> {
+    if !said.allowed {
+        return None;
+    }
+    let why = match (refusal.hook.as_str(), refusal.rule) {
+        _ if said.is_reply => {
+            "it is no reply to a recent datagram of that socket, and the policy allows only replies"
+        }
+        ("socket_sock_rcv_skb", _) => {
+            "the process that owns the socket is in another zone than the socket, and that zone may not have it"
+        }
+        ("local_out", 0) => {
+            "a socket that several zones hold: whose the packet is could not be told, so nobody may send it"
+        }
+        _ => "the kernel knew more than the event tells",
+    };
+    Some(format!(
+        "{} allows what the event names ({}); it was refused nevertheless: {why}",
+        said.policy, said.text
+    ))
+}
+
+/// Why there is no rule, with the rule that stands in the way.
+fn stands_in_the_way(asked: &NamedPolicy, question: &Question, error: &ProposalError) -> String {
+    match error {
+        ProposalError::Obstacle(Obstacle::OfSome) => {
+            let names = asked.policy.names();
+            let whom = match question {
+                Question::Execute { parent, binary, .. } => format!(
+                    "{} execute {}",
+                    names.spell_context(parent.0),
+                    names.spell_context(binary.0)
+                ),
+                _ => String::new(),
+            };
+            format!("{error}; `dsictl policy can {whom} --unit UNIT` proposes one for a unit")
+        }
+        ProposalError::Obstacle(Obstacle::Denied { rule }) => format!(
+            "a deny beats every grant, so {} would have to go or say less",
+            asked.policy.rule_in_words(*rule, &asked.name)
+        ),
+        ProposalError::Obstacle(Obstacle::Undeclared { scid }) => format!(
+            "{} declares no context with ScID {scid}; declare it first",
+            asked.name
+        ),
+        other => other.to_string(),
+    }
+}
+
+/// How the process of an end can be found.
+fn ask(refusal: &Denial, end: &End, port: u32) -> Option<String> {
+    let node = end.node.as_ref()?;
+    let flag = match refusal.protocol.as_str() {
+        "tcp" => 't',
+        "udp" => 'u',
+        _ => return Some(format!("`dsictl ps` on {}", printable(node))),
+    };
+    Some(format!(
+        "`ss -an{flag}p 'sport = :{port}'` on {} while it runs",
+        printable(node)
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dsi_engine::Reason;
+
+    /// Shop, that speaks for itself on node 1 alone and serves port 443 but for one network; rules by their order.
+    const POLICY: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
+  <contexts><context ScID="10" name="shop"/><context ScID="20" name="till"/></contexts>
+  <nodes><node SnID="1" name="munster"/></nodes>
+  <rules>
+    <hosting><SnID>munster</SnID><ScID>shop</ScID></hosting>
+    <network_permission id="banned"><source_ScID>outside</source_ScID><target_ScID>shop</target_ScID><address>198.51.100.0/24</address><deny>connect send</deny></network_permission>
+    <network_permission id="door"><source_ScID>outside</source_ScID><target_ScID>shop</target_ScID><port>443</port><grant>connect</grant></network_permission>
+  </rules>
+</DSP>
+"#;
+
+    fn explain_by(policy: &str, refusal: Denial) -> Explanation {
+        let asked = || {
+            let document = dsp_schema::parse("policy 3", policy.as_bytes()).unwrap();
+            NamedPolicy {
+                name: "policy 3".to_owned(),
+                source: policy.as_bytes().to_vec(),
+                policy: dsp_schema::foresight::Compiled::new(document).unwrap(),
+            }
+        };
+        let policies = Context {
+            newest: Some(asked()),
+            versions: BTreeMap::from([(3, Ok(asked()))]),
+            nodes: BTreeMap::from([(2, "colby".to_owned())]),
+            phases: BTreeMap::new(),
+            now: 0,
+        };
+        explain_denial(refusal, &policies)
+    }
+
+    fn refusal(class: &str, permission: &str, reason: &str) -> Denial {
+        Denial {
+            id: "1-0badcafe-5".into(),
+            node_snid: 1,
+            enforced: true,
+            reason: reason.into(),
+            class: class.into(),
+            permission: permission.into(),
+            sscid: 20,
+            ssnid: 2,
+            tscid: 10,
+            tsnid: 1,
+            policy_version: 3,
+            pid: 42,
+            comm: "sh".into(),
+            hook: "somewhere".into(),
+            ..Denial::default()
+        }
+    }
+
+    fn packet(
+        permission: &str,
+        reason: &str,
+        protocol: &str,
+        from: (&str, u32),
+        to: (&str, u32),
+    ) -> Denial {
+        Denial {
+            protocol: protocol.into(),
+            source_address: from.0.into(),
+            source_port: from.1,
+            target_address: to.0.into(),
+            target_port: to.1,
+            pid: 0,
+            hook: "socket_sock_rcv_skb".into(),
+            ..refusal("network", permission, reason)
+        }
+    }
+
+    fn from_outside(refusal: Denial) -> Denial {
+        Denial {
+            sscid: u32::MAX,
+            ssnid: 0,
+            ..refusal
+        }
+    }
+
+    fn text(explained: &Explanation) -> String {
+        let mut out = Vec::new();
+        explained.write_text(&mut out).unwrap();
+        String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn every_reason_of_every_kind_is_explained() {
+        for reason in Reason::ALL {
+            for (class, permission) in [
+                ("socket", "bind"),
+                ("network", "send"),
+                ("network", "connect"),
+                ("network", "multicast"),
+                ("transition", "execute"),
+                ("process", "signal"),
+                ("process", "use_credentials"),
+                ("system", "bpf"),
+            ] {
+                let of_zone = refusal(class, permission, reason.name());
+                let mut outside = from_outside(packet(
+                    permission,
+                    reason.name(),
+                    "udp",
+                    ("192.0.2.7", 1),
+                    ("10.0.0.1", 2),
+                ));
+                outside.class = class.into();
+                for refusal in [of_zone, outside] {
+                    if class != "network" && refusal.sscid == u32::MAX {
+                        continue;
+                    }
+                    let explained = explain_by(POLICY, refusal.clone());
+                    let text = text(&explained);
+                    assert!(text.contains(&format!("[{}]", reason.name())), "{text}");
+                    let rules = is_for_the_rules(&refusal);
+                    assert_eq!(explained.reason.is_policy, rules, "{text}");
+                    // Where rules settle it, there is a rule, or why there is none; elsewhere never one.
+                    let answered = explained.allow.is_some() || explained.no_rule.is_some();
+                    let passes = explained.now.as_ref().is_some_and(|now| now.allowed);
+                    assert_eq!(answered || passes, rules, "{text}");
+                    let check = explained.reason.check.is_some();
+                    assert!(rules || check || *reason == Reason::None, "{text}");
+                    serde_json::to_string(&explained).unwrap();
+                }
+            }
+        }
+        let lost = Denial {
+            reason: "lost".into(),
+            suppressed: 9,
+            ..Denial::default()
+        };
+        let explained = explain_by(POLICY, lost);
+        assert!(explained.allow.is_none() && text(&explained).contains("no refusal"));
+    }
+
+    #[test]
+    fn a_port_of_a_zone_is_opened_to_one_address_and_no_further() {
+        let explained = explain_by(
+            POLICY,
+            from_outside(packet(
+                "connect",
+                "no-label",
+                "tcp",
+                ("192.0.2.7", 40000),
+                ("10.0.0.1", 22),
+            )),
+        );
+        let allow = explained.allow.as_ref().unwrap();
+        assert_eq!(
+            allow.rules,
+            [
+                "<network_permission><source_ScID>outside</source_ScID><target_ScID>shop</target_ScID>\
+              <target_SnID>munster</target_SnID><address>192.0.2.7</address><port>22</port><grant>connect</grant>\
+              </network_permission>"
+            ]
+        );
+        assert_eq!(allow.remarks, [""; 0]);
+        assert!(explained.who.ask.is_none() && explained.whom.ask.is_some());
+    }
+
+    #[test]
+    fn what_the_rule_says_more_than_was_asked_for_is_remarked() {
+        let ping = Denial {
+            sscid: 20,
+            tscid: u32::MAX,
+            tsnid: 0,
+            ..packet(
+                "send",
+                "no-permission",
+                "icmp",
+                ("10.0.0.2", 0),
+                ("192.0.2.7", 0),
+            )
+        };
+        let allow = explain_by(POLICY, ping).allow.unwrap();
+        assert!(!allow.rules[0].contains("<port>"), "{:?}", allow.rules);
+        assert!(
+            allow.remarks[0].contains("every port"),
+            "{:?}",
+            allow.remarks
+        );
+
+        let answer = from_outside(packet(
+            "send",
+            "no-label",
+            "udp",
+            ("192.0.2.53", 53),
+            ("10.0.0.1", 40000),
+        ));
+        let allow = explain_by(POLICY, answer).allow.unwrap();
+        assert!(
+            allow.rules[0].contains("<source_ScID>shop</source_ScID>")
+                && allow.rules[0].contains("<port>53</port><grant>receive</grant>"),
+            "{:?}",
+            allow.rules
+        );
+        assert_eq!(
+            allow.remarks.len(),
+            2,
+            "an answer, and to every port: {:?}",
+            allow.remarks
+        );
+    }
+
+    #[test]
+    fn a_deny_is_named_with_its_place_and_no_rule_is_proposed() {
+        let mut banned = from_outside(packet(
+            "connect",
+            "denied-by-rule",
+            "tcp",
+            ("198.51.100.7", 40000),
+            ("10.0.0.1", 443),
+        ));
+        banned.rule = 2;
+        let explained = explain_by(POLICY, banned);
+        let text = text(&explained);
+        assert!(
+            text.contains("rule   policy 3: denied by network_permission \"banned\" (policy 3:6)"),
+            "{text}"
+        );
+        assert!(
+            text.contains(
+                "no rule more would: a deny beats every grant, so network_permission \"banned\""
+            ),
+            "{text}"
+        );
+        assert!(explained.allow.is_none());
+    }
+
+    #[test]
+    fn a_node_that_may_not_speak_for_a_zone_is_proposed_as_its_host() {
+        let mut claims = packet(
+            "send",
+            "not-hosted",
+            "udp",
+            ("10.0.0.2", 1),
+            ("10.0.0.1", 2),
+        );
+        (claims.sscid, claims.tscid) = (10, 20);
+        let explained = explain_by(POLICY, claims);
+        let allow = explained.allow.as_ref().unwrap();
+        assert_eq!(
+            allow.rules[0],
+            "<hosting><SnID>2</SnID><ScID>shop</ScID></hosting>"
+        );
+        assert_eq!(
+            allow.rules.len(),
+            2,
+            "it may not send either: {:?}",
+            allow.rules
+        );
+        assert!(explained.reason.check.is_some());
+    }
+
+    #[test]
+    fn what_the_rules_allow_and_the_kernel_refused_is_said_to_be_so() {
+        let mut owned = from_outside(packet(
+            "connect",
+            "no-label",
+            "tcp",
+            ("192.0.2.7", 40000),
+            ("10.0.0.1", 443),
+        ));
+        owned.enforced = false;
+        let explained = explain_by(POLICY, owned);
+        let remark = explained.remark.as_ref().unwrap();
+        assert!(
+            remark.contains("the process that owns the socket"),
+            "{remark}"
+        );
+        let text = text(&explained);
+        assert!(
+            text.contains("would be refused (only audited) on node munster"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn a_transition_for_everybody_is_not_proposed_where_some_have_one() {
+        let mut executed = refusal("transition", "execute", "no-transition");
+        let of_some = "<transition unit=\"shop.service\"><parent_ScID>till</parent_ScID><binary_ScID>shop</binary_ScID>\
+                       <new_ScID>shop</new_ScID></transition></rules>";
+        let policy = POLICY.replacen("</rules>", of_some, 1);
+        let explained = explain_by(&policy, executed.clone());
+        assert!(explained.allow.is_none());
+        let why = explained.no_rule.unwrap();
+        assert!(why.contains("unit, cgroup or user of the process"), "{why}");
+        assert!(
+            why.contains("`dsictl policy can till execute shop --unit UNIT`"),
+            "{why}"
+        );
+        // The twin, that nobody has one for.
+        executed.sscid = 2;
+        let allow = explain_by(&policy, executed).allow.unwrap();
+        assert!(
+            allow.rules[0].starts_with("<transition><parent_ScID>default<"),
+            "{:?}",
+            allow.rules
+        );
+    }
+
+    #[test]
+    fn who_sets_the_clock_is_proposed_though_a_rule_denies_him_to_administer() {
+        let clock = refusal("system", "set_time", "denied-by-rule");
+        let denied = |list: &str| {
+            let rule = format!(
+                "<system_permission><source_ScID>till</source_ScID>{list}</system_permission></rules>"
+            );
+            explain_by(&POLICY.replacen("</rules>", &rule, 1), clock.clone())
+        };
+        let allow = denied("<deny>sys_admin</deny>").allow.unwrap();
+        assert!(
+            allow.rules[0].contains("<grant>set_time</grant>"),
+            "{:?}",
+            allow.rules
+        );
+        for list in ["<deny>set_time</deny>", ""] {
+            let explained = denied(list);
+            assert!(explained.allow.is_none(), "{list}");
+            let why = explained.no_rule.unwrap();
+            assert!(why.contains("a deny beats every grant"), "{why}");
+        }
+    }
+
+    #[test]
+    fn zones_that_are_not_declared_any_more_are_to_be_declared_first() {
+        let mut other = refusal("process", "signal", "no-permission");
+        other.tscid = 77;
+        let explained = explain_by(POLICY, other);
+        let why = explained.no_rule.unwrap();
+        assert!(why.contains("declares no context with ScID 77"), "{why}");
+    }
+}

@@ -1,0 +1,213 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The explanation of a denial, as JSON and as text.
+
+use std::io::{self, Write};
+
+use dsi_engine::ScId;
+use serde::Serialize;
+
+use crate::{event::denial::Denial, policy::RuleReport, text::printable};
+
+/// The subject or the object of a denial.
+#[derive(Serialize)]
+pub(super) struct End {
+    pub(super) scid: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) context: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) node: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) address: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) pid: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) binary: Option<String>,
+    /// Name of its AF_UNIX socket, with `\xNN` escapes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) path: Option<String>,
+    /// Where the process can be asked for, if it is not known here.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) ask: Option<String>,
+    /// What the zone is of, for people.
+    #[serde(skip)]
+    pub(super) of: &'static str,
+}
+
+impl End {
+    fn text(&self, out: &mut dyn Write) -> io::Result<()> {
+        write!(out, "{}", self.of)?;
+        match &self.context {
+            Some(name) if self.scid == ScId::OUTSIDE.0 => write!(out, "{}", printable(name))?,
+            Some(name) => write!(out, "{} (ScID {})", printable(name), self.scid)?,
+            None => write!(out, "ScID {}", self.scid)?,
+        }
+        if let Some(node) = &self.node {
+            write!(out, " on node {}", printable(node))?;
+        }
+        if let Some(address) = &self.address {
+            write!(out, ", {address}")?;
+        }
+        if let Some(path) = &self.path {
+            write!(out, ", socket {}", printable(path))?;
+        }
+        if let (Some(pid), Some(binary)) = (self.pid, &self.binary) {
+            write!(out, ", process {pid} ({})", printable(binary))?;
+        }
+        if let Some(ask) = &self.ask {
+            write!(out, "; its process is not known here: {ask}")?;
+        }
+        writeln!(out)
+    }
+}
+
+/// A policy's decision on the denied access.
+#[derive(Serialize)]
+pub(super) struct Decision {
+    pub(super) policy: String,
+    pub(super) mode: &'static str,
+    pub(super) allowed: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) rule: Option<RuleReport>,
+    pub(super) text: String,
+    /// Whether it is allowed only if it is a reply.
+    #[serde(skip)]
+    pub(super) is_reply: bool,
+}
+
+/// The reason that the kernel gave.
+#[derive(Serialize)]
+pub(super) struct Why {
+    pub(super) name: String,
+    pub(super) says: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) check: Option<&'static str>,
+    /// Whether rules settle it.
+    pub(super) is_policy: bool,
+}
+
+/// Rules that were tested and would allow the access.
+#[derive(Serialize)]
+pub(super) struct ProposedRules {
+    /// To be put into this policy.
+    pub(super) policy: String,
+    pub(super) rules: Vec<String>,
+    /// What is taken to be so, and what the language cannot say more narrowly.
+    pub(super) remarks: Vec<&'static str>,
+    /// Why the rules would undo the zone's confinement.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) warning: Option<&'static str>,
+}
+
+/// The explanation of one denial.
+#[derive(Serialize)]
+pub struct Explanation {
+    pub(super) id: String,
+    /// RFC 3339; `-` if nobody said.
+    pub(super) time: String,
+    pub(super) decided_on: String,
+    pub(super) verdict: &'static str,
+    pub(super) who: End,
+    pub(super) class: String,
+    pub(super) permission: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(super) protocol: String,
+    pub(super) whom: End,
+    pub(super) reason: Why,
+    /// The policy by which it was decided.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) decided_by: Option<Decision>,
+    /// Why that policy is not shown, or what is odd about its answer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) remark: Option<String>,
+    /// The newest policy, or the one that was given.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) now: Option<Decision>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) allow: Option<ProposedRules>,
+    /// Why no rule would.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) no_rule: Option<String>,
+    pub(super) event: Denial,
+}
+
+impl Explanation {
+    /// Writes the text form.
+    pub fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
+        let verdict = match self.verdict {
+            _ if self.event.reason == "unconfined" => "UNCONFINED",
+            "refused" => "REFUSED",
+            "told" => "went ahead, and is told for a staged rule,",
+            _ => "would be refused (only audited)",
+        };
+        let phase = self.event.odd_phase();
+        writeln!(
+            out,
+            "{} {}: {verdict} on node {}{}",
+            printable(&self.id),
+            self.time,
+            printable(&self.decided_on),
+            phase.map_or_else(String::new, |phase| format!(", {phase}")),
+        )?;
+        write!(out, "  who    ")?;
+        self.who.text(out)?;
+        write!(
+            out,
+            "  what   {} {}",
+            printable(&self.class),
+            printable(&self.permission)
+        )?;
+        match self.protocol.as_str() {
+            "" => writeln!(out)?,
+            protocol => writeln!(out, ", {}", printable(protocol))?,
+        }
+        write!(out, "  whom   ")?;
+        self.whom.text(out)?;
+        writeln!(
+            out,
+            "  why    {} [{}]",
+            self.reason.says,
+            printable(&self.reason.name)
+        )?;
+        if let Some(check) = self.reason.check {
+            writeln!(out, "  check  {check}")?;
+        }
+        if let Some(said) = &self.decided_by {
+            writeln!(out, "  rule   {}: {}", said.policy, said.text)?;
+        }
+        if let Some(remark) = &self.remark {
+            writeln!(out, "         {}", printable(remark))?;
+        }
+        if let Some(said) = &self.now {
+            let still = match (said.allowed, said.mode) {
+                (true, _) => "would let it pass",
+                (false, "permissive") => "would refuse it, were it not permissive",
+                (false, _) => "would still refuse it",
+            };
+            writeln!(out, "  now    {} {still}: {}", said.policy, said.text)?;
+        }
+        if let Some(allow) = &self.allow {
+            let (these, say) = match allow.rules.len() {
+                1 => ("this rule", "it says"),
+                _ => ("these rules", "they say"),
+            };
+            writeln!(
+                out,
+                "  allow  {} allows it with {these}, and nothing changes but what {say} (tried):",
+                allow.policy
+            )?;
+            for rule in &allow.rules {
+                writeln!(out, "         {rule}")?;
+            }
+            for remark in &allow.remarks {
+                writeln!(out, "         {remark}")?;
+            }
+            if let Some(warning) = allow.warning {
+                writeln!(out, "         WARNING: {warning}")?;
+            }
+        }
+        if let Some(why) = &self.no_rule {
+            writeln!(out, "  allow  no rule more would: {why}")?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,317 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Counts the recorded flows that each difference between two policies would have affected.
+//!
+//! Only denials are recorded, including those of permissive mode. Nothing is known or reported about allowed traffic.
+
+use std::{
+    collections::{HashMap, HashSet},
+    hash::{BuildHasher, RandomState},
+    io::{self, Write},
+};
+
+use dsp_schema::foresight::{Change, Compiled, Deed, Question, Verdict, What, When};
+use serde::Serialize;
+
+use crate::{
+    event::{
+        coverage::Coverage,
+        denial::Denial,
+        query::{asked, is_for_the_rules},
+    },
+    time::now,
+};
+
+/// Most flows that are told apart.
+const MAX_FLOWS: usize = 1_000_000;
+/// Most answers that are remembered so that they need not be asked for again.
+const MAX_KNOWN: usize = 100_000;
+
+/// The effect of a policy change on all recorded flows.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Impact {
+    /// Flows of which a rule can decide, each counted once.
+    pub flows: u64,
+    /// Those that the policy before refuses and the one after lets pass.
+    pub now_allowed: u64,
+    /// The other way round: they were refused by yet another policy.
+    pub now_denied: u64,
+    /// Whether there were more flows than are told apart.
+    pub more: bool,
+    #[serde(flatten)]
+    events: Coverage,
+}
+
+impl Impact {
+    /// For people.
+    pub fn text(&self, out: &mut dyn Write) -> io::Result<()> {
+        let more = if self.more { " or more" } else { "" };
+        write!(out, "recorded refusals: {}{more} flows", self.flows)?;
+        if let Some(period) = self.events.period() {
+            write!(out, " {period}")?;
+        }
+        writeln!(
+            out,
+            ": {} now allowed, {} now denied, {} decided as before",
+            self.now_allowed,
+            self.now_denied,
+            self.flows - self.now_allowed - self.now_denied
+        )?;
+        if let missing @ 1.. = self.events.missing {
+            writeln!(out, "refusals that no event tells of: {missing}")?;
+        }
+        writeln!(
+            out,
+            "allowed traffic is not recorded: how much of it a change would cut off is not known"
+        )
+    }
+}
+
+/// What the two policies decide of a question, and which of the changes are about it.
+#[derive(Clone)]
+struct Met {
+    changes: Vec<usize>,
+    now_allowed: bool,
+    now_denied: bool,
+}
+
+/// Evaluates recorded events against the changes between two policies.
+pub struct ImpactCounter<'p> {
+    before: &'p Compiled,
+    after: &'p Compiled,
+    changes: &'p [Change],
+    /// When it is asked: what has an end may hold yet.
+    now: When,
+    /// Flows of each change.
+    hits: Vec<u64>,
+    recorded: Impact,
+    seen: HashSet<u64>,
+    hasher: RandomState,
+    known: HashMap<Question, Met>,
+}
+
+impl<'p> ImpactCounter<'p> {
+    /// Before the first event.
+    pub fn between(before: &'p Compiled, after: &'p Compiled, changes: &'p [Change]) -> Self {
+        Self {
+            before,
+            after,
+            changes,
+            now: When {
+                phase: None,
+                time: Some(now()),
+                ..When::default()
+            },
+            hits: vec![0; changes.len()],
+            recorded: Impact::default(),
+            seen: HashSet::new(),
+            hasher: RandomState::new(),
+            known: HashMap::new(),
+        }
+    }
+
+    /// Takes one event.
+    pub fn take(&mut self, refusal: &Denial) {
+        self.recorded.events.note(refusal);
+        let asked = match is_for_the_rules(refusal) {
+            true => asked(refusal, Some(self.before)),
+            false => None,
+        };
+        let Some(asked) = asked else { return };
+        if self.seen.len() >= MAX_FLOWS {
+            self.recorded.more = true;
+            return;
+        }
+        if !self.seen.insert(self.flow(refusal)) {
+            return;
+        }
+        self.recorded.flows += 1;
+        let met = self.met(&asked.question);
+        self.recorded.now_allowed += u64::from(met.now_allowed);
+        self.recorded.now_denied += u64::from(met.now_denied);
+        for change in met.changes {
+            self.hits[change] += 1;
+        }
+        for (change, hits) in self.changes.iter().zip(&mut self.hits) {
+            *hits += u64::from(is_labelled(change, refusal));
+        }
+    }
+
+    /// What makes a flow one: who wants what of whom, on which sockets.
+    fn flow(&self, refusal: &Denial) -> u64 {
+        let comm = match refusal.source_address.as_str() {
+            "" => refusal.comm.as_str(),
+            _ => "",
+        };
+        self.hasher.hash_one((
+            (&refusal.class, &refusal.permission, comm, &refusal.path),
+            (refusal.sscid, refusal.ssnid, refusal.tscid, refusal.tsnid),
+            (
+                &refusal.protocol,
+                &refusal.source_address,
+                refusal.source_port,
+            ),
+            (&refusal.target_address, refusal.target_port),
+        ))
+    }
+
+    fn met(&mut self, question: &Question) -> Met {
+        if let Some(met) = self.known.get(question) {
+            return met.clone();
+        }
+        let verdict = |policy: &Compiled| {
+            let question = policy.in_its_terms(question);
+            policy.answer_at(&question, &self.now).verdict()
+        };
+        let as_reply = [self.before, self.after].map(|policy| policy.in_its_terms(question));
+        let concerns = |change: &Change| {
+            let is_reply = |q: &&Question| {
+                matches!(
+                    q,
+                    Question::Permission {
+                        deed: Deed::Reply,
+                        ..
+                    }
+                )
+            };
+            change.concerns(as_reply.iter().find(is_reply).unwrap_or(question))
+        };
+        let (was, is) = (verdict(self.before), verdict(self.after));
+        let changes = self.changes.iter().enumerate();
+        let met = Met {
+            changes: changes
+                .filter(|(_, change)| concerns(change))
+                .map(|(n, _)| n)
+                .collect(),
+            // What a phase decides is neither.
+            now_allowed: is == Verdict::Allowed && was != Verdict::Allowed,
+            now_denied: is == Verdict::Denied && was == Verdict::Allowed,
+        };
+        if self.known.len() >= MAX_KNOWN {
+            self.known.clear();
+        }
+        self.known.insert(*question, met.clone());
+        met
+    }
+
+    /// The flows of each change, and all of them.
+    pub fn counted(self) -> (Vec<u64>, Impact) {
+        (self.hits, self.recorded)
+    }
+}
+
+/// Whether a change is one of the label of a socket that a packet came to or from.
+fn is_labelled(change: &Change, refusal: &Denial) -> bool {
+    let What::SocketLabel {
+        protocol, ports, ..
+    } = &change.what
+    else {
+        return false;
+    };
+    let name = if *protocol == 6 { "tcp" } else { "udp" };
+    let outside = |scid: u32| scid == dsi_engine::ScId::OUTSIDE.0;
+    let is_of = |scid: u32, port: u32| !outside(scid) && ports.contains(port.into());
+    refusal.protocol == name
+        && (is_of(refusal.sscid, refusal.source_port) || is_of(refusal.tscid, refusal.target_port))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dsp_schema::foresight::difference;
+
+    fn policy(rules: &str) -> Compiled {
+        let text = format!(
+            r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing"><contexts><context ScID="10" name="shop"/></contexts>
+            <rules>{rules}</rules></DSP>"#
+        );
+        Compiled::new(dsp_schema::parse("policy", text.as_bytes()).unwrap()).unwrap()
+    }
+
+    fn customer(address: &str, from: u32, to: u32) -> Denial {
+        Denial {
+            time_unix_ns: 1_700_000_000_000_000_000,
+            reason: "no-label".into(),
+            class: "network".into(),
+            permission: "connect".into(),
+            sscid: u32::MAX,
+            tscid: 10,
+            tsnid: 1,
+            protocol: "tcp".into(),
+            source_address: address.into(),
+            source_port: from,
+            target_address: "10.0.0.1".into(),
+            target_port: to,
+            hook: "socket_sock_rcv_skb".into(),
+            ..Denial::default()
+        }
+    }
+
+    #[test]
+    fn a_grant_that_has_an_end_or_a_phase_is_no_denial_yet() {
+        let door = |condition: &str| {
+            policy(&format!(
+                "<network_permission{condition}><source_ScID>outside</source_ScID><target_ScID>shop</target_ScID>\
+                 <port>80</port><grant>connect</grant></network_permission>"
+            ))
+        };
+        let denied = |after: &Compiled| {
+            let before = door("");
+            let mut traffic = ImpactCounter::between(&before, after, &[]);
+            traffic.take(&customer("192.0.2.7", 40000, 80));
+            traffic.counted().1.now_denied
+        };
+        assert_eq!(denied(&door(" until=\"2200-01-01T00:00:00Z\"")), 0);
+        assert_eq!(denied(&door(" phase=\"installation\"")), 0);
+        assert_eq!(denied(&door(" until=\"2001-01-01T00:00:00Z\"")), 1);
+        assert_eq!(denied(&policy("")), 1);
+    }
+
+    #[test]
+    fn each_change_has_the_flows_that_it_would_have_met_and_each_flow_counts_once() {
+        let door = |port: u16| {
+            format!(
+                "<network_permission><source_ScID>outside</source_ScID><target_ScID>shop</target_ScID>\
+                 <port>{port}</port><grant>connect</grant></network_permission>"
+            )
+        };
+        let (before, after) = (policy(&door(80)), policy(&door(443)));
+        let found = difference(&before, &after);
+        let mut traffic = ImpactCounter::between(&before, &after, &found.changes);
+        let bad_code = Denial {
+            reason: "bad-mac".into(),
+            ..customer("192.0.2.9", 40000, 443)
+        };
+        let recorded = [
+            customer("192.0.2.7", 40000, 443),
+            // Sent again: the same flow.
+            customer("192.0.2.7", 40000, 443),
+            customer("192.0.2.7", 40001, 443),
+            customer("192.0.2.8", 40000, 22),
+            // Refused by an older policy, and allowed by the one before.
+            customer("192.0.2.8", 40000, 80),
+            bad_code,
+        ];
+        recorded.iter().for_each(|refusal| traffic.take(refusal));
+        let (hits, all) = traffic.counted();
+        let of = |allowed: bool| {
+            let changes = found.changes.iter().zip(&hits);
+            let these = changes.filter(|(change, _)| {
+                matches!(change.what, What::Permission { after, .. } if after.is_allowed() == allowed)
+            });
+            these.map(|(_, hits)| hits).sum::<u64>()
+        };
+        assert_eq!((of(true), of(false)), (2, 1));
+        assert_eq!((all.flows, all.now_allowed, all.now_denied), (4, 2, 1));
+        let mut text = Vec::new();
+        all.text(&mut text).unwrap();
+        let text = String::from_utf8(text).unwrap();
+        assert!(
+            text.contains("4 flows from 2023-11-14T22:13:20.000Z"),
+            "{text}"
+        );
+        assert!(
+            text.contains("1 decided as before") && text.contains("is not recorded"),
+            "{text}"
+        );
+    }
+}

@@ -1,0 +1,54 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Infers a policy from what is installed: the services of the packages, their programs, their ports, and the system
+//! permissions that they need.
+//!
+//! ```text
+//! root ─packages─▶ units ─▶ services ─┐
+//!      ─ports────▶ listeners ─────────┴─propose─▶ zones, rules ─document─▶ a new policy, or an extended one
+//! ```
+//!
+//! It only reads, and uses neither the service manager nor the network. The same installation gives the same text:
+//! versions, process IDs and ephemeral ports are left out.
+
+mod document;
+mod error;
+mod existing;
+mod labels;
+mod package;
+mod packages;
+mod ports;
+mod propose;
+mod root;
+mod rpm;
+mod units;
+
+use std::path::Path;
+
+use dsi_engine::ScId;
+use dsp_schema::foresight::Compiled;
+
+use self::{existing::Existing, packages::Packages, root::Root};
+
+pub use self::{
+    document::{Written, written},
+    error::InferError,
+    labels::labels,
+    ports::Port,
+    propose::{Allow, Left, Proposal, Zone},
+};
+
+/// What the system under a root directory gives reason to propose, beside an existing policy if there is one. New zones
+/// get ScIDs from `base` on. `label_of` reads a file's label.
+pub fn infer(
+    root: &Path,
+    existing: Option<&Compiled>,
+    base: u32,
+    label_of: fn(&Path) -> Option<ScId>,
+) -> Result<Proposal, InferError> {
+    let root = Root::open(root)?;
+    let packages = Packages::read(&root)?;
+    let services = units::services(&root, &packages)?;
+    let listening = ports::listening(&root);
+    let existing = existing.map(|policy| Existing::new(policy, &root, label_of));
+    propose::propose(services, &listening, existing.as_ref(), base)
+}

@@ -1,0 +1,237 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! A proposal as text: a new document, or additions to an existing one whose bytes stay as they are.
+
+use std::{fmt::Write, ops::Range, path::Path};
+
+use dsp_schema::NAMESPACE;
+use roxmltree::{Document, Node};
+
+use super::{
+    error::InferError,
+    propose::{Allow, Proposal, Zone, selector},
+};
+
+/// A document, and what it adds to the existing one.
+#[derive(Debug)]
+pub struct Written {
+    /// Its text.
+    pub text: String,
+    /// Zones that were added.
+    pub zones: usize,
+    /// Rules that were added.
+    pub rules: usize,
+}
+
+const HEADER: &str = "\
+<?xml version=\"1.0\" encoding=\"UTF-8\"?>
+<!-- Proposed by `dsictl policy infer` from the installed services. Review it and apply it: permissive mode denies
+     nothing. Add what `dsictl policy learn` proposes, then set mode=\"enforcing\". -->
+";
+
+const DEFAULT_ZONE: &str = "  <!-- Everything else stays in `default` and works as before, including SSH, DHCP and NTP. -->
+  <allow from=\"default\" to=\"default outside\"/>
+  <allow from=\"outside\" to=\"default\"/>
+";
+
+/// The document; `existing` is the name and text of the one to add to.
+pub fn written(
+    proposal: &Proposal,
+    existing: Option<(&Path, &str)>,
+) -> Result<Written, InferError> {
+    let (mut short, mut long) = (String::new(), String::new());
+    let (mut zones, mut rules) = (0, 0);
+    for zone in &proposal.zones {
+        if !zone.known {
+            short += &declaration(zone);
+            zones += 1;
+        }
+        short.extend(zone.allows.iter().map(allow));
+        rules += zone.allows.len();
+        if !zone.system.is_empty() {
+            let grant: Vec<&str> = zone.system.iter().copied().collect();
+            let _ = writeln!(
+                long,
+                "    <system_permission><source_ScID>{}</source_ScID><grant>{}</grant></system_permission>",
+                zone.name,
+                grant.join(" ")
+            );
+            rules += 1;
+        }
+    }
+    let text = match existing {
+        Some((file, text)) => added(file, text, &short, &long)?,
+        None => format!(
+            "{HEADER}<DSP xmlns=\"{NAMESPACE}\" mode=\"permissive\" default=\"deny\" kernel_sockets=\"default\">\n\
+             {DEFAULT_ZONE}{short}{}</DSP>\n",
+            rules_section(&long)
+        ),
+    };
+    Ok(Written { text, zones, rules })
+}
+
+fn rules_section(rules: &str) -> String {
+    match rules {
+        "" => String::new(),
+        rules => format!("\n  <rules>\n{rules}  </rules>\n"),
+    }
+}
+
+/// Puts short-form elements at the end of a document, and long-form rules at the end of its `<rules>`.
+fn added(file: &Path, text: &str, short: &str, long: &str) -> Result<String, InferError> {
+    let damaged = |detail: String| InferError::Damaged {
+        path: file.to_owned(),
+        detail,
+    };
+    let document = Document::parse(text).map_err(|error| damaged(error.to_string()))?;
+    let root = document.root_element();
+    let tag = &text[root.range().start + 1..];
+    let name = tag
+        .split(|c: char| !(c.is_alphanumeric() || ":_.-".contains(c)))
+        .next();
+    if let Some((prefix, _)) = name.and_then(|name| name.split_once(':')) {
+        return Err(InferError::Prefixed {
+            file: file.to_owned(),
+            prefix: prefix.to_owned(),
+        });
+    }
+    let mut changes = Vec::new();
+    let mut short = short.to_owned();
+    match root.children().find(|it| it.tag_name().name() == "rules") {
+        Some(rules) if !long.is_empty() => changes.push(end_of(text, rules, long)),
+        _ => short += &rules_section(long),
+    }
+    if !short.is_empty() {
+        changes.push(end_of(text, root, &short));
+    }
+    // From the end to the beginning, so that no place moves before its turn.
+    changes.sort_by_key(|(range, _)| std::cmp::Reverse((range.start, range.end)));
+    let mut text = text.to_owned();
+    for (range, more) in changes {
+        text.replace_range(range, &more);
+    }
+    Ok(text)
+}
+
+/// Where more goes into a section: right before its end tag, on lines of its own.
+fn end_of(text: &str, node: Node<'_, '_>, more: &str) -> (Range<usize>, String) {
+    let range = node.range();
+    match text[range.clone()].rfind("</") {
+        Some(at) => {
+            let end = range.start + at;
+            // The end tag keeps its indentation.
+            let line = text[..end].trim_end_matches([' ', '\t']).len();
+            match text[..line].ends_with('\n') {
+                true => (line..line, more.to_owned()),
+                false => (end..end, format!("\n{more}")),
+            }
+        }
+        None => {
+            let name = node.tag_name().name();
+            (
+                range.end - "/>".len()..range.end,
+                format!(">\n{more}</{name}>"),
+            )
+        }
+    }
+}
+
+/// A `<zone>`, after a comment that says where it comes from.
+fn declaration(zone: &Zone) -> String {
+    let mut about = match &zone.packages[..] {
+        [] => "No package".to_owned(),
+        packages => format!("Package {}", packages.join(", ")),
+    };
+    let _ = write!(about, ": {}", zone.program.display());
+    for remark in &zone.remarks {
+        let _ = write!(about, "; {remark}");
+    }
+    let workloads: String = (zone.units.iter().chain(&zone.socket_units))
+        .map(|unit| format!("<workload unit=\"{}\"/>", selector(unit)))
+        .collect();
+    format!(
+        "\n{}  <zone name=\"{}\" ScID=\"{}\">{workloads}</zone>\n",
+        comment(&about),
+        zone.name,
+        zone.scid
+    )
+}
+
+/// An XML comment, which cannot hold two hyphens in a row. It is ASCII, so that any encoding can hold it.
+fn comment(line: &str) -> String {
+    let mut text = String::new();
+    for c in line.chars() {
+        if c == '-' && text.ends_with('-') {
+            text.push(' ');
+        }
+        text.push(if matches!(c, ' '..='~') { c } else { '?' });
+    }
+    format!("  <!-- {text} -->\n")
+}
+
+fn allow(rule: &Allow) -> String {
+    let ports = |protocol: &str| -> Vec<String> {
+        let ports = rule.ports.iter().filter(|port| port.protocol == protocol);
+        ports.map(|port| port.number.to_string()).collect()
+    };
+    let mut xml = format!("  <allow from=\"{}\" to=\"{}\"", rule.from, rule.to);
+    for (name, list) in [
+        ("tcp", &ports("tcp")),
+        ("udp", &ports("udp")),
+        ("unix", &rule.unix),
+    ] {
+        if !list.is_empty() {
+            let _ = write!(xml, " {name}=\"{}\"", list.join(" "));
+        }
+    }
+    xml + "/>\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn more(text: &str) -> String {
+        added(
+            Path::new("policy.xml"),
+            text,
+            "  <zone/>\n",
+            "    <hosting/>\n",
+        )
+        .unwrap()
+    }
+
+    #[test]
+    fn additions_go_to_the_end_and_nothing_else_changes() {
+        let text = "<DSP>\n  <!-- </rules> -->\n  <rules>\n    <a/>\n  </rules>\n  <b/>\n</DSP>";
+        assert_eq!(
+            more(text),
+            "<DSP>\n  <!-- </rules> -->\n  <rules>\n    <a/>\n    <hosting/>\n  </rules>\n  <b/>\n  <zone/>\n</DSP>"
+        );
+        assert_eq!(
+            more("<DSP><rules/></DSP>"),
+            "<DSP><rules>\n    <hosting/>\n</rules>\n  <zone/>\n</DSP>"
+        );
+        assert_eq!(
+            more("<DSP mode='x'/>"),
+            "<DSP mode='x'>\n  <zone/>\n\n  <rules>\n    <hosting/>\n  </rules>\n</DSP>"
+        );
+        assert_eq!(added(Path::new("x"), text, "", "").unwrap(), text);
+    }
+
+    #[test]
+    fn a_prefix_is_refused_by_name() {
+        let error = added(
+            Path::new("x"),
+            "<d:DSP xmlns:d=\"u\"><d:rules/></d:DSP>",
+            "",
+            "x",
+        )
+        .unwrap_err();
+        assert!(matches!(error, InferError::Prefixed { prefix, .. } if prefix == "d"));
+    }
+
+    #[test]
+    fn a_path_cannot_end_its_comment() {
+        assert_eq!(comment("a--->b\u{202e}\n"), "  <!-- a- - ->b?? -->\n");
+    }
+}

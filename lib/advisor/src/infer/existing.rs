@@ -1,0 +1,243 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! What an existing policy already says about services, names and ports. Nothing that it decides is proposed again.
+
+use std::path::Path;
+
+use dsi_engine::{
+    NetworkPermission, ProcessPermission, ScId, SnId,
+    instance::{ANY_USER, Instance},
+};
+use dsp_schema::{
+    Dsp, RuleBody,
+    foresight::{Compiled, Deed, End, Question},
+    short::Selector,
+};
+
+use super::{
+    ports::{Port, template},
+    root::Root,
+    units::Service,
+};
+
+/// Programs that run other programs, without version numbers. A label on one would apply to all that it runs.
+const INTERPRETERS: &str = "ash bash busybox dash dotnet env escript flock guile ionice java jsvc ksh lua mksh mono nice \
+    node nodejs perl php python ruby runuser setpriv sh socat start-stop-daemon su sudo tclsh timeout xargs zsh";
+
+/// A zone of the existing policy.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Known {
+    /// Its name.
+    pub name: String,
+    /// Its ScID.
+    pub scid: ScId,
+    /// How the service gets into it.
+    pub entered: Entered,
+}
+
+/// How a service gets into its zone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Entered {
+    /// A workload selects it.
+    ByWorkload,
+    /// A workload selects one instance of the template. Other instances may be in other zones.
+    ByInstance,
+    /// Its program needs a label, for which there is a transition.
+    ByLabel,
+    /// It does not.
+    Never,
+}
+
+/// An existing policy, and the system that it is compared with.
+pub struct Existing<'a> {
+    policy: &'a Compiled,
+    root: &'a Root,
+    label_of: fn(&Path) -> Option<ScId>,
+}
+
+impl<'a> Existing<'a> {
+    /// Of a policy and a system.
+    pub fn new(policy: &'a Compiled, root: &'a Root, label_of: fn(&Path) -> Option<ScId>) -> Self {
+        Self {
+            policy,
+            root,
+            label_of,
+        }
+    }
+
+    fn document(&self) -> &'a Dsp {
+        self.policy.document()
+    }
+
+    fn rules(&self) -> impl Iterator<Item = &'a RuleBody> {
+        self.document().rules.iter().map(|rule| &rule.body)
+    }
+
+    /// The zone whose workload names the unit or the program of a service, or else its slice or user.
+    pub fn selects(&self, service: &Service) -> Option<Known> {
+        let matches = self.rules().filter_map(|rule| match rule {
+            RuleBody::Workload { zone, selector } => Some((self.how(selector, service)?, *zone)),
+            _ => None,
+        });
+        let by_place = || {
+            let who = Instance {
+                cgroup: service.cgroup.as_bytes(),
+                user: service.user.unwrap_or(ANY_USER),
+            };
+            let selected = self.policy.policy().workload(&who, &[], |_| false)?;
+            Some((Entered::ByWorkload, selected.zone))
+        };
+        let (entered, scid) = matches.min().or_else(by_place)?;
+        Some(Known {
+            name: self.policy.names().spell_context(scid.0),
+            scid,
+            entered,
+        })
+    }
+
+    fn how(&self, selector: &Selector, service: &Service) -> Option<Entered> {
+        let path = Path::new(&selector.path);
+        let is_program = || matches!(self.root.real(path), Ok(Some(it)) if it == service.program);
+        match selector.whose.name.rsplit('/').next().unwrap_or_default() {
+            "" => (!selector.path.is_empty() && is_program()).then_some(Entered::ByWorkload),
+            unit if unit.replace("@*", "@") == service.unit => Some(Entered::ByWorkload),
+            unit => (template(unit) == service.unit).then_some(Entered::ByInstance),
+        }
+    }
+
+    /// The zone that the label of a service's program names, or else the one called like the service or its program.
+    pub fn declares(&self, service: &Service, name: &str) -> Option<Known> {
+        let zones = || {
+            let contexts = self.document().contexts.iter();
+            contexts.filter(|context| context.scid == context.last)
+        };
+        let label = (self.label_of)(&self.root.outer(&service.program));
+        let context = (zones().find(|it| Some(it.scid) == label))
+            .or_else(|| zones().find(|it| it.name == name))
+            .or_else(|| {
+                zones()
+                    .find(|it| service.program.ends_with(&it.name) && self.has_transition(it.scid))
+            })?;
+        let scid = context.scid;
+        let entered = if self.has_transition(scid) && self.can_label(&service.program) {
+            Entered::ByLabel
+        } else {
+            Entered::Never
+        };
+        Some(Known {
+            name: context.name.clone(),
+            scid,
+            entered,
+        })
+    }
+
+    /// Whether `default` may execute programs with this label.
+    fn has_transition(&self, label: ScId) -> bool {
+        self.rules().any(|rule| {
+            matches!(rule, RuleBody::Transition { parent, binary, .. } if parent.contains(ScId::DEFAULT) && binary.contains(label))
+        })
+    }
+
+    /// Whether a label on a program would apply to its service, and to nothing else.
+    fn can_label(&self, program: &Path) -> bool {
+        let name = program.file_name().unwrap_or_default().to_string_lossy();
+        let name = name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.' || c == '-');
+        matches!(self.root.head(program, 4), Ok(Some(magic)) if magic == b"\x7fELF")
+            && !INTERPRETERS.split(' ').any(|it| it == name)
+    }
+
+    /// Whether a context or a group has this name.
+    pub fn has_name(&self, name: &str) -> bool {
+        let Dsp {
+            contexts, groups, ..
+        } = self.document();
+        contexts.iter().any(|it| it.name == name) || groups.iter().any(|it| it.name == name)
+    }
+
+    /// The first ScID from `scid` on that is neither declared nor delegated.
+    pub fn free_scid(&self, mut scid: u32) -> u32 {
+        let Dsp {
+            contexts, parts, ..
+        } = self.document();
+        let declared = contexts.iter().map(|it| (it.scid.0, it.last.0));
+        let delegated = parts.iter().flat_map(|it| it.zones.runs()).copied();
+        let mut taken: Vec<(u32, u32)> = declared.chain(delegated).collect();
+        taken.sort_unstable();
+        for (first, last) in taken {
+            if (first..=last).contains(&scid) {
+                scid = last.saturating_add(1);
+            }
+        }
+        scid
+    }
+
+    /// Whether a rule lists a port of a zone, for any client, or labels the port.
+    pub fn names_port(&self, zone: ScId, port: Port) -> bool {
+        let covers = |(first, last): &(u16, u16)| (*first..=*last).contains(&port.number);
+        let connect = NetworkPermission::Connect.bit();
+        self.rules().any(|rule| match rule {
+            RuleBody::SocketLabel {
+                protocol,
+                first,
+                last,
+                ..
+            } => *protocol == port.ip_protocol() && covers(&(*first, *last)),
+            RuleBody::NetworkPermission {
+                ends,
+                place: Some(place),
+                permissions,
+            } => {
+                let mask = if port.is_tcp() { connect } else { !connect };
+                ends.target.contains(zone)
+                    && place.ports.as_ref().is_some_and(covers)
+                    && (permissions.grant | permissions.deny) & mask != 0
+            }
+            RuleBody::Access(rule) => {
+                let traffic = &rule.traffic;
+                let ports = if port.is_tcp() {
+                    &traffic.tcp
+                } else {
+                    &traffic.udp
+                };
+                rule.to.zones.as_ref().is_some_and(|to| to.contains(zone))
+                    && ports.iter().any(covers)
+            }
+            _ => false,
+        })
+    }
+
+    /// Whether a rule allows or denies a client a port of a zone.
+    pub fn decides(&self, client: ScId, zone: ScId, port: Port) -> bool {
+        let answer = self.policy.answer(&Question::Permission {
+            deed: if port.is_tcp() {
+                Deed::Connection
+            } else {
+                Deed::Datagram
+            },
+            receive: false,
+            source: End::of(client, SnId::NONE),
+            target: End {
+                ports: Some((port.number, port.number)),
+                ..End::of(zone, SnId::NONE)
+            },
+        });
+        // The last finding is about the permission; the others are about hosting.
+        let mut findings = answer.cases.iter().filter_map(|case| case.findings.last());
+        findings.any(|finding| finding.rule != 0)
+    }
+
+    /// Whether a rule lists an AF_UNIX socket of a zone for any client, or allows or denies it to `default`.
+    pub fn covers_unix(&self, zone: ScId, path: &str) -> bool {
+        let lists = |rule: &RuleBody| {
+            matches!(rule, RuleBody::Access(rule) if rule.traffic.unix.iter().any(|it| it == path)
+                && rule.to.zones.as_ref().is_some_and(|to| to.contains(zone)))
+        };
+        if self.rules().any(lists) {
+            return true;
+        }
+        let (policy, connect) = (self.policy.policy(), ProcessPermission::UnixConnect);
+        policy
+            .unix(ScId::DEFAULT, SnId::NONE, zone, connect, path.as_bytes())
+            .rule
+            != 0
+    }
+}

@@ -1,0 +1,286 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Finds the ports and AF_UNIX sockets that services listen on, from the tables in the root's own /proc. An image that is
+//! not running has none, and this machine's tables are never used for another root. Ephemeral ports are left out, because
+//! they change.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    net::{IpAddr, SocketAddr},
+    ops::RangeInclusive,
+    path::{Path, PathBuf},
+};
+
+use dsp_schema::short::is_socket_path;
+use procfs::{
+    FromRead, FromReadSI, ProcessCGroups, current_system_info,
+    net::{TcpNetEntries, TcpState, UdpNetEntries, UnixNetEntries},
+    process::FDTarget,
+};
+
+use super::root::Root;
+
+const TCP: u8 = 6;
+const UDP: u8 = 17;
+
+/// A port that a service listens on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+pub struct Port {
+    /// `tcp` or `udp`.
+    pub protocol: &'static str,
+    /// The port.
+    pub number: u16,
+}
+
+impl Port {
+    /// TCP.
+    pub fn tcp(number: u16) -> Self {
+        Self {
+            protocol: "tcp",
+            number,
+        }
+    }
+
+    /// UDP.
+    pub fn udp(number: u16) -> Self {
+        Self {
+            protocol: "udp",
+            number,
+        }
+    }
+
+    /// Whether it is a TCP port.
+    pub fn is_tcp(self) -> bool {
+        self.protocol == "tcp"
+    }
+
+    /// Its IP protocol.
+    pub fn ip_protocol(self) -> u8 {
+        if self.is_tcp() { TCP } else { UDP }
+    }
+}
+
+/// What a service listens on.
+#[derive(Clone, Debug, Default)]
+pub struct Listeners {
+    /// Its ports, each with whether it is bound to loopback addresses only.
+    pub ports: BTreeMap<Port, bool>,
+    /// Its AF_UNIX sockets.
+    pub unix: BTreeSet<String>,
+}
+
+impl Listeners {
+    /// Adds a port, which may be there already with another address.
+    pub fn add_port(&mut self, port: Port, loopback: bool) {
+        *self.ports.entry(port).or_insert(loopback) &= loopback;
+    }
+
+    /// Adds an AF_UNIX socket, unless a rule could not name it.
+    pub fn add_unix(&mut self, path: &str) {
+        let plain = |c: char| c.is_ascii_alphanumeric() || "/@._-+:".contains(c);
+        let name = path.strip_suffix("/*").unwrap_or(path);
+        if is_socket_path(path) && name.chars().all(plain) {
+            self.unix.insert(match path.strip_prefix("/var/run/") {
+                Some(rest) => format!("/run/{rest}"),
+                None => path.to_owned(),
+            });
+        }
+    }
+
+    /// Adds all of another.
+    pub fn extend(&mut self, other: &Self) {
+        for (port, loopback) in &other.ports {
+            self.add_port(*port, *loopback);
+        }
+        self.unix.extend(other.unix.iter().cloned());
+    }
+}
+
+/// What each running unit listens on.
+pub fn listening(root: &Root) -> BTreeMap<String, Listeners> {
+    let mut units: BTreeMap<String, Listeners> = BTreeMap::new();
+    let proc = Path::new("/proc");
+    // A /proc that is mounted in another root tells of the processes and the network of this machine.
+    if root.path() != Path::new("/") && root.is_procfs(proc) {
+        return units;
+    }
+    let (sockets, unix) = (sockets(root, proc), unix_sockets(root, proc));
+    // What ends while it is looked at has no ports any more; what may not be looked at has none that we know of.
+    for process in root.names(proc).unwrap_or_default() {
+        if !process.bytes().all(|byte| byte.is_ascii_digit()) {
+            continue;
+        }
+        let process = proc.join(process);
+        let Some(unit) = unit_of(root, &process) else {
+            continue;
+        };
+        let descriptors = process.join("fd");
+        for descriptor in root.names(&descriptors).unwrap_or_default() {
+            let target = root.link(&descriptors.join(descriptor)).ok().flatten();
+            let target = target.and_then(|target| target.to_str()?.parse().ok());
+            let Some(FDTarget::Socket(inode)) = target else {
+                continue;
+            };
+            let listeners = units.entry(unit.clone()).or_default();
+            if let Some((port, loopback)) = sockets.get(&inode) {
+                listeners.add_port(*port, *loopback);
+            } else if let Some(path) = unix.get(&inode) {
+                listeners.add_unix(path);
+            }
+        }
+    }
+    units
+}
+
+/// The sockets that wait for anybody, by inode.
+fn sockets(root: &Root, proc: &Path) -> HashMap<u64, (Port, bool)> {
+    let ephemeral = ephemeral(root, proc);
+    let table = |name: &str| {
+        root.read(&proc.join(name))
+            .ok()
+            .flatten()
+            .unwrap_or_default()
+    };
+    let mut sockets = HashMap::new();
+    let mut add = |inode: u64, port: fn(u16) -> Port, at: SocketAddr| {
+        if at.port() != 0 && !ephemeral.contains(&at.port()) {
+            sockets.insert(inode, (port(at.port()), is_loopback(at.ip())));
+        }
+    };
+    // `net` leads to the reader's own network; in a tree of files it is a directory.
+    for name in ["net/tcp", "net/tcp6"] {
+        if let Ok(TcpNetEntries(entries)) =
+            TcpNetEntries::from_read(table(name).as_bytes(), current_system_info())
+        {
+            for entry in entries
+                .into_iter()
+                .filter(|entry| entry.state == TcpState::Listen)
+            {
+                add(entry.inode, Port::tcp, entry.local_address);
+            }
+        }
+    }
+    for name in ["net/udp", "net/udp6"] {
+        if let Ok(UdpNetEntries(entries)) =
+            UdpNetEntries::from_read(table(name).as_bytes(), current_system_info())
+        {
+            // One with a peer is a client's.
+            for entry in entries
+                .into_iter()
+                .filter(|entry| entry.remote_address.port() == 0)
+            {
+                add(entry.inode, Port::udp, entry.local_address);
+            }
+        }
+    }
+    sockets
+}
+
+/// The AF_UNIX sockets with a lasting name, by inode. Abstract names and those in /tmp are often random.
+fn unix_sockets(root: &Root, proc: &Path) -> HashMap<u64, String> {
+    let table = root.read(&proc.join("net/unix")).ok().flatten();
+    let entries = UnixNetEntries::from_read(table.unwrap_or_default().as_bytes());
+    let entries = entries.map_or_else(|_| Vec::new(), |UnixNetEntries(entries)| entries);
+    let named = entries.into_iter().filter_map(|entry| {
+        let mut path = entry.path?;
+        if !path.starts_with("/run") && !path.starts_with("/var") {
+            return None;
+        }
+        // Rules match the name that was bound. HAProxy, for one, binds a name with its pid and then renames it.
+        if matches!(root.real(&path), Ok(None)) {
+            path.set_file_name("*");
+        }
+        Some((entry.inode, path.to_str()?.to_owned()))
+    });
+    named.collect()
+}
+
+/// Whether an address is this machine's alone.
+pub fn is_loopback(address: IpAddr) -> bool {
+    address.to_canonical().is_loopback()
+}
+
+fn ephemeral(root: &Root, proc: &Path) -> RangeInclusive<u16> {
+    let text = root.read(&proc.join("sys/net/ipv4/ip_local_port_range"));
+    let bounds: Vec<u16> = text
+        .ok()
+        .flatten()
+        .unwrap_or_default()
+        .split_whitespace()
+        .filter_map(|word| word.parse().ok())
+        .collect();
+    match bounds[..] {
+        [first, last] => first..=last,
+        _ => 32768..=60999,
+    }
+}
+
+/// The service that a process belongs to, by its control group; of an instance, its template.
+fn unit_of(root: &Root, process: &Path) -> Option<String> {
+    let text = root.read(&process.join("cgroup")).ok().flatten()?;
+    let ProcessCGroups(groups) = ProcessCGroups::from_read(text.as_bytes()).ok()?;
+    groups.iter().find_map(|group| {
+        // Services of a user's own manager are below user@.service, and not the system's.
+        let mut below_user = false;
+        let mut unit = None;
+        for part in PathBuf::from(&group.pathname).components() {
+            let part = part.as_os_str().to_string_lossy();
+            below_user |= part.starts_with("user@") || part == "user.slice";
+            if part.ends_with(".service") {
+                unit = Some(template(&part));
+            }
+        }
+        unit.filter(|_| !below_user)
+    })
+}
+
+/// The unit file of an instance: `a@b.service` is made from `a@.service`.
+pub fn template(unit: &str) -> String {
+    match (unit.split_once('@'), unit.rsplit_once('.')) {
+        (Some((name, _)), Some((_, kind))) => format!("{name}@.{kind}"),
+        _ => unit.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_instance_is_of_its_template() {
+        assert_eq!(
+            template("postgresql@15-main.service"),
+            "postgresql@.service"
+        );
+        assert_eq!(template("nginx.service"), "nginx.service");
+    }
+
+    #[test]
+    fn a_table_is_read_through_the_root_and_the_kernels_own_only_of_slash() {
+        // This process has a socket, and the tables name it: what is not found elsewhere could have been.
+        let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let of_this_machine = Root::open(Path::new("/")).unwrap();
+        let proc = Path::new("/proc");
+        let port = format!(":{:04X} ", socket.local_addr().unwrap().port());
+        let own = of_this_machine.read(&proc.join("net/tcp")).unwrap();
+        assert!(own.unwrap().contains(&port));
+        assert!(of_this_machine.is_procfs(proc));
+        std::os::unix::fs::symlink("/proc", directory.path().join("proc")).unwrap();
+        let image = Root::open(directory.path()).unwrap();
+        assert_eq!(image.read(&proc.join("net/tcp")).unwrap(), None);
+        assert!(!image.is_procfs(proc));
+        // One that is mounted in it, as this one is in the machine's root.
+        assert!(Root::open(proc).unwrap().is_procfs(Path::new("/")));
+    }
+
+    #[test]
+    fn a_port_is_local_only_if_each_of_its_sockets_is() {
+        let mut listeners = Listeners::default();
+        listeners.add_port(Port::tcp(80), true);
+        assert!(listeners.ports[&Port::tcp(80)]);
+        listeners.add_port(Port::tcp(80), false);
+        assert!(!listeners.ports[&Port::tcp(80)]);
+        assert!(is_loopback("::ffff:127.0.0.1".parse().unwrap()));
+        assert!(!is_loopback("::".parse().unwrap()));
+    }
+}

@@ -1,0 +1,314 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! From services to zones and rules: a zone for each service, reachable where it listens.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+};
+
+use dsi_engine::{ScId, SystemPermission};
+use serde::Serialize;
+
+use super::{
+    error::InferError,
+    existing::{Entered, Existing, Known},
+    ports::{Listeners, Port},
+    units::Service,
+};
+use crate::system_units::{NTP_CLIENTS, stem};
+
+/// The longest zone name that is proposed, which leaves room for a suffix.
+const MAX_NAME: usize = 40;
+
+/// The result of the inference.
+#[derive(Debug)]
+pub struct Proposal {
+    /// The zones, by name.
+    pub zones: Vec<Zone>,
+    /// The services that stay in the default zone.
+    pub left: Vec<Left>,
+}
+
+/// A service that stays in the default zone.
+#[derive(Clone, Debug, Serialize)]
+pub struct Left {
+    /// Its unit.
+    pub unit: String,
+    /// Why.
+    pub reason: String,
+}
+
+/// The zone of a service, and of the template of the same name.
+#[derive(Debug, Serialize)]
+pub struct Zone {
+    /// Its ScID.
+    pub scid: u32,
+    /// Its name.
+    pub name: String,
+    /// Whether the existing policy has it. Then only new ports and sockets are proposed.
+    pub known: bool,
+    /// The units of its services.
+    pub units: Vec<String>,
+    /// The packages that install them.
+    pub packages: Vec<String>,
+    /// What the first of them executes.
+    pub program: PathBuf,
+    /// Why the existing policy has the zone and does not put the service in it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub held_back: Option<String>,
+    /// Notes for the reader.
+    pub remarks: Vec<String>,
+    /// Socket units that have to be selected too, because their name is not the service's.
+    #[serde(skip)]
+    pub socket_units: Vec<String>,
+    /// Whether the existing policy enters the zone by a label on the program.
+    #[serde(skip)]
+    pub labelled: bool,
+    /// Its `<allow>` rules.
+    #[serde(skip)]
+    pub allows: Vec<Allow>,
+    /// The system permissions that it needs.
+    #[serde(skip)]
+    pub system: BTreeSet<&'static str>,
+}
+
+/// An `<allow>` rule.
+#[derive(Debug, Default)]
+pub struct Allow {
+    /// The clients.
+    pub from: String,
+    /// The server.
+    pub to: String,
+    /// Its ports.
+    pub ports: Vec<Port>,
+    /// Its AF_UNIX sockets.
+    pub unix: Vec<String>,
+}
+
+/// Proposes the zones. `running` has what each unit listens on now.
+pub fn propose(
+    services: Vec<Service>,
+    running: &BTreeMap<String, Listeners>,
+    existing: Option<&Existing<'_>>,
+    base: u32,
+) -> Result<Proposal, InferError> {
+    let mut left = Vec::new();
+    let mut groups: BTreeMap<(String, bool), (Option<Known>, Vec<Service>)> = BTreeMap::new();
+    for service in services {
+        let name = zone_name(&service.unit);
+        let selected = existing.and_then(|policy| policy.selects(&service));
+        if let (None, Some(reason)) = (&selected, &service.stays) {
+            left.push(Left {
+                unit: service.unit,
+                reason: reason.clone(),
+            });
+            continue;
+        }
+        let known = selected.or_else(|| existing?.declares(&service, &name));
+        let name = known.as_ref().map_or(name, |known| known.name.clone());
+        // A service that is left out gets an entry of its own, which a selected one of the zone cannot hide.
+        let is_out = known
+            .as_ref()
+            .is_some_and(|it| it.entered == Entered::Never);
+        let (zone, members) = groups.entry((name, is_out)).or_default();
+        *zone = zone.take().into_iter().chain(known).min();
+        members.push(service);
+    }
+
+    let mut zones = Vec::new();
+    let mut names: BTreeSet<String> = groups.keys().map(|(name, _)| name.clone()).collect();
+    let mut next = base;
+    for ((mut name, _), (known, services)) in groups {
+        let scid = match &known {
+            Some(known) => known.scid,
+            None => {
+                let scid = existing.map_or(next, |policy| policy.free_scid(next));
+                if scid == ScId::OUTSIDE.0 {
+                    return Err(InferError::NoScid { base });
+                }
+                next = scid + 1;
+                let is_taken = |name: &str| existing.is_some_and(|policy| policy.has_name(name));
+                if is_taken(&name) {
+                    while is_taken(&name) || !names.insert(name.clone()) {
+                        name.push('_');
+                    }
+                }
+                ScId(scid)
+            }
+        };
+        let mut listeners = Listeners::default();
+        for service in &services {
+            listeners.extend(&service.listeners);
+            if let Some(now) = running.get(&service.unit) {
+                listeners.extend(now);
+            }
+        }
+        let mut zone = zone(scid, name, &services);
+        match known.zip(existing) {
+            Some((known, policy)) => extend_known(&mut zone, known, listeners, policy),
+            None => fill_new(&mut zone, &services, listeners),
+        }
+        zones.push(zone);
+    }
+    Ok(Proposal { zones, left })
+}
+
+/// A zone without rules.
+fn zone(scid: ScId, name: String, services: &[Service]) -> Zone {
+    let packages = services.iter().filter_map(|it| it.package.clone());
+    let first = services.first();
+    Zone {
+        scid: scid.0,
+        name,
+        known: false,
+        units: services.iter().map(|it| it.unit.clone()).collect(),
+        packages: packages.collect::<BTreeSet<_>>().into_iter().collect(),
+        program: first.map(|it| it.program.clone()).unwrap_or_default(),
+        held_back: None,
+        remarks: Vec::new(),
+        socket_units: Vec::new(),
+        labelled: false,
+        allows: Vec::new(),
+        system: BTreeSet::new(),
+    }
+}
+
+/// Gives a new zone all that its services are known to need.
+fn fill_new(zone: &mut Zone, services: &[Service], listeners: Listeners) {
+    if listeners.ports.is_empty() && listeners.unix.is_empty() {
+        let remark = "no listening socket found";
+        zone.remarks.push(remark.to_owned());
+    }
+    zone.allows = inbound(&zone.name, listeners, |_, _| true);
+    for service in services {
+        let sockets = service.socket_units.iter();
+        let renamed = sockets.filter(|socket| stem(socket) != stem(&service.unit));
+        zone.socket_units.extend(renamed.cloned());
+        let capabilities = service.capabilities.iter();
+        zone.system
+            .extend(capabilities.filter_map(|name| permission(name)));
+    }
+    if zone.units.iter().any(|it| NTP_CLIENTS.contains(&&**it)) {
+        zone.system.insert(SystemPermission::SetTime.name());
+        zone.allows.push(Allow {
+            from: zone.name.clone(),
+            to: "outside".to_owned(),
+            ports: vec![Port::udp(123)],
+            ..Allow::default()
+        });
+    }
+}
+
+/// Gives a zone of the existing policy the ports and sockets that no rule mentions.
+fn extend_known(zone: &mut Zone, known: Known, mut listeners: Listeners, policy: &Existing<'_>) {
+    zone.known = true;
+    match known.entered {
+        Entered::ByWorkload => {}
+        // The ports of all instances are known only together.
+        Entered::ByInstance => return,
+        Entered::ByLabel => zone.labelled = true,
+        Entered::Never => {
+            zone.held_back = Some(format!(
+                "the existing policy declares {name} and nothing puts {unit} in it; its <zone name=\"{name}\" \
+                 ScID=\"{scid}\"> needs <workload unit=\"{unit}\"/>",
+                name = zone.name,
+                scid = zone.scid,
+                unit = selector(&zone.units[0]),
+            ));
+            // Its ports would be opened to whatever else is in the zone.
+            return;
+        }
+    }
+    let scid = known.scid;
+    let Listeners { ports, unix } = &mut listeners;
+    ports.retain(|port, _| !policy.names_port(scid, *port));
+    unix.retain(|path| !policy.covers_unix(scid, path));
+    zone.allows = inbound(&zone.name, listeners, |client, port| {
+        !policy.decides(client, scid, port)
+    });
+}
+
+/// The rules that let clients reach a zone: `default` everywhere, and `outside` where it listens on more than loopback.
+fn inbound(zone: &str, listeners: Listeners, wanted: impl Fn(ScId, Port) -> bool) -> Vec<Allow> {
+    let mut rules = ["default outside", "outside", "default"].map(|from| Allow {
+        from: from.to_owned(),
+        to: zone.to_owned(),
+        ..Allow::default()
+    });
+    let [both, outside, default] = &mut rules;
+    for (port, loopback) in listeners.ports {
+        let from_outside = !loopback && wanted(ScId::OUTSIDE, port);
+        match (wanted(ScId::DEFAULT, port), from_outside) {
+            (true, true) => both.ports.push(port),
+            (false, true) => outside.ports.push(port),
+            (true, false) => default.ports.push(port),
+            (false, false) => {}
+        }
+    }
+    default.unix.extend(listeners.unix);
+    // A rule without ports and sockets would allow everything.
+    let rules = rules.into_iter();
+    rules
+        .filter(|rule| !(rule.ports.is_empty() && rule.unix.is_empty()))
+        .collect()
+}
+
+/// How a `<workload>` names a unit file: a template stands for all its instances.
+pub fn selector(unit: &str) -> String {
+    unit.replace("@.", "@*.")
+}
+
+/// A valid zone name from the name of a unit.
+fn zone_name(unit: &str) -> String {
+    let valid = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
+    let characters = stem(unit).chars().take(MAX_NAME);
+    let mut name: String = characters.map(|c| if valid(c) { c } else { '_' }).collect();
+    if !name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_') {
+        name.insert(0, '_');
+    }
+    if ["default", "outside"].contains(&name.to_ascii_lowercase().as_str()) {
+        name.push_str("-service");
+    }
+    name
+}
+
+/// The system permission that a capability needs in a zone. `label` is never proposed.
+fn permission(capability: &str) -> Option<&'static str> {
+    let permission = match capability {
+        "CAP_SYS_MODULE" => SystemPermission::LoadModule,
+        "CAP_BPF" => SystemPermission::Bpf,
+        "CAP_SYS_BOOT" => SystemPermission::Boot,
+        "CAP_SYS_RAWIO" => SystemPermission::RawIo,
+        "CAP_PERFMON" => SystemPermission::TraceKernel,
+        "CAP_NET_ADMIN" => SystemPermission::NetAdmin,
+        "CAP_SYS_ADMIN" => SystemPermission::SysAdmin,
+        "CAP_SYS_TIME" => SystemPermission::SetTime,
+        _ => return None,
+    };
+    Some(permission.name())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_unit_gives_a_valid_zone_name() {
+        for (unit, name) in [
+            ("postgresql@.service", "postgresql"),
+            ("php8.4-fpm.service", "php8.4-fpm"),
+            ("3proxy.service", "_3proxy"),
+            ("a\\x2db.service", "a_x2db"),
+            ("outside.service", "outside-service"),
+        ] {
+            assert_eq!(zone_name(unit), name);
+        }
+    }
+
+    #[test]
+    fn capabilities_that_need_a_permission_are_known_and_labels_are_nobodys() {
+        assert_eq!(permission("CAP_NET_ADMIN"), Some("net_admin"));
+        assert_eq!(permission("CAP_NET_BIND_SERVICE"), None);
+        assert_eq!(permission("CAP_MAC_ADMIN"), None);
+    }
+}

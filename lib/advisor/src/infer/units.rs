@@ -1,0 +1,487 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Reads the services of the installed packages from their unit files, as systemd does: the administrator's units override
+//! a package's, and drop-ins apply. What a unit does at run time is not examined.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    path::{Path, PathBuf},
+};
+
+use dsp_schema::short::cgroup_of_slice;
+
+use super::{
+    error::InferError,
+    package::Package,
+    packages::Packages,
+    ports::{Listeners, Port, is_loopback, template},
+    root::Root,
+};
+use crate::system_units::{DHCP_CLIENTS, is_login_unit};
+
+/// Where units are, the first before the others. What is made at run time (/run) is no installation.
+const DIRECTORIES: [&str; 4] = [
+    "/etc/systemd/system",
+    "/usr/local/lib/systemd/system",
+    "/usr/lib/systemd/system",
+    "/lib/systemd/system",
+];
+/// Where a program without a path is looked for.
+const PATH: [&str; 4] = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin"];
+
+/// Packages whose services serve the whole system, or start other people's programs, which would inherit their zone.
+const INFRASTRUCTURE: [&str; 14] = [
+    "containerd",
+    "containerd.io",
+    "dbus",
+    "dbus-broker",
+    "dbus-daemon",
+    "docker-ce",
+    "docker.io",
+    "kubelet",
+    "libvirt-daemon",
+    "nfs-common",
+    "nfs-kernel-server",
+    "nfs-utils",
+    "podman",
+    "rpcbind",
+];
+
+/// A unit file's settings, in order, as (section, name, value).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Unit(Vec<(String, String, String)>);
+
+impl Unit {
+    /// Reads one, by systemd.syntax(7). What is no setting is passed over, as systemd does.
+    pub fn parse(text: &str) -> Self {
+        let mut unit = Self::default();
+        let mut section = String::new();
+        let mut begun: Option<String> = None;
+        for line in text.lines() {
+            let trimmed = line.trim();
+            // Comments may stand between the lines of one setting.
+            if trimmed.starts_with(['#', ';']) {
+                continue;
+            }
+            let whole = match begun.take() {
+                Some(begin) => begin + " " + trimmed,
+                None => trimmed.to_owned(),
+            };
+            if let Some(begin) = whole.strip_suffix('\\') {
+                begun = Some(begin.trim_end().to_owned());
+                continue;
+            }
+            unit.line(&mut section, &whole);
+        }
+        if let Some(begin) = begun {
+            unit.line(&mut section, &begin);
+        }
+        unit
+    }
+
+    fn line(&mut self, section: &mut String, line: &str) {
+        if let Some(name) = line
+            .strip_prefix('[')
+            .and_then(|rest| rest.strip_suffix(']'))
+        {
+            name.clone_into(section);
+        } else if let Some((name, value)) = line.split_once('=') {
+            self.0.push((
+                section.clone(),
+                name.trim_end().to_owned(),
+                value.trim_start().to_owned(),
+            ));
+        }
+    }
+
+    /// The values of a setting that adds up; an empty one takes back what was before it.
+    pub fn list(&self, section: &str, name: &str) -> Vec<&str> {
+        let mut values = Vec::new();
+        for (of, setting, value) in &self.0 {
+            if (of.as_str(), setting.as_str()) == (section, name) {
+                if value.is_empty() {
+                    values.clear();
+                } else {
+                    values.push(value.as_str());
+                }
+            }
+        }
+        values
+    }
+
+    /// The value of a setting of which the last counts.
+    pub fn last(&self, section: &str, name: &str) -> Option<&str> {
+        self.list(section, name).last().copied()
+    }
+
+    /// Whether a setting is on.
+    pub fn on(&self, section: &str, name: &str) -> bool {
+        let value = self.last(section, name).map(str::to_ascii_lowercase);
+        matches!(
+            value.as_deref(),
+            Some("1" | "yes" | "y" | "true" | "t" | "on")
+        )
+    }
+}
+
+/// A service that is installed.
+#[derive(Debug)]
+pub struct Service {
+    /// The name of its unit file.
+    pub unit: String,
+    /// The package that brings it; none if the administrator wrote it.
+    pub package: Option<String>,
+    /// What it executes; as the unit writes it if that is only known at run time.
+    pub program: PathBuf,
+    /// The cgroup that it runs in.
+    pub cgroup: String,
+    /// The uid that it starts with; none if that is only known at run time.
+    pub user: Option<u32>,
+    /// Why it stays in the default zone.
+    pub stays: Option<String>,
+    /// The socket units that start it.
+    pub socket_units: Vec<String>,
+    /// What those listen on.
+    pub listeners: Listeners,
+    /// The capabilities that its unit asks for, by name.
+    pub capabilities: BTreeSet<String>,
+}
+
+/// All services, by the name of their units.
+pub fn services(root: &Root, packages: &Packages) -> Result<Vec<Service>, InferError> {
+    let mut named: BTreeMap<String, Option<&Package>> = BTreeMap::new();
+    for package in packages.iter() {
+        for file in &package.files {
+            if let (Some(directory), Some(name)) = (file.parent(), file.file_name())
+                && DIRECTORIES[1..].iter().any(|d| Path::new(d) == directory)
+            {
+                named.insert(name.to_string_lossy().into_owned(), Some(package));
+            }
+        }
+    }
+    for name in root.names(Path::new(DIRECTORIES[0]))? {
+        let path = Path::new(DIRECTORIES[0]).join(&name);
+        // A link is another name, or how something is switched on.
+        if root.link(&path)?.is_none() && root.head(&path, 1)?.is_some() {
+            named.entry(name).or_insert(None);
+        }
+    }
+    let sockets = sockets(root, named.keys().filter(|name| name.ends_with(".socket")))?;
+
+    let passwd = root.read(Path::new("/etc/passwd"))?.unwrap_or_default();
+    let mut services = Vec::new();
+    for (name, package) in named {
+        if !name.ends_with(".service") {
+            continue;
+        }
+        let Some(unit) = effective(root, &name)? else {
+            continue;
+        };
+        let (socket_units, listeners) = sockets.get(&name).cloned().unwrap_or_default();
+        let program = program(root, &unit)?;
+        services.push(Service {
+            stays: stays(root, &name, &unit, package)?.or(program.clone().err()),
+            program: program.unwrap_or_default(),
+            cgroup: cgroup(&name, &unit),
+            user: user(&unit, &passwd),
+            capabilities: capabilities(&unit),
+            package: package.map(|package| package.name.clone()),
+            socket_units,
+            listeners,
+            unit: name,
+        });
+    }
+    Ok(services)
+}
+
+/// The cgroup of a service. systemd puts the instances of a template in a slice of its name.
+fn cgroup(name: &str, unit: &Unit) -> String {
+    let own = unit.last("Service", "Slice").and_then(cgroup_of_slice);
+    let slice = own.unwrap_or_else(|| match name.split_once('@') {
+        Some((stem, _)) => format!("/system.slice/system-{}.slice", stem.replace('-', "\\x2d")),
+        None => "/system.slice".to_owned(),
+    });
+    format!("{slice}/{name}")
+}
+
+/// The uid that a service starts with.
+fn user(unit: &Unit, passwd: &str) -> Option<u32> {
+    let Some(user) = unit.last("Service", "User") else {
+        return (!unit.on("Service", "DynamicUser")).then_some(0);
+    };
+    let entry = || passwd.lines().find(|it| it.split(':').next() == Some(user));
+    let by_name = || entry()?.split(':').nth(2)?.parse().ok();
+    user.parse().ok().or_else(by_name)
+}
+
+/// A unit with what is dropped in; none if it is switched off for good (masked), another one's alias, or not there.
+fn effective(root: &Root, name: &str) -> Result<Option<Unit>, InferError> {
+    let mut found = None;
+    for directory in DIRECTORIES {
+        let path = Path::new(directory).join(name);
+        // A link to another name is that unit by one more name, and one to nothing switches the unit off.
+        if let Some(target) = root.link(&path)?
+            && target.file_name() != path.file_name()
+        {
+            return Ok(None);
+        }
+        if let Some(text) = root.read(&path)? {
+            if text.trim().is_empty() {
+                return Ok(None);
+            }
+            found = Some(Unit::parse(&text));
+            break;
+        }
+    }
+    let Some(mut unit) = found else {
+        return Ok(None);
+    };
+    let kind = name.rsplit_once('.').map_or("", |(_, kind)| kind);
+    let mut dropped: BTreeMap<String, PathBuf> = BTreeMap::new();
+    // Those of the unit itself before those of all of its kind, and the first directory before the others.
+    for of in [format!("{name}.d"), format!("{kind}.d")] {
+        for directory in DIRECTORIES {
+            let path = Path::new(directory).join(&of);
+            for file in root.names(&path)? {
+                if file.ends_with(".conf") {
+                    dropped
+                        .entry(file.clone())
+                        .or_insert_with(|| path.join(file));
+                }
+            }
+        }
+    }
+    for path in dropped.values() {
+        if let Some(text) = root.read(path)? {
+            unit.0.extend(Unit::parse(&text).0);
+        }
+    }
+    Ok(Some(unit))
+}
+
+/// The socket units and what they listen on, by the service that they start.
+fn sockets<'n>(
+    root: &Root,
+    names: impl Iterator<Item = &'n String>,
+) -> Result<BTreeMap<String, (Vec<String>, Listeners)>, InferError> {
+    let mut sockets: BTreeMap<String, (Vec<String>, Listeners)> = BTreeMap::new();
+    for name in names {
+        let Some(unit) = effective(root, name)? else {
+            continue;
+        };
+        let stem = name.trim_end_matches(".socket");
+        let service = match unit.last("Socket", "Service") {
+            Some(service) => template(service),
+            None if unit.on("Socket", "Accept") => format!("{stem}@.service"),
+            None => format!("{stem}.service"),
+        };
+        let (units, listeners) = sockets.entry(service).or_default();
+        units.push(name.clone());
+        for setting in ["ListenStream", "ListenDatagram", "ListenSequentialPacket"] {
+            let port = if setting == "ListenStream" {
+                Port::tcp
+            } else {
+                Port::udp
+            };
+            for value in unit.list("Socket", setting) {
+                match listens(value) {
+                    Some((number, loopback)) => listeners.add_port(port(number), loopback),
+                    None => listeners.add_unix(&value.replace("%t", "/run")),
+                }
+            }
+        }
+    }
+    Ok(sockets)
+}
+
+/// The port of `80`, `192.0.2.1:80` or `[::1]:80`, and whether only this machine reaches it.
+fn listens(value: &str) -> Option<(u16, bool)> {
+    if let Ok(number) = value.parse() {
+        return Some((number, false));
+    }
+    let at: SocketAddr = value.parse().ok()?;
+    Some((at.port(), is_loopback(at.ip())))
+}
+
+/// The file that a service executes first, or why the service cannot start.
+fn program(root: &Root, unit: &Unit) -> Result<Result<PathBuf, String>, InferError> {
+    let Some(command) = unit.list("Service", "ExecStart").first().copied() else {
+        return Ok(Err("it executes nothing (ExecStart)".into()));
+    };
+    let Some(word) = first_word(command) else {
+        return Ok(Ok(command.into()));
+    };
+    if unit.last("Service", "RootDirectory").is_some()
+        || unit.last("Service", "RootImage").is_some()
+    {
+        return Ok(Ok(word.into()));
+    }
+    let candidates: Vec<PathBuf> = if word.starts_with('/') {
+        vec![word.clone().into()]
+    } else {
+        PATH.iter()
+            .map(|directory| Path::new(directory).join(&word))
+            .collect()
+    };
+    for path in candidates {
+        if let Some(real) = root.real(&path)? {
+            return Ok(Ok(real));
+        }
+    }
+    Ok(Err(format!("{word} is not there")))
+}
+
+/// The program of a command line of systemd.service(5), without the prefixes that say how to execute it; none if it
+/// depends on what is only known at run time.
+fn first_word(command: &str) -> Option<String> {
+    let command = command.trim_start_matches(['@', '-', ':', '+', '!', '|']);
+    let word = match command.chars().next()? {
+        quote @ ('"' | '\'') => command[1..].split(quote).next()?,
+        _ => command.split_whitespace().next()?,
+    };
+    (!word.is_empty() && !word.contains(['%', '$', '\\'])).then(|| word.to_owned())
+}
+
+/// Why a service stays in the default zone.
+fn stays(
+    root: &Root,
+    name: &str,
+    unit: &Unit,
+    package: Option<&Package>,
+) -> Result<Option<String>, InferError> {
+    if ["smd.service", "ssd.service"].contains(&name) {
+        return Ok(Some("it is DSI's own: management".into()));
+    }
+    if is_login_unit(name) || unit.last("Service", "PAMName").is_some() {
+        return Ok(Some(
+            "it is a login service: logins would be in its zone".into(),
+        ));
+    }
+    if DHCP_CLIENTS.contains(&name) {
+        return Ok(Some("it configures the network".into()));
+    }
+    if !name
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || ":_.-@\\".contains(c))
+    {
+        return Ok(Some("systemd does not accept its name".into()));
+    }
+    let Some(package) = package else {
+        return Ok(oneshot(unit));
+    };
+    if package.base
+        || INFRASTRUCTURE.contains(&package.name.as_str())
+        || package.name.starts_with("systemd")
+    {
+        let name = &package.name;
+        return Ok(Some(format!(
+            "the package {name} is part of the operating system"
+        )));
+    }
+    if let Some(reason) = oneshot(unit) {
+        return Ok(Some(reason));
+    }
+    // The PAM configuration may come with another package, as Samba's does.
+    let namesake = Path::new("/etc/pam.d").join(&package.name);
+    for file in package.files.iter().chain([&namesake]) {
+        if file.parent() == Some(Path::new("/etc/pam.d"))
+            && root.read(file)?.is_some_and(|text| opens_sessions(&text))
+        {
+            return Ok(Some(format!(
+                "the package {} opens sessions ({}): they would be in its zone",
+                package.name,
+                file.display()
+            )));
+        }
+    }
+    Ok(None)
+}
+
+fn oneshot(unit: &Unit) -> Option<String> {
+    (unit.last("Service", "Type") == Some("oneshot")).then(|| "it does one thing and ends".into())
+}
+
+/// Whether a configuration of PAM has sessions in it.
+fn opens_sessions(text: &str) -> bool {
+    text.lines().map(str::trim_start).any(|line| {
+        line.trim_start_matches('-').starts_with("session")
+            || line.starts_with("@include common-session")
+    })
+}
+
+/// The capabilities that a unit asks for or is limited to. A list of what it is not to have says nothing.
+fn capabilities(unit: &Unit) -> BTreeSet<String> {
+    let lists = ["AmbientCapabilities", "CapabilityBoundingSet"]
+        .map(|setting| unit.list("Service", setting));
+    let all = lists.concat();
+    if all.iter().any(|list| list.starts_with('~')) {
+        return BTreeSet::new();
+    }
+    all.iter()
+        .flat_map(|list| list.split_whitespace())
+        .map(|name| name.to_ascii_uppercase())
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_unit_is_read_as_systemd_reads_it() {
+        let unit = Unit::parse(
+            "; a comment\n[Unit]\nDescription=a=b\n[Service]\nExecStart=/bin/a \\\n  # within\n  --long \\\n--more\n  \
+             Type = notify \nno setting\nExecStartPre=/bin/x\nExecStartPre=\nExecStartPre=/bin/y\nPrivateUsers=Yes\n\
+             [Socket]\nType=other\n[Service]\nUser=last\\",
+        );
+        assert_eq!(unit.last("Unit", "Description"), Some("a=b"));
+        assert_eq!(unit.list("Service", "ExecStart"), ["/bin/a --long --more"]);
+        assert_eq!(unit.last("Service", "Type"), Some("notify"));
+        assert_eq!(unit.list("Service", "ExecStartPre"), ["/bin/y"]);
+        assert!(unit.on("Service", "PrivateUsers"));
+        assert!(!unit.on("Service", "Type"));
+        assert_eq!(unit.last("Service", "User"), Some("last"));
+    }
+
+    #[test]
+    fn the_program_is_the_first_word_without_prefixes() {
+        assert_eq!(first_word("-/usr/bin/a -x").as_deref(), Some("/usr/bin/a"));
+        assert_eq!(first_word("@+/usr/bin/a b").as_deref(), Some("/usr/bin/a"));
+        assert_eq!(
+            first_word("\"/opt/my app/a\" -x").as_deref(),
+            Some("/opt/my app/a")
+        );
+        assert_eq!(
+            first_word("redis-server /etc/x").as_deref(),
+            Some("redis-server")
+        );
+        for unknown in ["", "-", "/opt/%i/bin/a", "$DAEMON -f", "/a\\x20b"] {
+            assert_eq!(first_word(unknown), None, "{unknown}");
+        }
+    }
+
+    #[test]
+    fn a_socket_unit_names_ports_and_addresses() {
+        assert_eq!(listens("80"), Some((80, false)));
+        assert_eq!(listens("127.0.0.1:80"), Some((80, true)));
+        assert_eq!(listens("[::]:80"), Some((80, false)));
+        for none in ["/run/x", "@x", "%t/x", "vsock::7", "65536", ""] {
+            assert_eq!(listens(none), None, "{none}");
+        }
+    }
+
+    #[test]
+    fn a_list_of_what_is_not_to_be_had_says_nothing() {
+        let of = |text: &str| capabilities(&Unit::parse(&format!("[Service]\n{text}\n")));
+        assert!(of("CapabilityBoundingSet=CAP_NET_ADMIN cap_net_raw").contains("CAP_NET_RAW"));
+        assert!(of("CapabilityBoundingSet=~CAP_SYS_ADMIN").is_empty());
+        assert!(of("CapabilityBoundingSet=CAP_SYS_ADMIN\nCapabilityBoundingSet=").is_empty());
+    }
+
+    #[test]
+    fn sessions_of_pam_are_seen() {
+        assert!(opens_sessions("auth required x\nsession required y\n"));
+        assert!(opens_sessions("@include common-session-noninteractive\n"));
+        assert!(!opens_sessions("# session\n@include common-auth\n"));
+    }
+}

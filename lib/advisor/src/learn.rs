@@ -1,0 +1,25 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Proposes rules that would allow logged denials. Each is as narrow as the language can express, unless [`Widening`]
+//! asks for more.
+//!
+//! It never proposes:
+//! - what a rule denies,
+//! - what a node did in the name of a zone that it does not host,
+//! - what the module could not authenticate in a labelled packet,
+//! - outbound access because a packet from outside looks like a reply.
+//!
+//! Rules for `outside` rest on the addresses and ports that packets claim.
+
+mod direction;
+mod learner;
+mod occurrences;
+mod report;
+#[cfg(test)]
+mod tests;
+mod widening;
+
+pub use self::{
+    learner::Learner,
+    report::{LearnReport, LearnedRules, remarks},
+    widening::Widening,
+};

@@ -1,0 +1,371 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Turns events into rules, in bounded memory, and tests the rules against the policy.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dsi_engine::ScId;
+use dsp_schema::foresight::{
+    Addition, Compiled, Deed, End, Obstacle, ProposalError, Question, Words,
+};
+
+use super::{
+    direction::{Exchanges, MAX_FLOWS},
+    occurrences::Occurrences,
+    report::{EventCounts, LearnedRules, LeftOut},
+    widening::Widening,
+};
+use crate::{
+    event::{
+        denial::Denial,
+        query::{
+            FIRST_EPHEMERAL, Query, asked, asked_of_packet, danger, is_answer, is_for_the_rules,
+        },
+    },
+    text::printable,
+};
+
+/// Most rules that are proposed for what comes from outside: strangers choose what they try.
+pub(super) const MAX_STRANGE_RULES: usize = 1000;
+/// Most that is remembered of what came from outside, and of everything.
+const MAX_STRANGE: usize = 10_000;
+const MAX_WANTED: usize = 50_000;
+/// Most ports that are proposed for one pair: an image has room for 64, with those that the policy has already.
+const MAX_PORTS: usize = 48;
+/// Most answers that are remembered so that they need not be asked for again.
+const MAX_KNOWN: usize = 100_000;
+/// Most kinds of things that are told apart of what is not proposed.
+const MAX_LEFT_OUT: usize = 10_000;
+
+/// Why no rule is proposed for a packet that looks like an answer.
+const UNASKED: &str = "by its ports it is an answer, which anybody can send unasked: what its target may open or receive is \
+                       learned only from the target's own requests";
+
+/// A rule, the events that it is for, and the warning about it.
+type Draft = (Addition, Occurrences, Option<&'static str>);
+
+/// Collects events and derives rules from them.
+pub struct Learner<'p> {
+    policy: &'p Compiled,
+    name: &'p str,
+    enforced: bool,
+    wider: Widening,
+    account: EventCounts,
+    /// What a rule could allow, as it was asked.
+    wanted: BTreeMap<Question, Occurrences>,
+    /// Of what came from outside: the rules that it comes to, each with one of the questions that it is for.
+    strange: BTreeMap<Question, Question>,
+    /// How many questions there are of these.
+    strangers: usize,
+    /// Flows whose server is not known before all events are read.
+    exchanges: Exchanges,
+    /// Replies that get no rule of their own, each in words and with its count.
+    replies: BTreeMap<Question, (String, u64)>,
+    /// The ports that rules name, by their ends.
+    ports: BTreeMap<[End; 2], BTreeSet<Question>>,
+    /// What none is proposed for.
+    left_out: BTreeMap<(String, String), u64>,
+    /// What was asked before: whether the policy allows it.
+    known: BTreeMap<Question, bool>,
+}
+
+impl<'p> Learner<'p> {
+    /// Starts learning for a policy called `name`. With `enforced`, denials that were enforced count too.
+    pub fn new(policy: &'p Compiled, name: &'p str, enforced: bool, wider: Widening) -> Self {
+        Self {
+            policy,
+            name,
+            enforced,
+            wider,
+            account: EventCounts::default(),
+            wanted: BTreeMap::new(),
+            strange: BTreeMap::new(),
+            strangers: 0,
+            exchanges: Exchanges::default(),
+            replies: BTreeMap::new(),
+            ports: BTreeMap::new(),
+            left_out: BTreeMap::new(),
+            known: BTreeMap::new(),
+        }
+    }
+
+    /// Takes one event.
+    pub fn take(&mut self, refusal: &Denial) {
+        self.account.told.note(refusal);
+        if refusal.reason == "lost" {
+            return;
+        }
+        self.account.events += 1;
+        if refusal.enforced && !self.enforced {
+            self.account.enforced += 1;
+            return;
+        }
+        if !is_for_the_rules(refusal) {
+            let why = format!("{}: not for want of a rule", printable(&refusal.reason));
+            return self.leave_out(self.what(refusal), why, 1);
+        }
+        if refusal.reason == "not-hosted" {
+            let why = "the node does not host the zone; `<hosting>` says so on purpose".to_owned();
+            return self.leave_out(self.what(refusal), why, 1);
+        }
+        if Exchanges::is_ambiguous(refusal) {
+            if !self.exchanges.keep(refusal) {
+                let why = format!(
+                    "{MAX_FLOWS} other flows were seen whose ports do not show the server; learn from fewer events at a time"
+                );
+                self.leave_out(self.what(refusal), why, 1);
+            }
+            return;
+        }
+        // The events may be older than the policy, so an answer is one even if its connection is allowed by now.
+        let asked = match is_answer(refusal) {
+            true => asked_of_packet(refusal, true),
+            false => asked(refusal, Some(self.policy)),
+        };
+        self.learn(refusal, asked, &Occurrences::of(refusal));
+    }
+
+    /// Takes events that ask the same; `refusal` is one of them.
+    fn learn(&mut self, refusal: &Denial, asked: Option<Query>, seen: &Occurrences) {
+        let outcome = match asked {
+            Some(asked) => self.consider(refusal, &asked, seen),
+            None => Err("no rule of the language is about it".to_owned()),
+        };
+        if let Err(why) = outcome {
+            self.leave_out(self.what(refusal), why, seen.count);
+        }
+    }
+
+    /// Notes that a rule is wanted or that none is needed, or says why none is proposed.
+    fn consider(
+        &mut self,
+        refusal: &Denial,
+        asked: &Query,
+        seen: &Occurrences,
+    ) -> Result<(), String> {
+        let question = from_any_client_port(self.policy.in_its_terms(&asked.question));
+        let is_stranger = refusal.source().0 == ScId::OUTSIDE;
+        // Whoever is outside chooses their ports, and so would choose what the zone is then allowed.
+        let turned_by_a_stranger = asked.taken.is_some() && is_stranger;
+        if !turned_by_a_stranger && let Some(all) = self.wanted.get_mut(&question) {
+            all.add(seen);
+            return Ok(());
+        }
+        if self.is_allowed(question) {
+            self.account.allowed += seen.count;
+            return Ok(());
+        }
+        let rules = self
+            .policy
+            .missing(&question)
+            .map_err(|obstacle| match obstacle {
+                Obstacle::Denied { rule } => format!(
+                    "denied on purpose by {}",
+                    self.policy.rule_in_words(rule, self.name)
+                ),
+                other => other.to_string(),
+            })?;
+        if rules
+            .iter()
+            .any(|(_, about)| matches!(about, Question::Host { .. }))
+        {
+            return Err("a node does not host its zone; `<hosting>` says so on purpose".to_owned());
+        }
+        // A reply never gets its request allowed: it only adds the replies to a request that is.
+        if matches!(
+            question,
+            Question::Permission {
+                deed: Deed::Reply,
+                ..
+            }
+        ) && (is_stranger || !self.is_allowed(self.policy.narrowest(&question)))
+        {
+            if self.replies.len() >= MAX_WANTED && !self.replies.contains_key(&question) {
+                return Err(UNASKED.to_owned());
+            }
+            let what = self.what(refusal);
+            self.replies.entry(question).or_insert((what, 0)).1 += seen.count;
+            return Ok(());
+        }
+        if turned_by_a_stranger {
+            return Err(UNASKED.to_owned());
+        }
+        let has_lost_its_path = !refusal.path.is_empty() && question.path().is_none();
+        if has_lost_its_path && self.policy.document().uses_short_form() {
+            return Err("no rule can name this socket alone".to_owned());
+        }
+        self.want(question, is_stranger, seen)
+    }
+
+    /// What a staged grant lets pass is learned as if it did not: the grant is there to see what is needed.
+    fn is_allowed(&mut self, question: Question) -> bool {
+        if self.known.len() >= MAX_KNOWN {
+            self.known.clear();
+        }
+        *self.known.entry(question).or_insert_with(|| {
+            let answer = self.policy.answer(&question);
+            answer.goes_ahead() && !answer.rests_on_a_staged_grant()
+        })
+    }
+
+    /// Notes what a rule could allow, as long as there is room.
+    fn want(
+        &mut self,
+        mut question: Question,
+        is_stranger: bool,
+        seen: &Occurrences,
+    ) -> Result<(), String> {
+        let rule = self.wider.of(&question, self.policy);
+        if is_stranger
+            && self.strange.len() >= MAX_STRANGE_RULES
+            && !self.strange.contains_key(&rule)
+        {
+            return Err(format!(
+                "{MAX_STRANGE_RULES} rules are proposed already for what came from outside, where anybody can try \
+                 anything; --any-port and --ipv4-networks make fewer of them"
+            ));
+        }
+        if self.wanted.len() >= MAX_WANTED {
+            return Err(format!(
+                "{MAX_WANTED} other things were seen before; learn of one --node at a time"
+            ));
+        }
+        if let Question::Permission { source, target, .. } = rule
+            && source.ports.or(target.ports).is_some()
+        {
+            let ends = [source, target].map(|end| End { ports: None, ..end });
+            let ports = self.ports.entry(ends).or_default();
+            if ports.len() >= MAX_PORTS && !ports.contains(&rule) {
+                return Err(format!(
+                    "{MAX_PORTS} other ports are proposed for this pair already; write a range, or use --any-port"
+                ));
+            }
+            ports.insert(rule);
+        }
+        if is_stranger {
+            let first = *self.strange.entry(rule).or_insert(question);
+            match self.strangers >= MAX_STRANGE {
+                // The rule that is for the first one is for this one, too.
+                true => question = first,
+                false => self.strangers += 1,
+            }
+        }
+        self.wanted.entry(question).or_default().add(seen);
+        Ok(())
+    }
+
+    /// What an event is about, in words.
+    fn what(&self, refusal: &Denial) -> String {
+        let words = Words::of(self.policy.names());
+        let [source, target] = [refusal.sscid, refusal.tscid].map(|scid| words.zone(ScId(scid)));
+        let (permission, path) = (&refusal.permission, &refusal.path);
+        printable(&match refusal.class.as_str() {
+            "system" => format!("{source} {permission}"),
+            class if path.is_empty() => format!("{source} {class}:{permission} {target}"),
+            class => format!("{source} {class}:{permission} {target} path {path}"),
+        })
+    }
+
+    fn leave_out(&mut self, what: String, why: String, times: u64) {
+        let mut key = (what, why);
+        if self.left_out.len() >= MAX_LEFT_OUT && !self.left_out.contains_key(&key) {
+            key = (
+                "all else".to_owned(),
+                "more kinds of it than are told apart".to_owned(),
+            );
+        }
+        *self.left_out.entry(key).or_default() += times;
+    }
+
+    /// One rule for all that is wanted between the same ends. A dangerous one stays apart, so that it is easy to delete.
+    fn additions(&self) -> Result<Vec<Draft>, Obstacle> {
+        let mut by_rule: BTreeMap<Question, Occurrences> = BTreeMap::new();
+        for (question, seen) in &self.wanted {
+            let rule = self.wider.of(question, self.policy);
+            by_rule.entry(rule).or_default().add(seen);
+        }
+        let mut made = Vec::new();
+        for (about, seen) in by_rule {
+            made.push((danger(&about), self.policy.grant(&about)?, about, seen));
+        }
+        // Those about the same ends follow each other.
+        made.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
+        let mut additions: Vec<(Addition, Occurrences, _)> = Vec::new();
+        for (warning, grant, about, seen) in made {
+            if let Some((last, all, warned)) = additions.last_mut()
+                && *warned == warning
+                && last.grant.unite(&grant)
+            {
+                last.about.push(about);
+                all.add(&seen);
+            } else {
+                let addition = Addition {
+                    grant,
+                    comment: None,
+                    about: vec![about],
+                };
+                additions.push((addition, seen, warning));
+            }
+        }
+        Ok(additions)
+    }
+
+    /// Makes rules of what was taken, and tries them.
+    pub fn make(mut self, source: &[u8]) -> Result<LearnedRules, ProposalError> {
+        for flow in std::mem::take(&mut self.exchanges).settle() {
+            let asked = asked_of_packet(&flow.event, flow.is_reply);
+            self.learn(&flow.event, asked, &flow.seen);
+        }
+        let (mut additions, mut seen) = (Vec::new(), Vec::new());
+        for (mut addition, events, warning) in self.additions()? {
+            addition.comment = Some(match warning {
+                Some(warning) => format!("WARNING: {warning}; {}", events.comment()),
+                None => events.comment(),
+            });
+            additions.push(addition);
+            seen.push((events, warning));
+        }
+        let questions: Vec<Question> = self.wanted.keys().copied().collect();
+        let proposal = self.policy.try_out(source, &additions, &questions)?;
+        for (reply, (what, times)) in std::mem::take(&mut self.replies) {
+            match proposal.policy.answer(&reply).goes_ahead() {
+                true => self.account.replies += times,
+                false => self.leave_out(what, UNASKED.to_owned(), times),
+            }
+        }
+        let mut left_out: Vec<LeftOut> = self
+            .left_out
+            .into_iter()
+            .map(|((what, why), times)| LeftOut { what, why, times })
+            .collect();
+        left_out.sort_by_key(|left| std::cmp::Reverse(left.times));
+        Ok(LearnedRules {
+            proposal,
+            seen,
+            left_out,
+            account: self.account,
+        })
+    }
+}
+
+/// A question about a datagram with all ephemeral ports in place of the client's, which is another one each time.
+fn from_any_client_port(mut question: Question) -> Question {
+    if let Question::Permission {
+        deed,
+        receive,
+        source,
+        target,
+    } = &mut question
+    {
+        let client = match *receive || *deed == Deed::Reply {
+            true => target,
+            false => source,
+        };
+        if client
+            .ports
+            .is_some_and(|(port, _)| u32::from(port) >= FIRST_EPHEMERAL)
+        {
+            client.ports = Some((FIRST_EPHEMERAL as u16, u16::MAX));
+        }
+    }
+    question
+}

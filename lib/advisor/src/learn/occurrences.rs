@@ -1,0 +1,83 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! How often, when and from which programs an access was seen, and the rule's comment that says so.
+
+use std::collections::BTreeSet;
+
+use crate::{event::denial::Denial, text::printable, time::moment_ns};
+
+/// Programs that a comment names, and that are told apart.
+const NAMED: usize = 4;
+const MAX_BINARIES: usize = 100;
+
+/// A summary of the events of one access.
+#[derive(Clone, Debug, Default)]
+pub struct Occurrences {
+    pub(super) count: u64,
+    pub(super) last: i64,
+    pub(super) binaries: BTreeSet<String>,
+    pub(super) unknown: bool,
+}
+
+impl Occurrences {
+    pub(super) fn of(refusal: &Denial) -> Self {
+        let mut seen = Self::default();
+        seen.note(refusal);
+        seen
+    }
+
+    pub(super) fn note(&mut self, refusal: &Denial) {
+        self.count += 1;
+        self.last = self.last.max(refusal.time_unix_ns);
+        if refusal.is_arrival() || refusal.comm.is_empty() {
+            self.unknown = true;
+        } else if self.binaries.len() < MAX_BINARIES {
+            self.binaries.insert(printable(&refusal.comm));
+        }
+    }
+
+    pub(super) fn add(&mut self, other: &Self) {
+        self.count += other.count;
+        self.last = self.last.max(other.last);
+        let room = MAX_BINARIES.saturating_sub(self.binaries.len());
+        let new: Vec<String> = other
+            .binaries
+            .difference(&self.binaries)
+            .take(room)
+            .cloned()
+            .collect();
+        self.binaries.extend(new);
+        self.unknown |= other.unknown;
+    }
+
+    pub(super) fn times(&self) -> String {
+        match self.count {
+            1 => "once".to_owned(),
+            count => format!("{count} times"),
+        }
+    }
+
+    pub(super) fn comment(&self) -> String {
+        let mut comment = format!("learned: seen {}", self.times());
+        if self.last > 0 {
+            comment += &format!(", last {}", moment_ns(self.last.into()));
+        }
+        let mut by: Vec<&str> = self
+            .binaries
+            .iter()
+            .map(String::as_str)
+            .take(NAMED)
+            .collect();
+        let more = self.binaries.len().saturating_sub(NAMED);
+        let others = format!("{more} more programs");
+        if more > 0 {
+            by.push(&others);
+        }
+        if self.unknown {
+            by.push("programs not known where the packets arrived");
+        }
+        if !by.is_empty() {
+            comment += &format!(", by {}", by.join(", "));
+        }
+        comment
+    }
+}

@@ -1,0 +1,174 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The result of learning: the rules, what was left out and why, and remarks for the reader.
+
+use std::io::{self, Write};
+
+use dsp_schema::foresight::Proposal;
+use serde::Serialize;
+
+use super::{occurrences::Occurrences, widening::Widening};
+use crate::{event::coverage::Coverage, time::moment_ns};
+
+/// What is left out that people are shown; machines get all of it.
+const SHOWN: usize = 12;
+
+/// The tested rules, and the events behind them.
+pub struct LearnedRules {
+    pub(super) proposal: Proposal,
+    /// Of each rule what it was made of, and the warning about it.
+    pub(super) seen: Vec<(Occurrences, Option<&'static str>)>,
+    pub(super) left_out: Vec<LeftOut>,
+    pub(super) account: EventCounts,
+}
+
+impl LearnedRules {
+    /// The policy's main file with the rules added, in its original encoding.
+    pub fn main_file(&self) -> Vec<u8> {
+        self.proposal.main_file()
+    }
+}
+
+/// A rule that was learned.
+#[derive(Serialize)]
+pub(super) struct LearnedRule {
+    xml: String,
+    times: u64,
+    /// RFC 3339.
+    last: String,
+    binaries: Vec<String>,
+    /// Why it would undo the zone's confinement.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<&'static str>,
+}
+
+/// What no rule is proposed for, and why.
+#[derive(Serialize)]
+pub(super) struct LeftOut {
+    pub(super) what: String,
+    pub(super) why: String,
+    pub(super) times: u64,
+}
+
+/// What became of the events.
+#[derive(Serialize, Default)]
+pub(super) struct EventCounts {
+    /// Events that were looked at.
+    pub(super) events: u64,
+    #[serde(flatten)]
+    pub(super) told: Coverage,
+    /// Events of the server's own refusals in enforcing mode, left out.
+    pub(super) enforced: u64,
+    /// What the policy allows already.
+    pub(super) allowed: u64,
+    /// Replies that the rules for their requests cover.
+    pub(super) replies: u64,
+}
+
+/// The report of `dsictl policy learn`.
+#[derive(Serialize)]
+pub struct LearnReport {
+    pub(super) policy: String,
+    pub(super) rules: Vec<LearnedRule>,
+    pub(super) wider: Vec<String>,
+    pub(super) left_out: Vec<LeftOut>,
+    pub(super) seen: EventCounts,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) document: Option<String>,
+}
+
+impl LearnReport {
+    /// Reports on the rules for the policy called `policy`. `with_document` includes the whole extended policy.
+    pub fn new(policy: &str, made: LearnedRules, wider: Widening, with_document: bool) -> Self {
+        let rules = made.proposal.rules.iter().zip(&made.seen);
+        Self {
+            policy: policy.to_owned(),
+            rules: rules
+                .map(|(xml, (seen, warning))| LearnedRule {
+                    warning: *warning,
+                    xml: xml.clone(),
+                    times: seen.count,
+                    last: moment_ns(seen.last.into()),
+                    binaries: seen.binaries.iter().cloned().collect(),
+                })
+                .collect(),
+            wider: wider.remarks(),
+            left_out: made.left_out,
+            seen: made.account,
+            document: with_document.then(|| made.proposal.main.clone()),
+        }
+    }
+
+    /// Writes the rules, one a line.
+    pub fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
+        self.rules
+            .iter()
+            .try_for_each(|rule| writeln!(out, "{}", rule.xml))
+    }
+}
+
+/// The remarks to show beside the rules.
+pub fn remarks(lesson: &LearnReport) -> Vec<String> {
+    let seen = &lesson.seen;
+    let period = seen.told.period().map_or_else(String::new, |period| {
+        format!(" {period}; of what was before, nothing is known")
+    });
+    let mut remarks = vec![format!(
+        "rules: {}, of events: {}{period}",
+        lesson.rules.len(),
+        seen.events
+    )];
+    if seen.told.missing > 0 {
+        remarks.push(format!(
+            "there are gaps, so some rule may be missing: refusals that no event tells of: {}",
+            seen.told.missing
+        ));
+    }
+    if seen.enforced > 0 {
+        remarks.push(format!(
+            "left out, as they were carried out: {}; --enforced learns of them too",
+            seen.enforced
+        ));
+    }
+    if seen.allowed > 0 {
+        remarks.push(format!(
+            "about what {} allows already: {}",
+            lesson.policy, seen.allowed
+        ));
+    }
+    if seen.replies > 0 {
+        remarks.push(format!(
+            "replies, which the rules for their requests cover: {}",
+            seen.replies
+        ));
+    }
+    remarks.extend(
+        lesson
+            .rules
+            .iter()
+            .filter_map(|rule| Some(format!("WARNING: {}: {}", rule.warning?, rule.xml))),
+    );
+    remarks.extend(
+        lesson
+            .wider
+            .iter()
+            .map(|wider| format!("wider than seen: {wider}")),
+    );
+    for left in lesson.left_out.iter().take(SHOWN) {
+        let times = Occurrences {
+            count: left.times,
+            ..Occurrences::default()
+        };
+        remarks.push(format!(
+            "not proposed, seen {}: {}: {}",
+            times.times(),
+            left.what,
+            left.why
+        ));
+    }
+    if let more @ 1.. = lesson.left_out.len().saturating_sub(SHOWN) {
+        remarks.push(format!(
+            "and {more} more that are not proposed; --json shows all"
+        ));
+    }
+    remarks
+}

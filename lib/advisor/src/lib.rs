@@ -1,0 +1,23 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Advice about policies: proposes them, explains their denials, and checks that they lock nobody out.
+//!
+//! | module | behind |
+//! |---|---|
+//! | [`infer`] | `dsictl policy infer` |
+//! | [`learn`] | `dsictl policy learn` |
+//! | [`explain`] | `dsictl explain` |
+//! | [`impact`] | `dsictl policy diff --recorded` |
+//! | [`lockout`] | the checks before a policy is signed |
+//!
+//! The crate returns values and typed errors. It prints nothing, calls no server, and changes no policy.
+
+pub mod event;
+pub mod explain;
+pub mod impact;
+pub mod infer;
+pub mod learn;
+pub mod lockout;
+pub mod policy;
+mod system_units;
+pub mod text;
+pub mod time;

@@ -1,0 +1,22 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Lockout checks: whether a policy would cut administrators or nodes off.
+//!
+//! The check of fail-safe ports is [`dsp_schema::foresight::cut_off`], because the server runs it too.
+
+pub mod addresses;
+pub mod dhcp_ntp;
+pub mod logins;
+pub mod ssh;
+
+use serde::Serialize;
+
+/// A warning about what a policy would do to this cluster.
+#[derive(Debug, Serialize)]
+pub struct Warning {
+    /// Its kind, for programs.
+    pub code: &'static str,
+    /// What would happen.
+    pub message: String,
+    /// What to do about it.
+    pub help: String,
+}

@@ -1,0 +1,381 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Checks whether a policy would cut off the SSH session of the administrator who applies it. The session is checked only
+//! if it ends on a node of the cluster.
+
+use std::{fs, net::IpAddr};
+
+use dsi_engine::{ScId, SnId};
+use dsi_proto::v1;
+use dsp_schema::foresight::{Compiled, Deed, End, Question, Service, When};
+
+use crate::{policy::NamedPolicy, time::now};
+
+/// What `sshd` tells its sessions: both ends of their connection.
+const VARIABLE: &str = "SSH_CONNECTION";
+/// Parents that are looked at: `sudo` and `su` take the variable away.
+const MAX_PARENTS: usize = 32;
+
+/// The TCP connection of an SSH session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Connection {
+    /// The client's address.
+    pub client: IpAddr,
+    /// The server's address.
+    pub server: IpAddr,
+    /// The server's port.
+    pub port: u16,
+}
+
+impl Connection {
+    /// Of this process or one that it descends from.
+    pub fn found() -> Option<Self> {
+        if let Some(text) = std::env::var(VARIABLE).ok().filter(|text| !text.is_empty()) {
+            return Self::read(&text);
+        }
+        let mut pid = std::os::unix::process::parent_id();
+        for _ in 0..MAX_PARENTS {
+            // Of another administrator's process nobody is told; then nothing is known of a session.
+            let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
+            if let Some(text) = variable(&environment) {
+                return Self::read(&text);
+            }
+            pid = parent(pid).filter(|parent| *parent > 1)?;
+        }
+        None
+    }
+
+    /// `CLIENT PORT SERVER PORT`
+    fn read(text: &str) -> Option<Self> {
+        let mut words = text.split_whitespace();
+        let mut address = || {
+            let word = words.next()?;
+            let port = words.next()?.parse().ok()?;
+            // A link-local one names its interface.
+            let bare = word.split('%').next().unwrap_or(word);
+            let address: IpAddr = bare.parse().ok()?;
+            Some((address.to_canonical(), port))
+        };
+        let (client, _) = address()?;
+        let (server, port) = address()?;
+        Some(Self {
+            client,
+            server,
+            port,
+        })
+    }
+}
+
+fn variable(environment: &[u8]) -> Option<String> {
+    let head = format!("{VARIABLE}=");
+    environment
+        .split(|byte| *byte == 0)
+        .find_map(|entry| entry.strip_prefix(head.as_bytes()))
+        .map(|value| String::from_utf8_lossy(value).into_owned())
+        .filter(|value| !value.is_empty())
+}
+
+/// The parent of a process.
+fn parent(pid: u32) -> Option<u32> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let line = status.lines().find_map(|line| line.strip_prefix("PPid:"))?;
+    line.trim().parse().ok()
+}
+
+/// An access that the session needs and a policy denies, in words, and the rules that would allow it.
+pub type MissingAccess = (String, Option<String>);
+
+/// An SSH session in the terms of a policy.
+#[derive(Clone, Copy, Debug)]
+pub struct SshSession {
+    /// Its connection.
+    pub connection: Connection,
+    /// The zone of the session's processes.
+    zone: ScId,
+    /// The node that they are on.
+    pub node: SnId,
+    /// The node that the client is on, if it is one; nothing says which zone the client has there.
+    client: Option<SnId>,
+}
+
+impl SshSession {
+    /// None if the session's end is no node's, so that the policy is not about it, or management's, which nothing cuts off.
+    /// `scid` and `snid` are the calling process's zone and node, if a module reports them.
+    pub fn of(
+        connection: Connection,
+        nodes: &[v1::Node],
+        scid: Option<u32>,
+        snid: Option<u32>,
+    ) -> Option<Self> {
+        let owner = |address: IpAddr| {
+            let owns = |text: &String| text.parse() == Ok(address);
+            let node = nodes.iter().find(|node| node.addresses.iter().any(owns))?;
+            SnId::node(node.snid)
+        };
+        let node = snid.and_then(SnId::node).or(owner(connection.server))?;
+        // Without a module that could say otherwise, it is what it will be when there is one.
+        let zone = scid.map_or(ScId::DEFAULT, ScId);
+        if zone == ScId::MANAGEMENT {
+            return None;
+        }
+        let client = match connection.client.is_loopback() {
+            true => Some(node),
+            false => owner(connection.client),
+        };
+        Some(Self {
+            connection,
+            zone,
+            node,
+            client,
+        })
+    }
+
+    /// All that the session needs.
+    fn questions(&self, policy: &Compiled) -> [Question; 4] {
+        let client = match self.client {
+            Some(node) => End::of(ScId::DEFAULT, node),
+            None => End {
+                network: Some((self.connection.client, bits(self.connection.client))),
+                ..End::of(ScId::OUTSIDE, SnId::NONE)
+            },
+        };
+        let service = Service {
+            zone: self.zone,
+            node: self.node,
+            port: self.connection.port,
+        };
+        policy.connection(client, service)
+    }
+
+    /// What it lacks under a policy, by its questions.
+    fn answers(&self, asked: &NamedPolicy) -> [Option<MissingAccess>; 4] {
+        let policy = &asked.policy;
+        if !policy.policy().meta().enforcing() {
+            return [const { None }; 4];
+        }
+        // In whatever phase: it can be set without a look at this session.
+        let now = When {
+            phase: None,
+            time: Some(now()),
+            ..When::default()
+        };
+        self.questions(policy).map(|question| {
+            let answer = policy.answer_at(&question, &now);
+            let refusal = answer.cases.iter().find(|case| !case.is_allowed())?;
+            let finding = refusal.findings.iter().find(|f| !f.is_allowed())?;
+            // A rule more helps where none grants, and not against one that denies.
+            let remedy = (finding.rule == 0)
+                .then(|| policy.remedy(&question))
+                .flatten();
+            let deed = match question {
+                Question::Permission { deed, .. } => deed,
+                _ => Deed::Connection,
+            };
+            Some((
+                format!(
+                    "{}:{}: {}",
+                    deed.class(),
+                    deed.permission(),
+                    policy.in_words(&question, finding, &asked.name)
+                ),
+                remedy,
+            ))
+        })
+    }
+
+    /// Whether a policy denies anything that the session needs.
+    pub fn is_denied_by(&self, asked: &NamedPolicy) -> bool {
+        self.answers(asked).iter().any(Option::is_some)
+    }
+
+    /// What a policy would take from it; and what it does not grant, as little as the one in force does. Without one in
+    /// force all is taken.
+    pub fn lacks(
+        &self,
+        asked: &NamedPolicy,
+        in_force: Option<&NamedPolicy>,
+    ) -> (Vec<MissingAccess>, Vec<MissingAccess>) {
+        let before = in_force.map_or([const { None }; 4], |asked| self.answers(asked));
+        let (mut taken, mut never) = (Vec::new(), Vec::new());
+        for (lack, before) in self.answers(asked).into_iter().zip(before) {
+            let list = match before {
+                None => &mut taken,
+                Some(_) => &mut never,
+            };
+            // Socket and process may be of one zone.
+            list.extend(lack.filter(|lack| !list.contains(lack)));
+        }
+        (taken, never)
+    }
+}
+
+const fn bits(address: IpAddr) -> u8 {
+    match address {
+        IpAddr::V4(_) => 32,
+        IpAddr::V6(_) => 128,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A policy in which what `rules` says is all that is granted.
+    fn asked(mode: &str, rules: &str) -> NamedPolicy {
+        let text = format!(
+            r#"<DSP xmlns="urn:dsi:dsp:1" mode="{mode}" default="deny"><contexts><context ScID="10" name="shop"/></contexts>
+            <rules>{rules}</rules></DSP>"#
+        );
+        let document = dsp_schema::parse("new.xml", text.as_bytes()).unwrap();
+        NamedPolicy::unsigned("new.xml", Vec::new(), document).unwrap()
+    }
+
+    fn nodes() -> Vec<v1::Node> {
+        let node = |snid: u32, name: &str, address: &str| v1::Node {
+            snid,
+            name: name.to_owned(),
+            addresses: vec![address.to_owned()],
+            ..v1::Node::default()
+        };
+        vec![
+            node(1, "munster", "192.0.2.1"),
+            node(2, "colby", "2001:db8::2"),
+        ]
+    }
+
+    fn lifeline(connection: &str, scid: Option<u32>) -> Option<SshSession> {
+        SshSession::of(Connection::read(connection).unwrap(), &nodes(), scid, None)
+    }
+
+    const FROM_OUTSIDE: &str = "198.51.100.7 40000 192.0.2.1 22";
+    const FROM_COLBY: &str = "2001:db8::2 40000 192.0.2.1 22";
+    const OUTSIDE_TO_22: &str = "<network_permission><source_ScID>outside</source_ScID><target_ScID>default</target_ScID>\
+                                 <port>22</port><grant>connect</grant></network_permission>";
+
+    pub fn lacks(connection: &str, scid: u32, rules: &str) -> Vec<MissingAccess> {
+        let lifeline = lifeline(connection, Some(scid)).unwrap();
+        let (taken, never) = lifeline.lacks(&asked("enforcing", rules), None);
+        assert_eq!(never, []);
+        taken
+    }
+
+    #[test]
+    fn what_the_policy_in_force_does_not_grant_either_is_not_taken() {
+        let lifeline = lifeline(FROM_OUTSIDE, Some(2)).unwrap();
+        let new = asked("enforcing", "");
+        let counts = |new: &NamedPolicy, mode: &str, rules: &str| {
+            let (taken, never) = lifeline.lacks(new, Some(&asked(mode, rules)));
+            (taken.len(), never.len())
+        };
+        assert_eq!(counts(&new, "enforcing", ""), (0, 1));
+        // The twins: it grants it, or refuses nothing.
+        assert_eq!(counts(&new, "enforcing", OUTSIDE_TO_22), (1, 0));
+        assert_eq!(counts(&new, "permissive", ""), (1, 0));
+        // A label that the policy in force does not give: each is asked by its own.
+        let label = "<socket_label><protocol>tcp</protocol><port>22</port><new_ScID>shop</new_ScID></socket_label>";
+        let labelled = asked("enforcing", &format!("{OUTSIDE_TO_22}{label}"));
+        assert_eq!(counts(&labelled, "enforcing", OUTSIDE_TO_22), (3, 0));
+    }
+
+    #[test]
+    fn session_from_outside_needs_its_port() {
+        assert_eq!(lacks(FROM_OUTSIDE, 2, OUTSIDE_TO_22), []);
+        let other_port = OUTSIDE_TO_22.replace("22", "23");
+        for rules in ["", &other_port] {
+            let lacks = lacks(FROM_OUTSIDE, 2, rules);
+            let [(why, Some(rule))] = lacks.as_slice() else {
+                panic!("{lacks:?}")
+            };
+            assert_eq!(why, "network:connect: denied: no rule grants it");
+            assert_eq!(
+                self::lacks(FROM_OUTSIDE, 2, rule),
+                [],
+                "the remedy is one: {rule}"
+            );
+        }
+    }
+
+    #[test]
+    fn rule_that_denies_is_named_and_no_other_one_proposed() {
+        let banned = format!(
+            "{OUTSIDE_TO_22}<network_permission id=\"banned\"><source_ScID>outside</source_ScID>\
+             <target_ScID>default</target_ScID><address>198.51.100.0/24</address><deny>connect</deny></network_permission>"
+        );
+        let found = lacks(FROM_OUTSIDE, 2, &banned);
+        assert!(found[0].0.contains("\"banned\" (new.xml:2)"), "{found:?}");
+        assert_eq!(found[0].1, None);
+        assert_eq!(lacks("203.0.113.9 40000 192.0.2.1 22", 2, &banned), []);
+    }
+
+    #[test]
+    fn session_from_a_node_is_no_session_from_outside() {
+        let among = "<network_permission><source_ScID>default</source_ScID><target_ScID>default</target_ScID>\
+                     <grant>connect</grant></network_permission>";
+        assert_eq!(lacks(FROM_COLBY, 2, among), []);
+        assert_eq!(lacks(FROM_COLBY, 2, OUTSIDE_TO_22).len(), 1);
+        assert_eq!(lacks(FROM_OUTSIDE, 2, among).len(), 1);
+        // A tunnel's other end.
+        assert_eq!(lacks("127.0.0.1 40000 192.0.2.1 22", 2, among), []);
+        assert_eq!(
+            lacks("::ffff:127.0.0.1 1 ::ffff:192.0.2.1 22", 2, "").len(),
+            1
+        );
+        // A node that may not speak for the zone any more.
+        let hosted = format!("{among}<hosting><SnID>1</SnID><ScID>default</ScID></hosting>");
+        assert_eq!(lacks(FROM_COLBY, 2, &hosted).len(), 1);
+    }
+
+    #[test]
+    fn zone_of_its_own_needs_its_sockets_too() {
+        let to_shop = OUTSIDE_TO_22.replace("default", "shop");
+        let lacking = lacks(FROM_OUTSIDE, 10, &to_shop);
+        let classes: Vec<_> = lacking
+            .iter()
+            .map(|(why, _)| why.split(": ").next().unwrap())
+            .collect();
+        assert_eq!(classes, ["socket:receive", "socket:send"]);
+        let remedies: String = lacking.iter().flat_map(|(_, rule)| rule.clone()).collect();
+        assert_eq!(lacks(FROM_OUTSIDE, 10, &format!("{to_shop}{remedies}")), []);
+        // A port with a label of its own.
+        let label = "<socket_label><protocol>tcp</protocol><port>22</port><new_ScID>shop</new_ScID></socket_label>";
+        let labelled = lacks(FROM_OUTSIDE, 2, &format!("{OUTSIDE_TO_22}{label}"));
+        assert_eq!(labelled.len(), 3, "{labelled:?}");
+    }
+
+    #[test]
+    fn nothing_is_lacking_where_nothing_is_refused() {
+        let permissive = asked("permissive", "");
+        let zone = lifeline(FROM_OUTSIDE, Some(2)).unwrap();
+        assert_eq!(zone.lacks(&permissive, None), (vec![], vec![]));
+        // What no module tells is what it will be.
+        let enforcing = asked("enforcing", "");
+        assert_eq!(
+            lifeline(FROM_OUTSIDE, None)
+                .unwrap()
+                .lacks(&enforcing, None)
+                .0
+                .len(),
+            1
+        );
+        // Nothing cuts the management off, and the policy says nothing of what is no node.
+        assert!(lifeline(FROM_OUTSIDE, Some(1)).is_none());
+        assert!(lifeline("198.51.100.7 40000 203.0.113.1 22", Some(2)).is_none());
+    }
+
+    #[test]
+    fn connection_is_what_sshd_tells() {
+        let read = Connection::read("fe80::1%eth0 40000 2001:db8::1 2222").unwrap();
+        assert_eq!(read.client, "fe80::1".parse::<IpAddr>().unwrap());
+        assert_eq!(
+            (read.server, read.port),
+            ("2001:db8::1".parse().unwrap(), 2222)
+        );
+        for odd in ["", "192.0.2.1", "a b c d", "192.0.2.1 1 192.0.2.2 x"] {
+            assert_eq!(Connection::read(odd), None, "{odd}");
+        }
+        let environment = b"A=1\0SSH_CONNECTION=1.2.3.4 5 6.7.8.9 22\0B=2\0";
+        assert_eq!(variable(environment).unwrap(), "1.2.3.4 5 6.7.8.9 22");
+        assert_eq!(variable(b"XSSH_CONNECTION=1\0SSH_CONNECTION=\0"), None);
+        let own = std::process::id();
+        assert_eq!(parent(own), Some(std::os::unix::process::parent_id()));
+    }
+}

@@ -1,0 +1,99 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! A compiled policy with the name and source that reports refer to.
+
+use dsp_schema::{
+    Dsp,
+    foresight::{Compiled, ForesightError},
+};
+use serde::Serialize;
+
+/// A policy that can be queried, and its name in reports.
+pub struct NamedPolicy {
+    /// Its file, or its version on the server.
+    pub name: String,
+    /// Its text.
+    pub source: Vec<u8>,
+    /// The policy.
+    pub policy: Compiled,
+}
+
+/// A policy that cannot be compiled for analysis.
+#[derive(Debug, thiserror::Error)]
+#[error("{policy}: {source}")]
+pub struct AnalysisError {
+    /// The policy's name.
+    pub policy: String,
+    /// The cause.
+    pub source: ForesightError,
+}
+
+impl NamedPolicy {
+    /// A policy with the image that was signed, which is not compiled again.
+    pub fn with_image(
+        name: String,
+        source: Vec<u8>,
+        document: Dsp,
+        image: Vec<u8>,
+    ) -> Result<Self, AnalysisError> {
+        Self::made(name, source, Compiled::with_image(document, image))
+    }
+
+    /// A document that is not signed yet.
+    pub fn unsigned(name: &str, source: Vec<u8>, document: Dsp) -> Result<Self, AnalysisError> {
+        Self::made(name.to_owned(), source, Compiled::new(document))
+    }
+
+    fn made(
+        name: String,
+        source: Vec<u8>,
+        made: Result<Compiled, ForesightError>,
+    ) -> Result<Self, AnalysisError> {
+        match made {
+            Ok(policy) => Ok(Self {
+                name,
+                source,
+                policy,
+            }),
+            Err(source) => Err(AnalysisError {
+                policy: name,
+                source,
+            }),
+        }
+    }
+
+    /// The rule of a decision, for machines.
+    pub fn rule(&self, id: u32) -> Option<RuleReport> {
+        self.policy.rule(id).map(|rule| RuleReport {
+            number: rule.id,
+            kind: rule.body.kind(),
+            id: rule.xml_id.clone(),
+            comment: rule.comment.clone(),
+            file: self
+                .policy
+                .document()
+                .part(rule)
+                .map(|part| part.name.clone()),
+            line: rule.line,
+        })
+    }
+
+    /// Whether it refuses nothing.
+    pub fn is_permissive(&self) -> bool {
+        !self.policy.policy().meta().enforcing()
+    }
+}
+
+/// A rule of a policy.
+#[derive(Serialize)]
+pub struct RuleReport {
+    number: u32,
+    kind: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    comment: Option<String>,
+    /// The included file that it stands in.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    file: Option<String>,
+    line: usize,
+}

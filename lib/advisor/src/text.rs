@@ -1,0 +1,35 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Formats untrusted text and addresses for display.
+
+use dsp_schema::text::is_unprintable;
+
+/// An address with its port, if it has one.
+pub fn endpoint(address: &str, port: u32) -> String {
+    match (address, port) {
+        ("", _) => "-".to_owned(),
+        (address, 0) => printable(address),
+        (address, port) if address.contains(':') => format!("[{}]:{port}", printable(address)),
+        (address, port) => format!("{}:{port}", printable(address)),
+    }
+}
+
+/// Replaces unprintable characters with `?`. Names come from processes and documents, and must not control the
+/// terminal or hide text in it.
+pub fn printable(text: &str) -> String {
+    text.chars()
+        .map(|c| if is_unprintable(c) { '?' } else { c })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_are_written_with_their_ports() {
+        assert_eq!(endpoint("2001:db8::1", 7), "[2001:db8::1]:7");
+        assert_eq!(endpoint("10.0.0.1", 0), "10.0.0.1");
+        assert_eq!(endpoint("", 9), "-");
+        assert_eq!(printable("a\u{1b}\u{202e}\u{200b}\u{e9}"), "a???\u{e9}");
+    }
+}
