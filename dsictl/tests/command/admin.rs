@@ -11,9 +11,9 @@ use std::{
 use dsi_proto::pki::{self, Authority, Identity, Life, PrivateKey};
 use ssd::credentials::renew_administrator;
 
-use crate::{
-    common::{Run, command, example},
-    server::{PATIENCE, Temper, World, refusal},
+use crate::common::{
+    Run, command, example,
+    world::{PATIENCE, Temper, World, refusal},
 };
 
 /// Another administrator of a world's cluster, on a machine of his own.

@@ -3,9 +3,9 @@
 
 use std::fs;
 
-use crate::{
-    common::Run,
-    server::{Temper, World},
+use crate::common::{
+    Run,
+    world::{Temper, World},
 };
 
 const OPEN: &str = r#"<allow from="default" to="default outside"/>

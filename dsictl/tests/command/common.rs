@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Runs the built `dsictl` and looks at what it leaves behind.
 
+pub mod world;
+
 use std::{
     ffi::OsStr,
     path::{Path, PathBuf},

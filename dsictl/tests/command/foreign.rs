@@ -9,9 +9,9 @@ use std::{
 
 use serde_json::Value;
 
-use crate::{
-    common::dsictl,
-    server::{Temper, World},
+use crate::common::{
+    dsictl,
+    world::{Temper, World},
 };
 
 fn run(program: &str, directory: &Path, arguments: &[&str]) -> Output {

@@ -3,9 +3,9 @@
 
 use std::fs;
 
-use crate::{
-    common::{Run, example},
-    server::{Temper, World},
+use crate::common::{
+    Run, example,
+    world::{Temper, World},
 };
 
 /// The entries that the server has, as they are hashed.

@@ -3,15 +3,20 @@
 
 mod admin;
 mod analysis;
+mod apply;
+mod audit;
 mod checks;
 mod cli;
+mod cluster;
 mod common;
 mod foreign;
-mod foresight;
 mod hostile;
 mod infer;
 mod journal;
-mod server;
+mod lockout;
+mod nodes;
+mod pkcs11;
+mod queries;
+mod rollback;
 mod signer;
 mod text;
-mod token;

@@ -20,9 +20,9 @@ use ssd::{
     store::{GroupStore, PolicyFiles, Store as _},
 };
 
-use crate::{
-    common::{Cluster, Run, command, example},
-    server::{Temper, World},
+use crate::common::{
+    Cluster, Run, command, example,
+    world::{Temper, World},
 };
 
 /// An administrator with a profile, and a directory to work in.

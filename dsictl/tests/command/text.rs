@@ -3,10 +3,7 @@
 
 use std::{fs, path::Path};
 
-use crate::{
-    common::{Run, command, dsictl, example},
-    server::World,
-};
+use crate::common::{Run, command, dsictl, example, world::World};
 
 const HOSTILE: &str = "one\nFORGED\r\u{9b}31m\u{202e}\u{2028}two";
 const HOSTILE_XML: &str = "one&#10;FORGED&#13;&#x9b;31m&#x202e;&#x2028;two";

@@ -4,8 +4,10 @@
 use std::{fs, os::unix::fs::PermissionsExt as _, path::PathBuf, process::Command};
 
 use crate::{
-    common::example,
-    server::{Temper, World},
+    common::{
+        example,
+        world::{Temper, World},
+    },
     signer::{Person, in_force, openssl_agrees, says},
 };
 

@@ -1,0 +1,397 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! `policy apply`, `show` and `history` against a server: delivery to the nodes, and what stops it.
+
+use std::fs;
+
+use ssd::{
+    config,
+    store::{GroupStore, Store as _},
+};
+use tokio::runtime::Runtime;
+
+use crate::common::{
+    example,
+    world::{Temper, World},
+};
+
+#[test]
+fn a_policy_goes_to_every_node_and_its_history_is_kept() {
+    let world = World::start();
+    let empty = world.dsictl(&["status"]).ends(0);
+    assert!(empty.stdout.starts_with("cluster  telecom ("), "{empty:?}");
+    assert!(empty.stdout.contains("policy   none\n"), "{empty:?}");
+    let none = world.dsictl(&["policy", "show"]).ends(1);
+    assert!(
+        none.stderr.contains("no policy has been applied yet"),
+        "{none:?}"
+    );
+
+    let _colby = world.join("colby", 1, Temper::Willing);
+    let munster = world.join("munster", 2, Temper::Willing);
+    let file = example("two-operators.xml");
+    let applied = world
+        .dsictl(&["policy", "apply", &file, "--comment", "ticket 4711"])
+        .ends(0);
+    assert!(
+        applied
+            .stdout
+            .starts_with("policy 1 is signed and stored: enforcing, 24 rules"),
+        "{applied:?}"
+    );
+    assert!(
+        applied
+            .stdout
+            .ends_with("policy 1 is in force on 2 of 2 connected nodes\n"),
+        "{applied:?}"
+    );
+
+    let status = world.dsictl(&["--json", "status"]).ends(0).json();
+    assert_eq!(
+        (&status["policy_version"], &status["mode"]),
+        (&1.into(), &"enforcing".into())
+    );
+    assert_eq!(
+        (&status["connected"], &status["lagging"]),
+        (&2.into(), &0.into())
+    );
+
+    // The second version: rises by itself, and says which nodes are away.
+    drop(munster);
+    world.poll(&["--json", "status"], |run| run.json()["connected"] == 1);
+    let applied = world
+        .dsictl(&[
+            "--json",
+            "policy",
+            "apply",
+            &example("two-operators-permissive.xml"),
+        ])
+        .ends(0);
+    let steps: Vec<serde_json::Value> = applied
+        .stdout
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect();
+    let (first, last) = (steps.first().unwrap(), steps.last().unwrap());
+    assert_eq!(
+        (&first["step"], &first["version"], &first["mode"]),
+        (&"stored".into(), &2.into(), &"permissive".into())
+    );
+    assert_eq!(last["step"], "done");
+    assert_eq!(
+        (&last["in_force"], &last["away"]),
+        (
+            &serde_json::json!(["colby"]),
+            &serde_json::json!(["munster"])
+        )
+    );
+
+    let history = world
+        .dsictl(&["--json", "policy", "history"])
+        .ends(0)
+        .json();
+    let versions: Vec<_> = history["policies"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|p| p["version"].as_u64().unwrap())
+        .collect();
+    assert_eq!(versions, [2, 1]);
+    assert_eq!(history["policies"][1]["comment"], "ticket 4711");
+    assert_eq!(history["policies"][1]["applied_by"], "admin");
+
+    let xml = world.dsictl(&["policy", "show", "1", "--xml"]).ends(0);
+    assert_eq!(
+        xml.stdout,
+        fs::read_to_string(&file).unwrap(),
+        "byte for byte"
+    );
+    let shown = world.dsictl(&["policy", "show", "1"]).ends(0);
+    assert!(
+        shown
+            .stdout
+            .contains("signed by  CN=DSI cluster telecom policy signer (verified)"),
+        "{shown:?}"
+    );
+    world.dsictl(&["policy", "show", "9"]).ends(1);
+}
+
+#[test]
+fn a_policy_of_several_files_comes_back_byte_for_byte() {
+    let world = World::start();
+    let names = ["main.xml", "phonemania.xml", "ringbell.xml", "tenderly.xml"];
+    let source = |name: &str| example(&format!("three-operators/{name}"));
+    let main = source("main.xml");
+    world.dsictl(&["policy", "apply", &main]).ends(0);
+
+    let run = world.dsictl(&["policy", "show", "1", "--xml"]).ends(0);
+    assert_eq!(run.stdout, fs::read_to_string(&main).unwrap());
+    assert!(
+        run.stderr
+            .contains("includes phonemania.xml, ringbell.xml, tenderly.xml; --out DIR"),
+        "{run:?}"
+    );
+    let json = world
+        .dsictl(&["--json", "policy", "show", "--xml"])
+        .ends(0)
+        .json();
+    assert_eq!(json["files"].as_array().unwrap().len(), 4);
+    assert_eq!(
+        json["files"][2]["text"],
+        fs::read_to_string(source("ringbell.xml")).unwrap()
+    );
+
+    let directory = tempfile::tempdir().unwrap();
+    let out = directory.path().join("out");
+    let out_text = out.display().to_string();
+    let write = ["policy", "show", "1", "--xml", "--out", &out_text];
+    world.dsictl(&write).ends(0);
+    for name in names {
+        assert_eq!(
+            fs::read(out.join(name)).unwrap(),
+            fs::read(source(name)).unwrap(),
+            "{name}"
+        );
+    }
+    let again = world.dsictl(&write).ends(1);
+    assert!(again.stderr.contains("is there already"), "{again:?}");
+
+    // What was written back is the same policy; one comment in one file is not, though it decides nothing.
+    let written = out.join("main.xml").display().to_string();
+    world
+        .dsictl(&["policy", "diff", "--in-force", &written])
+        .ends(0);
+    world.dsictl(&["policy", "apply", &written]).ends(0);
+    let text = fs::read_to_string(out.join("tenderly.xml")).unwrap();
+    fs::write(out.join("tenderly.xml"), text + "<!-- more -->").unwrap();
+    world
+        .dsictl(&["policy", "diff", "--in-force", &written])
+        .ends(0);
+    world.dsictl(&["policy", "apply", &written]).ends(0);
+    let history = world
+        .dsictl(&["--json", "policy", "history"])
+        .ends(0)
+        .json();
+    let hash = |version: u64| {
+        let policies = history["policies"].as_array().unwrap();
+        let found = policies.iter().find(|policy| policy["version"] == version);
+        found.unwrap()["source_sha256"].as_str().unwrap().to_owned()
+    };
+    assert_eq!(hash(1), hash(2));
+    assert_ne!(hash(2), hash(3));
+    let asked = world
+        .dsictl(&[
+            "policy",
+            "can",
+            "phonemania@5",
+            "network:send",
+            "ringbell@5",
+        ])
+        .ends(0);
+    assert!(
+        asked.stdout.contains("\"peering\" (phonemania.xml:"),
+        "{asked:?}"
+    );
+    world
+        .dsictl(&[
+            "policy",
+            "can",
+            "phonemania@5",
+            "network:connect",
+            "ringbell@5",
+        ])
+        .ends(1);
+}
+
+#[test]
+fn nodes_with_newer_policies_than_the_server_are_passed_by_force_only_and_never_counted() {
+    let world = World::start();
+    let colby = world.join("colby", 1, Temper::Willing);
+    let file = example("two-operators.xml");
+    let apply = ["policy", "apply", &file];
+    world.dsictl(&apply).ends(0);
+    // As if the server came from a backup.
+    colby.has_policy(&world, 9);
+    let run = world.dsictl(&apply).ends(1);
+    assert!(run.stderr.contains("newest policy is 1"), "{run:?}");
+    assert!(run.stderr.contains("colby (policy 9, 8 above)"), "{run:?}");
+    assert!(run.stderr.contains("makes this policy 10"), "{run:?}");
+    let run = world.dsictl(&[&apply[..], &["--force"]].concat()).ends(0);
+    let all = "policy 10 is in force on 1 of 1 connected nodes";
+    assert!(run.stdout.contains(all), "{run:?}");
+    world.dsictl(&apply).ends(0);
+
+    // One that lies holds up nothing, uses no versions up, and enforces nothing that anybody knows.
+    let munster = world.join("munster", 2, Temper::Silent);
+    munster.has_policy(&world, u64::MAX);
+    let run = world.dsictl(&apply).ends(1);
+    let one = "policy 12 is in force on 1 of 2 connected nodes";
+    assert!(run.stdout.contains(one), "{run:?}");
+    assert!(run.stderr.contains("not in force on munster"), "{run:?}");
+}
+
+#[test]
+fn a_node_that_refuses_or_is_silent_is_named() {
+    let world = World::start();
+    let _colby = world.join("colby", 1, Temper::Willing);
+    let _munster = world.join("munster", 2, Temper::Refusing);
+    let file = example("two-operators.xml");
+    let run = world.dsictl(&["policy", "apply", &file]).ends(1);
+    assert!(
+        run.stdout
+            .contains("munster: refused: policy-commit: the kernel has no memory"),
+        "{run:?}"
+    );
+    assert!(
+        run.stdout.contains("in force on 1 of 2 connected nodes"),
+        "{run:?}"
+    );
+    assert!(
+        run.stderr
+            .contains("policy 1 is not in force on munster (policy-commit"),
+        "{run:?}"
+    );
+    let status = world.dsictl(&["status"]).ends(0);
+    assert!(status.stdout.contains("LAGS"), "{status:?}");
+
+    let _limerick = world.join("limerick", 3, Temper::Silent);
+    let run = world
+        .dsictl(&["policy", "apply", &file, "--timeout", "5s"])
+        .ends(1);
+    assert!(
+        run.stderr.contains("limerick (still at policy 0)"),
+        "{run:?}"
+    );
+    // Who does not wait is not told, and has not failed.
+    let run = world
+        .dsictl(&["policy", "apply", &file, "--no-wait"])
+        .ends(0);
+    assert_eq!(run.stdout.lines().count(), 1, "{run:?}");
+}
+
+#[test]
+fn a_policy_of_a_foreign_signer_is_refused_and_nothing_changes() {
+    let world = World::start();
+    let file = example("two-operators.xml");
+    world.dsictl(&["policy", "apply", &file]).ends(0);
+    let stranger = dsi_proto::signature::generate_signer("stranger").unwrap();
+    fs::write(world.cluster.file("signer.key"), stranger.key_pem()).unwrap();
+    let run = world.dsictl(&["policy", "apply", &file]).ends(1);
+    assert!(
+        run.stderr
+            .contains("does not belong to the signer's certificate"),
+        "{run:?}"
+    );
+    fs::write(world.cluster.file("anchor.der"), stranger.certificate_der()).unwrap();
+    let run = world.dsictl(&["policy", "apply", &file]).ends(5);
+    assert!(run.stderr.contains("CN=stranger"), "{run:?}");
+    assert_eq!(
+        world.dsictl(&["--json", "status"]).ends(0).json()["policy_version"],
+        1
+    );
+    // And what such an administrator is shown, he does not believe.
+    let run = world.dsictl(&["policy", "show"]).ends(1);
+    assert!(run.stderr.contains("is not to be trusted"), "{run:?}");
+}
+
+#[test]
+fn quorum_is_enough_and_names_the_others() {
+    let world = World::start();
+    let _colby = world.join("colby", 1, Temper::Willing);
+    let munster = world.join("munster", 2, Temper::Silent);
+    let policy = example("two-operators.xml");
+    let apply = |quorum| {
+        world.dsictl(&[
+            "policy",
+            "apply",
+            &policy,
+            "--timeout",
+            "1h",
+            "--quorum",
+            quorum,
+        ])
+    };
+    for enough in ["1", "50%"] {
+        let run = apply(enough).ends(0);
+        assert!(run.stdout.contains("not in force on: munster"), "{run:?}");
+    }
+    drop(munster);
+    let run = apply("51%").ends(1);
+    assert!(
+        run.stderr.contains("the quorum is 2") && run.stdout.contains("later: munster"),
+        "{run:?}"
+    );
+    apply("101%").ends(2);
+}
+
+#[test]
+fn a_change_of_a_long_policy_is_sent_and_stored_as_a_delta() {
+    let mut world = World::start();
+    let file = world.cluster.file("long.xml");
+    let text = fs::read_to_string(example("two-operators.xml")).unwrap();
+    let text = |last: &str| format!("{text}<!--\n{}{last} -->\n", "a long story\n".repeat(9000));
+    for last in ["begins", "ends"] {
+        fs::write(&file, text(last)).unwrap();
+        let apply = ["policy", "apply", file.to_str().unwrap()];
+        world.dsictl(&apply).ends(0);
+    }
+    world.restart(|cluster| {
+        Runtime::new().unwrap().block_on(async {
+            let path = cluster.data.join(config::STORE);
+            let store = GroupStore::open(&path, None, None).await.unwrap();
+            assert_eq!(store.policy_delta(1).await.unwrap(), None);
+            assert!(store.policy_delta(2).await.unwrap().is_some());
+            let files = store.policy_files(2).await.unwrap().unwrap();
+            assert!(files.source == text("ends").as_bytes());
+            store.close().await;
+        });
+    });
+}
+
+#[test]
+fn the_policy_in_force_is_asked_and_compared() {
+    let world = World::start();
+    let question = ["policy", "can", "maintenance", "network:send", "ringbell"];
+    // Before there is one there is no answer, which is not 'no'.
+    let none = world.dsictl(&question).ends(2);
+    assert!(
+        none.stderr.contains("no policy has been applied yet"),
+        "{none:?}"
+    );
+    let (old, new) = (
+        example("two-operators.xml"),
+        example("two-operators-changed.xml"),
+    );
+    world.dsictl(&["policy", "apply", &old]).ends(0);
+    let run = world.dsictl(&question).ends(0);
+    assert!(
+        run.stdout.contains("\"maintenance-ringbell\" (policy 1:"),
+        "{run:?}"
+    );
+    world
+        .dsictl(&["policy", "diff", "--in-force", &old])
+        .ends(0);
+    let run = world
+        .dsictl(&["policy", "diff", "--in-force", &new])
+        .ends(1);
+    assert!(
+        run.stdout
+            .contains("- maintenance may no longer send datagrams to ringbell (network)\n"),
+        "{run:?}"
+    );
+    world.dsictl(&["policy", "apply", &new]).ends(0);
+    let run = world.dsictl(&question).ends(1);
+    assert!(run.stdout.contains("denied: no rule grants it"), "{run:?}");
+    let directory = tempfile::tempdir().unwrap();
+    let expectations = directory.path().join("after.expect");
+    fs::write(&expectations, "deny maintenance network:send ringbell\n").unwrap();
+    let run = world
+        .dsictl(&["policy", "test", &expectations.display().to_string()])
+        .ends(0);
+    assert_eq!(run.stdout, "policy 2: 1 passed, 0 failed\n");
+
+    // A policy that the policy signers did not sign answers nothing.
+    let stranger = dsi_proto::signature::generate_signer("stranger").unwrap();
+    fs::write(world.cluster.file("anchor.der"), stranger.certificate_der()).unwrap();
+    let run = world.dsictl(&question).ends(2);
+    assert!(run.stderr.contains("is not to be trusted"), "{run:?}");
+}

@@ -1,0 +1,232 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! `audit tail`, `explain` and `policy learn` with a server's events.
+
+use std::{
+    fs,
+    process::Stdio,
+    time::{Duration, Instant},
+};
+
+use crate::common::{
+    Run, command, dsictl, example,
+    world::{PATIENCE, Temper, World, refusal},
+};
+
+#[test]
+fn refusals_of_the_kernels_are_followed_with_their_names() {
+    let world = World::start();
+    let _colby = world.join("colby", 1, Temper::Willing);
+    let munster = world.join("munster", 2, Temper::Willing);
+    world
+        .dsictl(&["policy", "apply", &example("two-operators.xml")])
+        .ends(0);
+
+    // Live: the follower is there first.
+    let follower = command(&["audit", "tail", "--count", "2", "--node", "munster"])
+        .env("DSI_PROFILE", &world.cluster.profile)
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    // Whether it listens yet cannot be seen from here, so events go on until it has had its two.
+    let (done, ended) = std::sync::mpsc::channel();
+    std::thread::spawn(move || done.send(follower.wait_with_output().unwrap()));
+    let deadline = Instant::now() + PATIENCE;
+    let mut serial = 0;
+    let output = loop {
+        serial += 1;
+        munster.refused(&world, refusal(serial));
+        match ended.recv_timeout(Duration::from_millis(50)) {
+            Ok(output) => break output,
+            Err(_) => assert!(
+                Instant::now() < deadline,
+                "the follower saw nothing of {serial} events"
+            ),
+        }
+    };
+    let followed = Run::from(output).ends(0);
+    let line = followed.stdout.lines().next().unwrap();
+    let (line, id) = line.rsplit_once(", ").unwrap();
+    assert!(id.starts_with("2-0badcafe-"), "{id}");
+    assert_eq!(
+        line,
+        "2023-11-14T22:13:20.000Z munster REFUSED: network send, 10 (phonemania)@colby -> 20 (ringbell)@munster, udp \
+         10.0.0.1:8800 -> 10.0.0.2:9001, RingBellBE[42], no-permission by no rule (the policy's default), policy 1"
+    );
+
+    let replayed = world
+        .dsictl(&["--json", "audit", "tail", "--replay", "1", "--count", "1"])
+        .ends(0);
+    let event: serde_json::Value = serde_json::from_str(replayed.stdout.trim()).unwrap();
+    assert_eq!(
+        (&event["sscid"], &event["source"]["context"]),
+        (&10.into(), &"phonemania".into())
+    );
+    assert_eq!(
+        (&event["node_name"], &event["node_snid"]),
+        (&"munster".into(), &2.into())
+    );
+    let run = world
+        .dsictl(&["audit", "tail", "--node", "nowhere"])
+        .ends(1);
+    assert!(run.stderr.contains("no node `nowhere`"), "{run:?}");
+}
+
+#[test]
+fn a_refusal_is_explained_by_the_policy_of_then_and_asked_of_the_newest() {
+    let world = World::start();
+    let _colby = world.join("colby", 1, Temper::Willing);
+    let munster = world.join("munster", 2, Temper::Willing);
+    // A node that waits for its first policy.
+    let mut closed = refusal(1);
+    (closed.reason, closed.policy_version) = ("no-policy".to_owned(), 0);
+    munster.refused(&world, closed);
+    let told = world.poll(&["explain", "2-0badcafe-1"], |run| run.code == 0);
+    assert!(
+        told.stdout.contains("has no policy yet") && !told.stdout.contains("  now "),
+        "{told:?}"
+    );
+    let example = example("two-operators.xml");
+    world.dsictl(&["policy", "apply", &example]).ends(0);
+    let unknown = world.dsictl(&["explain", "2-0badcafe-7"]).ends(1);
+    assert!(
+        unknown.stderr.contains("no event `2-0badcafe-7`")
+            && unknown.stderr.contains("audit tail --replay"),
+        "{unknown:?}"
+    );
+
+    munster.refused(&world, refusal(7));
+    let told = world.poll(&["explain", "2-0badcafe-7"], |run| run.code == 0);
+    let lines: Vec<&str> = told.stdout.lines().map(str::trim_start).collect();
+    let rule = "<network_permission><source_ScID>phonemania</source_ScID><source_SnID>1</source_SnID>\
+                <target_ScID>ringbell</target_ScID><target_SnID>2</target_SnID><grant>send</grant></network_permission>";
+    assert_eq!(
+        lines,
+        [
+            "2-0badcafe-7 2023-11-14T22:13:20.000Z: REFUSED on node munster",
+            "who    phonemania (ScID 10) on node colby, 10.0.0.1:8800; its process is not known here: `ss -anup 'sport = \
+             :8800'` on colby while it runs",
+            "what   network send, udp",
+            "whom   ringbell (ScID 20) on node munster, 10.0.0.2:9001; its process is not known here: `ss -anup 'sport = \
+             :9001'` on munster while it runs",
+            "why    no rule allows it, and the policy denies by default [no-permission]",
+            "rule   policy 1: denied: no rule grants it",
+            "now    policy 1 would still refuse it: denied: no rule grants it",
+            "allow  policy 1 allows it with this rule, and nothing changes but what it says (tried):",
+            rule,
+        ],
+        "{told:?}"
+    );
+
+    // With the rule, the newest policy lets it pass; the one of then is still named.
+    let text = fs::read_to_string(&example).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let write = |name: &str, rules: &str| {
+        let file = directory.path().join(name).display().to_string();
+        let with = text.replacen("</rules>", &format!("{rules}\n</rules>"), 1);
+        fs::write(&file, with).unwrap();
+        file
+    };
+    world
+        .dsictl(&["policy", "apply", &write("allowed.xml", rule)])
+        .ends(0);
+    let told = world.dsictl(&["explain", "2-0badcafe-7"]).ends(0);
+    assert!(
+        told.stdout
+            .contains("rule   policy 1: denied: no rule grants it\n")
+            && told.stdout.contains(
+                "now    policy 2 would let it pass: allowed by network_permission (policy 2:"
+            )
+            && !told.stdout.contains("  allow "),
+        "{told:?}"
+    );
+
+    // A deny is named instead of a rule.
+    let deny = "<network_permission id=\"rivals\" comment=\"ticket 4711\"><source_ScID>10</source_ScID>\
+                <target_ScID>20</target_ScID><deny>send</deny></network_permission>";
+    let denying = write("denied.xml", deny);
+    let told = world
+        .dsictl(&["--json", "explain", "2-0badcafe-7", "--policy", &denying])
+        .ends(0)
+        .json();
+    let why = told["no_rule"].as_str().unwrap();
+    assert!(
+        why.contains("network_permission \"rivals\" (") && why.contains("ticket 4711"),
+        "{told:#}"
+    );
+    assert_eq!(
+        (&told["now"]["allowed"], &told["now"]["rule"]["id"]),
+        (&false.into(), &"rivals".into())
+    );
+    assert_eq!(told["decided_by"]["policy"], "policy 1");
+    assert!(told.get("allow").is_none(), "{told:#}");
+    assert_eq!(told["event"]["hook"], "socket_sock_rcv_skb");
+}
+
+#[test]
+fn rules_are_learned_of_the_servers_events_and_of_files() {
+    let world = World::start();
+    let munster = world.join("munster", 2, Temper::Willing);
+    let example = example("two-operators.xml");
+    world.dsictl(&["policy", "apply", &example]).ends(0);
+    for (serial, enforced, reason) in [
+        (1, false, "no-permission"),
+        (2, false, "no-permission"),
+        (3, true, "no-permission"),
+        (4, false, "bad-mac"),
+    ] {
+        let mut event = refusal(serial);
+        (event.enforced, event.reason) = (enforced, reason.to_owned());
+        event.suppressed = u64::from(serial == 2) * 9;
+        munster.refused(&world, event);
+    }
+    world.poll(&["explain", "2-0badcafe-4"], |run| run.code == 0);
+    let rule = "<network_permission comment=\"learned: seen 2 times, last 2023-11-14T22:13:20.000Z, by programs not known \
+                where the packets arrived\"><source_ScID>phonemania</source_ScID><source_SnID>1</source_SnID>\
+                <target_ScID>ringbell</target_ScID><target_SnID>2</target_SnID><grant>send</grant></network_permission>";
+    let run = world.dsictl(&["policy", "learn"]).ends(0);
+    assert_eq!(run.stdout, format!("{rule}\n"));
+    for told in [
+        "rules: 1, of events: 4 from 2023-11-14T22:13:20.000Z to ",
+        "refusals that no event tells of: 9",
+        "left out, as they were carried out: 1;",
+        "not proposed, seen once: phonemania network:send ringbell: bad-mac",
+    ] {
+        assert!(run.stderr.contains(told), "{told}: {run:?}");
+    }
+    let none = world
+        .dsictl(&["policy", "learn", "--node", "2", "--json"])
+        .ends(0)
+        .json();
+    assert_eq!(none["seen"]["missing"], 9);
+    let run = world
+        .dsictl(&["policy", "learn", "--node", "colby"])
+        .ends(1);
+    assert!(run.stderr.contains("no node `colby`"), "{run:?}");
+
+    // The same of a file, into the whole document, which is what it was but for the rule.
+    let directory = tempfile::tempdir().unwrap();
+    let file = |name: &str| directory.path().join(name).display().to_string();
+    let tail = world
+        .dsictl(&["--json", "audit", "tail", "--replay", "9", "--count", "4"])
+        .ends(0);
+    fs::write(file("events"), &tail.stdout).unwrap();
+    let run = dsictl(&["policy", "learn", "--policy", &example, &file("events")]).ends(0);
+    let text = fs::read_to_string(&example).unwrap();
+    assert_eq!(run.stdout.replacen(&format!("    {rule}\n"), "", 1), text);
+    fs::write(file("learned.xml"), &run.stdout).unwrap();
+    let differ = dsictl(&["policy", "diff", &example, &file("learned.xml")]).ends(1);
+    assert!(differ.stdout.contains("phonemania@1"), "{differ:?}");
+    let told = world
+        .dsictl(&["explain", "2-0badcafe-1", "--policy", &file("learned.xml")])
+        .ends(0);
+    assert!(told.stdout.contains("would let it pass"), "{told:?}");
+
+    fs::write(file("broken"), format!("{}nonsense\n", tail.stdout)).unwrap();
+    let run = dsictl(&["policy", "learn", "--policy", &example, &file("broken")]).ends(2);
+    assert!(
+        run.stderr
+            .contains("broken:5: it is no line of `audit tail --json`"),
+        "{run:?}"
+    );
+}

@@ -1,0 +1,108 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! `key rotate` and `server` against a server.
+
+use dsi_proto::token::{JoinToken, Joining};
+
+use crate::common::world::{Temper, World};
+
+#[test]
+fn keys_are_changed_step_by_step_and_who_holds_it_up_is_named() {
+    let world = World::start();
+    let _colby = world.join("colby", 1, Temper::Willing);
+    let _munster = world.join("munster", 2, Temper::Willing);
+    let run = world.dsictl(&["key", "rotate"]).ends(0);
+    assert!(
+        run.stdout
+            .ends_with("keys of epoch 2 are in use on all 2 connected nodes\n"),
+        "{run:?}"
+    );
+    assert_eq!(world.dsictl(&["--json", "status"]).json()["key_epoch"], 2);
+    // Without waiting for the nodes to say that they send with them: the next one has to.
+    world.poll(&["key", "rotate"], |run| run.code == 0);
+
+    let refusing = world.join("limerick", 3, Temper::Refusing);
+    let run = world
+        .poll(&["--json", "key", "rotate", "--timeout", "5s"], |run| {
+            !run.stdout.is_empty()
+        })
+        .ends(1);
+    let first: serde_json::Value =
+        serde_json::from_str(run.stdout.lines().next().unwrap()).unwrap();
+    assert_eq!(
+        (&first["epoch"], &first["step"], &first["finished"]),
+        (&4.into(), &"handing-out".into(), &false.into())
+    );
+    assert!(run.stderr.contains("limerick"), "{run:?}");
+    let status = world.dsictl(&["status"]).ends(0);
+    assert!(
+        status
+            .stdout
+            .contains("keys     epoch 3, those of 4 are being handed out\n"),
+        "{status:?}"
+    );
+    let run = world.poll(&["key", "rotate"], |run| {
+        run.stderr.contains("do not have them yet: limerick;")
+    });
+    for word in ["under way", "limerick", "dsictl node remove", "--force"] {
+        assert!(run.stderr.contains(word), "{word}: {run:?}");
+    }
+    // Both ways out.
+    drop(refusing);
+    world.poll(&["--json", "status"], |run| {
+        run.json()["key_epoch"] == 4 && run.json()["connected"] == 2
+    });
+    let run = world.poll(&["key", "rotate"], |run| !run.stderr.contains("under way"));
+    for word in [
+        "before epoch 4",
+        "limerick",
+        "dsictl node remove",
+        "--force",
+    ] {
+        assert!(run.stderr.contains(word), "{word}: {run:?}");
+    }
+    let run = world.dsictl(&["key", "rotate", "--force"]).ends(0);
+    assert!(
+        run.stdout.ends_with(
+            "keys of epoch 5 are in use on all 2 connected nodes; not there, and sent to with the former keys until \
+             they are back: limerick\n"
+        ),
+        "{run:?}"
+    );
+    world.dsictl(&["node", "remove", "limerick"]).ends(0);
+    world.poll(&["key", "rotate"], |run| run.code == 0);
+}
+
+#[test]
+fn an_arbiter_is_added_with_no_key_of_the_clusters_listed_and_taken_out() {
+    let world = World::start();
+    let made = world.dsictl(&["server", "add", "w", "--arbiter"]).ends(0);
+    assert!(
+        !made.stderr.contains("all of the cluster's keys"),
+        "{made:?}"
+    );
+    let token = JoinToken::read(&made.stdout, Joining::Server).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let address = "w.example".parse().unwrap();
+    let joining = ssd::join::join(directory.path(), &token, &address);
+    world.runtime.block_on(joining).unwrap();
+    assert!(!directory.path().join("ca.key").exists());
+
+    let listed = world.dsictl(&["server", "ls"]).ends(0).stdout;
+    let rows: Vec<Vec<&str>> = listed
+        .lines()
+        .map(|line| line.split_whitespace().take(2).collect())
+        .collect();
+    let name = &rows[1][0];
+    assert_eq!(rows, [["NAME", "KIND"], [name, "server"], ["w", "arbiter"]]);
+    let json = world.dsictl(&["--json", "server", "ls"]).ends(0).stdout;
+    let json: serde_json::Value = serde_json::from_str(&json).unwrap();
+    assert_eq!(json["servers"][1]["arbiter"], true, "{json}");
+
+    let second = world.dsictl(&["server", "add", "x", "--arbiter"]).ends(1);
+    assert!(
+        second.stderr.contains("dsictl server remove w"),
+        "{second:?}"
+    );
+    world.dsictl(&["server", "remove", "w"]).ends(0);
+    world.dsictl(&["server", "add", "x", "--arbiter"]).ends(0);
+}

@@ -1,0 +1,380 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Test support: a real server in this process, and simulated managers that join it.
+
+use std::{
+    fs,
+    net::SocketAddr,
+    sync::atomic::{AtomicU8, AtomicU64, Ordering},
+    time::{Duration, Instant},
+};
+
+use dsi_proto::{
+    address::ServerAddress,
+    pki::PrivateKey,
+    profile::Description,
+    tls::{self, ClientCredentials, OwnCredentials},
+    token::{JoinToken, Joining},
+    v1::{
+        self, FromManager, ToManager, enrolment_client::EnrolmentClient, from_manager::Body,
+        manager_client::ManagerClient, to_manager,
+    },
+};
+use ssd::{
+    clock::Clock,
+    config::{Config, Overrides},
+    server::Server,
+};
+use tokio::{runtime::Runtime, sync::mpsc};
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
+
+use crate::common::{Cluster, Run};
+
+/// Longer than anything here takes on a busy machine.
+pub const PATIENCE: Duration = Duration::from_secs(60);
+
+/// A cluster with its server running.
+pub struct World {
+    pub cluster: Cluster,
+    pub runtime: Runtime,
+    shutdown: CancellationToken,
+}
+
+impl World {
+    pub fn start() -> Self {
+        Self::start_with(|_| ())
+    }
+
+    /// Starts after the server's store was prepared. Few of the policies here say anything of administrators.
+    pub fn start_with(prepare: impl FnOnce(&Cluster)) -> Self {
+        Self::start_configured("fail_safe_ports = []\n", prepare)
+    }
+
+    pub fn start_configured(more: &str, prepare: impl FnOnce(&Cluster)) -> Self {
+        let cluster = Cluster::init("127.0.0.1");
+        prepare(&cluster);
+        fs::write(
+            cluster.data.join("ssd.toml"),
+            format!("metrics = false\n{more}"),
+        )
+        .unwrap();
+        let mut world = Self {
+            cluster,
+            runtime: Runtime::new().unwrap(),
+            shutdown: CancellationToken::new(),
+        };
+        world.serve();
+        world
+    }
+
+    /// Stops the server, does something to its directory, and starts it again.
+    pub fn restart(&mut self, between: impl FnOnce(&Cluster)) {
+        self.shutdown.cancel();
+        self.shutdown = CancellationToken::new();
+        // With its last task the server has let go of its store.
+        std::mem::replace(&mut self.runtime, Runtime::new().unwrap()).shutdown_timeout(PATIENCE);
+        between(&self.cluster);
+        self.serve();
+    }
+
+    fn serve(&mut self) {
+        let listen = Overrides {
+            listen: Some(SocketAddr::from(([127, 0, 0, 1], 0))),
+            metrics: None,
+        };
+        let config = Config::load(&self.cluster.data, None, &listen).unwrap();
+        // Who has prepared the store lets go of its file a moment later.
+        let deadline = Instant::now() + PATIENCE;
+        let server = loop {
+            match self
+                .runtime
+                .block_on(Server::build(&config, Clock::system()))
+            {
+                Ok(server) => break server,
+                Err(error) => assert!(Instant::now() < deadline, "{error}"),
+            }
+        };
+        // The port is known only now; the certificate names the host, not the port.
+        let path = self.cluster.file("cluster.json");
+        let mut description: Description =
+            serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+        description.servers =
+            vec![ServerAddress::new("127.0.0.1", server.address().unwrap().port()).unwrap()];
+        fs::write(&path, serde_json::to_vec(&description).unwrap()).unwrap();
+        self.runtime.spawn(server.run(self.shutdown.clone()));
+    }
+
+    pub fn dsictl(&self, arguments: &[&str]) -> Run {
+        self.cluster.dsictl(arguments)
+    }
+
+    /// Where the server answers on loopback.
+    pub fn port(&self) -> u16 {
+        let description = fs::read(self.cluster.file("cluster.json")).unwrap();
+        let description: Description = serde_json::from_slice(&description).unwrap();
+        description.servers[0].port()
+    }
+
+    /// Admits a node and connects its manager.
+    pub fn join(&self, name: &str, snid: u32, temper: Temper) -> Manager {
+        let snid = snid.to_string();
+        let made = self
+            .dsictl(&["node", "join-token", name, "--snid", &snid])
+            .ends(0);
+        assert!(made.stderr.contains(&format!("SnID {snid}")), "{made:?}");
+        let token = JoinToken::read(&made.stdout, Joining::Node).unwrap();
+        let manager = self.runtime.block_on(Manager::connect(token, temper));
+        let connected = format!("{snid} {name} connected");
+        self.poll(&["node", "list"], |run| {
+            run.stdout.lines().any(|line| {
+                line.split_whitespace()
+                    .collect::<Vec<_>>()
+                    .join(" ")
+                    .starts_with(&connected)
+            })
+        });
+        manager
+    }
+
+    /// Runs `dsictl` until it says what is awaited.
+    pub fn poll(&self, arguments: &[&str], awaited: impl Fn(&Run) -> bool) -> Run {
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let run = self.dsictl(arguments);
+            if awaited(&run) {
+                return run;
+            }
+            assert!(
+                Instant::now() < deadline,
+                "{arguments:?} never said so: {run:?}"
+            );
+        }
+    }
+}
+
+impl Drop for World {
+    fn drop(&mut self) {
+        self.shutdown.cancel();
+    }
+}
+
+/// What a played manager does with a policy.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Temper {
+    Willing,
+    Refusing,
+    Silent,
+}
+
+/// A played manager's stream; dropped, the node is away.
+pub struct Manager {
+    pub out: mpsc::Sender<FromManager>,
+    stop: CancellationToken,
+    batches: AtomicU64,
+}
+
+impl Drop for Manager {
+    fn drop(&mut self) {
+        self.stop.cancel();
+    }
+}
+
+/// Spends a token as smd does.
+pub async fn join(token: &JoinToken) -> (v1::JoinResponse, PrivateKey) {
+    let key = PrivateKey::generate().unwrap();
+    (join_as(token, &key).await, key)
+}
+
+pub async fn join_as(token: &JoinToken, key: &PrivateKey) -> v1::JoinResponse {
+    /// Each node has an address of its own.
+    static HOST: AtomicU8 = AtomicU8::new(1);
+    let stranger = ClientCredentials {
+        ca_der: token.ca_der.clone(),
+        own: None,
+    };
+    let channel = tls::connect(&token.servers, &stranger).await.unwrap();
+    let request = v1::JoinRequest {
+        evidence: None,
+        resumes: false,
+        token: token.secret.to_text().to_string(),
+        name: token.name.clone(),
+        csr_der: key.signing_request(&token.name).unwrap(),
+        addresses: vec![format!("10.0.0.{}", HOST.fetch_add(1, Ordering::Relaxed))],
+        snid: 0,
+        wait: false,
+    };
+    EnrolmentClient::new(channel)
+        .join(request)
+        .await
+        .unwrap()
+        .into_inner()
+}
+
+impl Manager {
+    pub async fn connect(token: JoinToken, temper: Temper) -> Self {
+        let (joined, key) = join(&token).await;
+        let own = Some(OwnCredentials {
+            certificate_der: joined.certificate_der,
+            key,
+        });
+        let credentials = ClientCredentials {
+            ca_der: token.ca_der,
+            own,
+        };
+        let channel = tls::connect(&token.servers, &credentials).await.unwrap();
+        let (out, queue) = mpsc::channel(16);
+        let hello = v1::Hello {
+            protocol: dsi_proto::PROTOCOL,
+            image_format: dsi_engine::image::FORMAT,
+            ..v1::Hello::default()
+        };
+        out.send(FromManager {
+            body: Some(Body::Hello(hello)),
+        })
+        .await
+        .unwrap();
+        let mut orders = ManagerClient::new(channel)
+            .max_decoding_message_size(dsi_proto::policy::MAX_MESSAGE)
+            .sync(ReceiverStream::new(queue))
+            .await
+            .unwrap()
+            .into_inner();
+        let stop = CancellationToken::new();
+        let (answers, stopped) = (out.clone(), stop.clone());
+        tokio::spawn(async move {
+            let mut state = v1::State::default();
+            loop {
+                let order = tokio::select! {
+                    order = orders.message() => order,
+                    () = stopped.cancelled() => return,
+                };
+                let Ok(Some(ToManager { body: Some(order) })) = order else {
+                    return;
+                };
+                if temper.takes(order, &mut state) {
+                    let state = Body::State(state.clone());
+                    let _ = answers.send(FromManager { body: Some(state) }).await;
+                }
+            }
+        });
+        Self {
+            out,
+            stop,
+            batches: AtomicU64::new(0),
+        }
+    }
+
+    /// Says that its kernel has a policy, whoever gave it.
+    pub fn has_policy(&self, world: &World, policy_version: u64) {
+        let state = Body::State(v1::State {
+            policy_version,
+            ..v1::State::default()
+        });
+        let told = self.out.send(FromManager { body: Some(state) });
+        world.runtime.block_on(told).unwrap();
+        let version = serde_json::Value::from(policy_version);
+        world.poll(&["--json", "status"], |run| {
+            run.json()["nodes"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .any(|node| node["policy_version"] == version)
+        });
+    }
+
+    /// Reports a refusal of its kernel.
+    pub fn refused(&self, world: &World, event: v1::AuditEvent) {
+        let batch = v1::AuditBatch {
+            events: vec![event],
+            dropped: 0,
+            stream: 1,
+            sequence: self.batches.fetch_add(1, Ordering::Relaxed) + 1,
+        };
+        world
+            .runtime
+            .block_on(self.out.send(FromManager {
+                body: Some(Body::Audit(batch)),
+            }))
+            .unwrap();
+    }
+}
+
+impl Temper {
+    /// What becomes of the node's state; whether it is told.
+    fn takes(self, order: to_manager::Body, state: &mut v1::State) -> bool {
+        match (self, order) {
+            (Self::Silent, _)
+            | (
+                _,
+                to_manager::Body::AuditTaken(_)
+                | to_manager::Body::Lease(_)
+                | to_manager::Body::Roots(_)
+                | to_manager::Body::Servers(_)
+                | to_manager::Body::Announced(_)
+                | to_manager::Body::Heartbeat(_)
+                | to_manager::Body::Revocations(_),
+            ) => return false,
+            (Self::Willing, to_manager::Body::Policy(policy)) => {
+                state.policy_version = policy.version;
+                state.mode = "enforcing".to_owned();
+            }
+            (_, to_manager::Body::PolicyDelta(_) | to_manager::Body::Peers(_)) => {
+                panic!("it has not said that it takes these")
+            }
+            (Self::Willing, to_manager::Body::Trial(trial)) => {
+                let (policy, way_back) = (trial.policy.unwrap(), trial.way_back.unwrap());
+                assert_eq!(way_back.version, policy.version + 1);
+                assert!(trial.left_ms > 0);
+                state.policy_version = policy.version;
+            }
+            (Self::Refusing, to_manager::Body::Policy(policy)) => {
+                state.error = "policy-commit: the kernel has no memory".to_owned();
+                state.refused_policy_version = policy.version;
+            }
+            (Self::Refusing, to_manager::Body::Trial(_)) => return false,
+            (Self::Willing, to_manager::Body::Signers(told)) => {
+                state.signers_version += told.changes.len() as u64;
+            }
+            (Self::Refusing, to_manager::Body::Signers(_)) => return false,
+            (_, to_manager::Body::Nodes(map)) => {
+                state.node_map_version = map.version;
+                state.mode = "no-policy".to_owned();
+            }
+            (Self::Refusing, to_manager::Body::Keys(_)) => return false,
+            (Self::Willing, to_manager::Body::Keys(keys)) => {
+                state.newest_key_epoch = keys.epoch.max(state.newest_key_epoch);
+                if keys.active {
+                    state.key_epoch = keys.epoch;
+                    state.oldest_key_epoch = keys.epoch;
+                }
+            }
+        }
+        true
+    }
+}
+
+/// A refusal of PhoneMania's datagram to RingBell.
+pub fn refusal(serial: u32) -> v1::AuditEvent {
+    v1::AuditEvent {
+        id: format!("2-0badcafe-{serial}"),
+        time_unix_ns: 1_700_000_000_000_000_000,
+        enforced: true,
+        reason: "no-permission".to_owned(),
+        class: "network".to_owned(),
+        permission: "send".to_owned(),
+        sscid: 10,
+        ssnid: 1,
+        tscid: 20,
+        tsnid: 2,
+        protocol: "udp".to_owned(),
+        source_address: "10.0.0.1".to_owned(),
+        source_port: 8800,
+        target_address: "10.0.0.2".to_owned(),
+        target_port: 9001,
+        pid: 42,
+        comm: "RingBellBE".to_owned(),
+        policy_version: 1,
+        hook: "socket_sock_rcv_skb".to_owned(),
+        ..v1::AuditEvent::default()
+    }
+}
