@@ -3,9 +3,9 @@
 
 use std::sync::LazyLock;
 
-use dsi_proto::delta::apply;
-use dsi_proto::policy::MAX_IMAGE;
-use dsi_proto::v1::{PolicyBundle, PolicyDelta};
+use dsi_api::v1::{PolicyBundle, PolicyDelta};
+use dsi_bundle::delta::apply;
+use dsi_bundle::policy::MAX_IMAGE;
 use dsp_schema::{CompileInput, compile, parse};
 use prost::Message as _;
 

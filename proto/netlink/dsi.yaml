@@ -2,7 +2,7 @@
 #
 # The generic netlink family of dsm.ko, in the kernel's own specification language
 # (Documentation/netlink/genetlink.yaml schema), so that the kernel's ynl client can use it.
-# Normative for dsm/netlink (kernel side) and proto/src/netlink (user side). A released number
+# Normative for dsm/netlink (kernel side) and lib/netlink (user side). A released number
 # never changes its meaning: new attributes and commands are only appended.
 ---
 name: dsi

@@ -52,7 +52,7 @@ fn smoke(target: &str, seeds: &[Vec<u8>], check: impl Fn(&[u8]) -> bool) -> usiz
 #[test]
 fn any_datagram_is_read_or_refused() {
     let reached = smoke("netlink", &[], |datagram| {
-        let (messages, notices) = dsi_proto::netlink::read_any(datagram);
+        let (messages, notices) = dsi_netlink::read_any(datagram);
         assert!(messages <= datagram.len() / 16 + 1, "{datagram:02x?}");
         assert!(notices <= messages, "{datagram:02x?}");
         notices > 0
@@ -74,7 +74,7 @@ fn any_delta_gives_a_bounded_policy_or_none() {
     ]
     .map(|source| {
         let next = delta::policy(2, source);
-        let made = dsi_proto::delta::make((&*delta::BASE).into(), (&next).into());
+        let made = dsi_bundle::delta::make((&*delta::BASE).into(), (&next).into());
         made.expect("there is a delta").encode_to_vec()
     });
     let reached = smoke("delta", &seeds, delta::check);

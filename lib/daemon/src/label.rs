@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dsi_proto::netlink::{Netlink, NetlinkError};
+use dsi_netlink::{Netlink, NetlinkError};
 use tokio_util::sync::CancellationToken;
 
 /// ScID of the management's own processes.

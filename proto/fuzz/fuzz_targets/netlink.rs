@@ -2,7 +2,7 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|datagram: &[u8]| {
-    let (messages, notices) = dsi_proto::netlink::read_any(datagram);
+    let (messages, notices) = dsi_netlink::read_any(datagram);
     assert!(messages <= datagram.len() / 16 + 1);
     assert!(notices <= messages);
 });

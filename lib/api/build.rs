@@ -1,0 +1,32 @@
+//! Generates the gRPC code from the `.proto` files in `proto/`. It is pure Rust and needs no `protoc`.
+
+use std::path::Path;
+
+const FILES: [&str; 5] = [
+    "dsi/v1/types.proto",
+    "dsi/v1/enrolment.proto",
+    "dsi/v1/manager.proto",
+    "dsi/v1/admin.proto",
+    "dsi/peers/v1/peers.proto",
+];
+
+fn main() -> Result<(), Box<dyn std::error::Error>> {
+    // Asked when it runs: a target directory may have come from another checkout.
+    let root = Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join("../../proto");
+    for file in FILES {
+        println!("cargo::rerun-if-changed={}", root.join(file).display());
+    }
+    let descriptors = protox::compile(FILES, [&root])?;
+    tonic_prost_build::configure()
+        // Kept by servers as it came.
+        .type_attribute(
+            "dsi.v1.SignerChange",
+            "#[derive(serde::Serialize, serde::Deserialize)]",
+        )
+        // One goes to thousands of managers: its copies share what is long.
+        .bytes(".dsi.v1.PolicyDelta")
+        .bytes(".dsi.v1.SectionDelta")
+        .bytes(".dsi.v1.Peers.nodes")
+        .compile_fds(descriptors)?;
+    Ok(())
+}

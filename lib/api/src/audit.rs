@@ -1,0 +1,43 @@
+//! Classification of audit events as alarms, and the filters of an audit subscription.
+
+use dsi_netlink::Reason;
+
+use crate::v1::{AuditEvent, TailAuditRequest};
+
+/// The class of a server's own events, all of which are alarms.
+pub const CERTIFICATE: &str = "certificate";
+
+/// The reason of a manager's alarm about a process that runs outside its zone. It is not a denial.
+pub const UNCONFINED: &str = "unconfined";
+
+/// Why packets are refused in which somebody says of himself what he cannot prove, or may not be. All other refusals are what
+/// the policy wants, day in, day out.
+const ALARMING: [Reason; 5] = [
+    Reason::BadLabel,
+    Reason::BadMac,
+    Reason::WrongSource,
+    Reason::NotHosted,
+    Reason::KernelLabel,
+];
+
+impl AuditEvent {
+    /// Whether it reports a forged label, a copied key or token, or an unconfined process.
+    pub fn is_alarm(&self) -> bool {
+        self.class == CERTIFICATE
+            || self.reason == UNCONFINED
+            || ALARMING
+                .iter()
+                .any(|reason| reason.to_string() == self.reason)
+    }
+}
+
+impl TailAuditRequest {
+    /// Whether an event passes all of its filters.
+    pub fn wants(&self, event: &AuditEvent) -> bool {
+        [0, event.node_snid].contains(&self.node_snid)
+            && self
+                .scid
+                .is_none_or(|scid| [event.sscid, event.tscid].contains(&scid))
+            && (!self.alarms || event.is_alarm())
+    }
+}

@@ -1,0 +1,46 @@
+//! The gRPC messages and services of DSI, generated from the `.proto` files in `proto/`, and the protocol's constants.
+//!
+//! The other modules add methods to the generated types.
+
+pub mod audit;
+mod node_map;
+pub mod revocation;
+mod roots;
+mod scan;
+
+pub use dsi_netlink::UNREPORTED_IMAGE_FORMAT;
+
+/// The gRPC messages and services, as generated from `proto/dsi/v1/*.proto`.
+#[expect(
+    missing_docs,
+    reason = "generated; the .proto files carry the documentation"
+)]
+#[expect(clippy::allow_attributes_without_reason, reason = "generated")]
+pub mod v1 {
+    tonic::include_proto!("dsi.v1");
+}
+
+/// What the servers of a cluster say to each other, as generated from `proto/dsi/peers/v1/peers.proto`.
+#[expect(
+    missing_docs,
+    reason = "generated; the .proto file carries the documentation"
+)]
+#[expect(clippy::allow_attributes_without_reason, reason = "generated")]
+pub mod peers {
+    tonic::include_proto!("dsi.peers.v1");
+}
+
+/// Version of the manager protocol spoken by this build (`Hello.protocol`).
+pub const PROTOCOL: u32 = 4;
+
+/// Batches of audit events that a manager may have sent and no server answered.
+pub const AUDIT_WINDOW: usize = 4;
+
+/// Events in one batch.
+pub const AUDIT_BATCH: usize = 256;
+
+/// Units that one process scan lists.
+pub const MAX_UNCONFINED_UNITS: usize = 32;
+
+/// Port on which a server answers all its services unless configured otherwise.
+pub const DEFAULT_PORT: u16 = 7430;

@@ -1,0 +1,155 @@
+//! The list of removed and quarantined nodes, signed by a server. Managers pass it on to managers that cannot reach a
+//! server.
+//!
+//! The list can only revoke a node's access, never grant it.
+
+use std::time::SystemTime;
+
+use dsi_pki::{Identity, OwnCredentials, PkiError, Role};
+use prost::Message as _;
+use ring::rand::SystemRandom;
+use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
+use uuid::Uuid;
+
+use crate::v1::Revocations;
+
+/// Longest message: three bytes for each SnID that there is, and a chain.
+pub const MAX_LENGTH: u64 = 256 << 10;
+
+/// Longest chain. It is not signed, and is stored and passed on with whatever somebody has put behind it.
+const MAX_CHAIN: usize = 8 << 10;
+
+/// Begins what is signed. What the same key signs in a TLS handshake begins with spaces.
+const PURPOSE: &[u8] = b"DSI: revoked nodes, 1\0";
+
+/// Why revocations are not made, or not believed.
+#[derive(Debug, thiserror::Error)]
+pub enum RevocationError {
+    /// The key cannot sign.
+    #[error("the server's key cannot sign")]
+    Key,
+    /// They are no message.
+    #[error(transparent)]
+    Damaged(#[from] prost::DecodeError),
+    /// The certificate is not the cluster's.
+    #[error(transparent)]
+    Certificate(#[from] PkiError),
+    /// It is no server's.
+    #[error("{0} is no server of this cluster")]
+    NoServer(Identity),
+    /// They were changed.
+    #[error("this is not what the server has signed")]
+    Signature,
+}
+
+impl Revocations {
+    /// A server's word that these nodes are not in the node map of this version.
+    ///
+    /// # Errors
+    /// The key cannot sign.
+    pub fn sign(
+        node_map_version: u64,
+        snids: Vec<u32>,
+        server: &OwnCredentials,
+    ) -> Result<Self, RevocationError> {
+        let mut revocations = Self {
+            node_map_version,
+            snids,
+            certificate_der: server.certificate_der.clone(),
+            signature: Vec::new(),
+        };
+        let random = SystemRandom::new();
+        let key = EcdsaKeyPair::from_pkcs8(
+            &ECDSA_P256_SHA256_ASN1_SIGNING,
+            server.key.secret(),
+            &random,
+        );
+        let signature = key
+            .ok()
+            .and_then(|key| key.sign(&random, &revocations.signed()).ok());
+        revocations.signature = signature.ok_or(RevocationError::Key)?.as_ref().to_vec();
+        Ok(revocations)
+    }
+
+    /// Reads what anybody has sent.
+    ///
+    /// # Errors
+    /// No server of the cluster has signed it.
+    pub fn verified(
+        bytes: &[u8],
+        cluster: Uuid,
+        roots_der: &[u8],
+        now: SystemTime,
+    ) -> Result<Self, RevocationError> {
+        let revocations = Self::decode(bytes)?;
+        let chain = &revocations.certificate_der;
+        if chain.len() > MAX_CHAIN {
+            return Err(RevocationError::Signature);
+        }
+        dsi_pki::verify(chain, roots_der, now)?;
+        let signer = Identity::of_certificate(chain)?;
+        if signer.cluster != cluster || !matches!(signer.role, Role::Server { .. }) {
+            return Err(RevocationError::NoServer(signer));
+        }
+        match dsi_pki::has_signed(chain, &revocations.signed(), &revocations.signature)? {
+            true => Ok(revocations),
+            false => Err(RevocationError::Signature),
+        }
+    }
+
+    fn signed(&self) -> Vec<u8> {
+        let mut signed = [PURPOSE, &self.node_map_version.to_le_bytes()].concat();
+        signed.extend(self.snids.iter().flat_map(|snid| snid.to_le_bytes()));
+        signed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dsi_pki::{Authority, PrivateKey};
+
+    #[test]
+    fn revocations_are_believed_only_as_a_server_of_the_cluster_has_signed_them() {
+        let (cluster, now) = (Uuid::from_u128(7), SystemTime::now());
+        let [ca, foreign] = [(); 2].map(|()| Authority::create("a", cluster, now).unwrap());
+        let by = |ca: &Authority, cluster, role| {
+            let key = PrivateKey::generate().unwrap();
+            let certificate_der = ca
+                .issue_server(&Identity { cluster, role }, &[], &key, now)
+                .unwrap();
+            Revocations::sign(
+                9,
+                vec![2, 5],
+                &OwnCredentials {
+                    certificate_der,
+                    key,
+                },
+            )
+            .unwrap()
+        };
+        let read = |sent: &Revocations| {
+            Revocations::verified(&sent.encode_to_vec(), cluster, ca.certificate_der(), now)
+        };
+        let server = || Role::Server { name: "a".into() };
+        let good = by(&ca, cluster, server());
+        assert_eq!(read(&good).unwrap(), good);
+        for wrong in [
+            by(&foreign, cluster, server()),
+            by(&ca, Uuid::from_u128(8), server()),
+            by(&ca, cluster, Role::Manager { snid: 3 }),
+            by(&ca, cluster, Role::Arbiter { name: "w".into() }),
+            Revocations {
+                snids: vec![2],
+                ..good.clone()
+            },
+            Revocations {
+                node_map_version: 10,
+                ..good.clone()
+            },
+            Revocations::default(),
+        ] {
+            assert!(read(&wrong).is_err(), "{wrong:?}");
+        }
+    }
+}

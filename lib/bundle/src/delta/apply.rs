@@ -1,0 +1,259 @@
+//! The receiver's side: rebuilds a policy from its base and a delta.
+
+use dsi_api::v1::{PolicyBundle, PolicyDelta, SectionDelta};
+use dsi_engine::condition::{CONDITIONAL, ConditionEntry};
+use dsi_engine::image::{
+    DESCRIPTOR_LEN, HEADER_LEN, HostingEntry, Kind, MAX_BUCKET_BITS, NetworkEntry, ProcessEntry,
+    SocketEntry, SocketLabelEntry, SystemEntry, TransitionEntry, body, header,
+};
+use dsi_engine::outside::OutsideEntry;
+use dsi_engine::table;
+
+use super::parts::Parts;
+use crate::limits::MAX_IMAGE;
+
+/// Why nothing comes of a delta.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DeltaFault {
+    /// It says something that none can say.
+    #[error("the delta is malformed: expected {0}")]
+    Malformed(&'static str),
+    /// A kind of section comes twice, or out of turn.
+    #[error(
+        "the delta's sections are out of order: expected rising kinds, found {found} behind {before}"
+    )]
+    SectionOrder {
+        /// The kind of the first section that is out of order.
+        found: u32,
+        /// The kind of the one before it.
+        before: u32,
+    },
+    /// Too much would come of it.
+    #[error("the delta gives an image of more than {MAX_IMAGE} bytes, or of more than it says")]
+    TooLarge,
+}
+
+/// The policy that comes of a delta and the one that it was made from. Nothing of it has been verified.
+///
+/// # Errors
+/// See [`DeltaFault`]. Of another base than the right one may come an error, or a policy that nobody has signed.
+pub fn apply(base: Parts<'_>, delta: &PolicyDelta) -> Result<PolicyBundle, DeltaFault> {
+    Ok(PolicyBundle {
+        version: delta.version,
+        image: image(base.image, delta)?,
+        source: source(base.source, delta)?,
+        signature: delta.signature.to_vec(),
+    })
+}
+
+fn source(base: &[u8], delta: &PolicyDelta) -> Result<Vec<u8>, DeltaFault> {
+    const FAULT: DeltaFault = DeltaFault::Malformed("edits within the source");
+    let (mut old, mut added) = (base, &*delta.added_source);
+    let mut source = Vec::with_capacity(old.len().saturating_add(added.len()));
+    for [stay, go, come] in edits(&delta.source)? {
+        source.extend_from_slice(old.split_off(..*stay as usize).ok_or(FAULT)?);
+        old.split_off(..*go as usize).ok_or(FAULT)?;
+        source.extend_from_slice(added.split_off(..*come as usize).ok_or(FAULT)?);
+    }
+    source.extend_from_slice(old);
+    Ok(source)
+}
+
+fn image(base: &[u8], delta: &PolicyDelta) -> Result<Vec<u8>, DeltaFault> {
+    const HEADER: DeltaFault = DeltaFault::Malformed("a header with a descriptor of each section");
+    let header = &*delta.header;
+    if header.len() != body(delta.sections.len()) {
+        return Err(HEADER);
+    }
+    let len = word(header, header::TOTAL_LEN).ok_or(HEADER)? as usize;
+    let seed = word(header, header::SEED).ok_or(HEADER)?;
+    if len > MAX_IMAGE {
+        return Err(DeltaFault::TooLarge);
+    }
+    let mut before = 0;
+    for Descriptor { kind: found, .. } in Descriptor::all(header) {
+        if found <= before {
+            return Err(DeltaFault::SectionOrder { found, before });
+        }
+        before = found;
+    }
+    let rules = Renumbering::new(&delta.rules)?;
+    let mut image = Vec::with_capacity(len);
+    image.extend_from_slice(header);
+    for (descriptor, section) in Descriptor::all(header).zip(&delta.sections) {
+        let room = len.checked_sub(image.len()).ok_or(DeltaFault::TooLarge)?;
+        if section.whole.is_empty() {
+            descriptor.fill(base, &rules, section, seed, room, &mut image)?;
+        } else if section.whole.len() <= room {
+            image.extend_from_slice(&section.whole);
+        } else {
+            return Err(DeltaFault::TooLarge);
+        }
+    }
+    Ok(image)
+}
+
+/// What an image's header says of a section.
+#[derive(Clone, Copy)]
+pub(super) struct Descriptor {
+    pub(super) kind: u32,
+    pub(super) offset: usize,
+    count: usize,
+    bits: u32,
+}
+
+impl Descriptor {
+    /// All of an image, or of its header.
+    pub(super) fn all(header: &[u8]) -> impl Iterator<Item = Self> {
+        let sections = word(header, header::SECTIONS).unwrap_or(0) as usize;
+        let descriptors = header.get(HEADER_LEN..).unwrap_or_default();
+        let (descriptors, _) = descriptors.as_chunks::<DESCRIPTOR_LEN>();
+        descriptors.iter().take(sections).map(|bytes| {
+            let field = |n: usize| word(bytes, 4 * n).unwrap_or(0);
+            Self {
+                kind: field(0),
+                offset: field(1) as usize,
+                count: field(2) as usize,
+                bits: field(3),
+            }
+        })
+    }
+
+    /// The kind; none if this release does not know it, or if its entries say where others stand: such a section goes whole.
+    pub(super) fn kind(&self) -> Option<Kind> {
+        let kind = Kind::ALL.into_iter().find(|kind| *kind as u32 == self.kind);
+        kind.filter(|kind| *kind != Kind::Instance)
+    }
+
+    /// Bytes of the bucket index.
+    fn index_len(&self) -> Option<usize> {
+        (self.bits <= MAX_BUCKET_BITS).then(|| 4 * ((1 << self.bits) + 1))
+    }
+
+    /// The section's entries, each of so many bytes, in the image that has this descriptor.
+    pub(super) fn entries<'a>(&self, image: &'a [u8], entry_len: usize) -> Option<&'a [u8]> {
+        let from = self.offset.checked_add(self.index_len()?)?;
+        image.get(from..)?.get(..self.count.checked_mul(entry_len)?)
+    }
+
+    /// Writes the section that this describes: the entries that the base has of rules that stay, and the added ones.
+    fn fill(
+        &self,
+        base: &[u8],
+        rules: &Renumbering,
+        delta: &SectionDelta,
+        seed: u32,
+        room: usize,
+        image: &mut Vec<u8>,
+    ) -> Result<(), DeltaFault> {
+        const NOT_WHOLE: DeltaFault = DeltaFault::Malformed(
+            "sections of other kinds than this release puts together to be whole",
+        );
+        let Some(kind) = self.kind() else {
+            // Of the names of instances there may be none.
+            return if self.count == 0 {
+                Ok(())
+            } else {
+                Err(NOT_WHOLE)
+            };
+        };
+        let index_len = self
+            .index_len()
+            .ok_or(DeltaFault::Malformed("at most 22 bits of bucket number"))?;
+        let len = kind.entry_len();
+        let old = Self::all(base)
+            .find(|old| old.kind == self.kind)
+            .and_then(|old| old.entries(base, len));
+        let mut entries =
+            Vec::with_capacity(old.map_or(0, <[u8]>::len).saturating_add(delta.added.len()));
+        for entry in old.unwrap_or_default().chunks_exact(len) {
+            // The rule's id is last in an entry of any kind.
+            if let Some((rest, rule)) = entry.split_last_chunk()
+                && let Some(rule) = rules.now(u32::from_le_bytes(*rule))
+            {
+                entries.extend_from_slice(rest);
+                entries.extend_from_slice(&rule.to_le_bytes());
+            }
+        }
+        entries.extend_from_slice(&delta.added);
+        if entries.len().saturating_add(index_len) > room {
+            return Err(DeltaFault::TooLarge);
+        }
+        let write = match kind {
+            Kind::SocketLabel => table::write::<SocketLabelEntry>,
+            Kind::SocketPermission => table::write::<SocketEntry>,
+            Kind::NetworkPermission => table::write::<NetworkEntry>,
+            Kind::Transition => table::write::<TransitionEntry>,
+            Kind::Hosting => table::write::<HostingEntry>,
+            Kind::ProcessPermission => table::write::<ProcessEntry>,
+            Kind::SystemPermission => table::write::<SystemEntry>,
+            Kind::OutsidePermission => table::write::<OutsideEntry>,
+            Kind::Condition => table::write::<ConditionEntry>,
+            Kind::Instance | Kind::PortPermission | Kind::Workload | Kind::UnixPermission => {
+                return Err(NOT_WHOLE);
+            }
+        };
+        write(&entries, seed, self.bits, image);
+        Ok(())
+    }
+}
+
+/// Which rules stay, and their ids from now on.
+struct Renumbering(Vec<Stay>);
+
+/// Rules that stay beside each other.
+struct Stay {
+    first: u32,
+    /// The first one behind them.
+    end: u32,
+    /// What the first one is now.
+    now: u32,
+}
+
+impl Renumbering {
+    fn new(numbers: &[u32]) -> Result<Self, DeltaFault> {
+        const FAULT: DeltaFault = DeltaFault::Malformed("edits within the rules");
+        let mut runs = Vec::new();
+        let (mut first, mut now) = (1_u32, 1_u32);
+        for [stay, go, come] in edits(numbers)? {
+            let end = first.checked_add(*stay).ok_or(FAULT)?;
+            runs.push(Stay { first, end, now });
+            first = end.checked_add(*go).ok_or(FAULT)?;
+            now = now
+                .checked_add(*stay)
+                .and_then(|now| now.checked_add(*come))
+                .ok_or(FAULT)?;
+        }
+        runs.push(Stay {
+            first,
+            end: u32::MAX,
+            now,
+        });
+        Ok(Self(runs))
+    }
+
+    /// A rule's id now, as entries have it; none if it is gone.
+    fn now(&self, rule: u32) -> Option<u32> {
+        let id = rule & !CONDITIONAL;
+        let run = self.0.get(self.0.partition_point(|run| run.end <= id))?;
+        let now = run.now.wrapping_add(id.checked_sub(run.first)?);
+        Some(now & !CONDITIONAL | rule & CONDITIONAL)
+    }
+}
+
+/// How many stay, go and are new, edit by edit.
+///
+/// # Errors
+/// The numbers are not three for each.
+pub fn edits(numbers: &[u32]) -> Result<&[[u32; 3]], DeltaFault> {
+    match numbers.as_chunks() {
+        (edits, []) => Ok(edits),
+        _ => Err(DeltaFault::Malformed("edits of three numbers each")),
+    }
+}
+
+/// The number that stands at an offset.
+pub(super) fn word(bytes: &[u8], at: usize) -> Option<u32> {
+    let bytes = bytes.get(at..)?.first_chunk()?;
+    Some(u32::from_le_bytes(*bytes))
+}

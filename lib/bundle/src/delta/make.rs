@@ -1,0 +1,211 @@
+//! The sender's side: computes the delta between two policies. It can take seconds for a million rules, but never
+//! quadratic time.
+
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+
+use dsi_api::v1::{PolicyDelta, SectionDelta};
+use dsi_engine::condition::CONDITIONAL;
+use dsi_engine::image::{body, header};
+use gix_imara_diff::{Algorithm, Diff, InternedInput, Token};
+
+use super::apply::{Descriptor, apply, word};
+use super::parts::Parts;
+use crate::limits::MAX_SOURCE;
+
+/// Sources with longer lines than this, on average, are compared tag by tag.
+const LONG_LINE: usize = 1024;
+
+/// Rules, or pieces of a source, that are compared at most.
+const MAX_PIECES: usize = 1 << 20;
+
+/// How the edits of a sequence are found: by Myers' algorithm with git's heuristics, which gives up on the shortest edits where
+/// they are dear. It takes as many steps as there are pieces where they have changed, and the number of pieces times its root
+/// where they stand elsewhere: with [`MAX_PIECES`], that is a minute. The patience of the other algorithms looks at all that is
+/// left for each common piece: where every second rule has changed, that is the square.
+const ALGORITHM: Algorithm = Algorithm::Myers;
+
+/// What changes `base` into `new`; none if nothing can be found that does. The result was applied, and gives every byte.
+pub fn make(base: Parts<'_>, new: Parts<'_>) -> Option<PolicyDelta> {
+    if base.source.len().max(new.source.len()) > MAX_SOURCE {
+        return None;
+    }
+    let sections = word(new.image, header::SECTIONS)? as usize;
+    let header = new.image.get(..body(sections))?;
+    let mut rules = InternedInput::default();
+    rules.update_before(rules_of(base)?.into_iter());
+    rules.update_after(rules_of(new)?.into_iter());
+    let changes = Diff::compute(ALGORITHM, &rules);
+    let mut behind = 0;
+    let edits = changes.hunks().flat_map(|hunk| {
+        let stay = hunk.before.start - behind;
+        behind = hunk.before.end;
+        [stay, hunk.before.len() as u32, hunk.after.len() as u32]
+    });
+    let (source, added_source) = edits_of_source(base.source, new.source)?;
+    let delta = PolicyDelta {
+        version: new.version,
+        base_version: base.version,
+        header: header.to_vec().into(),
+        rules: edits.collect(),
+        sections: added(new.image, &changes)?,
+        source,
+        added_source: added_source.into(),
+        signature: new.signature.to_vec().into(),
+    };
+    let made = apply(base, &delta).ok()?;
+    (made.image == new.image && made.source == new.source).then_some(delta)
+}
+
+/// Of each rule one number that says what its entries are, whatever its id is.
+fn rules_of(policy: Parts<'_>) -> Option<Vec<u64>> {
+    let rules = word(policy.image, header::RULES)? as usize;
+    // Each has a place in the one or in the other. A damaged image is not to cost more than its length.
+    if rules > MAX_PIECES || rules > policy.image.len().saturating_add(policy.source.len()) {
+        return None;
+    }
+    let mut numbers = vec![0_u64; rules];
+    for section in Descriptor::all(policy.image) {
+        let Some(kind) = section.kind() else {
+            continue;
+        };
+        let len = kind.entry_len();
+        for entry in section.entries(policy.image, len)?.chunks_exact(len) {
+            let (rest, rule) = parted(entry)?;
+            let mut hasher = DefaultHasher::new();
+            (section.kind, rest, rule & CONDITIONAL).hash(&mut hasher);
+            let number = numbers.get_mut(index(rule)?)?;
+            // The order of a rule's entries depends on the seed.
+            *number = number.wrapping_add(hasher.finish());
+        }
+    }
+    Some(numbers)
+}
+
+/// For each section the entries of the rules that are new, or the whole of one of a kind that this release does not know.
+fn added(image: &[u8], changes: &Diff) -> Option<Vec<SectionDelta>> {
+    let descriptors: Vec<_> = Descriptor::all(image).collect();
+    let ends = descriptors.iter().skip(1).map(|next| next.offset);
+    let mut sections = Vec::with_capacity(descriptors.len());
+    for (section, end) in descriptors.iter().zip(ends.chain([image.len()])) {
+        let (mut added, mut whole) = (Vec::new(), Vec::new());
+        if let Some(kind) = section.kind() {
+            let len = kind.entry_len();
+            for entry in section.entries(image, len)?.chunks_exact(len) {
+                let (_, rule) = parted(entry)?;
+                if changes.is_added(index(rule)? as u32) {
+                    added.extend_from_slice(entry);
+                }
+            }
+        } else {
+            whole.extend_from_slice(image.get(section.offset..end)?);
+        }
+        sections.push(SectionDelta {
+            added: added.into(),
+            whole: whole.into(),
+        });
+    }
+    Some(sections)
+}
+
+/// An entry without its rule, and the rule.
+fn parted(entry: &[u8]) -> Option<(&[u8], u32)> {
+    let (rest, rule) = entry.split_last_chunk()?;
+    Some((rest, u32::from_le_bytes(*rule)))
+}
+
+/// A rule's place in the sequence of rules.
+fn index(rule: u32) -> Option<usize> {
+    (rule & !CONDITIONAL)
+        .checked_sub(1)
+        .map(|index| index as usize)
+}
+
+/// The edits of the source's bytes, and what they add; none if it has too many pieces.
+fn edits_of_source(base: &[u8], new: &[u8]) -> Option<(Vec<u32>, Vec<u8>)> {
+    let count = |text: &[u8], end: u8| text.iter().filter(|byte| **byte == end).count();
+    let end = match count(new, b'\n').saturating_mul(LONG_LINE) < new.len() {
+        true => b'>',
+        false => b'\n',
+    };
+    if count(base, end).max(count(new, end)) >= MAX_PIECES {
+        return None;
+    }
+    let mut input = InternedInput::default();
+    input.update_before(base.split_inclusive(|byte| *byte == end));
+    input.update_after(new.split_inclusive(|byte| *byte == end));
+    let len = |pieces: &[Token]| -> usize {
+        let lens = pieces.iter().map(|piece| input.interner[*piece].len());
+        lens.sum()
+    };
+    let (mut edits, mut added) = (Vec::new(), Vec::new());
+    let (mut old, mut now, mut behind, mut stay) = (base, new, 0, 0);
+    for hunk in Diff::compute(ALGORITHM, &input).hunks() {
+        let (before, after) = (
+            hunk.before.start as usize..hunk.before.end as usize,
+            hunk.after.start as usize..hunk.after.end as usize,
+        );
+        let same = len(&input.before[behind..before.start]);
+        behind = before.end;
+        let (gone, rest) = old[same..].split_at(len(&input.before[before]));
+        let (come, rest_now) = now[same..].split_at(len(&input.after[after]));
+        (old, now) = (rest, rest_now);
+        // Of a piece that changed, most is as it was.
+        let first = alike(gone.iter(), come.iter());
+        let last = alike(gone[first..].iter().rev(), come[first..].iter().rev());
+        let come = &come[first..come.len() - last];
+        let gone = gone.len() - first - last;
+        // No source has as many bytes as 32 bits count.
+        edits.extend([stay + same + first, gone, come.len()].map(|number| number as u32));
+        added.extend_from_slice(come);
+        stay = last;
+    }
+    Some((edits, added))
+}
+
+/// How many are the same, from the first on.
+fn alike<'a>(one: impl Iterator<Item = &'a u8>, other: impl Iterator<Item = &'a u8>) -> usize {
+    one.zip(other)
+        .take_while(|(one, other)| one == other)
+        .count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// How many edits change the numbers from 0 into others.
+    fn edits(before: u64, after: impl Iterator<Item = u64>) -> usize {
+        let mut input = InternedInput::default();
+        input.update_before(0..before);
+        input.update_after(after);
+        Diff::compute(ALGORITHM, &input).hunks().count()
+    }
+
+    /// By their square these would take 10^12 steps, and the test hours.
+    #[test]
+    fn every_second_of_a_million_rules_is_changed_or_missing() {
+        const MILLION: u64 = 1_000_000;
+        let changed = (0..MILLION).map(|n| n + n % 2 * MILLION);
+        assert_eq!(edits(MILLION, changed), MILLION as usize / 2);
+        let missing = (0..MILLION).filter(|n| n % 2 == 0);
+        assert_eq!(edits(MILLION, missing), MILLION as usize / 2);
+    }
+
+    #[test]
+    fn rules_that_stand_elsewhere_have_edits_too() {
+        const MANY: u64 = 20_000;
+        assert!(edits(MANY, (0..MANY).rev()) > 0);
+        assert!(edits(MANY, (0..MANY).map(|n| n * 7919 % MANY)) > 0);
+        assert!(edits(MANY, (0..MANY).map(|n| n ^ 1)) > 0);
+    }
+
+    #[test]
+    fn source_of_more_pieces_than_are_compared_has_no_edits() {
+        let most = vec![b'\n'; MAX_PIECES - 1];
+        let (edits, added) = edits_of_source(&most[1..], &most).unwrap();
+        assert_eq!((edits.len(), added.len()), (3, 1));
+        let more = vec![b'\n'; MAX_PIECES];
+        assert_eq!(edits_of_source(&more, &most), None);
+        assert_eq!(edits_of_source(&most, &more), None);
+    }
+}

@@ -1,0 +1,51 @@
+//! The administrator's side: replaces the large policies in a request with deltas against the active policy. The
+//! servers then read, replicate and store only the deltas.
+//!
+//! This never prevents a policy from being applied: on any failure the request is sent unchanged. The active policy is
+//! not trusted either: if the server returns a different one than it has, the result of the delta fails its signature
+//! check.
+
+use std::thread;
+
+use dsi_api::v1::admin_client::AdminClient;
+use dsi_api::v1::{ApplyPolicyRequest, GetPolicyRequest, PolicyBundle};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+use tonic::transport::Channel;
+
+use super::make::make;
+use super::parts::{PATIENCE, Parts, SHORT_POLICY, is_worth_it};
+
+/// The same request with deltas instead of its policies; none if it is better sent whole, or the server knows no deltas. Fetches
+/// the policy in force and compares, for [`PATIENCE`] at most. If the server answers it with `ABORTED`, send the other.
+pub async fn shortened(
+    client: &mut AdminClient<Channel>,
+    request: &ApplyPolicyRequest,
+) -> Option<ApplyPolicyRequest> {
+    if Parts::from(request.policy.as_ref()?).size() <= SHORT_POLICY {
+        return None;
+    }
+    let given_up = Instant::now() + PATIENCE;
+    let in_force = client.get_policy(GetPolicyRequest { version: 0 });
+    let in_force = timeout_at(given_up, in_force)
+        .await
+        .ok()?
+        .ok()?
+        .into_inner();
+    let base = in_force.policy.filter(|_| in_force.takes_deltas)?;
+    let mut request = request.clone();
+    let policies = [request.policy.take(), request.way_back.take()];
+    let (tell, found) = oneshot::channel();
+    let compare = move || {
+        let delta = |policy: &PolicyBundle| {
+            let delta = make((&base).into(), policy.into())?;
+            is_worth_it(&delta, policy.into()).then_some(delta)
+        };
+        // Whoever has waited may have given up.
+        let _ = tell.send(policies.iter().flatten().map(delta).collect::<Option<_>>());
+    };
+    // None of the runtime's, for which a program would wait before it ends.
+    thread::Builder::new().spawn(compare).ok()?;
+    request.deltas = timeout_at(given_up, found).await.ok()?.ok()??;
+    Some(request)
+}

@@ -1,0 +1,21 @@
+//! Upper bounds on a policy bundle, on the messages that carry it, and on the time to confirm it.
+
+use std::time::Duration;
+
+/// Longest image that is taken: 10^6 rules need less.
+pub const MAX_IMAGE: usize = 32 << 20;
+
+/// Longest source that is taken; the parser takes no longer one.
+pub const MAX_SOURCE: usize = 64 << 20;
+
+/// Longest signature that is taken.
+pub const MAX_SIGNATURE: usize = 16 << 10;
+
+/// Longest gRPC message that carries a policy.
+pub const MAX_MESSAGE: usize = MAX_IMAGE + MAX_SOURCE + MAX_SIGNATURE + (64 << 10);
+
+/// Longest gRPC message that carries a policy and its way back.
+pub const MAX_TRIAL: usize = 2 * MAX_MESSAGE;
+
+/// Longest time to confirm a policy.
+pub const MAX_CONFIRM: Duration = Duration::from_secs(24 * 60 * 60);

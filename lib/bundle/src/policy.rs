@@ -1,0 +1,229 @@
+//! Verification of a policy bundle, which the server and the manager do before anything else.
+//!
+//! The image must be valid, signed by the policy signers, made for this cluster, and compiled from the accompanying
+//! source. The caller knows the active policy, and checks that the version is higher. The kernel checks the signature,
+//! cluster and version again.
+
+use std::fmt;
+
+use dsi_api::v1::PolicyBundle;
+use dsi_engine::image::{Image, ImageError, PolicyMeta};
+use sha2::{Digest as _, Sha256};
+use uuid::Uuid;
+
+pub use crate::limits::{
+    MAX_CONFIRM, MAX_IMAGE, MAX_MESSAGE, MAX_SIGNATURE, MAX_SOURCE, MAX_TRIAL,
+};
+use crate::signature::{SignatureError, SignerInfo};
+use crate::signers::{Belief, Signers};
+
+/// Why a policy is not believed.
+#[derive(Debug, thiserror::Error)]
+pub enum PolicyFault {
+    /// A part is larger than it may be.
+    #[error("the policy's {part} has {found} bytes; at most {limit} are taken")]
+    TooLarge {
+        /// Which part.
+        part: &'static str,
+        /// Its length.
+        found: usize,
+        /// The bound.
+        limit: usize,
+    },
+    /// It is not signed as it should be.
+    #[error(transparent)]
+    Signature(#[from] SignatureError),
+    /// The image is broken, although its signature is good.
+    #[error(
+        "the policy image is broken: {0}; compile and sign it again with the `dsictl` of this release"
+    )]
+    Image(ImageError),
+    /// It is another cluster's.
+    #[error(
+        "the policy is for cluster {found}, not for this one, {own}; compile and sign it for this cluster"
+    )]
+    ForeignCluster {
+        /// Cluster in the image's header.
+        found: Uuid,
+        /// This cluster.
+        own: Uuid,
+    },
+    /// The version outside is not that inside.
+    #[error("the policy is handed over as version {claimed}, but its image says version {signed}")]
+    VersionMismatch {
+        /// Version of the message.
+        claimed: u64,
+        /// Version in the image's header.
+        signed: u64,
+    },
+    /// The source is not the one that was compiled.
+    #[error(
+        "the policy's source is not what its image was made from (SHA-256 {found}, the image says {signed}); apply the XML file and its image together"
+    )]
+    SourceMismatch {
+        /// Hash of the source that came with it.
+        found: String,
+        /// Hash in the image's header.
+        signed: String,
+    },
+}
+
+impl PolicyFault {
+    /// Whether the fault is that the policy signers have not signed this.
+    pub fn is_untrusted(&self) -> bool {
+        matches!(self, Self::Signature(_))
+    }
+}
+
+/// A policy that is believed.
+///
+/// # Invariants
+///
+/// Made by [`verify`] and [`verify_former`] only: the image is sound, signed by the signers it was checked against, for
+/// the cluster it was checked for, and made from the source.
+#[derive(Clone)]
+pub struct VerifiedPolicy {
+    bundle: PolicyBundle,
+    meta: PolicyMeta,
+    belief: Belief,
+}
+
+impl VerifiedPolicy {
+    /// What is in the image's header.
+    pub fn meta(&self) -> &PolicyMeta {
+        &self.meta
+    }
+
+    /// Its image.
+    pub fn image(&self) -> Image<'_> {
+        Image::from_validated(&self.bundle.image, self.meta)
+    }
+
+    /// Who has signed it.
+    pub fn signed_by(&self) -> &[SignerInfo] {
+        &self.belief.by
+    }
+
+    /// The version of the signers under which it is believed.
+    pub fn signers_version(&self) -> u64 {
+        self.belief.signers_version
+    }
+
+    /// Its version.
+    pub fn version(&self) -> u64 {
+        self.meta.version()
+    }
+
+    /// What the kernel does with a refusal under it.
+    pub fn mode(&self) -> &'static str {
+        if self.meta.enforcing() {
+            "enforcing"
+        } else {
+            "permissive"
+        }
+    }
+
+    /// Its parts.
+    pub fn bundle(&self) -> &PolicyBundle {
+        &self.bundle
+    }
+
+    /// Its parts, moved out.
+    pub fn into_bundle(self) -> PolicyBundle {
+        self.bundle
+    }
+}
+
+impl fmt::Debug for VerifiedPolicy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "VerifiedPolicy(version {}, {} bytes)",
+            self.version(),
+            self.bundle.image.len()
+        )
+    }
+}
+
+/// Checks a policy against the signers in force and the cluster that it should be for.
+///
+/// # Errors
+/// The first [`PolicyFault`] found; the signature is checked before a byte of the image is interpreted.
+pub fn verify(
+    bundle: PolicyBundle,
+    signers: &Signers,
+    cluster: Uuid,
+) -> Result<VerifiedPolicy, PolicyFault> {
+    check(bundle, cluster, |image, signature| {
+        signers.verify(image, signature)
+    })
+}
+
+/// The same for a policy that was believed before, and is not to come into force by this: one of the history, or one that
+/// a kernel had before the signers changed.
+///
+/// # Errors
+/// As of [`verify`].
+pub fn verify_former(
+    bundle: PolicyBundle,
+    signers: &Signers,
+    cluster: Uuid,
+) -> Result<VerifiedPolicy, PolicyFault> {
+    check(bundle, cluster, |image, signature| {
+        signers.verify_former(image, signature)
+    })
+}
+
+fn check(
+    bundle: PolicyBundle,
+    cluster: Uuid,
+    believe: impl FnOnce(&[u8], &[u8]) -> Result<Belief, SignatureError>,
+) -> Result<VerifiedPolicy, PolicyFault> {
+    bounded("image", &bundle.image, MAX_IMAGE)?;
+    bounded("source", &bundle.source, MAX_SOURCE)?;
+    bounded("signature", &bundle.signature, MAX_SIGNATURE)?;
+    let belief = believe(&bundle.image, &bundle.signature)?;
+    let meta = Image::validate(&bundle.image)
+        .map_err(PolicyFault::Image)?
+        .meta();
+    let found = Uuid::from_bytes(*meta.cluster());
+    if found != cluster {
+        return Err(PolicyFault::ForeignCluster {
+            found,
+            own: cluster,
+        });
+    }
+    if bundle.version != meta.version() {
+        return Err(PolicyFault::VersionMismatch {
+            claimed: bundle.version,
+            signed: meta.version(),
+        });
+    }
+    let source = Sha256::digest(&bundle.source);
+    if source[..] != meta.source_sha256()[..] {
+        return Err(PolicyFault::SourceMismatch {
+            found: hex(&source),
+            signed: hex(meta.source_sha256()),
+        });
+    }
+    Ok(VerifiedPolicy {
+        bundle,
+        meta,
+        belief,
+    })
+}
+
+fn bounded(part: &'static str, bytes: &[u8], limit: usize) -> Result<(), PolicyFault> {
+    if bytes.len() > limit {
+        return Err(PolicyFault::TooLarge {
+            part,
+            found: bytes.len(),
+            limit,
+        });
+    }
+    Ok(())
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}

@@ -1,0 +1,76 @@
+//! The error type of signing and signature verification.
+
+/// Why a signature could not be made or is not believed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum SignatureError {
+    /// There is no signature at all.
+    #[error(
+        "the policy is not signed: sign it with the cluster's policy signer (`dsictl policy apply` does)"
+    )]
+    Missing,
+    /// It is not what it should be, so nothing can be said about it.
+    #[error("the signature is not a detached CMS message in DER: {detail}")]
+    Malformed {
+        /// What is wrong with it.
+        detail: String,
+    },
+    /// Somebody else than the anchor has signed.
+    #[error(
+        "the signature is by {found}, but this cluster trusts {expected}: sign with the cluster's own signer key"
+    )]
+    Foreign {
+        /// Whom the signature names.
+        found: String,
+        /// Whom the anchor names.
+        expected: String,
+    },
+    /// It names the anchor, but does not fit the data.
+    #[error(
+        "the signature does not fit the data: either was changed after signing, or the key is not that of {signer}"
+    )]
+    Bad {
+        /// Whom the signature names.
+        signer: String,
+    },
+    /// More signers have to agree.
+    #[error(
+        "it is signed by {} alone, and {needed} signatures are needed: have other signers sign it too (`dsictl signer list` \
+         names them)",
+        signed.join(", ")
+    )]
+    TooFew {
+        /// Names of those who have signed.
+        signed: Vec<String>,
+        /// How many signatures are needed.
+        needed: usize,
+    },
+    /// An algorithm or form that is not used here.
+    #[error("the {what} is {found}; only {expected} is taken")]
+    Unsupported {
+        /// What is unsupported.
+        what: &'static str,
+        /// What it is.
+        found: String,
+        /// What it should be.
+        expected: &'static str,
+    },
+    /// The anchor is not a usable certificate.
+    #[error("the policy anchor is not a usable X.509 certificate in DER: {detail}")]
+    Anchor {
+        /// What is wrong with it.
+        detail: String,
+    },
+    /// The signer's key cannot be used.
+    #[error("the signer's key cannot be used: {detail}")]
+    Key {
+        /// What is wrong with it.
+        detail: String,
+    },
+}
+
+pub(super) fn key_error(error: rcgen::Error) -> SignatureError {
+    SignatureError::Key {
+        detail: error.to_string(),
+    }
+}

@@ -1,0 +1,214 @@
+//! The chain of signer sets from the anchor to the current signers, and verification of signatures against it.
+
+use dsi_api::v1::SignerChange;
+use dsi_engine::SignerSet;
+use dsi_engine::signers::{ENTRY_LEN, HEADER_LEN, MAGIC};
+use sha2::{Digest as _, Sha256};
+use uuid::Uuid;
+
+use super::error::SignersFault;
+use super::set::{Named, Set};
+use crate::limits::MAX_SIGNATURE;
+use crate::signature::{SignatureError, SignerInfo};
+
+/// Name of the signer that a cluster begins with.
+pub const FIRST: &str = "first";
+
+/// By whom something was signed, and since when that is enough.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Belief {
+    /// The version of the signers under which it is believed.
+    pub signers_version: u64,
+    /// Who has signed it.
+    pub by: Vec<SignerInfo>,
+}
+
+/// The signers of a cluster, and the changes that led to them.
+///
+/// # Invariants
+///
+/// There is a set for the anchor and one for each change, each authorised by the one before.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Signers {
+    changes: Vec<SignerChange>,
+    sets: Vec<Set>,
+}
+
+impl Signers {
+    /// Those of a new cluster: who has the anchor's key.
+    pub fn new(anchor_der: Vec<u8>) -> Self {
+        let first = Named {
+            name: FIRST.to_owned(),
+            certificate_der: anchor_der,
+        };
+        Self {
+            changes: Vec::new(),
+            sets: vec![Set {
+                needed: 1,
+                keeps: None,
+                signers: vec![first],
+            }],
+        }
+    }
+
+    /// Follows all changes from the anchor on.
+    ///
+    /// # Errors
+    /// The first change that is not believed.
+    pub fn follow(
+        anchor_der: Vec<u8>,
+        cluster: Uuid,
+        changes: Vec<SignerChange>,
+    ) -> Result<Self, SignersFault> {
+        let mut signers = Self::new(anchor_der);
+        for change in changes {
+            signers.change(cluster, change)?;
+        }
+        Ok(signers)
+    }
+
+    /// Takes a change; nothing has changed if it is not believed.
+    ///
+    /// # Errors
+    /// See [`SignersFault`].
+    pub fn change(&mut self, cluster: Uuid, change: SignerChange) -> Result<(), SignersFault> {
+        if change.signature.len() > MAX_SIGNATURE {
+            let (found, limit) = (change.signature.len(), MAX_SIGNATURE);
+            return Err(SignersFault::SignatureTooLong { found, limit });
+        }
+        let set = SignerSet::parse(&change.set)?;
+        let found = Uuid::from_bytes(set.cluster());
+        if found != cluster {
+            let own = cluster;
+            return Err(SignersFault::ForeignCluster { found, own });
+        }
+        let newest = self.version();
+        if Some(set.version()) != newest.checked_add(1) {
+            let found = set.version();
+            return Err(SignersFault::NotNext { found, newest });
+        }
+        let next = Set {
+            needed: set.needed(),
+            keeps: set.keeps(),
+            signers: set.signers().map(Named::from).collect(),
+        };
+        next.check()?;
+        self.in_force()
+            .signed(&change.set, &change.signature)
+            .map_err(SignersFault::NotAuthorised)?;
+        next.signed(&change.set, &change.signature)
+            .map_err(SignersFault::NotProven)?;
+        // INVARIANT: just authorised.
+        self.sets.push(next);
+        self.changes.push(change);
+        Ok(())
+    }
+
+    fn in_force(&self) -> &Set {
+        self.sets.last().expect("the anchor's is always there")
+    }
+
+    /// The number of changes so far.
+    pub fn version(&self) -> u64 {
+        self.changes.len() as u64
+    }
+
+    /// Signatures that a policy needs.
+    pub fn needed(&self) -> usize {
+        self.in_force().needed
+    }
+
+    /// The signers in force.
+    pub fn list(&self) -> &[Named] {
+        &self.in_force().signers
+    }
+
+    /// The changes after a version.
+    pub fn after(&self, version: u64) -> &[SignerChange] {
+        let from = usize::try_from(version).unwrap_or(usize::MAX);
+        self.changes.get(from..).unwrap_or_default()
+    }
+
+    /// The set that comes next, to be signed. The image of the policy in force stays believed.
+    pub fn next(
+        &self,
+        cluster: Uuid,
+        needed: usize,
+        signers: &[Named],
+        in_force: Option<&[u8]>,
+    ) -> Vec<u8> {
+        let keeps: Option<[u8; 32]> = in_force.map(|image| Sha256::digest(image).into());
+        let mut set = Vec::with_capacity(HEADER_LEN);
+        set.extend(MAGIC);
+        set.extend((self.version() + 1).to_le_bytes());
+        set.extend(cluster.as_bytes());
+        set.extend(keeps.unwrap_or_default());
+        // What does not fit is refused where it is read, as 0 signers or 255.
+        let byte = |number: usize| u8::try_from(number).unwrap_or(u8::MAX);
+        set.extend([byte(needed), byte(signers.len())]);
+        set.resize(HEADER_LEN, 0);
+        for signer in signers {
+            let two = |bytes: &[u8]| u16::try_from(bytes.len()).unwrap_or(u16::MAX).to_le_bytes();
+            set.extend(two(signer.name.as_bytes()));
+            set.extend(two(&signer.certificate_der));
+            set.extend(signer.name.as_bytes());
+            set.extend(&signer.certificate_der);
+        }
+        debug_assert!(set.len() >= HEADER_LEN + signers.len() * ENTRY_LEN);
+        set
+    }
+
+    /// Checks the signatures over an image: as many as are needed, each of another signer in force, or it is the image
+    /// that the last change has kept.
+    ///
+    /// # Errors
+    /// Tells missing, malformed, foreign, bad and too few signatures apart.
+    pub fn verify(&self, image: &[u8], signature: &[u8]) -> Result<Belief, SignatureError> {
+        self.verify_at(self.sets.len() - 1, image, signature)
+    }
+
+    /// The same for what was believed once: by the newest signers under whom it is.
+    ///
+    /// # Errors
+    /// As of [`Signers::verify`], by the signers in force.
+    pub fn verify_former(&self, image: &[u8], signature: &[u8]) -> Result<Belief, SignatureError> {
+        let now = self.verify(image, signature);
+        now.or_else(|fault| {
+            let former = (0..self.sets.len() - 1).rev();
+            let mut beliefs = former.filter_map(|at| self.verify_at(at, image, signature).ok());
+            beliefs.next().ok_or(fault)
+        })
+    }
+
+    fn verify_at(
+        &self,
+        at: usize,
+        image: &[u8],
+        signature: &[u8],
+    ) -> Result<Belief, SignatureError> {
+        let set = &self.sets[at];
+        let signers_version = at as u64;
+        let by = set.signed(image, signature).or_else(|fault| {
+            if set.keeps != Some(Sha256::digest(image).into()) {
+                return Err(fault);
+            }
+            // Those who have signed it may be signers no more.
+            let former = self.sets[..at].iter().rev();
+            let mut by = former.filter_map(|set| set.signed(image, signature).ok());
+            Ok(by.next().unwrap_or_default())
+        })?;
+        Ok(Belief {
+            signers_version,
+            by,
+        })
+    }
+
+    /// Who of the signers in force has signed something, enough or not.
+    pub fn who_signed(&self, data: &[u8], signature: &[u8]) -> Vec<&str> {
+        let set = self.in_force();
+        let good = set.good(data, signature).0;
+        good.into_iter()
+            .map(|(index, _)| set.signers[index].name.as_str())
+            .collect()
+    }
+}

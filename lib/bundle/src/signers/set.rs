@@ -1,0 +1,165 @@
+//! One set of signers: validation of its certificates, and counting of its signatures against the threshold.
+
+use dsi_engine::signers::{MAX_CERTIFICATE, signatures};
+
+use super::error::SignersFault;
+use crate::signature::{self, SignatureError, Signer, SignerInfo};
+
+/// A signer of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Named {
+    /// Its name.
+    pub name: String,
+    /// Its X.509 certificate, DER.
+    pub certificate_der: Vec<u8>,
+}
+
+impl From<dsi_engine::signers::Signer<'_>> for Named {
+    fn from(signer: dsi_engine::signers::Signer<'_>) -> Self {
+        Self {
+            name: signer.name.to_owned(),
+            certificate_der: signer.certificate.to_vec(),
+        }
+    }
+}
+
+impl Named {
+    /// Who he is by his certificate.
+    ///
+    /// # Errors
+    /// [`SignatureError::Anchor`] if it is none.
+    pub fn info(&self) -> Result<SignerInfo, SignatureError> {
+        signature::describe(&self.certificate_der)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Set {
+    pub(super) needed: usize,
+    pub(super) keeps: Option<[u8; 32]>,
+    pub(super) signers: Vec<Named>,
+}
+
+impl Set {
+    /// Whether each is one that can sign, and nothing else.
+    pub(super) fn check(&self) -> Result<(), SignersFault> {
+        let mut keys: Vec<(Vec<u8>, &str)> = Vec::new();
+        for Named {
+            name,
+            certificate_der,
+        } in &self.signers
+        {
+            let refused = |what| SignersFault::NoSigner {
+                name: name.clone(),
+                what,
+            };
+            let certificate = signature::signer_certificate(certificate_der).map_err(|source| {
+                SignersFault::Certificate {
+                    name: name.clone(),
+                    source,
+                }
+            })?;
+            if certificate.is_authority {
+                return Err(refused("a CA's"));
+            }
+            if dsi_pki::Identity::of_certificate(certificate_der).is_ok() {
+                return Err(refused("one of the cluster's own connections"));
+            }
+            if certificate_der.len() > MAX_CERTIFICATE {
+                return Err(refused("longer than 4096 bytes"));
+            }
+            if let Some(flaw) = certificate.flaw {
+                return Err(refused(flaw));
+            }
+            if let Some((_, other)) = keys.iter().find(|(key, _)| *key == certificate.key) {
+                return Err(SignersFault::SameKey {
+                    name: name.clone(),
+                    other: (*other).to_owned(),
+                });
+            }
+            keys.push((certificate.key, name));
+        }
+        Ok(())
+    }
+
+    /// Who has signed some bytes, if they are enough.
+    pub(super) fn signed(
+        &self,
+        data: &[u8],
+        signature: &[u8],
+    ) -> Result<Vec<SignerInfo>, SignatureError> {
+        let (good, fault) = self.good(data, signature);
+        if good.len() >= self.needed {
+            return Ok(good.into_iter().map(|(_, info)| info).collect());
+        }
+        Err(match fault {
+            // That of a key that is to be a signer's lies beside those of today's.
+            Some(fault) if good.is_empty() || !matches!(fault, SignatureError::Foreign { .. }) => {
+                fault
+            }
+            None if good.is_empty() => SignatureError::Missing,
+            _ => SignatureError::TooFew {
+                signed: good
+                    .iter()
+                    .map(|(index, _)| self.signers[*index].name.clone())
+                    .collect(),
+                needed: self.needed,
+            },
+        })
+    }
+
+    /// The signers whose signatures are good, each once, and the gravest fault of the other signatures.
+    pub(super) fn good(
+        &self,
+        data: &[u8],
+        signature: &[u8],
+    ) -> (Vec<(usize, SignerInfo)>, Option<SignatureError>) {
+        let mut good: Vec<(usize, SignerInfo)> = Vec::new();
+        let mut fault = None;
+        for message in signatures(signature) {
+            let (mut believed, mut worst) = (false, None);
+            for (index, signer) in self.signers.iter().enumerate() {
+                match signature::verify_detached(&signer.certificate_der, data, message) {
+                    Ok(info) => {
+                        believed = true;
+                        if !good.iter().any(|(known, _)| *known == index) {
+                            good.push((index, info));
+                        }
+                        // A message is of one signer, for a kernel too.
+                        break;
+                    }
+                    Err(SignatureError::Foreign { found, expected }) => match &mut worst {
+                        None => worst = Some(SignatureError::Foreign { found, expected }),
+                        Some(SignatureError::Foreign { expected: all, .. }) => {
+                            all.push_str(" or ");
+                            all.push_str(&expected);
+                        }
+                        Some(_) => {}
+                    },
+                    Err(other) => worst = Some(other),
+                }
+            }
+            if !believed {
+                fault = worst.or(fault);
+            }
+        }
+        (good, fault)
+    }
+}
+
+/// Adds a signer's signature to those of others, unless it is among them.
+///
+/// # Errors
+/// [`SignatureError::Key`] if the key refuses to sign.
+pub fn add_signature(
+    signature: &mut Vec<u8>,
+    signer: &Signer,
+    data: &[u8],
+) -> Result<(), SignatureError> {
+    let own = signer.certificate_der();
+    let known = |message| signature::verify_detached(own, data, message).is_ok();
+    if !signatures(signature).any(known) {
+        signature.extend(signature::sign_detached(signer, data)?);
+    }
+    Ok(())
+}

@@ -1,0 +1,271 @@
+//! Tests of signature thresholds and of changes to the signers.
+
+use dsi_api::v1::SignerChange;
+use uuid::Uuid;
+
+use super::*;
+use crate::limits::MAX_SIGNATURE;
+use crate::signature::{self, SignatureError, Signer, generate_signer, sign_detached};
+
+const CLUSTER: Uuid = Uuid::from_u128(7);
+const DATA: &[u8] = b"an image";
+
+fn named(name: &str, signer: &Signer) -> Named {
+    Named {
+        name: name.into(),
+        certificate_der: signer.certificate_der().to_vec(),
+    }
+}
+
+fn sign(data: &[u8], by: &[&Signer]) -> Vec<u8> {
+    by.iter()
+        .flat_map(|signer| sign_detached(signer, data).unwrap())
+        .collect()
+}
+
+fn change(
+    signers: &Signers,
+    needed: usize,
+    list: &[(&str, &Signer)],
+    by: &[&Signer],
+) -> SignerChange {
+    let list: Vec<_> = list.iter().map(|(name, s)| named(name, s)).collect();
+    let set = signers.next(CLUSTER, needed, &list, None);
+    let signature = sign(&set, by);
+    SignerChange { set, signature }
+}
+
+fn three() -> [Signer; 3] {
+    ["anna", "bert", "carl"].map(|name| generate_signer(name).unwrap())
+}
+
+fn two_of_three([a, b, c]: &[Signer; 3]) -> Signers {
+    let mut signers = Signers::new(a.certificate_der().to_vec());
+    let all = [("anna", a), ("bert", b), ("carl", c)];
+    let change = change(&signers, 2, &all, &[a, b]);
+    signers.change(CLUSTER, change).unwrap();
+    signers
+}
+
+#[test]
+fn as_many_signers_as_needed_and_each_counts_once() {
+    let people = three();
+    let [a, b, c] = &people;
+    let signers = two_of_three(&people);
+    assert_eq!((signers.version(), signers.needed()), (1, 2));
+    for pair in [[a, b], [c, a], [c, b]] {
+        let belief = signers.verify(DATA, &sign(DATA, &pair)).unwrap();
+        assert_eq!((belief.signers_version, belief.by.len()), (1, 2));
+    }
+    for few in [&[a][..], &[a, a], &[c, c, c]] {
+        let fault = signers.verify(DATA, &sign(DATA, few)).unwrap_err();
+        assert!(
+            matches!(fault, SignatureError::TooFew { needed: 2, .. }),
+            "{fault}"
+        );
+    }
+    let stranger = generate_signer("anna").unwrap();
+    let fault = signers.verify(DATA, &sign(DATA, &[&stranger]));
+    assert!(
+        matches!(fault, Err(SignatureError::Foreign { .. })),
+        "{fault:?}"
+    );
+    // Whose signature is good is told, whoever else has signed.
+    let fault = signers.verify(DATA, &sign(DATA, &[a, &stranger]));
+    assert!(
+        matches!(&fault, Err(SignatureError::TooFew { signed, .. }) if signed == &["anna"]),
+        "{fault:?}"
+    );
+    let fault = signers.verify(DATA, &sign(b"else", &[a, b]));
+    assert!(
+        matches!(fault, Err(SignatureError::Bad { .. })),
+        "{fault:?}"
+    );
+    assert!(matches!(
+        signers.verify(DATA, b""),
+        Err(SignatureError::Missing)
+    ));
+}
+
+#[test]
+fn only_the_signers_in_force_change_the_signers() {
+    let people = three();
+    let [a, b, c] = &people;
+    let signers = two_of_three(&people);
+    let without_anna = [("bert", b), ("carl", c)];
+    let refused = |by: &[&Signer]| {
+        let mut signers = signers.clone();
+        let change = change(&signers, 1, &without_anna, by);
+        signers.change(CLUSTER, change).unwrap_err()
+    };
+    let stranger = generate_signer("bert").unwrap();
+    for by in [&[a][..], &[b], &[b, &stranger]] {
+        let fault = refused(by);
+        assert!(matches!(fault, SignersFault::NotAuthorised(_)), "{fault}");
+    }
+    // Those whom it names have to show that they have their keys.
+    let mut locked_out = signers.clone();
+    let only_stranger = change(&signers, 1, &[("dora", &stranger)], &[a, b]);
+    let fault = locked_out.change(CLUSTER, only_stranger).unwrap_err();
+    assert!(matches!(fault, SignersFault::NotProven(_)), "{fault}");
+
+    let mut changed = signers.clone();
+    let revoke = change(&signers, 1, &without_anna, &[b, c]);
+    changed.change(CLUSTER, revoke.clone()).unwrap();
+    assert!(changed.verify(DATA, &sign(DATA, &[a])).is_err());
+    changed.verify(DATA, &sign(DATA, &[b])).unwrap();
+    // What she has signed is still known to have been believed.
+    let former = changed.verify_former(DATA, &sign(DATA, &[a])).unwrap();
+    assert_eq!(former.signers_version, 0);
+    // Versions only rise, one by one.
+    let again = changed.change(CLUSTER, revoke.clone()).unwrap_err();
+    assert!(
+        matches!(
+            again,
+            SignersFault::NotNext {
+                found: 2,
+                newest: 2
+            }
+        ),
+        "{again}"
+    );
+    let elsewhere = signers.clone().change(Uuid::nil(), revoke).unwrap_err();
+    assert!(
+        matches!(elsewhere, SignersFault::ForeignCluster { .. }),
+        "{elsewhere}"
+    );
+
+    let anchor = a.certificate_der().to_vec();
+    let followed = Signers::follow(anchor, CLUSTER, changed.after(0).to_vec()).unwrap();
+    assert_eq!(followed, changed);
+    assert_eq!(changed.after(1).len(), 1);
+    assert!(changed.after(9).is_empty());
+}
+
+#[test]
+fn what_is_in_force_stays_believed_and_nothing_else() {
+    let people = three();
+    let [a, b, _] = &people;
+    let mut signers = Signers::new(a.certificate_der().to_vec());
+    let set = signers.next(CLUSTER, 1, &[named("bert", b)], Some(DATA));
+    let signature = sign(&set, &[a, b]);
+    signers
+        .change(CLUSTER, SignerChange { set, signature })
+        .unwrap();
+    let belief = signers.verify(DATA, &sign(DATA, &[a])).unwrap();
+    assert_eq!(belief.signers_version, 1);
+    assert_eq!(belief.by[0].subject, "CN=anna");
+    assert!(signers.verify(b"other", &sign(b"other", &[a])).is_err());
+}
+
+#[test]
+fn certificates_that_are_for_something_else_are_refused() {
+    let [a, ..] = &three();
+    let signers = Signers::new(a.certificate_der().to_vec());
+    let refused = |der: &[u8]| {
+        let other = Named {
+            name: "other".into(),
+            certificate_der: der.to_vec(),
+        };
+        let set = signers.next(CLUSTER, 1, &[named("anna", a), other], None);
+        let signature = sign(&set, &[a]);
+        let mut signers = signers.clone();
+        signers
+            .change(CLUSTER, SignerChange { set, signature })
+            .unwrap_err()
+            .to_string()
+    };
+    let now = std::time::SystemTime::now();
+    let authority = dsi_pki::Authority::create("x", CLUSTER, now).unwrap();
+    assert!(refused(authority.certificate_der()).contains("a CA's"));
+    let key = dsi_pki::PrivateKey::generate().unwrap();
+    let anna = dsi_pki::Identity {
+        cluster: CLUSTER,
+        role: dsi_pki::Role::Administrator {
+            name: "anna".into(),
+        },
+    };
+    let client = authority.issue_client(&anna, &key, now).unwrap();
+    assert!(refused(&client).contains("connections"));
+    assert!(refused(b"rubbish").contains("signer `other`"));
+    // The same certificate is no second signer, nor is the same key in another one.
+    assert!(refused(a.certificate_der()).contains("another signer"));
+    let again = signature::certify_pem("again", a.key_pem()).unwrap();
+    assert!(refused(again.certificate_der()).contains("same key"));
+}
+
+#[test]
+fn certificates_that_a_kernel_may_refuse_are_refused() {
+    use rcgen::{CertificateParams, CustomExtension, IsCa, Issuer, KeyPair, PKCS_ED25519};
+    let [a, ..] = &three();
+    let signers = Signers::new(a.certificate_der().to_vec());
+    let taken = |der: &[u8], by: &Signer| {
+        let other = Named {
+            name: "other".into(),
+            certificate_der: der.to_vec(),
+        };
+        let set = signers.next(CLUSTER, 1, &[named("anna", a), other], None);
+        let signature = sign(&set, &[a, by]);
+        let mut signers = signers.clone();
+        signers.change(CLUSTER, SignerChange { set, signature })
+    };
+    let says = |der: &[u8], words: &str| {
+        let fault = taken(der, a).unwrap_err().to_string();
+        assert!(
+            fault.contains(words) && fault.contains("dsictl signer create"),
+            "{words}: {fault}"
+        );
+    };
+    let key = KeyPair::generate().unwrap();
+    let params = |change: &dyn Fn(&mut CertificateParams)| {
+        let mut params = CertificateParams::default();
+        params.not_before = rcgen::date_time_ymd(2020, 1, 1);
+        change(&mut params);
+        params
+    };
+    let plain = params(&|_| ());
+    let good = plain.self_signed(&key).unwrap();
+    taken(good.der(), a).unwrap();
+
+    let own = "signed by its own key";
+    // Another signer's key would have it count as his own, and no kernel knows Ed25519.
+    let annas = KeyPair::from_pem(a.key_pem()).unwrap();
+    let ed25519 = KeyPair::generate_for(&PKCS_ED25519).unwrap();
+    for issuer in [annas, ed25519] {
+        let issuer = Issuer::new(plain.clone(), issuer);
+        says(plain.signed_by(&key, &issuer).unwrap().der(), own);
+    }
+    let mut bad = good.der().to_vec();
+    *bad.last_mut().unwrap() ^= 1;
+    says(&bad, own);
+
+    let spelled = params(&|params| params.is_ca = IsCa::ExplicitNoCa);
+    says(
+        spelled.self_signed(&key).unwrap().der(),
+        "more than the use",
+    );
+    let useless = params(&|params| {
+        // keyUsage with no bits.
+        let empty = CustomExtension::from_oid_content(&[2, 5, 29, 15], vec![3, 1, 0]);
+        params.custom_extensions = vec![empty];
+    });
+    says(
+        useless.self_signed(&key).unwrap().der(),
+        "more than the use",
+    );
+}
+
+#[test]
+fn more_signatures_than_a_kernel_takes_are_refused() {
+    let [a, b, _] = &three();
+    let mut signers = Signers::new(a.certificate_der().to_vec());
+    let mut change = change(&signers, 1, &[("anna", a), ("bert", b)], &[a]);
+    let good = change.clone();
+    change.signature.resize(MAX_SIGNATURE + 1, 0);
+    let fault = signers.change(CLUSTER, change).unwrap_err();
+    assert!(
+        matches!(fault, SignersFault::SignatureTooLong { .. }),
+        "{fault}"
+    );
+    signers.change(CLUSTER, good).unwrap();
+}

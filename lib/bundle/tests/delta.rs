@@ -1,0 +1,317 @@
+//! A delta applied to the policy that it was made from gives the other policy, byte for byte, whatever the two are.
+
+#[allow(dead_code, reason = "it serves other tests, too")]
+#[path = "../../../dsp-schema/tests/generate/mod.rs"]
+mod generate;
+
+use dsi_api::v1::{PolicyBundle, PolicyDelta};
+use dsi_bundle::delta::{DeltaFault, Parts, apply, make};
+use dsi_engine::image::{
+    DESCRIPTOR_LEN, Entry as _, HEADER_LEN, Image, MAGIC, MAGIC_CONDITIONS, NetworkEntry, header,
+};
+use dsp_schema::{CompileInput, compile, parse};
+use generate::{document, rule};
+use proptest::collection::vec;
+use proptest::prelude::*;
+use prost::Message as _;
+
+fn policy(version: u64, source: &str) -> PolicyBundle {
+    let input = CompileInput {
+        cluster_uuid: [7; 16],
+        version,
+    };
+    let dsp = parse("policy.xml", source.as_bytes()).unwrap();
+    PolicyBundle {
+        version,
+        image: compile(&dsp, &input).unwrap(),
+        source: source.into(),
+        signature: version.to_le_bytes().to_vec(),
+    }
+}
+
+/// A policy's delta from another one, which gives it.
+fn delta(base: &PolicyBundle, new: &PolicyBundle) -> PolicyDelta {
+    let delta = make(base.into(), new.into()).expect("there is always one");
+    assert_eq!(
+        (delta.base_version, delta.version),
+        (base.version, new.version)
+    );
+    // As it travels.
+    let delta = PolicyDelta::decode(delta.encode_to_vec().as_slice()).unwrap();
+    assert_eq!(apply(base.into(), &delta).as_ref(), Ok(new));
+    delta
+}
+
+fn pair(source: u32, target: u32) -> String {
+    format!(
+        "<network_permission><source_ScID>{source}</source_ScID><target_ScID>{target}</target_ScID><grant>send</grant>\
+         </network_permission>"
+    )
+}
+
+/// So many rules, each of its own pair of zones.
+fn pairs(number: u32) -> Vec<String> {
+    (0..number)
+        .map(|n| pair(100 + n % 100, 100 + n / 100))
+        .collect()
+}
+
+fn with_zones(rules: &[String]) -> String {
+    document(rules).replacen(
+        "<group",
+        "<context ScID=\"100-999\" name=\"zones\"/><group",
+        1,
+    )
+}
+
+proptest! {
+    #![proptest_config(generate::cases(500))]
+
+    #[test]
+    fn delta_gives_the_new_policy_byte_for_byte(
+        rules in any::<bool>().prop_flat_map(|odd| vec((rule(odd), 0_u8..8), 0..60)),
+        moved in 0_usize..60,
+        permissive: bool,
+    ) {
+        // Most rules are in both.
+        let of = |without: u8| -> Vec<String> {
+            let of = rules.iter().filter(|(_, place)| *place != without);
+            of.map(|(rule, _)| rule.clone()).collect()
+        };
+        let (one, mut other) = (of(0), of(1));
+        if let Some(moved) = moved.checked_sub(30).filter(|moved| *moved < other.len()) {
+            let rule = other.remove(moved);
+            other.insert(0, rule);
+        }
+        let mut text = document(&other);
+        if permissive {
+            text = text.replacen("enforcing", "permissive", 1);
+        }
+        let (one, other) = (policy(8, &document(&one)), policy(9, &text));
+        delta(&one, &other);
+        delta(&other, &one);
+    }
+
+    #[test]
+    fn transitions_of_units_cgroups_and_users_are_in_it(
+        jobs in vec((generate::jobs(), 0_u8..4), 0..20),
+    ) {
+        let of = |without: u8| -> String {
+            let of = jobs.iter().filter(|(_, place)| *place != without);
+            document(&of.map(|(rule, _)| rule.clone()).collect::<Vec<_>>())
+        };
+        let (one, other) = (policy(8, &of(0)), policy(9, &of(1)));
+        delta(&one, &other);
+        delta(&other, &one);
+    }
+}
+
+#[test]
+fn few_changes_of_many_rules_take_few_bytes() {
+    let rules = pairs(5000);
+    let base = policy(1, &with_zones(&rules));
+    let len = |rules: &[String]| {
+        let new = policy(2, &with_zones(rules));
+        let delta = delta(&base, &new).encoded_len();
+        assert!(delta * 100 < new.image.len() + new.source.len(), "{delta}");
+        delta
+    };
+    assert!(len(&rules) < 350, "a new version of the same");
+    let mut changed = rules.clone();
+    for n in 0..10 {
+        changed[n * 400] = pair(500, 100 + n as u32);
+    }
+    assert!(len(&changed) < 900, "ten changed rules");
+    let mut inserted = rules.clone();
+    inserted.insert(1, pair(500, 501));
+    assert!(
+        len(&inserted) < 600,
+        "all rules behind it have another number"
+    );
+    inserted.remove(3000);
+    assert!(len(&inserted) < 600, "and one is gone");
+    // One document in one line.
+    let lines = |text: &str| text.replace('\n', "");
+    let (one, other) = (lines(&with_zones(&rules)), lines(&with_zones(&inserted)));
+    let delta = delta(&policy(1, &one), &policy(2, &other));
+    assert!(delta.encoded_len() < 900, "{}", delta.encoded_len());
+}
+
+#[test]
+fn every_second_rule_changed_takes_no_more_than_these() {
+    let rules = pairs(20_000);
+    let changed: Vec<_> = (0..20_000)
+        .map(|n| match n % 2 {
+            0 => rules[n].clone(),
+            _ => pair(500 + n as u32 / 200, 100 + n as u32 % 200),
+        })
+        .collect();
+    let (base, new) = (
+        policy(1, &with_zones(&rules)),
+        policy(2, &with_zones(&changed)),
+    );
+    let delta = delta(&base, &new);
+    assert_eq!(delta.rules.len(), 3 * 10_000);
+    let added: usize = delta
+        .sections
+        .iter()
+        .map(|section| section.added.len())
+        .sum();
+    assert_eq!(added, 10_000 * NetworkEntry::LEN);
+    let whole = new.image.len() + new.source.len();
+    assert!(delta.encoded_len() * 2 < whole, "{}", delta.encoded_len());
+}
+
+#[test]
+fn tables_grow_and_shrink_with_the_number_of_their_buckets() {
+    // 1024 entries have twice the buckets that 1023 have.
+    let rules = pairs(1030);
+    let (fewer, more) = (
+        policy(1, &with_zones(&rules[..1020])),
+        policy(2, &with_zones(&rules)),
+    );
+    assert!(more.image.len() > fewer.image.len() + 2000);
+    for (base, new) in [(&fewer, &more), (&more, &fewer)] {
+        assert!(delta(base, new).encoded_len() < 2500);
+    }
+}
+
+#[test]
+fn sections_come_and_go_with_the_format() {
+    let rules = pairs(100);
+    let mut timed = rules.clone();
+    timed[50] = timed[50].replacen(
+        "<network_permission",
+        "<network_permission stage=\"audit\"",
+        1,
+    );
+    let (plain, conditional) = (
+        policy(1, &with_zones(&rules)),
+        policy(2, &with_zones(&timed)),
+    );
+    assert!(plain.image.starts_with(&MAGIC) && conditional.image.starts_with(&MAGIC_CONDITIONS));
+    for (base, new) in [(&plain, &conditional), (&conditional, &plain)] {
+        assert!(delta(base, new).encoded_len() < 700);
+    }
+}
+
+/// The same with one section more, of a kind that nobody knows yet.
+fn with_unknown_section(policy: &PolicyBundle, section: &[u8]) -> PolicyBundle {
+    let mut image = policy.image.clone();
+    let number =
+        |image: &[u8], at: usize| u32::from_le_bytes(image[at..at + 4].try_into().unwrap());
+    let sections = number(&image, header::SECTIONS) as usize;
+    let behind = HEADER_LEN + sections * DESCRIPTOR_LEN;
+    let end = image.len() + DESCRIPTOR_LEN;
+    let descriptor = [77, end as u32, 3, 0].map(u32::to_le_bytes).concat();
+    image.splice(behind..behind, descriptor);
+    image.extend_from_slice(section);
+    let mut put = |at: usize, value: usize| {
+        image[at..at + 4].copy_from_slice(&(value as u32).to_le_bytes());
+    };
+    put(header::SECTIONS, sections + 1);
+    put(header::TOTAL_LEN, end + section.len());
+    for n in 0..sections {
+        let at = HEADER_LEN + n * DESCRIPTOR_LEN + 4;
+        put(at, number(&policy.image, at) as usize + DESCRIPTOR_LEN);
+    }
+    PolicyBundle {
+        image,
+        ..policy.clone()
+    }
+}
+
+#[test]
+fn sections_of_unknown_kinds_travel_whole() {
+    let rules = pairs(100);
+    let (old, new) = (
+        policy(1, &with_zones(&rules)),
+        policy(2, &with_zones(&rules[1..])),
+    );
+    let (one, other) = (
+        with_unknown_section(&old, &[1; 24]),
+        with_unknown_section(&new, &[2; 48]),
+    );
+    for (base, new, len) in [
+        (&old, &other, Some(48)),
+        (&one, &other, Some(48)),
+        (&one, &new, None),
+    ] {
+        let delta = delta(base, new);
+        let mut whole = delta.sections.iter().map(|section| section.whole.len());
+        assert_eq!(whole.find(|len| *len > 0), len);
+    }
+}
+
+#[test]
+fn another_base_gives_no_sound_policy() {
+    let rules = pairs(100);
+    let base = policy(1, &with_zones(&rules));
+    let other = policy(1, &with_zones(&rules[10..]));
+    let new = policy(2, &with_zones(&rules[..90]));
+    let made = apply(Parts::from(&other), &delta(&base, &new));
+    assert!(made.is_err() || made.is_ok_and(|made| made.image != new.image));
+}
+
+/// Changes the header, which is shared.
+fn in_header(delta: &mut PolicyDelta, change: impl FnOnce(&mut Vec<u8>)) {
+    let mut header = delta.header.to_vec();
+    change(&mut header);
+    delta.header = header.into();
+}
+
+type Change = fn(&mut PolicyDelta);
+
+#[test]
+fn what_a_delta_costs_is_bounded() {
+    let base = policy(1, &with_zones(&pairs(100)));
+    let good = delta(&base, &policy(2, &with_zones(&pairs(99))));
+    let refused = |change: Change| {
+        let mut bad = good.clone();
+        change(&mut bad);
+        apply(Parts::from(&base), &bad).expect_err("it is refused")
+    };
+    let cases: [(Change, bool); 8] = [
+        (|delta| delta.header.truncate(250), false),
+        (|delta| drop(delta.sections.pop()), false),
+        (|delta| delta.rules.push(1), false),
+        (|delta| delta.rules = vec![u32::MAX, 1, 1], false),
+        (|delta| delta.source = vec![u32::MAX, 0, 0], false),
+        // An image of 4 GB, buckets that do not fit, and a section that is longer than the image.
+        (
+            |delta| in_header(delta, |header| header[header::TOTAL_LEN..][..4].fill(0xFF)),
+            true,
+        ),
+        (
+            |delta| in_header(delta, |header| header[HEADER_LEN + 12] = 22),
+            true,
+        ),
+        (
+            |delta| delta.sections[0].whole = vec![0; 1 << 20].into(),
+            true,
+        ),
+    ];
+    for (change, too_large) in cases {
+        assert_eq!(refused(change) == DeltaFault::TooLarge, too_large);
+    }
+    assert!(Image::validate(&apply(Parts::from(&base), &good).unwrap().image).is_ok());
+}
+
+/// Each of them would have the base's entries read again.
+#[test]
+fn section_that_comes_twice_or_out_of_turn_is_refused() {
+    let base = policy(1, &with_zones(&pairs(100)));
+    let good = delta(&base, &policy(2, &with_zones(&pairs(99))));
+    let kinds = |third: u8, fourth: u8| {
+        let mut bad = good.clone();
+        in_header(&mut bad, |header| {
+            header[HEADER_LEN + 2 * DESCRIPTOR_LEN] = third;
+            header[HEADER_LEN + 3 * DESCRIPTOR_LEN] = fourth;
+        });
+        apply(Parts::from(&base), &bad).map(|_| ())
+    };
+    let refused = |found, before| Err(DeltaFault::SectionOrder { found, before });
+    assert_eq!(kinds(3, 3), refused(3, 3));
+    assert_eq!(kinds(4, 3), refused(3, 4));
+    assert_eq!(kinds(3, 4), Ok(()));
+}

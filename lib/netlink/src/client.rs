@@ -1,0 +1,379 @@
+//! The requests that user space can send to the module, one method each.
+
+use std::net::IpAddr;
+
+use dsi_engine::Phase;
+use netlink_packet_core::{DecodeError, NLM_F_DUMP};
+use netlink_packet_generic::GenlMessage;
+use rustix::io::Errno;
+
+use crate::{
+    audit::AuditSubscription,
+    channel::{Channel, Family},
+    error::NetlinkError,
+    message::{Attributes, Payload},
+    reply::{NodeEntry, Status, TaskEntry, read_node, read_status, read_task, required},
+    spec::{config, key, node, operation, operation_name, policy, status, task},
+};
+
+/// Newest policy image version of a module, manager or server that does not report one.
+pub const UNREPORTED_IMAGE_FORMAT: u32 = 5;
+
+/// Bytes of an image in one message. An attribute's length has 16 bits.
+const CHUNK: usize = 32 << 10;
+/// Longest value of an attribute.
+const LONGEST_VALUE: usize = 0xFFFF - 4;
+
+/// The pair key with which this node stamps packets to another one.
+#[derive(Clone, Copy)]
+pub struct TxKey<'a> {
+    /// Epoch of the key.
+    pub epoch: u32,
+    /// K(self → node).
+    pub key: &'a [u8; 16],
+}
+
+/// A connection to the module.
+pub struct Netlink {
+    channel: Channel,
+    family: Family,
+}
+
+impl Netlink {
+    /// Opens a socket and looks the family up.
+    ///
+    /// # Errors
+    /// [`NetlinkError::ModuleNotLoaded`] if there is no such family.
+    pub fn open() -> Result<Self, NetlinkError> {
+        let mut channel = Channel::open()?;
+        let family = channel.resolve()?;
+        Ok(Self { channel, family })
+    }
+
+    /// Listens to refusals, on a socket of its own.
+    ///
+    /// # Errors
+    /// The module is not loaded, or the caller may not listen.
+    pub fn subscribe_audit() -> Result<AuditSubscription, NetlinkError> {
+        AuditSubscription::open()
+    }
+
+    /// State and counters of the module. Needs no capability, but for [`Status::is_whole`].
+    ///
+    /// # Errors
+    /// See [`NetlinkError`].
+    pub fn status(&mut self) -> Result<Status, NetlinkError> {
+        self.one(Payload::new(operation::STATUS_GET), read_status)
+    }
+
+    /// The newest policy image version that the module reads. Needs `CAP_MAC_ADMIN`.
+    ///
+    /// # Errors
+    /// See [`NetlinkError`].
+    pub fn image_format(&mut self) -> Result<u32, NetlinkError> {
+        self.one(Payload::new(operation::STATUS_GET), |a| {
+            Ok(a.u32(status::IMAGE_FORMAT)?
+                .unwrap_or(UNREPORTED_IMAGE_FORMAT))
+        })
+    }
+
+    /// Gives the node its id, its cluster and, once, the anchor of the policy signers (DER).
+    ///
+    /// # Errors
+    /// Refused if the anchor differs from the one that the module holds.
+    pub fn config_set(
+        &mut self,
+        snid: Option<u32>,
+        cluster: Option<&[u8; 16]>,
+        anchor: Option<&[u8]>,
+    ) -> Result<(), NetlinkError> {
+        let mut request = Payload::new(operation::CONFIG_SET);
+        if let Some(snid) = snid {
+            request = request.u32(config::SNID, snid);
+        }
+        if let Some(cluster) = cluster {
+            request = request.bytes(config::CLUSTER, cluster);
+        }
+        if let Some(anchor) = anchor {
+            request = request.bytes(
+                config::ANCHOR,
+                fits(operation::CONFIG_SET, "anchor certificate", anchor)?,
+            );
+        }
+        self.order(request)
+    }
+
+    /// Says in which phase of its life the node is. What is not allowed in it has ended before the answer.
+    ///
+    /// # Errors
+    /// See [`NetlinkError`].
+    pub fn phase_set(&mut self, phase: Phase) -> Result<(), NetlinkError> {
+        self.order(Payload::new(operation::CONFIG_SET).u32(config::PHASE, phase.number()))
+    }
+
+    /// Tells the module who signs policies from now on: the next set of signers, with the signatures of those whom the
+    /// module believes and of those whom the set names.
+    ///
+    /// # Errors
+    /// Refused, with the module's reason; it goes on believing whom it believed.
+    pub fn signers_set(&mut self, set: &[u8], signature: &[u8]) -> Result<(), NetlinkError> {
+        let set = fits(operation::SIGNERS_SET, "set of signers", set)?;
+        let signature = fits(operation::SIGNERS_SET, "signature", signature)?;
+        let request = Payload::new(operation::SIGNERS_SET)
+            .bytes(policy::DATA, set)
+            .bytes(policy::SIGNATURE, signature);
+        self.order(request)
+    }
+
+    /// Hands a policy image and its detached signature (CMS, DER) to the module, which verifies both before
+    /// anything changes. Returns the version now in force.
+    ///
+    /// # Errors
+    /// Refused, with the module's reason; the policy in force stays in force.
+    pub fn policy_install(&mut self, image: &[u8], signature: &[u8]) -> Result<u64, NetlinkError> {
+        let signature = fits(operation::POLICY_COMMIT, "signature", signature)?;
+        let size = u32::try_from(image.len()).map_err(|_| NetlinkError::Argument {
+            operation: operation_name(operation::POLICY_BEGIN),
+            detail: format!(
+                "the image has {} bytes, more than a 32-bit size can say",
+                image.len()
+            ),
+        })?;
+        self.order(Payload::new(operation::POLICY_BEGIN).u32(policy::SIZE, size))?;
+        if let Err(error) = self.send_image(image) {
+            // The first error is the one to report; a transaction left open would be dropped with the socket.
+            let _ = self.order(Payload::new(operation::POLICY_ABORT));
+            return Err(error);
+        }
+        // Ends the transaction, however it ends.
+        let commit = Payload::new(operation::POLICY_COMMIT).bytes(policy::SIGNATURE, signature);
+        self.one(commit, |a| required(a.u64(policy::VERSION)?, "version"))
+    }
+
+    fn send_image(&mut self, image: &[u8]) -> Result<(), NetlinkError> {
+        let mut offset = 0u32;
+        for chunk in image.chunks(CHUNK) {
+            let request = Payload::new(operation::POLICY_DATA)
+                .u32(policy::OFFSET, offset)
+                .bytes(policy::DATA, chunk);
+            self.order(request)?;
+            offset = offset.saturating_add(chunk.len() as u32);
+        }
+        Ok(())
+    }
+
+    /// Adds a node to the map, or changes it: addresses, if given, replace all that it has; a key is added to
+    /// those of other epochs. The node itself gets no key: the module derives that one from its own secret.
+    ///
+    /// # Errors
+    /// Refused if an address belongs to another node, or is not a unicast address of more than one link.
+    pub fn node_set(
+        &mut self,
+        snid: u32,
+        addresses: Option<&[IpAddr]>,
+        key: Option<TxKey<'_>>,
+    ) -> Result<(), NetlinkError> {
+        let mut request = Payload::new(operation::NODE_SET).u32(node::SNID, snid);
+        for address in addresses.unwrap_or_default() {
+            request = request.address(node::ADDRESS, *address);
+        }
+        if let Some(key) = key {
+            request = request
+                .u32(node::KEY_EPOCH, key.epoch)
+                .bytes(node::TX_KEY, key.key);
+        }
+        self.order(request)
+    }
+
+    /// Takes a node and its keys out of the map.
+    ///
+    /// # Errors
+    /// Refused if it is not there.
+    pub fn node_del(&mut self, snid: u32) -> Result<(), NetlinkError> {
+        self.order(Payload::new(operation::NODE_DEL).u32(node::SNID, snid))
+    }
+
+    /// The node map.
+    ///
+    /// # Errors
+    /// See [`NetlinkError`].
+    pub fn node_list(&mut self) -> Result<Vec<NodeEntry>, NetlinkError> {
+        self.many(Payload::new(operation::NODE_GET), read_node)
+    }
+
+    /// Sets this node's receive secret of an epoch; `active` stamps with that epoch from now on.
+    ///
+    /// # Errors
+    /// See [`NetlinkError`].
+    pub fn key_set(
+        &mut self,
+        epoch: u32,
+        secret: Option<&[u8; 16]>,
+        active: bool,
+    ) -> Result<(), NetlinkError> {
+        let mut request = Payload::new(operation::KEY_SET).u32(key::EPOCH, epoch);
+        if let Some(secret) = secret {
+            request = request.bytes(key::SECRET, secret);
+        }
+        self.order(request.u8(key::ACTIVE, u8::from(active)))
+    }
+
+    /// The ScID of a process, or of the caller.
+    ///
+    /// # Errors
+    /// Refused if there is no such process.
+    pub fn task_get(&mut self, pid: Option<u32>) -> Result<TaskEntry, NetlinkError> {
+        let request = Payload::new(operation::TASK_GET);
+        let request = match pid {
+            Some(pid) => request.u32(task::PID, pid),
+            None => request,
+        };
+        self.one(request, read_task)
+    }
+
+    /// Gives a process, or the caller, a ScID: all its threads.
+    ///
+    /// # Errors
+    /// Refused if there is no such process, or somebody traces or measures it, or shares its memory.
+    pub fn task_set(&mut self, pid: Option<u32>, scid: u32) -> Result<(), NetlinkError> {
+        let mut request = Payload::new(operation::TASK_SET);
+        if let Some(pid) = pid {
+            request = request.u32(task::PID, pid);
+        }
+        self.order(request.u32(task::SCID, scid))
+    }
+
+    /// Moves a running process from `default` into a zone, together with its sockets that are not established TCP
+    /// connections. A module that reads no image newer than version 5 does not support this.
+    ///
+    /// # Errors
+    /// As for [`Self::task_set`], and `EBUSY` if the process is not in `default`.
+    pub fn task_adopt(&mut self, pid: u32, scid: u32) -> Result<(), NetlinkError> {
+        let request = Payload::new(operation::TASK_SET)
+            .u32(task::PID, pid)
+            .u32(task::SCID, scid);
+        self.order(request.u8(task::ADOPT, 1))
+    }
+
+    /// The ScIDs of the processes that have one of their own.
+    ///
+    /// # Errors
+    /// See [`NetlinkError`].
+    pub fn task_list(&mut self) -> Result<Vec<TaskEntry>, NetlinkError> {
+        self.many(Payload::new(operation::TASK_GET), read_task)
+    }
+
+    /// A request that is only acknowledged.
+    fn order(&mut self, request: Payload) -> Result<(), NetlinkError> {
+        self.send(request, 0).map(|_| ())
+    }
+
+    /// A request with exactly one answer.
+    fn one<R>(
+        &mut self,
+        request: Payload,
+        read: impl FnOnce(Attributes<'_>) -> Result<R, DecodeError>,
+    ) -> Result<R, NetlinkError> {
+        let operation = operation_name(request.command);
+        let answers = self.send(request, 0)?;
+        let answer = answers.first().ok_or_else(|| NetlinkError::Protocol {
+            operation,
+            detail: "acknowledged without an answer".to_owned(),
+        })?;
+        read(answer.attributes()).map_err(|e| NetlinkError::Protocol {
+            operation,
+            detail: e.to_string(),
+        })
+    }
+
+    /// A request for a table.
+    fn many<R>(
+        &mut self,
+        request: Payload,
+        read: impl Fn(Attributes<'_>) -> Result<R, DecodeError>,
+    ) -> Result<Vec<R>, NetlinkError> {
+        let operation = operation_name(request.command);
+        self.send(request, NLM_F_DUMP)?
+            .iter()
+            .map(|answer| {
+                read(answer.attributes()).map_err(|e| NetlinkError::Protocol {
+                    operation,
+                    detail: e.to_string(),
+                })
+            })
+            .collect()
+    }
+
+    fn send(&mut self, request: Payload, flags: u16) -> Result<Vec<Payload>, NetlinkError> {
+        let operation = operation_name(request.command);
+        let known = self.family;
+        let message = |payload, family: Family| {
+            let mut message = GenlMessage::from_payload(payload);
+            message.set_resolved_family_id(family.id);
+            message
+        };
+        match self
+            .channel
+            .request(operation, message(request.clone(), known), flags)
+        {
+            // The kernel's own words for a family that has gone; the module's refusals carry a message.
+            Err(NetlinkError::Refused {
+                errno,
+                message: None,
+                ..
+            }) if errno == Errno::NOENT.raw_os_error() => {
+                self.family = self.channel.resolve()?;
+                self.channel
+                    .request(operation, message(request, self.family), flags)
+            }
+            other => other,
+        }
+    }
+}
+
+fn fits<'a>(command: u8, what: &str, value: &'a [u8]) -> Result<&'a [u8], NetlinkError> {
+    if value.is_empty() || value.len() > LONGEST_VALUE {
+        return Err(NetlinkError::Argument {
+            operation: operation_name(command),
+            detail: format!(
+                "the {what} has {} bytes; 1 to {LONGEST_VALUE} are possible",
+                value.len()
+            ),
+        });
+    }
+    Ok(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_the_module_the_error_says_how_to_load_it() {
+        match Netlink::open() {
+            Ok(mut module) => assert!(!module.status().unwrap().module_version.is_empty()),
+            Err(NetlinkError::ModuleNotLoaded) => {
+                assert!(
+                    NetlinkError::ModuleNotLoaded
+                        .to_string()
+                        .contains("insmod dsm.ko")
+                );
+            }
+            Err(other) => panic!("neither loaded nor absent: {other}"),
+        }
+    }
+
+    #[test]
+    fn values_that_no_attribute_can_carry_are_refused_here() {
+        assert!(fits(operation::POLICY_COMMIT, "signature", &[]).is_err());
+        assert!(fits(operation::POLICY_COMMIT, "signature", &[0; LONGEST_VALUE]).is_ok());
+        assert!(
+            fits(
+                operation::POLICY_COMMIT,
+                "signature",
+                &[0; LONGEST_VALUE + 1]
+            )
+            .is_err()
+        );
+    }
+}

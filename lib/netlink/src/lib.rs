@@ -1,0 +1,25 @@
+//! Typed client of the `dsi` generic netlink family, the interface between user space and dsm.ko.
+//!
+//! The client blocks and sends one request at a time, so a daemon runs it on its own thread. The rust-netlink crates
+//! encode the messages, and the numbers come from `proto/netlink/dsi.yaml` (see [`spec`]). It interprets no policy, and
+//! its only state is the family's id.
+
+mod audit;
+mod channel;
+mod client;
+mod error;
+mod message;
+mod reply;
+pub mod spec;
+mod testing;
+
+pub use dsi_engine::Phase;
+
+pub use self::{
+    audit::{AuditSubscription, Event, Notice},
+    client::{Netlink, TxKey, UNREPORTED_IMAGE_FORMAT},
+    error::NetlinkError,
+    reply::{Counter, NodeEntry, Status, TaskEntry},
+    spec::{Class, Mode, Reason},
+    testing::read_any,
+};

@@ -1,0 +1,60 @@
+//! Parsing of DER certificates and chains, and access to their fields.
+
+use std::net::IpAddr;
+
+use rustls_pki_types::CertificateDer;
+use sha2::{Digest as _, Sha256};
+use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
+
+use crate::error::PkiError;
+
+/// A certificate, or the first of a chain.
+pub(crate) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, PkiError> {
+    match X509Certificate::from_der(der) {
+        Ok((rest, certificate)) if rest.is_empty() || split(rest).is_ok() => Ok(certificate),
+        Ok(_) => Err(PkiError::Certificate("bytes follow its end".into())),
+        Err(error) => Err(PkiError::Certificate(error.to_string())),
+    }
+}
+
+/// The certificates of a chain or a set: DER, one after the other. There is at least one.
+pub fn split(mut der: &[u8]) -> Result<Vec<CertificateDer<'static>>, PkiError> {
+    let mut all = Vec::new();
+    while all.is_empty() || !der.is_empty() {
+        let (rest, _) = X509Certificate::from_der(der)
+            .map_err(|error| PkiError::Certificate(error.to_string()))?;
+        all.push(der[..der.len() - rest.len()].to_vec().into());
+        der = rest;
+    }
+    Ok(all)
+}
+
+/// SHA-256 of the public key in a certificate (its SubjectPublicKeyInfo): who has the key, whatever certificate he shows.
+pub fn key_sha256(der: &[u8]) -> Result<[u8; 32], PkiError> {
+    Ok(Sha256::digest(parse(der)?.public_key().raw).into())
+}
+
+/// Whether a certificate is good for calling others, and not only for answering.
+pub fn may_call(der: &[u8]) -> Result<bool, PkiError> {
+    let certificate = parse(der)?;
+    let usages = certificate.extended_key_usage();
+    let usages = usages.map_err(|error| PkiError::Certificate(error.to_string()))?;
+    Ok(usages.is_some_and(|usages| usages.value.client_auth))
+}
+
+/// The names and addresses by which a server's certificate lets it be reached, in their order.
+pub fn hosts(der: &[u8]) -> Result<Vec<String>, PkiError> {
+    let certificate = parse(der)?;
+    let names = certificate.subject_alternative_name();
+    let names = names.map_err(|error| PkiError::Certificate(error.to_string()))?;
+    let names = names.map_or(&[][..], |names| &names.value.general_names);
+    let host = |name: &GeneralName<'_>| match name {
+        GeneralName::DNSName(name) => Some((*name).to_owned()),
+        GeneralName::IPAddress(bytes) => match *bytes {
+            &[a, b, c, d] => Some(IpAddr::from([a, b, c, d]).to_string()),
+            bytes => Some(IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?).to_string()),
+        },
+        _ => None,
+    };
+    Ok(names.iter().filter_map(host).collect())
+}

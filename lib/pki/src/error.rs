@@ -1,0 +1,45 @@
+//! The error type of certificate and key operations.
+
+use crate::name::NameError;
+
+/// A certificate or key that could not be made or understood.
+#[derive(Debug, thiserror::Error)]
+pub enum PkiError {
+    /// The cryptographic library refused.
+    #[error("making {what}: {source}")]
+    Make {
+        /// What was to be made.
+        what: &'static str,
+        /// Why it failed.
+        source: rcgen::Error,
+    },
+    /// The PEM text does not hold what it should.
+    #[error("{what}: not valid PEM: {fault}")]
+    Pem {
+        /// What it should hold.
+        what: &'static str,
+        /// What is wrong with it.
+        fault: String,
+    },
+    /// The certificate is not X.509.
+    #[error("the certificate is not valid DER: {0}")]
+    Certificate(String),
+    /// The certificate says nothing about a role in a cluster, or says it wrongly.
+    #[error("the certificate names no identity of a DSI cluster: {0}")]
+    Identity(&'static str),
+    /// The certificate signing request is not one, or was not signed by its own key.
+    #[error("the certificate signing request is not valid: {0}")]
+    Request(rcgen::Error),
+    /// The request's key is of a kind that the cluster does not use.
+    #[error("the certificate signing request's key is not ECDSA on P-256, as this cluster uses")]
+    RequestKey,
+    /// The certificate is something else than a root's.
+    #[error("this is not the one certificate of a root: a CA that has signed it itself")]
+    NoRoot,
+    /// There is no path from the certificate to a root.
+    #[error("the certificate is no good one of the CA: {0}")]
+    Chain(#[from] webpki::Error),
+    /// A name that cannot be borne.
+    #[error(transparent)]
+    Name(#[from] NameError),
+}

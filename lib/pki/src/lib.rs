@@ -1,0 +1,29 @@
+//! The cluster's X.509 certificates and private keys, which authenticate its connections.
+//!
+//! A CA (ECDSA P-256) issues certificates to servers, managers and administrators. A certificate's [`Identity`] is one
+//! URI in its subject alternative names, `dsi://<cluster>/<role>/<who>`. The subject and the file name mean nothing.
+//! The policy signers' anchor is not issued by this CA (see the crate `dsi-bundle`), so none of the cluster's own keys
+//! can sign a policy.
+
+mod authority;
+mod certificate;
+mod error;
+mod identity;
+mod key;
+mod lifetime;
+mod name;
+mod params;
+mod pem;
+mod roots;
+mod secondary;
+
+pub use authority::Authority;
+pub use certificate::{hosts, key_sha256, may_call, split};
+pub use error::PkiError;
+pub use identity::{ARBITER_HOST, Identity, Role};
+pub use key::{OwnCredentials, PrivateKey};
+pub use lifetime::{BACKDATE, CA_VALIDITY, LEAF_VALIDITY, Life, MANAGER_VALIDITY, not_after};
+pub use name::{MAX_NAME, NameError, check_name};
+pub use pem::{certificate_from_pem, certificate_pem, chain_from_pem};
+pub use roots::{RootId, check_root, has_signed, overlap, verify};
+pub use secondary::program_name;

@@ -1,0 +1,132 @@
+//! Authenticated encryption of data whose holder must not read it. The key derives from the key of the cluster's CA,
+//! and each ciphertext is bound to the place where it is stored.
+//!
+//! It uses ring's AES-256-GCM, and HKDF with SHA-256 (RFC 5869). Each ciphertext has its own key, derived from the CA's
+//! key and a 32-byte random prefix. The number of ciphertexts is therefore unlimited, and no nonce is reused.
+
+use std::fmt;
+
+use dsi_pki::PrivateKey;
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::hkdf::{HKDF_SHA256, Prk, Salt};
+use uuid::Uuid;
+
+/// Says what the keys are for: no other use of the CA's key comes to the same.
+const PURPOSE: &[u8] = b"DSI: kept by an arbiter, 1";
+
+/// Random bytes in front of each piece.
+const SALT_LEN: usize = 32;
+
+/// Seals, and opens what was sealed. Never printed.
+pub struct Seal(Prk);
+
+impl fmt::Debug for Seal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Seal(..)")
+    }
+}
+
+/// What was to be opened is not what was sealed for this place, or not with this key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("it was not sealed by a server of this cluster for its place, or was changed since")]
+pub struct Unsealed;
+
+impl Seal {
+    /// The seal of a cluster. The bytes of the CA's key count, which servers hand on as they are.
+    pub fn new(ca_key: &PrivateKey, cluster: Uuid) -> Self {
+        Self(Salt::new(HKDF_SHA256, cluster.as_bytes()).extract(ca_key.secret()))
+    }
+
+    /// The seal of one machine's files ([`crate::secrets`]), from a random key.
+    pub(crate) fn of_machine(key: &[u8]) -> Self {
+        Self(Salt::new(HKDF_SHA256, b"DSI: a machine's files").extract(key))
+    }
+
+    fn key(&self, salt: &[u8]) -> LessSafeKey {
+        let info = [PURPOSE, salt];
+        let key = self.0.expand(&info, &AES_256_GCM);
+        LessSafeKey::new(UnboundKey::from(
+            key.expect("HKDF gives as much as one key"),
+        ))
+    }
+
+    /// Seals bytes. They can be opened for the same `place` only.
+    pub fn close(&self, place: &[u8], bytes: &[u8]) -> Vec<u8> {
+        let mut sealed = vec![0; SALT_LEN];
+        getrandom::fill(&mut sealed).expect("the operating system gives randomness");
+        let key = self.key(&sealed);
+        sealed.extend_from_slice(bytes);
+        let tag = key
+            .seal_in_place_separate_tag(once(), Aad::from(place), &mut sealed[SALT_LEN..])
+            .expect("a piece is shorter than what one key may seal");
+        sealed.extend_from_slice(tag.as_ref());
+        sealed
+    }
+
+    /// The bytes that were sealed for this place.
+    ///
+    /// # Errors
+    /// They were not, or were changed.
+    pub fn open(&self, place: &[u8], mut sealed: Vec<u8>) -> Result<Vec<u8>, Unsealed> {
+        let salt = sealed.get(..SALT_LEN).ok_or(Unsealed)?;
+        let key = self.key(salt);
+        let opened = key.open_within(once(), Aad::from(place), &mut sealed, SALT_LEN..);
+        let length = opened.map_err(|_| Unsealed)?.len();
+        sealed.truncate(length);
+        Ok(sealed)
+    }
+}
+
+/// The nonce of a key that is used once.
+fn once() -> Nonce {
+    Nonce::assume_unique_for_key([0; NONCE_LEN])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CLUSTER: Uuid = Uuid::from_u128(7);
+
+    #[test]
+    fn what_was_sealed_is_opened_by_who_has_the_same_key_and_for_its_place_only() {
+        let key = PrivateKey::generate().unwrap();
+        let seal = Seal::new(&key, CLUSTER);
+        let sealed = seal.close(b"3", b"a secret of the cluster's");
+        let copied = PrivateKey::from_pem(key.to_pem().as_bytes()).unwrap();
+        let other_server = Seal::new(&copied, CLUSTER);
+        assert_eq!(
+            other_server.open(b"3", sealed.clone()).as_deref(),
+            Ok(&b"a secret of the cluster's"[..])
+        );
+        assert_eq!(seal.open(b"4", sealed.clone()), Err(Unsealed));
+        let foreign = Seal::new(&key, Uuid::from_u128(8));
+        assert_eq!(foreign.open(b"3", sealed.clone()), Err(Unsealed));
+        let foreign = Seal::new(&PrivateKey::generate().unwrap(), CLUSTER);
+        assert_eq!(foreign.open(b"3", sealed), Err(Unsealed));
+    }
+
+    #[test]
+    fn no_change_of_what_was_sealed_goes_unnoticed() {
+        let seal = Seal::new(&PrivateKey::generate().unwrap(), CLUSTER);
+        for length in [0, 1, 40] {
+            let sealed = seal.close(b"3", &vec![7; length]);
+            assert_eq!(seal.open(b"3", sealed.clone()), Ok(vec![7; length]));
+            for end in 0..sealed.len() {
+                assert_eq!(seal.open(b"3", sealed[..end].to_vec()), Err(Unsealed));
+                let mut changed = sealed.clone();
+                changed[end] ^= 1;
+                assert_eq!(seal.open(b"3", changed), Err(Unsealed));
+            }
+        }
+    }
+
+    #[test]
+    fn same_bytes_are_sealed_to_others_each_time_and_none_shows_through() {
+        let seal = Seal::new(&PrivateKey::generate().unwrap(), CLUSTER);
+        let [one, other] = [0; 2].map(|_| seal.close(b"3", &[7; 64]));
+        assert_ne!(one, other);
+        assert!(!one.windows(4).any(|bytes| bytes == [7; 4]));
+        assert_eq!(format!("{seal:?}"), "Seal(..)");
+    }
+}

@@ -1,0 +1,245 @@
+//! Name resolution for servers that survives a broken resolver.
+//!
+//! The resolver may itself be a service that a policy confines. If it could cut a manager off, that policy could never
+//! be replaced. So the process remembers the addresses at which it last reached each name, and uses them when
+//! resolution fails, hangs or leads nowhere. TLS authenticates the server either way.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use dsi_storage::files;
+use tokio::time::timeout;
+
+use crate::address::ServerAddress;
+
+/// Name of the file in a daemon's directory.
+const FILE: &str = "resolved.json";
+const MAX_FILE: u64 = 256 << 10;
+const MAX_NAMES: usize = 256;
+const MAX_ADDRESSES: usize = 16;
+
+/// How long to wait for the resolver before the remembered addresses are tried.
+const RESOLVER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long to try one set of addresses while another one remains to be tried.
+const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// One for the process, like the system's resolver that it backs up.
+static CACHE: Cache = Cache::new();
+
+/// Loads the addresses that an earlier run remembered in this directory, and stores there all that this process remembers.
+pub fn persist_in(directory: &Path) {
+    CACHE.persist_at(directory.join(FILE));
+}
+
+/// Resolves the names that were never reached, so that a failover to these servers does not depend on the resolver.
+pub async fn prefetch(servers: Vec<ServerAddress>) {
+    for server in servers {
+        CACHE.prefetch(server.host(), look_up(&server)).await;
+    }
+}
+
+/// Calls `attempt` with the server's addresses, and remembers those with which it succeeds.
+pub(crate) async fn connect<T, F: Future<Output = io::Result<T>>>(
+    server: &ServerAddress,
+    attempt: impl Fn(Vec<SocketAddr>) -> F,
+) -> io::Result<T> {
+    let attempt = |addresses: Vec<IpAddr>| {
+        let with_port = |address| SocketAddr::new(address, server.port());
+        attempt(addresses.into_iter().map(with_port).collect())
+    };
+    match server.host().parse() {
+        Ok(address) => attempt(vec![address]).await,
+        Err(_) => CACHE.connect(server.host(), look_up(server), attempt).await,
+    }
+}
+
+async fn look_up(server: &ServerAddress) -> io::Result<Vec<IpAddr>> {
+    let found = tokio::net::lookup_host((server.host(), server.port())).await?;
+    Ok(found.map(|it| it.ip()).take(MAX_ADDRESSES).collect())
+}
+
+struct Cache(Mutex<Remembered>);
+
+struct Remembered {
+    addresses: BTreeMap<String, Vec<IpAddr>>,
+    file: Option<PathBuf>,
+}
+
+impl Cache {
+    const fn new() -> Self {
+        Self(Mutex::new(Remembered {
+            addresses: BTreeMap::new(),
+            file: None,
+        }))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Remembered> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn persist_at(&self, file: PathBuf) {
+        let stored = match files::read(&file, MAX_FILE) {
+            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| error.to_string()),
+            Err(error) if error.is_not_found() => Ok(BTreeMap::new()),
+            Err(error) => Err(error.to_string()),
+        };
+        let stored: BTreeMap<_, _> = stored.unwrap_or_else(|error| {
+            tracing::warn!(error, file = %file.display(), "ignoring the remembered server addresses");
+            BTreeMap::new()
+        });
+        let file = Some(file);
+        let earlier = std::mem::replace(
+            &mut *self.lock(),
+            Remembered {
+                addresses: stored,
+                file,
+            },
+        );
+        for (name, addresses) in earlier.addresses {
+            self.remember(&name, addresses);
+        }
+    }
+
+    fn get(&self, name: &str) -> Option<Vec<IpAddr>> {
+        self.lock().addresses.get(name).cloned()
+    }
+
+    fn remember(&self, name: &str, addresses: Vec<IpAddr>) {
+        let mut remembered = self.lock();
+        // Resolvers rotate their answers; that is no reason to write to the disk.
+        let is_same = |known: &Vec<IpAddr>| {
+            known.len() == addresses.len() && addresses.iter().all(|it| known.contains(it))
+        };
+        if remembered.addresses.get(name).is_some_and(is_same) {
+            return;
+        }
+        if remembered.addresses.len() >= MAX_NAMES {
+            remembered.addresses.pop_first();
+        }
+        remembered.addresses.insert(name.to_owned(), addresses);
+        let Some(file) = &remembered.file else { return };
+        let json = serde_json::to_vec(&remembered.addresses).expect("strings are always JSON");
+        if let Err(error) = files::write_public(file, &json) {
+            tracing::warn!(%error, "cannot store the servers' addresses; the next start depends on the resolver");
+        }
+    }
+
+    async fn prefetch(&self, name: &str, lookup: impl Future<Output = io::Result<Vec<IpAddr>>>) {
+        if name.parse::<IpAddr>().is_err()
+            && self.get(name).is_none()
+            && let Ok(addresses) = lookup.await
+        {
+            self.remember(name, addresses);
+        }
+    }
+
+    async fn connect<T, F: Future<Output = io::Result<T>>>(
+        &self,
+        name: &str,
+        lookup: impl Future<Output = io::Result<Vec<IpAddr>>>,
+        attempt: impl Fn(Vec<IpAddr>) -> F,
+    ) -> io::Result<T> {
+        let attempt = &attempt;
+        let resolved = |addresses: Vec<IpAddr>| async move {
+            let connected = attempt(addresses.clone()).await?;
+            self.remember(name, addresses);
+            io::Result::Ok(connected)
+        };
+        let Some(known) = self.get(name) else {
+            return resolved(lookup.await?).await;
+        };
+        let fall_back = |why: &str| {
+            tracing::warn!(name, addresses = ?known, why, "using the server's last known addresses");
+            attempt(known.clone())
+        };
+        let mut lookup = std::pin::pin!(lookup);
+        match timeout(RESOLVER_TIMEOUT, &mut lookup).await {
+            Ok(Ok(new)) if known.iter().all(|it| new.contains(it)) => resolved(new).await,
+            Ok(Ok(new)) => match timeout(FIRST_ATTEMPT_TIMEOUT, resolved(new)).await {
+                Ok(Ok(connected)) => Ok(connected),
+                _ => fall_back("the server does not answer at its new addresses").await,
+            },
+            Ok(Err(error)) => fall_back(&error.to_string()).await,
+            Err(_) => {
+                let first = fall_back("the resolver does not answer");
+                match timeout(FIRST_ATTEMPT_TIMEOUT, first).await {
+                    Ok(Ok(connected)) => Ok(connected),
+                    // The server may have moved, and the resolver may only be slow.
+                    _ => resolved(lookup.await?).await,
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use super::*;
+
+    const OLD: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
+    const NEW: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 2));
+
+    fn broken() -> impl Future<Output = io::Result<Vec<IpAddr>>> {
+        ready(Err(io::Error::other("temporary failure")))
+    }
+
+    /// Whether a server that answers only at one address is reached.
+    async fn reaches(
+        cache: &Cache,
+        server: IpAddr,
+        lookup: impl Future<Output = io::Result<Vec<IpAddr>>>,
+    ) -> bool {
+        let attempt = |tried: Vec<IpAddr>| match tried.contains(&server) {
+            true => ready(Ok(())),
+            false => ready(Err(io::ErrorKind::ConnectionRefused.into())),
+        };
+        cache.connect("a.example", lookup, attempt).await.is_ok()
+    }
+
+    #[tokio::test]
+    async fn server_is_reached_after_a_restart_although_the_resolver_fails_hangs_or_lies() {
+        let directory = tempfile::tempdir().unwrap();
+        let start = || {
+            let cache = Cache::new();
+            cache.persist_at(directory.path().join(FILE));
+            cache
+        };
+        assert!(!reaches(&start(), OLD, broken()).await, "never resolved");
+        assert!(reaches(&start(), OLD, ready(Ok(vec![OLD]))).await);
+        assert!(reaches(&start(), OLD, ready(Ok(vec![NEW]))).await);
+        assert!(reaches(&start(), OLD, broken()).await);
+        assert!(reaches(&start(), OLD, pending()).await);
+
+        std::fs::write(directory.path().join(FILE), "damaged").unwrap();
+        assert!(reaches(&start(), OLD, ready(Ok(vec![OLD]))).await);
+        assert!(reaches(&start(), OLD, broken()).await);
+    }
+
+    #[tokio::test]
+    async fn server_that_moves_is_followed_even_through_a_slow_resolver() {
+        let cache = Cache::new();
+        assert!(reaches(&cache, OLD, ready(Ok(vec![OLD]))).await);
+        assert!(reaches(&cache, NEW, ready(Ok(vec![NEW]))).await);
+        assert!(!reaches(&cache, OLD, broken()).await);
+        let slow = async {
+            tokio::time::sleep(RESOLVER_TIMEOUT + Duration::from_millis(100)).await;
+            Ok(vec![OLD])
+        };
+        assert!(reaches(&cache, OLD, slow).await);
+    }
+
+    #[tokio::test]
+    async fn prefetch_adds_unknown_names_and_replaces_none() {
+        let cache = Cache::new();
+        cache.prefetch("a.example", ready(Ok(vec![OLD]))).await;
+        cache.prefetch("a.example", ready(Ok(vec![NEW]))).await;
+        assert!(reaches(&cache, OLD, broken()).await);
+    }
+}

@@ -1,0 +1,180 @@
+//! Outgoing connections: opens a gRPC channel to a server or an arbiter.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsi_pki::ARBITER_HOST;
+use hyper_util::rt::TokioIo;
+use rustls::ClientConfig;
+use rustls_pki_types::ServerName;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+use tonic::transport::{Channel, Endpoint, Uri};
+
+use super::config::{KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, client_config};
+use super::credentials::{ClientCredentials, CredentialError};
+use crate::address::ServerAddress;
+use crate::resolve;
+
+/// How long a connection may take to be made, name look-up and handshake included.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Between servers it is asked sooner, and given up sooner.
+const PEER_KEEP_ALIVE: Duration = Duration::from_secs(5);
+
+/// A connection that did not come about.
+#[derive(Debug, thiserror::Error)]
+pub enum ConnectError {
+    /// The credentials are not usable.
+    #[error(transparent)]
+    Credentials(#[from] CredentialError),
+    /// No server answered as it should.
+    #[error("no server of the cluster can be reached: {}", .0.iter().map(|(server, why)| format!("{server}: {why}")).collect::<Vec<_>>().join("; "))]
+    Unreachable(Vec<(ServerAddress, String)>),
+    /// Some servers answer, and none of them leads.
+    #[error(
+        "no server of the cluster leads: {} answer, and most of the servers that vote have to{}",
+        listed(waiting.iter().map(ToString::to_string)),
+        match failures.as_slice() {
+            [] => String::new(),
+            _ => format!("; {}", listed(failures.iter().map(|(server, why)| format!("{server}: {why}")))),
+        }
+    )]
+    Leaderless {
+        /// These answer.
+        waiting: Vec<ServerAddress>,
+        /// These do not.
+        failures: Vec<(ServerAddress, String)>,
+    },
+}
+
+fn listed(texts: impl Iterator<Item = String>) -> String {
+    texts.collect::<Vec<_>>().join("; ")
+}
+
+/// Connects to the first of the servers that answers as one of the cluster, whether it leads or not: who wants something
+/// done asks [`crate::servers::connect`].
+pub async fn connect(
+    servers: &[ServerAddress],
+    credentials: &ClientCredentials,
+) -> Result<Channel, ConnectError> {
+    let config = client_config(credentials)?;
+    let mut failures = Vec::new();
+    for server in servers {
+        match connect_one(server.clone(), config.clone()).await {
+            Ok(channel) => return Ok(channel),
+            Err(why) => failures.push((server.clone(), why)),
+        }
+    }
+    Err(ConnectError::Unreachable(failures))
+}
+
+/// Connects to one server, once.
+pub(crate) async fn connect_one(
+    server: ServerAddress,
+    config: Arc<ClientConfig>,
+) -> Result<Channel, String> {
+    let name = server.server_name();
+    connect_as(server, name, config).await
+}
+
+/// Whether an arbiter answers there. It serves nobody but servers: that the handshake succeeds is all that it says.
+pub async fn is_arbiter_there(server: &ServerAddress, config: Arc<ClientConfig>) -> bool {
+    connect_as(server.clone(), arbiter(), config).await.is_ok()
+}
+
+/// As what an arbiter proves itself.
+fn arbiter() -> ServerName<'static> {
+    ServerName::try_from(ARBITER_HOST).expect("it is a name")
+}
+
+/// Connects, once, to who has a certificate for this name.
+pub async fn connect_as(
+    server: ServerAddress,
+    name: ServerName<'static>,
+    config: Arc<ClientConfig>,
+) -> Result<Channel, String> {
+    let endpoint = endpoint(&server)?
+        .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
+        .keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
+    let connecting = endpoint.connect_with_connector(connector(server, name, config));
+    match timeout(CONNECT_TIMEOUT, connecting).await {
+        Ok(Ok(channel)) => Ok(channel),
+        Ok(Err(error)) => Err(innermost(&error)),
+        Err(_) => Err(format!("no answer within {} s", CONNECT_TIMEOUT.as_secs())),
+    }
+}
+
+/// A channel to another server, or an arbiter, that connects when it is used, and again whenever the connection is lost. An attempt to
+/// connect goes on when the request that began it is given up, so that one that takes long comes about all the same.
+///
+/// # Errors
+/// The address makes no URI.
+pub fn keep_connected(
+    server: &ServerAddress,
+    is_arbiter: bool,
+    config: Arc<ClientConfig>,
+) -> Result<Channel, String> {
+    let endpoint = endpoint(server)?
+        .http2_keep_alive_interval(PEER_KEEP_ALIVE)
+        .keep_alive_timeout(PEER_KEEP_ALIVE);
+    let name = match is_arbiter {
+        true => arbiter(),
+        false => server.server_name(),
+    };
+    Ok(endpoint.connect_with_connector_lazy(connector(server.clone(), name, config)))
+}
+
+fn endpoint(server: &ServerAddress) -> Result<Endpoint, String> {
+    let uri = |scheme: &str| {
+        let uri = format!("{scheme}://{server}").parse::<Uri>();
+        uri.map_err(|error| error.to_string())
+    };
+    // TLS is the connector's; to the layer above, the stream is plain.
+    Ok(Endpoint::from(uri("http")?)
+        .origin(uri("https")?)
+        .keep_alive_while_idle(true))
+}
+
+fn connector(
+    server: ServerAddress,
+    name: ServerName<'static>,
+    config: Arc<ClientConfig>,
+) -> impl tower::Service<
+    Uri,
+    Response = TokioIo<tokio_rustls::client::TlsStream<TcpStream>>,
+    Error = io::Error,
+    Future = impl Future<Output = io::Result<TokioIo<tokio_rustls::client::TlsStream<TcpStream>>>>
+             + Send
+             + use<>,
+> + Send
++ use<> {
+    tower::service_fn(move |_: Uri| {
+        let (server, name, config) = (server.clone(), name.clone(), config.clone());
+        async move {
+            let connecting = resolve::connect(&server, |addresses| {
+                let (name, config) = (name.clone(), config.clone());
+                async move {
+                    let tcp = TcpStream::connect(addresses.as_slice()).await?;
+                    tcp.set_nodelay(true)?;
+                    TlsConnector::from(config).connect(name, tcp).await
+                }
+            });
+            let connected = timeout(CONNECT_TIMEOUT, connecting).await;
+            connected
+                .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+                .map(TokioIo::new)
+        }
+    })
+}
+
+/// The text of the error at the bottom of a chain: the fault itself, not who passed it on.
+fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
+    let mut error = error;
+    while let Some(source) = error.source() {
+        error = source;
+    }
+    error.to_string()
+}

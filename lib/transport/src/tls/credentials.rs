@@ -1,0 +1,45 @@
+//! A client's credentials, and their conversion to rustls types.
+
+use std::sync::Arc;
+
+use dsi_pki::{OwnCredentials, PkiError};
+use rustls::RootCertStore;
+use rustls::crypto::CryptoProvider;
+
+/// Credentials that TLS does not take.
+#[derive(Debug, thiserror::Error)]
+pub enum CredentialError {
+    /// The authority's certificate is no trust anchor.
+    #[error("the cluster CA's certificate cannot be used: {0}")]
+    Authority(rustls::Error),
+    /// Client certificates cannot be verified with it.
+    #[error("callers cannot be verified with the cluster CA's certificate: {0}")]
+    Verifier(rustls::server::VerifierBuilderError),
+    /// The own certificate and key do not fit.
+    #[error("the own certificate and private key cannot be used: {0}")]
+    Own(rustls::Error),
+    /// One of the certificates is none.
+    #[error(transparent)]
+    Certificate(#[from] PkiError),
+}
+
+/// What a caller needs to reach a server: whom he trusts, and, once he is a member, who he is.
+#[derive(Clone, Debug)]
+pub struct ClientCredentials {
+    /// The cluster's root, and behind it the next one if there is one, DER.
+    pub ca_der: Vec<u8>,
+    /// The caller's own; none while joining.
+    pub own: Option<OwnCredentials>,
+}
+
+pub(super) fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
+pub(super) fn roots(ca_der: &[u8]) -> Result<Arc<RootCertStore>, CredentialError> {
+    let mut roots = RootCertStore::empty();
+    for root in dsi_pki::split(ca_der)? {
+        roots.add(root).map_err(CredentialError::Authority)?;
+    }
+    Ok(Arc::new(roots))
+}
