@@ -22,7 +22,7 @@ const MAX_CHAIN: usize = 8 << 10;
 /// Begins what is signed. What the same key signs in a TLS handshake begins with spaces.
 const PURPOSE: &[u8] = b"DSI: revoked nodes, 1\0";
 
-/// Why revocations are not made, or not believed.
+/// Why a revocation list could not be signed or verified.
 #[derive(Debug, thiserror::Error)]
 pub enum RevocationError {
     /// The key cannot sign.

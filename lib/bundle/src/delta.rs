@@ -11,7 +11,7 @@ mod make;
 mod parts;
 mod request;
 
-pub use apply::{DeltaFault, apply, edits};
+pub use apply::{DeltaError, apply, edits};
 pub use make::make;
 pub use parts::{MAX_DELTA, PATIENCE, Parts, SHORT_POLICY, is_worth_it};
 pub use request::shortened;

@@ -15,11 +15,11 @@ pub use crate::limits::{
     MAX_CONFIRM, MAX_IMAGE, MAX_MESSAGE, MAX_SIGNATURE, MAX_SOURCE, MAX_TRIAL,
 };
 use crate::signature::{SignatureError, SignerInfo};
-use crate::signers::{Belief, Signers};
+use crate::signers::{Signers, Verification};
 
-/// Why a policy is not believed.
+/// Why a policy bundle was rejected.
 #[derive(Debug, thiserror::Error)]
-pub enum PolicyFault {
+pub enum PolicyError {
     /// A part is larger than it may be.
     #[error("the policy's {part} has {found} bytes; at most {limit} are taken")]
     TooLarge {
@@ -68,14 +68,14 @@ pub enum PolicyFault {
     },
 }
 
-impl PolicyFault {
+impl PolicyError {
     /// Whether the fault is that the policy signers have not signed this.
     pub fn is_untrusted(&self) -> bool {
         matches!(self, Self::Signature(_))
     }
 }
 
-/// A policy that is believed.
+/// A policy bundle that has passed verification.
 ///
 /// # Invariants
 ///
@@ -85,7 +85,7 @@ impl PolicyFault {
 pub struct VerifiedPolicy {
     bundle: PolicyBundle,
     meta: PolicyMeta,
-    belief: Belief,
+    belief: Verification,
 }
 
 impl VerifiedPolicy {
@@ -148,12 +148,12 @@ impl fmt::Debug for VerifiedPolicy {
 /// Checks a policy against the signers in force and the cluster that it should be for.
 ///
 /// # Errors
-/// The first [`PolicyFault`] found; the signature is checked before a byte of the image is interpreted.
+/// The first [`PolicyError`] found; the signature is checked before a byte of the image is interpreted.
 pub fn verify(
     bundle: PolicyBundle,
     signers: &Signers,
     cluster: Uuid,
-) -> Result<VerifiedPolicy, PolicyFault> {
+) -> Result<VerifiedPolicy, PolicyError> {
     check(bundle, cluster, |image, signature| {
         signers.verify(image, signature)
     })
@@ -168,7 +168,7 @@ pub fn verify_former(
     bundle: PolicyBundle,
     signers: &Signers,
     cluster: Uuid,
-) -> Result<VerifiedPolicy, PolicyFault> {
+) -> Result<VerifiedPolicy, PolicyError> {
     check(bundle, cluster, |image, signature| {
         signers.verify_former(image, signature)
     })
@@ -177,31 +177,31 @@ pub fn verify_former(
 fn check(
     bundle: PolicyBundle,
     cluster: Uuid,
-    believe: impl FnOnce(&[u8], &[u8]) -> Result<Belief, SignatureError>,
-) -> Result<VerifiedPolicy, PolicyFault> {
+    believe: impl FnOnce(&[u8], &[u8]) -> Result<Verification, SignatureError>,
+) -> Result<VerifiedPolicy, PolicyError> {
     bounded("image", &bundle.image, MAX_IMAGE)?;
     bounded("source", &bundle.source, MAX_SOURCE)?;
     bounded("signature", &bundle.signature, MAX_SIGNATURE)?;
     let belief = believe(&bundle.image, &bundle.signature)?;
     let meta = Image::validate(&bundle.image)
-        .map_err(PolicyFault::Image)?
+        .map_err(PolicyError::Image)?
         .meta();
     let found = Uuid::from_bytes(*meta.cluster());
     if found != cluster {
-        return Err(PolicyFault::ForeignCluster {
+        return Err(PolicyError::ForeignCluster {
             found,
             own: cluster,
         });
     }
     if bundle.version != meta.version() {
-        return Err(PolicyFault::VersionMismatch {
+        return Err(PolicyError::VersionMismatch {
             claimed: bundle.version,
             signed: meta.version(),
         });
     }
     let source = Sha256::digest(&bundle.source);
     if source[..] != meta.source_sha256()[..] {
-        return Err(PolicyFault::SourceMismatch {
+        return Err(PolicyError::SourceMismatch {
             found: hex(&source),
             signed: hex(meta.source_sha256()),
         });
@@ -213,9 +213,9 @@ fn check(
     })
 }
 
-fn bounded(part: &'static str, bytes: &[u8], limit: usize) -> Result<(), PolicyFault> {
+fn bounded(part: &'static str, bytes: &[u8], limit: usize) -> Result<(), PolicyError> {
     if bytes.len() > limit {
-        return Err(PolicyFault::TooLarge {
+        return Err(PolicyError::TooLarge {
             part,
             found: bytes.len(),
             limit,

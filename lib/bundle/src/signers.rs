@@ -10,6 +10,6 @@ mod set;
 #[cfg(test)]
 mod tests;
 
-pub use chain::{Belief, FIRST, Signers};
-pub use error::SignersFault;
-pub use set::{Named, add_signature};
+pub use chain::{FIRST, Signers, Verification};
+pub use error::SignersError;
+pub use set::{NamedSigner, add_signature};

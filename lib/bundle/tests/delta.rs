@@ -5,7 +5,7 @@
 mod generate;
 
 use dsi_api::v1::{PolicyBundle, PolicyDelta};
-use dsi_bundle::delta::{DeltaFault, Parts, apply, make};
+use dsi_bundle::delta::{DeltaError, Parts, apply, make};
 use dsi_engine::image::{
     DESCRIPTOR_LEN, Entry as _, HEADER_LEN, Image, MAGIC, MAGIC_CONDITIONS, NetworkEntry, header,
 };
@@ -292,7 +292,7 @@ fn what_a_delta_costs_is_bounded() {
         ),
     ];
     for (change, too_large) in cases {
-        assert_eq!(refused(change) == DeltaFault::TooLarge, too_large);
+        assert_eq!(refused(change) == DeltaError::TooLarge, too_large);
     }
     assert!(Image::validate(&apply(Parts::from(&base), &good).unwrap().image).is_ok());
 }
@@ -310,7 +310,7 @@ fn section_that_comes_twice_or_out_of_turn_is_refused() {
         });
         apply(Parts::from(&base), &bad).map(|_| ())
     };
-    let refused = |found, before| Err(DeltaFault::SectionOrder { found, before });
+    let refused = |found, before| Err(DeltaError::SectionOrder { found, before });
     assert_eq!(kinds(3, 3), refused(3, 3));
     assert_eq!(kinds(4, 3), refused(3, 4));
     assert_eq!(kinds(3, 4), Ok(()));

@@ -26,7 +26,7 @@ const PURPOSE: &[u8] = b"DSI: a machine joins, 1\0";
 /// Registers of a PC's TPM.
 pub const PCRS: u32 = 24;
 
-/// Evidence that does not hold, or cannot be given.
+/// Why evidence could not be produced or verified.
 #[derive(Debug, thiserror::Error)]
 pub enum AttestationError {
     /// The text names no TPM.
@@ -60,7 +60,7 @@ pub enum AttestationError {
     Pki(#[from] PkiError),
 }
 
-/// What a machine signs. Nobody knows it before the token is made.
+/// The data that a machine signs. It is unpredictable until the token is created.
 pub struct Challenge(Vec<u8>);
 
 impl Challenge {
@@ -75,7 +75,7 @@ impl Challenge {
     }
 }
 
-/// One TPM, and the state that its machine is to be in. As text: `tpm1:PCRS:DIGEST:KEY`, the last two in base64url.
+/// A TPM and the expected state of its machine. Its text form is `tpm1:PCRS:DIGEST:KEY`, the last two in base64url.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tpm {
     /// The attestation key: a point of P-256, uncompressed.
@@ -203,7 +203,7 @@ impl<'a> Quote<'a> {
     }
 }
 
-/// The machine that a CA of its owner's has certified under a name.
+/// A machine to which its owner's CA has issued a certificate for a name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certified {
     /// Certificates of the CAs, DER, one after the other.

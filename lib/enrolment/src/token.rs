@@ -17,7 +17,7 @@ use dsi_transport::address::{AddressError, ServerAddress};
 use prost::Message as _;
 use zeroize::Zeroizing;
 
-/// Who joins with a token.
+/// The kind of member that joins with a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Joining {
     /// A node, by its manager.
@@ -115,7 +115,7 @@ impl fmt::Debug for TokenSecret {
     }
 }
 
-/// A text that is not a join token.
+/// Why a string is not a valid join token.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// It is something else, or of a version that this build does not know.
@@ -150,7 +150,7 @@ pub enum TokenError {
     NoServer,
 }
 
-/// What who joins is given.
+/// A decoded join token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinToken {
     /// Who is to join with it.

@@ -21,7 +21,7 @@ use crate::{
 const RECEIVE_BUFFER: i32 = 4 << 20;
 const OPERATION: &str = "audit";
 
-/// One refusal, or would-be refusal.
+/// One denial, enforced or only audited.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
     /// Serial of the event since the module was loaded.
@@ -72,7 +72,7 @@ pub struct Event {
     pub phase: Option<Phase>,
 }
 
-/// What a subscription hears.
+/// A message received by an [`AuditSubscription`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Notice {

@@ -24,7 +24,7 @@ const CHUNK: usize = 32 << 10;
 /// Longest value of an attribute.
 const LONGEST_VALUE: usize = 0xFFFF - 4;
 
-/// The pair key with which this node stamps packets to another one.
+/// The pair key with which this node labels packets to another node.
 #[derive(Clone, Copy)]
 pub struct TxKey<'a> {
     /// Epoch of the key.

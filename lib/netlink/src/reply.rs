@@ -10,7 +10,8 @@ use crate::{
     spec::{Mode, counter, node, status, task},
 };
 
-/// The module's state. Who lacks `CAP_MAC_ADMIN`, and in a zone the permission `label`, is told version and mode only.
+/// The module's state. A caller without `CAP_MAC_ADMIN`, or in a zone without the permission `label`, gets only the
+/// version and mode.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
     /// More than version and mode was told: without, everything else here is zero, empty or none.

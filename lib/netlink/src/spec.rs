@@ -304,23 +304,23 @@ mod tests {
     #[derive(Deserialize)]
     struct AttributeSet {
         name: String,
-        attributes: Vec<Named>,
+        attributes: Vec<NamedSigner>,
     }
 
     #[derive(Deserialize)]
     struct Operations {
         #[serde(rename = "enum-model")]
         model: String,
-        list: Vec<Named>,
+        list: Vec<NamedSigner>,
     }
 
     #[derive(Deserialize)]
     struct Groups {
-        list: Vec<Named>,
+        list: Vec<NamedSigner>,
     }
 
     #[derive(Deserialize)]
-    struct Named {
+    struct NamedSigner {
         name: String,
         value: Option<u64>,
     }
@@ -331,7 +331,7 @@ mod tests {
     }
 
     /// Numbers a list as the specification language does: from `first`, an explicit value restarting the count.
-    fn numbered(list: &[Named], first: u64) -> Vec<(&str, u64)> {
+    fn numbered(list: &[NamedSigner], first: u64) -> Vec<(&str, u64)> {
         let mut next = first;
         list.iter()
             .map(|entry| {

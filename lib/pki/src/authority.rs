@@ -17,7 +17,7 @@ use crate::certificate::parse;
 use crate::error::PkiError;
 use crate::identity::{Identity, Role};
 use crate::key::PrivateKey;
-use crate::lifetime::Life;
+use crate::lifetime::Lifetime;
 use crate::params::{ca, common, leaf, server, validity};
 use crate::roots::{short, verify};
 
@@ -170,7 +170,7 @@ impl Authority {
         if !matches!(identity.role, Role::Administrator { .. }) {
             return Err(PkiError::Identity("it is no administrator's"));
         }
-        let made = u64::try_from(Life::of_certificate(former)?.made).unwrap_or_default();
+        let made = u64::try_from(Lifetime::of_certificate(former)?.made).unwrap_or_default();
         verify(
             former,
             roots_der,
@@ -314,7 +314,7 @@ mod tests {
         let request = PrivateKey::generate().unwrap().signing_request("x");
         let (request, valid_for) = (request.unwrap(), Duration::from_secs(1_000));
         let der = authority.issue_client_by_request(&identity, "x", &request, now, valid_for);
-        let life = Life::of_certificate(&der.unwrap()).unwrap();
+        let life = Lifetime::of_certificate(&der.unwrap()).unwrap();
         assert_eq!((life.made, life.ends - life.made), (864_000_000, 1_000));
         let renewal = life.renewal - life.made;
         assert!((500..=600).contains(&renewal), "{renewal}");

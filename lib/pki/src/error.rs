@@ -2,7 +2,7 @@
 
 use crate::name::NameError;
 
-/// A certificate or key that could not be made or understood.
+/// Why a certificate or key could not be created, parsed or verified.
 #[derive(Debug, thiserror::Error)]
 pub enum PkiError {
     /// The cryptographic library refused.

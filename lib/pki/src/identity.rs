@@ -13,7 +13,7 @@ use crate::name::{NameError, check_name};
 /// What an arbiter's certificate names in place of a host. Only servers look for it, so an arbiter can stand for no server, wherever it is.
 pub const ARBITER_HOST: &str = "arbiter.dsi.invalid";
 
-/// What a certificate's bearer may do.
+/// The role of a certificate's holder in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
     /// Answers managers and administrators.
@@ -38,7 +38,7 @@ pub enum Role {
     },
 }
 
-/// Who a verified certificate says that its bearer is.
+/// The identity that a verified certificate gives its holder.
 ///
 /// # Invariants
 ///

@@ -12,7 +12,7 @@ use crate::error::PkiError;
 use crate::params::common;
 use crate::pem::{certificate_pem, pem_text};
 
-/// A private key of ours (ECDSA P-256, PKCS#8). Wiped when dropped, never printed.
+/// A private key (ECDSA P-256, PKCS#8). It is wiped when dropped and never printed.
 #[derive(Clone)]
 pub struct PrivateKey(Zeroizing<Vec<u8>>);
 

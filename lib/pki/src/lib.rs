@@ -22,7 +22,7 @@ pub use certificate::{hosts, key_sha256, may_call, split};
 pub use error::PkiError;
 pub use identity::{ARBITER_HOST, Identity, Role};
 pub use key::{OwnCredentials, PrivateKey};
-pub use lifetime::{BACKDATE, CA_VALIDITY, LEAF_VALIDITY, Life, MANAGER_VALIDITY, not_after};
+pub use lifetime::{BACKDATE, CA_VALIDITY, LEAF_VALIDITY, Lifetime, MANAGER_VALIDITY, not_after};
 pub use name::{MAX_NAME, NameError, check_name};
 pub use pem::{certificate_from_pem, certificate_pem, chain_from_pem};
 pub use roots::{RootId, check_root, has_signed, overlap, verify};

@@ -27,9 +27,9 @@ pub fn not_after(der: &[u8]) -> Result<i64, PkiError> {
     Ok(parse(der)?.validity().not_after.timestamp())
 }
 
-/// The life of a certificate, in seconds since 1970.
+/// A certificate's issue, expiry and renewal times, in seconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Life {
+pub struct Lifetime {
     /// When it was made.
     pub made: i64,
     /// When it stops to be valid.
@@ -39,7 +39,7 @@ pub struct Life {
     pub renewal: i64,
 }
 
-impl Life {
+impl Lifetime {
     /// That of a certificate of this CA.
     pub fn of_certificate(der: &[u8]) -> Result<Self, PkiError> {
         let certificate = parse(der)?;

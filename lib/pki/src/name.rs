@@ -3,7 +3,7 @@
 /// Longest name of a node, server or administrator.
 pub const MAX_NAME: usize = 63;
 
-/// A name that no node, server or administrator can bear.
+/// An invalid name of a node, server or administrator.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{}` is not a valid name: use 1 to {MAX_NAME} letters, digits, `-`, `_` or `.`, beginning with a letter or digit", .0.escape_debug())]
 pub struct NameError(String);

@@ -74,19 +74,19 @@ pub fn write_public(path: &Path, content: &[u8]) -> Result<(), FileError> {
 }
 
 fn write_atomically(path: &Path, content: &[u8], mode: u32) -> Result<(), FileError> {
-    let mut file = Unfinished::create(path, mode)?;
+    let mut file = AtomicFile::create(path, mode)?;
     file.write(content)?;
     file.finish()
 }
 
-/// A file that is being written, and gets its name when it is whole. Dropped before, it is gone.
-pub struct Unfinished {
+/// A file that is written under a temporary name and renamed when complete. Dropping it earlier deletes it.
+pub struct AtomicFile {
     file: File,
     temporary: PathBuf,
     path: PathBuf,
 }
 
-impl Unfinished {
+impl AtomicFile {
     /// Begins a file that only its owner can read (0600).
     pub fn private(path: &Path) -> Result<Self, FileError> {
         Self::create(path, 0o600)
@@ -137,7 +137,7 @@ impl Unfinished {
     }
 }
 
-impl Drop for Unfinished {
+impl Drop for AtomicFile {
     fn drop(&mut self) {
         // It has its name, or has failed, which the caller hears; a left-over is removed at the next try.
         let _ = fs::remove_file(&self.temporary);

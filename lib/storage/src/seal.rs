@@ -17,7 +17,7 @@ const PURPOSE: &[u8] = b"DSI: kept by an arbiter, 1";
 /// Random bytes in front of each piece.
 const SALT_LEN: usize = 32;
 
-/// Seals, and opens what was sealed. Never printed.
+/// A key that encrypts and decrypts data. It is never printed.
 pub struct Seal(Prk);
 
 impl fmt::Debug for Seal {
@@ -26,10 +26,10 @@ impl fmt::Debug for Seal {
     }
 }
 
-/// What was to be opened is not what was sealed for this place, or not with this key.
+/// Decryption failed: the data was modified, or sealed for another place or with another key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("it was not sealed by a server of this cluster for its place, or was changed since")]
-pub struct Unsealed;
+pub struct UnsealError;
 
 impl Seal {
     /// The seal of a cluster. The bytes of the CA's key count, which servers hand on as they are.
@@ -67,11 +67,11 @@ impl Seal {
     ///
     /// # Errors
     /// They were not, or were changed.
-    pub fn open(&self, place: &[u8], mut sealed: Vec<u8>) -> Result<Vec<u8>, Unsealed> {
-        let salt = sealed.get(..SALT_LEN).ok_or(Unsealed)?;
+    pub fn open(&self, place: &[u8], mut sealed: Vec<u8>) -> Result<Vec<u8>, UnsealError> {
+        let salt = sealed.get(..SALT_LEN).ok_or(UnsealError)?;
         let key = self.key(salt);
         let opened = key.open_within(once(), Aad::from(place), &mut sealed, SALT_LEN..);
-        let length = opened.map_err(|_| Unsealed)?.len();
+        let length = opened.map_err(|_| UnsealError)?.len();
         sealed.truncate(length);
         Ok(sealed)
     }
@@ -99,11 +99,11 @@ mod tests {
             other_server.open(b"3", sealed.clone()).as_deref(),
             Ok(&b"a secret of the cluster's"[..])
         );
-        assert_eq!(seal.open(b"4", sealed.clone()), Err(Unsealed));
+        assert_eq!(seal.open(b"4", sealed.clone()), Err(UnsealError));
         let foreign = Seal::new(&key, Uuid::from_u128(8));
-        assert_eq!(foreign.open(b"3", sealed.clone()), Err(Unsealed));
+        assert_eq!(foreign.open(b"3", sealed.clone()), Err(UnsealError));
         let foreign = Seal::new(&PrivateKey::generate().unwrap(), CLUSTER);
-        assert_eq!(foreign.open(b"3", sealed), Err(Unsealed));
+        assert_eq!(foreign.open(b"3", sealed), Err(UnsealError));
     }
 
     #[test]
@@ -113,10 +113,10 @@ mod tests {
             let sealed = seal.close(b"3", &vec![7; length]);
             assert_eq!(seal.open(b"3", sealed.clone()), Ok(vec![7; length]));
             for end in 0..sealed.len() {
-                assert_eq!(seal.open(b"3", sealed[..end].to_vec()), Err(Unsealed));
+                assert_eq!(seal.open(b"3", sealed[..end].to_vec()), Err(UnsealError));
                 let mut changed = sealed.clone();
                 changed[end] ^= 1;
-                assert_eq!(seal.open(b"3", changed), Err(Unsealed));
+                assert_eq!(seal.open(b"3", changed), Err(UnsealError));
             }
         }
     }

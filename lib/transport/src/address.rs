@@ -18,7 +18,7 @@ pub struct ServerAddress {
     port: u16,
 }
 
-/// A text that is not a server's address.
+/// Why a string is not a valid server address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "`{text}` is not a server address: {fault}; write it as name:port, 192.0.2.1:port or [2001:db8::1]:port"

@@ -67,7 +67,7 @@ impl Description {
     }
 }
 
-/// An administrator's view of a cluster.
+/// An administrator's cluster description and credentials.
 #[derive(Clone, Debug)]
 pub struct Profile {
     /// The cluster.

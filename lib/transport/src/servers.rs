@@ -36,7 +36,7 @@ const PAUSE: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(4)
 /// Addresses that are remembered and asked at most: what a server names comes from outside.
 const MAX_SERVERS: usize = 32;
 
-/// A connection to the server that leads.
+/// A connection to the leader.
 #[derive(Debug)]
 pub struct Leader {
     /// The connection.

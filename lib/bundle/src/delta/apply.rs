@@ -12,9 +12,9 @@ use dsi_engine::table;
 use super::parts::Parts;
 use crate::limits::MAX_IMAGE;
 
-/// Why nothing comes of a delta.
+/// Why a delta cannot be applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum DeltaFault {
+pub enum DeltaError {
     /// It says something that none can say.
     #[error("the delta is malformed: expected {0}")]
     Malformed(&'static str),
@@ -36,8 +36,8 @@ pub enum DeltaFault {
 /// The policy that comes of a delta and the one that it was made from. Nothing of it has been verified.
 ///
 /// # Errors
-/// See [`DeltaFault`]. Of another base than the right one may come an error, or a policy that nobody has signed.
-pub fn apply(base: Parts<'_>, delta: &PolicyDelta) -> Result<PolicyBundle, DeltaFault> {
+/// See [`DeltaError`]. Of another base than the right one may come an error, or a policy that nobody has signed.
+pub fn apply(base: Parts<'_>, delta: &PolicyDelta) -> Result<PolicyBundle, DeltaError> {
     Ok(PolicyBundle {
         version: delta.version,
         image: image(base.image, delta)?,
@@ -46,8 +46,8 @@ pub fn apply(base: Parts<'_>, delta: &PolicyDelta) -> Result<PolicyBundle, Delta
     })
 }
 
-fn source(base: &[u8], delta: &PolicyDelta) -> Result<Vec<u8>, DeltaFault> {
-    const FAULT: DeltaFault = DeltaFault::Malformed("edits within the source");
+fn source(base: &[u8], delta: &PolicyDelta) -> Result<Vec<u8>, DeltaError> {
+    const FAULT: DeltaError = DeltaError::Malformed("edits within the source");
     let (mut old, mut added) = (base, &*delta.added_source);
     let mut source = Vec::with_capacity(old.len().saturating_add(added.len()));
     for [stay, go, come] in edits(&delta.source)? {
@@ -59,8 +59,8 @@ fn source(base: &[u8], delta: &PolicyDelta) -> Result<Vec<u8>, DeltaFault> {
     Ok(source)
 }
 
-fn image(base: &[u8], delta: &PolicyDelta) -> Result<Vec<u8>, DeltaFault> {
-    const HEADER: DeltaFault = DeltaFault::Malformed("a header with a descriptor of each section");
+fn image(base: &[u8], delta: &PolicyDelta) -> Result<Vec<u8>, DeltaError> {
+    const HEADER: DeltaError = DeltaError::Malformed("a header with a descriptor of each section");
     let header = &*delta.header;
     if header.len() != body(delta.sections.len()) {
         return Err(HEADER);
@@ -68,12 +68,12 @@ fn image(base: &[u8], delta: &PolicyDelta) -> Result<Vec<u8>, DeltaFault> {
     let len = word(header, header::TOTAL_LEN).ok_or(HEADER)? as usize;
     let seed = word(header, header::SEED).ok_or(HEADER)?;
     if len > MAX_IMAGE {
-        return Err(DeltaFault::TooLarge);
+        return Err(DeltaError::TooLarge);
     }
     let mut before = 0;
     for Descriptor { kind: found, .. } in Descriptor::all(header) {
         if found <= before {
-            return Err(DeltaFault::SectionOrder { found, before });
+            return Err(DeltaError::SectionOrder { found, before });
         }
         before = found;
     }
@@ -81,13 +81,13 @@ fn image(base: &[u8], delta: &PolicyDelta) -> Result<Vec<u8>, DeltaFault> {
     let mut image = Vec::with_capacity(len);
     image.extend_from_slice(header);
     for (descriptor, section) in Descriptor::all(header).zip(&delta.sections) {
-        let room = len.checked_sub(image.len()).ok_or(DeltaFault::TooLarge)?;
+        let room = len.checked_sub(image.len()).ok_or(DeltaError::TooLarge)?;
         if section.whole.is_empty() {
             descriptor.fill(base, &rules, section, seed, room, &mut image)?;
         } else if section.whole.len() <= room {
             image.extend_from_slice(&section.whole);
         } else {
-            return Err(DeltaFault::TooLarge);
+            return Err(DeltaError::TooLarge);
         }
     }
     Ok(image)
@@ -145,8 +145,8 @@ impl Descriptor {
         seed: u32,
         room: usize,
         image: &mut Vec<u8>,
-    ) -> Result<(), DeltaFault> {
-        const NOT_WHOLE: DeltaFault = DeltaFault::Malformed(
+    ) -> Result<(), DeltaError> {
+        const NOT_WHOLE: DeltaError = DeltaError::Malformed(
             "sections of other kinds than this release puts together to be whole",
         );
         let Some(kind) = self.kind() else {
@@ -159,7 +159,7 @@ impl Descriptor {
         };
         let index_len = self
             .index_len()
-            .ok_or(DeltaFault::Malformed("at most 22 bits of bucket number"))?;
+            .ok_or(DeltaError::Malformed("at most 22 bits of bucket number"))?;
         let len = kind.entry_len();
         let old = Self::all(base)
             .find(|old| old.kind == self.kind)
@@ -177,7 +177,7 @@ impl Descriptor {
         }
         entries.extend_from_slice(&delta.added);
         if entries.len().saturating_add(index_len) > room {
-            return Err(DeltaFault::TooLarge);
+            return Err(DeltaError::TooLarge);
         }
         let write = match kind {
             Kind::SocketLabel => table::write::<SocketLabelEntry>,
@@ -211,8 +211,8 @@ struct Stay {
 }
 
 impl Renumbering {
-    fn new(numbers: &[u32]) -> Result<Self, DeltaFault> {
-        const FAULT: DeltaFault = DeltaFault::Malformed("edits within the rules");
+    fn new(numbers: &[u32]) -> Result<Self, DeltaError> {
+        const FAULT: DeltaError = DeltaError::Malformed("edits within the rules");
         let mut runs = Vec::new();
         let (mut first, mut now) = (1_u32, 1_u32);
         for [stay, go, come] in edits(numbers)? {
@@ -245,10 +245,10 @@ impl Renumbering {
 ///
 /// # Errors
 /// The numbers are not three for each.
-pub fn edits(numbers: &[u32]) -> Result<&[[u32; 3]], DeltaFault> {
+pub fn edits(numbers: &[u32]) -> Result<&[[u32; 3]], DeltaError> {
     match numbers.as_chunks() {
         (edits, []) => Ok(edits),
-        _ => Err(DeltaFault::Malformed("edits of three numbers each")),
+        _ => Err(DeltaError::Malformed("edits of three numbers each")),
     }
 }
 

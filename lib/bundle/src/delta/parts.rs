@@ -14,7 +14,7 @@ pub const SHORT_POLICY: usize = 64 << 10;
 /// How long deltas are looked for. A new policy is not held up for the sake of a few megabytes.
 pub const PATIENCE: Duration = Duration::from_secs(5);
 
-/// A policy's parts, wherever they are kept.
+/// A borrowed view of a policy's parts, wherever they are stored.
 #[derive(Clone, Copy, Debug)]
 pub struct Parts<'a> {
     /// Its version.

@@ -28,7 +28,7 @@ use super::error::{SignatureError, key_error};
 /// id-ce-subjectKeyIdentifier, as rcgen takes it.
 const SUBJECT_KEY_IDENTIFIER: &[u64] = &[2, 5, 29, 14];
 
-/// Who has signed.
+/// The subject and serial number of a signer's certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignerInfo {
     /// Subject of the anchor.

@@ -1,6 +1,6 @@
 //! The error type of signing and signature verification.
 
-/// Why a signature could not be made or is not believed.
+/// Why a signature could not be made or was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SignatureError {

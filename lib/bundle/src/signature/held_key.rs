@@ -14,7 +14,7 @@ use x509_cert::der::{
 
 use super::error::SignatureError;
 
-/// A private key that stays where it is: ECDSA P-256.
+/// An ECDSA P-256 private key that signs without leaving its token.
 pub trait HeldKey: Send + Sync {
     /// Its public point, uncompressed: 0x04, then x and y of 32 bytes each.
     fn point(&self) -> &[u8];

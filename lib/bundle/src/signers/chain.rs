@@ -6,17 +6,17 @@ use dsi_engine::signers::{ENTRY_LEN, HEADER_LEN, MAGIC};
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
-use super::error::SignersFault;
-use super::set::{Named, Set};
+use super::error::SignersError;
+use super::set::{NamedSigner, Set};
 use crate::limits::MAX_SIGNATURE;
 use crate::signature::{SignatureError, SignerInfo};
 
 /// Name of the signer that a cluster begins with.
 pub const FIRST: &str = "first";
 
-/// By whom something was signed, and since when that is enough.
+/// The result of a successful signature check: who signed, and which version of the signers accepts that.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Belief {
+pub struct Verification {
     /// The version of the signers under which it is believed.
     pub signers_version: u64,
     /// Who has signed it.
@@ -37,7 +37,7 @@ pub struct Signers {
 impl Signers {
     /// Those of a new cluster: who has the anchor's key.
     pub fn new(anchor_der: Vec<u8>) -> Self {
-        let first = Named {
+        let first = NamedSigner {
             name: FIRST.to_owned(),
             certificate_der: anchor_der,
         };
@@ -59,7 +59,7 @@ impl Signers {
         anchor_der: Vec<u8>,
         cluster: Uuid,
         changes: Vec<SignerChange>,
-    ) -> Result<Self, SignersFault> {
+    ) -> Result<Self, SignersError> {
         let mut signers = Self::new(anchor_der);
         for change in changes {
             signers.change(cluster, change)?;
@@ -70,34 +70,34 @@ impl Signers {
     /// Takes a change; nothing has changed if it is not believed.
     ///
     /// # Errors
-    /// See [`SignersFault`].
-    pub fn change(&mut self, cluster: Uuid, change: SignerChange) -> Result<(), SignersFault> {
+    /// See [`SignersError`].
+    pub fn change(&mut self, cluster: Uuid, change: SignerChange) -> Result<(), SignersError> {
         if change.signature.len() > MAX_SIGNATURE {
             let (found, limit) = (change.signature.len(), MAX_SIGNATURE);
-            return Err(SignersFault::SignatureTooLong { found, limit });
+            return Err(SignersError::SignatureTooLong { found, limit });
         }
         let set = SignerSet::parse(&change.set)?;
         let found = Uuid::from_bytes(set.cluster());
         if found != cluster {
             let own = cluster;
-            return Err(SignersFault::ForeignCluster { found, own });
+            return Err(SignersError::ForeignCluster { found, own });
         }
         let newest = self.version();
         if Some(set.version()) != newest.checked_add(1) {
             let found = set.version();
-            return Err(SignersFault::NotNext { found, newest });
+            return Err(SignersError::NotNext { found, newest });
         }
         let next = Set {
             needed: set.needed(),
             keeps: set.keeps(),
-            signers: set.signers().map(Named::from).collect(),
+            signers: set.signers().map(NamedSigner::from).collect(),
         };
         next.check()?;
         self.in_force()
             .signed(&change.set, &change.signature)
-            .map_err(SignersFault::NotAuthorised)?;
+            .map_err(SignersError::NotAuthorised)?;
         next.signed(&change.set, &change.signature)
-            .map_err(SignersFault::NotProven)?;
+            .map_err(SignersError::NotProven)?;
         // INVARIANT: just authorised.
         self.sets.push(next);
         self.changes.push(change);
@@ -119,7 +119,7 @@ impl Signers {
     }
 
     /// The signers in force.
-    pub fn list(&self) -> &[Named] {
+    pub fn list(&self) -> &[NamedSigner] {
         &self.in_force().signers
     }
 
@@ -134,7 +134,7 @@ impl Signers {
         &self,
         cluster: Uuid,
         needed: usize,
-        signers: &[Named],
+        signers: &[NamedSigner],
         in_force: Option<&[u8]>,
     ) -> Vec<u8> {
         let keeps: Option<[u8; 32]> = in_force.map(|image| Sha256::digest(image).into());
@@ -163,7 +163,7 @@ impl Signers {
     ///
     /// # Errors
     /// Tells missing, malformed, foreign, bad and too few signatures apart.
-    pub fn verify(&self, image: &[u8], signature: &[u8]) -> Result<Belief, SignatureError> {
+    pub fn verify(&self, image: &[u8], signature: &[u8]) -> Result<Verification, SignatureError> {
         self.verify_at(self.sets.len() - 1, image, signature)
     }
 
@@ -171,7 +171,11 @@ impl Signers {
     ///
     /// # Errors
     /// As of [`Signers::verify`], by the signers in force.
-    pub fn verify_former(&self, image: &[u8], signature: &[u8]) -> Result<Belief, SignatureError> {
+    pub fn verify_former(
+        &self,
+        image: &[u8],
+        signature: &[u8],
+    ) -> Result<Verification, SignatureError> {
         let now = self.verify(image, signature);
         now.or_else(|fault| {
             let former = (0..self.sets.len() - 1).rev();
@@ -185,7 +189,7 @@ impl Signers {
         at: usize,
         image: &[u8],
         signature: &[u8],
-    ) -> Result<Belief, SignatureError> {
+    ) -> Result<Verification, SignatureError> {
         let set = &self.sets[at];
         let signers_version = at as u64;
         let by = set.signed(image, signature).or_else(|fault| {
@@ -197,7 +201,7 @@ impl Signers {
             let mut by = former.filter_map(|set| set.signed(image, signature).ok());
             Ok(by.next().unwrap_or_default())
         })?;
-        Ok(Belief {
+        Ok(Verification {
             signers_version,
             by,
         })

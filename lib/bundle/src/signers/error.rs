@@ -5,9 +5,9 @@ use uuid::Uuid;
 
 use crate::signature::SignatureError;
 
-/// Why a change of the signers is not believed.
+/// Why a change of the signers was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SignersFault {
+pub enum SignersError {
     /// It is no set of signers.
     #[error(transparent)]
     Set(#[from] SetError),

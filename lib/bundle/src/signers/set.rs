@@ -2,19 +2,19 @@
 
 use dsi_engine::signers::{MAX_CERTIFICATE, signatures};
 
-use super::error::SignersFault;
+use super::error::SignersError;
 use crate::signature::{self, SignatureError, Signer, SignerInfo};
 
-/// A signer of the cluster.
+/// A member of a set of signers: its name and certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Named {
+pub struct NamedSigner {
     /// Its name.
     pub name: String,
     /// Its X.509 certificate, DER.
     pub certificate_der: Vec<u8>,
 }
 
-impl From<dsi_engine::signers::Signer<'_>> for Named {
+impl From<dsi_engine::signers::Signer<'_>> for NamedSigner {
     fn from(signer: dsi_engine::signers::Signer<'_>) -> Self {
         Self {
             name: signer.name.to_owned(),
@@ -23,7 +23,7 @@ impl From<dsi_engine::signers::Signer<'_>> for Named {
     }
 }
 
-impl Named {
+impl NamedSigner {
     /// Who he is by his certificate.
     ///
     /// # Errors
@@ -37,24 +37,24 @@ impl Named {
 pub(super) struct Set {
     pub(super) needed: usize,
     pub(super) keeps: Option<[u8; 32]>,
-    pub(super) signers: Vec<Named>,
+    pub(super) signers: Vec<NamedSigner>,
 }
 
 impl Set {
     /// Whether each is one that can sign, and nothing else.
-    pub(super) fn check(&self) -> Result<(), SignersFault> {
+    pub(super) fn check(&self) -> Result<(), SignersError> {
         let mut keys: Vec<(Vec<u8>, &str)> = Vec::new();
-        for Named {
+        for NamedSigner {
             name,
             certificate_der,
         } in &self.signers
         {
-            let refused = |what| SignersFault::NoSigner {
+            let refused = |what| SignersError::NoSigner {
                 name: name.clone(),
                 what,
             };
             let certificate = signature::signer_certificate(certificate_der).map_err(|source| {
-                SignersFault::Certificate {
+                SignersError::Certificate {
                     name: name.clone(),
                     source,
                 }
@@ -72,7 +72,7 @@ impl Set {
                 return Err(refused(flaw));
             }
             if let Some((_, other)) = keys.iter().find(|(key, _)| *key == certificate.key) {
-                return Err(SignersFault::SameKey {
+                return Err(SignersError::SameKey {
                     name: name.clone(),
                     other: (*other).to_owned(),
                 });

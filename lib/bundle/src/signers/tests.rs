@@ -10,8 +10,8 @@ use crate::signature::{self, SignatureError, Signer, generate_signer, sign_detac
 const CLUSTER: Uuid = Uuid::from_u128(7);
 const DATA: &[u8] = b"an image";
 
-fn named(name: &str, signer: &Signer) -> Named {
-    Named {
+fn named(name: &str, signer: &Signer) -> NamedSigner {
+    NamedSigner {
         name: name.into(),
         certificate_der: signer.certificate_der().to_vec(),
     }
@@ -101,13 +101,13 @@ fn only_the_signers_in_force_change_the_signers() {
     let stranger = generate_signer("bert").unwrap();
     for by in [&[a][..], &[b], &[b, &stranger]] {
         let fault = refused(by);
-        assert!(matches!(fault, SignersFault::NotAuthorised(_)), "{fault}");
+        assert!(matches!(fault, SignersError::NotAuthorised(_)), "{fault}");
     }
     // Those whom it names have to show that they have their keys.
     let mut locked_out = signers.clone();
     let only_stranger = change(&signers, 1, &[("dora", &stranger)], &[a, b]);
     let fault = locked_out.change(CLUSTER, only_stranger).unwrap_err();
-    assert!(matches!(fault, SignersFault::NotProven(_)), "{fault}");
+    assert!(matches!(fault, SignersError::NotProven(_)), "{fault}");
 
     let mut changed = signers.clone();
     let revoke = change(&signers, 1, &without_anna, &[b, c]);
@@ -122,7 +122,7 @@ fn only_the_signers_in_force_change_the_signers() {
     assert!(
         matches!(
             again,
-            SignersFault::NotNext {
+            SignersError::NotNext {
                 found: 2,
                 newest: 2
             }
@@ -131,7 +131,7 @@ fn only_the_signers_in_force_change_the_signers() {
     );
     let elsewhere = signers.clone().change(Uuid::nil(), revoke).unwrap_err();
     assert!(
-        matches!(elsewhere, SignersFault::ForeignCluster { .. }),
+        matches!(elsewhere, SignersError::ForeignCluster { .. }),
         "{elsewhere}"
     );
 
@@ -163,7 +163,7 @@ fn certificates_that_are_for_something_else_are_refused() {
     let [a, ..] = &three();
     let signers = Signers::new(a.certificate_der().to_vec());
     let refused = |der: &[u8]| {
-        let other = Named {
+        let other = NamedSigner {
             name: "other".into(),
             certificate_der: der.to_vec(),
         };
@@ -200,7 +200,7 @@ fn certificates_that_a_kernel_may_refuse_are_refused() {
     let [a, ..] = &three();
     let signers = Signers::new(a.certificate_der().to_vec());
     let taken = |der: &[u8], by: &Signer| {
-        let other = Named {
+        let other = NamedSigner {
             name: "other".into(),
             certificate_der: der.to_vec(),
         };
@@ -264,7 +264,7 @@ fn more_signatures_than_a_kernel_takes_are_refused() {
     change.signature.resize(MAX_SIGNATURE + 1, 0);
     let fault = signers.change(CLUSTER, change).unwrap_err();
     assert!(
-        matches!(fault, SignersFault::SignatureTooLong { .. }),
+        matches!(fault, SignersError::SignatureTooLong { .. }),
         "{fault}"
     );
     signers.change(CLUSTER, good).unwrap();

@@ -42,7 +42,7 @@ const SAVED: u32 = 500;
 /// Dropped, it ends a connection.
 type Hold = oneshot::Sender<()>;
 
-/// Counts of what reached a server's port.
+/// Receives the outcome of each connection to a server's port, for metrics and logs.
 pub trait AcceptObserver: Send + Sync + 'static {
     /// A handshake succeeded.
     fn accepted(&self);
@@ -157,7 +157,7 @@ enum Standing {
     Cut,
 }
 
-/// A connection that has a place. It fails when it has lost that.
+/// An admitted connection. Its I/O fails once a limit has evicted it.
 pub struct Caller {
     tcp: TcpStream,
     callers: Arc<Callers>,

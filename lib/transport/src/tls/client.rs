@@ -24,7 +24,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Between servers it is asked sooner, and given up sooner.
 const PEER_KEEP_ALIVE: Duration = Duration::from_secs(5);
 
-/// A connection that did not come about.
+/// Why no connection to the cluster could be made.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     /// The credentials are not usable.

@@ -12,7 +12,7 @@ use rustls::{ClientConfig, ServerConfig};
 use rustls_pki_types::UnixTime;
 
 use super::credentials::{ClientCredentials, CredentialError, provider, roots};
-use super::root_selection::{Choice, Naming};
+use super::root_selection::{CertificateResolver, RootHintingVerifier};
 
 /// A silent connection is asked for a sign of life so often.
 pub(super) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);
@@ -54,7 +54,7 @@ pub fn server_config(
         .with_protocol_versions(&[&TLS13])
         .map_err(CredentialError::Own)?
         .with_client_cert_verifier(verifier)
-        .with_cert_resolver(Choice::new(own)?);
+        .with_cert_resolver(CertificateResolver::new(own)?);
     config.alpn_protocols = vec![ALPN.to_vec()];
     // A resumed session would carry yesterday's verdict on a certificate; every connection is verified anew.
     config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -79,8 +79,8 @@ pub fn caller_config(
         .with_protocol_versions(&[&TLS13])
         .map_err(CredentialError::Own)?
         .dangerous()
-        .with_custom_certificate_verifier(Naming::new(roots(ca_der)?)?)
-        .with_client_cert_resolver(Choice::new(own)?);
+        .with_custom_certificate_verifier(RootHintingVerifier::new(roots(ca_der)?)?)
+        .with_client_cert_resolver(CertificateResolver::new(own)?);
     config.alpn_protocols = vec![ALPN.to_vec()];
     config.resumption = Resumption::disabled();
     Ok(Arc::new(config))

@@ -6,7 +6,7 @@ use dsi_pki::{OwnCredentials, PkiError};
 use rustls::RootCertStore;
 use rustls::crypto::CryptoProvider;
 
-/// Credentials that TLS does not take.
+/// Why credentials cannot be used for TLS.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialError {
     /// The authority's certificate is no trust anchor.
@@ -23,7 +23,7 @@ pub enum CredentialError {
     Certificate(#[from] PkiError),
 }
 
-/// What a caller needs to reach a server: whom he trusts, and, once he is a member, who he is.
+/// What a client needs to connect: the roots that it trusts and, once enrolled, its own certificate.
 #[derive(Clone, Debug)]
 pub struct ClientCredentials {
     /// The cluster's root, and behind it the next one if there is one, DER.

@@ -17,9 +17,9 @@ use super::credentials::{CredentialError, provider};
 
 /// Certificates of one key, the best first.
 #[derive(Debug)]
-pub(super) struct Choice(Vec<(RootId, Arc<CertifiedKey>)>);
+pub(super) struct CertificateResolver(Vec<(RootId, Arc<CertifiedKey>)>);
 
-impl Choice {
+impl CertificateResolver {
     pub(super) fn new(all: &[OwnCredentials]) -> Result<Arc<Self>, CredentialError> {
         let certified = |own: &OwnCredentials| {
             let chain = dsi_pki::split(&own.certificate_der)?;
@@ -43,13 +43,13 @@ impl Choice {
     }
 }
 
-impl ResolvesServerCert for Choice {
+impl ResolvesServerCert for CertificateResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         self.under(hello.certificate_authorities().unwrap_or_default())
     }
 }
 
-impl ResolvesClientCert for Choice {
+impl ResolvesClientCert for CertificateResolver {
     fn resolve(&self, named: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         self.under(named)
     }
@@ -61,9 +61,9 @@ impl ResolvesClientCert for Choice {
 
 /// rustls' own verifier of servers, which by itself does not name its roots.
 #[derive(Debug)]
-pub(super) struct Naming(Arc<WebPkiServerVerifier>, Vec<DistinguishedName>);
+pub(super) struct RootHintingVerifier(Arc<WebPkiServerVerifier>, Vec<DistinguishedName>);
 
-impl Naming {
+impl RootHintingVerifier {
     pub(super) fn new(roots: Arc<RootCertStore>) -> Result<Arc<Self>, CredentialError> {
         let names = roots.subjects();
         let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider()).build();
@@ -74,7 +74,7 @@ impl Naming {
     }
 }
 
-impl ServerCertVerifier for Naming {
+impl ServerCertVerifier for RootHintingVerifier {
     fn root_hint_subjects(&self) -> Option<&[DistinguishedName]> {
         Some(&self.1)
     }
