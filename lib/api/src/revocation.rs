@@ -35,10 +35,10 @@ pub enum RevocationError {
     #[error(transparent)]
     Certificate(#[from] PkiError),
     /// It is no server's.
-    #[error("{0} is no server of this cluster")]
+    #[error("{0} is not a server of this cluster")]
     NoServer(Identity),
     /// They were changed.
-    #[error("this is not what the server has signed")]
+    #[error("the revocation list does not match the server's signature")]
     Signature,
 }
 

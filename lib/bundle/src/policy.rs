@@ -21,7 +21,7 @@ use crate::signers::{Signers, Verification};
 #[derive(Debug, thiserror::Error)]
 pub enum PolicyError {
     /// A part is larger than it may be.
-    #[error("the policy's {part} has {found} bytes; at most {limit} are taken")]
+    #[error("the policy's {part} has {found} bytes; the limit is {limit}")]
     TooLarge {
         /// Which part.
         part: &'static str,
@@ -35,12 +35,12 @@ pub enum PolicyError {
     Signature(#[from] SignatureError),
     /// The image is broken, although its signature is good.
     #[error(
-        "the policy image is broken: {0}; compile and sign it again with the `dsictl` of this release"
+        "invalid policy image: {0}; compile and sign it again with the `dsictl` of this release"
     )]
     Image(ImageError),
     /// It is another cluster's.
     #[error(
-        "the policy is for cluster {found}, not for this one, {own}; compile and sign it for this cluster"
+        "the policy is for cluster {found}, but this cluster is {own}; compile and sign it for this cluster"
     )]
     ForeignCluster {
         /// Cluster in the image's header.
@@ -49,7 +49,7 @@ pub enum PolicyError {
         own: Uuid,
     },
     /// The version outside is not that inside.
-    #[error("the policy is handed over as version {claimed}, but its image says version {signed}")]
+    #[error("the policy was submitted as version {claimed}, but its image has version {signed}")]
     VersionMismatch {
         /// Version of the message.
         claimed: u64,
@@ -58,7 +58,8 @@ pub enum PolicyError {
     },
     /// The source is not the one that was compiled.
     #[error(
-        "the policy's source is not what its image was made from (SHA-256 {found}, the image says {signed}); apply the XML file and its image together"
+        "the policy's source does not match its image (SHA-256 {found}, the image expects {signed}); apply the XML \
+         file and its image together"
     )]
     SourceMismatch {
         /// Hash of the source that came with it.

@@ -24,7 +24,7 @@ pub fn claim() -> Result<bool, NetlinkError> {
     let other = netlink.task_get(None)?.scid != MANAGEMENT;
     if other {
         netlink.task_set(None, MANAGEMENT)?;
-        tracing::info!(scid = MANAGEMENT, "this process has the management's ScID");
+        tracing::info!(scid = MANAGEMENT, "switched to the management ScID");
     }
     Ok(other)
 }
@@ -42,7 +42,7 @@ pub async fn keep(run: CancellationToken) {
         match claimed {
             Ok(Err(error)) if !refused => {
                 refused = true;
-                tracing::warn!(%error, "this process has no management ScID; a policy may cut it off");
+                tracing::warn!(%error, "cannot switch to the management ScID; a policy may block this process");
             }
             Ok(Ok(true)) => run.cancel(),
             Ok(Ok(false)) => refused = false,

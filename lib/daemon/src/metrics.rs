@@ -29,7 +29,7 @@ pub async fn keep(address: SocketAddr, registry: Arc<Registry>, shutdown: Cancel
             Ok(listener) => break listener,
             Err(error) if !told => {
                 told = true;
-                tracing::warn!(%address, %error, "metrics cannot be shown yet; it is tried again");
+                tracing::warn!(%address, %error, "cannot bind the metrics endpoint; retrying");
             }
             Err(_) => {}
         }
@@ -39,7 +39,7 @@ pub async fn keep(address: SocketAddr, registry: Arc<Registry>, shutdown: Cancel
         }
     };
     if let Err(error) = serve(listener, registry, shutdown).await {
-        tracing::warn!(%address, %error, "metrics are not shown any more");
+        tracing::warn!(%address, %error, "the metrics endpoint stopped");
     }
 }
 

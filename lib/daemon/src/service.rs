@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 fn notify(states: &[NotifyState<'_>]) {
     // Without a service manager there is nobody to tell.
     if let Err(error) = sd_notify::notify(states) {
-        tracing::debug!(%error, "the service manager was not told");
+        tracing::debug!(%error, "cannot notify the service manager");
     }
 }
 
@@ -47,7 +47,7 @@ pub fn shutdown_signals() -> std::io::Result<CancellationToken> {
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
         }
-        tracing::info!("asked to stop");
+        tracing::info!("received a shutdown signal");
         notify(&[NotifyState::Stopping]);
         cancelled.cancel();
     });

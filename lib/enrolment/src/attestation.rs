@@ -30,27 +30,27 @@ pub const PCRS: u32 = 24;
 #[derive(Debug, thiserror::Error)]
 pub enum AttestationError {
     /// The text names no TPM.
-    #[error("this is not the line that `smd tpm` prints; copy it again, whole")]
+    #[error("invalid TPM description; copy the whole line that `smd tpm` prints")]
     Text,
     /// The bytes are something else.
-    #[error("the TPM's answer is no quote of SHA-256 registers")]
+    #[error("the TPM's response is not a quote of SHA-256 PCRs")]
     NoQuote,
     /// The signature is not by the key.
-    #[error("the quote is of another TPM than the token was made for")]
+    #[error("the quote is from a different TPM than the token was created for")]
     OtherTpm,
     /// It was made for another challenge.
-    #[error("the quote was made for another token or another key")]
+    #[error("the quote was made for a different token or key")]
     Replayed,
     /// The registers differ.
     #[error(
-        "the machine has started with other firmware, software or settings than when `smd tpm` was run on it (PCRs {0})"
+        "the machine booted with different firmware, software or settings than when `smd tpm` was run on it (PCRs {0})"
     )]
     OtherState(String),
     /// It is another machine's.
     #[error("the machine's certificate is not for `{0}`")]
     OtherName(String),
     /// The signature is not by the certificate's key, or over something else.
-    #[error("the machine has not signed this request with the key of its certificate")]
+    #[error("the request is not signed with the key of the machine's certificate")]
     NotPossessed,
     /// The key cannot sign.
     #[error("the machine's key cannot be used: {0}")]
@@ -260,7 +260,7 @@ pub fn prove_possession(
         .signature_verification_algorithms
         .supported_schemes();
     let signer = key.choose_scheme(&schemes);
-    let signer = signer.ok_or_else(|| unusable("its algorithm is not known"))?;
+    let signer = signer.ok_or_else(|| unusable("unknown algorithm"))?;
     Ok(Evidence {
         statement: dsi_pki::chain_from_pem(chain_pem)?,
         signature: signer.sign(&challenge.0).map_err(unusable)?,

@@ -120,12 +120,12 @@ impl fmt::Debug for TokenSecret {
 pub enum TokenError {
     /// It is something else, or of a version that this build does not know.
     #[error(
-        "this is not a join token: it does not begin with `dsi1`; `{}` makes one", .0.made_by()
+        "not a join token: it does not begin with `dsi1`; create one with `{}`", .0.made_by()
     )]
     Prefix(Joining),
     /// It is one, for somebody else.
     #[error(
-        "this token is for {is}, and `{}` takes it; `{}` makes one for {wanted}", is.taken_by(), wanted.made_by()
+        "this token is for {is}: use it with `{}`, or run `{}` to create one for {wanted}", is.taken_by(), wanted.made_by()
     )]
     Other {
         /// For whom it is.
@@ -134,19 +134,19 @@ pub enum TokenError {
         wanted: Joining,
     },
     /// It is longer than any token.
-    #[error("this is not a join token: it is longer than {MAX_LENGTH} characters")]
+    #[error("not a join token: it is longer than {MAX_LENGTH} characters")]
     Length,
     /// Characters are missing or wrong.
-    #[error("the join token is damaged or incomplete; copy it again, whole, on one line")]
+    #[error("the join token is damaged or incomplete; copy the whole token again, on one line")]
     Damaged,
     /// The secret is not 32 bytes of base64url.
-    #[error("the join token's secret is damaged; copy the token again, whole, on one line")]
+    #[error("the join token's secret is damaged; copy the whole token again, on one line")]
     Secret,
     /// A server's address in it is none.
-    #[error("the join token names a server wrongly: {0}")]
+    #[error("bad server in the join token: {0}")]
     Server(#[from] AddressError),
     /// It names no server.
-    #[error("the join token names no server")]
+    #[error("the join token lists no server")]
     NoServer,
 }
 
@@ -287,7 +287,7 @@ mod tests {
         };
         assert_eq!(
             other.to_string(),
-            "this token is for a server, and `ssd join` takes it; `dsictl node join-token` makes one for a node"
+            "this token is for a server: use it with `ssd join`, or run `dsictl node join-token` to create one for a node"
         );
     }
 

@@ -95,7 +95,7 @@ impl Channel {
         }
         let id = id.ok_or_else(|| NetlinkError::Protocol {
             operation: "get-family",
-            detail: "the kernel named the family without its number".to_owned(),
+            detail: "the kernel's reply has no family id".to_owned(),
         })?;
         Ok(Family { id, audit })
     }

@@ -135,7 +135,7 @@ impl Netlink {
         let size = u32::try_from(image.len()).map_err(|_| NetlinkError::Argument {
             operation: operation_name(operation::POLICY_BEGIN),
             detail: format!(
-                "the image has {} bytes, more than a 32-bit size can say",
+                "the image has {} bytes, which exceeds the 32-bit size field",
                 image.len()
             ),
         })?;
@@ -278,7 +278,7 @@ impl Netlink {
         let answers = self.send(request, 0)?;
         let answer = answers.first().ok_or_else(|| NetlinkError::Protocol {
             operation,
-            detail: "acknowledged without an answer".to_owned(),
+            detail: "acknowledged without a reply".to_owned(),
         })?;
         read(answer.attributes()).map_err(|e| NetlinkError::Protocol {
             operation,
@@ -336,7 +336,7 @@ fn fits<'a>(command: u8, what: &str, value: &'a [u8]) -> Result<&'a [u8], Netlin
         return Err(NetlinkError::Argument {
             operation: operation_name(command),
             detail: format!(
-                "the {what} has {} bytes; 1 to {LONGEST_VALUE} are possible",
+                "the {what} has {} bytes; it must have 1 to {LONGEST_VALUE}",
                 value.len()
             ),
         });

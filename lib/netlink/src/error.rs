@@ -3,7 +3,8 @@
 use std::io;
 
 /// What a refusal without words of the module's own comes from.
-const NEEDS: &str = "it needs CAP_MAC_ADMIN, and CAP_SYS_ADMIN to listen, in the initial user namespace: run it as root";
+const NEEDS: &str = "requires CAP_MAC_ADMIN, and CAP_SYS_ADMIN for audit events, in the initial user namespace: run as \
+     root";
 
 /// Why a request to the module failed.
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +33,8 @@ pub enum NetlinkError {
     },
     /// The module's message could not be understood.
     #[error(
-        "{operation}: the module's answer is not understood: {detail}: are module and tools of the same release?"
+        "{operation}: cannot parse the module's reply: {detail}; check that the module and the tools are from the same \
+         release"
     )]
     Protocol {
         /// The operation of the family.
@@ -49,7 +51,7 @@ pub enum NetlinkError {
         detail: String,
     },
     /// The kernel gave no answer in time.
-    #[error("{operation}: no answer from the kernel within {seconds} s")]
+    #[error("{operation}: timed out after {seconds} s waiting for the kernel")]
     NoAnswer {
         /// The operation of the family.
         operation: &'static str,

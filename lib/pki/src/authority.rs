@@ -168,7 +168,9 @@ impl Authority {
     ) -> Result<Vec<u8>, PkiError> {
         let identity = Identity::of_certificate(former)?;
         if !matches!(identity.role, Role::Administrator { .. }) {
-            return Err(PkiError::Identity("it is no administrator's"));
+            return Err(PkiError::Identity(
+                "it is not an administrator's certificate",
+            ));
         }
         let made = u64::try_from(Lifetime::of_certificate(former)?.made).unwrap_or_default();
         verify(
@@ -176,10 +178,10 @@ impl Authority {
             roots_der,
             SystemTime::UNIX_EPOCH + Duration::from_secs(made),
         )
-        .map_err(|_| PkiError::Identity("another authority has made it"))?;
+        .map_err(|_| PkiError::Identity("it was issued by a different CA"))?;
         let key = SubjectPublicKeyInfo::from_der(parse(former)?.public_key().raw);
         let key = key.map_err(|source| PkiError::Make {
-            what: "a certificate for the key in the former one",
+            what: "a certificate for the previous certificate's key",
             source,
         })?;
         let params = leaf(&identity, ExtendedKeyUsagePurpose::ClientAuth, now)?;
@@ -210,7 +212,7 @@ impl Authority {
     fn issuer(&self) -> Result<Issuer<'static, KeyPair>, PkiError> {
         let certificate = CertificateDer::from(self.certificate_der.as_slice());
         Issuer::from_ca_cert_der(&certificate, self.key.pair()?).map_err(|source| PkiError::Make {
-            what: "the authority from its certificate",
+            what: "the CA from its certificate",
             source,
         })
     }

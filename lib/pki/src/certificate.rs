@@ -12,7 +12,9 @@ use crate::error::PkiError;
 pub(crate) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, PkiError> {
     match X509Certificate::from_der(der) {
         Ok((rest, certificate)) if rest.is_empty() || split(rest).is_ok() => Ok(certificate),
-        Ok(_) => Err(PkiError::Certificate("bytes follow its end".into())),
+        Ok(_) => Err(PkiError::Certificate(
+            "trailing bytes after the certificate".into(),
+        )),
         Err(error) => Err(PkiError::Certificate(error.to_string())),
     }
 }

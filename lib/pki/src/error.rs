@@ -6,7 +6,7 @@ use crate::name::NameError;
 #[derive(Debug, thiserror::Error)]
 pub enum PkiError {
     /// The cryptographic library refused.
-    #[error("making {what}: {source}")]
+    #[error("cannot create {what}: {source}")]
     Make {
         /// What was to be made.
         what: &'static str,
@@ -25,19 +25,21 @@ pub enum PkiError {
     #[error("the certificate is not valid DER: {0}")]
     Certificate(String),
     /// The certificate says nothing about a role in a cluster, or says it wrongly.
-    #[error("the certificate names no identity of a DSI cluster: {0}")]
+    #[error("the certificate has no valid DSI identity: {0}")]
     Identity(&'static str),
     /// The certificate signing request is not one, or was not signed by its own key.
     #[error("the certificate signing request is not valid: {0}")]
     Request(rcgen::Error),
     /// The request's key is of a kind that the cluster does not use.
-    #[error("the certificate signing request's key is not ECDSA on P-256, as this cluster uses")]
+    #[error(
+        "the certificate signing request's key is not ECDSA P-256, which this cluster requires"
+    )]
     RequestKey,
     /// The certificate is something else than a root's.
-    #[error("this is not the one certificate of a root: a CA that has signed it itself")]
+    #[error("not a root certificate: expected exactly one self-signed CA certificate")]
     NoRoot,
     /// There is no path from the certificate to a root.
-    #[error("the certificate is no good one of the CA: {0}")]
+    #[error("the certificate failed verification against the CA: {0}")]
     Chain(#[from] webpki::Error),
     /// A name that cannot be borne.
     #[error(transparent)]

@@ -45,7 +45,7 @@ impl PrivateKey {
                 key.pair()?;
                 Ok(key)
             }
-            _ => Err(fault("it holds another kind of key than PKCS#8".into())),
+            _ => Err(fault("the key is not in PKCS#8 format".into())),
         }
     }
 

@@ -23,7 +23,7 @@ pub enum FileError {
         source: io::Error,
     },
     /// The file is larger than anything that is meant to be there.
-    #[error("{}: larger than the {limit} bytes that such a file may have", path.display())]
+    #[error("{}: file is larger than the limit of {limit} bytes", path.display())]
     TooLarge {
         /// Which file.
         path: PathBuf,
@@ -31,7 +31,7 @@ pub enum FileError {
         limit: u64,
     },
     /// A seal cannot be made or opened.
-    #[error("{}: this machine's seal: {why}; see \"Keys at rest\" in docs/install.md", path.display())]
+    #[error("{}: machine seal error: {why}; see \"Keys at rest\" in docs/install.md", path.display())]
     Sealed {
         /// Which file.
         path: PathBuf,
@@ -39,7 +39,8 @@ pub enum FileError {
         why: String,
     },
     /// A private file can be read by others.
-    #[error("{}: readable by others (mode {mode:04o}); it holds a secret: chmod 600 it, and replace the secret if somebody may have read it", path.display())]
+    #[error("{}: secret file is readable by others (mode {mode:04o}); chmod 600 it, and replace the secret if it may \
+         have been read", path.display())]
     NotPrivate {
         /// Which file.
         path: PathBuf,

@@ -28,7 +28,9 @@ impl fmt::Debug for Seal {
 
 /// Decryption failed: the data was modified, or sealed for another place or with another key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("it was not sealed by a server of this cluster for its place, or was changed since")]
+#[error(
+    "cannot decrypt the data: it was modified, or not encrypted for this location by a server of this cluster"
+)]
 pub struct UnsealError;
 
 impl Seal {

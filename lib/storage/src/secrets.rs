@@ -51,7 +51,7 @@ fn creds(words: &[&str], input: &[u8]) -> Result<Secret, String> {
         let _ = child.stdin.take().map(|mut stdin| stdin.write_all(input));
         child.wait_with_output()
     };
-    let output = run().map_err(|error| format!("starting systemd-creds: {error}"))?;
+    let output = run().map_err(|error| format!("cannot start systemd-creds: {error}"))?;
     match output.status.success() {
         true => Ok(Zeroizing::new(output.stdout)),
         false => Err(format!(
@@ -68,20 +68,23 @@ fn creds(words: &[&str], input: &[u8]) -> Result<Secret, String> {
 pub fn make_seal(directory: &Path) -> Result<&'static str, FileError> {
     let path = directory.join(SEAL);
     if path.exists() {
-        return Err(fault(&path, "there is one already"));
+        return Err(fault(&path, "a seal already exists"));
     }
     let (with, by) = match Path::new("/dev/tpmrm0").exists() {
         true => ("--with-key=host+tpm2", "this machine's TPM"),
         false => (
             "--with-key=host",
-            "/var/lib/systemd/credential.secret alone: there is no TPM, and who has the whole disk has the keys",
+            "/var/lib/systemd/credential.secret only: there is no TPM, so anyone with the whole disk can read the keys",
         ),
     };
     let mut key = Zeroizing::new(vec![0; 32]);
     getrandom::fill(&mut key).map_err(|error| fault(&path, error))?;
     let seal = creds(&["encrypt", with, "--tpm2-pcrs="], &key).map_err(|why| fault(&path, why))?;
     if creds(&["decrypt"], &seal).map_err(|why| fault(&path, why))? != key {
-        return Err(fault(&path, "systemd-creds gives another key back"));
+        return Err(fault(
+            &path,
+            "systemd-creds decrypted a different key than it encrypted",
+        ));
     }
     files::create_private_directory(directory)?;
     files::write_private(&path, &seal)?;
@@ -125,9 +128,12 @@ pub fn read(path: &Path, limit: u64) -> Result<Secret, FileError> {
     };
     let seal = seal_of(path)?.ok_or_else(|| fault(path, format!("{SEAL} is missing")))?;
     let opened = seal.open(place(path), sealed.to_vec());
-    opened
-        .map(Zeroizing::new)
-        .map_err(|_| fault(path, "the file is damaged, or under another seal"))
+    opened.map(Zeroizing::new).map_err(|_| {
+        fault(
+            path,
+            "the file is damaged, or was encrypted with a different seal",
+        )
+    })
 }
 
 /// Seals those of these files that are older than their directory's seal. For the daemon that writes them, before it does.

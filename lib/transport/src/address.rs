@@ -21,7 +21,7 @@ pub struct ServerAddress {
 /// Why a string is not a valid server address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{text}` is not a server address: {fault}; write it as name:port, 192.0.2.1:port or [2001:db8::1]:port"
+    "invalid server address `{text}`: {fault}; write it as name:port, 192.0.2.1:port or [2001:db8::1]:port"
 )]
 pub struct AddressError {
     text: String,
@@ -36,7 +36,7 @@ impl ServerAddress {
             fault,
         };
         ServerName::try_from(host)
-            .map_err(|_| fault("the host is neither a name nor an address"))?;
+            .map_err(|_| fault("the host is neither a DNS name nor an IP address"))?;
         if port == 0 {
             return Err(fault("the port is 0"));
         }
@@ -78,7 +78,7 @@ impl FromStr for ServerAddress {
                 .split_once(']')
                 .ok_or_else(|| fault("`]` is missing"))?;
             host.parse::<Ipv6Addr>()
-                .map_err(|_| fault("what is in brackets is no IPv6 address"))?;
+                .map_err(|_| fault("the text in brackets is not an IPv6 address"))?;
             match rest {
                 "" => (host, None),
                 _ => (
@@ -98,7 +98,7 @@ impl FromStr for ServerAddress {
         let port = match port {
             Some(port) => port
                 .parse()
-                .map_err(|_| fault("the port is not a number up to 65535"))?,
+                .map_err(|_| fault("the port is not a number from 1 to 65535"))?,
             None => DEFAULT_PORT,
         };
         Self::new(host, port).map_err(|error| fault(error.fault))
@@ -166,7 +166,9 @@ mod tests {
         ] {
             let error = text.parse::<ServerAddress>().unwrap_err();
             assert!(
-                error.to_string().starts_with(&format!("`{text}`")),
+                error
+                    .to_string()
+                    .starts_with(&format!("invalid server address `{text}`")),
                 "{error}"
             );
         }

@@ -89,7 +89,7 @@ impl Cache {
             Err(error) => Err(error.to_string()),
         };
         let stored: BTreeMap<_, _> = stored.unwrap_or_else(|error| {
-            tracing::warn!(error, file = %file.display(), "ignoring the remembered server addresses");
+            tracing::warn!(error, file = %file.display(), "ignoring the cached server addresses");
             BTreeMap::new()
         });
         let file = Some(file);
@@ -125,7 +125,7 @@ impl Cache {
         let Some(file) = &remembered.file else { return };
         let json = serde_json::to_vec(&remembered.addresses).expect("strings are always JSON");
         if let Err(error) = files::write_public(file, &json) {
-            tracing::warn!(%error, "cannot store the servers' addresses; the next start depends on the resolver");
+            tracing::warn!(%error, "cannot store the server addresses; the next start depends on the resolver");
         }
     }
 
@@ -162,11 +162,11 @@ impl Cache {
             Ok(Ok(new)) if known.iter().all(|it| new.contains(it)) => resolved(new).await,
             Ok(Ok(new)) => match timeout(FIRST_ATTEMPT_TIMEOUT, resolved(new)).await {
                 Ok(Ok(connected)) => Ok(connected),
-                _ => fall_back("the server does not answer at its new addresses").await,
+                _ => fall_back("the server is unreachable at its new addresses").await,
             },
             Ok(Err(error)) => fall_back(&error.to_string()).await,
             Err(_) => {
-                let first = fall_back("the resolver does not answer");
+                let first = fall_back("name resolution timed out");
                 match timeout(FIRST_ATTEMPT_TIMEOUT, first).await {
                     Ok(Ok(connected)) => Ok(connected),
                     // The server may have moved, and the resolver may only be slow.

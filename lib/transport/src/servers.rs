@@ -165,7 +165,7 @@ async fn ask(
     };
     let mut client = EnrolmentClient::new(channel.clone());
     let answer = timeout(ANSWER, client.find_leader(FindLeaderRequest {})).await;
-    let answer = match answer.map_err(|_| "it does not say whether it leads".to_owned())? {
+    let answer = match answer.map_err(|_| "timed out asking whether it is the leader".to_owned())? {
         Ok(answer) => answer.into_inner(),
         // An earlier release, which is alone.
         Err(status) if status.code() == Code::Unimplemented => {

@@ -20,7 +20,7 @@ pub enum DeltaError {
     Malformed(&'static str),
     /// A kind of section comes twice, or out of turn.
     #[error(
-        "the delta's sections are out of order: expected rising kinds, found {found} behind {before}"
+        "the delta's sections are out of order: expected ascending kinds, found {found} after {before}"
     )]
     SectionOrder {
         /// The kind of the first section that is out of order.
@@ -29,7 +29,7 @@ pub enum DeltaError {
         before: u32,
     },
     /// Too much would come of it.
-    #[error("the delta gives an image of more than {MAX_IMAGE} bytes, or of more than it says")]
+    #[error("the delta produces an image larger than {MAX_IMAGE} bytes or than its declared size")]
     TooLarge,
 }
 
@@ -60,7 +60,7 @@ fn source(base: &[u8], delta: &PolicyDelta) -> Result<Vec<u8>, DeltaError> {
 }
 
 fn image(base: &[u8], delta: &PolicyDelta) -> Result<Vec<u8>, DeltaError> {
-    const HEADER: DeltaError = DeltaError::Malformed("a header with a descriptor of each section");
+    const HEADER: DeltaError = DeltaError::Malformed("a header with a descriptor for each section");
     let header = &*delta.header;
     if header.len() != body(delta.sections.len()) {
         return Err(HEADER);
@@ -146,9 +146,8 @@ impl Descriptor {
         room: usize,
         image: &mut Vec<u8>,
     ) -> Result<(), DeltaError> {
-        const NOT_WHOLE: DeltaError = DeltaError::Malformed(
-            "sections of other kinds than this release puts together to be whole",
-        );
+        const NOT_WHOLE: DeltaError =
+            DeltaError::Malformed("sections of kinds unknown to this release to be sent whole");
         let Some(kind) = self.kind() else {
             // Of the names of instances there may be none.
             return if self.count == 0 {
@@ -159,7 +158,7 @@ impl Descriptor {
         };
         let index_len = self
             .index_len()
-            .ok_or(DeltaError::Malformed("at most 22 bits of bucket number"))?;
+            .ok_or(DeltaError::Malformed("at most 22 bucket bits"))?;
         let len = kind.entry_len();
         let old = Self::all(base)
             .find(|old| old.kind == self.kind)

@@ -154,13 +154,13 @@ fn flaw(certificate: &Certificate, der: &[u8], key: &[u8]) -> Option<&'static st
             .is_ok_and(|id| id.is_none_or(|(_, id)| (1..128).contains(&id.0.as_bytes().len())))
     {
         return Some(
-            "one with more than the use of its key, to sign, and an identifier of that key",
+            "using extensions other than a key usage for signing and a valid subject key identifier",
         );
     }
     let is_odd =
         |time: &Time| matches!(time, Time::GeneralTime(time) if time.to_date_time().year() < 2050);
     if is_odd(&tbs.validity.not_before) || is_odd(&tbs.validity.not_after) {
-        return Some("one with a date before 2050 that is no UTCTime");
+        return Some("using GeneralizedTime instead of UTCTime for a date before 2050");
     }
     None
 }
@@ -191,7 +191,7 @@ pub(super) fn public_key(certificate: &Certificate) -> Result<Vec<u8>, Signature
     point
         .map(<[u8]>::to_vec)
         .ok_or_else(|| SignatureError::Anchor {
-            detail: "its key is not whole bytes".to_owned(),
+            detail: "its key is not a whole number of bytes".to_owned(),
         })
 }
 

@@ -131,13 +131,13 @@ fn signed_data(signature: &[u8]) -> Result<SignedData, SignatureError> {
     }
     if signed.encap_content_info.econtent.is_some() {
         return Err(malformed(
-            "it carries its content; a detached signature does not".to_owned(),
+            "it contains the signed content, which a detached signature must not".to_owned(),
         ));
     }
     if signed.certificates.is_some() {
         return Err(SignatureError::Unsupported {
             what: "signature",
-            found: "one with a certificate in it".to_owned(),
+            found: "one with an embedded certificate".to_owned(),
             expected: "one without (`openssl cms -nocerts`)",
         });
     }
@@ -149,7 +149,7 @@ fn signed_data(signature: &[u8]) -> Result<SignedData, SignatureError> {
         };
         if info.version != version || signed.version != version {
             return Err(malformed(
-                "its versions do not fit the way in which it names the signer".to_owned(),
+                "its version numbers do not match the type of its signer identifier".to_owned(),
             ));
         }
         if !signed
@@ -158,7 +158,7 @@ fn signed_data(signature: &[u8]) -> Result<SignedData, SignatureError> {
             .any(|digest| digest.oid == info.digest_alg.oid)
         {
             return Err(malformed(
-                "its list of digests lacks the one that the signer used".to_owned(),
+                "its list of digest algorithms lacks the one that the signer used".to_owned(),
             ));
         }
     }
@@ -189,7 +189,7 @@ fn only_plain(info: &CmsSignerInfo) -> Result<(), SignatureError> {
         );
     }
     if info.signed_attrs.is_some() {
-        let found = "with signed attributes".to_owned();
+        let found = "one with signed attributes".to_owned();
         return unsupported("signature", found, "one without (`openssl cms -noattr`)");
     }
     Ok(())

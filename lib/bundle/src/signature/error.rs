@@ -27,7 +27,8 @@ pub enum SignatureError {
     },
     /// It names the anchor, but does not fit the data.
     #[error(
-        "the signature does not fit the data: either was changed after signing, or the key is not that of {signer}"
+        "the signature does not match the data: one of them was modified after signing, or the key is not that of \
+         {signer}"
     )]
     Bad {
         /// Whom the signature names.
@@ -35,8 +36,8 @@ pub enum SignatureError {
     },
     /// More signers have to agree.
     #[error(
-        "it is signed by {} alone, and {needed} signatures are needed: have other signers sign it too (`dsictl signer list` \
-         names them)",
+        "signed only by {}, but {needed} signatures are needed: have other signers sign it too (see `dsictl signer \
+         list`)",
         signed.join(", ")
     )]
     TooFew {
@@ -46,7 +47,7 @@ pub enum SignatureError {
         needed: usize,
     },
     /// An algorithm or form that is not used here.
-    #[error("the {what} is {found}; only {expected} is taken")]
+    #[error("the {what} is {found}; only {expected} is supported")]
     Unsupported {
         /// What is unsupported.
         what: &'static str,

@@ -40,7 +40,9 @@ pub(super) fn sign(key: &dyn HeldKey, data: &[u8]) -> Result<Vec<u8>, SignatureE
     let signature = in_der(&numbers).map_err(|error| refused(error.to_string()))?;
     UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key.point())
         .verify(data, &signature)
-        .map_err(|_| refused("its signature is not by the public key that is there".to_owned()))?;
+        .map_err(|_| {
+            refused("the signature does not match the public key stored there".to_owned())
+        })?;
     Ok(signature)
 }
 

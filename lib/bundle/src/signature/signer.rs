@@ -217,7 +217,10 @@ mod tests {
                 refuses,
             })
         };
-        for (refuses, text) in [(true, "the card is out"), (false, "not by the public key")] {
+        for (refuses, text) in [
+            (true, "the card is out"),
+            (false, "does not match the public key"),
+        ] {
             let error = certify_held("anna", odd(refuses)).unwrap_err().to_string();
             assert!(
                 error.contains(text) && error.contains("object=odd"),

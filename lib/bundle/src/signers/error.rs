@@ -12,7 +12,7 @@ pub enum SignersError {
     #[error(transparent)]
     Set(#[from] SetError),
     /// It is another cluster's.
-    #[error("the set of signers is for cluster {found}, not for this one, {own}")]
+    #[error("the set of signers is for cluster {found}, but this cluster is {own}")]
     ForeignCluster {
         /// Cluster in the set.
         found: Uuid,
@@ -21,7 +21,7 @@ pub enum SignersError {
     },
     /// It does not follow the set in force.
     #[error(
-        "the set of signers has version {found}, and {newest} is in force: begin the change again"
+        "the set of signers has version {found}, but the current version is {newest}: start the change again"
     )]
     NotNext {
         /// Its version.
@@ -38,7 +38,7 @@ pub enum SignersError {
         source: SignatureError,
     },
     /// Whoever has the key would count twice.
-    #[error("signers `{name}` and `{other}` have the same key: each needs one of his own")]
+    #[error("signers `{name}` and `{other}` have the same key: each signer needs a separate key")]
     SameKey {
         /// A signer.
         name: String,
@@ -47,7 +47,8 @@ pub enum SignersError {
     },
     /// A CA could make more signers, and the cluster's own certificates are for connections.
     #[error(
-        "signer `{name}`: the certificate is {what}; make one that signs policies alone, with `dsictl signer create`"
+        "signer `{name}`: the certificate is {what}; create a dedicated policy signing certificate with `dsictl signer \
+         create`"
     )]
     NoSigner {
         /// The signer.
@@ -57,7 +58,7 @@ pub enum SignersError {
     },
     /// No kernel takes so much.
     #[error(
-        "the change has {found} bytes of signatures; at most {limit} are taken: begin it again"
+        "the change has {found} bytes of signatures, but the limit is {limit}: start the change again"
     )]
     SignatureTooLong {
         /// Their length.
@@ -66,9 +67,9 @@ pub enum SignersError {
         limit: usize,
     },
     /// Those in force have not agreed.
-    #[error("the signers in force have not signed the change: {0}")]
+    #[error("the current signers have not signed the change: {0}")]
     NotAuthorised(SignatureError),
     /// Those who are to sign from now on have not shown that they can.
-    #[error("the signers that it names have not signed it themselves: {0}")]
+    #[error("the new signers have not signed the change: {0}")]
     NotProven(SignatureError),
 }

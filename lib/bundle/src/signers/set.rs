@@ -60,10 +60,10 @@ impl Set {
                 }
             })?;
             if certificate.is_authority {
-                return Err(refused("a CA's"));
+                return Err(refused("a CA certificate"));
             }
             if dsi_pki::Identity::of_certificate(certificate_der).is_ok() {
-                return Err(refused("one of the cluster's own connections"));
+                return Err(refused("a TLS certificate for the cluster's connections"));
             }
             if certificate_der.len() > MAX_CERTIFICATE {
                 return Err(refused("longer than 4096 bytes"));

@@ -177,7 +177,7 @@ fn certificates_that_are_for_something_else_are_refused() {
     };
     let now = std::time::SystemTime::now();
     let authority = dsi_pki::Authority::create("x", CLUSTER, now).unwrap();
-    assert!(refused(authority.certificate_der()).contains("a CA's"));
+    assert!(refused(authority.certificate_der()).contains("a CA certificate"));
     let key = dsi_pki::PrivateKey::generate().unwrap();
     let anna = dsi_pki::Identity {
         cluster: CLUSTER,
@@ -242,7 +242,7 @@ fn certificates_that_a_kernel_may_refuse_are_refused() {
     let spelled = params(&|params| params.is_ca = IsCa::ExplicitNoCa);
     says(
         spelled.self_signed(&key).unwrap().der(),
-        "more than the use",
+        "extensions other than",
     );
     let useless = params(&|params| {
         // keyUsage with no bits.
@@ -251,7 +251,7 @@ fn certificates_that_a_kernel_may_refuse_are_refused() {
     });
     says(
         useless.self_signed(&key).unwrap().der(),
-        "more than the use",
+        "extensions other than",
     );
 }
 

@@ -17,16 +17,18 @@ fn certified<T>(request: &Request<T>, cluster: Uuid) -> Result<(Identity, Vec<u8
         .get::<TlsConnectInfo<TcpConnectInfo>>()
         .and_then(TlsConnectInfo::peer_certs)
         .ok_or_else(|| {
-            Status::unauthenticated("this service needs a client certificate of the cluster")
+            Status::unauthenticated(
+                "this service requires a client certificate issued by the cluster",
+            )
         })?;
     let leaf = certificates.first().ok_or_else(|| {
-        Status::unauthenticated("this service needs a client certificate of the cluster")
+        Status::unauthenticated("this service requires a client certificate issued by the cluster")
     })?;
     let identity = Identity::of_certificate(leaf)
         .map_err(|error| Status::unauthenticated(error.to_string()))?;
     if identity.cluster != cluster {
         return Err(Status::unauthenticated(format!(
-            "the client certificate is of cluster {}, this server of {cluster}",
+            "the client certificate is for cluster {}, but this server belongs to cluster {cluster}",
             identity.cluster
         )));
     }
@@ -47,7 +49,7 @@ pub fn require_manager<T>(request: &Request<T>, cluster: Uuid) -> Result<(u32, V
             certificate,
         ) => Ok((snid, certificate)),
         (other, _) => Err(Status::permission_denied(format!(
-            "{other} is no manager; this service is for managers"
+            "{other} is not a manager; this service is for managers"
         ))),
     }
 }
@@ -59,7 +61,7 @@ pub fn require_peer<T>(request: &Request<T>, cluster: Uuid) -> Result<(String, b
         Role::Server { name } => Ok((name, false)),
         Role::Arbiter { name } => Ok((name, true)),
         _ => Err(Status::permission_denied(format!(
-            "{caller} is no server; this service is for servers"
+            "{caller} is not a server; this service is for servers"
         ))),
     }
 }
@@ -78,7 +80,7 @@ pub fn require_administrator<T>(
             certificate,
         ) => Ok((name, certificate)),
         (other, _) => Err(Status::permission_denied(format!(
-            "{other} is no administrator; this service is for administrators"
+            "{other} is not an administrator; this service is for administrators"
         ))),
     }
 }

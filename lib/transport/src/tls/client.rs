@@ -31,11 +31,11 @@ pub enum ConnectError {
     #[error(transparent)]
     Credentials(#[from] CredentialError),
     /// No server answered as it should.
-    #[error("no server of the cluster can be reached: {}", .0.iter().map(|(server, why)| format!("{server}: {why}")).collect::<Vec<_>>().join("; "))]
+    #[error("cannot reach any server of the cluster: {}", .0.iter().map(|(server, why)| format!("{server}: {why}")).collect::<Vec<_>>().join("; "))]
     Unreachable(Vec<(ServerAddress, String)>),
     /// Some servers answer, and none of them leads.
     #[error(
-        "no server of the cluster leads: {} answer, and most of the servers that vote have to{}",
+        "no leader: a majority of the voting servers must be reachable (reached: {}){}",
         listed(waiting.iter().map(ToString::to_string)),
         match failures.as_slice() {
             [] => String::new(),
@@ -103,7 +103,7 @@ pub async fn connect_as(
     match timeout(CONNECT_TIMEOUT, connecting).await {
         Ok(Ok(channel)) => Ok(channel),
         Ok(Err(error)) => Err(innermost(&error)),
-        Err(_) => Err(format!("no answer within {} s", CONNECT_TIMEOUT.as_secs())),
+        Err(_) => Err(format!("timed out after {} s", CONNECT_TIMEOUT.as_secs())),
     }
 }
 

@@ -13,10 +13,10 @@ pub enum CredentialError {
     #[error("the cluster CA's certificate cannot be used: {0}")]
     Authority(rustls::Error),
     /// Client certificates cannot be verified with it.
-    #[error("callers cannot be verified with the cluster CA's certificate: {0}")]
+    #[error("cannot verify clients with the cluster CA's certificate: {0}")]
     Verifier(rustls::server::VerifierBuilderError),
     /// The own certificate and key do not fit.
-    #[error("the own certificate and private key cannot be used: {0}")]
+    #[error("the local certificate and private key cannot be used: {0}")]
     Own(rustls::Error),
     /// One of the certificates is none.
     #[error(transparent)]

@@ -55,7 +55,7 @@ pub fn accept(
                     .unwrap_or_else(|_| {
                         Err(io::Error::new(
                             io::ErrorKind::TimedOut,
-                            "the handshake was not finished",
+                            "the TLS handshake timed out",
                         ))
                     });
                 match outcome {
