@@ -11,7 +11,6 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use dsi_api::v1::Evidence;
 use dsi_pki::PkiError;
 use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
-use rustls::crypto::ring::default_provider;
 use rustls_pki_types::PrivateKeyDer;
 use rustls_pki_types::pem::PemObject as _;
 use serde::{Deserialize, Serialize};
@@ -250,7 +249,11 @@ pub fn prove_possession(
     fn unusable(error: impl ToString) -> AttestationError {
         AttestationError::Key(error.to_string())
     }
-    let provider = default_provider();
+    #[expect(
+        deprecated,
+        reason = "DSI uses ring, which has no post-quantum algorithms"
+    )]
+    let provider = rustls::crypto::ring::default_provider();
     let key = PrivateKeyDer::from_pem_slice(key_pem).map_err(unusable)?;
     let key = provider
         .key_provider

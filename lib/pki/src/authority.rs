@@ -253,6 +253,10 @@ mod tests {
         roots
             .add(CertificateDer::from(authority.certificate_der()))
             .unwrap();
+        #[expect(
+            deprecated,
+            reason = "DSI uses ring, which has no post-quantum algorithms"
+        )]
         let provider = rustls::crypto::ring::default_provider();
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.into())
             .build()

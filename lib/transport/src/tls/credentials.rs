@@ -32,6 +32,10 @@ pub struct ClientCredentials {
     pub own: Option<OwnCredentials>,
 }
 
+#[expect(
+    deprecated,
+    reason = "DSI uses ring, which has no post-quantum algorithms"
+)]
 pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
