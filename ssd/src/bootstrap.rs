@@ -101,50 +101,15 @@ pub fn init(
     pki::check_name(new.administrator)?;
     let first = new.servers.first().ok_or(InitError::NoServer)?;
     let store = server_directory.join(config::STORE);
-    for existing in [&store, &profile_directory.join("cluster.json")] {
-        match existing.try_exists() {
-            Ok(false) => {}
-            Ok(true) => {
-                return Err(InitError::Exists(
-                    existing.parent().unwrap_or(existing).to_owned(),
-                ));
-            }
-            Err(source) => {
-                return Err(InitError::Look {
-                    path: existing.clone(),
-                    source,
-                });
-            }
-        }
-    }
+    require_absent(&store)?;
+    require_absent(&profile_directory.join("cluster.json"))?;
     files::create_private_directory(server_directory)?;
     files::create_private_directory(profile_directory)?;
 
     let uuid = Uuid::new_v4();
     let authority = Authority::create(new.name, uuid, now)?;
-    let server_key = PrivateKey::generate()?;
-    let server = Identity {
-        cluster: uuid,
-        role: Role::Server {
-            name: server_name(first),
-        },
-    };
-    let mut hosts: Vec<String> = new
-        .servers
-        .iter()
-        .map(|server| server.host().to_owned())
-        .collect();
-    hosts.dedup();
-    let server_certificate = authority.issue_server(&server, &hosts, &server_key, now)?;
-
-    let administrator_key = PrivateKey::generate()?;
-    let administrator = Identity {
-        cluster: uuid,
-        role: Role::Administrator {
-            name: new.administrator.to_owned(),
-        },
-    };
-    let certificate_der = authority.issue_client(&administrator, &administrator_key, now)?;
+    let server = certify_server(&authority, uuid, first, new, now)?;
+    let administrator = certify_administrator(&authority, uuid, new, now)?;
     let signer = signature::generate_signer(&format!("DSI cluster {} policy signer", new.name))?;
 
     let in_profile = |name| profile_directory.join(name);
@@ -160,27 +125,7 @@ pub fn init(
     )?;
     files::write_public(&anchor, signer.certificate_der())?;
 
-    let in_server = |name: &str| server_directory.join(name);
-    secrets::write(
-        &in_server(config::CA_KEY),
-        authority.key().to_pem().as_bytes(),
-    )?;
-    files::write_public(
-        &in_server(config::CA),
-        pki::certificate_pem(authority.certificate_der()).as_bytes(),
-    )?;
-    secrets::write(
-        &in_server(config::SERVER_KEY),
-        server_key.to_pem().as_bytes(),
-    )?;
-    files::write_public(
-        &in_server(config::SERVER),
-        pki::certificate_pem(&server_certificate).as_bytes(),
-    )?;
-    files::write_public(
-        &in_server(config::CONFIG),
-        config::template(first.port()).as_bytes(),
-    )?;
+    write_server_files(server_directory, &authority, &server, first.port())?;
     let cluster = Cluster {
         name: new.name.to_owned(),
         uuid,
@@ -201,10 +146,7 @@ pub fn init(
         },
         credentials: ClientCredentials {
             ca_der: authority.certificate_der().to_vec(),
-            own: Some(OwnCredentials {
-                certificate_der,
-                key: administrator_key,
-            }),
+            own: Some(administrator),
         },
     };
     profile.save(profile_directory)?;
@@ -217,6 +159,100 @@ pub fn init(
         anchor,
         profile,
     })
+}
+
+/// Fails if `existing` is there, or if that cannot be determined.
+fn require_absent(existing: &Path) -> Result<(), InitError> {
+    match existing.try_exists() {
+        Ok(false) => Ok(()),
+        Ok(true) => Err(InitError::Exists(
+            existing.parent().unwrap_or(existing).to_owned(),
+        )),
+        Err(source) => Err(InitError::Look {
+            path: existing.to_owned(),
+            source,
+        }),
+    }
+}
+
+/// Creates the first server's key and certificate.
+fn certify_server(
+    authority: &Authority,
+    uuid: Uuid,
+    first: &ServerAddress,
+    new: &NewCluster<'_>,
+    now: SystemTime,
+) -> Result<OwnCredentials, PkiError> {
+    let key = PrivateKey::generate()?;
+    let server = Identity {
+        cluster: uuid,
+        role: Role::Server {
+            name: server_name(first),
+        },
+    };
+    let mut hosts: Vec<String> = new
+        .servers
+        .iter()
+        .map(|server| server.host().to_owned())
+        .collect();
+    hosts.dedup();
+    let certificate_der = authority.issue_server(&server, &hosts, &key, now)?;
+    Ok(OwnCredentials {
+        certificate_der,
+        key,
+    })
+}
+
+/// Creates the first administrator's key and certificate.
+fn certify_administrator(
+    authority: &Authority,
+    uuid: Uuid,
+    new: &NewCluster<'_>,
+    now: SystemTime,
+) -> Result<OwnCredentials, PkiError> {
+    let key = PrivateKey::generate()?;
+    let administrator = Identity {
+        cluster: uuid,
+        role: Role::Administrator {
+            name: new.administrator.to_owned(),
+        },
+    };
+    let certificate_der = authority.issue_client(&administrator, &key, now)?;
+    Ok(OwnCredentials {
+        certificate_der,
+        key,
+    })
+}
+
+/// Writes the CA, the server's credentials and its configuration.
+fn write_server_files(
+    server_directory: &Path,
+    authority: &Authority,
+    server: &OwnCredentials,
+    port: u16,
+) -> Result<(), InitError> {
+    let in_server = |name: &str| server_directory.join(name);
+    secrets::write(
+        &in_server(config::CA_KEY),
+        authority.key().to_pem().as_bytes(),
+    )?;
+    files::write_public(
+        &in_server(config::CA),
+        pki::certificate_pem(authority.certificate_der()).as_bytes(),
+    )?;
+    secrets::write(
+        &in_server(config::SERVER_KEY),
+        server.key.to_pem().as_bytes(),
+    )?;
+    files::write_public(
+        &in_server(config::SERVER),
+        pki::certificate_pem(&server.certificate_der).as_bytes(),
+    )?;
+    files::write_public(
+        &in_server(config::CONFIG),
+        config::template(port).as_bytes(),
+    )?;
+    Ok(())
 }
 
 /// A name for the server's certificate: its first host, in the characters that names have.

@@ -15,6 +15,7 @@ use dsi_proto::tls::{self, AcceptObserver, CredentialError, ServerConfig};
 use dsi_proto::v1::admin_server::AdminServer;
 use dsi_proto::v1::enrolment_server::EnrolmentServer;
 use dsi_proto::v1::manager_server::ManagerServer;
+use dsi_proto::v1::to_manager;
 use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -36,7 +37,7 @@ use crate::delivery::Deliveries;
 use crate::hub::Hub;
 use crate::leadership;
 use crate::metrics::Metrics;
-use crate::notices;
+use crate::notices::{self, Notices};
 use crate::rotation;
 use crate::services::admin::AdminService;
 use crate::services::alarms::Alarms;
@@ -116,6 +117,12 @@ fn cure(error: &FileError) -> &'static str {
 pub struct Server {
     listener: TcpListener,
     metrics_listener: Option<TcpListener>,
+    registry: Registry,
+    components: Components,
+}
+
+/// The parts of a server that its services and background tasks share.
+struct Components {
     directory: PathBuf,
     credentials: watch::Sender<Arc<ServerConfig>>,
     ca: watch::Sender<Arc<Ca>>,
@@ -123,7 +130,6 @@ pub struct Server {
     context: Context,
     store: Arc<GroupStore>,
     metrics: Arc<Metrics>,
-    registry: Registry,
     fail_safe_ports: Vec<u16>,
     node_certificates: Duration,
 }
@@ -181,9 +187,7 @@ impl Server {
             audit,
             clock,
         };
-        Ok(Self {
-            listener,
-            metrics_listener,
+        let components = Components {
             directory: config.directory.clone(),
             credentials: watch::channel(tls).0,
             ca: watch::Sender::new(Arc::new(ca)),
@@ -191,9 +195,14 @@ impl Server {
             context,
             store,
             metrics,
-            registry,
             fail_safe_ports: config.fail_safe_ports.clone(),
             node_certificates: config.node_certificates,
+        };
+        Ok(Self {
+            listener,
+            metrics_listener,
+            registry,
+            components,
         })
     }
 
@@ -217,16 +226,8 @@ impl Server {
         let Self {
             listener,
             metrics_listener,
-            directory,
-            credentials,
-            ca,
-            cluster,
-            context,
-            store,
-            metrics,
             registry,
-            fail_safe_ports,
-            node_certificates,
+            components,
         } = self;
         if let Some(listener) = metrics_listener {
             tokio::spawn(dsi_daemon::metrics::serve(
@@ -235,37 +236,52 @@ impl Server {
                 shutdown.clone(),
             ));
         }
-        let enrolment = EnrolmentService {
-            store: context.store.clone(),
-            ca: ca.subscribe(),
-            metrics: metrics.clone(),
-            alarms: Alarms::new(&context),
-            hub: context.hub.clone(),
-            clock: context.clock.clone(),
-            node_certificates,
-            shutdown: shutdown.clone(),
-        };
-        let admin = AdminService {
-            context: context.clone(),
-            metrics: metrics.clone(),
-            ca: ca.subscribe(),
-            checker: Arc::default(),
-            fail_safe_ports,
-            started_unix_ms: context.clock.unix_ms(),
-            shutdown: shutdown.clone(),
-        };
         let (noticing, notices) = watch::channel(Vec::new());
-        let manager = ManagerService {
-            notices,
-            certificates: Certificates::new(
-                context.clone(),
-                metrics.clone(),
-                ca.subscribe(),
-                node_certificates,
-            ),
-            context: context.clone(),
-        };
+        let serving = components.serve(listener, notices, shutdown.clone());
+        let (context, store) = (components.context.clone(), components.store.clone());
+        let mut tasks = components.spawn_tasks(noticing, &shutdown);
 
+        let drained = async {
+            shutdown.cancelled().await;
+            context.hub.close();
+            context.audit.close();
+            tokio::time::sleep(DRAIN_TIMEOUT).await;
+        };
+        let mut standing = store.standing();
+        let served = tokio::select! {
+            served = serving => served.map_err(RunError::from),
+            _ = standing.wait_for(|standing| *standing == Standing::Failed) => {
+                Err(StoreError::Stopped.into())
+            }
+            () = drained => {
+                tracing::warn!("some connections did not end in time and are cut");
+                Ok(())
+            }
+        };
+        tasks.shutdown().await;
+        store.close().await;
+        served
+    }
+}
+
+impl Components {
+    /// Serves all gRPC services on `listener`, each behind its interceptor, until `shutdown`.
+    fn serve(
+        &self,
+        listener: TcpListener,
+        notices: Notices,
+        shutdown: CancellationToken,
+    ) -> impl Future<Output = Result<(), tonic::transport::Error>> + use<> {
+        let Self {
+            ca,
+            context,
+            store,
+            metrics,
+            ..
+        } = self;
+        let enrolment = self.enrolment_service(&shutdown);
+        let admin = self.admin_service(&shutdown);
+        let manager = self.manager_service(notices);
         let enrolment = EnrolmentServer::new(enrolment).max_decoding_message_size(MAX_JOIN);
         let admin = AdminServer::new(admin).max_decoding_message_size(dsi_proto::policy::MAX_TRIAL);
         let admin = Gate::new(admin, context.clone(), metrics.clone());
@@ -278,34 +294,84 @@ impl Server {
         let peers = PeersServer::new(store.peers(certifier))
             .max_decoding_message_size(MAX_FROM_SERVER)
             .max_encoding_message_size(MAX_FROM_SERVER);
-        let standing = store.standing();
-        let only_administrators = move |mut request: Request<()>| {
-            leadership::require(&standing)?;
-            let (name, der) = tls::require_administrator(&request, cluster)?;
-            let caller = Caller::new(&request, (name, &der));
-            let caller = caller.map_err(|error| Status::unauthenticated(error.to_string()))?;
-            request.extensions_mut().insert(caller);
-            Ok(request)
-        };
-        let standing = store.standing();
-        let only_managers = move |mut request: Request<()>| {
-            leadership::require(&standing)?;
-            let (snid, der) = tls::require_manager(&request, cluster)?;
-            let certificate = Certificate::of(&der);
-            let caller = CallingNode {
-                snid,
-                certificate: certificate
-                    .map_err(|error| Status::unauthenticated(error.to_string()))?,
-                from: gate::from(&request),
-            };
-            request.extensions_mut().insert(caller);
-            Ok(request)
-        };
+        let only_administrators = only_administrators(self.cluster, store.standing());
+        let only_managers = only_managers(self.cluster, store.standing());
         let incoming = tls::accept(
             listener,
-            credentials.subscribe(),
+            self.credentials.subscribe(),
             Arc::new(Observer(metrics.clone())),
         );
+        let metrics = metrics.clone();
+        // What is too long never reaches a service.
+        let count_too_long = move |answer: http::Response<Body>| {
+            let status = Status::from_header_map(answer.headers());
+            if status.is_some_and(|status| status.code() == Code::OutOfRange) {
+                metrics.count_bad_input("too-long");
+            }
+            answer
+        };
+        tls::server_builder()
+            .layer(MapResponseLayer::new(count_too_long))
+            .add_service(enrolment)
+            .add_service(InterceptedService::new(admin, only_administrators))
+            .add_service(InterceptedService::new(manager, only_managers))
+            .add_service(InterceptedService::new(peers, only_servers(self.cluster)))
+            .serve_with_incoming_shutdown(incoming, async move { shutdown.cancelled().await })
+    }
+
+    fn enrolment_service(&self, shutdown: &CancellationToken) -> EnrolmentService {
+        EnrolmentService {
+            store: self.context.store.clone(),
+            ca: self.ca.subscribe(),
+            metrics: self.metrics.clone(),
+            alarms: Alarms::new(&self.context),
+            hub: self.context.hub.clone(),
+            clock: self.context.clock.clone(),
+            node_certificates: self.node_certificates,
+            shutdown: shutdown.clone(),
+        }
+    }
+
+    fn admin_service(&self, shutdown: &CancellationToken) -> AdminService {
+        AdminService {
+            context: self.context.clone(),
+            metrics: self.metrics.clone(),
+            ca: self.ca.subscribe(),
+            checker: Arc::default(),
+            fail_safe_ports: self.fail_safe_ports.clone(),
+            started_unix_ms: self.context.clock.unix_ms(),
+            shutdown: shutdown.clone(),
+        }
+    }
+
+    fn manager_service(&self, notices: Notices) -> ManagerService {
+        ManagerService {
+            notices,
+            certificates: Certificates::new(
+                self.context.clone(),
+                self.metrics.clone(),
+                self.ca.subscribe(),
+                self.node_certificates,
+            ),
+            context: self.context.clone(),
+        }
+    }
+
+    /// Starts the background tasks. They run until the returned set is shut down.
+    fn spawn_tasks(
+        self,
+        noticing: watch::Sender<Vec<to_manager::Body>>,
+        shutdown: &CancellationToken,
+    ) -> JoinSet<()> {
+        let Self {
+            directory,
+            credentials,
+            ca,
+            context,
+            store,
+            metrics,
+            ..
+        } = self;
         let (driven, stop) = (context.clone(), shutdown.clone());
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
@@ -341,43 +407,41 @@ impl Server {
         tasks.spawn(async move { members.keep_arbiter().await });
         let policies = store.clone();
         tasks.spawn(async move { policies.keep_chains_short().await });
-        let stop = shutdown.clone();
-        // What is too long never reaches a service.
-        let count_too_long = move |answer: http::Response<Body>| {
-            let status = Status::from_header_map(answer.headers());
-            if status.is_some_and(|status| status.code() == Code::OutOfRange) {
-                metrics.count_bad_input("too-long");
-            }
-            answer
-        };
-        let serving = tls::server_builder()
-            .layer(MapResponseLayer::new(count_too_long))
-            .add_service(enrolment)
-            .add_service(InterceptedService::new(admin, only_administrators))
-            .add_service(InterceptedService::new(manager, only_managers))
-            .add_service(InterceptedService::new(peers, only_servers(cluster)))
-            .serve_with_incoming_shutdown(incoming, async move { stop.cancelled().await });
+        tasks
+    }
+}
 
-        let drained = async {
-            shutdown.cancelled().await;
-            context.hub.close();
-            context.audit.close();
-            tokio::time::sleep(DRAIN_TIMEOUT).await;
+/// Admits administrators, and only on the leader.
+fn only_administrators(
+    cluster: Uuid,
+    standing: watch::Receiver<Standing>,
+) -> impl FnMut(Request<()>) -> Result<Request<()>, Status> + Clone {
+    move |mut request: Request<()>| {
+        leadership::require(&standing)?;
+        let (name, der) = tls::require_administrator(&request, cluster)?;
+        let caller = Caller::new(&request, (name, &der));
+        let caller = caller.map_err(|error| Status::unauthenticated(error.to_string()))?;
+        request.extensions_mut().insert(caller);
+        Ok(request)
+    }
+}
+
+/// Admits managers, and only on the leader.
+fn only_managers(
+    cluster: Uuid,
+    standing: watch::Receiver<Standing>,
+) -> impl FnMut(Request<()>) -> Result<Request<()>, Status> + Clone {
+    move |mut request: Request<()>| {
+        leadership::require(&standing)?;
+        let (snid, der) = tls::require_manager(&request, cluster)?;
+        let certificate = Certificate::of(&der);
+        let caller = CallingNode {
+            snid,
+            certificate: certificate.map_err(|error| Status::unauthenticated(error.to_string()))?,
+            from: gate::from(&request),
         };
-        let mut standing = store.standing();
-        let served = tokio::select! {
-            served = serving => served.map_err(RunError::from),
-            _ = standing.wait_for(|standing| *standing == Standing::Failed) => {
-                Err(StoreError::Stopped.into())
-            }
-            () = drained => {
-                tracing::warn!("some connections did not end in time and are cut");
-                Ok(())
-            }
-        };
-        tasks.shutdown().await;
-        store.close().await;
-        served
+        request.extensions_mut().insert(caller);
+        Ok(request)
     }
 }
 

@@ -87,6 +87,23 @@ enum Policy {
 }
 
 impl Sent {
+    /// What the manager says it has when it connects.
+    fn from_hello(hello: &v1::Hello) -> Self {
+        Self {
+            node_map_version: None,
+            peers: hello.peers.as_deref().map(changes::tag),
+            policy_version: hello.policy_version,
+            takes_trials: hello.protocol >= WITH_TRIALS,
+            way_back: hello.way_back_version,
+            signers_version: (hello.protocol >= WITH_SIGNERS).then_some(hello.signers_version),
+            takes_deltas: hello.takes_deltas,
+            base: Some(hello.policy_version),
+            as_delta: None,
+            has_relay: hello.has_relay,
+            missed: false,
+        }
+    }
+
     /// What the manager lacks most. Peers come first: under an enforcing policy a node that does not know its peers
     /// refuses them.
     fn due(&self, state: &State, snid: SnId) -> Option<Due> {
@@ -195,26 +212,7 @@ pub async fn start(
     mut incoming: Streaming<FromManager>,
 ) -> Result<mpsc::Receiver<Result<Encoded, Status>>, Status> {
     let name = member(&context, snid)?;
-    let first = tokio::time::timeout(HELLO_TIMEOUT, incoming.message())
-        .await
-        .map_err(|_| Status::deadline_exceeded("no Hello came"))??;
-    let Some(FromManager {
-        body: Some(from_manager::Body::Hello(hello)),
-    }) = first
-    else {
-        context.hub.count_bad_input("protocol");
-        return Err(Status::invalid_argument(
-            "the first message of a manager is Hello",
-        ));
-    };
-    if !PROTOCOLS.contains(&hello.protocol) {
-        return Err(Status::failed_precondition(format!(
-            "the manager speaks protocol {}, this server {} to {}; upgrade the older of the two",
-            hello.protocol,
-            PROTOCOLS.start(),
-            PROTOCOLS.end()
-        )));
-    }
+    let hello = read_hello(&context, &mut incoming).await?;
     tell_of_other_addresses(&context, snid, &hello);
     let session = context.hub.connect(snid, &hello, context.clock.unix_ms());
     // It may have been expelled since; whoever expels it from here on ends the session.
@@ -237,19 +235,7 @@ pub async fn start(
     });
     // Nobody reads it yet, and there is room.
     let _ = outgoing.try_send(Ok(Encoded::message(lease)));
-    let sent = Sent {
-        node_map_version: None,
-        peers: hello.peers.as_deref().map(changes::tag),
-        policy_version: hello.policy_version,
-        takes_trials: hello.protocol >= WITH_TRIALS,
-        way_back: hello.way_back_version,
-        signers_version: (hello.protocol >= WITH_SIGNERS).then_some(hello.signers_version),
-        takes_deltas: hello.takes_deltas,
-        base: Some(hello.policy_version),
-        as_delta: None,
-        has_relay: hello.has_relay,
-        missed: false,
-    };
+    let sent = Sent::from_hello(&hello);
     let answers_heartbeats = hello.answers_heartbeats;
     let (missed, misses) = watch::channel(0);
     let (audit, batches) = mpsc::channel(AUDIT_WINDOW);
@@ -277,6 +263,34 @@ pub async fn start(
         tracing::info!(node = name, snid, "manager disconnected");
     });
     Ok(to_manager)
+}
+
+/// Waits for the manager's first message, and checks its protocol version.
+async fn read_hello(
+    context: &Context,
+    incoming: &mut Streaming<FromManager>,
+) -> Result<v1::Hello, Status> {
+    let first = tokio::time::timeout(HELLO_TIMEOUT, incoming.message())
+        .await
+        .map_err(|_| Status::deadline_exceeded("no Hello came"))??;
+    let Some(FromManager {
+        body: Some(from_manager::Body::Hello(hello)),
+    }) = first
+    else {
+        context.hub.count_bad_input("protocol");
+        return Err(Status::invalid_argument(
+            "the first message of a manager is Hello",
+        ));
+    };
+    if !PROTOCOLS.contains(&hello.protocol) {
+        return Err(Status::failed_precondition(format!(
+            "the manager speaks protocol {}, this server {} to {}; upgrade the older of the two",
+            hello.protocol,
+            PROTOCOLS.start(),
+            PROTOCOLS.end()
+        )));
+    }
+    Ok(hello)
 }
 
 /// The name of a member that is not in quarantine.

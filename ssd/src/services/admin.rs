@@ -186,7 +186,84 @@ impl Sent {
     }
 }
 
+/// Checks that a request's options for confirm-or-roll-back fit together.
+fn check_trial_options(
+    has_way_back: bool,
+    within: Duration,
+    confirms: u64,
+    canary: &[String],
+    abandon_after: u64,
+) -> Result<(), Status> {
+    if confirms != 0 && has_way_back {
+        return Err(Status::invalid_argument(
+            "a confirmation is for good: it cannot have a way back itself",
+        ));
+    }
+    if has_way_back == within.is_zero() || within > MAX_CONFIRM {
+        return Err(Status::invalid_argument(format!(
+            "a policy that has to be confirmed needs a way back, and a time of at most {} seconds",
+            MAX_CONFIRM.as_secs()
+        )));
+    }
+    if !has_way_back && !canary.is_empty() || canary.is_empty() && abandon_after > 0 {
+        return Err(Status::invalid_argument(
+            "a canary needs a way back, and only a canary is abandoned for its refusals",
+        ));
+    }
+    Ok(())
+}
+
+/// The metrics label for a policy that the store did not take.
+fn cause_of(error: &ProposeError) -> &'static str {
+    match error {
+        ProposeError::Rejected(Rejection::VersionNotRising { .. }) => "version",
+        ProposeError::Rejected(_) => "state",
+        ProposeError::Store(_) => "store",
+    }
+}
+
 impl AdminService {
+    /// Counts and logs a rejected policy, and passes its status on.
+    fn policy_refused(&self, administrator: &str, cause: &'static str, status: Status) -> Status {
+        self.metrics
+            .policies_refused
+            .get_or_create(&Cause { cause })
+            .inc();
+        tracing::warn!(
+            administrator,
+            cause,
+            message = status.message(),
+            "a policy was refused"
+        );
+        status
+    }
+
+    /// Runs all checks on a policy and its rollback policy that need neither's place in the history.
+    async fn check_both(
+        &self,
+        administrator: &str,
+        policy: Sent,
+        way_back: Option<Sent>,
+        canary: Option<&Canary>,
+        force: bool,
+    ) -> Result<(AcceptedPolicy, Option<AcceptedPolicy>), Status> {
+        let refused = |cause, status| self.policy_refused(administrator, cause, status);
+        let check = |status| refused("check", status);
+        // In the order in which they change the document that was read last: not at all, and then for what is to come.
+        let way_back = match way_back {
+            Some(way_back) => Some(self.check(way_back).await.map_err(check)?),
+            None => None,
+        };
+        let mut accepted = self.check(policy).await.map_err(check)?;
+        self.check_format(&accepted, canary, force)
+            .await
+            .map_err(|status| refused("format", status))?;
+        if !force && !self.fail_safe_ports.is_empty() {
+            accepted = self.hold_open(accepted).await.map_err(check)?;
+        }
+        Ok((accepted, way_back))
+    }
+
     /// Checks a policy, beside what else the server does.
     async fn check(&self, sent: Sent) -> Result<AcceptedPolicy, Status> {
         let offer = match sent {
@@ -593,51 +670,13 @@ impl Admin for AdminService {
             .saying("canary", canary.join(", "))
             .saying("forced", force);
         check_comment(&comment)?;
-        let refused = |cause, status: Status| {
-            self.metrics
-                .policies_refused
-                .get_or_create(&Cause { cause })
-                .inc();
-            tracing::warn!(
-                administrator,
-                cause,
-                message = status.message(),
-                "a policy was refused"
-            );
-            status
-        };
-        if confirms != 0 && way_back.is_some() {
-            return Err(Status::invalid_argument(
-                "a confirmation is for good: it cannot have a way back itself",
-            ));
-        }
+        let refused = |cause, status| self.policy_refused(&administrator, cause, status);
         let within = Duration::from_millis(confirm_within_ms);
-        if way_back.is_some() == within.is_zero() || within > MAX_CONFIRM {
-            return Err(Status::invalid_argument(format!(
-                "a policy that has to be confirmed needs a way back, and a time of at most {} seconds",
-                MAX_CONFIRM.as_secs()
-            )));
-        }
-        if way_back.is_none() && !canary.is_empty() || canary.is_empty() && abandon_after > 0 {
-            return Err(Status::invalid_argument(
-                "a canary needs a way back, and only a canary is abandoned for its refusals",
-            ));
-        }
+        check_trial_options(way_back.is_some(), within, confirms, &canary, abandon_after)?;
         let canary = self.canary(&canary, abandon_after)?;
         let now_unix_ms = self.context.clock.unix_ms();
-        let check = |status| refused("check", status);
-        // In the order in which they change the document that was read last: not at all, and then for what is to come.
-        let way_back = match way_back {
-            Some(way_back) => Some(self.check(way_back).await.map_err(check)?),
-            None => None,
-        };
-        let mut accepted = self.check(policy).await.map_err(check)?;
-        self.check_format(&accepted, canary.as_ref(), force)
-            .await
-            .map_err(|status| refused("format", status))?;
-        if !force && !self.fail_safe_ports.is_empty() {
-            accepted = self.hold_open(accepted).await.map_err(check)?;
-        }
+        let checked = self.check_both(&administrator, policy, way_back, canary.as_ref(), force);
+        let (accepted, way_back) = checked.await?;
         let record = accepted.record(&comment, &administrator, now_unix_ms);
         let (highest, lost) = {
             let state = self.context.store.state();
@@ -673,14 +712,7 @@ impl Admin for AdminService {
             .store
             .propose(command, Some(files))
             .await
-            .map_err(|error| {
-                let cause = match &error {
-                    ProposeError::Rejected(Rejection::VersionNotRising { .. }) => "version",
-                    ProposeError::Rejected(_) => "state",
-                    ProposeError::Store(_) => "store",
-                };
-                refused(cause, status_of(&error))
-            })?;
+            .map_err(|error| refused(cause_of(&error), status_of(&error)))?;
         self.metrics.policies.inc();
         tracing::info!(
             administrator,

@@ -110,12 +110,12 @@ fn addresses_of(
 }
 
 impl EnrolmentService {
-    async fn admit(&self, request: JoinRequest, from: String) -> Result<JoinResponse, Refused> {
+    async fn admit(&self, mut request: JoinRequest, from: String) -> Result<JoinResponse, Refused> {
         leadership::require(&self.store.standing()).map_err(|status| Refused(status, "other"))?;
-        let name = request.name;
+        let name = request.name.clone();
         pki::check_name(&name).map_err(invalid)?;
         let now_unix_ms = self.clock.unix_ms();
-        let text = Zeroizing::new(request.token);
+        let text = Zeroizing::new(std::mem::take(&mut request.token));
         let secret: TokenSecret = text
             .parse()
             .map_err(|_| Rejection::TokenUnknown { name: name.clone() })?;
@@ -140,48 +140,18 @@ impl EnrolmentService {
         }
 
         let addresses = addresses_of(&name, &demands, &request.addresses, &from)?;
-        if let Some(machine) = &demands.machine {
-            let Some(evidence) = &request.evidence else {
-                tracing::info!(
-                    node = name,
-                    from,
-                    "somebody has the token, and is asked which machine he is"
-                );
-                return Ok(JoinResponse {
-                    wanted: Some(machine.wanted()),
-                    ..JoinResponse::default()
-                });
-            };
-            let challenge = Challenge::new(&secret, &request.csr_der);
-            let verified = machine.verify(&challenge, evidence, self.clock.now());
-            verified.map_err(|error| {
-                Refused(Status::permission_denied(error.to_string()), "not-attested")
-            })?;
+        if let Some(wanted) = self.attest(&request, &demands, &secret, &from)? {
+            return Ok(JoinResponse {
+                wanted: Some(wanted),
+                ..JoinResponse::default()
+            });
         }
         let identity = Identity {
             cluster: cluster.uuid,
             role: Role::Manager { snid },
         };
         let former = member.as_ref().and_then(|node| node.certificate.as_ref());
-        let made = certificates::moment(&self.clock, former);
-        let made = made.map_err(|status| Refused(status, "other"))?;
-        let issue = |made| {
-            let issued = self.ca.borrow().issuer().issue_client_by_request(
-                &identity,
-                &name,
-                &request.csr_der,
-                made,
-                self.node_certificates,
-            );
-            let certificate_der = issued.map_err(|error| match error {
-                PkiError::Request(_) | PkiError::RequestKey => invalid(error),
-                other => Refused(Status::internal(other.to_string()), "other"),
-            })?;
-            let certificate = Certificate::of(&certificate_der)
-                .map_err(|error| Refused(Status::internal(error.to_string()), "other"))?;
-            Ok::<_, Refused>((certificate_der, certificate))
-        };
-        let (mut certificate_der, mut certificate) = issue(made)?;
+        let (mut certificate_der, mut certificate) = self.issue(&request, &identity, former)?;
         let key = certificate.key;
         if !self.store.state().lets_in(&name, Some(key)) {
             let newcomer = Newcomer {
@@ -198,9 +168,7 @@ impl EnrolmentService {
             }
             self.approved(&name, &hash, key).await?;
             // The former one lay there for as long as it took.
-            let made = certificates::moment(&self.clock, former);
-            (certificate_der, certificate) =
-                issue(made.map_err(|status| Refused(status, "other"))?)?;
+            (certificate_der, certificate) = self.issue(&request, &identity, former)?;
         }
         let now_unix_ms = self.clock.unix_ms();
         let draw =
@@ -228,6 +196,58 @@ impl EnrolmentService {
         self.hub.disconnect(snid);
         tracing::info!(node = name, snid, again = member.is_some(), "node joined");
         Ok(self.welcome(snid, certificate_der))
+    }
+
+    /// Verifies the machine's evidence, if the token demands any. Returns the evidence to ask for if none was sent.
+    fn attest(
+        &self,
+        request: &JoinRequest,
+        demands: &Demands,
+        secret: &TokenSecret,
+        from: &str,
+    ) -> Result<Option<v1::EvidenceWanted>, Refused> {
+        let Some(machine) = &demands.machine else {
+            return Ok(None);
+        };
+        let Some(evidence) = &request.evidence else {
+            tracing::info!(
+                node = request.name,
+                from,
+                "somebody has the token, and is asked which machine he is"
+            );
+            return Ok(Some(machine.wanted()));
+        };
+        let challenge = Challenge::new(secret, &request.csr_der);
+        let verified = machine.verify(&challenge, evidence, self.clock.now());
+        verified.map_err(|error| {
+            Refused(Status::permission_denied(error.to_string()), "not-attested")
+        })?;
+        Ok(None)
+    }
+
+    /// Issues the node's certificate, dated after its `former` one.
+    fn issue(
+        &self,
+        request: &JoinRequest,
+        identity: &Identity,
+        former: Option<&Certificate>,
+    ) -> Result<(Vec<u8>, Certificate), Refused> {
+        let made = certificates::moment(&self.clock, former);
+        let made = made.map_err(|status| Refused(status, "other"))?;
+        let issued = self.ca.borrow().issuer().issue_client_by_request(
+            identity,
+            &request.name,
+            &request.csr_der,
+            made,
+            self.node_certificates,
+        );
+        let certificate_der = issued.map_err(|error| match error {
+            PkiError::Request(_) | PkiError::RequestKey => invalid(error),
+            other => Refused(Status::internal(other.to_string()), "other"),
+        })?;
+        let certificate = Certificate::of(&certificate_der)
+            .map_err(|error| Refused(Status::internal(error.to_string()), "other"))?;
+        Ok((certificate_der, certificate))
     }
 
     fn welcome(&self, snid: SnId, certificate_der: Vec<u8>) -> JoinResponse {
