@@ -9,7 +9,6 @@ use dsi_proto::pki;
 use serde::Deserialize;
 
 use crate::audit::AuditLimits;
-use crate::store::HEARTBEAT;
 
 /// The configuration, in the server's directory.
 pub const CONFIG: &str = "ssd.toml";
@@ -56,6 +55,9 @@ const SHORTEST: Duration = Duration::from_secs(2 * 60);
 /// The most that may lie between two signs of life of the server that leads. While one server after the other is configured anew,
 /// those with the shortest time wait for five seconds before they take it for lost.
 const RAREST: Duration = Duration::from_secs(3);
+
+/// The default interval between the leader's heartbeats.
+pub const HEARTBEAT: Duration = Duration::from_secs(1);
 
 /// A configuration that cannot be used.
 #[derive(Debug, thiserror::Error)]

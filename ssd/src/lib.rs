@@ -1,43 +1,32 @@
-//! The security server of DSI: it keeps what the cluster has decided, and tells everybody concerned.
+//! The security server of DSI. It stores the cluster's policies, nodes and keys, and distributes them to the managers.
 //!
 //! ```text
-//! services (gRPC) ──Command──▶ Store ──State::decide──▶ Change ──fsync──▶ State
-//!      ▲                                                                   │ revision
-//!      └──────────── sessions: what is due to this manager? ◀──────────────┘
+//! api (gRPC) ──Command──▶ Store ──State::decide──▶ Change ──fsync──▶ State
+//!      ▲                                                              │ revision
+//!      └───────── distribution: what does this manager lack? ◀────────┘
 //! ```
 //!
-//! The server believes no policy that the policy signers have not signed, and holds no key that could sign one.
+//! Each module imports only those after it: [`app`], `api`, `controllers`, [`ops`], [`distribution`], [`store`],
+//! [`identity`], [`config`], [`audit`], [`metrics`], [`clock`], [`error`], [`state`].
+//!
+//! The server accepts no policy that the policy signers have not signed, and holds no key that could sign one.
 
 #![forbid(unsafe_code)]
 
-pub mod arbiter;
+mod api;
+pub mod app;
 pub mod audit;
-pub mod backup;
-pub mod bootstrap;
-pub mod ca;
-mod changes;
 pub mod clock;
+mod compat;
 pub mod config;
-pub mod credentials;
-mod delivery;
-mod formats;
-mod heartbeats;
-pub mod hub;
-pub mod join;
-pub mod journal;
-pub mod keys;
-mod leadership;
+mod controllers;
+pub mod distribution;
+pub mod error;
+pub mod identity;
 pub mod metrics;
-mod notices;
-mod outgoing;
-pub mod policies;
-pub mod recover;
-pub mod roles;
-mod rotation;
-pub mod server;
-mod services;
-mod session;
+pub mod ops;
 pub mod state;
 pub mod store;
-mod trial;
-pub mod turns;
+
+#[doc(hidden)]
+pub use compat::*;

@@ -11,15 +11,15 @@ use dsi_daemon::{label, service};
 use dsi_proto::address::ServerAddress;
 use dsi_proto::token::{JoinToken, Joining};
 use dsi_proto::{files, secrets};
-use ssd::arbiter::Arbiter;
-use ssd::backup::restore;
-use ssd::ca;
+use ssd::app::arbiter::Arbiter;
+use ssd::app::server::Server;
 use ssd::clock::Clock;
 use ssd::config::{Config, MAX_FILE, Overrides, PRIVATE_KEYS};
-use ssd::credentials;
-use ssd::join::join;
-use ssd::recover::{Alone, recover};
-use ssd::server::Server;
+use ssd::identity::{ca, credentials};
+use ssd::ops::backup::restore;
+use ssd::ops::join::join;
+use ssd::ops::recover::{Recovered, recover};
+use ssd::ops::renew_administrator::renew_administrator;
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::sync::CancellationToken;
 use zeroize::Zeroizing;
@@ -171,7 +171,7 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
             Ok(())
         }
         Some(Command::RenewAdministrator(renew)) => {
-            let renewed = credentials::renew_administrator(&arguments.dir, &renew.file)?;
+            let renewed = renew_administrator(&arguments.dir, &renew.file)?;
             tracing::info!(administrator = %renewed, file = %renew.file.display(), "the certificate was renewed");
             Ok(())
         }
@@ -197,7 +197,7 @@ fn run_restore(directory: &Path, arguments: &Restore) -> Result<(), Failure> {
 
 fn run_recover(directory: &Path, force: bool) -> Result<(), Failure> {
     claim_label();
-    let Alone { server, answering } = one_thread()?.block_on(recover(directory, force))?;
+    let Recovered { server, answering } = one_thread()?.block_on(recover(directory, force))?;
     for other in answering {
         tracing::warn!(
             %other,

@@ -8,8 +8,6 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use crate::store::Store;
-
 /// Why something was refused; a fixed, small set of words.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Cause {
@@ -84,21 +82,6 @@ impl Metrics {
     /// Counts a connection or message that is beyond the bounds or against the protocol.
     pub fn count_bad_input(&self, cause: &'static str) {
         self.bad_input.get_or_create(&Cause { cause }).inc();
-    }
-
-    /// Shows the newest policy, on a server that leads and on those that follow.
-    pub async fn show_policy(&self, store: &dyn Store) {
-        let mut news = store.news();
-        loop {
-            news.mark_unchanged();
-            // With a canary it is not the cluster's yet.
-            let newest = store.state().newest_policy();
-            let newest = i64::try_from(newest).unwrap_or(i64::MAX);
-            self.policy_version.set(newest);
-            if news.changed().await.is_err() {
-                return;
-            }
-        }
     }
 
     /// Fresh counters, and the registry that shows them.

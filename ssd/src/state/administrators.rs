@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq as _;
 
 use super::Outcome;
-use crate::roles::{Role, named};
+use super::roles::{Role, named};
 
 /// An administrator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,8 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::journal::hex;
 use super::{Change, Outcome, Rejection, State, Token};
-use crate::journal::hex;
 
 /// So much of a key's hash has to be given: more than anybody can find a second key for.
 const LEAST_DIGITS: usize = 16;

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant, SystemTime};
 use dsi_proto::profile::Profile;
 use dsi_proto::v1::SetQuarantineRequest;
 use dsi_proto::v1::admin_client::AdminClient;
-use ssd::bootstrap::{self, NewCluster};
+use ssd::ops::bootstrap::{self, NewCluster};
 
 use fleet::Fleet;
 use members::Members;

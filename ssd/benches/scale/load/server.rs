@@ -178,7 +178,7 @@ pub async fn make_pair(directory: &Path, profile: &Profile) -> Result<(), Failur
         let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?
             .local_addr()?
             .to_string();
-        ssd::join::join(&its, &token, &address.parse()?).await?;
+        ssd::ops::join::join(&its, &token, &address.parse()?).await?;
         std::fs::write(its.join(ADDRESS), address)?;
     }
     Ok(())

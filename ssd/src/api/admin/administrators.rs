@@ -1,0 +1,201 @@
+//! Creates administrators' tokens, lists and removes administrators, changes their roles, and renews their
+//! certificates.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dsi_proto::token::TokenSecret;
+use dsi_proto::{pki, tls, v1};
+use sha2::{Digest as _, Sha256};
+use tonic::{Request, Response, Status};
+
+use super::service::AdminService;
+use super::tokens::{MAX_SERVER_TTL, life_of_token};
+use crate::api::authz::AdminAction;
+use crate::api::status::{invalid, status_of};
+use crate::state::Command;
+use crate::state::administrators::AdministratorsCommand;
+use crate::state::roles::{Role, named};
+
+fn roles(names: &[String]) -> Result<BTreeSet<Role>, Status> {
+    match names {
+        [] => Err(invalid("an administrator needs at least one role")),
+        names => names
+            .iter()
+            .map(|name| name.parse().map_err(invalid))
+            .collect(),
+    }
+}
+
+impl AdminService {
+    pub(super) async fn handle_create_administrator_token(
+        &self,
+        request: Request<v1::CreateAdministratorTokenRequest>,
+    ) -> Result<Response<v1::CreateAdministratorTokenResponse>, Status> {
+        let (administrator, act) = AdminAction::of(&request)?;
+        let request = request.into_inner();
+        let act = act
+            .saying("name", &request.name)
+            .saying("roles", request.roles.join(", "));
+        let ttl = life_of_token(request.ttl_seconds, MAX_SERVER_TTL)?;
+        let made = self.administrator_token(administrator, act, request, ttl);
+        Ok(Response::new(made.await?))
+    }
+
+    pub(super) fn handle_list_administrators(
+        &self,
+    ) -> Result<Response<v1::ListAdministratorsResponse>, Status> {
+        let administrators = self.administrator_list();
+        Ok(Response::new(v1::ListAdministratorsResponse {
+            administrators,
+        }))
+    }
+
+    pub(super) async fn handle_set_roles(
+        &self,
+        request: Request<v1::SetRolesRequest>,
+    ) -> Result<Response<v1::SetRolesResponse>, Status> {
+        let (administrator, act) = AdminAction::of(&request)?;
+        let request = request.into_inner();
+        let act = act
+            .saying("name", &request.name)
+            .saying("roles", request.roles.join(", "));
+        self.change_roles(administrator, act, request).await?;
+        Ok(Response::new(v1::SetRolesResponse {}))
+    }
+
+    pub(super) async fn handle_remove_administrator(
+        &self,
+        request: Request<v1::RemoveAdministratorRequest>,
+    ) -> Result<Response<v1::RemoveAdministratorResponse>, Status> {
+        let (administrator, act) = AdminAction::of(&request)?;
+        let name = request.into_inner().name;
+        let act = act.saying("name", &name);
+        self.expel_administrator(administrator, act, name).await?;
+        Ok(Response::new(v1::RemoveAdministratorResponse {}))
+    }
+
+    pub(super) async fn handle_renew_certificate(
+        &self,
+        request: Request<v1::RenewCertificateRequest>,
+    ) -> Result<Response<v1::RenewCertificateResponse>, Status> {
+        let (administrator, act) = AdminAction::of(&request)?;
+        let cluster = self.context.store.state().cluster().uuid;
+        let (_, former) = tls::require_administrator(&request, cluster)?;
+        let certificate_der = self
+            .another_certificate(administrator, act, &former)
+            .await?;
+        Ok(Response::new(v1::RenewCertificateResponse {
+            certificate_der,
+        }))
+    }
+
+    /// Lets somebody become an administrator.
+    async fn administrator_token(
+        &self,
+        administrator: String,
+        act: AdminAction,
+        request: v1::CreateAdministratorTokenRequest,
+        ttl: Duration,
+    ) -> Result<v1::CreateAdministratorTokenResponse, Status> {
+        let name = request.name;
+        pki::check_name(&name).map_err(invalid)?;
+        let roles = roles(&request.roles)?;
+        let secret = TokenSecret::generate();
+        let now_unix_ms = self.context.clock.unix_ms();
+        let ttl = i64::try_from(ttl.as_millis()).unwrap_or(i64::MAX);
+        let expires_unix_ms = now_unix_ms.saturating_add(ttl);
+        let command = AdministratorsCommand::CreateToken {
+            name: name.clone(),
+            roles,
+            hash: Sha256::digest(secret.as_bytes()).into(),
+            expires_unix_ms,
+            created_by: administrator.clone(),
+            now_unix_ms,
+        };
+        self.administer(&act, command).await?;
+        tracing::info!(administrator, name, "token for an administrator made");
+        Ok(v1::CreateAdministratorTokenResponse {
+            token: secret.to_text().to_string(),
+            expires_unix_ms,
+            ca_der: self.ca.borrow().credentials.roots_der.clone(),
+        })
+    }
+
+    /// The administrators as they are shown.
+    fn administrator_list(&self) -> Vec<v1::Administrator> {
+        let state = self.context.store.state();
+        let members = state.administrators().members().iter();
+        let info = |(name, one): (&String, &crate::state::administrators::Administrator)| {
+            v1::Administrator {
+                name: name.clone(),
+                roles: one.roles.iter().map(ToString::to_string).collect(),
+                key: one.key.clone(),
+                since_unix_ms: one.since_unix_ms,
+            }
+        };
+        members.map(info).collect()
+    }
+
+    /// Says what one may do from now on.
+    async fn change_roles(
+        &self,
+        administrator: String,
+        act: AdminAction,
+        request: v1::SetRolesRequest,
+    ) -> Result<(), Status> {
+        let roles = roles(&request.roles)?;
+        let name = request.name;
+        tracing::info!(
+            administrator,
+            name,
+            roles = named(&roles),
+            "roles are to change"
+        );
+        let command = AdministratorsCommand::SetRoles { name, roles };
+        self.administer(&act, command).await
+    }
+
+    /// Has one be none any more. His streams end by themselves.
+    async fn expel_administrator(
+        &self,
+        administrator: String,
+        act: AdminAction,
+        name: String,
+    ) -> Result<(), Status> {
+        let command = AdministratorsCommand::Remove { name: name.clone() };
+        self.administer(&act, command).await?;
+        tracing::info!(administrator, name, "administrator removed");
+        Ok(())
+    }
+
+    /// Another certificate for the key by which the cluster knows an administrator.
+    async fn another_certificate(
+        &self,
+        administrator: String,
+        act: AdminAction,
+        former: &[u8],
+    ) -> Result<Vec<u8>, Status> {
+        let now = self.context.clock.now();
+        let ca = self.ca.borrow().clone();
+        let renewed = ca
+            .issuer()
+            .renew_administrator(former, &ca.credentials.roots_der, now);
+        let renewed = renewed.map_err(|error| Status::internal(error.to_string()))?;
+        let command = act.command(Command::Nothing);
+        let noted = self.context.store.propose(command, None).await;
+        noted.map_err(|error| status_of(&error))?;
+        tracing::info!(administrator, "the administrator's certificate was renewed");
+        Ok(renewed)
+    }
+
+    async fn administer(
+        &self,
+        act: &AdminAction,
+        command: AdministratorsCommand,
+    ) -> Result<(), Status> {
+        let command = act.command(Command::Administrators(command));
+        let done = self.context.store.propose(command, None).await;
+        done.map(|_| ()).map_err(|error| status_of(&error))
+    }
+}

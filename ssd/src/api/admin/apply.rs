@@ -1,0 +1,421 @@
+//! Applies a policy or rolls it back, and reports which nodes enforce the result.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsi_proto::policy::MAX_CONFIRM;
+use dsi_proto::v1::{self, ApplyPolicyProgress};
+use tokio::sync::{broadcast, mpsc};
+use tonic::{Request, Response, Status};
+
+use super::policies::mode_of;
+use super::progress::ResponseStream;
+use super::service::AdminService;
+use crate::api::authz::AdminAction;
+use crate::api::status::{status_of, status_of_refusal, status_of_rejection};
+use crate::distribution::context::Context;
+use crate::distribution::format_check;
+use crate::distribution::policy_check::{self, AcceptedPolicy, PolicyError, SubmittedPolicy};
+use crate::distribution::registry::Progress;
+use crate::metrics::{Cause, Form};
+use crate::state::journal::hex;
+use crate::state::{Canary, Command, Outcome, Rejection, SnId, Trial};
+use crate::store::{NewFiles, ProposeError};
+
+/// Longest comment of a policy.
+const MAX_COMMENT: usize = 4096;
+
+/// A policy as it arrives in a request: whole, or as a delta.
+enum RequestPolicy {
+    Whole(v1::PolicyBundle),
+    Delta(v1::PolicyDelta),
+}
+
+impl RequestPolicy {
+    /// The policy of a request, and its way back.
+    fn of(
+        policy: Option<v1::PolicyBundle>,
+        way_back: Option<v1::PolicyBundle>,
+        deltas: &[v1::PolicyDelta],
+    ) -> Result<(Self, Option<Self>), Status> {
+        let delta = |delta: &v1::PolicyDelta| Self::Delta(delta.clone());
+        match (policy, way_back, deltas) {
+            (Some(policy), way_back, []) => Ok((Self::Whole(policy), way_back.map(Self::Whole))),
+            (None, None, [policy]) => Ok((delta(policy), None)),
+            (None, None, [policy, way_back]) => Ok((delta(policy), Some(delta(way_back)))),
+            (None, _, []) => Err(Status::invalid_argument("the request holds no policy")),
+            _ => Err(Status::invalid_argument(
+                "a policy and its way back come both whole, or as one delta each",
+            )),
+        }
+    }
+
+    fn version(&self) -> u64 {
+        match self {
+            Self::Whole(bundle) => bundle.version,
+            Self::Delta(delta) => delta.version,
+        }
+    }
+}
+
+impl AdminService {
+    pub(super) async fn handle_apply_policy(
+        &self,
+        request: Request<v1::ApplyPolicyRequest>,
+    ) -> Result<Response<ResponseStream<ApplyPolicyProgress>>, Status> {
+        let (administrator, act) = AdminAction::of(&request)?;
+        let v1::ApplyPolicyRequest {
+            policy,
+            comment,
+            wait,
+            way_back,
+            confirm_within_ms,
+            confirms,
+            canary,
+            abandon_after,
+            force,
+            deltas,
+        } = request.into_inner();
+        let (policy, way_back) = RequestPolicy::of(policy, way_back, &deltas)?;
+        let act = act
+            .saying("version", policy.version())
+            .saying("comment", &comment)
+            .saying("confirm_within_ms", confirm_within_ms)
+            .saying("confirms", confirms)
+            .saying("canary", canary.join(", "))
+            .saying("forced", force);
+        check_comment(&comment)?;
+        let refused = |cause, status| self.policy_refused(&administrator, cause, status);
+        let within = Duration::from_millis(confirm_within_ms);
+        check_trial_options(way_back.is_some(), within, confirms, &canary, abandon_after)?;
+        let canary = self.canary(&canary, abandon_after)?;
+        let now_unix_ms = self.context.clock.unix_ms();
+        let checked = self.check_both(&administrator, policy, way_back, canary.as_ref(), force);
+        let (accepted, way_back) = checked.await?;
+        let record = accepted.record(&comment, &administrator, now_unix_ms);
+        let (highest, lost) = {
+            let state = self.context.store.state();
+            (state.highest_policy(), self.context.hub.lost_policy(&state))
+        };
+        policy_check::follows(record.version, highest, lost)
+            .map_err(|refusal| refused("version", status_of_refusal(&refusal)))?;
+        let cluster = accepted.cluster();
+        let mut files = NewFiles::from(accepted.into_files());
+        files.deltas = deltas;
+        let mut trial = None;
+        if let Some(accepted) = way_back {
+            let way_back = accepted.record("", &administrator, now_unix_ms);
+            files.way_back = Some(Arc::new(accepted.into_files()));
+            // From when all has been checked: a large policy takes its time.
+            let deadline = self.context.clock.deadline(within);
+            trial = Some(Box::new(Trial {
+                way_back,
+                deadline,
+                canary,
+            }));
+        }
+        let act = act.saying("source_sha256", hex(&record.source_sha256));
+        let command = act.command(Command::AddPolicy {
+            record: record.clone(),
+            cluster,
+            trial,
+            confirms: (confirms != 0).then_some(confirms),
+        });
+        // From before it is stored, or a fast node's answer would be missed.
+        let changes = self.context.hub.changes();
+        self.context
+            .store
+            .propose(command, Some(files))
+            .await
+            .map_err(|error| refused(cause_of(&error), status_of(&error)))?;
+        self.metrics.policies.inc();
+        tracing::info!(
+            administrator,
+            version = record.version,
+            mode = mode_of(&record),
+            rules = record.rules,
+            confirm_within = ?within,
+            confirms,
+            "policy applied"
+        );
+        Ok(self.watch(record.version, wait, changes))
+    }
+
+    pub(super) async fn handle_take_policy_back(
+        &self,
+        request: Request<v1::TakePolicyBackRequest>,
+    ) -> Result<Response<ResponseStream<ApplyPolicyProgress>>, Status> {
+        let (administrator, act) = AdminAction::of(&request)?;
+        let v1::TakePolicyBackRequest {
+            version,
+            comment,
+            wait,
+        } = request.into_inner();
+        let act = act.saying("version", version).saying("comment", &comment);
+        check_comment(&comment)?;
+        let changes = self.context.hub.changes();
+        let command = act.command(Command::TakePolicyBack {
+            version,
+            by: Some(administrator.clone()),
+            comment,
+            now_unix_ms: self.context.clock.unix_ms(),
+        });
+        let outcome = self.context.store.propose(command, None).await;
+        let outcome = outcome.map_err(|error| status_of(&error))?;
+        let Outcome::PolicyTakenBack { way_back } = outcome else {
+            return Err(Status::internal(format!("the store answered {outcome:?}")));
+        };
+        tracing::info!(administrator, version, way_back, "policy taken back");
+        Ok(self.watch(way_back, wait, changes))
+    }
+
+    /// Counts and logs a rejected policy, and passes its status on.
+    fn policy_refused(&self, administrator: &str, cause: &'static str, status: Status) -> Status {
+        self.metrics
+            .policies_refused
+            .get_or_create(&Cause { cause })
+            .inc();
+        tracing::warn!(
+            administrator,
+            cause,
+            message = status.message(),
+            "a policy was refused"
+        );
+        status
+    }
+
+    /// Runs all checks on a policy and its rollback policy that need neither's place in the history.
+    async fn check_both(
+        &self,
+        administrator: &str,
+        policy: RequestPolicy,
+        way_back: Option<RequestPolicy>,
+        canary: Option<&Canary>,
+        force: bool,
+    ) -> Result<(AcceptedPolicy, Option<AcceptedPolicy>), Status> {
+        let refused = |cause, status| self.policy_refused(administrator, cause, status);
+        let check = |status| refused("check", status);
+        // In the order in which they change the document that was read last: not at all, and then for what is to come.
+        let way_back = match way_back {
+            Some(way_back) => Some(self.check(way_back).await.map_err(check)?),
+            None => None,
+        };
+        let mut accepted = self.check(policy).await.map_err(check)?;
+        self.check_format(&accepted, canary, force)
+            .await
+            .map_err(|status| refused("format", status))?;
+        if !force && !self.fail_safe_ports.is_empty() {
+            accepted = self.hold_open(accepted).await.map_err(check)?;
+        }
+        Ok((accepted, way_back))
+    }
+
+    /// Checks a policy, beside what else the server does.
+    async fn check(&self, sent: RequestPolicy) -> Result<AcceptedPolicy, Status> {
+        let offer = match sent {
+            RequestPolicy::Whole(bundle) => SubmittedPolicy::Whole(bundle),
+            RequestPolicy::Delta(delta) => {
+                let version = delta.base_version;
+                let base = self.context.store.policy_files(version).await;
+                let base = base.map_err(|error| error.to_string());
+                let base =
+                    base.and_then(|base| base.ok_or(format!("there is no policy {version}")));
+                SubmittedPolicy::Delta(
+                    delta,
+                    base.map_err(|why| status_of_refusal(&PolicyError::Delta(why)))?,
+                )
+            }
+        };
+        let (signers, cluster) = {
+            let state = self.context.store.state();
+            (state.signers().clone(), state.cluster().uuid)
+        };
+        let checker = self.checker.clone();
+        let accepted = tokio::task::spawn_blocking(move || checker.check(offer, &signers, cluster))
+            .await
+            .map_err(|error| Status::internal(error.to_string()))?
+            .map_err(|refusal| status_of_refusal(&refusal))?;
+        let form = match accepted.was_read_in_part() {
+            true => Form::DELTA,
+            false => Form::WHOLE,
+        };
+        self.metrics.policies_read.get_or_create(&form).inc();
+        Ok(accepted)
+    }
+
+    /// Refuses a policy that cuts off a port that none may, and gives another one back.
+    async fn hold_open(&self, accepted: AcceptedPolicy) -> Result<AcceptedPolicy, Status> {
+        let version = self.context.store.state().newest_policy();
+        let files = self.context.store.policy_files(version).await;
+        let in_force = files.map_err(|error| Status::internal(error.to_string()))?;
+        let in_force = in_force.map(|files| (version, files));
+        let ports = self.fail_safe_ports.clone();
+        let now = u64::try_from(self.context.clock.unix_ms() / 1000).unwrap_or(0);
+        tokio::task::spawn_blocking(move || {
+            policy_check::hold_open(&accepted, in_force, &ports, now).map(|()| accepted)
+        })
+        .await
+        .map_err(|error| Status::internal(error.to_string()))?
+        .map_err(|refusal| status_of_refusal(&refusal))
+    }
+
+    /// Refuses a policy that some of the nodes that would get it cannot read.
+    async fn check_format(
+        &self,
+        accepted: &AcceptedPolicy,
+        canary: Option<&Canary>,
+        force: bool,
+    ) -> Result<(), Status> {
+        let format = accepted.image_format();
+        if format <= dsi_proto::UNREPORTED_IMAGE_FORMAT {
+            return Ok(());
+        }
+        let version = self.context.store.state().newest_policy();
+        let in_force = self.context.store.policy_files(version).await;
+        let in_force = in_force.map_err(|error| Status::internal(error.to_string()))?;
+        // Offline nodes hold up only the first policy of a format.
+        let is_first = !in_force.is_some_and(|files| accepted.has_format_of(&files));
+        let state = self.context.store.state();
+        let nodes = state.admitted();
+        let nodes = nodes.filter(|node| canary.is_none_or(|it| it.nodes.contains(&node.snid)));
+        format_check::check(format, nodes, &self.context.hub, is_first && !force)
+            .map_err(|refusal| Status::failed_precondition(refusal.to_string()))
+    }
+
+    /// The canary that a request names.
+    fn canary(&self, names: &[String], abandon_after: u64) -> Result<Option<Canary>, Status> {
+        let state = self.context.store.state();
+        let nodes = names.iter().map(|name| match state.node_named(name) {
+            Some(node) => Ok(node.snid),
+            None => Err(status_of_rejection(&Rejection::NoSuchNode {
+                name: name.clone(),
+            })),
+        });
+        let nodes = nodes.collect::<Result<_, _>>()?;
+        Ok((!names.is_empty()).then_some(Canary {
+            nodes,
+            abandon_after,
+        }))
+    }
+
+    /// Tells what becomes of a policy that is stored.
+    fn watch(
+        &self,
+        version: u64,
+        wait: bool,
+        changes: broadcast::Receiver<SnId>,
+    ) -> Response<ResponseStream<ApplyPolicyProgress>> {
+        if wait {
+            return self.follow("the policy", |context, answers| {
+                report_progress(context, version, changes, answers)
+            });
+        }
+        let progress = progress(&self.context, version);
+        let only = ApplyPolicyProgress {
+            version,
+            node: None,
+            enforcing: progress.enforcing,
+            expected: progress.expected,
+            done: true,
+        };
+        Response::new(Box::pin(tokio_stream::once(Ok(only))))
+    }
+}
+
+fn check_comment(comment: &str) -> Result<(), Status> {
+    if comment.len() > MAX_COMMENT || comment.chars().any(char::is_control) {
+        return Err(Status::invalid_argument(format!(
+            "the comment is not one line of at most {MAX_COMMENT} bytes"
+        )));
+    }
+    Ok(())
+}
+
+/// Checks that a request's options for confirm-or-roll-back fit together.
+fn check_trial_options(
+    has_way_back: bool,
+    within: Duration,
+    confirms: u64,
+    canary: &[String],
+    abandon_after: u64,
+) -> Result<(), Status> {
+    if confirms != 0 && has_way_back {
+        return Err(Status::invalid_argument(
+            "a confirmation is for good: it cannot have a way back itself",
+        ));
+    }
+    if has_way_back == within.is_zero() || within > MAX_CONFIRM {
+        return Err(Status::invalid_argument(format!(
+            "a policy that has to be confirmed needs a way back, and a time of at most {} seconds",
+            MAX_CONFIRM.as_secs()
+        )));
+    }
+    if !has_way_back && !canary.is_empty() || canary.is_empty() && abandon_after > 0 {
+        return Err(Status::invalid_argument(
+            "a canary needs a way back, and only a canary is abandoned for its refusals",
+        ));
+    }
+    Ok(())
+}
+
+/// The metrics label for a policy that the store did not take.
+fn cause_of(error: &ProposeError) -> &'static str {
+    match error {
+        ProposeError::Rejected(Rejection::VersionNotRising { .. }) => "version",
+        ProposeError::Rejected(_) => "state",
+        ProposeError::Store(_) => "store",
+    }
+}
+
+/// How far a policy has come, among those that are to have it.
+fn progress(context: &Context, version: u64) -> Progress {
+    let state = context.store.state();
+    let pending = state.pending().filter(|pending| pending.version == version);
+    let canary = pending.and_then(|pending| pending.canary.as_ref());
+    context.hub.progress(
+        version,
+        state.highest_policy(),
+        canary.map(|canary| &canary.nodes),
+    )
+}
+
+/// Tells of each node's change until all connected nodes enforce the policy or have refused it.
+async fn report_progress(
+    context: Context,
+    version: u64,
+    mut changes: broadcast::Receiver<SnId>,
+    answers: mpsc::Sender<Result<ApplyPolicyProgress, Status>>,
+) {
+    let mut changed = vec![None];
+    loop {
+        let progress = progress(&context, version);
+        for (at, snid) in changed.iter().enumerate() {
+            let node = snid.and_then(|snid| {
+                let state = context.store.state();
+                Some(context.hub.describe(&state, state.nodes().get(&snid)?))
+            });
+            let done = progress.is_done() && at + 1 == changed.len();
+            let message = ApplyPolicyProgress {
+                version,
+                node,
+                enforcing: progress.enforcing,
+                expected: progress.expected,
+                done,
+            };
+            if answers.send(Ok(message)).await.is_err() || done {
+                return;
+            }
+        }
+        // All nodes are counted each time.
+        tokio::time::sleep(Duration::from_micros(progress.expected.into())).await;
+        let first = tokio::select! {
+            first = changes.recv() => first,
+            () = answers.closed() => return,
+        };
+        if first == Err(broadcast::error::RecvError::Closed) {
+            return;
+        }
+        changed = vec![first.ok()];
+        changed.extend((0..changes.len()).map_while(|_| changes.try_recv().ok().map(Some)));
+    }
+}

@@ -1,0 +1,115 @@
+//! Streams audit events and the journal.
+
+use std::sync::Arc;
+
+use dsi_proto::v1::{self, AuditEvent};
+use tokio::sync::mpsc;
+use tokio_stream::StreamExt as _;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status};
+
+use super::progress::ResponseStream;
+use super::service::AdminService;
+use crate::audit::HistoryError;
+use crate::store::Store;
+
+/// Events of the audit's files that wait for who reads them.
+const READ_AHEAD: usize = 64;
+
+/// Journal entries that are read at once.
+const PIECE: usize = 256;
+
+impl AdminService {
+    pub(super) fn handle_tail_audit(
+        &self,
+        request: Request<v1::TailAuditRequest>,
+    ) -> Result<Response<ResponseStream<AuditEvent>>, Status> {
+        let events = self
+            .context
+            .audit
+            .subscribe(request.into_inner())
+            .map_err(|error| Status::resource_exhausted(error.to_string()))?;
+        Ok(Response::new(Box::pin(ReceiverStream::new(events).map(Ok))))
+    }
+
+    pub(super) fn handle_read_audit(
+        &self,
+        request: Request<v1::ReadAuditRequest>,
+    ) -> Result<Response<ResponseStream<AuditEvent>>, Status> {
+        let v1::ReadAuditRequest { id, node_snid } = request.into_inner();
+        let (events, told) = mpsc::channel(READ_AHEAD);
+        let answer =
+            Response::new(Box::pin(ReceiverStream::new(told)) as ResponseStream<AuditEvent>);
+        let audit = self.context.audit.clone();
+        if !id.is_empty()
+            && let Some(event) = audit.recent(&id)
+        {
+            // There is room: the queue is new.
+            let _ = events.try_send(Ok(event));
+            return Ok(answer);
+        }
+        tokio::task::spawn_blocking(move || {
+            let mut found = false;
+            let read = audit.read(|event| {
+                if (node_snid != 0 && event.node_snid != node_snid)
+                    || (!id.is_empty() && event.id != id)
+                {
+                    return !events.is_closed();
+                }
+                found = true;
+                // Who has gone has seen enough.
+                events.blocking_send(Ok(event)).is_ok() && id.is_empty()
+            });
+            let failed = match read {
+                Err(error @ HistoryError::Busy) => Status::resource_exhausted(error.to_string()),
+                Err(error @ HistoryError::File(_)) => Status::internal(error.to_string()),
+                Ok(()) if !id.is_empty() && !found => {
+                    Status::not_found(format!("the server's audit has no event `{id}`"))
+                }
+                Ok(()) => return,
+            };
+            let _ = events.blocking_send(Err(failed));
+        });
+        Ok(answer)
+    }
+
+    pub(super) fn handle_read_journal(
+        &self,
+        request: Request<v1::ReadJournalRequest>,
+    ) -> Result<Response<ResponseStream<v1::JournalEntry>>, Status> {
+        let from = request.into_inner().from;
+        let (entries, told) = mpsc::channel(READ_AHEAD);
+        let store = self.context.store.clone();
+        tokio::spawn(send_entries(store, from, entries));
+        Ok(Response::new(Box::pin(ReceiverStream::new(told))))
+    }
+}
+
+/// Sends what the journal holds from an entry on, up to the newest of now.
+pub async fn send_entries(
+    store: Arc<dyn Store>,
+    mut from: u64,
+    entries: mpsc::Sender<Result<v1::JournalEntry, Status>>,
+) {
+    let newest = store.state().journal().number;
+    while from <= newest {
+        let lines = match store.journal(from, PIECE).await {
+            Ok(lines) => lines,
+            Err(error) => {
+                // Who has gone has seen enough.
+                let _ = entries.send(Err(Status::internal(error.to_string()))).await;
+                return;
+            }
+        };
+        let Some(last) = lines.last() else {
+            return;
+        };
+        from = last.number + 1;
+        for line in lines {
+            let entry = v1::JournalEntry { line: line.text };
+            if entries.send(Ok(entry)).await.is_err() {
+                return;
+            }
+        }
+    }
+}

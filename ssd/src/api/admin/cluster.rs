@@ -1,0 +1,86 @@
+//! The cluster's status, and backups.
+
+use std::collections::BTreeSet;
+
+use dsi_proto::v1;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status};
+
+use super::policies::{left_ms, mode_of};
+use super::progress::ResponseStream;
+use super::service::AdminService;
+use crate::api::authz::AdminAction;
+use crate::api::status::status_of;
+use crate::distribution::context::Context;
+use crate::ops::backup;
+use crate::state::{Command, Pending, SnId, State};
+
+impl AdminService {
+    pub(super) fn handle_get_status(&self) -> Result<Response<v1::GetStatusResponse>, Status> {
+        let nodes = self.nodes();
+        let state = self.context.store.state();
+        let newest = state.policies().get(&state.newest_policy());
+        let pending = state.pending().map(|pending| v1::PendingPolicy {
+            version: pending.version,
+            way_back: pending.way_back,
+            left_ms: left_ms(&self.context.clock, pending),
+            canary: self.names(&state, pending),
+            abandon_after: pending.canary.as_ref().map_or(0, |c| c.abandon_after),
+            refusals: self.context.audit.refusals(
+                pending.version,
+                pending
+                    .canary
+                    .as_ref()
+                    .map_or(&BTreeSet::new(), |c| &c.nodes),
+            ),
+        });
+        Ok(Response::new(v1::GetStatusResponse {
+            cluster_name: state.cluster().name.clone(),
+            cluster_uuid: state.cluster().uuid.as_bytes().to_vec(),
+            server_version: env!("CARGO_PKG_VERSION").to_owned(),
+            policy_version: state.newest_policy(),
+            mode: newest.map_or("no-policy", mode_of).to_owned(),
+            key_epoch: state.key_epochs().active,
+            nodes,
+            started_unix_ms: self.started_unix_ms,
+            next_key_epoch: state.key_epochs().next.unwrap_or(0),
+            highest_policy_version: state.highest_policy(),
+            pending,
+            journal_head: state.journal().to_string(),
+            fail_safe_ports: self
+                .fail_safe_ports
+                .iter()
+                .copied()
+                .map(u32::from)
+                .collect(),
+        }))
+    }
+
+    pub(super) async fn handle_back_up(
+        &self,
+        request: Request<v1::BackUpRequest>,
+    ) -> Result<Response<ResponseStream<v1::BackUpPart>>, Status> {
+        let (administrator, act) = AdminAction::of(&request)?;
+        // Nobody gets one of which the journal says nothing.
+        let noted = self
+            .context
+            .store
+            .propose(act.command(Command::Nothing), None);
+        noted.await.map_err(|error| status_of(&error))?;
+        tracing::warn!(administrator, "a backup is made, with the CA's key");
+        let Context { store, clock, .. } = &self.context;
+        let made = backup::make(&self.ca.borrow().founding, &**store, clock);
+        Ok(Response::new(Box::pin(ReceiverStream::new(made))))
+    }
+
+    /// Who has a policy before it is confirmed, unless all have it.
+    fn names(&self, state: &State, pending: &Pending) -> Vec<String> {
+        let canary = pending.canary.iter().flat_map(|canary| &canary.nodes);
+        let name = |snid: &SnId| match state.nodes().get(snid) {
+            Some(node) => node.name.clone(),
+            // It stays a canary: without a name all would be meant.
+            None => format!("SnID {snid} (removed)"),
+        };
+        canary.map(name).collect()
+    }
+}

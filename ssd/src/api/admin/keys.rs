@@ -1,0 +1,113 @@
+//! Starts a key rotation, and reports its progress.
+
+use dsi_proto::v1::{self, RotateKeysProgress};
+use tokio::sync::mpsc;
+use tonic::{Request, Response, Status};
+
+use super::progress::ResponseStream;
+use super::service::AdminService;
+use crate::api::authz::AdminAction;
+use crate::api::status::status_of;
+use crate::controllers::key_rotation::{Watch, progress};
+use crate::distribution::context::Context;
+use crate::distribution::label_keys;
+use crate::state::{Command, Outcome, Rejection, SnId};
+use crate::store::ProposeError;
+
+/// How often the secrets are drawn again because a node has joined meanwhile.
+const ATTEMPTS: usize = 16;
+
+/// Why a change of keys could not begin.
+#[derive(Debug, thiserror::Error)]
+pub enum BeginError {
+    /// The state or the store does not allow it.
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+    /// The store has done something else.
+    #[error("the store answered {0:?}")]
+    Answer(Outcome),
+    /// There is no randomness.
+    #[error("drawing the new keys: {0}")]
+    Random(#[from] getrandom::Error),
+}
+
+impl AdminService {
+    pub(super) async fn handle_rotate_keys(
+        &self,
+        request: Request<v1::RotateKeysRequest>,
+    ) -> Result<Response<ResponseStream<v1::RotateKeysProgress>>, Status> {
+        let (administrator, act) = AdminAction::of(&request)?;
+        let v1::RotateKeysRequest { force } = request.into_inner();
+        let act = act.saying("forced", force);
+        let watch = Watch::new(&self.context);
+        let epoch = begin(&self.context, &act, force)
+            .await
+            .map_err(|error| match error {
+                BeginError::Propose(error) => status_of(&error),
+                BeginError::Answer(_) | BeginError::Random(_) => {
+                    Status::internal(error.to_string())
+                }
+            })?;
+        tracing::info!(
+            administrator,
+            epoch,
+            force,
+            "the label keys are being changed"
+        );
+        Ok(self.follow("the change of keys", |context, answers| {
+            report_rotation(context, epoch, watch, answers)
+        }))
+    }
+}
+
+/// Begins a change of keys, or with `force` ends the one that is under way; the epoch of the new ones.
+///
+/// # Errors
+/// See [`Rejection::RotationUnderWay`] and [`Rejection::KeysInUse`].
+pub async fn begin(context: &Context, act: &AdminAction, force: bool) -> Result<u32, BeginError> {
+    let mut attempts = 0..ATTEMPTS;
+    loop {
+        attempts.next();
+        let nodes: Vec<SnId> = context.store.state().nodes().keys().copied().collect();
+        let drawn = nodes
+            .into_iter()
+            .map(|snid| Ok((snid, label_keys::draw()?)));
+        let secrets = drawn.collect::<Result<_, getrandom::Error>>()?;
+        let command = act.command(Command::RotateKeys { secrets, force });
+        return match context.store.propose(command, None).await {
+            Err(ProposeError::Rejected(Rejection::NodesChanged)) if !attempts.is_empty() => {
+                continue;
+            }
+            Ok(Outcome::Rotating { epoch }) => Ok(epoch),
+            Ok(other) => Err(BeginError::Answer(other)),
+            Err(error) => Err(error.into()),
+        };
+    }
+}
+
+/// Tells of each step of a change until all connected nodes send with the new keys.
+pub async fn report_rotation(
+    context: Context,
+    epoch: u32,
+    mut watch: Watch,
+    answers: mpsc::Sender<Result<RotateKeysProgress, Status>>,
+) {
+    let mut told = None;
+    loop {
+        let progress = progress(&context.store.state(), &context.hub.connected(), epoch);
+        let finished = progress.finished;
+        if told.as_ref() != Some(&progress) {
+            told = Some(progress.clone());
+            if answers.send(Ok(progress)).await.is_err() {
+                return;
+            }
+        }
+        if finished {
+            return;
+        }
+        tokio::select! {
+            goes_on = watch.changed() => if !goes_on { return },
+            () = answers.closed() => return,
+        }
+    }
+}

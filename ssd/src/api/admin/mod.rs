@@ -1,0 +1,17 @@
+//! The `Admin` gRPC service, with one module for each resource.
+
+mod administrators;
+mod apply;
+mod audit;
+mod cluster;
+mod keys;
+mod nodes;
+mod policies;
+mod progress;
+mod quarantine;
+mod roots;
+mod rpc;
+mod servers;
+pub mod service;
+mod signers;
+mod tokens;

@@ -1,0 +1,189 @@
+//! Lists, approves and removes nodes, and sets their ids and phases.
+
+use dsi_engine::Phase;
+use dsi_proto::v1;
+use tonic::{Request, Response, Status};
+
+use super::progress::{ResponseStream, having, report};
+use super::service::AdminService;
+use crate::api::authz::AdminAction;
+use crate::api::status::status_of;
+use crate::distribution::context::Context;
+use crate::state::journal::hex;
+use crate::state::{Command, Outcome, SnId};
+
+impl AdminService {
+    pub(super) fn handle_list_nodes(&self) -> Result<Response<v1::ListNodesResponse>, Status> {
+        let nodes = self.nodes();
+        let state = self.context.store.state();
+        let newcomers = state
+            .newcomers()
+            .map(|(name, token, newcomer)| v1::Newcomer {
+                name: name.to_owned(),
+                snid: token.snid,
+                key: hex(&newcomer.key),
+                from: newcomer.from.clone(),
+                since_unix_ms: newcomer.since_unix_ms,
+            });
+        Ok(Response::new(v1::ListNodesResponse {
+            nodes,
+            newcomers: newcomers.collect(),
+        }))
+    }
+
+    pub(super) async fn handle_approve_node(
+        &self,
+        request: Request<v1::ApproveNodeRequest>,
+    ) -> Result<Response<v1::ApproveNodeResponse>, Status> {
+        let (administrator, act) = AdminAction::of(&request)?;
+        let v1::ApproveNodeRequest { name, key } = request.into_inner();
+        let act = act.saying("name", &name).saying("key", &key);
+        let command = act.command(Command::ApproveNode {
+            name: name.clone(),
+            key,
+        });
+        let approved = self.context.store.propose(command, None).await;
+        match approved.map_err(|error| status_of(&error))? {
+            Outcome::Joined { snid } => {
+                tracing::info!(administrator, node = name, snid, "node approved");
+                Ok(Response::new(v1::ApproveNodeResponse { snid }))
+            }
+            other => Err(Status::internal(format!("the store answered {other:?}"))),
+        }
+    }
+
+    pub(super) async fn handle_set_node_id(
+        &self,
+        request: Request<v1::SetNodeIdRequest>,
+    ) -> Result<Response<v1::SetNodeIdResponse>, Status> {
+        let (administrator, act) = AdminAction::of(&request)?;
+        let v1::SetNodeIdRequest { name, snid } = request.into_inner();
+        let act = act.saying("name", &name).saying("snid", snid);
+        let command = act.command(Command::SetTokenSnId {
+            name: name.clone(),
+            snid,
+        });
+        self.context
+            .store
+            .propose(command, None)
+            .await
+            .map_err(|error| status_of(&error))?;
+        tracing::info!(administrator, node = name, snid, "node id set");
+        let state = self.context.store.state();
+        let node = match state.node_named(&name) {
+            Some(node) => self.context.hub.describe(&state, node),
+            None => v1::Node {
+                snid,
+                name,
+                ..v1::Node::default()
+            },
+        };
+        Ok(Response::new(v1::SetNodeIdResponse { node: Some(node) }))
+    }
+
+    pub(super) async fn handle_remove_node(
+        &self,
+        request: Request<v1::RemoveNodeRequest>,
+    ) -> Result<Response<ResponseStream<v1::RemoveNodeProgress>>, Status> {
+        let (administrator, act) = AdminAction::of(&request)?;
+        let v1::RemoveNodeRequest { name } = request.into_inner();
+        let node = {
+            let state = self.context.store.state();
+            state
+                .node_named(&name)
+                .map(|node| self.context.hub.describe(&state, node))
+        };
+        // From before it is stored, or a fast node's answer would be missed.
+        let changes = self.context.hub.changes();
+        let act = act.saying("name", &name);
+        let command = act.command(Command::RemoveNode { name: name.clone() });
+        let outcome = self.context.store.propose(command, None).await;
+        let outcome = outcome.map_err(|error| status_of(&error))?;
+        let Outcome::Removed {
+            snid,
+            node_map_version,
+        } = outcome
+        else {
+            return Err(Status::internal(format!("the store answered {outcome:?}")));
+        };
+        // After it is stored: it finds no way back.
+        self.context.hub.disconnect(snid);
+        tracing::info!(administrator, node = name, snid, "node expelled");
+        let node = v1::Node {
+            snid,
+            name,
+            connected: false,
+            ..node.unwrap_or_default()
+        };
+        Ok(self.follow("the expulsion", |context, answers| {
+            let how_far = move || expulsion(&context, &node, node_map_version);
+            report(how_far, |progress| progress.done, changes, answers)
+        }))
+    }
+
+    pub(super) async fn handle_set_phase(
+        &self,
+        request: Request<v1::SetPhaseRequest>,
+    ) -> Result<Response<ResponseStream<v1::SetPhaseProgress>>, Status> {
+        let (administrator, act) = AdminAction::of(&request)?;
+        let v1::SetPhaseRequest { phase: name, names } = request.into_inner();
+        let act = act.saying("phase", &name).saying("names", names.join(", "));
+        let wanted = Phase::from_name(&name).ok_or_else(|| {
+            let known: Vec<&str> = Phase::ALL.iter().map(|phase| phase.name()).collect();
+            let known = known.join(", ");
+            Status::invalid_argument(format!("there is no such phase; there are: {known}"))
+        })?;
+        // From before it is stored, or a fast node's answer would be missed.
+        let changes = self.context.hub.changes();
+        let command = act.command(Command::SetPhase {
+            phase: wanted,
+            names,
+        });
+        let outcome = self.context.store.propose(command, None).await;
+        let outcome = outcome.map_err(|error| status_of(&error))?;
+        let Outcome::PhaseSet {
+            node_map_version,
+            snids,
+        } = outcome
+        else {
+            return Err(Status::internal(format!("the store answered {outcome:?}")));
+        };
+        tracing::info!(administrator, phase = name, nodes = ?snids, "phase set");
+        Ok(self.follow("the phase", |context, answers| {
+            let how_far = move || phase(&context, &snids, node_map_version);
+            report(how_far, |progress| progress.finished, changes, answers)
+        }))
+    }
+
+    pub(super) fn nodes(&self) -> Vec<v1::Node> {
+        let state = self.context.store.state();
+        state
+            .nodes()
+            .values()
+            .map(|node| self.context.hub.describe(&state, node))
+            .collect()
+    }
+}
+
+/// Who of the members refuses an expelled node, since their kernels have a node map without it.
+fn expulsion(context: &Context, node: &v1::Node, node_map_version: u64) -> v1::RemoveNodeProgress {
+    let [refusing, waiting, away] = having(context, node_map_version, |_| true);
+    v1::RemoveNodeProgress {
+        node: Some(node.clone()),
+        done: waiting.is_empty(),
+        refusing,
+        waiting,
+        away,
+    }
+}
+
+/// Which of these nodes' kernels are in the phase that a node map says.
+fn phase(context: &Context, snids: &[SnId], node_map_version: u64) -> v1::SetPhaseProgress {
+    let [done, waiting, away] = having(context, node_map_version, |snid| snids.contains(&snid));
+    v1::SetPhaseProgress {
+        finished: waiting.is_empty(),
+        done,
+        waiting,
+        away,
+    }
+}

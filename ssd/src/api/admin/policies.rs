@@ -1,0 +1,108 @@
+//! Reads stored policies and their history.
+
+use dsi_proto::v1;
+use tonic::{Request, Response, Status};
+
+use super::service::AdminService;
+use crate::clock::Clock;
+use crate::state::{Pending, PolicyRecord, Standing, State};
+
+impl AdminService {
+    pub(super) async fn handle_get_policy(
+        &self,
+        request: Request<v1::GetPolicyRequest>,
+    ) -> Result<Response<v1::GetPolicyResponse>, Status> {
+        let wanted = request.into_inner().version;
+        let info = {
+            let state = self.context.store.state();
+            let version = if wanted == 0 {
+                state.newest_policy()
+            } else {
+                wanted
+            };
+            let record = state.policies().get(&version);
+            record.map(|record| info_of(&state, &self.context.clock, record))
+        };
+        let info = info.ok_or_else(|| match wanted {
+            0 => Status::not_found("no policy has been applied yet"),
+            version => Status::not_found(format!(
+                "there is no policy version {version}; `dsictl policy history` lists them"
+            )),
+        })?;
+        let files = self
+            .context
+            .store
+            .policy_files(info.version)
+            .await
+            .map_err(|error| Status::internal(error.to_string()))?;
+        let files = files.ok_or_else(|| {
+            Status::data_loss(format!("the files of policy {} are missing", info.version))
+        })?;
+        let policy = v1::PolicyBundle {
+            version: info.version,
+            image: files.image.clone(),
+            source: files.source.clone(),
+            signature: files.signature.clone(),
+        };
+        Ok(Response::new(v1::GetPolicyResponse {
+            info: Some(info),
+            policy: Some(policy),
+            takes_deltas: true,
+        }))
+    }
+
+    pub(super) fn handle_list_policies(
+        &self,
+    ) -> Result<Response<v1::ListPoliciesResponse>, Status> {
+        let state = self.context.store.state();
+        let clock = &self.context.clock;
+        let records = state.policies().values().rev();
+        let policies = records
+            .map(|record| info_of(&state, clock, record))
+            .collect();
+        Ok(Response::new(v1::ListPoliciesResponse { policies }))
+    }
+}
+
+pub(super) fn mode_of(record: &PolicyRecord) -> &'static str {
+    if record.enforcing {
+        "enforcing"
+    } else {
+        "permissive"
+    }
+}
+
+/// What is known about a policy, and what has become of it.
+fn info_of(state: &State, clock: &Clock, record: &PolicyRecord) -> v1::PolicyInfo {
+    let (way_back_of, unused, confirms) = match record.standing {
+        Standing::Plain | Standing::Trial => (0, false, 0),
+        Standing::WayBack { of, taken } => (of, !taken, 0),
+        Standing::Confirmation { of } => (0, false, of),
+    };
+    let pending = state
+        .pending()
+        .filter(|pending| pending.version == record.version);
+    v1::PolicyInfo {
+        way_back_of,
+        unused,
+        confirms,
+        unconfirmed_ms: pending.map_or(0, |pending| left_ms(clock, pending)),
+        taken_back_by: state.taken_back_by(record.version).unwrap_or(0),
+        confirmed_by: state.confirmed_by(record.version).unwrap_or(0),
+        version: record.version,
+        mode: mode_of(record).to_owned(),
+        label: record.label.clone(),
+        comment: record.comment.clone(),
+        applied_by: record.applied_by.clone(),
+        applied_unix_ms: record.applied_unix_ms,
+        rules: record.rules,
+        image_bytes: record.image_bytes,
+        source_sha256: record.source_sha256.to_vec(),
+    }
+}
+
+/// How long a policy waits for its confirmation yet; at least 1, for until it is taken back it waits.
+pub(super) fn left_ms(clock: &Clock, pending: &Pending) -> u64 {
+    let left = clock.left(&pending.deadline).as_millis();
+    u64::try_from(left).unwrap_or(u64::MAX).max(1)
+}

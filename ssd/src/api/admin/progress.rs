@@ -1,0 +1,98 @@
+//! Streams the progress of a change to the client, until the nodes have it.
+
+use std::pin::Pin;
+use std::time::Duration;
+
+use tokio::sync::{broadcast, mpsc};
+use tokio_stream::Stream;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Response, Status};
+
+use super::service::AdminService;
+use crate::distribution::context::Context;
+use crate::state::SnId;
+
+/// A report names all nodes: one for each node's answer would grow with the square of their number.
+const BETWEEN_REPORTS: Duration = Duration::from_millis(20);
+
+/// The response of a streaming call.
+pub(super) type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+
+impl AdminService {
+    /// Streams what `report` tells until it has told all, or the server stops: `what` is stored all the same.
+    pub(super) fn follow<T, F>(
+        &self,
+        what: &'static str,
+        report: impl FnOnce(Context, mpsc::Sender<Result<T, Status>>) -> F,
+    ) -> Response<ResponseStream<T>>
+    where
+        T: Send + 'static,
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let (answers, answered) = mpsc::channel(16);
+        let shutdown = self.shutdown.clone();
+        let reported = report(self.context.clone(), answers.clone());
+        tokio::spawn(async move {
+            tokio::select! {
+                () = shutdown.cancelled() => {
+                    let stops = format!("the server stops; {what} is stored");
+                    // Whoever waits may be gone already.
+                    let _ = answers.send(Err(Status::unavailable(stops))).await;
+                }
+                () = reported => {}
+            }
+        });
+        Response::new(Box::pin(ReceiverStream::new(answered)))
+    }
+}
+
+/// Names of the members that are not in quarantine, by whether their kernels have a node map: those that do, those that are connected and do not,
+/// and those that are away.
+pub(super) fn having(
+    context: &Context,
+    node_map_version: u64,
+    is: impl Fn(SnId) -> bool,
+) -> [Vec<String>; 3] {
+    let connected = context.hub.connected();
+    let [mut done, mut waiting, mut away] = [const { Vec::new() }; 3];
+    let state = context.store.state();
+    for member in state.admitted().filter(|node| is(node.snid)) {
+        let list = match connected.get(&member.snid) {
+            Some(report) if report.node_map_version >= node_map_version => &mut done,
+            Some(_) => &mut waiting,
+            None => &mut away,
+        };
+        list.push(member.name.clone());
+    }
+    [done, waiting, away]
+}
+
+/// Tells how far something has come, with each node's change, until it is done.
+pub(super) async fn report<P: Clone + PartialEq>(
+    how_far: impl Fn() -> P,
+    is_done: impl Fn(&P) -> bool,
+    mut changes: broadcast::Receiver<SnId>,
+    answers: mpsc::Sender<Result<P, Status>>,
+) {
+    let mut told = None;
+    loop {
+        // What has changed until now is seen now.
+        changes = changes.resubscribe();
+        let progress = how_far();
+        let done = is_done(&progress);
+        if told.as_ref() != Some(&progress) {
+            told = Some(progress.clone());
+            if answers.send(Ok(progress)).await.is_err() {
+                return;
+            }
+        }
+        if done {
+            return;
+        }
+        tokio::time::sleep(BETWEEN_REPORTS).await;
+        tokio::select! {
+            changed = changes.recv() => if let Err(broadcast::error::RecvError::Closed) = changed { return },
+            () = answers.closed() => return,
+        }
+    }
+}

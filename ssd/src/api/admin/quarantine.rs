@@ -1,0 +1,91 @@
+//! Quarantines a node, and restores it.
+
+use dsi_proto::v1::{self, SetQuarantineProgress, SetQuarantineRequest};
+use tonic::{Request, Response, Status};
+
+use super::progress::{ResponseStream, having, report};
+use super::service::AdminService;
+use crate::api::authz::AdminAction;
+use crate::api::status::status_of;
+use crate::state::quarantine::{MAX_REASON, Quarantine};
+use crate::state::{Command, Outcome};
+
+impl AdminService {
+    pub(super) async fn handle_set_quarantine(
+        &self,
+        request: Request<v1::SetQuarantineRequest>,
+    ) -> Result<Response<ResponseStream<v1::SetQuarantineProgress>>, Status> {
+        let (administrator, act) = AdminAction::of(&request)?;
+        self.set_quarantine_of(administrator, act, request.into_inner())
+            .await
+    }
+
+    /// Holds a node off or takes it back, and tells which of the others' kernels know.
+    async fn set_quarantine_of(
+        &self,
+        administrator: String,
+        act: AdminAction,
+        request: SetQuarantineRequest,
+    ) -> Result<Response<ResponseStream<SetQuarantineProgress>>, Status> {
+        let SetQuarantineRequest { name, held, reason } = request;
+        let act = act
+            .saying("name", &name)
+            .saying("held", if held { "yes" } else { "no" })
+            .saying("reason", &reason);
+        if reason.len() > MAX_REASON {
+            return Err(Status::invalid_argument(format!(
+                "the reason has {} bytes; it may have {MAX_REASON}",
+                reason.len()
+            )));
+        }
+        let rotations = self.context.store.state().rotations_before_restoring(&name);
+        if !held && rotations > 0 {
+            return Err(Status::failed_precondition(format!(
+                "the label keys that `{name}` had before its quarantine would be good again; `dsictl key rotate` voids them: \
+                 {rotations} more to go"
+            )));
+        }
+        // From before it is stored, or a fast node's answer would be missed.
+        let changes = self.context.hub.changes();
+        let quarantine = held.then(|| Quarantine {
+            since_unix_ms: self.context.clock.unix_ms(),
+            by: administrator.clone(),
+            reason,
+            joined_again: false,
+            key_epoch: 0,
+        });
+        let command = act.command(Command::SetQuarantine {
+            name: name.clone(),
+            quarantine,
+        });
+        let outcome = self.context.store.propose(command, None).await;
+        let Outcome::QuarantineSet {
+            snid,
+            node_map_version,
+        } = outcome.map_err(|error| status_of(&error))?
+        else {
+            return Err(Status::internal("the store has done something else"));
+        };
+        if held {
+            // After it is stored: it finds no way back.
+            self.context.hub.disconnect(snid);
+        }
+        tracing::info!(administrator, node = name, snid, held, "quarantine set");
+        Ok(self.follow("the quarantine", move |context, answers| {
+            let how_far = move || {
+                let [done, waiting, away] =
+                    having(&context, node_map_version, |other| other != snid);
+                let state = context.store.state();
+                let node = state.nodes().get(&snid);
+                SetQuarantineProgress {
+                    node: node.map(|node| context.hub.describe(&state, node)),
+                    finished: waiting.is_empty(),
+                    done,
+                    waiting,
+                    away,
+                }
+            };
+            report(how_far, |progress| progress.finished, changes, answers)
+        }))
+    }
+}

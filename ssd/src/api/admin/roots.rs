@@ -1,0 +1,253 @@
+//! The cluster's trusted roots: one, or two during a change. A root is not retired if that would lock out the caller.
+
+use dsi_proto::pki::{self, Identity, PkiError, Role, RootId};
+use dsi_proto::tls::{self, ClientCredentials};
+use dsi_proto::v1;
+use tokio::task::JoinSet;
+use tonic::{Request, Response, Status};
+
+use super::service::AdminService;
+use crate::api::authz::AdminAction;
+use crate::api::status::status_of;
+use crate::identity::ca::Ca;
+use crate::state::Command;
+use crate::state::journal::hex;
+use crate::state::servers::Server;
+
+/// Longest certificate of a root: every token carries it.
+const MAX_ROOT: usize = 4 << 10;
+
+/// So many of those who are in the way are named.
+const NAMED: usize = 10;
+
+/// How long this server may take to believe what was decided.
+const TAKEN: std::time::Duration = std::time::Duration::from_secs(20);
+
+fn invalid(error: PkiError) -> Status {
+    Status::invalid_argument(error.to_string())
+}
+
+/// Whether a server or arbiter answers with a certificate under this root.
+/// This one, which has `ca`, may not reach the address by which others know it.
+async fn answers_under(ca: &Ca, server: &Server, ca_der: Vec<u8>) -> bool {
+    let own = Identity::of_certificate(&ca.credentials.own.certificate_der);
+    if own.is_ok_and(|own| matches!(own.role, Role::Server { name } if name == server.name)) {
+        return ca.root() == RootId::of(&ca_der).ok();
+    }
+    let stranger = ClientCredentials { ca_der, own: None };
+    match tls::client_config(&stranger) {
+        Ok(config) if server.arbiter => tls::is_arbiter_there(&server.address, config).await,
+        _ => tls::connect(std::slice::from_ref(&server.address), &stranger)
+            .await
+            .is_ok(),
+    }
+}
+
+impl AdminService {
+    pub(super) async fn handle_list_roots(
+        &self,
+    ) -> Result<Response<v1::ListRootsResponse>, Status> {
+        let roots = self.root_list().await?;
+        Ok(Response::new(v1::ListRootsResponse { roots }))
+    }
+
+    pub(super) async fn handle_add_root(
+        &self,
+        request: Request<v1::AddRootRequest>,
+    ) -> Result<Response<v1::AddRootResponse>, Status> {
+        let (_, act) = AdminAction::of(&request)?;
+        self.add_next_root(act, &request.get_ref().root_der).await?;
+        Ok(Response::new(v1::AddRootResponse {}))
+    }
+
+    pub(super) async fn handle_retire_root(
+        &self,
+        request: Request<v1::RetireRootRequest>,
+    ) -> Result<Response<v1::RetireRootResponse>, Status> {
+        let (_, act) = AdminAction::of(&request)?;
+        let cluster = self.context.store.state().cluster().uuid;
+        let (_, caller) = tls::require_administrator(&request, cluster)?;
+        self.retire(act, request.into_inner(), &caller).await?;
+        Ok(Response::new(v1::RetireRootResponse {}))
+    }
+
+    /// The roots as the state has them, and what that stands for.
+    fn decided_roots(&self) -> (Vec<u8>, Vec<u8>) {
+        let decided = self.context.store.state().roots().to_vec();
+        let roots = match decided.is_empty() {
+            true => self.ca.borrow().founding.certificate_der().to_vec(),
+            false => decided.clone(),
+        };
+        (decided, roots)
+    }
+
+    /// The roots, and who is under each.
+    async fn root_list(&self) -> Result<Vec<v1::Root>, Status> {
+        self.describe(&self.decided_roots().1)
+            .await
+            .map_err(invalid)
+    }
+
+    async fn describe(&self, roots_der: &[u8]) -> Result<Vec<v1::Root>, PkiError> {
+        let founding = RootId::of(self.ca.borrow().founding.certificate_der())?;
+        let roots = pki::split(roots_der)?;
+        let mut list = Vec::new();
+        for root in &roots {
+            let id = RootId::of(root)?;
+            let state = self.context.store.state();
+            let nodes = state.nodes().values();
+            let under = nodes
+                .filter(|node| node.certificate.and_then(|it| it.root).unwrap_or(founding) == id);
+            list.push(v1::Root {
+                id: id.to_string(),
+                ends_unix_ms: pki::not_after(root)?.saturating_mul(1000),
+                on_servers: id == founding,
+                nodes: under.map(|node| node.name.clone()).collect(),
+                servers: Vec::new(),
+            });
+        }
+        let servers = self.context.store.state().servers().members().clone();
+        let mut asking = JoinSet::new();
+        for server in servers.into_values() {
+            let next = roots.get(1).map(|next| next.to_vec());
+            let ca = self.ca.borrow().clone();
+            asking.spawn(async move {
+                let has_moved = match next {
+                    Some(next) => answers_under(&ca, &server, next).await,
+                    None => false,
+                };
+                (server.name, has_moved)
+            });
+        }
+        let mut answers = asking.join_all().await;
+        answers.sort();
+        for (name, has_moved) in answers {
+            list[usize::from(has_moved)].servers.push(name);
+        }
+        Ok(list)
+    }
+
+    /// Has everybody believe the next root, too.
+    async fn add_next_root(&self, act: AdminAction, root: &[u8]) -> Result<(), Status> {
+        if root.len() > MAX_ROOT {
+            return Err(Status::invalid_argument(format!(
+                "a root's certificate may have {MAX_ROOT} bytes"
+            )));
+        }
+        pki::check_root(root).map_err(invalid)?;
+        let id = RootId::of(root).map_err(invalid)?;
+        let act = act
+            .saying("root", id)
+            .saying("root_key", hex(&pki::key_sha256(root).map_err(invalid)?));
+        let (decided, roots) = self.decided_roots();
+        if id.is_among(&roots) || id.is_among(self.ca.borrow().founding.certificate_der()) {
+            return Err(Status::already_exists(format!(
+                "the cluster has or had a root of this name, {id}"
+            )));
+        }
+        if pki::split(&roots).map_err(invalid)?.len() > 1 {
+            return Err(Status::failed_precondition(
+                "the cluster has two roots already: `dsictl ca retire` one of them first",
+            ));
+        }
+        self.set_roots(&act, decided, [&roots, root].concat()).await
+    }
+
+    /// Has nobody believe one of two roots any more.
+    async fn retire(
+        &self,
+        act: AdminAction,
+        request: v1::RetireRootRequest,
+        caller: &[u8],
+    ) -> Result<(), Status> {
+        let v1::RetireRootRequest { id, force } = request;
+        let act = act.saying("root", &id).saying("force", force);
+        let (decided, roots) = self.decided_roots();
+        let list = self.describe(&roots).await.map_err(invalid)?;
+        let Some(at) = list.iter().position(|root| root.id == id) else {
+            return Err(Status::not_found(
+                "the cluster has no such root; `dsictl ca ls` lists them",
+            ));
+        };
+        let mut staying = pki::split(&roots).map_err(invalid)?;
+        staying.remove(at);
+        let Some(staying) = staying.pop() else {
+            return Err(Status::failed_precondition(
+                "it is the cluster's only root: `dsictl ca add` the next one first",
+            ));
+        };
+        let kept = RootId::of(&staying).ok();
+        if self.ca.borrow().root() != kept {
+            return Err(Status::failed_precondition(format!(
+                "the server that leads certifies under root {id}; `ssd issuer request` on it asks for a CA under the next one"
+            )));
+        }
+        if RootId::of(caller).ok() != kept {
+            return Err(Status::failed_precondition(format!(
+                "your own certificate is under root {id}; dsictl renews it in passing, so try again"
+            )));
+        }
+        if at > 0 {
+            self.check_unused(&list[at], &staying).await?;
+        }
+        let under = [&list[at].servers[..], &list[at].nodes].concat();
+        if !under.is_empty() && !force {
+            return Err(Status::failed_precondition(format!(
+                "{} servers and nodes would be cut off, among them {}: see `dsictl ca ls`, or go on without them with --force",
+                under.len(),
+                under[..under.len().min(NAMED)].join(", ")
+            )));
+        }
+        self.set_roots(&act, decided, staying.to_vec()).await?;
+        let state = self.context.store.state();
+        let left = list[at]
+            .nodes
+            .iter()
+            .filter_map(|name| state.node_named(name));
+        left.for_each(|node| self.context.hub.disconnect(node.snid));
+        Ok(())
+    }
+
+    /// A server with an issuing CA under the next root has no other, and would stay in the group by its former certificate.
+    async fn check_unused(&self, next: &v1::Root, current: &[u8]) -> Result<(), Status> {
+        let servers = self.context.store.state().servers().members().clone();
+        let ca = self.ca.borrow().clone();
+        for server in servers.values() {
+            if next.servers.contains(&server.name)
+                || !answers_under(&ca, server, current.to_vec()).await
+            {
+                return Err(Status::failed_precondition(format!(
+                    "server `{}` has moved to root {}, or does not answer; start it, or take it out first",
+                    server.name, next.id
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    async fn set_roots(
+        &self,
+        act: &AdminAction,
+        former: Vec<u8>,
+        roots: Vec<u8>,
+    ) -> Result<(), Status> {
+        let command = act.command(Command::SetRoots {
+            former,
+            roots: roots.clone(),
+        });
+        let done = self.context.store.propose(command, None).await;
+        done.map_err(|error| status_of(&error))?;
+        let mut ca = self.ca.clone();
+        let taken = async {
+            ca.wait_for(|ca| ca.credentials.roots_der == roots)
+                .await
+                .is_ok()
+        };
+        match tokio::time::timeout(TAKEN, taken).await {
+            Ok(true) => Ok(()),
+            _ => Err(Status::internal(
+                "it is decided, but this server still has the former roots; its log says why",
+            )),
+        }
+    }
+}

@@ -1,0 +1,233 @@
+//! The methods of the `Admin` service. Each passes its request to the module of its resource.
+
+use dsi_proto::v1::admin_server::Admin;
+use dsi_proto::v1::{self, ApplyPolicyProgress, AuditEvent};
+use tonic::{Request, Response, Status};
+
+use super::progress::ResponseStream;
+use super::service::AdminService;
+
+#[tonic::async_trait]
+impl Admin for AdminService {
+    type ApplyPolicyStream = ResponseStream<ApplyPolicyProgress>;
+    type TakePolicyBackStream = ResponseStream<ApplyPolicyProgress>;
+    type RotateKeysStream = ResponseStream<v1::RotateKeysProgress>;
+    type SetPhaseStream = ResponseStream<v1::SetPhaseProgress>;
+    type ChangeSignersStream = ResponseStream<v1::ChangeSignersProgress>;
+    type RemoveNodeStream = ResponseStream<v1::RemoveNodeProgress>;
+    type SetQuarantineStream = ResponseStream<v1::SetQuarantineProgress>;
+    type TailAuditStream = ResponseStream<AuditEvent>;
+    type ReadAuditStream = ResponseStream<AuditEvent>;
+    type BackUpStream = ResponseStream<v1::BackUpPart>;
+    type ReadJournalStream = ResponseStream<v1::JournalEntry>;
+
+    async fn get_status(
+        &self,
+        _: Request<v1::GetStatusRequest>,
+    ) -> Result<Response<v1::GetStatusResponse>, Status> {
+        self.handle_get_status()
+    }
+
+    async fn apply_policy(
+        &self,
+        request: Request<v1::ApplyPolicyRequest>,
+    ) -> Result<Response<Self::ApplyPolicyStream>, Status> {
+        self.handle_apply_policy(request).await
+    }
+
+    async fn take_policy_back(
+        &self,
+        request: Request<v1::TakePolicyBackRequest>,
+    ) -> Result<Response<Self::TakePolicyBackStream>, Status> {
+        self.handle_take_policy_back(request).await
+    }
+
+    async fn get_policy(
+        &self,
+        request: Request<v1::GetPolicyRequest>,
+    ) -> Result<Response<v1::GetPolicyResponse>, Status> {
+        self.handle_get_policy(request).await
+    }
+
+    async fn list_policies(
+        &self,
+        _: Request<v1::ListPoliciesRequest>,
+    ) -> Result<Response<v1::ListPoliciesResponse>, Status> {
+        self.handle_list_policies()
+    }
+
+    async fn create_join_token(
+        &self,
+        request: Request<v1::CreateJoinTokenRequest>,
+    ) -> Result<Response<v1::CreateJoinTokenResponse>, Status> {
+        self.handle_create_join_token(request).await
+    }
+
+    async fn renew_certificate(
+        &self,
+        request: Request<v1::RenewCertificateRequest>,
+    ) -> Result<Response<v1::RenewCertificateResponse>, Status> {
+        self.handle_renew_certificate(request).await
+    }
+
+    async fn list_roots(
+        &self,
+        _: Request<v1::ListRootsRequest>,
+    ) -> Result<Response<v1::ListRootsResponse>, Status> {
+        self.handle_list_roots().await
+    }
+
+    async fn add_root(
+        &self,
+        request: Request<v1::AddRootRequest>,
+    ) -> Result<Response<v1::AddRootResponse>, Status> {
+        self.handle_add_root(request).await
+    }
+
+    async fn retire_root(
+        &self,
+        request: Request<v1::RetireRootRequest>,
+    ) -> Result<Response<v1::RetireRootResponse>, Status> {
+        self.handle_retire_root(request).await
+    }
+
+    async fn create_server_token(
+        &self,
+        request: Request<v1::CreateServerTokenRequest>,
+    ) -> Result<Response<v1::CreateServerTokenResponse>, Status> {
+        self.handle_create_server_token(request).await
+    }
+
+    async fn create_administrator_token(
+        &self,
+        request: Request<v1::CreateAdministratorTokenRequest>,
+    ) -> Result<Response<v1::CreateAdministratorTokenResponse>, Status> {
+        self.handle_create_administrator_token(request).await
+    }
+
+    async fn list_administrators(
+        &self,
+        _: Request<v1::ListAdministratorsRequest>,
+    ) -> Result<Response<v1::ListAdministratorsResponse>, Status> {
+        self.handle_list_administrators()
+    }
+
+    async fn set_roles(
+        &self,
+        request: Request<v1::SetRolesRequest>,
+    ) -> Result<Response<v1::SetRolesResponse>, Status> {
+        self.handle_set_roles(request).await
+    }
+
+    async fn remove_administrator(
+        &self,
+        request: Request<v1::RemoveAdministratorRequest>,
+    ) -> Result<Response<v1::RemoveAdministratorResponse>, Status> {
+        self.handle_remove_administrator(request).await
+    }
+
+    async fn list_servers(
+        &self,
+        _: Request<v1::ListServersRequest>,
+    ) -> Result<Response<v1::ListServersResponse>, Status> {
+        self.handle_list_servers()
+    }
+
+    async fn remove_server(
+        &self,
+        request: Request<v1::RemoveServerRequest>,
+    ) -> Result<Response<v1::RemoveServerResponse>, Status> {
+        self.handle_remove_server(request).await
+    }
+
+    async fn back_up(
+        &self,
+        request: Request<v1::BackUpRequest>,
+    ) -> Result<Response<Self::BackUpStream>, Status> {
+        self.handle_back_up(request).await
+    }
+
+    async fn list_nodes(
+        &self,
+        _: Request<v1::ListNodesRequest>,
+    ) -> Result<Response<v1::ListNodesResponse>, Status> {
+        self.handle_list_nodes()
+    }
+
+    async fn approve_node(
+        &self,
+        request: Request<v1::ApproveNodeRequest>,
+    ) -> Result<Response<v1::ApproveNodeResponse>, Status> {
+        self.handle_approve_node(request).await
+    }
+
+    async fn set_node_id(
+        &self,
+        request: Request<v1::SetNodeIdRequest>,
+    ) -> Result<Response<v1::SetNodeIdResponse>, Status> {
+        self.handle_set_node_id(request).await
+    }
+
+    async fn remove_node(
+        &self,
+        request: Request<v1::RemoveNodeRequest>,
+    ) -> Result<Response<Self::RemoveNodeStream>, Status> {
+        self.handle_remove_node(request).await
+    }
+
+    async fn set_quarantine(
+        &self,
+        request: Request<v1::SetQuarantineRequest>,
+    ) -> Result<Response<Self::SetQuarantineStream>, Status> {
+        self.handle_set_quarantine(request).await
+    }
+
+    async fn set_phase(
+        &self,
+        request: Request<v1::SetPhaseRequest>,
+    ) -> Result<Response<Self::SetPhaseStream>, Status> {
+        self.handle_set_phase(request).await
+    }
+
+    async fn rotate_keys(
+        &self,
+        request: Request<v1::RotateKeysRequest>,
+    ) -> Result<Response<Self::RotateKeysStream>, Status> {
+        self.handle_rotate_keys(request).await
+    }
+
+    async fn get_signers(
+        &self,
+        _: Request<v1::GetSignersRequest>,
+    ) -> Result<Response<v1::GetSignersResponse>, Status> {
+        self.handle_get_signers()
+    }
+
+    async fn change_signers(
+        &self,
+        request: Request<v1::ChangeSignersRequest>,
+    ) -> Result<Response<Self::ChangeSignersStream>, Status> {
+        self.handle_change_signers(request).await
+    }
+
+    async fn tail_audit(
+        &self,
+        request: Request<v1::TailAuditRequest>,
+    ) -> Result<Response<Self::TailAuditStream>, Status> {
+        self.handle_tail_audit(request)
+    }
+
+    async fn read_audit(
+        &self,
+        request: Request<v1::ReadAuditRequest>,
+    ) -> Result<Response<Self::ReadAuditStream>, Status> {
+        self.handle_read_audit(request)
+    }
+
+    async fn read_journal(
+        &self,
+        request: Request<v1::ReadJournalRequest>,
+    ) -> Result<Response<Self::ReadJournalStream>, Status> {
+        self.handle_read_journal(request)
+    }
+}

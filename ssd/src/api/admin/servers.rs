@@ -1,0 +1,144 @@
+//! Creates join tokens for servers, and lists and removes servers.
+
+use std::time::Duration;
+
+use dsi_proto::token::TokenSecret;
+use dsi_proto::{pki, v1};
+use sha2::{Digest as _, Sha256};
+use tonic::{Request, Response, Status};
+
+use super::service::AdminService;
+use super::tokens::{MAX_SERVER_TTL, life_of_token};
+use crate::api::authz::AdminAction;
+use crate::api::status::{invalid, status_of};
+use crate::state::Command;
+use crate::state::servers::{NewToken, ServersCommand};
+use crate::store::ServerStatus;
+
+/// Most servers that a cluster may have; more votes make it slower, not safer.
+const MAX_SERVERS: usize = 9;
+
+impl AdminService {
+    pub(super) async fn handle_create_server_token(
+        &self,
+        request: Request<v1::CreateServerTokenRequest>,
+    ) -> Result<Response<v1::CreateServerTokenResponse>, Status> {
+        let (administrator, act) = AdminAction::of(&request)?;
+        let request = request.into_inner();
+        let act = act.saying("name", &request.name);
+        let ttl = life_of_token(request.ttl_seconds, MAX_SERVER_TTL)?;
+        let made = self.server_token(administrator, act, request, ttl).await?;
+        Ok(Response::new(made))
+    }
+
+    pub(super) fn handle_list_servers(&self) -> Result<Response<v1::ListServersResponse>, Status> {
+        let servers = self.server_list();
+        Ok(Response::new(v1::ListServersResponse { servers }))
+    }
+
+    pub(super) async fn handle_remove_server(
+        &self,
+        request: Request<v1::RemoveServerRequest>,
+    ) -> Result<Response<v1::RemoveServerResponse>, Status> {
+        let (administrator, act) = AdminAction::of(&request)?;
+        let name = request.into_inner().name;
+        let act = act.saying("name", &name);
+        self.expel_server(administrator, act, name).await?;
+        Ok(Response::new(v1::RemoveServerResponse {}))
+    }
+
+    /// Lets a server join.
+    async fn server_token(
+        &self,
+        administrator: String,
+        act: AdminAction,
+        request: v1::CreateServerTokenRequest,
+        ttl: Duration,
+    ) -> Result<v1::CreateServerTokenResponse, Status> {
+        let name = request.name;
+        pki::check_name(&name).map_err(invalid)?;
+        let store = &self.context.store;
+        if store.state().servers().members().len() >= MAX_SERVERS {
+            return Err(Status::resource_exhausted(format!(
+                "the cluster has {MAX_SERVERS} servers already, and more make it slower, not safer"
+            )));
+        }
+        let secret = TokenSecret::generate();
+        let now_unix_ms = self.context.clock.unix_ms();
+        let ttl = i64::try_from(ttl.as_millis()).unwrap_or(i64::MAX);
+        let expires_unix_ms = now_unix_ms.saturating_add(ttl);
+        let token = NewToken {
+            name: name.clone(),
+            hash: Sha256::digest(secret.as_bytes()).into(),
+            expires_unix_ms,
+            created_by: administrator.clone(),
+            now_unix_ms,
+        };
+        let command = Command::Servers(match request.arbiter {
+            true => ServersCommand::CreateArbiterToken(token),
+            false => ServersCommand::CreateToken(token),
+        });
+        let made = store.propose(act.command(command), None).await;
+        made.map_err(|error| status_of(&error))?;
+        tracing::info!(administrator, server = name, "token for a server made");
+        Ok(v1::CreateServerTokenResponse {
+            token: secret.to_text().to_string(),
+            expires_unix_ms,
+            ca_der: self.ca.borrow().credentials.roots_der.clone(),
+            arbiter: request.arbiter,
+        })
+    }
+
+    /// The servers as administrators see them.
+    fn server_list(&self) -> Vec<v1::ServerInfo> {
+        let servers = self.context.store.servers().into_iter();
+        let info = |status: ServerStatus| v1::ServerInfo {
+            name: status.server.name,
+            address: status.server.address.to_string(),
+            leads: status.leads,
+            votes: status.votes,
+            away: status.away,
+            behind: status.behind,
+            empty: status.empty,
+            arbiter: status.server.arbiter,
+        };
+        servers.map(info).collect()
+    }
+
+    /// Takes a server out.
+    async fn expel_server(
+        &self,
+        administrator: String,
+        act: AdminAction,
+        name: String,
+    ) -> Result<(), Status> {
+        let store = &self.context.store;
+        let servers = store.servers();
+        let is_it = |status: &&ServerStatus| status.server.name == name;
+        // An arbiter can always go, and cannot go on alone.
+        let (it, others): (Vec<_>, Vec<_>) = servers
+            .iter()
+            .filter(|status| !status.server.arbiter)
+            .partition(is_it);
+        if !it.is_empty() && !others.is_empty() && !others.iter().any(|one| one.is_ready()) {
+            return Err(Status::failed_precondition(format!(
+                "`{name}` is the only server that answers and has all that the cluster has decided; `dsictl server ls` \
+                 tells when another one does"
+            )));
+        }
+        let id = servers.iter().find(is_it).map(|status| status.id);
+        let command = Command::Servers(ServersCommand::Remove { name: name.clone() });
+        let removed = store.propose(act.command(command), None).await;
+        removed.map_err(|error| status_of(&error))?;
+        tracing::info!(administrator, server = name, "server taken out");
+        // Who is told that it is done stops it, and its vote must not be needed any more.
+        match id {
+            Some(id) if !store.parted_from(id).await => Err(Status::deadline_exceeded(format!(
+                "`{name}` is no server of the cluster any more, but its vote could not be handed on yet: most of the servers \
+                 that vote have to answer; leave it running until `dsictl server ls` shows one that leads and an odd number of \
+                 votes"
+            ))),
+            _ => Ok(()),
+        }
+    }
+}

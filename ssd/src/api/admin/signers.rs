@@ -1,0 +1,93 @@
+//! Shows and changes the policy signers.
+
+use std::collections::BTreeSet;
+
+use dsi_proto::v1;
+use sha2::{Digest as _, Sha256};
+use tonic::{Request, Response, Status};
+
+use super::progress::{ResponseStream, report};
+use super::service::AdminService;
+use crate::api::authz::AdminAction;
+use crate::api::status::status_of;
+use crate::distribution::context::Context;
+use crate::state::journal::hex;
+use crate::state::{Command, Outcome, SnId};
+
+impl AdminService {
+    pub(super) fn handle_get_signers(&self) -> Result<Response<v1::GetSignersResponse>, Status> {
+        let changes = self.context.store.state().signers().after(0).to_vec();
+        Ok(Response::new(v1::GetSignersResponse { changes }))
+    }
+
+    pub(super) async fn handle_change_signers(
+        &self,
+        request: Request<v1::ChangeSignersRequest>,
+    ) -> Result<Response<ResponseStream<v1::ChangeSignersProgress>>, Status> {
+        let (administrator, act) = AdminAction::of(&request)?;
+        let change = request.into_inner().change;
+        let change =
+            change.ok_or_else(|| Status::invalid_argument("the request holds no signers"))?;
+        let strays = strays(&self.context);
+        let act = act.saying("set_sha256", hex(&Sha256::digest(&change.set)));
+        let in_force = self.context.store.state().newest_policy();
+        let files = self.context.store.policy_files(in_force).await;
+        let files = files.map_err(|error| Status::internal(error.to_string()))?;
+        let command = act.command(Command::ChangeSigners {
+            change,
+            in_force,
+            image_sha256: files.map(|files| Sha256::digest(&files.image).into()),
+        });
+        // From before it is stored, or a fast node's answer would be missed.
+        let changes = self.context.hub.changes();
+        let outcome = self.context.store.propose(command, None).await;
+        let outcome = outcome.map_err(|error| status_of(&error))?;
+        let Outcome::SignersChanged { version } = outcome else {
+            return Err(Status::internal(format!("the store answered {outcome:?}")));
+        };
+        tracing::info!(administrator, version, "the policy signers have changed");
+        Ok(
+            self.follow("the change of the signers", |context, answers| {
+                let how_far = move || signers_known(&context, version, &strays);
+                report(how_far, |progress| progress.finished, changes, answers)
+            }),
+        )
+    }
+}
+
+/// The nodes that know more changes of the signers than this server. They will not follow its next one.
+fn strays(context: &Context) -> BTreeSet<SnId> {
+    let known = context.store.state().signers().version();
+    let connected = context.hub.connected().into_iter();
+    connected
+        .filter(|(_, report)| report.known_signers_version > known)
+        .map(|(snid, _)| snid)
+        .collect()
+}
+
+/// Whose kernels believe the new signers, and no others. What `strays` believe is something else, whatever its version.
+fn signers_known(
+    context: &Context,
+    version: u64,
+    strays: &BTreeSet<SnId>,
+) -> v1::ChangeSignersProgress {
+    let connected = context.hub.connected();
+    let mut progress = v1::ChangeSignersProgress {
+        version,
+        ..v1::ChangeSignersProgress::default()
+    };
+    progress.finished = true;
+    for member in context.store.state().admitted() {
+        let strays = strays.contains(&member.snid);
+        let list = match connected.get(&member.snid) {
+            Some(report) if report.signers_version >= version && !strays => &mut progress.done,
+            Some(_) => {
+                progress.finished &= strays;
+                &mut progress.waiting
+            }
+            None => &mut progress.away,
+        };
+        list.push(member.name.clone());
+    }
+    progress
+}

@@ -1,0 +1,77 @@
+//! Alarms that the server raises itself, when a client has a node's token or key but is not that node.
+//!
+//! Only a client that has presented one of them causes an alarm, and each kind is rate-limited, so an unauthenticated
+//! peer cannot fill the audit log.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use dsi_proto::v1::AuditEvent;
+use parking_lot::Mutex;
+
+use crate::audit::Audit;
+use crate::clock::Clock;
+use crate::distribution::context::Context;
+use crate::state::SnId;
+
+/// The same is told of one node so often.
+const PAUSE: Duration = Duration::from_secs(10 * 60);
+
+/// A node, and a reason.
+type Kind = (SnId, &'static str);
+
+/// Where alarms go, and which were raised lately.
+pub struct Alarms {
+    audit: Audit,
+    clock: Clock,
+    /// When each was told last, and how many were not since.
+    lately: Mutex<HashMap<Kind, (Instant, u64)>>,
+}
+
+impl Alarms {
+    /// Into the audit of this server.
+    pub fn new(context: &Context) -> Self {
+        Self {
+            audit: context.audit.clone(),
+            clock: context.clock.clone(),
+            lately: Mutex::default(),
+        }
+    }
+
+    /// Tells that somebody at `from` was refused who has come as this node.
+    pub fn raise(&self, reason: &'static str, (name, snid): (&str, SnId), from: &str) {
+        let suppressed = {
+            let mut lately = self.lately.lock();
+            if let Some((told, untold)) = lately.get_mut(&(snid, reason))
+                && told.elapsed() < PAUSE
+            {
+                *untold += 1;
+                return;
+            }
+            let former = lately.insert((snid, reason), (Instant::now(), 0));
+            former.map_or(0, |(_, untold)| untold)
+        };
+        tracing::error!(
+            node = name,
+            snid,
+            from,
+            reason,
+            "somebody was refused as this node: its key or token may have been copied"
+        );
+        let time_unix_ns = self.clock.unix_ms().saturating_mul(1_000_000);
+        self.audit.note(AuditEvent {
+            id: format!("{snid}-certificate-{time_unix_ns:016x}"),
+            node_snid: snid,
+            node_name: name.to_owned(),
+            time_unix_ns,
+            enforced: true,
+            reason: reason.to_owned(),
+            class: dsi_proto::audit::CERTIFICATE.to_owned(),
+            permission: "connect".to_owned(),
+            protocol: "tcp".to_owned(),
+            source_address: from.to_owned(),
+            suppressed,
+            ..AuditEvent::default()
+        });
+    }
+}

@@ -1,0 +1,390 @@
+//! Authorizes every call of an administrator, and records refused actions in the journal.
+//!
+//! A successful action is journalled by the commit that performs it ([`AdminAction::command`]), which checks the role
+//! again. [`roles::needed`] says which role a method requires: nothing is decided here.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::mem;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context as Task, Poll};
+use std::time::{Duration, Instant};
+
+use dsi_proto::pki::{self, PkiError};
+use http_body::Frame;
+use parking_lot::Mutex;
+use tonic::body::Body;
+use tonic::codegen::{BoxFuture, Bytes, Service, http};
+use tonic::server::NamedService;
+use tonic::{Code, Request, Status};
+
+use super::status::{status_of, status_of_rejection};
+use crate::distribution::context::Context;
+use crate::metrics::{Cause, Metrics};
+use crate::state::administrators::{AdministratorsCommand, NotAllowed};
+use crate::state::journal::{Act, hex};
+use crate::state::roles::{self, Role};
+use crate::state::{Command, Rejection};
+use crate::store::ProposeError;
+
+/// So many refusals of one administrator are put into the journal in each [`WINDOW`]: nobody can push out what others did by
+/// being refused.
+const MOST: u32 = 20;
+
+/// How often it is looked whether the certificate has ended of somebody who is being sent something.
+const LOOK: Duration = Duration::from_secs(5);
+
+/// See [`MOST`].
+const WINDOW: Duration = Duration::from_secs(60 * 60);
+
+/// The calling administrator, according to their certificate. Set by the interceptor.
+#[derive(Clone, Debug)]
+pub struct Caller {
+    name: String,
+    key: String,
+    /// When his certificate does, in seconds since 1970.
+    ends: i64,
+    from: String,
+}
+
+impl Caller {
+    /// Who calls, by name and certificate, and where he is.
+    pub fn new<T>(request: &Request<T>, (name, der): (String, &[u8])) -> Result<Self, PkiError> {
+        Ok(Self {
+            name,
+            key: hex(&pki::key_sha256(der)?),
+            ends: pki::not_after(der)?,
+            from: from(request),
+        })
+    }
+}
+
+/// Where a request comes from.
+pub fn from<T>(request: &Request<T>) -> String {
+    let from = request.remote_addr();
+    from.map_or_else(String::new, |from| from.ip().to_canonical().to_string())
+}
+
+/// An administrator's authorized request, as the journal will record it. Set by the [`Authorizer`].
+#[derive(Clone, Debug)]
+pub struct AdminAction {
+    act: Act,
+    takes: Role,
+    /// The same, for the gate, should it be refused.
+    told: Arc<Mutex<Act>>,
+}
+
+impl AdminAction {
+    /// The administrator's name, and what he is about to do.
+    pub fn of<T>(request: &Request<T>) -> Result<(String, Self), Status> {
+        let acting: Self = extension(request)?;
+        Ok((acting.act.by.clone(), acting))
+    }
+
+    /// Says more of it: what matters of the request, and never a secret.
+    pub fn saying(mut self, name: &str, value: impl ToString) -> Self {
+        self.act = self.act.saying(name, value);
+        self.told.lock().clone_from(&self.act);
+        self
+    }
+
+    /// The command that does it if he may, and says so in the journal.
+    pub fn command(&self, command: Command) -> Command {
+        self.act.clone().command(Some(self.takes), command)
+    }
+}
+
+/// Wraps the admin service, and checks the caller's role for every call.
+#[derive(Clone)]
+pub struct Authorizer<S> {
+    inner: S,
+    keeper: Arc<Keeper>,
+}
+
+struct Keeper {
+    context: Context,
+    metrics: Arc<Metrics>,
+    refusals: Mutex<HashMap<String, Refusals>>,
+}
+
+/// What the journal was told of one administrator's refusals.
+struct Refusals {
+    since: Instant,
+    told: u32,
+    left_out: u64,
+}
+
+impl<S> Authorizer<S> {
+    /// Puts a service behind it.
+    pub fn new(inner: S, context: Context, metrics: Arc<Metrics>) -> Self {
+        let keeper = Keeper {
+            context,
+            metrics,
+            refusals: Mutex::default(),
+        };
+        Self {
+            inner,
+            keeper: Arc::new(keeper),
+        }
+    }
+}
+
+impl<S: NamedService> NamedService for Authorizer<S> {
+    const NAME: &'static str = S::NAME;
+}
+
+type Answer = http::Response<Body>;
+
+impl<S> Service<http::Request<Body>> for Authorizer<S>
+where
+    S: Service<http::Request<Body>, Response = Answer, Error = Infallible> + Clone + Send + 'static,
+    S::Future: Send,
+{
+    type Response = Answer;
+    type Error = Infallible;
+    type Future = BoxFuture<Answer, Infallible>;
+
+    fn poll_ready(&mut self, task: &mut Task<'_>) -> Poll<Result<(), Infallible>> {
+        self.inner.poll_ready(task)
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        // The one that is ready is the one to call.
+        let unready = self.inner.clone();
+        let inner = mem::replace(&mut self.inner, unready);
+        let keeper = self.keeper.clone();
+        Box::pin(async move {
+            let answer = keeper.pass(inner, request).await;
+            Ok(answer.unwrap_or_else(Status::into_http))
+        })
+    }
+}
+
+impl Keeper {
+    async fn pass<S>(
+        self: Arc<Self>,
+        mut inner: S,
+        mut request: http::Request<Body>,
+    ) -> Result<Answer, Status>
+    where
+        S: Service<http::Request<Body>, Response = Answer, Error = Infallible>,
+    {
+        let caller = request.extensions().get::<Caller>().cloned();
+        let caller = caller.ok_or_else(|| Status::unauthenticated("the caller is not known"))?;
+        let method = request.uri().path().rsplit('/').next().unwrap_or_default();
+        let role = roles::needed(method)
+            .ok_or_else(|| Status::unimplemented("this server knows no such request"))?;
+        // What it thinks of itself is not enough: one that is cut off would tell what was so before.
+        if !self.context.store.confirm().await {
+            return Err(Status::unavailable(
+                "this server cannot make sure that it leads: most of those that vote do not answer it",
+            ));
+        }
+        let act = Act {
+            unix_ms: self.context.clock.unix_ms(),
+            by: caller.name.clone(),
+            key: caller.key.clone(),
+            from: caller.from.clone(),
+            does: method.to_owned(),
+            ..Act::default()
+        };
+        self.know_first(&caller, &act).await?;
+        if let Err(why) = self.may(&caller, role) {
+            let cause = why.cause();
+            self.metrics
+                .administrators_refused
+                .get_or_create(&Cause { cause })
+                .inc();
+            let status = status_of_rejection(&Rejection::NotAllowed(why));
+            tracing::warn!(
+                administrator = act.by,
+                from = act.from,
+                method = act.does,
+                "{}",
+                status.message()
+            );
+            self.note(act, &status).await;
+            return Err(status);
+        }
+        let told = Arc::new(Mutex::new(act.clone()));
+        let acting = AdminAction {
+            act,
+            takes: role,
+            told: told.clone(),
+        };
+        request.extensions_mut().insert(acting);
+        let Ok(answer) = inner.call(request).await;
+        if role != Role::Read
+            && let Some(status) = Status::from_header_map(answer.headers())
+        {
+            let act = told.lock().clone();
+            self.note(act, &status).await;
+        }
+        let revoked = self.revoked(caller, role);
+        Ok(answer.map(|body| {
+            Body::new(Revocable {
+                body,
+                revoked: Box::pin(revoked),
+                given: 0,
+                over: false,
+            })
+        }))
+    }
+
+    fn may(&self, caller: &Caller, role: Role) -> Result<(), NotAllowed> {
+        // A connection may be older than the end of the certificate that it was made with.
+        if caller.ends <= self.context.clock.unix_ms() / 1000 {
+            let name = caller.name.clone();
+            return Err(NotAllowed::Ended { name });
+        }
+        let state = self.context.store.state();
+        state
+            .administrators()
+            .check(&caller.name, &caller.key, role)
+    }
+
+    /// The first administrator of a cluster is the one whom it was made with: its CA has certified no other one.
+    async fn know_first(&self, caller: &Caller, act: &Act) -> Result<(), Status> {
+        if !self
+            .context
+            .store
+            .state()
+            .administrators()
+            .members()
+            .is_empty()
+        {
+            return Ok(());
+        }
+        let act = Act {
+            does: "FirstAdministrator".to_owned(),
+            ..act.clone()
+        };
+        let first = Command::Administrators(AdministratorsCommand::Found {
+            name: caller.name.clone(),
+            key: caller.key.clone(),
+            now_unix_ms: act.unix_ms,
+        });
+        match self
+            .context
+            .store
+            .propose(act.command(None, first), None)
+            .await
+        {
+            // Another call of his was faster.
+            Ok(_) | Err(ProposeError::Rejected(_)) => Ok(()),
+            Err(error) => Err(status_of(&error)),
+        }
+    }
+
+    /// Ends when somebody may not see any more what he is being sent.
+    async fn revoked(self: Arc<Self>, caller: Caller, role: Role) -> Status {
+        let mut revisions = self.context.store.revisions();
+        loop {
+            revisions.mark_unchanged();
+            if let Err(why) = self.may(&caller, role) {
+                return status_of_rejection(&Rejection::NotAllowed(why));
+            }
+            tokio::select! {
+                changed = revisions.changed() => if changed.is_err() {
+                    return Status::unavailable("the server stops");
+                },
+                () = tokio::time::sleep(LOOK) => {}
+            }
+        }
+    }
+
+    /// Puts a refusal into the journal, if there is room for it.
+    async fn note(&self, act: Act, status: &Status) {
+        // Without most of the servers nothing can be said in the journal either; and what only takes too long is in it.
+        if matches!(
+            status.code(),
+            Code::Ok | Code::Unavailable | Code::DeadlineExceeded
+        ) {
+            return;
+        }
+        let Some(left_out) = self.room(&act.by) else {
+            return;
+        };
+        let act = act.saying("refusals_left_out", left_out);
+        let command = act.refused(status.message());
+        if let Err(error) = self.context.store.propose(command, None).await {
+            tracing::warn!(%error, "the journal does not say that an administrator was refused");
+        }
+    }
+
+    /// Whether another refusal of this administrator is put into the journal; how many were not since the last one.
+    fn room(&self, name: &str) -> Option<u64> {
+        let mut all = self.refusals.lock();
+        let refusals = all.entry(name.to_owned()).or_insert_with(|| Refusals {
+            since: Instant::now(),
+            told: 0,
+            left_out: 0,
+        });
+        if refusals.since.elapsed() >= WINDOW {
+            refusals.since = Instant::now();
+            refusals.told = 0;
+        }
+        if refusals.told >= MOST {
+            refusals.left_out += 1;
+            return None;
+        }
+        refusals.told += 1;
+        Some(mem::take(&mut refusals.left_out))
+    }
+}
+
+/// An answer that ends when its reader may not have it any more.
+struct Revocable {
+    body: Body,
+    revoked: Pin<Box<dyn Future<Output = Status> + Send>>,
+    given: usize,
+    over: bool,
+}
+
+/// A single answer and its end, which were allowed when they were made: also to him who has just removed himself.
+const SINGLE: usize = 2;
+
+impl http_body::Body for Revocable {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        task: &mut Task<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        if self.over {
+            return Poll::Ready(None);
+        }
+        let frame = http_body::Body::poll_frame(Pin::new(&mut self.body), task);
+        if frame.is_ready() && self.given < SINGLE {
+            self.given += 1;
+            return frame;
+        }
+        match self.revoked.as_mut().poll(task) {
+            Poll::Pending => frame,
+            Poll::Ready(status) => {
+                self.over = true;
+                let mut end = http::HeaderMap::new();
+                Poll::Ready(Some(
+                    status.add_header(&mut end).map(|()| Frame::trailers(end)),
+                ))
+            }
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.over || http_body::Body::is_end_stream(&self.body)
+    }
+}
+
+/// What the interceptor has put into a request.
+pub(super) fn extension<E: Clone + Send + Sync + 'static, T>(
+    request: &Request<T>,
+) -> Result<E, Status> {
+    request
+        .extensions()
+        .get::<E>()
+        .cloned()
+        .ok_or_else(|| Status::unauthenticated("the caller is not known"))
+}

@@ -1,0 +1,329 @@
+//! Enrols a node: it presents a token and a key, and gets an SnID and a certificate.
+
+use std::net::IpAddr;
+use std::time::{Duration, SystemTime};
+
+use dsi_proto::attestation::Challenge;
+use dsi_proto::pki::{self, Identity, PkiError, Role};
+use dsi_proto::token::TokenSecret;
+use dsi_proto::v1::{self, JoinRequest, JoinResponse};
+use sha2::{Digest as _, Sha256};
+use tonic::Status;
+use zeroize::Zeroizing;
+
+use super::service::EnrolmentService;
+use crate::api::status::{status_of, status_of_rejection};
+use crate::api::{join_requirements, node_certificates};
+use crate::controllers::leadership;
+use crate::distribution::label_keys;
+use crate::state::approval::Newcomer;
+use crate::state::certificates::Certificate;
+use crate::state::demands::Demands;
+use crate::state::journal::hex;
+use crate::state::{Command, Rejection, SnId};
+use crate::store::ProposeError;
+
+/// A join that failed, and the word under which it is counted.
+pub(super) struct Refused(pub Status, pub &'static str);
+
+impl From<Rejection> for Refused {
+    fn from(rejection: Rejection) -> Self {
+        let cause = match &rejection {
+            Rejection::TokenUnknown { .. } => "unknown-token",
+            Rejection::TokenSpent { .. } => "spent-token",
+            Rejection::TokenExpired { .. } => "expired-token",
+            Rejection::AddressTaken { .. } => "address-taken",
+            Rejection::NotApproved { .. } => "not-approved",
+            Rejection::OtherSource { .. } => "other-source",
+            _ => "other",
+        };
+        Self(status_of_rejection(&rejection), cause)
+    }
+}
+
+fn invalid(message: impl ToString) -> Refused {
+    Refused(Status::invalid_argument(message.to_string()), "invalid")
+}
+
+/// The addresses of a node that names these and calls from there.
+fn addresses_of(
+    name: &str,
+    demands: &Demands,
+    named: &[String],
+    from: &str,
+) -> Result<Vec<IpAddr>, Refused> {
+    if !demands.allow_from(from) {
+        let (name, from) = (name.to_owned(), from.to_owned());
+        return Err(Rejection::OtherSource { name, from }.into());
+    }
+    let named = join_requirements::addresses(named).map_err(|status| Refused(status, "invalid"))?;
+    let given = &demands.addresses;
+    if given.is_empty() {
+        return Ok(named);
+    }
+    let Some(other) = named.iter().find(|address| !given.contains(address)) else {
+        return Ok(given.clone());
+    };
+    let message = format!(
+        "the token of `{name}` is for the addresses {given:?}, and not for {other}; `smd join --address` names one"
+    );
+    Err(Refused(Status::permission_denied(message), "other-address"))
+}
+
+impl EnrolmentService {
+    pub(super) async fn admit(
+        &self,
+        mut request: JoinRequest,
+        from: String,
+    ) -> Result<JoinResponse, Refused> {
+        leadership::require(&self.store.standing()).map_err(|status| Refused(status, "other"))?;
+        let name = request.name.clone();
+        pki::check_name(&name).map_err(invalid)?;
+        let now_unix_ms = self.clock.unix_ms();
+        let text = Zeroizing::new(std::mem::take(&mut request.token));
+        let secret: TokenSecret = text
+            .parse()
+            .map_err(|_| Rejection::TokenUnknown { name: name.clone() })?;
+        let hash: [u8; 32] = Sha256::digest(secret.as_bytes()).into();
+        let (snid, cluster, member, demands) = {
+            let state = self.store.state();
+            let snid = state.check_token(&name, &hash, now_unix_ms)?;
+            let member = state.nodes().get(&snid).cloned();
+            let demands = state.token(&name).map(|token| token.demands.clone());
+            (
+                snid,
+                state.cluster().clone(),
+                member,
+                demands.unwrap_or_default(),
+            )
+        };
+        if ![0, snid].contains(&request.snid) {
+            return Err(invalid(format!(
+                "the token is for SnID {snid}, and this node has {}: it was expelled, and joins anew in a new directory",
+                request.snid
+            )));
+        }
+
+        let addresses = addresses_of(&name, &demands, &request.addresses, &from)?;
+        if let Some(wanted) = self.attest(&request, &demands, &secret, &from)? {
+            return Ok(JoinResponse {
+                wanted: Some(wanted),
+                ..JoinResponse::default()
+            });
+        }
+        let identity = Identity {
+            cluster: cluster.uuid,
+            role: Role::Manager { snid },
+        };
+        let former = member.as_ref().and_then(|node| node.certificate.as_ref());
+        let (mut certificate_der, mut certificate) = self.issue(&request, &identity, former)?;
+        let key = certificate.key;
+        if !self.store.state().lets_in(&name, Some(key)) {
+            let newcomer = Newcomer {
+                key,
+                from: from.clone(),
+                since_unix_ms: now_unix_ms,
+            };
+            self.announce(&name, hash, newcomer).await?;
+            if !request.wait {
+                return Ok(JoinResponse {
+                    waits: true,
+                    ..JoinResponse::default()
+                });
+            }
+            self.approved(&name, &hash, key).await?;
+            // The former one lay there for as long as it took.
+            (certificate_der, certificate) = self.issue(&request, &identity, former)?;
+        }
+        let now_unix_ms = self.clock.unix_ms();
+        let draw = || {
+            label_keys::draw()
+                .map_err(|error| Refused(Status::internal(error.to_string()), "other"))
+        };
+        let act = self.joining("Join", &name, from, &certificate_der);
+        let act = act
+            .saying("snid", snid)
+            .saying("addresses", request.addresses.join(", "));
+        let command = act.command(
+            None,
+            Command::Join {
+                name: name.clone(),
+                hash,
+                snid,
+                addresses,
+                secret: draw()?,
+                next_secret: draw()?,
+                certificate: Some(certificate),
+                now_unix_ms,
+            },
+        );
+        // The certificate leaves this machine only if the token could be spent for it, under the id it was made for.
+        self.store.propose(command, None).await.map_err(refused)?;
+        // Whoever speaks for it yet came by a certificate that is worthless now.
+        self.hub.disconnect(snid);
+        tracing::info!(node = name, snid, again = member.is_some(), "node joined");
+        Ok(self.welcome(snid, certificate_der))
+    }
+
+    /// Verifies the machine's evidence, if the token demands any. Returns the evidence to ask for if none was sent.
+    fn attest(
+        &self,
+        request: &JoinRequest,
+        demands: &Demands,
+        secret: &TokenSecret,
+        from: &str,
+    ) -> Result<Option<v1::EvidenceWanted>, Refused> {
+        let Some(machine) = &demands.machine else {
+            return Ok(None);
+        };
+        let Some(evidence) = &request.evidence else {
+            tracing::info!(
+                node = request.name,
+                from,
+                "somebody has the token, and is asked which machine he is"
+            );
+            return Ok(Some(machine.wanted()));
+        };
+        let challenge = Challenge::new(secret, &request.csr_der);
+        let verified = machine.verify(&challenge, evidence, self.clock.now());
+        verified.map_err(|error| {
+            Refused(Status::permission_denied(error.to_string()), "not-attested")
+        })?;
+        Ok(None)
+    }
+
+    /// Issues the node's certificate, dated after its `former` one.
+    fn issue(
+        &self,
+        request: &JoinRequest,
+        identity: &Identity,
+        former: Option<&Certificate>,
+    ) -> Result<(Vec<u8>, Certificate), Refused> {
+        let made = node_certificates::moment(&self.clock, former);
+        let made = made.map_err(|status| Refused(status, "other"))?;
+        let issued = self.ca.borrow().issuer().issue_client_by_request(
+            identity,
+            &request.name,
+            &request.csr_der,
+            made,
+            self.node_certificates,
+        );
+        let certificate_der = issued.map_err(|error| match error {
+            PkiError::Request(_) | PkiError::RequestKey => invalid(error),
+            other => Refused(Status::internal(other.to_string()), "other"),
+        })?;
+        let certificate = Certificate::of(&certificate_der)
+            .map_err(|error| Refused(Status::internal(error.to_string()), "other"))?;
+        Ok((certificate_der, certificate))
+    }
+
+    fn welcome(&self, snid: SnId, certificate_der: Vec<u8>) -> JoinResponse {
+        let ca_der = self.ca.borrow().credentials.roots_der.clone();
+        let state = self.store.state();
+        let addresses = state
+            .nodes()
+            .get(&snid)
+            .into_iter()
+            .flat_map(|node| &node.addresses);
+        JoinResponse {
+            addresses: addresses.map(ToString::to_string).collect(),
+            snid,
+            certificate_der,
+            ca_der,
+            anchor_der: state.cluster().anchor_der.clone(),
+            cluster_uuid: state.cluster().uuid.as_bytes().to_vec(),
+            waits: false,
+            wanted: None,
+        }
+    }
+
+    /// The answer once more, for the key that the token was spent for. The certificate says what the first one said, and nothing
+    /// is changed.
+    pub(super) fn repeat(&self, name: &str, csr_der: &[u8], from: &str) -> Option<JoinResponse> {
+        let (cluster, snid, known) = {
+            let state = self.store.state();
+            let node = state.nodes().get(&state.token(name)?.snid)?;
+            let known = node.certificate.filter(|_| node.demands.allow_from(from))?;
+            (state.cluster().uuid, node.snid, known)
+        };
+        let identity = Identity {
+            cluster,
+            role: Role::Manager { snid },
+        };
+        let made = SystemTime::UNIX_EPOCH + Duration::from_secs(known.made.try_into().ok()?);
+        let valid_for = Duration::from_secs(known.ends.abs_diff(known.made));
+        let ca = self.ca.borrow().clone();
+        let again = ca
+            .issuer()
+            .issue_client_by_request(&identity, name, csr_der, made, valid_for)
+            .ok()?;
+        (Certificate::of(&again).ok()? == known).then(|| self.welcome(snid, again))
+    }
+}
+
+/// Nodes that an administrator has to let in.
+impl EnrolmentService {
+    /// Says that one has come.
+    async fn announce(
+        &self,
+        name: &str,
+        hash: [u8; 32],
+        newcomer: Newcomer,
+    ) -> Result<(), Refused> {
+        if self.store.state().waits(name, newcomer.key) {
+            return Ok(());
+        }
+        tracing::info!(
+            node = name,
+            key = hex(&newcomer.key),
+            from = newcomer.from,
+            "a node waits for an administrator's approval"
+        );
+        let command = Command::Come {
+            name: name.to_owned(),
+            hash,
+            newcomer,
+        };
+        let noted = self.store.propose(command, None).await;
+        noted.map(drop).map_err(refused)
+    }
+
+    /// Waits until an administrator lets the one in that has this key.
+    async fn approved(&self, name: &str, hash: &[u8; 32], key: [u8; 32]) -> Result<(), Refused> {
+        let (mut revisions, mut standing) = (self.store.revisions(), self.store.standing());
+        loop {
+            revisions.mark_unchanged();
+            leadership::require(&standing).map_err(|status| Refused(status, "other"))?;
+            let left = {
+                let (state, now) = (self.store.state(), self.clock.unix_ms());
+                state.check_token(name, hash, now)?;
+                if state.lets_in(name, Some(key)) {
+                    return Ok(());
+                }
+                if !state.waits(name, key) {
+                    let name = name.to_owned();
+                    return Err(Rejection::NotApproved { name }.into());
+                }
+                state
+                    .token(name)
+                    .map_or(0, |token| token.expires_unix_ms - now)
+            };
+            tokio::select! {
+                _ = revisions.changed() => {}
+                _ = standing.changed() => {}
+                () = tokio::time::sleep(Duration::from_millis(left.unsigned_abs())) => {}
+                () = self.shutdown.cancelled() => {
+                    let stops = Status::unavailable("this server stops; ask again");
+                    return Err(Refused(stops, "other"));
+                }
+            }
+        }
+    }
+}
+
+fn refused(error: ProposeError) -> Refused {
+    match error {
+        ProposeError::Rejected(rejection) => rejection.into(),
+        ProposeError::Store(_) => Refused(status_of(&error), "other"),
+    }
+}

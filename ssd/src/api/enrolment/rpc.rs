@@ -1,0 +1,119 @@
+//! The methods of the `Enrolment` service. They log and count refused joins.
+
+use dsi_proto::v1::enrolment_server::Enrolment;
+use dsi_proto::v1::{
+    self, FindLeaderRequest, FindLeaderResponse, JoinRequest, JoinResponse, JoinServerRequest,
+    JoinServerResponse,
+};
+use tonic::{Request, Response, Status};
+
+use super::nodes::Refused;
+use super::service::EnrolmentService;
+use crate::api::authz;
+use crate::controllers::leadership;
+use crate::metrics::Cause;
+
+/// Causes of refusal that only a client with the token can reach. Each raises an alarm of the same name.
+const ALARMING: [&str; 4] = [
+    "spent-token",
+    "other-source",
+    "other-address",
+    "not-attested",
+];
+
+#[tonic::async_trait]
+impl Enrolment for EnrolmentService {
+    async fn find_leader(
+        &self,
+        _: Request<FindLeaderRequest>,
+    ) -> Result<Response<FindLeaderResponse>, Status> {
+        Ok(Response::new(self.leader().await))
+    }
+
+    async fn get_roots(
+        &self,
+        _: Request<v1::GetRootsRequest>,
+    ) -> Result<Response<v1::Roots>, Status> {
+        leadership::require(&self.store.standing())?;
+        let ca = self.ca.borrow().clone();
+        Ok(Response::new(ca.roots(self.store.state().roots())))
+    }
+
+    async fn join_server(
+        &self,
+        request: Request<JoinServerRequest>,
+    ) -> Result<Response<JoinServerResponse>, Status> {
+        let from = request.remote_addr();
+        let joined = self
+            .admit_server(authz::from(&request), request.into_inner())
+            .await;
+        if let Err(status) = &joined {
+            let message = status.message();
+            tracing::warn!(?from, message, "a server was refused that wanted to join");
+        }
+        joined.map(Response::new)
+    }
+
+    async fn join_administrator(
+        &self,
+        request: Request<v1::JoinAdministratorRequest>,
+    ) -> Result<Response<v1::JoinAdministratorResponse>, Status> {
+        let from = authz::from(&request);
+        let joined = self
+            .admit_administrator(from.clone(), request.into_inner())
+            .await;
+        if let Err(status) = &joined {
+            let message = status.message();
+            tracing::warn!(
+                from,
+                message,
+                "somebody was refused who wanted to be an administrator"
+            );
+        }
+        joined.map(Response::new)
+    }
+
+    async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
+        let from = request.remote_addr();
+        let address = authz::from(&request);
+        let name = request.get_ref().name.clone();
+        let request = request.into_inner();
+        let resumed = request.resumes.then(|| request.csr_der.clone());
+        let admitted = self.admit(request, address.clone()).await;
+        if let Err(Refused(_, "spent-token")) = admitted
+            && let Some(answer) = resumed.and_then(|csr_der| self.repeat(&name, &csr_der, &address))
+        {
+            tracing::info!(
+                node = name,
+                ?from,
+                "a node that has joined is answered once more"
+            );
+            return Ok(Response::new(answer));
+        }
+        match admitted {
+            Ok(response) => {
+                if !response.certificate_der.is_empty() {
+                    self.metrics.joins.inc();
+                }
+                Ok(Response::new(response))
+            }
+            Err(Refused(status, cause)) => {
+                self.metrics
+                    .joins_refused
+                    .get_or_create(&Cause { cause })
+                    .inc();
+                tracing::warn!(
+                    ?from,
+                    cause,
+                    message = status.message(),
+                    "a join was refused"
+                );
+                let snid = self.store.state().token(&name).map(|token| token.snid);
+                if let Some(snid) = snid.filter(|_| ALARMING.contains(&cause)) {
+                    self.alarms.raise(cause, (&name, snid), &address);
+                }
+                Err(status)
+            }
+        }
+    }
+}

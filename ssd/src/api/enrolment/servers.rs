@@ -1,0 +1,114 @@
+//! Enrols a server or an arbiter, and tells clients which server leads.
+
+use dsi_proto::address::ServerAddress;
+use dsi_proto::pki::{self, Identity, PkiError, Role};
+use dsi_proto::token::TokenSecret;
+use dsi_proto::v1::{FindLeaderResponse, JoinServerRequest, JoinServerResponse};
+use sha2::{Digest as _, Sha256};
+use tonic::Status;
+use zeroize::Zeroizing;
+
+use super::service::EnrolmentService;
+use crate::api::status::{invalid, status_of, status_of_rejection};
+use crate::controllers::leadership;
+use crate::state::servers::{ServersCommand, ServersRejection};
+use crate::state::{Command, Outcome, Rejection};
+use crate::store::Standing;
+
+fn refused(rejection: ServersRejection) -> Status {
+    status_of_rejection(&Rejection::Servers(rejection))
+}
+
+impl EnrolmentService {
+    /// Whether this server leads, and where the others are.
+    pub(super) async fn leader(&self) -> FindLeaderResponse {
+        let leads = self.store.confirm().await;
+        let leader = match &*self.store.standing().borrow() {
+            Standing::Follows(Some(leader)) => leader.to_string(),
+            _ => String::new(),
+        };
+        let state = self.store.state();
+        let servers = state.servers().addresses();
+        FindLeaderResponse {
+            leads,
+            leader,
+            servers: servers.map(ToString::to_string).collect(),
+        }
+    }
+
+    /// Makes a server a member, and gives it all that a server has; an arbiter gets no key but its own.
+    pub(super) async fn admit_server(
+        &self,
+        from: String,
+        request: JoinServerRequest,
+    ) -> Result<JoinServerResponse, Status> {
+        leadership::require(&self.store.standing())?;
+        let JoinServerRequest {
+            token,
+            name,
+            csr_der,
+            address,
+        } = request;
+        pki::check_name(&name).map_err(invalid)?;
+        let address: ServerAddress = address.parse().map_err(invalid)?;
+        let now_unix_ms = self.clock.unix_ms();
+        let token = Zeroizing::new(token);
+        let secret: Result<TokenSecret, _> = token.parse();
+        let secret =
+            secret.map_err(|_| refused(ServersRejection::TokenUnknown { name: name.clone() }))?;
+        let hash: [u8; 32] = Sha256::digest(secret.as_bytes()).into();
+        let (arbiter, cluster) = {
+            let state = self.store.state();
+            let arbiter = state.servers().check_token(&name, &hash, now_unix_ms);
+            (arbiter.map_err(refused)?, state.cluster().clone())
+        };
+        let name_in_role = name.clone();
+        let identity = Identity {
+            cluster: cluster.uuid,
+            role: match arbiter {
+                true => Role::Arbiter { name: name_in_role },
+                false => Role::Server { name: name_in_role },
+            },
+        };
+        let hosts = [address.host().to_owned()];
+        let now = self.clock.now();
+        let issued = self
+            .ca
+            .borrow()
+            .issuer()
+            .issue_server_by_request(&identity, &hosts, &csr_der, now);
+        let certificate_der = issued.map_err(|error| match error {
+            PkiError::Request(_) | PkiError::RequestKey => invalid(error),
+            other => Status::internal(other.to_string()),
+        })?;
+        let act = self.joining("JoinServer", &name, from, &certificate_der);
+        let act = act.saying("address", &address);
+        let command = act.command(
+            None,
+            Command::Servers(ServersCommand::Join {
+                name: name.clone(),
+                hash,
+                address,
+                now_unix_ms,
+            }),
+        );
+        // Nothing leaves this machine before the token is spent.
+        let outcome = self.store.propose(command, None).await;
+        let Outcome::ServerJoined { id } = outcome.map_err(|error| status_of(&error))? else {
+            return Err(Status::internal("the store has done something else"));
+        };
+        tracing::info!(server = name, id, arbiter, "server joined");
+        let ca = self.ca.borrow().clone();
+        let ca_key = (!arbiter).then(|| ca.founding.key().to_pem());
+        Ok(JoinServerResponse {
+            id,
+            certificate_der,
+            ca_der: ca.founding.certificate_der().to_vec(),
+            roots_der: ca.credentials.roots_der.clone(),
+            ca_key_pem: ca_key.map_or_else(Vec::new, |pem| pem.as_bytes().to_vec()),
+            anchor_der: cluster.anchor_der,
+            cluster_uuid: cluster.uuid.as_bytes().to_vec(),
+            cluster_name: cluster.name,
+        })
+    }
+}

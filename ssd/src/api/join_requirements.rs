@@ -1,0 +1,103 @@
+//! What an administrator requires of a node besides its token: parsed from the request, and checked against the node
+//! that joins.
+
+use std::net::IpAddr;
+use std::time::SystemTime;
+
+use dsi_proto::attestation::{AttestationError, Certified, Challenge};
+use dsi_proto::{pki, v1};
+use tonic::Status;
+
+use super::authz::AdminAction;
+use super::status::invalid;
+use crate::state::MAX_ADDRESSES;
+use crate::state::demands::{Demands, Machine};
+use crate::state::journal::hex;
+
+/// Most bytes of an owner's CAs, which are kept with each node.
+const MAX_CA: usize = 8 << 10;
+
+/// Longest name of a host (RFC 1035).
+const MAX_HOST: usize = 253;
+
+/// Reads a node's addresses.
+pub(super) fn addresses(texts: &[String]) -> Result<Vec<IpAddr>, Status> {
+    if texts.len() > MAX_ADDRESSES {
+        let count = texts.len();
+        return Err(invalid(crate::state::Rejection::AddressCount { count }));
+    }
+    let read = |text: &String| match text.parse::<IpAddr>() {
+        Ok(address) => Ok(address.to_canonical()),
+        Err(_) => Err(invalid(format!(
+            "`{}` is no IP address",
+            text.escape_debug()
+        ))),
+    };
+    texts.iter().map(read).collect()
+}
+
+/// Reads what is asked, and has the journal say it.
+pub(super) fn read(
+    asked: v1::Demands,
+    mut act: AdminAction,
+) -> Result<(Demands, AdminAction), Status> {
+    let machine = match asked.machine {
+        None => None,
+        Some(v1::demands::Machine::Tpm(text)) => {
+            let tpm = text.parse().map_err(invalid)?;
+            act = act.saying("tpm", &tpm);
+            Some(Machine::Tpm(tpm))
+        }
+        Some(v1::demands::Machine::Certified(v1::Certified { ca_der, name })) => {
+            if ca_der.len() > MAX_CA || !(1..=MAX_HOST).contains(&name.len()) {
+                return Err(invalid(format!(
+                    "the machine's CAs may have {MAX_CA} bytes, and its name 1 to {MAX_HOST}"
+                )));
+            }
+            let cas = pki::split(&ca_der).map_err(invalid)?;
+            let keys = cas
+                .iter()
+                .map(|ca| pki::key_sha256(ca).map(|key| hex(&key)));
+            let keys: Vec<_> = keys.collect::<Result<_, _>>().map_err(invalid)?;
+            act = act
+                .saying("machine_ca", keys.join(", "))
+                .saying("machine_name", &name);
+            Some(Machine::Certified(Certified { ca_der, name }))
+        }
+    };
+    let demands = Demands {
+        addresses: addresses(&asked.addresses)?,
+        from: addresses(&asked.from)?,
+        machine,
+    };
+    for (name, list) in [("addresses", asked.addresses), ("calls_from", asked.from)] {
+        if !list.is_empty() {
+            act = act.saying(name, list.join(", "));
+        }
+    }
+    Ok((demands, act))
+}
+
+impl Machine {
+    /// What the node is told that has come without evidence.
+    pub(super) fn wanted(&self) -> v1::EvidenceWanted {
+        let pcrs = match self {
+            Self::Tpm(tpm) => tpm.pcrs().to_vec(),
+            Self::Certified(_) => Vec::new(),
+        };
+        v1::EvidenceWanted { pcrs }
+    }
+
+    /// Whether it is this one that has answered.
+    pub(super) fn verify(
+        &self,
+        challenge: &Challenge,
+        evidence: &v1::Evidence,
+        now: SystemTime,
+    ) -> Result<(), AttestationError> {
+        match self {
+            Self::Tpm(tpm) => tpm.verify(challenge, evidence),
+            Self::Certified(certified) => certified.verify(challenge, evidence, now),
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! The `Manager` gRPC service. It admits a manager's stream, and [`crate::distribution::session`] serves it.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::task::{Context as Task, Poll};
+
+use dsi_proto::v1::manager_server::Manager;
+use dsi_proto::v1::{
+    FromManager, RenewRequest, RenewResponse, ToManager, UseCertificateRequest,
+    UseCertificateResponse,
+};
+use parking_lot::Mutex;
+use tonic::body::Body;
+use tonic::codegen::{BoxFuture, Service, http};
+use tonic::server::NamedService;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::authz::extension;
+use super::node_certificates::{CallingNode, NodeCertificates};
+use crate::distribution::context::Context;
+use crate::distribution::encode::Outgoing;
+use crate::distribution::notices::Notices;
+use crate::distribution::session;
+
+/// The `Manager` gRPC service.
+pub struct ManagerService {
+    /// What sessions need.
+    pub context: Context,
+    /// What all are told alike.
+    pub notices: Notices,
+    /// Who may come.
+    pub certificates: NodeCertificates,
+}
+
+/// An answer that is encoded already; taken out once, by [`PreEncoded`].
+#[derive(Clone)]
+struct Encoded(Arc<Mutex<Option<Outgoing>>>);
+
+#[tonic::async_trait]
+impl Manager for ManagerService {
+    type SyncStream = tokio_stream::Empty<Result<ToManager, Status>>;
+
+    async fn sync(
+        &self,
+        request: Request<Streaming<FromManager>>,
+    ) -> Result<Response<Self::SyncStream>, Status> {
+        let caller: CallingNode = extension(&request)?;
+        self.certificates.admit(&caller).await?;
+        let incoming = request.into_inner();
+        let outgoing = session::start(
+            self.context.clone(),
+            self.notices.clone(),
+            caller.snid,
+            incoming,
+        )
+        .await?;
+        let mut response = Response::new(tokio_stream::empty());
+        let encoded = Encoded(Arc::new(Mutex::new(Some(outgoing.into()))));
+        response.extensions_mut().insert(encoded);
+        Ok(response)
+    }
+
+    async fn renew(
+        &self,
+        request: Request<RenewRequest>,
+    ) -> Result<Response<RenewResponse>, Status> {
+        let caller: CallingNode = extension(&request)?;
+        let request = request.into_inner().csr_der;
+        let certificate_der = self.certificates.renew(&caller, &request).await?;
+        Ok(Response::new(RenewResponse { certificate_der }))
+    }
+
+    async fn certify_secondary(
+        &self,
+        request: Request<RenewRequest>,
+    ) -> Result<Response<RenewResponse>, Status> {
+        let caller: CallingNode = extension(&request)?;
+        let request = request.into_inner().csr_der;
+        let certificate_der = self.certificates.secondary(&caller, &request).await?;
+        Ok(Response::new(RenewResponse { certificate_der }))
+    }
+
+    async fn use_certificate(
+        &self,
+        request: Request<UseCertificateRequest>,
+    ) -> Result<Response<UseCertificateResponse>, Status> {
+        self.certificates.admit(&extension(&request)?).await?;
+        Ok(Response::new(UseCertificateResponse {}))
+    }
+}
+
+/// Replaces a response's body with the messages that [`ManagerService`] has already encoded, so that they are not
+/// encoded again for each manager.
+#[derive(Clone)]
+pub struct PreEncoded<S>(pub S);
+
+impl<S: NamedService> NamedService for PreEncoded<S> {
+    const NAME: &'static str = S::NAME;
+}
+
+impl<S> Service<http::Request<Body>> for PreEncoded<S>
+where
+    S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible>,
+    S::Future: Send + 'static,
+{
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<Self::Response, Infallible>;
+
+    fn poll_ready(&mut self, task: &mut Task<'_>) -> Poll<Result<(), Infallible>> {
+        self.0.poll_ready(task)
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let answer = self.0.call(request);
+        Box::pin(async move {
+            let mut answer = answer.await?;
+            let encoded = answer.extensions_mut().remove::<Encoded>();
+            let encoded = encoded.and_then(|Encoded(encoded)| encoded.lock().take());
+            Ok(match encoded {
+                Some(encoded) => answer.map(|_| Body::new(encoded)),
+                None => answer,
+            })
+        })
+    }
+}

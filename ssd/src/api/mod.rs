@@ -1,0 +1,17 @@
+//! The gRPC services. They translate requests into commands and queries, and are the only layer that knows both.
+
+pub mod admin;
+pub mod alarms;
+pub mod authz;
+pub mod enrolment;
+pub mod interceptors;
+mod join_requirements;
+pub mod manager;
+pub mod node_certificates;
+mod status;
+
+/// Longest message of a node that joins.
+pub const MAX_JOIN: usize = 64 << 10;
+
+/// Longest message of a manager: a full batch of audit events, each text of which is as long as it may be, is 200 KiB.
+pub const MAX_FROM_MANAGER: usize = 256 << 10;

@@ -1,0 +1,115 @@
+//! Maps rejections and store failures to gRPC status codes.
+
+use dsi_proto::signers::SignersFault;
+use tonic::Status;
+
+use crate::distribution::policy_check::PolicyError;
+use crate::error::StoreError;
+use crate::state::Rejection;
+use crate::state::administrators::AdministratorsRejection;
+use crate::state::servers::ServersRejection;
+use crate::store::ProposeError;
+
+pub(super) fn status_of(error: &ProposeError) -> Status {
+    match error {
+        ProposeError::Rejected(rejection) => status_of_rejection(rejection),
+        ProposeError::Store(store @ (StoreError::NotLeading { .. } | StoreError::NoMajority)) => {
+            Status::unavailable(store.to_string())
+        }
+        ProposeError::Store(store) => Status::internal(store.to_string()),
+    }
+}
+
+pub(super) fn status_of_rejection(rejection: &Rejection) -> Status {
+    let message = rejection.to_string();
+    match rejection {
+        Rejection::TokenUnknown { .. }
+        | Rejection::TokenSpent { .. }
+        | Rejection::TokenExpired { .. }
+        | Rejection::CertificateReplaced { .. }
+        | Rejection::CertificateEnded { .. } => Status::unauthenticated(message),
+        Rejection::NameTaken { .. }
+        | Rejection::SnIdUsed { .. }
+        | Rejection::AddressTaken { .. } => Status::already_exists(message),
+        Rejection::WayBackVersion { .. } | Rejection::ConfirmsOther { .. } => {
+            Status::invalid_argument(message)
+        }
+        Rejection::SnIdRange { .. }
+        | Rejection::AddressCount { .. }
+        | Rejection::AddressUnusable { .. } => Status::invalid_argument(message),
+        Rejection::NoSuchName { .. }
+        | Rejection::NoSuchNode { .. }
+        | Rejection::NobodyWaits { .. } => Status::not_found(message),
+        Rejection::SnIdMoved { .. }
+        | Rejection::NodesChanged
+        | Rejection::RootsChanged
+        | Rejection::Overtaken => Status::aborted(message),
+        Rejection::Signers(fault) => match **fault {
+            SignersFault::NotAuthorised(_) | SignersFault::NotProven(_) => {
+                Status::permission_denied(message)
+            }
+            SignersFault::ForeignCluster { .. } | SignersFault::NotNext { .. } => {
+                Status::failed_precondition(message)
+            }
+            _ => Status::invalid_argument(message),
+        },
+        Rejection::Servers(rejection) => match rejection {
+            ServersRejection::NameTaken { .. } | ServersRejection::AddressTaken { .. } => {
+                Status::already_exists(message)
+            }
+            ServersRejection::TokenUnknown { .. } | ServersRejection::TokenExpired { .. } => {
+                Status::unauthenticated(message)
+            }
+            ServersRejection::NoSuchServer { .. } => Status::not_found(message),
+            ServersRejection::LastServer { .. } | ServersRejection::ArbiterThere { .. } => {
+                Status::failed_precondition(message)
+            }
+        },
+        Rejection::Administrators(rejection) => match rejection {
+            AdministratorsRejection::NameTaken { .. } => Status::already_exists(message),
+            AdministratorsRejection::TokenUnknown { .. }
+            | AdministratorsRejection::TokenExpired { .. } => Status::unauthenticated(message),
+            AdministratorsRejection::NoSuchAdministrator { .. } => Status::not_found(message),
+            AdministratorsRejection::LastOfficer { .. } => Status::failed_precondition(message),
+        },
+        Rejection::NotAllowed(_)
+        | Rejection::NotApproved { .. }
+        | Rejection::OtherSource { .. } => Status::permission_denied(message),
+        Rejection::SnIdsExhausted | Rejection::EpochsExhausted(_) => {
+            Status::resource_exhausted(message)
+        }
+        Rejection::AlreadyJoined { .. }
+        | Rejection::NotAttested { .. }
+        | Rejection::OtherKey { .. }
+        | Rejection::RotationUnderWay { .. }
+        | Rejection::KeysInUse { .. }
+        | Rejection::VersionNotRising { .. }
+        | Rejection::Unconfirmed { .. }
+        | Rejection::TakenBack { .. }
+        | Rejection::NotPending { .. }
+        | Rejection::WayBackElsewhere { .. }
+        | Rejection::NoWayBack
+        | Rejection::ForeignCluster { .. } => Status::failed_precondition(message),
+    }
+}
+
+pub(super) fn status_of_refusal(refusal: &PolicyError) -> Status {
+    use dsi_proto::policy::PolicyFault;
+    let message = refusal.to_string();
+    match refusal {
+        PolicyError::Fault(fault) if fault.is_untrusted() => Status::permission_denied(message),
+        PolicyError::Fault(PolicyFault::ForeignCluster { .. })
+        | PolicyError::CutsOff(_)
+        | PolicyError::LeavesOut { .. }
+        | PolicyError::Passed { .. } => Status::failed_precondition(message),
+        PolicyError::Delta(_) => Status::aborted(message),
+        PolicyError::Fault(_)
+        | PolicyError::Source(_)
+        | PolicyError::Compile(_)
+        | PolicyError::OtherImage { .. } => Status::invalid_argument(message),
+    }
+}
+
+pub(super) fn invalid(message: impl ToString) -> Status {
+    Status::invalid_argument(message.to_string())
+}

@@ -1,0 +1,175 @@
+//! An arbiter's lifecycle. An arbiter is the third vote beside two servers, and can run on any machine. It serves only
+//! servers, and has no key but its own.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsi_proto::peers::peers_server::PeersServer;
+use dsi_proto::pki::{Identity, PkiError, RootId};
+use dsi_proto::tls::{self, AcceptObserver, ServerConfig};
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tonic::service::interceptor::InterceptedService;
+
+use super::listener::{DRAIN_TIMEOUT, listen};
+use crate::api::interceptors::only_servers;
+use crate::clock::Clock;
+use crate::config::{self, Config};
+use crate::error::{RunError, StartError, StoreError};
+use crate::identity::credentials::{Credentials, LOOK};
+use crate::store::{ArbiterStore, MAX_FROM_SERVER};
+
+/// When it is tried again if its certificate could not be renewed.
+const RETRY: Duration = Duration::from_secs(60);
+
+/// An arbiter whose socket is bound, and that does not serve yet.
+pub struct Arbiter {
+    directory: PathBuf,
+    listener: TcpListener,
+    own: Credentials,
+    credentials: watch::Sender<Arc<ServerConfig>>,
+    store: Arc<ArbiterStore>,
+    clock: Clock,
+}
+
+impl Arbiter {
+    /// Reads the arbiter's directory, opens its store and binds its socket.
+    ///
+    /// # Errors
+    /// See [`StartError`]; nothing is left behind.
+    pub async fn build(config: &Config, clock: Clock) -> Result<Self, StartError> {
+        let own = Credentials::read(&config.directory)?;
+        let (answers, calls) = own.configs(&clock)?;
+        let path = config.directory.join(config::STORE);
+        let store = ArbiterStore::open(&path, calls, config.heartbeat).await?;
+        Ok(Self {
+            directory: config.directory.clone(),
+            listener: listen(config.listen).await?,
+            own,
+            credentials: watch::channel(answers).0,
+            store: Arc::new(store),
+            clock,
+        })
+    }
+
+    /// Where the servers reach it.
+    pub fn address(&self) -> io::Result<SocketAddr> {
+        self.listener.local_addr()
+    }
+
+    /// Answers until `shutdown`.
+    ///
+    /// # Errors
+    /// Its transport or its store has failed.
+    pub async fn run(self, shutdown: CancellationToken) -> Result<(), RunError> {
+        let Self {
+            directory,
+            listener,
+            own,
+            credentials,
+            store,
+            clock,
+        } = self;
+        let peers = PeersServer::new(store.peers())
+            .max_decoding_message_size(MAX_FROM_SERVER)
+            .max_encoding_message_size(MAX_FROM_SERVER);
+        let incoming = tls::accept(listener, credentials.subscribe(), Arc::new(Silent));
+        let stop = shutdown.clone();
+        let serving = tls::server_builder()
+            .add_service(InterceptedService::new(
+                peers,
+                only_servers(store.cluster()),
+            ))
+            .serve_with_incoming_shutdown(incoming, async move { stop.cancelled().await });
+        let drained = async {
+            shutdown.cancelled().await;
+            sleep(DRAIN_TIMEOUT).await;
+        };
+        let served = tokio::select! {
+            served = serving => served.map_err(RunError::from),
+            () = store.failed() => Err(StoreError::Stopped.into()),
+            () = drained => Ok(()),
+            never = keep(&directory, own, &clock, &credentials, &store) => match never {},
+        };
+        store.close().await;
+        served
+    }
+}
+
+/// Says nothing: an arbiter has no metrics.
+struct Silent;
+
+impl AcceptObserver for Silent {
+    fn accepted(&self) {}
+
+    fn refused(&self, why: &io::Error) {
+        tracing::debug!(%why, "a connection did not come about");
+    }
+}
+
+/// Follows the cluster's roots, has the certificate renewed whenever it is time, and has new connections made by them.
+async fn keep(
+    directory: &Path,
+    mut own: Credentials,
+    clock: &Clock,
+    answering: &watch::Sender<Arc<ServerConfig>>,
+    store: &ArbiterStore,
+) -> std::convert::Infallible {
+    loop {
+        let looked = async {
+            if let Some(newer) = newer(directory, own.clone(), clock, store).await? {
+                let (answers, calls) = newer.configs(clock)?;
+                answering.send_replace(answers);
+                store.call_with(calls);
+                own = newer;
+            }
+            Ok::<_, Failure>(())
+        };
+        if let Err(error) = looked.await {
+            tracing::warn!(%error, "the arbiter's certificates could not be renewed");
+            sleep(RETRY).await;
+        }
+        sleep(LOOK).await;
+    }
+}
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+/// Other roots or another certificate, on the disk already; none if it has the newest.
+async fn newer(
+    directory: &Path,
+    mut own: Credentials,
+    clock: &Clock,
+    store: &ArbiterStore,
+) -> Result<Option<Credentials>, Failure> {
+    let Some(leader) = store.leader() else {
+        return Ok(None);
+    };
+    // One that is gone, or of an earlier release, names none.
+    let roots = leader.roots().await.unwrap_or_default();
+    if roots.replace(&own.roots_der) {
+        own.believe(directory, &roots.ca_der)?;
+        return Ok(Some(own));
+    }
+    let had = &own.own.certificate_der;
+    if !own.is_due(clock) && !roots.outdate(had) {
+        return Ok(None);
+    }
+    let renewed = leader
+        .certify(own.own.key.signing_request("arbiter")?)
+        .await?;
+    if Identity::of_certificate(&renewed)? != Identity::of_certificate(had)? {
+        return Err(PkiError::Identity("it is of somebody else").into());
+    }
+    if !RootId::of(&renewed)?.is_among(&own.roots_der) {
+        return Err(PkiError::Identity("its root is not known here yet").into());
+    }
+    own.replace(directory, renewed)?;
+    tracing::info!("the arbiter's certificate was renewed");
+    Ok(Some(own))
+}

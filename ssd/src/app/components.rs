@@ -1,0 +1,159 @@
+//! The shared parts of a server, and the gRPC services built from them.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsi_proto::peers::peers_server::PeersServer;
+use dsi_proto::tls::{self, AcceptObserver, ServerConfig};
+use dsi_proto::v1::admin_server::AdminServer;
+use dsi_proto::v1::enrolment_server::EnrolmentServer;
+use dsi_proto::v1::manager_server::ManagerServer;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tonic::body::Body;
+use tonic::codegen::http;
+use tonic::service::interceptor::InterceptedService;
+use tonic::{Code, Status};
+use tower::util::MapResponseLayer;
+use uuid::Uuid;
+
+use crate::api::admin::service::AdminService;
+use crate::api::alarms::Alarms;
+use crate::api::authz::Authorizer;
+use crate::api::enrolment::service::EnrolmentService;
+use crate::api::interceptors::{only_administrators, only_managers, only_servers};
+use crate::api::manager::{ManagerService, PreEncoded};
+use crate::api::node_certificates::NodeCertificates;
+use crate::api::{MAX_FROM_MANAGER, MAX_JOIN};
+use crate::distribution::context::Context;
+use crate::distribution::notices::Notices;
+use crate::identity::ca::Ca;
+use crate::metrics::Metrics;
+use crate::store::{Certifier, GroupStore, MAX_FROM_SERVER, Store as _};
+
+/// The parts of a server that its services and background tasks share.
+pub(super) struct Components {
+    pub(super) directory: PathBuf,
+    pub(super) credentials: watch::Sender<Arc<ServerConfig>>,
+    pub(super) ca: watch::Sender<Arc<Ca>>,
+    pub(super) cluster: Uuid,
+    pub(super) context: Context,
+    pub(super) store: Arc<GroupStore>,
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) fail_safe_ports: Vec<u16>,
+    pub(super) node_certificates: Duration,
+}
+
+impl Components {
+    /// Serves all gRPC services on `listener`, each behind its interceptor, until `shutdown`.
+    pub(super) fn serve(
+        &self,
+        listener: TcpListener,
+        notices: Notices,
+        shutdown: CancellationToken,
+    ) -> impl Future<Output = Result<(), tonic::transport::Error>> + use<> {
+        let Self {
+            ca,
+            context,
+            store,
+            metrics,
+            ..
+        } = self;
+        let enrolment = self.enrolment_service(&shutdown);
+        let admin = self.admin_service(&shutdown);
+        let manager = self.manager_service(notices);
+        let enrolment = EnrolmentServer::new(enrolment).max_decoding_message_size(MAX_JOIN);
+        let admin = AdminServer::new(admin).max_decoding_message_size(dsi_proto::policy::MAX_TRIAL);
+        let admin = Authorizer::new(admin, context.clone(), metrics.clone());
+        let manager = ManagerServer::new(manager).max_decoding_message_size(MAX_FROM_MANAGER);
+        let manager = PreEncoded(manager);
+        let certifier = Certifier {
+            ca: ca.subscribe(),
+            clock: context.clock.clone(),
+        };
+        let peers = PeersServer::new(store.peers(certifier))
+            .max_decoding_message_size(MAX_FROM_SERVER)
+            .max_encoding_message_size(MAX_FROM_SERVER);
+        let only_administrators = only_administrators(self.cluster, store.standing());
+        let only_managers = only_managers(self.cluster, store.standing());
+        let incoming = tls::accept(
+            listener,
+            self.credentials.subscribe(),
+            Arc::new(Observer(metrics.clone())),
+        );
+        let metrics = metrics.clone();
+        // What is too long never reaches a service.
+        let count_too_long = move |answer: http::Response<Body>| {
+            let status = Status::from_header_map(answer.headers());
+            if status.is_some_and(|status| status.code() == Code::OutOfRange) {
+                metrics.count_bad_input("too-long");
+            }
+            answer
+        };
+        tls::server_builder()
+            .layer(MapResponseLayer::new(count_too_long))
+            .add_service(enrolment)
+            .add_service(InterceptedService::new(admin, only_administrators))
+            .add_service(InterceptedService::new(manager, only_managers))
+            .add_service(InterceptedService::new(peers, only_servers(self.cluster)))
+            .serve_with_incoming_shutdown(incoming, async move { shutdown.cancelled().await })
+    }
+
+    fn enrolment_service(&self, shutdown: &CancellationToken) -> EnrolmentService {
+        EnrolmentService {
+            store: self.context.store.clone(),
+            ca: self.ca.subscribe(),
+            metrics: self.metrics.clone(),
+            alarms: Alarms::new(&self.context),
+            hub: self.context.hub.clone(),
+            clock: self.context.clock.clone(),
+            node_certificates: self.node_certificates,
+            shutdown: shutdown.clone(),
+        }
+    }
+
+    fn admin_service(&self, shutdown: &CancellationToken) -> AdminService {
+        AdminService {
+            context: self.context.clone(),
+            metrics: self.metrics.clone(),
+            ca: self.ca.subscribe(),
+            checker: Arc::default(),
+            fail_safe_ports: self.fail_safe_ports.clone(),
+            started_unix_ms: self.context.clock.unix_ms(),
+            shutdown: shutdown.clone(),
+        }
+    }
+
+    fn manager_service(&self, notices: Notices) -> ManagerService {
+        ManagerService {
+            notices,
+            certificates: NodeCertificates::new(
+                self.context.clone(),
+                self.metrics.clone(),
+                self.ca.subscribe(),
+                self.node_certificates,
+            ),
+            context: self.context.clone(),
+        }
+    }
+}
+
+struct Observer(Arc<Metrics>);
+
+impl AcceptObserver for Observer {
+    fn accepted(&self) {
+        self.0.connections.inc();
+    }
+
+    fn cut(&self, cause: &'static str) {
+        self.0.count_bad_input(cause);
+    }
+
+    fn refused(&self, why: &io::Error) {
+        self.0.handshakes_failed.inc();
+        tracing::debug!(%why, "a connection did not come about");
+    }
+}

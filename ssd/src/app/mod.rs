@@ -1,0 +1,7 @@
+//! The two daemons, assembled from the other modules.
+
+pub mod arbiter;
+mod components;
+mod listener;
+pub mod server;
+mod tasks;

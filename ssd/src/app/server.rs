@@ -1,0 +1,165 @@
+//! A server's lifecycle: it reads its directory, binds its sockets, and runs until it is told to stop.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use dsi_proto::delta::PATIENCE;
+use dsi_proto::pki::Identity;
+use dsi_proto::seal::Seal;
+use prometheus_client::registry::Registry;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::components::Components;
+use super::listener::{DRAIN_TIMEOUT, listen};
+use crate::audit::Audit;
+use crate::clock::Clock;
+use crate::config::{self, Config};
+use crate::distribution::context::Context;
+use crate::distribution::delivery::Deliveries;
+use crate::distribution::registry::ManagerRegistry;
+use crate::error::{RunError, StartError, StoreError};
+use crate::identity::ca::Ca;
+use crate::identity::credentials;
+use crate::metrics::Metrics;
+use crate::store::{Credentials, GroupStore, Standing, Store};
+
+/// A server whose sockets are bound, and that does not serve yet.
+pub struct Server {
+    listener: TcpListener,
+    metrics_listener: Option<TcpListener>,
+    registry: Registry,
+    components: Components,
+}
+
+impl Server {
+    /// Reads the server's directory, opens its store and binds its sockets.
+    ///
+    /// # Errors
+    /// See [`StartError`]; nothing is left behind.
+    pub async fn build(config: &Config, clock: Clock) -> Result<Self, StartError> {
+        let mut ca = Ca::read(&config.directory)?;
+        // A full disk does not prevent a start.
+        if let Err(error) = ca.renew(&config.directory, &clock) {
+            tracing::warn!(%error, "the server's certificate could not be renewed");
+        }
+        let (tls, to_others) = ca.credentials.configs(&clock)?;
+        let own = &ca.credentials.own;
+        let path = config.directory.join(config::STORE);
+        let description = credentials::describe(own, config.listen.port());
+        let cluster = Identity::of_certificate(&own.certificate_der).map_err(|source| {
+            StartError::Credential {
+                path: config.directory.join(config::SERVER),
+                source,
+            }
+        })?;
+        let seal = Seal::new(ca.founding.key(), cluster.cluster);
+        let credentials = Credentials {
+            tls: to_others,
+            seal: Some(Arc::new(seal)),
+            heartbeat: config.heartbeat,
+        };
+        let store = GroupStore::open(&path, description.as_ref(), Some(credentials)).await?;
+        let store = Arc::new(store);
+        let listener = listen(config.listen).await?;
+        let metrics_listener = match config.metrics {
+            Some(address) => Some(
+                dsi_daemon::metrics::bind(address)
+                    .await
+                    .map_err(|source| StartError::Listen { address, source })?,
+            ),
+            None => None,
+        };
+        let (metrics, registry) = Metrics::new();
+        let audit = Audit::start(&config.directory, &config.audit, metrics.clone())
+            .map_err(StartError::Audit)?;
+        let cluster = store.state().cluster().uuid;
+        let shared: Arc<dyn Store> = store.clone();
+        let context = Context {
+            changes: Arc::default(),
+            turns: Arc::default(),
+            deliveries: Deliveries::new(shared.clone(), metrics.clone(), PATIENCE),
+            store: shared,
+            hub: ManagerRegistry::new(metrics.clone()),
+            key_lease: config.key_lease,
+            audit,
+            clock,
+        };
+        let components = Components {
+            directory: config.directory.clone(),
+            credentials: watch::channel(tls).0,
+            ca: watch::Sender::new(Arc::new(ca)),
+            cluster,
+            context,
+            store,
+            metrics,
+            fail_safe_ports: config.fail_safe_ports.clone(),
+            node_certificates: config.node_certificates,
+        };
+        Ok(Self {
+            listener,
+            metrics_listener,
+            registry,
+            components,
+        })
+    }
+
+    /// Where managers and administrators reach it.
+    pub fn address(&self) -> io::Result<SocketAddr> {
+        self.listener.local_addr()
+    }
+
+    /// Where metrics are shown.
+    pub fn metrics_address(&self) -> Option<SocketAddr> {
+        self.metrics_listener
+            .as_ref()
+            .and_then(|listener| listener.local_addr().ok())
+    }
+
+    /// Answers until `shutdown`; then ends streams, lets connections drain and returns.
+    ///
+    /// # Errors
+    /// The server's transport or its store has failed.
+    pub async fn run(self, shutdown: CancellationToken) -> Result<(), RunError> {
+        let Self {
+            listener,
+            metrics_listener,
+            registry,
+            components,
+        } = self;
+        if let Some(listener) = metrics_listener {
+            tokio::spawn(dsi_daemon::metrics::serve(
+                listener,
+                Arc::new(registry),
+                shutdown.clone(),
+            ));
+        }
+        let (noticing, notices) = watch::channel(Vec::new());
+        let serving = components.serve(listener, notices, shutdown.clone());
+        let (context, store) = (components.context.clone(), components.store.clone());
+        let mut tasks = components.spawn_tasks(noticing, &shutdown);
+
+        let drained = async {
+            shutdown.cancelled().await;
+            context.hub.close();
+            context.audit.close();
+            tokio::time::sleep(DRAIN_TIMEOUT).await;
+        };
+        let mut standing = store.standing();
+        let served = tokio::select! {
+            served = serving => served.map_err(RunError::from),
+            _ = standing.wait_for(|standing| *standing == Standing::Failed) => {
+                Err(StoreError::Stopped.into())
+            }
+            () = drained => {
+                tracing::warn!("some connections did not end in time and are cut");
+                Ok(())
+            }
+        };
+        tasks.shutdown().await;
+        store.close().await;
+        served
+    }
+}

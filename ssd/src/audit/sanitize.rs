@@ -1,0 +1,77 @@
+//! Makes a manager's events safe to store and show: they get the sender's identity, and bounded, printable text.
+
+use std::time::SystemTime;
+
+use dsi_proto::audit::CERTIFICATE;
+use dsi_proto::v1::{AuditBatch, AuditEvent};
+use dsp_schema::text::is_unprintable;
+
+use crate::state::SnId;
+
+/// Longest text in an event; the kernel sends shorter ones.
+pub(super) const MAX_TEXT: usize = 96;
+
+/// Longest path in an event: the 108 bytes of an AF_UNIX name, each escaped as `\xNN`.
+const MAX_PATH: usize = 4 * 108;
+
+/// The events of a batch as they are kept.
+pub(super) fn sanitize(snid: SnId, name: &str, batch: AuditBatch) -> Vec<AuditEvent> {
+    let AuditBatch {
+        mut events,
+        dropped,
+        stream,
+        sequence,
+    } = batch;
+    if events.is_empty() && dropped > 0 {
+        events.push(loss(format!("{snid}-lost-{stream:016x}-{sequence}")));
+    }
+    for event in &mut events {
+        event.node_snid = snid;
+        event.node_name = name.to_owned();
+        // No kernel has this class: it would pass for what a server has found out.
+        if event.class == CERTIFICATE {
+            event.class = format!("claimed-{CERTIFICATE}");
+        }
+        for text in [
+            &mut event.id,
+            &mut event.reason,
+            &mut event.class,
+            &mut event.permission,
+            &mut event.protocol,
+            &mut event.source_address,
+            &mut event.target_address,
+            &mut event.comm,
+            &mut event.hook,
+            &mut event.phase,
+        ] {
+            tame(text, MAX_TEXT);
+        }
+        tame(&mut event.path, MAX_PATH);
+    }
+    if let Some(first) = events.first_mut() {
+        first.suppressed = first.suppressed.saturating_add(dropped);
+    }
+    events
+}
+
+/// An event that tells of events which nobody has any more; how many is in `suppressed`.
+fn loss(id: String) -> AuditEvent {
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+    AuditEvent {
+        id,
+        reason: "lost".to_owned(),
+        time_unix_ns: now.map_or(0, |now| i64::try_from(now.as_nanos()).unwrap_or(i64::MAX)),
+        ..AuditEvent::default()
+    }
+}
+
+/// Bounds a text from outside and takes out what could steer an administrator's terminal.
+pub(super) fn tame(text: &mut String, longest: usize) {
+    if text.len() > longest || text.chars().any(is_unprintable) {
+        *text = text
+            .chars()
+            .take(longest)
+            .map(|c| if is_unprintable(c) { '\u{fffd}' } else { c })
+            .collect();
+    }
+}

@@ -1,0 +1,449 @@
+//! Tests of the audit log and its file.
+
+use std::collections::BTreeSet;
+use std::fs::OpenOptions;
+use std::io::Write as _;
+use std::path::Path;
+use std::sync::Arc;
+
+use dsi_engine::Reason;
+use dsi_proto::audit::CERTIFICATE;
+use dsi_proto::v1::{AuditBatch, AuditEvent, TailAuditRequest};
+use tokio::sync::mpsc;
+
+use super::file::{LogFile, history, put_aside};
+use super::log::{MAX_READERS, READER_QUEUE};
+use super::record::EventRecord;
+use super::sanitize::{MAX_TEXT, tame};
+use super::{Audit, AuditLimits};
+use crate::metrics::Metrics;
+use crate::state::SnId;
+
+fn tail(replay: u32, node_snid: SnId) -> TailAuditRequest {
+    TailAuditRequest {
+        replay,
+        node_snid,
+        ..TailAuditRequest::default()
+    }
+}
+
+#[tokio::test]
+async fn flood_costs_no_reader_an_alarm_and_each_gets_what_he_wants() {
+    let directory = tempfile::tempdir().unwrap();
+    let limits = AuditLimits {
+        ring: 1,
+        file_bytes: 1 << 20,
+    };
+    let audit = Audit::start(directory.path(), &limits, Arc::default()).unwrap();
+    let [mut all, mut alarms, mut zone] =
+        [(false, None), (true, None), (false, Some(20))].map(|(alarms, scid)| {
+            audit
+                .subscribe(TailAuditRequest {
+                    alarms,
+                    scid,
+                    ..tail(0, 0)
+                })
+                .unwrap()
+        });
+    let mut events = vec![AuditEvent::default(); 3 * READER_QUEUE];
+    events[7].tscid = 20;
+    events.last_mut().unwrap().reason = "bad-mac".into();
+    let batch = AuditBatch {
+        events,
+        sequence: 1,
+        ..AuditBatch::default()
+    };
+    audit.take(1, "munster", batch).await.unwrap();
+
+    let last = std::iter::from_fn(|| all.try_recv().ok()).last().unwrap();
+    assert_eq!(
+        (&*last.reason, last.suppressed),
+        ("bad-mac", 2 * READER_QUEUE as u64 - 1)
+    );
+    assert_eq!(alarms.try_recv().unwrap().reason, "bad-mac");
+    assert_eq!((zone.len(), zone.try_recv().unwrap().tscid), (1, 20));
+}
+
+#[tokio::test]
+async fn only_a_server_raises_the_alarms_of_a_server() {
+    let directory = tempfile::tempdir().unwrap();
+    let limits = AuditLimits {
+        ring: 2,
+        file_bytes: 1 << 20,
+    };
+    let audit = Audit::start(directory.path(), &limits, Arc::default()).unwrap();
+    let mut all = audit.subscribe(tail(0, 0)).unwrap();
+    let alarm = AuditEvent {
+        class: CERTIFICATE.into(),
+        reason: "replaced-certificate".into(),
+        ..AuditEvent::default()
+    };
+    let batch = AuditBatch {
+        events: vec![alarm.clone()],
+        sequence: 1,
+        ..AuditBatch::default()
+    };
+    audit.take(1, "munster", batch).await.unwrap();
+    audit.note(alarm);
+    let [claimed, own] = [(); 2].map(|()| all.try_recv().unwrap());
+    assert_eq!(
+        (&*claimed.class, claimed.is_alarm()),
+        ("claimed-certificate", false)
+    );
+    assert!(own.is_alarm());
+}
+
+fn event(id: usize) -> AuditEvent {
+    AuditEvent {
+        id: id.to_string(),
+        node_snid: 99,
+        node_name: "liar".into(),
+        ..AuditEvent::default()
+    }
+}
+
+fn audit(ring: usize, file_bytes: u64) -> (tempfile::TempDir, Audit) {
+    let directory = tempfile::tempdir().unwrap();
+    let limits = AuditLimits { ring, file_bytes };
+    let audit = Audit::start(directory.path(), &limits, Metrics::new().0).unwrap();
+    (directory, audit)
+}
+
+fn ids(events: &mut mpsc::Receiver<AuditEvent>) -> Vec<String> {
+    std::iter::from_fn(|| events.try_recv().ok())
+        .map(|event| event.id)
+        .collect()
+}
+
+/// Has the audit take events of a node, as the batch of a number.
+async fn take(audit: &Audit, snid: SnId, sequence: u64, ids: impl IntoIterator<Item = usize>) {
+    let batch = AuditBatch {
+        events: ids.into_iter().map(event).collect(),
+        dropped: 0,
+        stream: 1,
+        sequence,
+    };
+    audit.take(snid, "n", batch).await.unwrap();
+}
+
+#[tokio::test]
+async fn node_speaks_for_itself_only() {
+    let (_directory, audit) = audit(10, 1 << 20);
+    let mut all = audit.subscribe(tail(0, 0)).unwrap();
+    let batch = AuditBatch {
+        events: vec![event(1)],
+        dropped: 3,
+        stream: 1,
+        sequence: 1,
+    };
+    audit.take(7, "munster", batch).await.unwrap();
+    let shown = all.try_recv().unwrap();
+    assert_eq!(
+        (shown.node_snid, shown.node_name.as_str(), shown.suppressed),
+        (7, "munster", 3)
+    );
+}
+
+#[tokio::test]
+async fn refusals_under_a_policy_are_counted_and_what_went_ahead_is_not() {
+    let (_directory, audit) = audit(20, 1 << 20);
+    let told = |policy_version, reason: &str| AuditEvent {
+        policy_version,
+        reason: reason.into(),
+        ..event(1)
+    };
+    let batch = |sequence| AuditBatch {
+        events: vec![
+            told(3, "no-permission"),
+            told(3, Reason::StagedDeny.name()),
+            told(3, Reason::StagedGrant.name()),
+            told(2, "no-permission"),
+        ],
+        dropped: 0,
+        stream: 1,
+        sequence,
+    };
+    let seven = BTreeSet::from([7]);
+    for (sequence, snid) in [(1, 7), (2, 8)] {
+        audit.take(snid, "n", batch(sequence)).await.unwrap();
+    }
+    assert_eq!(audit.refusals(3, &seven), 1);
+    // Those that come from now on, too.
+    for snid in [7, 8] {
+        audit.take(snid, "n", batch(3)).await.unwrap();
+    }
+    assert_eq!(audit.refusals(3, &seven), 2);
+    assert_eq!(audit.refusals(3, &BTreeSet::new()), 4);
+}
+
+#[tokio::test]
+async fn batch_is_in_the_file_when_it_is_taken_and_only_once() {
+    let (directory, audit) = audit(10, 1 << 20);
+    take(&audit, 1, 1, [0]).await;
+    take(&audit, 1, 2, [1]).await;
+    take(&audit, 1, 2, [1]).await;
+    take(&audit, 2, 2, [2]).await;
+    take(&audit, 1, 1, [0]).await;
+    // A manager that was started anew counts from the beginning.
+    let batch = AuditBatch {
+        events: vec![event(3)],
+        dropped: 0,
+        stream: 2,
+        sequence: 1,
+    };
+    audit.take(1, "n", batch).await.unwrap();
+    let file = std::fs::read_to_string(directory.path().join("audit.jsonl")).unwrap();
+    let written: Vec<String> = file
+        .lines()
+        .map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap())
+        .map(|line| line["id"].as_str().unwrap().to_owned())
+        .collect();
+    assert_eq!(written, ["0", "1", "2", "3"]);
+    assert_eq!(ids(&mut audit.subscribe(tail(9, 0)).unwrap()), written);
+}
+
+#[tokio::test]
+async fn history_is_what_both_files_hold_oldest_first_whatever_a_killed_server_left() {
+    let (directory, audit) = audit(1, 1);
+    for id in 0..4 {
+        take(&audit, 1, 1 + id as u64, [id]).await;
+    }
+    let read = || {
+        let mut ids = Vec::new();
+        audit
+            .read(|event| {
+                assert_eq!((event.node_snid, event.node_name.as_str()), (1, "n"));
+                ids.push(event.id);
+                true
+            })
+            .unwrap();
+        ids
+    };
+    let all = read();
+    assert_eq!(
+        all,
+        ["2", "3"],
+        "each file holds one, and the oldest have gone"
+    );
+    let mut torn = OpenOptions::new()
+        .append(true)
+        .open(directory.path().join("audit.jsonl"))
+        .unwrap();
+    torn.write_all(b"{\"id\":\"4").unwrap();
+    assert_eq!(read(), all);
+
+    let mut first = Vec::new();
+    audit
+        .read(|event| {
+            first.push(event.id);
+            false
+        })
+        .unwrap();
+    assert_eq!(first, all[..1], "who has seen enough is told no more");
+    assert_eq!(audit.recent("3").unwrap().id, "3");
+    assert!(audit.recent("2").is_none(), "one is kept in memory");
+}
+
+#[test]
+fn file_that_is_put_aside_while_both_are_opened_is_read_once() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("audit.jsonl");
+    std::fs::write(&path, "").unwrap();
+    std::fs::hard_link(&path, put_aside(&path)).unwrap();
+    assert_eq!(history(&path).unwrap().len(), 1);
+    std::fs::remove_file(&path).unwrap();
+    assert_eq!(history(&path).unwrap().len(), 1);
+    std::fs::remove_file(put_aside(&path)).unwrap();
+    assert!(history(&path).unwrap().is_empty());
+}
+
+#[test]
+fn line_of_the_file_is_the_event() {
+    let event = AuditEvent {
+        id: "2-0badcafe-5".into(),
+        node_snid: 2,
+        node_name: "munster".into(),
+        time_unix_ns: 7,
+        enforced: true,
+        reason: "no-permission".into(),
+        class: "network".into(),
+        permission: "send".into(),
+        sscid: 10,
+        ssnid: 1,
+        tscid: 20,
+        tsnid: 2,
+        protocol: "udp".into(),
+        source_address: "10.0.0.1".into(),
+        source_port: 8800,
+        target_address: "10.0.0.2".into(),
+        target_port: 9001,
+        pid: 42,
+        comm: "Ring\"BE\\".into(),
+        rule: 3,
+        policy_version: 4,
+        suppressed: 5,
+        hook: "socket_sock_rcv_skb".into(),
+        phase: "installation".into(),
+        path: r"/run/a\x20b".into(),
+    };
+    let line = serde_json::to_vec(&EventRecord::from(&event)).unwrap();
+    let read: AuditEvent = serde_json::from_slice::<EventRecord<'_>>(&line)
+        .unwrap()
+        .into();
+    assert_eq!(read, event);
+}
+
+#[tokio::test]
+async fn replay_is_the_newest_in_order_and_filtered() {
+    let (_directory, audit) = audit(4, 1 << 20);
+    for id in 0..6 {
+        take(&audit, 1 + id as u32 % 2, 1 + id as u64, [id]).await;
+    }
+    assert_eq!(
+        ids(&mut audit.subscribe(tail(3, 0)).unwrap()),
+        ["3", "4", "5"]
+    );
+    assert_eq!(
+        ids(&mut audit.subscribe(tail(9, 0)).unwrap()),
+        ["2", "3", "4", "5"]
+    );
+    assert_eq!(ids(&mut audit.subscribe(tail(9, 1)).unwrap()), ["2", "4"]);
+}
+
+#[tokio::test]
+async fn slow_reader_loses_his_own_events_and_is_told_how_many() {
+    let (_directory, audit) = audit(4, 1 << 20);
+    let mut slow = audit.subscribe(tail(0, 0)).unwrap();
+    take(&audit, 1, 1, 0..READER_QUEUE + 5).await;
+    assert_eq!(ids(&mut slow).len(), READER_QUEUE);
+    take(&audit, 1, 2, [0]).await;
+    assert_eq!(slow.try_recv().unwrap().suppressed, 5);
+}
+
+#[test]
+fn readers_are_bounded_and_leave_room_when_they_go() {
+    let (_directory, audit) = audit(4, 1 << 20);
+    let readers: Vec<_> = (0..MAX_READERS)
+        .map(|_| audit.subscribe(tail(0, 0)).unwrap())
+        .collect();
+    assert!(audit.subscribe(tail(0, 0)).is_err());
+    drop(readers);
+    assert!(audit.subscribe(tail(0, 0)).is_ok());
+}
+
+#[test]
+fn text_cannot_steer_a_terminal_or_grow() {
+    let mut text = "a\u{1b}[2J\nb".to_owned();
+    tame(&mut text, MAX_TEXT);
+    assert_eq!(text, "a\u{fffd}[2J\u{fffd}b");
+    let mut turned = "a\u{202e}b\u{200b}\u{feff}".to_owned();
+    tame(&mut turned, MAX_TEXT);
+    assert_eq!(turned, "a\u{fffd}b\u{fffd}\u{fffd}");
+    let mut long = "x".repeat(10_000);
+    tame(&mut long, MAX_TEXT);
+    assert_eq!(long.len(), MAX_TEXT);
+}
+
+#[test]
+fn file_is_put_aside_when_it_is_full() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("audit.jsonl");
+    let mut log = LogFile::open(path.clone(), 100).unwrap();
+    for id in 0..3 {
+        log.append([event(id)].iter()).unwrap();
+    }
+    let read = |path: &Path| std::fs::read_to_string(path).unwrap();
+    assert!(read(&path).contains("\"id\":\"2\""));
+    assert!(read(&directory.path().join("audit.jsonl.1")).contains("\"id\":\"1\""));
+    assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 2);
+}
+
+#[tokio::test]
+async fn node_that_was_set_back_is_heard() {
+    let (_directory, audit) = audit(10, 1 << 20);
+    take(&audit, 1, 100, [0]).await;
+    take(&audit, 1, 97, [1]).await;
+    take(&audit, 1, 20, [2]).await;
+    take(&audit, 1, 21, [3]).await;
+    assert_eq!(
+        ids(&mut audit.subscribe(tail(9, 0)).unwrap()),
+        ["0", "2", "3"]
+    );
+}
+
+#[tokio::test]
+async fn loss_alone_is_an_event() {
+    let (directory, audit) = audit(10, 1 << 20);
+    let batch = AuditBatch {
+        events: vec![],
+        dropped: 5,
+        stream: 1,
+        sequence: 1,
+    };
+    audit.take(7, "munster", batch).await.unwrap();
+    let file = std::fs::read_to_string(directory.path().join("audit.jsonl")).unwrap();
+    let line: serde_json::Value = serde_json::from_str(&file).unwrap();
+    assert_eq!(
+        (&line["reason"], &line["suppressed"], &line["node"]),
+        (&"lost".into(), &5.into(), &"munster".into())
+    );
+}
+
+fn log(directory: &tempfile::TempDir, limit: u64) -> LogFile {
+    LogFile::open(directory.path().join("audit.jsonl"), limit).unwrap()
+}
+
+fn written(directory: &tempfile::TempDir) -> Vec<String> {
+    let file = std::fs::read_to_string(directory.path().join("audit.jsonl")).unwrap();
+    file.lines().map(str::to_owned).collect()
+}
+
+#[test]
+fn what_cannot_be_written_is_written_whole_later() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut log = log(&directory, 1 << 20);
+    log.append([event(0)].iter()).unwrap();
+    let end = log.file.metadata().unwrap().len();
+    // As a disk that was full in the middle of a line leaves it.
+    log.file.write_all(b"{\"id\":").unwrap();
+    log.torn = Some(end);
+    log.append([event(1), event(2)].iter()).unwrap();
+    let lines = written(&directory);
+    assert_eq!(lines.len(), 3);
+    for (line, id) in lines.iter().zip(["0", "1", "2"]) {
+        let line: serde_json::Value = serde_json::from_str(line).unwrap();
+        assert_eq!(line["id"], id);
+    }
+}
+
+#[test]
+fn line_that_a_killed_server_left_takes_no_other_with_it() {
+    let directory = tempfile::tempdir().unwrap();
+    log(&directory, 1 << 20)
+        .file
+        .write_all(b"{\"id\":")
+        .unwrap();
+    let mut log = log(&directory, 1 << 20);
+    log.append([event(1)].iter()).unwrap();
+    log.append([event(2)].iter()).unwrap();
+    let lines = written(&directory);
+    assert_eq!((lines.len(), lines[0].as_str()), (3, "{\"id\":"));
+    assert!(lines[1].contains("\"id\":\"1\"") && lines[2].contains("\"id\":\"2\""));
+}
+
+#[test]
+fn file_that_somebody_moved_is_begun_anew() {
+    let directory = tempfile::tempdir().unwrap();
+    for limit in [1 << 20, 1] {
+        let mut log = log(&directory, limit);
+        log.append([event(0)].iter()).unwrap();
+        std::fs::remove_file(&log.path).unwrap();
+        log.append([event(1)].iter()).unwrap();
+        let lines = written(&directory);
+        assert!(
+            lines.len() == 1 && lines[0].contains("\"id\":\"1\""),
+            "{lines:?}"
+        );
+        std::fs::remove_file(&log.path).unwrap();
+    }
+}

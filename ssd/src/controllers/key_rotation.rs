@@ -1,0 +1,113 @@
+//! Drives a rotation of the label keys. The next step follows from the state and from the managers' reports, so a
+//! server that was killed midway resumes it.
+//!
+//! 1. Each node gets a second receive secret ([`Command::RotateKeys`]).
+//! 2. When every connected node verifies with it, it becomes active ([`Command::ActivateKeys`]). Waiting only saves
+//!    messages. What saves packets is [`Node::takes`](crate::state::Node::takes): packets are labelled only with keys
+//!    that the receiver is known to have.
+//! 3. A late node reports its keys ([`Command::KeysTaken`]), and from then on the new keys are used for it.
+//! 4. The next rotation retires the old secrets. It is refused while any node still sends with them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dsi_proto::v1::RotateKeysProgress;
+use tokio::sync::{broadcast, watch};
+use tokio::time::Instant;
+
+use crate::distribution::context::Context;
+use crate::distribution::registry::ManagerReport;
+use crate::state::{Command, SnId, State};
+use crate::store::Revision;
+
+/// How long a server that finds a change under way when it starts waits for the managers to come back. Their longest
+/// pause between two attempts is as long.
+const RETURN: Duration = Duration::from_secs(30);
+
+/// How far the change to an epoch has come.
+pub fn progress(
+    state: &State,
+    connected: &BTreeMap<SnId, ManagerReport>,
+    epoch: u32,
+) -> RotateKeysProgress {
+    let active = state.key_epochs().active >= epoch;
+    let mut progress = RotateKeysProgress {
+        epoch,
+        active,
+        ..RotateKeysProgress::default()
+    };
+    for node in state.admitted() {
+        let done = |report_rotation: &ManagerReport| {
+            if active {
+                report_rotation.key_epoch >= epoch
+                    && report_rotation.node_map_version >= state.node_map_version()
+            } else {
+                node.verifies_epoch >= epoch
+            }
+        };
+        let list = match connected.get(&node.snid) {
+            // Its manager is there, the module is not: it has neither keys nor packets to lose.
+            Some(report_rotation) if report_rotation.mode.is_empty() => &mut progress.away,
+            Some(report_rotation) if done(report_rotation) => &mut progress.done,
+            Some(_) => &mut progress.waiting,
+            None => &mut progress.away,
+        };
+        list.push(node.name.clone());
+    }
+    progress.finished = active && progress.waiting.is_empty();
+    progress
+}
+
+/// What a change of keys depends on. From before it begins, or a fast node's answer would be missed.
+pub struct Watch {
+    changes: broadcast::Receiver<SnId>,
+    revisions: watch::Receiver<Revision>,
+}
+
+impl Watch {
+    /// From now on.
+    pub fn new(context: &Context) -> Self {
+        Self {
+            changes: context.hub.changes(),
+            revisions: context.store.revisions(),
+        }
+    }
+
+    /// Waits for something to have changed; false if nothing will any more.
+    pub(crate) async fn changed(&mut self) -> bool {
+        tokio::select! {
+            // Who has fallen behind looks at everything anyway.
+            changed = self.changes.recv() => !matches!(changed, Err(broadcast::error::RecvError::Closed)),
+            changed = self.revisions.changed() => changed.is_ok(),
+        }
+    }
+}
+
+/// Takes the steps that are due, as long as the server runs.
+pub async fn drive(context: Context) {
+    let mut watch = Watch::new(&context);
+    let found = context.store.state().key_epochs().next;
+    let returned = Instant::now() + RETURN;
+    loop {
+        let resumed = found.is_some() && Instant::now() < returned;
+        let due = {
+            let state = context.store.state();
+            state.key_epochs().next.filter(|&epoch| {
+                let progress = progress(&state, &context.hub.connected(), epoch);
+                let waits_for_return = resumed && found == Some(epoch);
+                progress.waiting.is_empty() && (!waits_for_return || progress.away.is_empty())
+            })
+        };
+        if let Some(epoch) = due {
+            let command = Command::ActivateKeys { epoch };
+            match context.store.propose(command, None).await {
+                Ok(_) => tracing::info!(epoch, "the new label keys are in use"),
+                Err(error) => tracing::error!(epoch, %error, "the new label keys cannot be used"),
+            }
+        }
+        tokio::select! {
+            goes_on = watch.changed() => if !goes_on { return },
+            () = tokio::time::sleep_until(returned), if resumed => {}
+        }
+    }
+}

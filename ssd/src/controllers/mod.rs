@@ -1,0 +1,6 @@
+//! Background tasks that act on changes of the state and on the passing of time.
+
+pub mod key_rotation;
+pub mod leadership;
+pub mod rollback;
+pub mod server_certificate;

@@ -1,0 +1,57 @@
+//! Keeps the server's certificate and trusted roots current while it runs.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use dsi_proto::tls::ServerConfig;
+use tokio::sync::watch;
+
+use crate::clock::Clock;
+use crate::identity::ca::{Ca, follows};
+use crate::identity::credentials::LOOK;
+use crate::store::{GroupStore, Store as _};
+
+/// Follows the cluster's roots, the directory's issuing CA and the clock, and has new connections made by them.
+pub(crate) async fn keep(
+    directory: &Path,
+    clock: &Clock,
+    current: &watch::Sender<Arc<Ca>>,
+    answering: &watch::Sender<Arc<ServerConfig>>,
+    store: &GroupStore,
+) {
+    let look = |decided: &[u8]| {
+        let mut ca = Ca::read(directory)?;
+        if ca.is_under(decided) && follows(decided, &ca.credentials.roots_der) {
+            ca.credentials.believe(directory, decided)?;
+        }
+        let renewed = ca.renew(directory, clock);
+        if ca.certificates() != current.borrow().certificates() {
+            let (answers, calls) = ca.credentials.configs(clock)?;
+            answering.send_replace(answers);
+            store.call_with(calls);
+            current.send_replace(Arc::new(ca));
+        }
+        renewed
+    };
+    let (mut news, mut told) = (store.news(), None);
+    loop {
+        let decided = store.state().roots().to_vec();
+        let fault = look(&decided).err().map(|error| error.to_string());
+        if let Some(fault) = fault.as_ref().filter(|_| fault != told) {
+            tracing::error!(
+                fault,
+                "the server's certificates stay as they are; it is tried again and again"
+            );
+        }
+        told = fault;
+        let changed = async {
+            while store.state().roots() == decided {
+                if news.changed().await.is_err() {
+                    std::future::pending::<()>().await;
+                }
+            }
+        };
+        // Either is a reason to look.
+        let _ = tokio::time::timeout(LOOK, changed).await;
+    }
+}

@@ -1,0 +1,33 @@
+//! The handles that every part of a running server works with.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::delivery::Deliveries;
+use super::limits::ConcurrencyLimits;
+use super::node_map::NodeMapHistory;
+use super::registry::ManagerRegistry;
+use crate::audit::Audit;
+use crate::clock::Clock;
+use crate::store::Store;
+
+/// The parts of a server that sessions, controllers and gRPC handlers share.
+#[derive(Clone)]
+pub struct Context {
+    /// The state.
+    pub store: Arc<dyn Store>,
+    /// What has changed of the nodes.
+    pub changes: Arc<NodeMapHistory>,
+    /// For what is dear.
+    pub turns: Arc<ConcurrencyLimits>,
+    /// What policies are sent as.
+    pub deliveries: Deliveries,
+    /// Who is connected.
+    pub hub: ManagerRegistry,
+    /// How long nodes believe each other when they can reach no server; zero: for good.
+    pub key_lease: Duration,
+    /// Where events go.
+    pub audit: Audit,
+    /// The time.
+    pub clock: Clock,
+}

@@ -1,0 +1,313 @@
+//! Chooses the form in which a manager gets a policy: as a delta from the one that it has, or whole.
+//!
+//! A delta is computed once for all managers that need it, and only one at a time. A manager that keeps reconnecting,
+//! or names other versions each time, costs no more than that: pending and finished deltas share a few slots, and
+//! policies are sent whole while none is free.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsi_proto::delta;
+use dsi_proto::v1::{PolicyAnnounced, to_manager};
+use parking_lot::Mutex;
+use prost::Message as _;
+use prost::bytes::Bytes;
+use tokio::sync::{Semaphore, watch};
+
+use super::encode::{Delivery, Encoded};
+use crate::metrics::{Form, Metrics};
+use crate::store::{PolicyFiles, Store};
+
+/// How many of the newest policies there may be deltas from, ways back among them. Who has an older one gets the next whole.
+const BASES: usize = 8;
+
+/// Deltas that are kept, or being looked for.
+const PLACES: usize = 8;
+
+/// From which version to which.
+type Pair = (u64, u64);
+
+/// What is known of a pair: nothing yet, or the delta, encoded, or that there is none worth sending.
+type Found = Option<Option<Bytes>>;
+
+/// Where the delta of a pair is, or will be.
+struct Place {
+    pair: Pair,
+    found: watch::Receiver<Found>,
+}
+
+impl Place {
+    /// Whether nobody looks for it any more.
+    fn is_over(&self) -> bool {
+        self.found.borrow().is_some() || self.has_failed()
+    }
+
+    /// Whether who looked for it could not, so that the next one may.
+    fn has_failed(&self) -> bool {
+        // In this order: what is found is told before its sender goes.
+        self.found.has_changed().is_err() && self.found.borrow().is_none()
+    }
+}
+
+/// Finds the form of each policy for each manager.
+#[derive(Clone)]
+pub struct Deliveries {
+    store: Arc<dyn Store>,
+    metrics: Arc<Metrics>,
+    places: Arc<Mutex<VecDeque<Place>>>,
+    turn: Arc<Semaphore>,
+    patience: Duration,
+}
+
+impl Deliveries {
+    /// Of the policies in this store. No message waits longer than `patience` for its deltas.
+    pub fn new(store: Arc<dyn Store>, metrics: Arc<Metrics>, patience: Duration) -> Self {
+        Self {
+            patience,
+            store,
+            metrics,
+            places: Arc::default(),
+            turn: Arc::new(Semaphore::new(1)),
+        }
+    }
+
+    /// How these policies go to a manager that has `base`; none, which was logged, if one cannot be read.
+    pub async fn find<const N: usize>(
+        &self,
+        base: Option<u64>,
+        versions: [u64; N],
+    ) -> Option<Delivery<N>> {
+        if let Some(deltas) = self.deltas(base, versions).await {
+            return Some(Delivery::Deltas(deltas));
+        }
+        let mut whole = versions.map(|_| Encoded::default());
+        for (whole, version) in whole.iter_mut().zip(versions) {
+            *whole = Encoded::bundle(version, &read(&*self.store, version).await?);
+        }
+        Some(Delivery::Whole(whole))
+    }
+
+    /// What changes the policy `base` into each of these; none if one of them is better sent whole.
+    async fn deltas<const N: usize>(
+        &self,
+        base: Option<u64>,
+        versions: [u64; N],
+    ) -> Option<[Bytes; N]> {
+        let base = base.filter(|base| self.is_recent(*base))?;
+        let places = versions.map(|version| self.place((base, version)));
+        let all = async {
+            let mut deltas = versions.map(|_| Bytes::new());
+            for (delta, place) in deltas.iter_mut().zip(places) {
+                // An error: what looked for it has failed.
+                *delta = place?.wait_for(Option::is_some).await.ok()?.clone()??;
+            }
+            Some(deltas)
+        };
+        tokio::time::timeout(self.patience, all).await.ok()?
+    }
+
+    /// What has a manager fetch a policy from its relay.
+    pub async fn announce(&self, version: u64) -> Option<Encoded> {
+        let signature = read(&*self.store, version).await?.signature.clone();
+        self.metrics
+            .policies_sent
+            .get_or_create(&Form::ANNOUNCED)
+            .inc();
+        Some(Encoded::message(to_manager::Body::Announced(
+            PolicyAnnounced { version, signature },
+        )))
+    }
+
+    /// Counts policies that are sent.
+    pub fn count<const N: usize>(&self, delivery: &Delivery<N>) {
+        let form = match delivery {
+            Delivery::Whole(_) => Form::WHOLE,
+            Delivery::Deltas(_) => Form::DELTA,
+        };
+        let sent = self.metrics.policies_sent.get_or_create(&form);
+        sent.inc_by(N as u64);
+    }
+
+    /// A manager may name any version.
+    fn is_recent(&self, base: u64) -> bool {
+        let state = self.store.state();
+        let mut newest = state.policies().keys().rev().take(BASES);
+        newest.any(|version| *version == base)
+    }
+
+    /// Where the delta of a pair will be; none if there is no place to look for it.
+    fn place(&self, pair: Pair) -> Option<watch::Receiver<Found>> {
+        let mut places = self.places.lock();
+        places.retain(|place| !place.has_failed());
+        if let Some(place) = places.iter().find(|place| place.pair == pair) {
+            return Some(place.found.clone());
+        }
+        if places.len() >= PLACES {
+            let oldest = places.iter().position(Place::is_over)?;
+            places.remove(oldest);
+        }
+        let (tell, found) = watch::channel(None);
+        places.push_back(Place {
+            pair,
+            found: found.clone(),
+        });
+        // Goes on if the manager that asked is gone: the next one finds it.
+        let (store, turn) = (self.store.clone(), self.turn.clone());
+        tokio::spawn(async move {
+            if let Some(made) = look_for(&*store, turn, pair).await {
+                tell.send_replace(Some(made));
+            }
+        });
+        Some(found)
+    }
+}
+
+/// Takes the delta as which a policy was stored, or looks for one when it is its turn. Files are read only then, so that those of one pair at most are in
+/// memory for this. Nothing is known afterwards if they cannot be.
+async fn look_for(store: &dyn Store, turn: Arc<Semaphore>, (base, version): Pair) -> Found {
+    if let Ok(Some(stored)) = store.policy_delta(version).await
+        && stored.base_version == base
+    {
+        return Some(Some(stored.encode_to_vec().into()));
+    }
+    let turn = turn.acquire_owned().await.ok()?;
+    let old = read(store, base).await?;
+    let new = read(store, version).await?;
+    let made = tokio::task::spawn_blocking(move || {
+        // Held until the work is done, whoever still waits for it.
+        let _turn = turn;
+        let new = new.parts(version);
+        let delta = delta::make(old.parts(base), new)?;
+        let (len, whole) = (delta.encoded_len(), new.size());
+        tracing::debug!(base, version, len, whole, "a policy's delta was made");
+        delta::is_worth_it(&delta, new).then(|| delta.encode_to_vec().into())
+    });
+    match made.await {
+        Ok(made) => Some(made),
+        Err(error) => {
+            tracing::error!(base, version, %error, "no delta could be made; the policy goes whole");
+            Some(None)
+        }
+    }
+}
+
+/// A policy's files; none, which is logged, if they cannot be read.
+async fn read(store: &dyn Store, version: u64) -> Option<Arc<PolicyFiles>> {
+    match store.policy_files(version).await {
+        Ok(Some(files)) => Some(files),
+        Ok(None) => {
+            tracing::error!(version, "the policy's files are not in the store");
+            None
+        }
+        Err(error) => {
+            tracing::error!(version, %error, "the policy's files cannot be read");
+            None
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::Ordering;
+
+    use dsi_proto::delta::MAX_DELTA;
+    use dsi_proto::v1::PolicyDelta;
+
+    use super::*;
+    use crate::store::tests::slow_store::SlowStore;
+
+    /// The newest policy.
+    const NEWEST: u64 = 20;
+
+    fn start(comment: fn(u64) -> String) -> (Arc<SlowStore>, Deliveries) {
+        let store = Arc::new(SlowStore::new(NEWEST, comment));
+        let deliveries = Deliveries::new(store.clone(), Metrics::new().0, Duration::MAX);
+        (store, deliveries)
+    }
+
+    #[tokio::test]
+    async fn managers_that_come_and_go_cost_one_search_at_a_time_and_a_few_places() {
+        let (store, deliveries) = start(|_| String::new());
+        let ask = async |(base, version)| {
+            let asked = deliveries.deltas(Some(base), [version]);
+            tokio::time::timeout(Duration::from_millis(1), asked).await
+        };
+        let bases = NEWEST - PLACES as u64 / 2 - 1..;
+        let pairs: Vec<Pair> = bases
+            .take(PLACES / 2)
+            .flat_map(|base| [(base, NEWEST - 1), (base, NEWEST)])
+            .collect();
+        for _ in 0..10 {
+            for pair in &pairs {
+                assert!(ask(*pair).await.is_err(), "it is being looked for");
+            }
+        }
+        let other = (NEWEST - 1, NEWEST);
+        assert_eq!(
+            ask(other).await,
+            Ok(None),
+            "no place is free: it goes whole"
+        );
+        assert_eq!(ask((99, NEWEST)).await, Ok(None), "there is no such policy");
+        assert_eq!(store.asked(), 1);
+        // Nobody waits, and they are found all the same.
+        store.open();
+        let (base, version) = pairs[PLACES - 1];
+        let found = deliveries.deltas(Some(base), [version]).await;
+        let [delta] = found
+            .unwrap()
+            .map(|delta| PolicyDelta::decode(delta).unwrap());
+        assert_eq!(delta.base_version, base);
+        assert_eq!(store.asked(), 2 * PLACES);
+        // What was found is kept, and makes room for others.
+        let (base, version) = pairs[0];
+        assert!(deliveries.deltas(Some(base), [version]).await.is_some());
+        assert_eq!(store.asked(), 2 * PLACES);
+        assert!(deliveries.deltas(Some(other.0), [other.1]).await.is_some());
+        assert_eq!(deliveries.places.lock().len(), PLACES);
+    }
+
+    #[tokio::test]
+    async fn only_the_last_few_policies_are_a_base() {
+        let (store, deliveries) = start(|_| String::new());
+        store.open();
+        let oldest = NEWEST + 1 - BASES as u64;
+        for base in [1, oldest - 1] {
+            assert_eq!(deliveries.deltas(Some(base), [NEWEST]).await, None);
+        }
+        assert_eq!(store.asked(), 0);
+        assert!(deliveries.deltas(Some(oldest), [NEWEST]).await.is_some());
+    }
+
+    /// Two deltas, from the one before it: one that is just short enough, and one that is not.
+    async fn last_but_one_only(comment: fn(u64) -> String) {
+        let (store, deliveries) = start(comment);
+        store.open();
+        let base = Some(NEWEST - 2);
+        assert!(deliveries.deltas(base, [NEWEST - 1]).await.is_some());
+        assert_eq!(deliveries.deltas(base, [NEWEST]).await, None);
+        assert_eq!(deliveries.deltas(base, [NEWEST - 1, NEWEST]).await, None);
+    }
+
+    #[tokio::test]
+    async fn delta_that_is_too_long_goes_whole() {
+        last_but_one_only(|version| match version {
+            NEWEST => "x".repeat(MAX_DELTA),
+            _ if version == NEWEST - 1 => "x".repeat(MAX_DELTA - 1024),
+            _ => String::new(),
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn what_could_not_be_read_is_tried_again() {
+        let (store, deliveries) = start(|_| String::new());
+        store.open();
+        let base = Some(NEWEST - 1);
+        store.broken.store(true, Ordering::Relaxed);
+        assert_eq!(deliveries.deltas(base, [NEWEST]).await, None);
+        store.broken.store(false, Ordering::Relaxed);
+        assert!(deliveries.deltas(base, [NEWEST]).await.is_some());
+    }
+}

@@ -1,0 +1,356 @@
+//! Encodes messages for managers, so that data which thousands of them share is in memory once, however slowly they
+//! read.
+//!
+//! This is the only hand-written gRPC and protobuf encoding in the server. It relies on protobuf's rule that a reader
+//! merges concatenated encoded pieces into one message.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::vec;
+
+use dsi_proto::v1::{self, ToManager, to_manager};
+use http_body::{Body, Frame};
+use prost::Message;
+use prost::bytes::{BufMut as _, Bytes, BytesMut};
+use prost::encoding::{WireType, encode_key, encode_varint};
+use tokio::sync::mpsc;
+use tonic::Status;
+use tonic::codegen::http;
+
+use super::node_map::NodeMapUpdate;
+use crate::store::PolicyFiles;
+
+/// What is sent of policies.
+#[derive(Clone, Debug)]
+pub enum Delivery<const N: usize> {
+    /// All of each.
+    Whole([Encoded; N]),
+    /// What changes the one that the manager has into each.
+    Deltas([Bytes; N]),
+}
+
+impl<const N: usize> Delivery<N> {
+    /// Whether they are deltas.
+    pub fn is_delta(&self) -> bool {
+        matches!(self, Self::Deltas(_))
+    }
+}
+
+/// The numbers of the fields that are put together here, by message.
+mod number {
+    /// In `ToManager`.
+    pub const POLICY: u32 = 1;
+    pub const KEYS: u32 = 3;
+    pub const TRIAL: u32 = 5;
+    pub const POLICY_DELTA: u32 = 7;
+    pub const PEERS: u32 = 8;
+    /// In `Peers`.
+    pub const PEERS_NODES: u32 = 3;
+    pub const PEERS_KEYS: u32 = 5;
+    /// In `Trial`.
+    pub const TRIAL_POLICY: u32 = 1;
+    pub const TRIAL_WAY_BACK: u32 = 2;
+    pub const TRIAL_DELTAS: u32 = 4;
+    /// In `PolicyBundle`.
+    pub const BUNDLE_IMAGE: u32 = 2;
+    pub const BUNDLE_SOURCE: u32 = 3;
+    pub const BUNDLE_SIGNATURE: u32 = 4;
+}
+
+/// Shorter pieces are copied: handing one on costs more.
+const SHORT: usize = 1024;
+
+/// A message or a part of one, in pieces.
+#[derive(Clone, Debug, Default)]
+pub struct Encoded(Vec<Bytes>);
+
+impl Encoded {
+    /// A message that is nobody else's.
+    pub fn message(body: to_manager::Body) -> Self {
+        Self::alone(&ToManager { body: Some(body) })
+    }
+
+    /// What a manager is told of the nodes; the map is shared.
+    pub fn peers(NodeMapUpdate { mut peers, keys }: NodeMapUpdate) -> Self {
+        let nodes = std::mem::take(&mut peers.nodes);
+        let nodes = Self(vec![nodes]).in_field(number::PEERS_NODES);
+        let keys = keys
+            .into_iter()
+            .map(|keys| Self(vec![keys]).in_field(number::PEERS_KEYS));
+        let all = keys.fold(Self::alone(&peers).and(nodes), Self::and);
+        all.in_field(number::PEERS)
+    }
+
+    /// The keys of one epoch, for a manager that is told of nodes and keys apart.
+    pub fn keys(keys: Bytes) -> Self {
+        Self(vec![keys]).in_field(number::KEYS)
+    }
+
+    /// A policy.
+    pub fn policy(policy: Delivery<1>) -> Self {
+        match policy {
+            Delivery::Whole([policy]) => policy.in_field(number::POLICY),
+            Delivery::Deltas([delta]) => Self(vec![delta]).in_field(number::POLICY_DELTA),
+        }
+    }
+
+    /// A policy that has to be confirmed within so many milliseconds, and its way back.
+    pub fn trial(policies: Delivery<2>, left_ms: u64) -> Self {
+        let left = Self::alone(&v1::Trial {
+            left_ms,
+            ..v1::Trial::default()
+        });
+        let trial = match policies {
+            Delivery::Whole([policy, way_back]) => left
+                .and(policy.in_field(number::TRIAL_POLICY))
+                .and(way_back.in_field(number::TRIAL_WAY_BACK)),
+            Delivery::Deltas(deltas) => deltas.into_iter().fold(left, |trial, delta| {
+                trial.and(Self(vec![delta]).in_field(number::TRIAL_DELTAS))
+            }),
+        };
+        trial.in_field(number::TRIAL)
+    }
+
+    /// What a `PolicyBundle` says. The files stay where they are.
+    pub fn bundle(version: u64, files: &Arc<PolicyFiles>) -> Self {
+        let file =
+            |number, of| Self(vec![Bytes::from_owner(File(files.clone(), of))]).in_field(number);
+        let bundle = v1::PolicyBundle {
+            version,
+            ..v1::PolicyBundle::default()
+        };
+        Self::alone(&bundle)
+            .and(file(number::BUNDLE_IMAGE, |files| &files.image))
+            .and(file(number::BUNDLE_SOURCE, |files| &files.source))
+            .and(file(number::BUNDLE_SIGNATURE, |files| &files.signature))
+    }
+
+    /// What a manager reads.
+    #[cfg(test)]
+    pub fn read(&self) -> to_manager::Body {
+        let message = ToManager::decode(self.0.concat().as_slice());
+        message.unwrap().body.unwrap()
+    }
+
+    fn alone(message: &impl Message) -> Self {
+        Self(vec![message.encode_to_vec().into()])
+    }
+
+    /// What a field says that has this as its content.
+    fn in_field(self, number: u32) -> Self {
+        let mut head = Vec::new();
+        encode_key(number, WireType::LengthDelimited, &mut head);
+        encode_varint(self.len() as u64, &mut head);
+        Self(vec![head.into()]).and(self)
+    }
+
+    fn and(mut self, mut other: Self) -> Self {
+        self.0.append(&mut other.0);
+        self
+    }
+
+    fn len(&self) -> usize {
+        self.0.iter().map(Bytes::len).sum()
+    }
+
+    /// As gRPC sends a message: whether it is compressed, which it is not, and its length come first.
+    fn framed(&self) -> Vec<Bytes> {
+        let mut framed = Vec::new();
+        let mut short = BytesMut::with_capacity(64);
+        short.put_u8(0);
+        short.put_u32(u32::try_from(self.len()).expect("no message has 4 GiB"));
+        for piece in &self.0 {
+            if piece.len() < SHORT {
+                short.put_slice(piece);
+                continue;
+            }
+            framed.push(short.split().freeze());
+            framed.push(piece.clone());
+        }
+        framed.push(short.freeze());
+        framed.retain(|piece| !piece.is_empty());
+        framed
+    }
+}
+
+/// One of a policy's files.
+struct File(Arc<PolicyFiles>, fn(&PolicyFiles) -> &[u8]);
+
+impl AsRef<[u8]> for File {
+    fn as_ref(&self) -> &[u8] {
+        (self.1)(&self.0)
+    }
+}
+
+/// The answer to a manager: messages, then how it ended.
+pub struct Outgoing {
+    messages: mpsc::Receiver<Result<Encoded, Status>>,
+    /// What is left of the message that is being sent.
+    pieces: vec::IntoIter<Bytes>,
+    over: bool,
+}
+
+impl From<mpsc::Receiver<Result<Encoded, Status>>> for Outgoing {
+    fn from(messages: mpsc::Receiver<Result<Encoded, Status>>) -> Self {
+        Self {
+            messages,
+            pieces: Vec::new().into_iter(),
+            over: false,
+        }
+    }
+}
+
+impl Body for Outgoing {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        task: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        loop {
+            if let Some(piece) = self.pieces.next() {
+                return Poll::Ready(Some(Ok(Frame::data(piece))));
+            }
+            if self.over {
+                return Poll::Ready(None);
+            }
+            let status = match ready!(self.messages.poll_recv(task)) {
+                Some(Ok(message)) => {
+                    self.pieces = message.framed().into_iter();
+                    continue;
+                }
+                Some(Err(status)) => status,
+                None => Status::ok(""),
+            };
+            self.over = true;
+            let mut end = http::HeaderMap::new();
+            let end = status.add_header(&mut end).map(|()| Frame::trailers(end));
+            return Poll::Ready(Some(end));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::{Code, Streaming};
+    use tonic_prost::ProstDecoder;
+
+    use super::*;
+
+    fn files(version: u8) -> Arc<PolicyFiles> {
+        Arc::new(PolicyFiles {
+            image: vec![version; 2 * SHORT],
+            source: vec![version + 1; SHORT],
+            signature: vec![version + 2; 64],
+        })
+    }
+
+    fn bundle(version: u8) -> v1::PolicyBundle {
+        let files = files(version);
+        v1::PolicyBundle {
+            version: version.into(),
+            image: files.image.clone(),
+            source: files.source.clone(),
+            signature: files.signature.clone(),
+        }
+    }
+
+    fn whole<const N: usize>(versions: [u8; N]) -> Delivery<N> {
+        Delivery::Whole(versions.map(|version| Encoded::bundle(version.into(), &files(version))))
+    }
+
+    #[test]
+    fn message_of_pieces_says_what_they_say() {
+        let policy = Encoded::policy(whole([1]));
+        assert_eq!(policy.read(), to_manager::Body::Policy(bundle(1)));
+        let deltas = [1, 2].map(|version| v1::PolicyDelta {
+            version,
+            added_source: vec![0; SHORT].into(),
+            ..v1::PolicyDelta::default()
+        });
+        let encoded = || deltas.each_ref().map(|delta| delta.encode_to_vec().into());
+        let [first, _] = encoded();
+        let delta = Encoded::policy(Delivery::Deltas([first]));
+        assert_eq!(
+            delta.read(),
+            to_manager::Body::PolicyDelta(deltas[0].clone())
+        );
+
+        let trial = v1::Trial {
+            policy: Some(bundle(1)),
+            way_back: Some(bundle(2)),
+            left_ms: 7,
+            deltas: vec![],
+        };
+        let read = Encoded::trial(whole([1, 2]), 7).read();
+        assert_eq!(read, to_manager::Body::Trial(trial));
+        let trial = v1::Trial {
+            left_ms: 7,
+            deltas: deltas.to_vec(),
+            ..v1::Trial::default()
+        };
+        let read = Encoded::trial(Delivery::Deltas(encoded()), 7).read();
+        assert_eq!(read, to_manager::Body::Trial(trial));
+
+        let peers = v1::Peers {
+            tag: vec![1],
+            nodes: vec![2; SHORT].into(),
+            gone: vec![3],
+            self_snid: 4,
+            ..v1::Peers::default()
+        };
+        let keys = [1, 2].map(|epoch| v1::Keys {
+            epoch,
+            ..v1::Keys::default()
+        });
+        let told = NodeMapUpdate {
+            peers: peers.clone(),
+            keys: keys.iter().map(|it| it.encode_to_vec().into()).collect(),
+        };
+        let read = Encoded::keys(told.keys[0].clone()).read();
+        assert_eq!(read, to_manager::Body::Keys(keys[0].clone()));
+        let keys = keys.into();
+        let read = Encoded::peers(told).read();
+        assert_eq!(read, to_manager::Body::Peers(v1::Peers { keys, ..peers }));
+    }
+
+    #[test]
+    fn policy_is_sent_from_where_it_is() {
+        let files = files(1);
+        let sent = Encoded::policy(Delivery::Whole([Encoded::bundle(1, &files)])).framed();
+        for file in [&files.image, &files.source] {
+            assert!(sent.iter().any(|piece| piece.as_ptr() == file.as_ptr()));
+        }
+    }
+
+    #[tokio::test]
+    async fn manager_reads_each_message_and_how_it_ended() {
+        for (end, code) in [
+            (None, None),
+            (Some(Status::unavailable("gone")), Some(Code::Unavailable)),
+        ] {
+            let (to_manager, messages) = mpsc::channel(4);
+            let taken = to_manager::Body::AuditTaken(v1::AuditTaken { sequence: 5 });
+            let sent = [Encoded::message(taken), Encoded::policy(whole([1]))];
+            for message in sent.clone() {
+                to_manager.send(Ok(message)).await.unwrap();
+            }
+            if let Some(end) = end {
+                to_manager.send(Err(end)).await.unwrap();
+            }
+            drop(to_manager);
+            let decoder = ProstDecoder::<ToManager>::default();
+            let status = http::StatusCode::OK;
+            let body = Outgoing::from(messages);
+            let mut read = Streaming::new_response(decoder, body, status, None, None);
+            for message in sent {
+                let read = read.message().await.unwrap().unwrap();
+                assert_eq!(read.body, Some(message.read()));
+            }
+            let end = read.message().await;
+            assert_eq!(end.err().map(|status| status.code()), code);
+        }
+    }
+}

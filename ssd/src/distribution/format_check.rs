@@ -1,0 +1,90 @@
+//! Refuses a policy whose image is newer than some nodes can read.
+//!
+//! What a node reads is known from its manager's Hello, in memory only. Other servers need no check: they replicate and serve
+//! images without reading them.
+
+use std::fmt;
+
+use super::registry::ManagerRegistry;
+use crate::state::Node;
+
+/// Nodes that are named in one refusal. It travels in an HTTP/2 header.
+const MAX_NAMED: usize = 32;
+
+/// Why a policy's image version is refused.
+#[derive(Debug, PartialEq, Eq)]
+pub struct TooNew {
+    format: u32,
+    /// Connected nodes that cannot read it.
+    old: Vec<String>,
+    /// Offline nodes that are not known to read it.
+    offline: Vec<String>,
+}
+
+impl std::error::Error for TooNew {}
+
+impl fmt::Display for TooNew {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the policy needs image version {}", self.format)?;
+        if !self.old.is_empty() {
+            write!(
+                f,
+                "; these nodes cannot enforce it: {}. Upgrade the packages dsi and dsi-module on them and reboot them, or \
+                 take them out with `dsictl node quarantine`",
+                listed(&self.old)
+            )?;
+        }
+        if !self.offline.is_empty() {
+            write!(
+                f,
+                "; these nodes are offline and not known to support it: {}. Wait for them, or use --force: a node that \
+                 returns with an old module then keeps its current policy until it is upgraded",
+                listed(&self.offline)
+            )?;
+        }
+        Ok(())
+    }
+}
+
+fn listed(names: &[String]) -> String {
+    match names.split_at_checked(MAX_NAMED) {
+        Some((first, rest)) if !rest.is_empty() => format!(
+            "{} and {} more (see image_format in `dsictl node list --json`)",
+            first.join(", "),
+            rest.len()
+        ),
+        _ => names.join(", "),
+    }
+}
+
+/// Checks that these nodes can read an image version; those that are offline only if `include_offline` is set.
+///
+/// # Errors
+/// The nodes that cannot.
+pub fn check<'a>(
+    format: u32,
+    nodes: impl Iterator<Item = &'a Node>,
+    hub: &ManagerRegistry,
+    include_offline: bool,
+) -> Result<(), TooNew> {
+    let (mut old, mut offline) = (Vec::new(), Vec::new());
+    for node in nodes {
+        // A node that never had keys has only just joined. It has no policy to be left behind with.
+        let has_run = node.verifies_epoch > 0;
+        match hub.image_format(node.snid) {
+            Some(reads) if reads >= format => {}
+            None if !has_run => {}
+            _ if hub.is_connected(node.snid) => old.push(node.name.clone()),
+            _ if include_offline => offline.push(node.name.clone()),
+            _ => {}
+        }
+    }
+    if old.is_empty() && offline.is_empty() {
+        return Ok(());
+    }
+    Err(TooNew {
+        format,
+        old,
+        offline,
+    })
+}

@@ -1,0 +1,14 @@
+//! Gets policies, the node map and keys to the managers: what is accepted, who is connected, and what each is sent.
+
+pub(crate) mod context;
+pub(crate) mod delivery;
+pub(crate) mod encode;
+pub(crate) mod format_check;
+mod heartbeats;
+pub mod label_keys;
+pub mod limits;
+pub(crate) mod node_map;
+pub(crate) mod notices;
+pub mod policy_check;
+pub mod registry;
+pub(crate) mod session;

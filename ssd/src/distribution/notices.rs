@@ -1,0 +1,75 @@
+//! Messages that are the same for all managers, sent when they connect and on every change. They are built once for
+//! all.
+
+use dsi_proto::tls::OwnCredentials;
+use dsi_proto::v1::to_manager::Body;
+use dsi_proto::v1::{Revocations, Servers};
+use tokio::sync::{mpsc, watch};
+use tonic::Status;
+
+use super::encode::Encoded;
+use crate::identity::ca;
+use crate::store::Store;
+
+/// The newest messages.
+pub type Notices = watch::Receiver<Vec<Body>>;
+
+/// Keeps them up to date.
+pub async fn keep(store: &dyn Store, mut ca: ca::Current, notices: watch::Sender<Vec<Body>>) {
+    let mut news = store.news();
+    let mut revocations = None;
+    loop {
+        let now = ca.borrow_and_update().clone();
+        let addresses = store
+            .state()
+            .servers()
+            .addresses()
+            .map(ToString::to_string)
+            .collect();
+        let mut bodies = vec![Body::Servers(Servers { addresses })];
+        let roots = now.roots(store.state().roots());
+        if !roots.ca_der.is_empty() {
+            bodies.push(Body::Roots(roots));
+        }
+        revoke(store, &now.credentials.own, &mut revocations);
+        bodies.extend(revocations.clone().map(Body::Revocations));
+        if *notices.borrow() != bodies {
+            notices.send_replace(bodies);
+        }
+        tokio::select! {
+            Ok(()) = ca.changed() => {}
+            Ok(()) = news.changed() => {}
+            else => return,
+        }
+    }
+}
+
+/// Signs who is revoked, if that is news or the server has another certificate.
+fn revoke(store: &dyn Store, server: &OwnCredentials, signed: &mut Option<Revocations>) {
+    let (version, snids) = {
+        let state = store.state();
+        (state.node_map_version(), state.revoked())
+    };
+    let is_known = signed.as_ref().map_or(snids.is_empty(), |signed| {
+        signed.snids == snids && signed.certificate_der == server.certificate_der
+    });
+    if !is_known {
+        match Revocations::sign(version, snids, server) {
+            Ok(revocations) => *signed = Some(revocations),
+            Err(error) => tracing::error!(%error, "managers get no revocations to pass on"),
+        }
+    }
+}
+
+/// Sends them to one manager, until it or the server is gone.
+pub async fn send(mut notices: Notices, outgoing: &mpsc::Sender<Result<Encoded, Status>>) {
+    notices.mark_changed();
+    while notices.changed().await.is_ok() {
+        let bodies = notices.borrow_and_update().clone();
+        for body in bodies {
+            if outgoing.send(Ok(Encoded::message(body))).await.is_err() {
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,359 @@
+//! Verifies a policy before the server accepts it: it is signed, it is for this cluster, and its image matches its
+//! source.
+//!
+//! The source is compiled again and must give the same bytes, so that nobody, not even the signer, can show one text
+//! and enforce another. The same holds for a policy that arrives as a delta.
+
+use std::sync::Arc;
+
+use dsi_engine::image::header;
+use dsi_proto::delta;
+use dsi_proto::policy::{self, PolicyFault, VerifiedPolicy};
+use dsi_proto::signers::Signers;
+use dsi_proto::v1::{PolicyBundle, PolicyDelta};
+use dsp_schema::foresight::{Compiled, CutOff, ForesightError, cut_off};
+use dsp_schema::{CompileError, CompileInput, Faults, Reading};
+use parking_lot::Mutex;
+use uuid::Uuid;
+
+use crate::state::{PolicyRecord, Standing};
+use crate::store::PolicyFiles;
+
+/// Name of the source in messages; the server has no file of it.
+const SOURCE_NAME: &str = "policy.xml";
+
+/// Longest text of faults in the XML that is sent back.
+const MAX_REPORT: usize = 4096;
+
+/// How far the version of a policy may be above the newest. `dsictl` takes the next one; some room is for policies that were
+/// signed at the same time and never came.
+const MOST_AHEAD: u64 = 16;
+
+/// How many versions nodes can have that the server has lost, as by an old backup. What a node says beyond that counts for
+/// nothing: one that lies could have the versions used up.
+const MOST_LOST: u64 = 1 << 16;
+
+fn listed(found: &[CutOff]) -> String {
+    let found: Vec<String> = found.iter().map(ToString::to_string).collect();
+    found.join("; ")
+}
+
+/// Why the server rejects a policy.
+#[derive(Debug, thiserror::Error)]
+pub enum PolicyError {
+    /// It is not believed.
+    #[error(transparent)]
+    Fault(#[from] PolicyFault),
+    /// Nothing that is believed comes of a delta. The whole policy may be fine.
+    #[error("no policy comes of the delta: {0}; send it whole")]
+    Delta(String),
+    /// The source is no policy.
+    #[error("the policy's source is not valid:\n{0}")]
+    Source(String),
+    /// The source gives no image.
+    #[error("the policy's source cannot be compiled: {0}")]
+    Compile(#[from] CompileError),
+    /// It cuts off ports that none may.
+    #[error(
+        "the policy would cut off a fail-safe port of the cluster: {}; let it through, or force the policy \
+         (`dsictl policy apply --force`)",
+        listed(.0)
+    )]
+    CutsOff(Vec<CutOff>),
+    /// Its version leaves out many, and no policy could follow the highest one that there is.
+    #[error(
+        "policy version {offered} is more than {MOST_AHEAD} above {newest}, the newest of this cluster; sign it as version {}",
+        .newest.saturating_add(1)
+    )]
+    LeavesOut {
+        /// Its version.
+        offered: u64,
+        /// Newest version.
+        newest: u64,
+    },
+    /// Nodes have newer ones than the server, and would keep them.
+    #[error(
+        "nodes have policy {nodes}, and would not take policy {offered}: this server's data are older than theirs. Restore a \
+         newer backup, or sign it as version {}, above theirs (`dsictl policy apply --force`)",
+        .nodes.saturating_add(1)
+    )]
+    Passed {
+        /// Its version.
+        offered: u64,
+        /// The newest of the nodes.
+        nodes: u64,
+    },
+    /// The image is another one.
+    #[error(
+        "the image is not what its source compiles to (first difference at byte {at}); sign the image that the `dsictl` of this release makes"
+    )]
+    OtherImage {
+        /// Offset of the first byte that differs.
+        at: usize,
+    },
+}
+
+/// A policy that the server takes if its version rises.
+#[derive(Debug)]
+pub struct AcceptedPolicy {
+    verified: VerifiedPolicy,
+    label: String,
+    quarantine: bool,
+    read_in_part: bool,
+}
+
+impl AcceptedPolicy {
+    /// Whether only the changes of its source had to be read.
+    pub fn was_read_in_part(&self) -> bool {
+        self.read_in_part
+    }
+
+    /// What is known about it, once it is applied.
+    pub fn record(&self, comment: &str, applied_by: &str, applied_unix_ms: i64) -> PolicyRecord {
+        let meta = self.verified.meta();
+        PolicyRecord {
+            version: meta.version(),
+            enforcing: meta.enforcing(),
+            label: self.label.clone(),
+            comment: comment.to_owned(),
+            applied_by: applied_by.to_owned(),
+            applied_unix_ms,
+            rules: meta.rules(),
+            image_bytes: self.verified.bundle().image.len() as u64,
+            source_sha256: *meta.source_sha256(),
+            signers_version: self.verified.signers_version(),
+            standing: Standing::Plain,
+            quarantine: self.quarantine,
+        }
+    }
+
+    /// The version of its image's format.
+    pub fn image_format(&self) -> u32 {
+        self.verified.meta().format()
+    }
+
+    /// Whether a stored policy's image has the same format.
+    pub fn has_format_of(&self, other: &PolicyFiles) -> bool {
+        let magic = ..header::TOTAL_LEN;
+        self.verified.bundle().image.get(magic) == other.image.get(magic)
+    }
+
+    /// The cluster in its header.
+    pub fn cluster(&self) -> Uuid {
+        Uuid::from_bytes(*self.verified.meta().cluster())
+    }
+
+    /// Its files.
+    pub fn into_files(self) -> PolicyFiles {
+        self.verified.into_bundle().into()
+    }
+}
+
+/// The newest of these policies of nodes that can be one of the cluster's, where that is newer than the server's.
+pub fn lost(newest: u64, of_nodes: impl Iterator<Item = u64>) -> Option<u64> {
+    of_nodes
+        .filter(|its| *its > newest && its - newest <= MOST_LOST)
+        .max()
+}
+
+/// Refuses a version that leaves out many, or that nodes have passed which have newer policies than the server (`lost`). To be
+/// asked before anything is proposed to the store: what it has taken once holds, whatever a later release says.
+///
+/// # Errors
+/// [`PolicyError::LeavesOut`], [`PolicyError::Passed`].
+pub fn follows(offered: u64, newest: u64, lost: Option<u64>) -> Result<(), PolicyError> {
+    if let Some(nodes) = lost
+        && offered > newest
+        && offered <= nodes
+    {
+        return Err(PolicyError::Passed { offered, nodes });
+    }
+    let newest = lost.unwrap_or(newest);
+    if offered.saturating_sub(newest) > MOST_AHEAD {
+        return Err(PolicyError::LeavesOut { offered, newest });
+    }
+    Ok(())
+}
+
+/// A policy as an administrator submitted it.
+#[derive(Debug)]
+pub enum SubmittedPolicy {
+    /// All of it.
+    Whole(PolicyBundle),
+    /// What changes a stored one into it, and the files of that one.
+    Delta(PolicyDelta, Arc<PolicyFiles>),
+}
+
+/// Verifies policies. It caches the last parsed document, so that only the changed parts of the next one are parsed.
+#[derive(Debug, Default)]
+pub struct PolicyChecker(Mutex<Option<Reading>>);
+
+impl PolicyChecker {
+    /// Checks everything about a policy that one server can check alone. Takes a while for a large one.
+    ///
+    /// # Errors
+    /// See [`PolicyError`].
+    pub fn check(
+        &self,
+        offer: SubmittedPolicy,
+        signers: &Signers,
+        cluster: Uuid,
+    ) -> Result<AcceptedPolicy, PolicyError> {
+        // No XML is read before it is known to be signed: a few lines of it can cost seconds, and hundreds of megabytes.
+        let (verified, reading) = match offer {
+            SubmittedPolicy::Whole(bundle) => {
+                let verified = policy::verify(bundle, signers, cluster)?;
+                // The memory of one is enough.
+                drop(self.0.lock().take());
+                let reading = Reading::new(SOURCE_NAME, &verified.bundle().source);
+                (verified, reading)
+            }
+            SubmittedPolicy::Delta(delta, base) => {
+                let unusable = |fault: &dyn ToString| PolicyError::Delta(fault.to_string());
+                let bundle = delta::apply(base.parts(delta.base_version), &delta);
+                let verified =
+                    policy::verify(bundle.map_err(|it| unusable(&it))?, signers, cluster);
+                let verified = verified.map_err(|it| unusable(&it))?;
+                let edits = delta::edits(&delta.source).map_err(|it| unusable(&it))?;
+                let reading = self.read(&base, edits, &verified);
+                (verified, reading)
+            }
+        };
+        let reading = reading.map_err(|faults| invalid(&faults))?;
+        let input = CompileInput {
+            cluster_uuid: *cluster.as_bytes(),
+            version: verified.version(),
+        };
+        let compiled = dsp_schema::compile(reading.dsp(), &input)?;
+        let image = &verified.bundle().image;
+        if compiled != *image {
+            let same = compiled
+                .iter()
+                .zip(image)
+                .take_while(|(ours, theirs)| ours == theirs)
+                .count();
+            return Err(PolicyError::OtherImage { at: same });
+        }
+        let accepted = AcceptedPolicy {
+            verified,
+            label: reading.dsp().version_label.clone().unwrap_or_default(),
+            quarantine: reading.dsp().quarantine,
+            read_in_part: reading.was_partial(),
+        };
+        *self.0.lock() = Some(reading);
+        Ok(accepted)
+    }
+
+    /// Reads a source that these edits have made of that of a stored policy.
+    fn read(
+        &self,
+        base: &PolicyFiles,
+        edits: &[[u32; 3]],
+        new: &VerifiedPolicy,
+    ) -> Result<Reading, Faults> {
+        let (source, sha256) = (&new.bundle().source, *new.meta().source_sha256());
+        // A stored image names its source.
+        let of_base = base
+            .image
+            .get(header::SOURCE..)
+            .and_then(<[u8]>::first_chunk);
+        let last = self.0.lock().take();
+        match last.filter(|last| Some(&last.dsp().source_sha256) == of_base) {
+            Some(last) => last.change(SOURCE_NAME, &base.source, source, edits, sha256),
+            None => Reading::new(SOURCE_NAME, source),
+        }
+    }
+}
+
+fn invalid(faults: &Faults) -> PolicyError {
+    let mut report = dsp_schema::report::render(faults, false);
+    if report.len() > MAX_REPORT {
+        report.truncate(
+            (0..=MAX_REPORT)
+                .rev()
+                .find(|&end| report.is_char_boundary(end))
+                .unwrap_or(0),
+        );
+        report.push_str("\n…");
+    }
+    PolicyError::Source(report)
+}
+
+/// What a policy would cut off of ports that none may, compared with the one in force, which is given with its version. `now`:
+/// seconds since 1970. Takes a while for large ones.
+///
+/// # Errors
+/// [`PolicyError::CutsOff`] with the rules that are to blame.
+pub fn hold_open(
+    accepted: &AcceptedPolicy,
+    in_force: Option<(u64, Arc<PolicyFiles>)>,
+    ports: &[u16],
+    now: u64,
+) -> Result<(), PolicyError> {
+    let unreadable = |error: ForesightError| PolicyError::Source(error.to_string());
+    let image = &accepted.verified.bundle().image;
+    // The images say whether there is anything to refuse. The documents, which take far longer to read, say it in words.
+    let decides = Compiled::of_image(image.clone(), ports).map_err(unreadable)?;
+    let before = in_force
+        .as_ref()
+        .and_then(|(_, files)| Compiled::of_image(files.image.clone(), ports).ok());
+    let before = before.as_ref().map(|policy| (policy, SOURCE_NAME));
+    if cut_off((&decides, SOURCE_NAME), before, ports, now).is_empty() {
+        return Ok(());
+    }
+    let document = dsp_schema::parse(SOURCE_NAME, &accepted.verified.bundle().source);
+    let document = document.map_err(|faults| invalid(&faults))?;
+    let policy = Compiled::with_image(document, image.clone());
+    let policy = policy.map_err(unreadable)?;
+    // Without the one in force, or with one that is not read any more, all is held open.
+    let before = in_force.and_then(|(version, files)| {
+        let name = format!("policy {version}");
+        let document = dsp_schema::parse(&name, &files.source).ok()?;
+        Some((
+            Compiled::with_image(document, files.image.clone()).ok()?,
+            name,
+        ))
+    });
+    let before = before
+        .as_ref()
+        .map(|(policy, name)| (policy, name.as_str()));
+    match cut_off((&policy, SOURCE_NAME), before, ports, now) {
+        found if found.is_empty() => Ok(()),
+        found => Err(PolicyError::CutsOff(found)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_version_follows_the_newest_that_the_server_or_a_node_has() {
+        let is = |offered, of_nodes: &[u64]| {
+            let lost = lost(5, of_nodes.iter().copied());
+            match follows(offered, 5, lost) {
+                Ok(()) => "taken",
+                Err(PolicyError::Passed { .. }) => "passed",
+                Err(PolicyError::LeavesOut { .. }) => "leaves out",
+                Err(other) => panic!("{other}"),
+            }
+        };
+        for (of_nodes, offered, expected) in [
+            (&[][..], 6, "taken"),
+            (&[0, 5], 21, "taken"),
+            (&[0, 5], 22, "leaves out"),
+            (&[40, 5, 30], 6, "passed"),
+            (&[40, 5, 30], 40, "passed"),
+            (&[40, 5, 30], 41, "taken"),
+            (&[40, 5, 30], 56, "taken"),
+            (&[40, 5, 30], 57, "leaves out"),
+            // What does not rise is for the store to say.
+            (&[40], 5, "taken"),
+            // Nobody believes these.
+            (&[u64::MAX, 6 + MOST_LOST], 6, "taken"),
+            (&[u64::MAX, 6 + MOST_LOST], 22, "leaves out"),
+        ] {
+            assert_eq!(is(offered, of_nodes), expected, "{offered} {of_nodes:?}");
+        }
+    }
+}

@@ -1,0 +1,525 @@
+//! The connected managers, and the status that each reported last.
+//!
+//! It is kept in memory only, because managers report again when they reconnect. If a node has two streams, the newer
+//! one counts and the older one is closed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use dsi_engine::image::FORMAT;
+use dsi_proto::{MAX_UNCONFINED_UNITS, UNREPORTED_IMAGE_FORMAT, v1};
+use parking_lot::Mutex;
+use tokio::sync::broadcast;
+use tokio_util::sync::CancellationToken;
+
+use super::policy_check;
+use crate::metrics::Metrics;
+use crate::state::{Node, SnId, State};
+
+/// Longest text that is kept of a manager's.
+const MAX_TEXT: usize = 1024;
+
+/// Longest name of a systemd unit, and of a process.
+const MAX_UNIT: usize = 255;
+const MAX_COMM: usize = 16;
+
+/// Changes that a slow watcher may fall behind before it has to look at everything again.
+const CHANGES: usize = 1024;
+
+/// The status that a manager reported last.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ManagerReport {
+    /// Release of the module in its kernel; empty if none is loaded.
+    pub module_version: String,
+    /// Policy that its kernel enforces.
+    pub policy_version: u64,
+    /// What its kernel does with a refusal.
+    pub mode: String,
+    /// Key epoch that its kernel stamps with.
+    pub key_epoch: u32,
+    /// Node map that its kernel has.
+    pub node_map_version: u64,
+    /// Changes of the signers that its kernel has.
+    pub signers_version: u64,
+    /// Changes of the signers that the manager has.
+    pub known_signers_version: u64,
+    /// Why the last thing could not be applied.
+    pub error: String,
+    /// The policy that it refused last.
+    pub refused_policy_version: u64,
+}
+
+impl From<&v1::Hello> for ManagerReport {
+    fn from(hello: &v1::Hello) -> Self {
+        Self {
+            module_version: tame(&hello.module_version),
+            policy_version: hello.policy_version,
+            key_epoch: hello.key_epoch,
+            known_signers_version: hello.signers_version,
+            ..Self::default()
+        }
+    }
+}
+
+impl ManagerReport {
+    /// Whether its policy is above the highest version that this server has. Whatever the server applies under that version
+    /// later, is another one.
+    fn is_unknown(&self, highest: u64) -> bool {
+        self.policy_version > highest
+    }
+
+    /// What the node knows and this server does not, whose data are then older than the node's.
+    pub fn ahead(&self, state: &State) -> Option<String> {
+        let policy = (self.policy_version, state.highest_policy());
+        let signers = (self.known_signers_version, state.signers().version());
+        let newer = [("policy", policy), ("policy signers", signers)]
+            .into_iter()
+            .filter(|(_, (its, ours))| its > ours)
+            .map(|(what, (its, ours))| format!("{what} {its}, and this server {ours}"))
+            .collect::<Vec<_>>();
+        (!newer.is_empty()).then(|| {
+            format!(
+                "the node has {}: this server's data are older, as after an old backup. If this is the only server, restore a \
+                 newer backup; otherwise remove it and add another",
+                newer.join("; ")
+            )
+        })
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+struct Live {
+    session: Option<(u64, CancellationToken)>,
+    report: ManagerReport,
+    last_seen_unix_ms: i64,
+    /// The newest policy image version that the node reads.
+    image_format: u32,
+    scan: Option<v1::ProcessScan>,
+}
+
+impl Live {
+    /// The fix for a node that has refused a policy and reads only older images than this server makes.
+    fn outdated(&self) -> Option<String> {
+        let has_refused = self.report.refused_policy_version > self.report.policy_version;
+        (has_refused && self.image_format < FORMAT).then(|| {
+            format!(
+                "the node reads policy images only up to version {}: upgrade the packages dsi and dsi-module on it and reboot it",
+                self.image_format
+            )
+        })
+    }
+}
+
+/// The connected managers, as this server sees them.
+#[derive(Clone)]
+pub struct ManagerRegistry {
+    shared: Arc<Mutex<Shared>>,
+    changes: broadcast::Sender<SnId>,
+    metrics: Arc<Metrics>,
+}
+
+#[derive(Default)]
+struct Shared {
+    nodes: BTreeMap<SnId, Live>,
+    sessions: u64,
+}
+
+/// How far a policy has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// Connected nodes whose kernels enforce it, or a newer one of this server's.
+    pub enforcing: u32,
+    /// Connected nodes that have refused it, or keep one that this server does not have.
+    pub refused: u32,
+    /// Connected nodes.
+    pub expected: u32,
+}
+
+impl Progress {
+    /// Whether every connected node has answered.
+    pub fn is_done(self) -> bool {
+        self.enforcing + self.refused >= self.expected
+    }
+}
+
+impl ManagerRegistry {
+    /// Nobody is connected yet.
+    pub fn new(metrics: Arc<Metrics>) -> Self {
+        Self {
+            shared: Arc::default(),
+            changes: broadcast::channel(CHANGES).0,
+            metrics,
+        }
+    }
+
+    /// A manager has connected. Its former session, if there still is one, is ended.
+    pub fn connect(&self, snid: SnId, hello: &v1::Hello, now_unix_ms: i64) -> Session {
+        let ended = CancellationToken::new();
+        let id = {
+            let mut shared = self.shared.lock();
+            shared.sessions += 1;
+            let id = shared.sessions;
+            let live = shared.nodes.entry(snid).or_default();
+            if let Some((_, former)) = live.session.replace((id, ended.clone())) {
+                former.cancel();
+            } else {
+                self.metrics.managers.inc();
+            }
+            live.last_seen_unix_ms = now_unix_ms;
+            live.report = hello.into();
+            live.image_format = hello.image_format.max(UNREPORTED_IMAGE_FORMAT);
+            live.scan = None;
+            id
+        };
+        self.changed(snid);
+        Session {
+            hub: self.clone(),
+            snid,
+            id,
+            ended,
+        }
+    }
+
+    /// Counts a manager that knows more than this server.
+    pub fn count_ahead(&self) {
+        self.metrics.managers_ahead.inc();
+    }
+
+    /// Counts a manager's answer to a heartbeat.
+    pub fn count_heartbeat(&self) {
+        self.metrics.heartbeats.inc();
+    }
+
+    /// Counts what a manager does against the protocol.
+    pub fn count_bad_input(&self, cause: &'static str) {
+        self.metrics.count_bad_input(cause);
+    }
+
+    /// Ends all sessions.
+    pub fn close(&self) {
+        for live in self.shared.lock().nodes.values() {
+            if let Some((_, session)) = &live.session {
+                session.cancel();
+            }
+        }
+    }
+
+    /// Ends the session of a node.
+    pub fn disconnect(&self, snid: SnId) {
+        let shared = self.shared.lock();
+        let live = shared.nodes.get(&snid);
+        if let Some((_, session)) = live.and_then(|live| live.session.as_ref()) {
+            session.cancel();
+        }
+    }
+
+    /// Whether a node's manager is connected.
+    pub fn is_connected(&self, snid: SnId) -> bool {
+        let shared = self.shared.lock();
+        let live = shared.nodes.get(&snid);
+        live.is_some_and(|live| live.session.is_some())
+    }
+
+    /// The newest policy image version that a node reads; none if it has never connected to this server.
+    pub fn image_format(&self, snid: SnId) -> Option<u32> {
+        let shared = self.shared.lock();
+        shared.nodes.get(&snid).map(|live| live.image_format)
+    }
+
+    /// What the connected nodes last said.
+    pub fn connected(&self) -> BTreeMap<SnId, ManagerReport> {
+        let shared = self.shared.lock();
+        let connected = shared
+            .nodes
+            .iter()
+            .filter(|(_, live)| live.session.is_some());
+        connected
+            .map(|(snid, live)| (*snid, live.report.clone()))
+            .collect()
+    }
+
+    /// Tells of each change of a node. Who falls behind is told so and looks at everything again.
+    pub fn changes(&self) -> broadcast::Receiver<SnId> {
+        self.changes.subscribe()
+    }
+
+    /// The newest policy of members, also of those that are away by now, where that is newer than any of this state.
+    pub fn lost_policy(&self, state: &State) -> Option<u64> {
+        let shared = self.shared.lock();
+        let members = state.nodes().keys();
+        let reports = members.filter_map(|snid| shared.nodes.get(snid));
+        let versions = reports.map(|live| live.report.policy_version);
+        policy_check::lost(state.highest_policy(), versions)
+    }
+
+    /// How far a policy has come, among these nodes or all. `highest`: the highest version that this server has by now.
+    pub fn progress(&self, version: u64, highest: u64, among: Option<&BTreeSet<SnId>>) -> Progress {
+        let shared = self.shared.lock();
+        let mut progress = Progress::default();
+        let asked = shared
+            .nodes
+            .iter()
+            .filter(|(snid, _)| among.is_none_or(|among| among.contains(snid)));
+        for (_, live) in asked.filter(|(_, live)| live.session.is_some()) {
+            progress.expected += 1;
+            if live.report.is_unknown(highest) {
+                progress.refused += 1;
+            } else if live.report.policy_version >= version {
+                progress.enforcing += 1;
+            } else if live.report.refused_policy_version >= version {
+                progress.refused += 1;
+            }
+        }
+        progress
+    }
+
+    /// A node of this state as administrators see it.
+    pub fn describe(&self, state: &State, node: &Node) -> v1::Node {
+        let live = self
+            .shared
+            .lock()
+            .nodes
+            .get(&node.snid)
+            .cloned()
+            .unwrap_or_default();
+        let ahead = live.session.as_ref().and(live.report.ahead(state));
+        let faults: Vec<String> = ahead
+            .into_iter()
+            .chain(live.outdated())
+            .chain(Some(live.report.error).filter(|error| !error.is_empty()))
+            .collect();
+        let certificate = node.certificate.as_ref();
+        v1::Node {
+            snid: node.snid,
+            name: node.name.clone(),
+            addresses: node.addresses.iter().map(ToString::to_string).collect(),
+            connected: live.session.is_some(),
+            policy_version: live.report.policy_version,
+            mode: live.report.mode,
+            module_version: live.report.module_version,
+            key_epoch: live.report.key_epoch,
+            last_seen_unix_ms: live.last_seen_unix_ms,
+            last_error: faults.join("; "),
+            phase: node.phase.name().to_owned(),
+            quarantine: node.quarantine.as_ref().map(|held| v1::Quarantine {
+                since_unix_ms: held.since_unix_ms,
+                by: held.by.clone(),
+                reason: held.reason.clone(),
+            }),
+            certificate_ends_unix_ms: certificate.map_or(0, |it| it.ends.saturating_mul(1000)),
+            certificate_overdue_unix_ms: certificate
+                .map_or(0, |it| it.overdue().saturating_mul(1000)),
+            image_format: live.image_format,
+            scan: live.session.and(live.scan),
+        }
+    }
+
+    fn changed(&self, snid: SnId) {
+        // Without watchers there is nobody to tell.
+        let _ = self.changes.send(snid);
+    }
+}
+
+/// A manager's connection; dropped, the node is disconnected.
+pub struct Session {
+    hub: ManagerRegistry,
+    snid: SnId,
+    id: u64,
+    ended: CancellationToken,
+}
+
+impl Session {
+    /// Cancelled when the session has to end: a newer one has replaced it, or the server stops.
+    pub fn ended(&self) -> &CancellationToken {
+        &self.ended
+    }
+
+    /// The manager has said something new about itself.
+    pub fn report(&self, state: &v1::State, now_unix_ms: i64) {
+        self.update(now_unix_ms, |live| {
+            live.scan = state.scan.as_ref().map(bounded);
+            let report = &mut live.report;
+            report.policy_version = state.policy_version;
+            report.mode = tame(&state.mode);
+            report.key_epoch = state.key_epoch;
+            report.node_map_version = state.node_map_version;
+            report.signers_version = state.signers_version;
+            report.known_signers_version = state.signers_version.max(report.known_signers_version);
+            report.error = tame(&state.error);
+            report.refused_policy_version = state.refused_policy_version;
+        });
+    }
+
+    fn update(&self, now_unix_ms: i64, change: impl FnOnce(&mut Live)) {
+        {
+            let mut shared = self.hub.shared.lock();
+            let Some(live) = shared.nodes.get_mut(&self.snid) else {
+                return;
+            };
+            if live.session.as_ref().is_none_or(|(id, _)| *id != self.id) {
+                return;
+            }
+            live.last_seen_unix_ms = now_unix_ms;
+            change(live);
+        }
+        self.hub.changed(self.snid);
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        {
+            let mut shared = self.hub.shared.lock();
+            let Some(live) = shared.nodes.get_mut(&self.snid) else {
+                return;
+            };
+            if live.session.as_ref().is_none_or(|(id, _)| *id != self.id) {
+                return;
+            }
+            live.session = None;
+            self.hub.metrics.managers.dec();
+        }
+        self.hub.changed(self.snid);
+    }
+}
+
+/// A manager's process scan, within its bounds and with one printable line in each text.
+fn bounded(scan: &v1::ProcessScan) -> v1::ProcessScan {
+    let line = |text: &str, longest| -> String {
+        let tamed = tame(text).replace('\n', "\u{fffd}");
+        tamed.chars().take(longest).collect()
+    };
+    let units = scan.units.iter().take(MAX_UNCONFINED_UNITS);
+    let units = units.map(|unit| v1::UnconfinedUnit {
+        unit: line(&unit.unit, MAX_UNIT),
+        comm: line(&unit.comm, MAX_COMM),
+        ..*unit
+    });
+    v1::ProcessScan {
+        units: units.collect(),
+        error: line(&scan.error, MAX_TEXT),
+        ..*scan
+    }
+}
+
+/// Bounds a manager's text and takes out what could steer a terminal; line breaks stay.
+fn tame(text: &str) -> String {
+    text.chars()
+        .take(MAX_TEXT)
+        .map(|c| {
+            if dsp_schema::text::is_unprintable(c) && c != '\n' {
+                '\u{fffd}'
+            } else {
+                c
+            }
+        })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hello(policy_version: u64) -> v1::Hello {
+        v1::Hello {
+            protocol: dsi_proto::PROTOCOL,
+            policy_version,
+            ..v1::Hello::default()
+        }
+    }
+
+    fn state(policy_version: u64, refused_policy_version: u64) -> v1::State {
+        v1::State {
+            policy_version,
+            refused_policy_version,
+            ..v1::State::default()
+        }
+    }
+
+    #[test]
+    fn progress_counts_connected_nodes_only() {
+        let hub = ManagerRegistry::new(Metrics::new().0);
+        assert!(
+            hub.progress(1, 9, None).is_done(),
+            "with nobody there, nobody is waited for"
+        );
+        let first = hub.connect(1, &hello(0), 0);
+        let second = hub.connect(2, &hello(3), 0);
+        assert_eq!(
+            hub.progress(3, 9, None),
+            Progress {
+                enforcing: 1,
+                refused: 0,
+                expected: 2
+            }
+        );
+        first.report(&state(2, 3), 0);
+        assert_eq!(
+            hub.progress(3, 9, None),
+            Progress {
+                enforcing: 1,
+                refused: 1,
+                expected: 2
+            }
+        );
+        assert!(hub.progress(3, 9, None).is_done());
+        assert!(!hub.progress(4, 9, None).is_done());
+        drop(second);
+        assert_eq!(
+            hub.progress(3, 9, None),
+            Progress {
+                enforcing: 0,
+                refused: 1,
+                expected: 1
+            }
+        );
+    }
+
+    #[test]
+    fn a_node_with_a_policy_that_the_server_does_not_have_enforces_none_of_its() {
+        let hub = ManagerRegistry::new(Metrics::new().0);
+        let _both = [(1, 7), (2, 9)].map(|(snid, policy)| hub.connect(snid, &hello(policy), 0));
+        let progress = |highest| hub.progress(6, highest, None);
+        assert_eq!((progress(9).enforcing, progress(9).refused), (2, 0));
+        assert_eq!((progress(7).enforcing, progress(7).refused), (1, 1));
+        assert_eq!((progress(6).enforcing, progress(6).refused), (0, 2));
+        assert!(progress(6).is_done(), "nobody is waited for in vain");
+    }
+
+    #[test]
+    fn scan_of_a_manager_is_bounded_and_printable() {
+        let unit = v1::UnconfinedUnit {
+            unit: "a".repeat(10_000),
+            comm: "a\n\u{1b}b".to_owned(),
+            ..v1::UnconfinedUnit::default()
+        };
+        let scan = bounded(&v1::ProcessScan {
+            units: vec![unit; 100],
+            ..v1::ProcessScan::default()
+        });
+        assert_eq!(scan.units.len(), MAX_UNCONFINED_UNITS);
+        assert_eq!(scan.units[0].unit.len(), MAX_UNIT);
+        assert_eq!(scan.units[0].comm, "a\u{fffd}\u{fffd}b");
+    }
+
+    #[test]
+    fn newer_session_replaces_the_older_one() {
+        let hub = ManagerRegistry::new(Metrics::new().0);
+        let older = hub.connect(1, &hello(1), 0);
+        let newer = hub.connect(1, &hello(2), 0);
+        assert!(older.ended().is_cancelled() && !newer.ended().is_cancelled());
+        older.report(&state(9, 0), 0);
+        drop(older);
+        assert_eq!(
+            hub.progress(2, 9, None),
+            Progress {
+                enforcing: 1,
+                refused: 0,
+                expected: 1
+            },
+            "the older one has no say"
+        );
+        hub.close();
+        assert!(newer.ended().is_cancelled());
+    }
+}

@@ -1,0 +1,119 @@
+//! Handles a manager's messages: its status, its audit events, and deltas that it could not use.
+
+use dsi_proto::v1::{self, FromManager, from_manager, to_manager};
+use dsi_proto::{AUDIT_BATCH, AUDIT_WINDOW};
+use tokio::sync::{mpsc, watch};
+use tonic::{Code, Status, Streaming};
+
+use crate::distribution::context::Context;
+use crate::distribution::encode::Encoded;
+use crate::distribution::registry::Session;
+use crate::state::{Command, SnId};
+
+/// Until the stream ends, or the manager breaks the protocol: then the word under which that is counted, and what it is told.
+pub(super) async fn receive(
+    context: &Context,
+    session: &Session,
+    snid: SnId,
+    name: &str,
+    incoming: &mut Streaming<FromManager>,
+    audit: mpsc::Sender<v1::AuditBatch>,
+    missed: watch::Sender<u64>,
+) -> Result<(), (&'static str, Status)> {
+    loop {
+        match incoming.message().await {
+            Ok(Some(FromManager { body: Some(body) })) => match body {
+                from_manager::Body::State(state) => {
+                    if !state.error.is_empty() {
+                        tracing::warn!(
+                            node = name,
+                            snid,
+                            error = state.error,
+                            "the node could not apply what it got"
+                        );
+                    }
+                    // The stream goes on: after an old backup it is the truth.
+                    if state.policy_version > context.store.state().highest_policy() {
+                        context.hub.count_bad_input("policy-never-sent");
+                    }
+                    session.report(&state, context.clock.unix_ms());
+                    record_key_epochs(context, snid, &state).await;
+                }
+                // What a manager says of itself does not wait behind a slow disk.
+                from_manager::Body::Audit(batch) => {
+                    let is_one = batch.events.len() <= AUDIT_BATCH && batch.sequence > 0;
+                    if !is_one || audit.try_send(batch).is_err() {
+                        let why = format!(
+                            "a batch of audit events without a number, with more than {AUDIT_BATCH} events, or \
+                             beside {AUDIT_WINDOW} unanswered ones"
+                        );
+                        return Err(("protocol", Status::invalid_argument(why)));
+                    }
+                }
+                from_manager::Body::DeltaUnusable(v1::DeltaUnusable { version, why }) => {
+                    tracing::info!(
+                        node = name,
+                        snid,
+                        version,
+                        why,
+                        "no policy came of a delta; the node gets the whole"
+                    );
+                    missed.send_replace(version);
+                }
+                from_manager::Body::Heartbeat(_) => context.hub.count_heartbeat(),
+                from_manager::Body::Hello(_) => {
+                    return Err(("protocol", Status::invalid_argument("a second Hello")));
+                }
+            },
+            // A kind of message that a newer manager knows.
+            Ok(Some(FromManager { body: None })) => {}
+            Ok(None) => return Ok(()),
+            Err(status) if status.code() == Code::OutOfRange => return Err(("too-long", status)),
+            Err(status) => {
+                tracing::debug!(node = name, snid, %status, "the manager's stream broke");
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// Has a manager's events written, and tells it of each batch that is.
+pub(super) async fn audited(
+    context: &Context,
+    snid: SnId,
+    name: &str,
+    mut batches: mpsc::Receiver<v1::AuditBatch>,
+    outgoing: &mpsc::Sender<Result<Encoded, Status>>,
+) {
+    while let Some(batch) = batches.recv().await {
+        let sequence = batch.sequence;
+        if context.audit.take(snid, name, batch).await.is_err() {
+            return;
+        }
+        let taken = to_manager::Body::AuditTaken(v1::AuditTaken { sequence });
+        if outgoing.send(Ok(Encoded::message(taken))).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// A manager has said which keys its kernel has: that decides with which ones others send to the node.
+pub async fn record_key_epochs(context: &Context, snid: SnId, told: &v1::State) {
+    let (verifies, sends) = (told.newest_key_epoch, told.oldest_key_epoch);
+    let news = {
+        let state = context.store.state();
+        let node = state.nodes().get(&snid);
+        node.is_some_and(|node| verifies > node.verifies_epoch || sends > node.sends_epoch)
+    };
+    if news {
+        let _turn = context.turns.store.acquire().await;
+        let command = Command::KeysTaken {
+            snid,
+            verifies,
+            sends,
+        };
+        if let Err(error) = context.store.propose(command, None).await {
+            tracing::error!(snid, %error, "which keys the node has could not be stored");
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! Opens a manager's session, runs its tasks, and ends it.
+
+use std::time::Duration;
+
+use dsi_proto::AUDIT_WINDOW;
+use dsi_proto::v1::{self, FromManager, from_manager, to_manager};
+use tokio::sync::{mpsc, watch};
+use tonic::{Status, Streaming};
+
+use super::inbound::{audited, receive};
+use super::outbound::send;
+use super::progress::SentState;
+use crate::distribution::context::Context;
+use crate::distribution::encode::Encoded;
+use crate::distribution::heartbeats;
+use crate::distribution::notices::{self, Notices};
+use crate::distribution::registry::ManagerReport;
+use crate::state::{MAX_ADDRESSES, Node, SnId};
+
+/// How long a manager may take for its first message.
+const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Messages that wait for one manager.
+pub const OUT_QUEUE: usize = 4;
+
+/// Oldest and newest protocol spoken here.
+const PROTOCOLS: std::ops::RangeInclusive<u32> = 2..=dsi_proto::PROTOCOL;
+
+/// Takes a manager's first message; then serves it until either side ends the stream.
+pub async fn start(
+    context: Context,
+    notices: Notices,
+    snid: SnId,
+    mut incoming: Streaming<FromManager>,
+) -> Result<mpsc::Receiver<Result<Encoded, Status>>, Status> {
+    let name = member(&context, snid)?;
+    let hello = read_hello(&context, &mut incoming).await?;
+    tell_of_other_addresses(&context, snid, &hello);
+    let session = context.hub.connect(snid, &hello, context.clock.unix_ms());
+    // It may have been expelled since; whoever expels it from here on ends the session.
+    member(&context, snid)?;
+    tracing::info!(
+        node = name,
+        snid,
+        policy = hello.policy_version,
+        module = hello.module_version,
+        "manager connected"
+    );
+    if let Some(ahead) = ManagerReport::from(&hello).ahead(&context.store.state()) {
+        context.hub.count_ahead();
+        tracing::error!(node = name, snid, "{ahead}");
+    }
+
+    let (outgoing, to_manager) = mpsc::channel(OUT_QUEUE);
+    let lease = to_manager::Body::Lease(v1::Lease {
+        seconds: context.key_lease.as_secs(),
+    });
+    // Nobody reads it yet, and there is room.
+    let _ = outgoing.try_send(Ok(Encoded::message(lease)));
+    let sent = SentState::from_hello(&hello);
+    let answers_heartbeats = hello.answers_heartbeats;
+    let (missed, misses) = watch::channel(0);
+    let (audit, batches) = mpsc::channel(AUDIT_WINDOW);
+    tokio::spawn(async move {
+        tokio::select! {
+            biased;
+            // First: what comes after a newer session began is not this one's to say.
+            () = session.ended().cancelled() => {
+                // The manager is told, if it still reads.
+                let _ = outgoing.try_send(Err(farewell(&context, snid)));
+            }
+            received = receive(&context, &session, snid, &name, &mut incoming, audit, missed) => {
+                if let Err((cause, status)) = received {
+                    context.hub.count_bad_input(cause);
+                    tracing::warn!(node = name, snid, why = status.message(), "the manager's stream is ended");
+                    let _ = outgoing.try_send(Err(status));
+                }
+            }
+            () = audited(&context, snid, &name, batches, &outgoing) => {}
+            () = send(&context, snid, sent, misses, &outgoing) => {}
+            () = notices::send(notices, &outgoing) => {}
+            () = heartbeats::send(context.turns.began, snid, &outgoing), if answers_heartbeats => {}
+        }
+        drop(session);
+        tracing::info!(node = name, snid, "manager disconnected");
+    });
+    Ok(to_manager)
+}
+
+/// Waits for the manager's first message, and checks its protocol version.
+async fn read_hello(
+    context: &Context,
+    incoming: &mut Streaming<FromManager>,
+) -> Result<v1::Hello, Status> {
+    let first = tokio::time::timeout(HELLO_TIMEOUT, incoming.message())
+        .await
+        .map_err(|_| Status::deadline_exceeded("no Hello came"))??;
+    let Some(FromManager {
+        body: Some(from_manager::Body::Hello(hello)),
+    }) = first
+    else {
+        context.hub.count_bad_input("protocol");
+        return Err(Status::invalid_argument(
+            "the first message of a manager is Hello",
+        ));
+    };
+    if !PROTOCOLS.contains(&hello.protocol) {
+        return Err(Status::failed_precondition(format!(
+            "the manager speaks protocol {}, this server {} to {}; upgrade the older of the two",
+            hello.protocol,
+            PROTOCOLS.start(),
+            PROTOCOLS.end()
+        )));
+    }
+    Ok(hello)
+}
+
+/// The name of a member that is not in quarantine.
+pub fn member(context: &Context, snid: SnId) -> Result<String, Status> {
+    let state = context.store.state();
+    let denied = match state.nodes().get(&snid) {
+        Some(Node {
+            name,
+            quarantine: None,
+            ..
+        }) => return Ok(name.clone()),
+        Some(Node { name, .. }) => {
+            format!("node `{name}` is in quarantine; `dsictl node restore {name}` takes it back")
+        }
+        None => format!("node {snid} is no member of this cluster"),
+    };
+    Err(Status::permission_denied(denied))
+}
+
+/// An address is what others know a node by; a node cannot change it by saying so.
+fn tell_of_other_addresses(context: &Context, snid: SnId, hello: &v1::Hello) {
+    let state = context.store.state();
+    if let Some(node) = state.nodes().get(&snid) {
+        let told: Vec<_> = hello
+            .addresses
+            .iter()
+            .filter_map(|text| text.parse().ok())
+            .collect();
+        let other = |address: &&std::net::IpAddr| !node.addresses.contains(address);
+        for address in told.iter().filter(other).take(MAX_ADDRESSES) {
+            tracing::warn!(node = node.name, snid, %address, "the node names an address that it did not join with");
+        }
+    }
+}
+
+/// What a manager is told whose stream the server ends.
+pub fn farewell(context: &Context, snid: SnId) -> Status {
+    let now = context.clock.unix_ms() / 1000;
+    let state = context.store.state();
+    let node = state.nodes().get(&snid);
+    match node.and_then(|node| Some((node, node.certificate?))) {
+        Some((node, certificate)) if certificate.has_ended(now) => {
+            let ended = certificate.ended(&node.name);
+            tracing::warn!(node = node.name, snid, "{ended}");
+            Status::unauthenticated(ended.to_string())
+        }
+        // This is no fault of its own.
+        _ => Status::unavailable("this session has ended; connect again"),
+    }
+}

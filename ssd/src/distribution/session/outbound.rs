@@ -1,0 +1,134 @@
+//! Sends a manager the node map, signers and policies that it lacks.
+
+use dsi_proto::v1::{self, to_manager};
+use tokio::sync::{mpsc, watch};
+use tonic::Status;
+
+use super::progress::{Due, Policy, SentState};
+use crate::distribution::context::Context;
+use crate::distribution::encode::Encoded;
+use crate::state::SnId;
+use crate::store::Revision;
+
+pub(super) async fn send(
+    context: &Context,
+    snid: SnId,
+    mut sent: SentState,
+    mut misses: watch::Receiver<u64>,
+    outgoing: &mpsc::Sender<Result<Encoded, Status>>,
+) {
+    let mut news = context.store.news();
+    // What is due at the beginning fills the queue of the quickest manager.
+    let first = sent.policy_version;
+    loop {
+        news.mark_unchanged();
+        sent.lacks(*misses.borrow_and_update());
+        let due = sent.due(&context.store.state(), snid);
+        let messages = match due {
+            Some(Due::Peers) => {
+                let _turn = context.turns.keys.acquire().await;
+                let has = sent.peers.unwrap_or_default();
+                let state = context.store.state();
+                let peers = context.changes.since(&state, snid, &has);
+                // Expelled in this moment, it is due nothing.
+                let Some(peers) = peers else { continue };
+                sent.peers_sent(state.node_map_version(), peers)
+            }
+            Some(Due::Signers(changes)) => {
+                let known = sent.signers_version.unwrap_or_default();
+                sent.signers_version = Some(known + changes.len() as u64);
+                let changes = v1::SignerChanges { changes };
+                vec![Encoded::message(to_manager::Body::Signers(changes))]
+            }
+            Some(Due::Policy(policy)) => {
+                if outgoing.capacity() == 0 && sent.policy_version > first {
+                    context.hub.count_bad_input("not-reading");
+                }
+                let making = async {
+                    // Room comes first: nothing large waits for a manager that reads slowly, nor gets old meanwhile.
+                    let room = outgoing.reserve().await.ok()?;
+                    Some((room, message(context, &sent, &policy).await))
+                };
+                let made = tokio::select! {
+                    // So that nothing is sent that was overtaken in the moment in which it was made.
+                    biased;
+                    () = overtaken(context, snid, &sent, &policy, &mut news, &mut misses) => continue,
+                    made = making => made,
+                };
+                let Some((room, made)) = made else { return };
+                sent.policy_sent(&policy, made.as_ref().map(|(_, as_delta)| *as_delta));
+                if let Some((message, _)) = made {
+                    room.send(Ok(message));
+                }
+                continue;
+            }
+            None => {
+                tokio::select! {
+                    changed = news.changed() => if changed.is_err() { return },
+                    // Without a sender the stream is about to end.
+                    Ok(()) = misses.changed() => {}
+                    () = outgoing.closed() => return,
+                }
+                continue;
+            }
+        };
+        for message in messages {
+            if outgoing.send(Ok(message)).await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+/// Returns when something else is due to the manager than this policy, or when there is no delta for it from what the manager
+/// was sent last.
+async fn overtaken(
+    context: &Context,
+    snid: SnId,
+    sent: &SentState,
+    policy: &Policy,
+    news: &mut watch::Receiver<Revision>,
+    misses: &mut watch::Receiver<u64>,
+) {
+    loop {
+        tokio::select! {
+            Ok(()) = news.changed() => {
+                let due = sent.due(&context.store.state(), snid);
+                if !matches!(&due, Some(Due::Policy(due)) if due == policy) {
+                    return;
+                }
+            }
+            Ok(()) = misses.changed() => if sent.as_delta == Some(*misses.borrow()) { return },
+            // The server or the stream is about to end.
+            else => return std::future::pending().await,
+        }
+    }
+}
+
+/// A policy's message, and whether it is less than the whole. None if the policy cannot be read, or if its time is out.
+async fn message(context: &Context, sent: &SentState, policy: &Policy) -> Option<(Encoded, bool)> {
+    let (deliveries, base) = (&context.deliveries, sent.base());
+    let pending = match policy {
+        Policy::Trial(pending) => pending,
+        Policy::Plain(version) => {
+            let found = deliveries.find(base, [*version]).await?;
+            if !found.is_delta() && sent.has_relay && !sent.missed {
+                return Some((deliveries.announce(*version).await?, true));
+            }
+            deliveries.count(&found);
+            let as_delta = found.is_delta();
+            return Some((Encoded::policy(found), as_delta));
+        }
+    };
+    let versions = [pending.version, pending.way_back];
+    let found = deliveries.find(base, versions).await?;
+    // As late as possible: reading may have taken its time.
+    let left = context.clock.left(&pending.deadline).as_millis();
+    let left_ms = u64::try_from(left).unwrap_or(u64::MAX);
+    if left_ms == 0 {
+        return None;
+    }
+    deliveries.count(&found);
+    let as_delta = found.is_delta();
+    Some((Encoded::trial(found, left_ms), as_delta))
+}

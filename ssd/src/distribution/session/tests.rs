@@ -1,0 +1,372 @@
+//! Tests of what a manager is sent, and in which order.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsi_proto::v1::{self, to_manager};
+use tokio::sync::{mpsc, watch};
+use tonic::Status;
+use uuid::Uuid;
+
+use super::lifecycle::OUT_QUEUE;
+use super::outbound::send;
+use super::progress::{Due, Policy, SentState};
+use crate::audit::{Audit, AuditLimits};
+use crate::clock::Clock;
+use crate::distribution::context::Context;
+use crate::distribution::delivery::Deliveries;
+use crate::distribution::encode::Encoded;
+use crate::distribution::label_keys::{self, SipHash};
+use crate::distribution::registry::ManagerRegistry;
+use crate::metrics::Metrics;
+use crate::state::{
+    Canary, Change, Cluster, Deadline, KeyEpochs, Node, NodeSecret, Pending, PolicyRecord,
+    Standing, State,
+};
+use crate::store::tests::slow_store::SlowStore;
+
+/// A manager that has the node map and a policy.
+const fn has(node_map_version: Option<u64>, policy_version: u64) -> SentState {
+    SentState {
+        node_map_version,
+        peers: None,
+        policy_version,
+        takes_trials: true,
+        way_back: 0,
+        signers_version: Some(0),
+        takes_deltas: true,
+        base: Some(policy_version),
+        as_delta: None,
+        has_relay: false,
+        missed: false,
+    }
+}
+
+fn state(nodes: u32, policy: u64) -> State {
+    let mut state = State::new(Cluster {
+        name: "t".into(),
+        uuid: Uuid::from_u128(1),
+        anchor_der: vec![],
+    });
+    for snid in 1..=nodes {
+        for change in joined(snid) {
+            state.absorb(change);
+        }
+    }
+    if policy > 0 {
+        state.absorb(Change::PutPolicy(record(policy)));
+    }
+    state
+}
+
+fn joined(snid: u32) -> [Change; 2] {
+    let node = Node {
+        name: format!("n{snid}"),
+        snid,
+        addresses: vec![[192, 0, 2, snid as u8].into()],
+        secrets: BTreeMap::from([(1, NodeSecret::new([snid as u8; 16]))]),
+        joined_unix_ms: 0,
+        demands: Default::default(),
+        verifies_epoch: 0,
+        sends_epoch: 0,
+        phase: dsi_engine::Phase::Execution,
+        quarantine: None,
+        certificate: None,
+    };
+    [Change::PutNode(node), Change::NodeMapVersion(snid.into())]
+}
+
+fn record(version: u64) -> PolicyRecord {
+    PolicyRecord {
+        version,
+        enforcing: true,
+        label: String::new(),
+        comment: String::new(),
+        applied_by: String::new(),
+        applied_unix_ms: 0,
+        rules: 0,
+        image_bytes: 0,
+        source_sha256: [0; 32],
+        signers_version: 0,
+        standing: Standing::Plain,
+        quarantine: false,
+    }
+}
+
+#[test]
+fn policy_that_waits_goes_with_its_way_back_and_never_without() {
+    let mut state = state(1, 5);
+    let pending = Pending {
+        version: 6,
+        way_back: 7,
+        deadline: Deadline {
+            boot: "1".into(),
+            since_boot_ms: 1,
+        },
+        canary: None,
+    };
+    for change in [
+        Change::PutPolicy(record(6)),
+        Change::PutPolicy(record(7)),
+        Change::Pending(Some(pending.clone())),
+    ] {
+        state.absorb(change);
+    }
+    let due = |sent: SentState| sent.due(&state, 1);
+    let trial = Some(Due::Policy(Policy::Trial(pending)));
+    assert_eq!(due(has(Some(1), 5)), trial);
+    // A manager of an earlier release would stay with it for good.
+    let older = SentState {
+        takes_trials: false,
+        ..has(Some(1), 5)
+    };
+    assert_eq!(due(older), None);
+    // One that has been away gets what was in force before, and no way back that was not needed.
+    let away = SentState {
+        policy_version: 2,
+        ..older
+    };
+    assert_eq!(due(away), Some(Due::Policy(Policy::Plain(5))));
+    let mut unneeded = state.clone();
+    unneeded.absorb(Change::PutPolicy(PolicyRecord {
+        standing: Standing::WayBack {
+            of: 4,
+            taken: false,
+        },
+        ..record(5)
+    }));
+    assert_eq!(away.due(&unneeded, 1), None);
+    unneeded.absorb(Change::PutPolicy(record(3)));
+    assert_eq!(away.due(&unneeded, 1), Some(Due::Policy(Policy::Plain(3))));
+    // It has the policy, and has lost the way back.
+    assert_eq!(due(has(Some(1), 6)), trial);
+    let whole = SentState {
+        way_back: 7,
+        ..has(Some(1), 6)
+    };
+    assert_eq!(due(whole), None);
+    // Of a canary the others hear nothing.
+    let canary = Pending {
+        canary: Some(Canary {
+            nodes: [2].into(),
+            abandon_after: 0,
+        }),
+        ..state.pending().unwrap().clone()
+    };
+    let mut with_canary = state.clone();
+    with_canary.absorb(Change::Pending(Some(canary.clone())));
+    assert_eq!(with_canary.newest_policy(), 5);
+    assert_eq!(has(Some(1), 5).due(&with_canary, 1), None);
+    assert_eq!(
+        has(Some(1), 4).due(&with_canary, 1),
+        Some(Due::Policy(Policy::Plain(5)))
+    );
+    let second = has(Some(1), 5).due(&with_canary, 2);
+    assert_eq!(second, Some(Due::Policy(Policy::Trial(canary))));
+    // It has gone back.
+    assert_eq!(due(has(Some(1), 7)), None);
+    // What comes then is for all.
+    state.absorb(Change::Pending(None));
+    for (version, due) in [(5, 7), (6, 7)] {
+        let sent = SentState {
+            takes_trials: false,
+            ..has(Some(1), version)
+        };
+        assert_eq!(sent.due(&state, 1), Some(Due::Policy(Policy::Plain(due))));
+    }
+}
+
+/// A manager with policy 1, to which 2 is being sent, that has to be confirmed; the way back is 3.
+struct OnItsWay {
+    store: Arc<SlowStore>,
+    told: mpsc::Receiver<Result<Encoded, Status>>,
+    missed: watch::Sender<u64>,
+    _directory: tempfile::TempDir,
+}
+
+impl OnItsWay {
+    async fn start() -> Self {
+        let store = Arc::new(SlowStore::new(3, |_| String::new()));
+        let clock = Clock::system();
+        let pending = Pending {
+            version: 2,
+            way_back: 3,
+            deadline: clock.deadline(Duration::from_secs(3600)),
+            canary: None,
+        };
+        store.change(
+            joined(1)
+                .into_iter()
+                .chain([Change::Pending(Some(pending))]),
+        );
+        let directory = tempfile::tempdir().unwrap();
+        let metrics = Metrics::new().0;
+        let limits = AuditLimits {
+            ring: 1,
+            file_bytes: 1 << 20,
+        };
+        let context = Context {
+            changes: Arc::default(),
+            turns: Arc::default(),
+            store: store.clone(),
+            deliveries: Deliveries::new(store.clone(), metrics.clone(), Duration::MAX),
+            hub: ManagerRegistry::new(metrics.clone()),
+            key_lease: Duration::ZERO,
+            audit: Audit::start(directory.path(), &limits, metrics).unwrap(),
+            clock,
+        };
+        let (outgoing, told) = mpsc::channel(OUT_QUEUE);
+        let (missed, misses) = watch::channel(0);
+        tokio::spawn(async move {
+            send(&context, 1, has(Some(1), 1), misses, &outgoing).await;
+        });
+        store.until_asked(1).await;
+        Self {
+            store,
+            told,
+            missed,
+            _directory: directory,
+        }
+    }
+
+    async fn told(&mut self) -> to_manager::Body {
+        let told = tokio::time::timeout(Duration::from_secs(120), self.told.recv()).await;
+        let told = told.expect("something is sent").unwrap().unwrap();
+        told.read()
+    }
+}
+
+#[tokio::test]
+async fn policy_that_is_taken_back_while_its_message_is_made_is_not_sent() {
+    let mut manager = OnItsWay::start().await;
+    manager.store.open();
+    let to_manager::Body::Trial(trial) = manager.told().await else {
+        panic!("it is due")
+    };
+    assert_eq!((trial.deltas[0].version, trial.deltas[1].version), (2, 3));
+
+    let mut manager = OnItsWay::start().await;
+    manager.store.change([Change::Pending(None)]);
+    manager.store.open();
+    let to_manager::Body::PolicyDelta(delta) = manager.told().await else {
+        panic!("it does not have to be confirmed any more")
+    };
+    assert_eq!((delta.base_version, delta.version), (1, 3));
+}
+
+#[tokio::test]
+async fn other_nodes_do_not_wait_behind_a_policy_whose_message_is_made() {
+    let mut manager = OnItsWay::start().await;
+    manager.store.change(joined(2));
+    let to_manager::Body::Nodes(map) = manager.told().await else {
+        panic!("the policy's files cannot be read yet")
+    };
+    assert_eq!(map.nodes.len(), 2);
+    manager.store.open();
+    assert!(matches!(manager.told().await, to_manager::Body::Keys(_)));
+    assert!(matches!(manager.told().await, to_manager::Body::Trial(_)));
+    // Nothing came of it.
+    manager.missed.send_replace(2);
+    let to_manager::Body::Trial(trial) = manager.told().await else {
+        panic!("it is due again")
+    };
+    assert!(trial.deltas.is_empty() && trial.policy.is_some());
+}
+
+#[test]
+fn delta_is_not_missed_any_more_when_another_policy_was_sent_whole() {
+    let state = state(1, 3);
+    let mut sent = has(Some(1), 1);
+    let (delta, whole) = (Some(true), Some(false));
+    sent.policy_sent(&Policy::Plain(2), delta);
+    sent.policy_sent(&Policy::Plain(3), whole);
+    sent.lacks(2);
+    assert_eq!((sent.due(&state, 1), sent.base()), (None, Some(3)));
+    sent.policy_sent(&Policy::Plain(3), delta);
+    sent.lacks(3);
+    let due = Some(Due::Policy(Policy::Plain(3)));
+    assert_eq!((sent.due(&state, 1), sent.base()), (due, None));
+    // What could not be sent is no base.
+    let mut sent = has(Some(1), 1);
+    sent.policy_sent(&Policy::Plain(3), None);
+    assert_eq!((sent.due(&state, 1), sent.base()), (None, Some(1)));
+}
+
+#[test]
+fn new_session_gets_peers_first_then_the_policy_then_nothing() {
+    let state = state(2, 5);
+    let mut sent = has(None, 0);
+    assert_eq!(sent.due(&state, 1), Some(Due::Peers));
+    sent.node_map_version = Some(2);
+    assert_eq!(sent.due(&state, 1), Some(Due::Policy(Policy::Plain(5))));
+    sent.policy_version = 5;
+    assert_eq!(sent.due(&state, 1), None);
+}
+
+#[test]
+fn manager_that_has_the_policy_or_a_newer_one_is_not_sent_it() {
+    let state = state(1, 5);
+    for policy_version in [5, 6] {
+        assert_eq!(has(Some(1), policy_version).due(&state, 1), None);
+    }
+}
+
+fn keys_of(state: &State, snid: u32) -> Option<Vec<v1::Keys>> {
+    let all: Vec<_> = state.admitted().collect();
+    Some(label_keys::read(&label_keys::keys_of(state, snid, &all)?))
+}
+
+#[test]
+fn nobody_is_sent_to_with_keys_that_he_is_not_known_to_have() {
+    let mut state = state(3, 0);
+    let node = |state: &State, snid: u32, verifies_epoch| {
+        let mut node = state.nodes()[&snid].clone();
+        let secret = NodeSecret::new([0x20 | snid as u8; 16]);
+        node.secrets.insert(2, secret);
+        node.verifies_epoch = verifies_epoch;
+        Change::PutNode(node)
+    };
+    let epochs = |active, next| Change::KeyEpochs(KeyEpochs { active, next });
+    for (snid, verifies) in [(1, 2), (2, 2), (3, 1)] {
+        state.absorb(node(&state, snid, verifies));
+    }
+    let told = |state: &State| -> Vec<(u32, bool, Vec<u32>)> {
+        let keys = keys_of(state, 1).unwrap();
+        let to = |keys: &v1::Keys| keys.send.iter().map(|pair| pair.snid).collect();
+        keys.iter()
+            .map(|keys| (keys.epoch, keys.active, to(keys)))
+            .collect()
+    };
+    state.absorb(epochs(1, Some(2)));
+    assert_eq!(told(&state), [(1, true, vec![2, 3]), (2, false, vec![])]);
+    state.absorb(epochs(2, None));
+    assert_eq!(told(&state), [(2, true, vec![2]), (1, false, vec![2, 3])]);
+    state.absorb(node(&state, 3, 2));
+    assert_eq!(
+        told(&state),
+        [(2, true, vec![2, 3]), (1, false, vec![2, 3])]
+    );
+}
+
+#[test]
+fn sender_and_receiver_derive_the_same_pair_key_and_no_other() {
+    let state = state(3, 0);
+    let keys = |snid| keys_of(&state, snid).unwrap().remove(0);
+    let send = |from: u32, to: u32| {
+        keys(from)
+            .send
+            .iter()
+            .find(|key| key.snid == to)
+            .unwrap()
+            .key
+            .clone()
+    };
+    let secret: [u8; 16] = keys(2).receive_secret.try_into().unwrap();
+    let derived =
+        dsi_engine::label::pair_key::<SipHash>(&secret, dsi_engine::SnId::node(1).unwrap());
+    assert_eq!(send(1, 2), derived);
+    assert_ne!(send(1, 2), send(2, 1), "keys are directed");
+    assert_ne!(send(1, 2), send(3, 2), "each sender has its own");
+    assert!(keys_of(&state, 9).is_none());
+}

@@ -1,0 +1,68 @@
+//! Why a server or an arbiter cannot start, or stops unexpectedly.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use dsi_proto::files::FileError;
+use dsi_proto::pki::PkiError;
+use dsi_proto::tls::CredentialError;
+
+use super::StoreError;
+
+/// Why a server could not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// A file of its directory is missing or wrong.
+    #[error("server's directory: {0}{cure}", cure = cure(.0))]
+    File(#[from] FileError),
+    /// A certificate or key is damaged.
+    #[error("{}: {source}", path.display())]
+    Credential {
+        /// Which file.
+        path: PathBuf,
+        /// What is wrong with it.
+        source: PkiError,
+    },
+    /// Certificate, key and CA do not fit together.
+    #[error("server's certificate: {0}")]
+    Tls(#[from] CredentialError),
+    /// It could certify nobody.
+    #[error(
+        "this server has no issuing CA under the cluster's root: `ssd issuer request`, `dsictl ca sign` where the root's key is, and `ssd issuer install`"
+    )]
+    NoIssuer,
+    /// The store cannot be opened.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// An address cannot be listened on.
+    #[error("listening on {address}: {source}")]
+    Listen {
+        /// The address.
+        address: SocketAddr,
+        /// Why.
+        source: io::Error,
+    },
+    /// The audit's file cannot be opened.
+    #[error("audit file: {0}")]
+    Audit(io::Error),
+}
+
+/// Why a server has stopped without being told to.
+#[derive(Debug, thiserror::Error)]
+pub enum RunError {
+    /// Its transport has failed.
+    #[error(transparent)]
+    Transport(#[from] tonic::transport::Error),
+    /// Its store has failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+fn cure(error: &FileError) -> &'static str {
+    if error.is_not_found() {
+        "; `dsictl cluster init` makes it"
+    } else {
+        ""
+    }
+}

@@ -1,0 +1,212 @@
+//! The CA with which this server issues certificates: the cluster's founding CA, until a root gives the server an
+//! issuing CA of its own.
+//!
+//! The key of an issuing CA is generated here and never leaves. It waits in the *next* slot for its certificate, and
+//! then both move to the *current* slot in one step. A running server picks them up by itself.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use dsi_proto::pki::{self, Authority, Identity, PkiError, PrivateKey, RootId};
+use dsi_proto::{files, secrets, v1};
+use tokio::sync::watch;
+use zeroize::Zeroizing;
+
+use super::credentials::{self, Credentials, damaged};
+use crate::clock::Clock;
+use crate::config;
+use crate::error::StartError;
+
+/// The server's certificate authorities and its own credentials.
+#[derive(Debug)]
+pub struct Ca {
+    /// The CA that the cluster was founded with. When it is retired, its key still seals what an arbiter keeps.
+    pub founding: Authority,
+    issuing: Option<Authority>,
+    /// The server's own.
+    pub credentials: Credentials,
+}
+
+/// The [`Ca`] of a server that runs.
+pub type Current = watch::Receiver<Arc<Ca>>;
+
+impl Ca {
+    /// Reads that of a server's directory.
+    ///
+    /// # Errors
+    /// A file is missing or damaged, or the CA is under a root that the cluster does not have.
+    pub fn read(directory: &Path) -> Result<Self, StartError> {
+        let key = credentials::key(directory, config::CA_KEY)?;
+        let founding = Authority::load(credentials::chain(directory, config::CA)?, key);
+        let ca = Self {
+            founding: founding.map_err(damaged(directory, config::CA))?,
+            issuing: credentials::if_there(issuing(directory))?,
+            credentials: Credentials::read(directory)?,
+        };
+        match ca.is_under(&ca.credentials.roots_der) {
+            true => Ok(ca),
+            false => Err(StartError::NoIssuer),
+        }
+    }
+
+    /// Who certifies.
+    pub fn issuer(&self) -> &Authority {
+        self.issuing.as_ref().unwrap_or(&self.founding)
+    }
+
+    /// The root that it is under.
+    pub fn root(&self) -> Option<RootId> {
+        RootId::of(self.issuer().certificate_der()).ok()
+    }
+
+    pub(crate) fn is_under(&self, roots_der: &[u8]) -> bool {
+        self.root().is_some_and(|root| root.is_among(roots_der))
+    }
+
+    /// What everybody is told of the roots: nothing, unless this server has those that were decided.
+    pub fn roots(&self, decided: &[u8]) -> v1::Roots {
+        let ca_der = self.credentials.roots_der.clone();
+        if ca_der != decided {
+            return v1::Roots::default();
+        }
+        v1::Roots {
+            issues_under_newest: RootId::of(&ca_der).ok() == self.root(),
+            ca_der,
+        }
+    }
+
+    /// Gives the server another certificate, if its own ends soon or is under another root than its CA.
+    pub(crate) fn renew(&mut self, directory: &Path, clock: &Clock) -> Result<(), StartError> {
+        let own = &self.credentials.own;
+        if !self.credentials.is_due(clock) && RootId::of(&own.certificate_der).ok() == self.root() {
+            return Ok(());
+        }
+        let renewed = certify(self.issuer(), &self.credentials, clock.now());
+        self.credentials.replace(
+            directory,
+            renewed.map_err(damaged(directory, config::SERVER))?,
+        )?;
+        tracing::info!("the server's certificate was renewed");
+        Ok(())
+    }
+
+    /// Tells two apart.
+    pub(crate) fn certificates(&self) -> [&[u8]; 3] {
+        let Credentials { roots_der, own, .. } = &self.credentials;
+        [
+            roots_der,
+            &own.certificate_der,
+            self.issuer().certificate_der(),
+        ]
+    }
+}
+
+fn issuing(directory: &Path) -> Result<Authority, StartError> {
+    let pem = credentials::secret(directory, config::ISSUER)?;
+    let read = || {
+        Authority::load(
+            pki::certificate_from_pem(&pem)?,
+            PrivateKey::from_pem(&pem)?,
+        )
+    };
+    read().map_err(damaged(directory, config::ISSUER))
+}
+
+/// Another certificate for the server's key.
+fn certify(by: &Authority, server: &Credentials, now: SystemTime) -> Result<Vec<u8>, PkiError> {
+    let der = &server.own.certificate_der;
+    by.issue_server(
+        &Identity::of_certificate(der)?,
+        &pki::hosts(der)?,
+        &server.own.key,
+        now,
+    )
+}
+
+/// Asks for an issuing CA of this server's own: a signing request, PEM. Asked again, it is for the same key.
+///
+/// # Errors
+/// It is no server's directory, or cannot be written.
+pub fn request(directory: &Path) -> Result<String, StartError> {
+    // An arbiter has none.
+    credentials::key(directory, config::CA_KEY)?;
+    let failed = damaged(directory, config::NEXT_ISSUER);
+    let key = match credentials::if_there(credentials::key(directory, config::NEXT_ISSUER))? {
+        Some(key) => key,
+        None => {
+            let key = PrivateKey::generate().map_err(&failed)?;
+            secrets::write(
+                &directory.join(config::NEXT_ISSUER),
+                key.to_pem().as_bytes(),
+            )?;
+            key
+        }
+    };
+    key.issuer_request().map_err(failed)
+}
+
+/// Why an issuing CA was not taken.
+#[derive(Debug, thiserror::Error)]
+pub enum InstallError {
+    /// The server's directory is not usable.
+    #[error(transparent)]
+    Directory(#[from] StartError),
+    /// No key waits.
+    #[error(
+        "this server has not asked for an issuing CA, or has got it already; `ssd issuer request` asks"
+    )]
+    NotAsked,
+    /// The cluster does not move to its root.
+    #[error(
+        "the issuing CA is under root {0}, which is not the newest that this server knows: `dsictl ca add` comes first, while this server runs"
+    )]
+    OtherRoot(RootId),
+    /// What it certifies would not be believed.
+    #[error("the issuing CA cannot be used; is it the answer to this server's request? {0}")]
+    Unusable(#[from] PkiError),
+}
+
+/// Takes a root's answer to [`request`].
+///
+/// # Errors
+/// See [`InstallError`]; the server keeps the CA that it had.
+pub fn install(directory: &Path, certificate_pem: &[u8]) -> Result<(), InstallError> {
+    let key = credentials::if_there(credentials::key(directory, config::NEXT_ISSUER))?;
+    let issuer = Authority::load(
+        pki::certificate_from_pem(certificate_pem)?,
+        key.ok_or(InstallError::NotAsked)?,
+    )?;
+    let (server, now) = (Credentials::read(directory)?, SystemTime::now());
+    let root = RootId::of(issuer.certificate_der())?;
+    if root != RootId::of(&server.roots_der)? {
+        return Err(InstallError::OtherRoot(root));
+    }
+    pki::verify(&certify(&issuer, &server, now)?, &server.roots_der, now)?;
+    let certificate = pki::certificate_pem(issuer.certificate_der());
+    let both = Zeroizing::new([issuer.key().to_pem().as_str(), &certificate].concat());
+    let written = secrets::write(&directory.join(config::ISSUER), both.as_bytes());
+    written.map_err(StartError::from)?;
+    // Left over, it would be certified once more by the next root.
+    let removed = files::remove(&directory.join(config::NEXT_ISSUER));
+    Ok(removed.map_err(StartError::from)?)
+}
+
+/// Whether roots come after those that are believed. A server that is told the log from its beginning passes some that are retired.
+pub(crate) fn follows(decided: &[u8], believed: &[u8]) -> bool {
+    pki::split(decided).is_ok_and(|roots| pki::overlap(&roots[0], believed))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retired_root_does_not_come_back_with_the_log() {
+        let roots = [(); 2].map(|()| Authority::create_root(SystemTime::now()).unwrap());
+        let [former, next] = roots.each_ref().map(Authority::certificate_der);
+        let both = [former, next].concat();
+        assert!(follows(&both, former) && follows(next, &both) && follows(former, &both));
+        assert!(!follows(&both, next));
+    }
+}

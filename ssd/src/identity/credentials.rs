@@ -1,0 +1,172 @@
+//! The certificate, key and trusted roots of a server or an arbiter, as files in its directory.
+//!
+//! They change while it runs. Existing connections stay open, and new ones in both directions use the newest
+//! credentials.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsi_proto::address::ServerAddress;
+use dsi_proto::files::{self, FileError};
+use dsi_proto::pki::{self, Identity, PkiError, PrivateKey, Role, RootId};
+use dsi_proto::secrets;
+use dsi_proto::tls::{self, ClientConfig, CredentialError, OwnCredentials, ServerConfig};
+use zeroize::Zeroizing;
+
+use crate::clock::Clock;
+use crate::config;
+use crate::error::StartError;
+use crate::state::servers::Server;
+
+/// A server renews its certificate from so long before it expires.
+const RENEWAL: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+
+/// How often the clock is looked at: a timer stands still while the machine sleeps.
+pub const LOOK: Duration = Duration::from_secs(5);
+
+/// Says which file is damaged.
+pub(crate) fn damaged(directory: &Path, name: &str) -> impl Fn(PkiError) -> StartError {
+    move |source| StartError::Credential {
+        path: directory.join(name),
+        source,
+    }
+}
+
+/// None of a file that is not there.
+pub(crate) fn if_there<T>(read: Result<T, StartError>) -> Result<Option<T>, StartError> {
+    match read {
+        Err(StartError::File(error)) if error.is_not_found() => Ok(None),
+        read => read.map(Some),
+    }
+}
+
+pub(crate) fn chain(directory: &Path, name: &str) -> Result<Vec<u8>, StartError> {
+    let pem = files::read(&directory.join(name), config::MAX_FILE)?;
+    pki::chain_from_pem(&pem).map_err(damaged(directory, name))
+}
+
+pub(crate) fn write_chain(directory: &Path, name: &str, der: &[u8]) -> Result<(), FileError> {
+    files::write_public(&directory.join(name), pki::certificate_pem(der).as_bytes())
+}
+
+pub(crate) fn secret(directory: &Path, name: &str) -> Result<Zeroizing<Vec<u8>>, FileError> {
+    secrets::read(&directory.join(name), config::MAX_FILE)
+}
+
+pub(crate) fn key(directory: &Path, name: &str) -> Result<PrivateKey, StartError> {
+    PrivateKey::from_pem(&secret(directory, name)?).map_err(damaged(directory, name))
+}
+
+/// The roots that are believed there.
+pub(crate) fn roots(directory: &Path) -> Result<Vec<u8>, StartError> {
+    if_there(chain(directory, config::ROOTS))?.map_or_else(|| chain(directory, config::CA), Ok)
+}
+
+/// The certificates, key and trusted roots of a server or an arbiter.
+#[derive(Clone, Debug)]
+pub struct Credentials {
+    /// The cluster's roots.
+    pub roots_der: Vec<u8>,
+    /// Its certificate and key.
+    pub own: OwnCredentials,
+    /// Its last certificate under the root before, for who knows no other yet.
+    former_der: Option<Vec<u8>>,
+}
+
+impl Credentials {
+    /// Reads those of a directory.
+    pub fn read(directory: &Path) -> Result<Self, StartError> {
+        Ok(Self {
+            own: OwnCredentials {
+                certificate_der: chain(directory, config::SERVER)?,
+                key: key(directory, config::SERVER_KEY)?,
+            },
+            roots_der: roots(directory)?,
+            former_der: if_there(chain(directory, config::FORMER))?,
+        })
+    }
+
+    /// Believes these roots from now on.
+    pub(crate) fn believe(&mut self, directory: &Path, roots_der: &[u8]) -> Result<(), FileError> {
+        if self.roots_der != roots_der {
+            write_chain(directory, config::ROOTS, roots_der)?;
+            self.roots_der = roots_der.to_vec();
+            tracing::info!("the cluster's roots have changed");
+        }
+        Ok(())
+    }
+
+    /// Takes another certificate for the same key.
+    pub(crate) fn replace(
+        &mut self,
+        directory: &Path,
+        chain_der: Vec<u8>,
+    ) -> Result<(), FileError> {
+        let had = &self.own.certificate_der;
+        let [from, to, newest] = [had, &chain_der, &self.roots_der].map(|der| RootId::of(der).ok());
+        if from != to && to == newest {
+            write_chain(directory, config::FORMER, had)?;
+            self.former_der = Some(had.clone());
+        }
+        write_chain(directory, config::SERVER, &chain_der)?;
+        self.own.certificate_der = chain_der;
+        Ok(())
+    }
+
+    /// For who answers, and for who calls the other servers.
+    pub fn configs(
+        &self,
+        clock: &Clock,
+    ) -> Result<(Arc<ServerConfig>, Arc<ClientConfig>), CredentialError> {
+        let mut own = vec![self.own.clone()];
+        if let Some(former) = &self.former_der
+            && RootId::of(former)?.is_among(&self.roots_der)
+        {
+            own.push(OwnCredentials {
+                certificate_der: former.clone(),
+                key: self.own.key.clone(),
+            });
+        }
+        let clock = clock.clone();
+        Ok((
+            tls::server_config(&self.roots_der, &own, move || clock.now())?,
+            tls::caller_config(&self.roots_der, &own)?,
+        ))
+    }
+
+    /// Whether the certificate has to be renewed now.
+    pub fn is_due(&self, clock: &Clock) -> bool {
+        let der = &self.own.certificate_der;
+        let left = pki::not_after(der).map(|at| at.saturating_sub(clock.unix_ms() / 1000));
+        let renewal = i64::try_from(RENEWAL.as_secs()).unwrap_or(i64::MAX);
+        left.is_ok_and(|left| left <= renewal) || !pki::may_call(der).unwrap_or(false)
+    }
+}
+
+/// The name of the arbiter whose directory it is; none if it is a server's, or none.
+pub fn arbiter(directory: &Path) -> Option<String> {
+    let certificate = chain(directory, config::SERVER).ok()?;
+    match Identity::of_certificate(&certificate).ok()?.role {
+        Role::Arbiter { name } => Some(name),
+        _ => None,
+    }
+}
+
+/// Who this server is, by its certificate.
+pub fn describe(own: &OwnCredentials, port: u16) -> Option<Server> {
+    let port = match port {
+        0 => dsi_proto::DEFAULT_PORT,
+        port => port,
+    };
+    let Role::Server { name } = Identity::of_certificate(&own.certificate_der).ok()?.role else {
+        return None;
+    };
+    let host = pki::hosts(&own.certificate_der).ok()?.into_iter().next()?;
+    let address = ServerAddress::new(&host, port).ok()?;
+    Some(Server {
+        name,
+        address,
+        arbiter: false,
+    })
+}

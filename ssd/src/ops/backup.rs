@@ -1,0 +1,221 @@
+//! Backup and restore. A backup is one file with everything needed to restart the cluster after all servers are lost.
+//! It is made while the servers run, and contains the CA's key and the nodes' keys.
+//!
+//! A restored server is a new server and the only one. It gives out no id that the lost servers may have given out
+//! since the backup.
+
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use dsi_proto::address::ServerAddress;
+use dsi_proto::files::{self, FileError};
+use dsi_proto::peers::BackupHead;
+use dsi_proto::pki::{self, Authority, Identity, PkiError, PrivateKey, Role};
+use dsi_proto::tls::{ClientCredentials, ConnectError, CredentialError};
+use dsi_proto::v1::BackUpPart;
+use dsi_proto::{secrets, servers};
+use prost::Message as _;
+use tokio::sync::mpsc;
+use tonic::Status;
+use zeroize::Zeroizing;
+
+use super::bootstrap::server_name;
+use crate::clock::Clock;
+use crate::config;
+use crate::error::StoreError;
+use crate::identity::credentials;
+use crate::state::servers::Server;
+use crate::store::{GroupStore, ImageError, Received, Store};
+
+/// Begins a backup.
+const MAGIC: &[u8; 8] = b"DSIbckup";
+
+/// Longest head.
+const MAX_HEAD: u32 = 64 << 10;
+
+/// Parts that wait for who takes them.
+const PARTS: usize = 4;
+
+/// Why a server could not be made of a backup.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// There is a server's data already.
+    #[error("{}: there is a server's data already; choose another directory", .0.display())]
+    Exists(PathBuf),
+    /// The backup cannot be read.
+    #[error("backup {}: {source}", path.display())]
+    Read {
+        /// Its file.
+        path: PathBuf,
+        /// Why.
+        source: io::Error,
+    },
+    /// Others can read it.
+    #[error("backup {}: readable by others, and it holds the CA's key: chmod 600 it, and mind who may have read it", .0.display())]
+    NotPrivate(PathBuf),
+    /// It is none.
+    #[error("backup {}: it does not begin as a backup does", .0.display())]
+    Magic(PathBuf),
+    /// What it holds makes no sense.
+    #[error("backup {}: {source}", path.display())]
+    State {
+        /// Its file.
+        path: PathBuf,
+        /// What is wrong.
+        source: ImageError,
+    },
+    /// The CA in it is damaged.
+    #[error(transparent)]
+    Pki(#[from] PkiError),
+    /// The same.
+    #[error(transparent)]
+    Credentials(#[from] CredentialError),
+    /// A server lives.
+    #[error(
+        "{} answers and knows more than any backup: if most of the servers that vote are lost, run `ssd recover` there. If it is \
+         to be given up, stop it for good and remove its directory; `--force` does not ask",
+        .0.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+    )]
+    Lives(Vec<ServerAddress>),
+    /// The directory cannot be written.
+    #[error(transparent)]
+    File(#[from] FileError),
+    /// The store cannot be made.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// Makes a backup, part by part. Only one that ends without an error is whole.
+pub fn make(
+    authority: &Authority,
+    store: &dyn Store,
+    clock: &Clock,
+) -> mpsc::Receiver<Result<BackUpPart, Status>> {
+    let head = BackupHead {
+        ca_der: authority.certificate_der().to_vec(),
+        ca_key_pem: authority.key().to_pem().as_bytes().to_vec(),
+        made_unix_ms: clock.unix_ms(),
+    };
+    let length = u32::try_from(head.encoded_len()).unwrap_or(u32::MAX);
+    let bytes = [&MAGIC[..], &length.to_le_bytes(), &head.encode_to_vec()].concat();
+    let (parts, made) = mpsc::channel(PARTS);
+    let mut state = store.copy();
+    tokio::spawn(async move {
+        let mut next = Some(Ok(bytes));
+        while let Some(part) = next {
+            let part = part.map(|bytes| BackUpPart { bytes });
+            let part = part.map_err(|error: StoreError| Status::internal(error.to_string()));
+            if parts.send(part).await.is_err() {
+                return;
+            }
+            next = state.recv().await;
+        }
+    });
+    made
+}
+
+/// Makes `directory` that of the only server of the cluster that the backup is of, which is reached at `address`. With `force`
+/// those that it had are not asked whether they live.
+///
+/// # Errors
+/// See [`RestoreError`]; nothing was made but a directory.
+pub async fn restore(
+    directory: &Path,
+    backup: &Path,
+    address: &ServerAddress,
+    force: bool,
+) -> Result<Server, RestoreError> {
+    let store = directory.join(config::STORE);
+    if store.exists() || directory.join(config::CA_KEY).exists() {
+        return Err(RestoreError::Exists(directory.to_owned()));
+    }
+    let (head, state) = read(backup)?;
+    let key = PrivateKey::from_pem(&Zeroizing::new(head.ca_key_pem))?;
+    let authority = Authority::load(head.ca_der, key)?;
+    let members = state.state().servers().members();
+    let roots = match state.state().roots() {
+        [] => authority.certificate_der(),
+        roots => roots,
+    };
+    if !force {
+        let known: Vec<_> = state.state().servers().addresses().cloned().collect();
+        let strangers = ClientCredentials {
+            ca_der: roots.to_vec(),
+            own: None,
+        };
+        match servers::connect(&known, &strangers).await {
+            Ok(leader) => return Err(RestoreError::Lives(leader.servers)),
+            Err(ConnectError::Leaderless { waiting, .. }) => {
+                return Err(RestoreError::Lives(waiting));
+            }
+            Err(ConnectError::Unreachable(_)) => {}
+            Err(ConnectError::Credentials(error)) => return Err(error.into()),
+        }
+    }
+    let mut serving = members.values().filter(|server| !server.arbiter);
+    let there = serving.find(|server| server.address == *address);
+    let server = Server {
+        name: there.map_or_else(|| server_name(address), |server| server.name.clone()),
+        address: address.clone(),
+        arbiter: false,
+    };
+    let identity = Identity {
+        cluster: state.state().cluster().uuid,
+        role: Role::Server {
+            name: server.name.clone(),
+        },
+    };
+    let own = PrivateKey::generate()?;
+    let hosts = [address.host().to_owned()];
+    let certificate = authority.issue_server(&identity, &hosts, &own, Clock::system().now())?;
+
+    files::create_private_directory(directory)?;
+    let path = |name: &str| directory.join(name);
+    secrets::write(&path(config::CA_KEY), authority.key().to_pem().as_bytes())?;
+    let ca = pki::certificate_pem(authority.certificate_der());
+    files::write_public(&path(config::CA), ca.as_bytes())?;
+    credentials::write_chain(directory, config::ROOTS, roots)?;
+    secrets::write(&path(config::SERVER_KEY), own.to_pem().as_bytes())?;
+    let certificate = pki::certificate_pem(&certificate);
+    files::write_public(&path(config::SERVER), certificate.as_bytes())?;
+    if !path(config::CONFIG).exists() {
+        let text = config::template(address.port());
+        files::write_public(&path(config::CONFIG), text.as_bytes())?;
+    }
+    GroupStore::create_restored(&store, &state, &server)?;
+    Ok(server)
+}
+
+fn read(path: &Path) -> Result<(BackupHead, Received), RestoreError> {
+    let failed = |source| RestoreError::Read {
+        path: path.to_owned(),
+        source,
+    };
+    let mut file = File::open(path).map_err(failed)?;
+    let mode = file.metadata().map_err(failed)?.permissions().mode();
+    if mode & 0o077 != 0 {
+        return Err(RestoreError::NotPrivate(path.to_owned()));
+    }
+    let [mut magic, mut length] = [[0; 8], [0; 8]];
+    file.read_exact(&mut magic).map_err(failed)?;
+    file.read_exact(&mut length[..4]).map_err(failed)?;
+    let length = u64::from_le_bytes(length);
+    if magic != *MAGIC || length > u64::from(MAX_HEAD) {
+        return Err(RestoreError::Magic(path.to_owned()));
+    }
+    let mut head = Zeroizing::new(Vec::new());
+    (&mut file)
+        .take(length)
+        .read_to_end(&mut head)
+        .map_err(failed)?;
+    let head = BackupHead::decode(head.as_slice());
+    let head = head.map_err(|_| RestoreError::Magic(path.to_owned()))?;
+    let begins = file.stream_position().map_err(failed)?;
+    let state = Received::read(file, begins).map_err(|source| RestoreError::State {
+        path: path.to_owned(),
+        source,
+    })?;
+    Ok((head, state))
+}

@@ -1,0 +1,207 @@
+//! `ssd join`: adds this machine to a cluster as a server, with a token.
+//!
+//! The server gets its own certificate, the CA's key and an empty store, and the others send it the rest once it runs.
+//! An arbiter gets no CA key, and is sent the rest encrypted.
+
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use dsi_proto::address::ServerAddress;
+use dsi_proto::files::{self, FileError};
+use dsi_proto::pki::{self, Authority, Identity, PkiError, PrivateKey, Role};
+use dsi_proto::tls::{self, ClientCredentials, ConnectError, CredentialError, OwnCredentials};
+use dsi_proto::token::JoinToken;
+use dsi_proto::v1::enrolment_client::EnrolmentClient;
+use dsi_proto::v1::{JoinServerRequest, JoinServerResponse};
+use dsi_proto::{secrets, servers};
+use uuid::Uuid;
+use zeroize::Zeroizing;
+
+use crate::config;
+use crate::error::StoreError;
+use crate::state::Cluster;
+use crate::store::{ArbiterStore, GroupStore};
+
+/// Longest answer to a server that joins.
+const MAX_RESPONSE: usize = 64 << 10;
+
+/// Why a server could not join.
+#[derive(Debug, thiserror::Error)]
+pub enum JoinError {
+    /// There is a server's data already.
+    #[error("{}: there is a server's data already; choose another directory", .0.display())]
+    Exists(PathBuf),
+    /// No server can be reached.
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    /// The other servers refuse.
+    #[error("the cluster refuses: {}", .0.message())]
+    Refused(Box<tonic::Status>),
+    /// The answer is not what it should be.
+    #[error("the cluster's answer makes no sense: {0}")]
+    Answer(&'static str),
+    /// The certificate is not usable.
+    #[error("the certificate for this server is not usable: {0}")]
+    Certificate(#[from] CredentialError),
+    /// A key could not be made, or is damaged.
+    #[error(transparent)]
+    Pki(#[from] PkiError),
+    /// The directory cannot be written.
+    #[error(transparent)]
+    Directory(FileError),
+    /// The result could not be stored.
+    #[error(
+        "the token is spent, but the result could not be stored: {0}; take the server out with `dsictl server remove` and \
+         add it again when that is mended"
+    )]
+    File(FileError),
+    /// The same.
+    #[error(
+        "the token is spent, but the store could not be made: {0}; take the server out with `dsictl server remove` and add \
+         it again when that is mended"
+    )]
+    Store(#[from] StoreError),
+}
+
+/// Makes `directory` that of another server, which the others reach at `address`.
+///
+/// # Errors
+/// See [`JoinError`]. Unless it says otherwise, the token is not spent.
+pub async fn join(
+    directory: &Path,
+    token: &JoinToken,
+    address: &ServerAddress,
+) -> Result<(), JoinError> {
+    let store = directory.join(config::STORE);
+    if store.exists() || directory.join(config::CA_KEY).exists() {
+        return Err(JoinError::Exists(directory.to_owned()));
+    }
+    // Before the token is spent: whether there is a place for what it buys.
+    files::create_private_directory(directory).map_err(JoinError::Directory)?;
+    let probe = directory.join("join.check");
+    secrets::write(&probe, b"").map_err(JoinError::Directory)?;
+    // Left over, it does no harm.
+    let _ = std::fs::remove_file(&probe);
+
+    let key = PrivateKey::generate()?;
+    let strangers = ClientCredentials {
+        ca_der: token.ca_der.clone(),
+        own: None,
+    };
+    let leader = servers::connect(&token.servers, &strangers).await?;
+    let request = JoinServerRequest {
+        token: token.secret.to_text().to_string(),
+        name: token.name.clone(),
+        csr_der: key.signing_request(&token.name)?,
+        address: address.to_string(),
+    };
+    let response = EnrolmentClient::new(leader.channel)
+        .max_decoding_message_size(MAX_RESPONSE)
+        .join_server(request)
+        .await
+        .map_err(|status| JoinError::Refused(Box::new(status)))?
+        .into_inner();
+    let Joined {
+        id,
+        cluster,
+        ca_der,
+        roots_der,
+        ca_key,
+        own,
+    } = check(response, token, key)?;
+
+    let write = |name: &str, private: bool, text: &str| {
+        let path = directory.join(name);
+        let written = match private {
+            true => secrets::write(&path, text.as_bytes()),
+            false => files::write_public(&path, text.as_bytes()),
+        };
+        written.map_err(JoinError::File)
+    };
+    if let Some(ca_key) = &ca_key {
+        write(config::CA_KEY, true, &ca_key.to_pem())?;
+    }
+    write(config::CA, false, &pki::certificate_pem(&ca_der))?;
+    write(config::ROOTS, false, &pki::certificate_pem(&roots_der))?;
+    write(config::SERVER_KEY, true, &own.key.to_pem())?;
+    let certificate = pki::certificate_pem(&own.certificate_der);
+    write(config::SERVER, false, &certificate)?;
+    if !directory.join(config::CONFIG).exists() {
+        write(config::CONFIG, false, &config::template(address.port()))?;
+    }
+    match ca_key {
+        Some(_) => GroupStore::create_joined(&store, &cluster, id)?,
+        None => ArbiterStore::create(&store, &cluster, id)?,
+    }
+    Ok(())
+}
+
+/// What a server has got.
+struct Joined {
+    id: u64,
+    cluster: Cluster,
+    ca_der: Vec<u8>,
+    roots_der: Vec<u8>,
+    /// None of an arbiter's.
+    ca_key: Option<PrivateKey>,
+    own: OwnCredentials,
+}
+
+fn check(
+    response: JoinServerResponse,
+    token: &JoinToken,
+    key: PrivateKey,
+) -> Result<Joined, JoinError> {
+    let ca_key = Zeroizing::new(response.ca_key_pem);
+    let uuid = Uuid::from_slice(&response.cluster_uuid)
+        .map_err(|_| JoinError::Answer("the cluster has no UUID"))?;
+    let roots_der = match response.roots_der.is_empty() {
+        true => response.ca_der.clone(),
+        false => response.roots_der,
+    };
+    if !pki::overlap(&roots_der, &token.ca_der) {
+        return Err(JoinError::Answer("it names another CA than the token"));
+    }
+    if response.anchor_der != token.anchor_der {
+        return Err(JoinError::Answer(
+            "it names another policy anchor than the token",
+        ));
+    }
+    let name = token.name.clone();
+    let expected = Identity {
+        cluster: uuid,
+        role: match ca_key.is_empty() {
+            true => Role::Arbiter { name },
+            false => Role::Server { name },
+        },
+    };
+    if Identity::of_certificate(&response.certificate_der)? != expected {
+        return Err(JoinError::Answer("the certificate is for somebody else"));
+    }
+    let ca_key = match ca_key.is_empty() {
+        true => None,
+        false => Some(PrivateKey::from_pem(&ca_key)?),
+    };
+    if let Some(ca_key) = &ca_key {
+        Authority::load(response.ca_der.clone(), ca_key.clone())?;
+    }
+    let own = OwnCredentials {
+        certificate_der: response.certificate_der,
+        key,
+    };
+    // Tells whether certificate and key belong together.
+    tls::server_config(&roots_der, std::slice::from_ref(&own), SystemTime::now)?;
+    let cluster = Cluster {
+        name: response.cluster_name,
+        uuid,
+        anchor_der: response.anchor_der,
+    };
+    Ok(Joined {
+        id: response.id,
+        ca_der: response.ca_der,
+        roots_der,
+        cluster,
+        ca_key,
+        own,
+    })
+}

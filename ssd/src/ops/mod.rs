@@ -1,0 +1,7 @@
+//! One-off operations on a server's directory.
+
+pub mod backup;
+pub mod bootstrap;
+pub mod join;
+pub mod recover;
+pub mod renew_administrator;

@@ -1,0 +1,101 @@
+//! `ssd recover`: lets a surviving server continue alone after most voters are lost for good. It asks the others first,
+//! because two servers that both continued alone would give out the same ids and versions.
+
+use std::path::Path;
+
+use dsi_proto::address::ServerAddress;
+use dsi_proto::servers;
+use dsi_proto::tls::{self, ClientCredentials, ConnectError, CredentialError};
+
+use crate::config;
+use crate::error::{StartError, StoreError};
+use crate::identity::credentials;
+use crate::state::servers::Server;
+use crate::store::Stopped;
+
+/// Why a server does not go on alone.
+#[derive(Debug, thiserror::Error)]
+pub enum RecoverError {
+    /// The CA's certificate cannot be read.
+    #[error(transparent)]
+    Directory(#[from] StartError),
+    /// It cannot be used.
+    #[error(transparent)]
+    Credentials(#[from] CredentialError),
+    /// The store cannot be used.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// There is nothing to recover.
+    #[error(
+        "a server leads the cluster: nothing is lost but what can be replaced. Start `ssd` here; take out whoever does not \
+         come back with `dsictl server remove`, and add another one"
+    )]
+    Led,
+    /// With this server, there would be enough.
+    #[error(
+        "{}: start `ssd` here, and the cluster goes on. If it is to go on without the others all the same, stop them for good and \
+         remove their directories; `--force` does not ask",
+        majority(.0)
+    )]
+    Majority(Vec<ServerAddress>),
+}
+
+fn majority(answering: &[ServerAddress]) -> String {
+    let names: Vec<_> = answering.iter().map(ToString::to_string).collect();
+    let answer = match names.as_slice() {
+        [] => return "this server is the only one that votes".to_owned(),
+        [_] => "answers",
+        _ => "answer",
+    };
+    let names = names.join(", ");
+    format!("{names} {answer}, and with this one that is most of the servers that vote")
+}
+
+/// A server that has become the only one of its cluster.
+#[derive(Debug)]
+pub struct Recovered {
+    /// It.
+    pub server: Server,
+    /// These answered all the same, and must never run again with what they have.
+    pub answering: Vec<ServerAddress>,
+}
+
+/// Makes the server of this directory, which must not run, the only one of its cluster: with all that it knows, whether or
+/// not most of the others had agreed. With `force` the others are not asked.
+///
+/// # Errors
+/// The store cannot be used or knows nothing yet, or most of those that vote are there. Then nothing was done.
+pub async fn recover(directory: &Path, force: bool) -> Result<Recovered, RecoverError> {
+    let store = Stopped::open(&directory.join(config::STORE))?;
+    let mut answering = Vec::new();
+    if !force {
+        let strangers = ClientCredentials {
+            ca_der: credentials::roots(directory)?,
+            own: None,
+        };
+        let others = store.others()?;
+        let (arbiters, servers): (Vec<&Server>, Vec<_>) =
+            others.servers.iter().partition(|other| other.arbiter);
+        let known: Vec<_> = servers.iter().map(|other| other.address.clone()).collect();
+        answering = match known.as_slice() {
+            [] => Vec::new(),
+            known => match servers::connect(known, &strangers).await {
+                Ok(_) => return Err(RecoverError::Led),
+                Err(ConnectError::Leaderless { waiting, .. }) => waiting,
+                Err(ConnectError::Unreachable(_)) => Vec::new(),
+                Err(ConnectError::Credentials(error)) => return Err(error.into()),
+            },
+        };
+        let config = tls::client_config(&strangers)?;
+        for arbiter in arbiters {
+            if tls::is_arbiter_there(&arbiter.address, config.clone()).await {
+                answering.push(arbiter.address.clone());
+            }
+        }
+        if others.suffice(&answering) && !others.servers.is_empty() {
+            return Err(RecoverError::Majority(answering));
+        }
+    }
+    let server = store.stand_alone()?;
+    Ok(Recovered { server, answering })
+}

@@ -1,0 +1,39 @@
+//! `ssd renew-administrator`: renews an administrator's certificate offline, with the CA key in a server's directory.
+
+use std::path::Path;
+use std::time::SystemTime;
+
+use dsi_proto::files::{self, FileError};
+use dsi_proto::pki::{self, Identity, PkiError};
+
+use crate::config;
+use crate::error::StartError;
+use crate::identity::ca::Ca;
+
+/// Why an administrator's certificate was not renewed.
+#[derive(Debug, thiserror::Error)]
+pub enum RenewError {
+    /// The server's directory is not usable.
+    #[error(transparent)]
+    Directory(#[from] StartError),
+    /// The certificate's file cannot be read or written.
+    #[error("the administrator's certificate: {0}")]
+    File(#[from] FileError),
+    /// It is none that this cluster's CA has made for an administrator.
+    #[error("the administrator's certificate: {0}")]
+    Certificate(#[from] PkiError),
+}
+
+/// Renews the certificate of an administrator in its file, by the CA's key in a server's directory; who he is.
+///
+/// # Errors
+/// See [`RenewError`]; the file stays as it was.
+pub fn renew_administrator(directory: &Path, file: &Path) -> Result<Identity, RenewError> {
+    let ca = Ca::read(directory)?;
+    let former = pki::chain_from_pem(&files::read(file, config::MAX_FILE)?)?;
+    let renewed =
+        ca.issuer()
+            .renew_administrator(&former, &ca.credentials.roots_der, SystemTime::now())?;
+    files::write_public(file, pki::certificate_pem(&renewed).as_bytes())?;
+    Ok(Identity::of_certificate(&renewed)?)
+}

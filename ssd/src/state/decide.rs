@@ -1,0 +1,142 @@
+//! Dispatches each command to the module of its subject.
+
+use super::administrators::AdministratorsCommand;
+use super::approval::Approval;
+use super::{Change, Command, Outcome, Rejection, State, Token};
+
+impl State {
+    /// Says what a command changes, or why it may not be carried out.
+    pub fn decide(&self, command: &Command) -> Result<(Outcome, Vec<Change>), Rejection> {
+        match command {
+            Command::WithDeltas(command) => self.decide(command),
+            Command::CreateToken {
+                name,
+                snid,
+                hash,
+                expires_unix_ms,
+                created_by,
+                again,
+                approval,
+                demands,
+                now_unix_ms,
+            } => {
+                let snid = self.snid_of_token(name, *snid, *again)?;
+                let token = Token {
+                    hash: *hash,
+                    snid,
+                    expires_unix_ms: *expires_unix_ms,
+                    created_by: created_by.clone(),
+                    spent: false,
+                    approval: match approval {
+                        true => Approval::Needed,
+                        false => Approval::Needless,
+                    },
+                    demands: self.demands_of_token(snid, demands)?,
+                };
+                Ok(self.create_token(name, token, *now_unix_ms))
+            }
+            Command::Come {
+                name,
+                hash,
+                newcomer,
+            } => self.come(name, hash, newcomer),
+            Command::ApproveNode { name, key } => self.approve(name, key),
+            Command::Join {
+                name,
+                hash,
+                snid,
+                addresses,
+                secret,
+                next_secret,
+                certificate,
+                now_unix_ms,
+            } => {
+                let secrets = [secret, next_secret];
+                let known = (*snid, *certificate);
+                self.join(name, hash, known, addresses, secrets, *now_unix_ms)
+            }
+            Command::UseCertificate { snid, certificate } => {
+                self.use_certificate(*snid, certificate)
+            }
+            Command::SetTokenSnId { name, snid } => self.set_token_snid(name, *snid),
+            Command::RemoveNode { name } => self.remove_node(name),
+            Command::SetQuarantine { name, quarantine } => {
+                self.set_quarantine(name, quarantine.as_ref())
+            }
+            Command::SetPhase { phase, names } => self.set_phase(*phase, names),
+            Command::RotateKeys { secrets, force } => self.rotate_keys(secrets, *force),
+            Command::KeysTaken {
+                snid,
+                verifies,
+                sends,
+            } => Ok((Outcome::Noted, self.keys_taken(*snid, *verifies, *sends))),
+            Command::ActivateKeys { epoch } if self.epochs.next == Some(*epoch) => {
+                Ok((Outcome::Noted, self.activate(*epoch)))
+            }
+            Command::ActivateKeys { .. } => Ok((Outcome::Noted, Vec::new())),
+            Command::AddPolicy {
+                record,
+                cluster,
+                trial,
+                confirms,
+            } => self.add_policy(record, *cluster, trial.as_deref(), *confirms),
+            Command::ChangeSigners {
+                change,
+                in_force,
+                image_sha256,
+            } => self.change_signers(change, *in_force, *image_sha256),
+            Command::SetRoots { former, roots } if *former == self.roots => {
+                Ok((Outcome::Noted, vec![Change::Roots(roots.clone())]))
+            }
+            Command::SetRoots { .. } => Err(Rejection::RootsChanged),
+            Command::Servers(command) => {
+                let (outcome, servers) =
+                    self.servers.decide(command).map_err(Rejection::Servers)?;
+                Ok((outcome, vec![Change::Servers(servers)]))
+            }
+            Command::TakePolicyBack {
+                version,
+                by,
+                comment,
+                now_unix_ms,
+            } => self.take_policy_back(*version, by.as_deref(), comment, *now_unix_ms),
+            Command::Administrators(command) => self.administer(command),
+            Command::Act {
+                act,
+                takes,
+                command,
+            } => {
+                if let Some(role) = takes {
+                    // Who was allowed to when he asked may not be any more.
+                    let allowed = self.administrators.check(&act.by, &act.key, *role);
+                    allowed.map_err(Rejection::NotAllowed)?;
+                }
+                let (outcome, mut changes) = self.decide(command)?;
+                changes.push(Change::Journal(self.journal.next(act, None)));
+                Ok((outcome, changes))
+            }
+            Command::Nothing => Ok((Outcome::Noted, Vec::new())),
+            Command::Refused { act, why } => {
+                let line = self.journal.next(act, Some(why));
+                Ok((Outcome::Noted, vec![Change::Journal(line)]))
+            }
+        }
+    }
+
+    fn administer(
+        &self,
+        command: &AdministratorsCommand,
+    ) -> Result<(Outcome, Vec<Change>), Rejection> {
+        let decided = self.administrators.decide(command);
+        let (outcome, administrators) = decided.map_err(Rejection::Administrators)?;
+        let mut changes = vec![Change::Administrators(administrators)];
+        if let AdministratorsCommand::Remove { name } = command {
+            // Nobody comes in by what he has left behind.
+            let tokens = self.tokens.iter();
+            let left = tokens.filter(|(_, token)| !token.spent && token.created_by == *name);
+            changes.extend(left.map(|(name, _)| Change::DropToken { name: name.clone() }));
+            changes.push(Change::Servers(self.servers.without_tokens_of(name)));
+        }
+        Ok((outcome, changes))
+    }
+}

@@ -1,0 +1,498 @@
+//! The journal: a hash chain of the administrators' actions, including the refused ones.
+//!
+//! An entry is a line of JSON that holds the hash of the previous line. It is hashed, stored, sent and printed as
+//! exactly the same bytes, so `sha256sum` is enough to verify the chain. An action and its entry are one commit. Every
+//! server must produce the same bytes, so the entry for an old command must never change. No entry contains a secret.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+/// So many entries are kept, the newest. A store that holds fewer, and not the first one, was tampered with.
+pub const KEPT: u64 = 50_000;
+
+/// Longest text in an entry: what an administrator writes is bounded, too.
+const MAX_TEXT: usize = 1024;
+
+/// Stands for the hash of an entry before the first one.
+const NOTHING: &str = "0000000000000000000000000000000000000000000000000000000000000000";
+
+/// An action and its author, before the outcome is known.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Act {
+    /// When, ms since 1970, by the clock of the server that led.
+    pub unix_ms: i64,
+    /// The name in the certificate of who does it, or under which somebody joins.
+    pub by: String,
+    /// SHA-256 of the public key in that certificate.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub key: String,
+    /// The address that it came from.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub from: String,
+    /// The method of the service.
+    pub does: String,
+    /// What matters of its request.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub with: BTreeMap<String, String>,
+}
+
+impl Act {
+    /// The same, with more of its request. What says nothing is left out: an empty text, 0, and false.
+    pub fn saying(mut self, name: &str, value: impl ToString) -> Self {
+        let value = value.to_string();
+        if !matches!(value.as_str(), "" | "0" | "false") {
+            self.with.insert(name.to_owned(), shortened(&value));
+        }
+        self
+    }
+}
+
+pub(super) fn shortened(text: &str) -> String {
+    match text.char_indices().nth(MAX_TEXT) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
+    }
+}
+
+/// One entry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    /// From 1, without a gap.
+    pub number: u64,
+    /// What was done, or was to be.
+    #[serde(flatten)]
+    pub act: Act,
+    /// Why it was not done; none if it was.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refused: Option<String>,
+    /// SHA-256 of the entry before.
+    pub former: String,
+}
+
+/// An entry as it is kept.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Line {
+    /// Its number.
+    pub number: u64,
+    /// It.
+    pub text: String,
+}
+
+impl Line {
+    /// One that was kept. Whether it is as it was is for who verifies the chain to say.
+    pub fn kept(number: u64, text: &[u8]) -> Self {
+        let text = String::from_utf8_lossy(text).into_owned();
+        Self { number, text }
+    }
+
+    /// Where the chain is with this entry as its last.
+    pub fn head(&self) -> Head {
+        Head {
+            number: self.number,
+            hash: sha256(self.text.as_bytes()),
+        }
+    }
+}
+
+fn sha256(bytes: &[u8]) -> String {
+    hex(&Sha256::digest(bytes))
+}
+
+/// Lower-case hexadecimal.
+pub fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// The last entry of a chain, and so all of them: whoever knows it notices what is changed before it or cut off after it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Head {
+    /// Its number; 0 if there is none.
+    pub number: u64,
+    /// Its hash.
+    pub hash: String,
+}
+
+impl Default for Head {
+    fn default() -> Self {
+        Self {
+            number: 0,
+            hash: NOTHING.to_owned(),
+        }
+    }
+}
+
+impl fmt::Display for Head {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.number, self.hash)
+    }
+}
+
+/// A text that is no head.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "a journal's head is the number of an entry, a colon and 64 hexadecimal digits, as `dsictl status` shows it"
+)]
+pub struct NoHead;
+
+impl FromStr for Head {
+    type Err = NoHead;
+
+    fn from_str(text: &str) -> Result<Self, NoHead> {
+        let (number, hash) = text.trim().split_once(':').ok_or(NoHead)?;
+        let is_hex = hash.len() == NOTHING.len() && hash.bytes().all(|b| b.is_ascii_hexdigit());
+        match number.parse() {
+            Ok(number) if is_hex => Ok(Self {
+                number,
+                hash: hash.to_ascii_lowercase(),
+            }),
+            _ => Err(NoHead),
+        }
+    }
+}
+
+impl Head {
+    /// The entry that comes after it.
+    pub fn next(&self, act: &Act, refused: Option<&str>) -> Line {
+        let entry = Entry {
+            number: self.number + 1,
+            act: act.clone(),
+            refused: refused.map(str::to_owned),
+            former: self.hash.clone(),
+        };
+        Line {
+            number: entry.number,
+            text: serde_json::to_string(&entry).expect("an entry has string keys only"),
+        }
+    }
+}
+
+/// Why a journal fails verification.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum JournalError {
+    /// A line is something else.
+    #[error("line {line} of the journal is no entry: {detail}")]
+    NoEntry {
+        /// From 1.
+        line: usize,
+        /// What is wrong with it.
+        detail: String,
+    },
+    /// An entry is gone.
+    #[error("entry {number} of the journal is missing")]
+    Missing {
+        /// Its number; others after it may be gone as well.
+        number: u64,
+    },
+    /// An entry is somewhere else.
+    #[error("entry {number} of the journal is not in its place: it follows entry {after}")]
+    Misplaced {
+        /// Its number.
+        number: u64,
+        /// The one before.
+        after: u64,
+    },
+    /// An entry does not say what it said.
+    #[error("entry {number} of the journal was changed")]
+    Changed {
+        /// Its number.
+        number: u64,
+    },
+    /// Entries that were there are not.
+    #[error("the journal ends with entry {last}: entry {known}, which is known, is missing")]
+    CutShort {
+        /// The last one now.
+        last: u64,
+        /// The last one that is known.
+        known: u64,
+    },
+    /// Another one is in the place of a known one.
+    #[error(
+        "entry {number} of the journal is not the one that is known: it, or one before it, was changed"
+    )]
+    Rewritten {
+        /// Its number.
+        number: u64,
+    },
+}
+
+/// A journal whose entries follow each other.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Chain {
+    /// What its first entry follows.
+    before: Head,
+    hashes: Vec<String>,
+}
+
+/// Follows the chain.
+///
+/// # Errors
+/// The first entry that is changed, missing or not in its place. What was cut off at the end, or written anew from some entry
+/// to the end, only [`Chain::check`] can find.
+pub fn verify<L: AsRef<str>>(lines: &[L]) -> Result<Chain, JournalError> {
+    let mut chain = Chain::default();
+    for (n, line) in lines.iter().enumerate() {
+        let entry = parse(line.as_ref()).map_err(|detail| JournalError::NoEntry {
+            line: n + 1,
+            detail,
+        })?;
+        if n == 0 && entry.number > 1 {
+            chain.before = Head {
+                number: entry.number - 1,
+                hash: entry.former.clone(),
+            };
+        }
+        let last = chain.head();
+        let rest = &lines[n + 1..];
+        if entry.number != last.number + 1 {
+            let due = last.number + 1;
+            let comes_later = || rest.iter().any(|line| is(line.as_ref(), due));
+            return Err(match entry.number > due && !comes_later() {
+                true => JournalError::Missing { number: due },
+                false => JournalError::Misplaced {
+                    number: entry.number,
+                    after: last.number,
+                },
+            });
+        }
+        let hash = sha256(line.as_ref().as_bytes());
+        if entry.former != last.hash {
+            // Which of the two was changed tells the one after them.
+            let next = rest.first().and_then(|line| parse(line.as_ref()).ok());
+            let is_as_it_was = next.is_none_or(|next| next.former == hash);
+            let changed = if is_as_it_was {
+                last.number
+            } else {
+                entry.number
+            };
+            return Err(JournalError::Changed {
+                number: changed.max(1),
+            });
+        }
+        chain.hashes.push(hash);
+    }
+    Ok(chain)
+}
+
+fn parse(line: &str) -> Result<Entry, String> {
+    let entry: Entry = serde_json::from_str(line).map_err(|error| error.to_string())?;
+    match entry.number {
+        0 => Err("there is no entry 0".to_owned()),
+        _ => Ok(entry),
+    }
+}
+
+fn is(line: &str, number: u64) -> bool {
+    parse(line).is_ok_and(|entry| entry.number == number)
+}
+
+impl Chain {
+    /// Its last entry.
+    pub fn head(&self) -> Head {
+        match self.hashes.last() {
+            Some(hash) => Head {
+                number: self.before.number + self.hashes.len() as u64,
+                hash: hash.clone(),
+            },
+            None => self.before.clone(),
+        }
+    }
+
+    /// Number of the last entry that is not in it any more; 0 if all are.
+    pub fn before(&self) -> u64 {
+        self.before.number
+    }
+
+    /// How many entries it has.
+    pub fn len(&self) -> usize {
+        self.hashes.len()
+    }
+
+    /// Whether it has none.
+    pub fn is_empty(&self) -> bool {
+        self.hashes.is_empty()
+    }
+
+    /// Holds it against an entry that is known from elsewhere; false if that one is older than all that is here.
+    ///
+    /// # Errors
+    /// It is not there, or another one is in its place.
+    pub fn check(&self, known: &Head) -> Result<bool, JournalError> {
+        let (number, last) = (known.number, self.head().number);
+        if number > last {
+            return Err(JournalError::CutShort {
+                last,
+                known: number,
+            });
+        }
+        let Some(after) = number.checked_sub(self.before.number) else {
+            return Ok(false);
+        };
+        let place = usize::try_from(after).unwrap_or(usize::MAX);
+        let hash = match place.checked_sub(1) {
+            Some(place) => &self.hashes[place],
+            None => &self.before.hash,
+        };
+        match *hash == known.hash {
+            true => Ok(true),
+            false => Err(JournalError::Rewritten { number }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn journal(count: u64) -> Vec<String> {
+        let mut head = Head::default();
+        let entries = (1..=count).map(|number| {
+            let act = Act {
+                by: "anna".into(),
+                does: "RemoveNode".into(),
+                ..Act::default()
+            };
+            let refused = (number % 3 == 0).then_some("there is none");
+            let line = head.next(&act.saying("name", format!("n{number}")), refused);
+            head = line.head();
+            line.text
+        });
+        entries.collect()
+    }
+
+    #[test]
+    fn whole_journal_is_followed_and_its_head_is_known_again() {
+        assert_eq!(verify::<&str>(&[]).unwrap().head(), Head::default());
+        let lines = journal(6);
+        let chain = verify(&lines).unwrap();
+        let head = chain.head();
+        assert_eq!((head.number, chain.len(), chain.before()), (6, 6, 0));
+        assert_eq!(head.to_string().parse(), Ok(head.clone()));
+        assert_eq!(chain.check(&head), Ok(true));
+        for end in 0..6 {
+            let then = verify(&lines[..end]).unwrap().head();
+            assert_eq!(chain.check(&then), Ok(true), "what was known before");
+        }
+    }
+
+    #[test]
+    fn journal_whose_beginning_is_not_kept_any_more_is_followed_from_there() {
+        let lines = journal(6);
+        let chain = verify(&lines[2..]).unwrap();
+        assert_eq!((chain.before(), chain.len()), (2, 4));
+        let known = |end| verify(&lines[..end]).unwrap().head();
+        assert_eq!(chain.check(&known(1)), Ok(false), "it cannot be told");
+        assert_eq!(chain.check(&known(2)), Ok(true));
+        let other = Head {
+            number: 2,
+            ..known(1)
+        };
+        assert_eq!(
+            chain.check(&other),
+            Err(JournalError::Rewritten { number: 2 })
+        );
+    }
+
+    #[test]
+    fn every_edited_entry_is_named() {
+        let lines = journal(6);
+        let known = verify(&lines).unwrap().head();
+        for edited in 0..6 {
+            for (from, to) in [("anna", "bert"), ("\"former\":\"", "\"former\":\"f")] {
+                let mut lines = lines.clone();
+                lines[edited] = lines[edited].replace(from, to);
+                let number = edited as u64 + 1;
+                match verify(&lines) {
+                    Err(fault) => {
+                        // Of the last two nobody can tell which one it was.
+                        let before = JournalError::Changed { number: 5 };
+                        let named = fault == JournalError::Changed { number }
+                            || fault == before && number == 6;
+                        assert!(named, "{number}: {fault}");
+                    }
+                    // Nothing follows that would know it.
+                    Ok(chain) => {
+                        assert_eq!(number, 6);
+                        assert_eq!(chain.check(&known), Err(JournalError::Rewritten { number }));
+                    }
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn every_missing_and_every_misplaced_entry_is_named() {
+        let lines = journal(6);
+        for cut in 1..5 {
+            let mut lines = lines.clone();
+            lines.remove(cut);
+            let number = cut as u64 + 1;
+            assert_eq!(verify(&lines), Err(JournalError::Missing { number }));
+        }
+        for swapped in 1..5 {
+            let mut lines = lines.clone();
+            lines.swap(swapped, swapped + 1);
+            let after = swapped as u64;
+            let number = after + 2;
+            assert_eq!(
+                verify(&lines),
+                Err(JournalError::Misplaced { number, after })
+            );
+        }
+        let mut doubled = lines.clone();
+        doubled.insert(3, lines[2].clone());
+        let (number, after) = (3, 3);
+        assert_eq!(
+            verify(&doubled),
+            Err(JournalError::Misplaced { number, after })
+        );
+        let torn = [&lines[0], &lines[1][..20]];
+        assert!(matches!(
+            verify(&torn),
+            Err(JournalError::NoEntry { line: 2, .. })
+        ));
+    }
+
+    #[test]
+    fn cut_end_and_a_history_written_anew_are_found_by_who_knows_the_head() {
+        let lines = journal(6);
+        let known = verify(&lines).unwrap().head();
+        for last in 0..6 {
+            let cut = verify(&lines[..last as usize]).unwrap();
+            let short = JournalError::CutShort { last, known: 6 };
+            assert_eq!(cut.check(&known), Err(short));
+        }
+        let mut head = verify(&lines[..3]).unwrap().head();
+        let mut anew = lines[..3].to_vec();
+        for _ in 3..6 {
+            let line = head.next(&Act::default(), None);
+            head = line.head();
+            anew.push(line.text);
+        }
+        let anew = verify(&anew).unwrap();
+        assert_eq!(
+            anew.check(&known),
+            Err(JournalError::Rewritten { number: 6 })
+        );
+    }
+
+    #[test]
+    fn bytes_of_an_entry_are_those_of_every_release() {
+        let act = Act {
+            unix_ms: 1_700_000_000_000,
+            by: "anna".into(),
+            key: "ab".into(),
+            from: "192.0.2.1".into(),
+            does: "RemoveNode".into(),
+            with: BTreeMap::new(),
+        };
+        let line = Head::default().next(&act.saying("name", "munster").saying("none", ""), None);
+        let expected = format!(
+            r#"{{"number":1,"unix_ms":1700000000000,"by":"anna","key":"ab","from":"192.0.2.1","does":"RemoveNode","with":{{"name":"munster"}},"former":"{NOTHING}"}}"#
+        );
+        assert_eq!(line.text, expected);
+    }
+}

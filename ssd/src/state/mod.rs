@@ -1,0 +1,132 @@
+//! The replicated state machine, which every server applies in the same order.
+//!
+//! [`State::decide`] turns a [`Command`] into changes or rejects it, and [`State::absorb`] applies the changes. Nothing
+//! here uses a clock, randomness, the disk or the network: the command carries everything that a decision depends on,
+//! so servers that apply the same commands hold the same state. The state holds the metadata of policies, not their
+//! files.
+
+pub mod administrators;
+pub mod approval;
+pub mod certificates;
+mod change;
+mod command;
+mod decide;
+pub mod demands;
+pub mod journal;
+mod keys;
+mod nodes;
+mod policies;
+pub mod quarantine;
+mod rejection;
+pub mod roles;
+pub mod servers;
+mod signers;
+mod snids;
+#[cfg(test)]
+mod tests;
+mod tokens;
+
+pub use change::Change;
+pub use command::{Command, Outcome};
+pub use keys::{FIRST_KEY_EPOCH, KeyEpochs, NodeSecret};
+pub use nodes::{MAX_ADDRESSES, Node};
+pub use policies::{Canary, Deadline, Pending, PolicyRecord, Standing, Trial};
+pub use rejection::Rejection;
+pub use snids::{MAX_SNID, SnId};
+pub use tokens::Token;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use dsi_proto::signers::Signers;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use administrators::Administrators;
+use journal::Head;
+use servers::Servers;
+
+/// The identity of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cluster {
+    /// Its name.
+    pub name: String,
+    /// Its UUID.
+    pub uuid: Uuid,
+    /// The policy signers' anchor, DER.
+    pub anchor_der: Vec<u8>,
+}
+
+/// Everything that the cluster has decided.
+///
+/// # Invariants
+///
+/// Every node's and token's id is in `used_snids`; no two nodes share an id, a name or an address; versions in
+/// `policies` are of this cluster; a policy that waits for its confirmation is in `policies`, its way back is the highest
+/// version there, and nothing is between the two.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct State {
+    cluster: Cluster,
+    epochs: KeyEpochs,
+    nodes: BTreeMap<SnId, Node>,
+    names: BTreeMap<String, SnId>,
+    addresses: BTreeMap<IpAddr, SnId>,
+    tokens: BTreeMap<String, Token>,
+    used_snids: BTreeSet<SnId>,
+    policies: BTreeMap<u64, PolicyRecord>,
+    pending: Option<Pending>,
+    signers: Signers,
+    servers: Servers,
+    administrators: Administrators,
+    roots: Vec<u8>,
+    journal: Head,
+    node_map_version: u64,
+}
+
+impl State {
+    /// The state of a new cluster.
+    pub fn new(cluster: Cluster) -> Self {
+        Self {
+            signers: Signers::new(cluster.anchor_der.clone()),
+            cluster,
+            epochs: KeyEpochs::default(),
+            nodes: BTreeMap::new(),
+            names: BTreeMap::new(),
+            addresses: BTreeMap::new(),
+            tokens: BTreeMap::new(),
+            used_snids: BTreeSet::new(),
+            policies: BTreeMap::new(),
+            pending: None,
+            servers: Servers::default(),
+            administrators: Administrators::default(),
+            roots: Vec::new(),
+            journal: Head::default(),
+            node_map_version: 0,
+        }
+    }
+
+    /// The cluster.
+    pub fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
+    /// The servers.
+    pub fn servers(&self) -> &Servers {
+        &self.servers
+    }
+
+    /// The administrators; none before the first one has called.
+    pub fn administrators(&self) -> &Administrators {
+        &self.administrators
+    }
+
+    /// The current root and the next one, DER; empty as long as the CA that the cluster was founded with has been the only one.
+    pub fn roots(&self) -> &[u8] {
+        &self.roots
+    }
+
+    /// The last entry of the journal.
+    pub fn journal(&self) -> &Head {
+        &self.journal
+    }
+}

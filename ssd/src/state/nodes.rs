@@ -1,0 +1,261 @@
+//! Nodes: joining, removal, phases and addresses.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use dsi_engine::Phase;
+use serde::{Deserialize, Serialize};
+
+use super::certificates::Certificate;
+use super::demands::Demands;
+use super::quarantine::Quarantine;
+use super::{Change, NodeSecret, Outcome, Rejection, SnId, State};
+
+/// Addresses that one node may have.
+pub const MAX_ADDRESSES: usize = 16;
+
+/// A member of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Node {
+    /// Its name.
+    pub name: String,
+    /// Its id.
+    pub snid: SnId,
+    /// Its addresses.
+    pub addresses: Vec<IpAddr>,
+    /// Its receive secrets, by key epoch.
+    pub secrets: BTreeMap<u32, NodeSecret>,
+    /// When it joined, ms since 1970.
+    pub joined_unix_ms: i64,
+    /// Newest key epoch whose labels its kernel is known to verify.
+    #[serde(default)]
+    pub verifies_epoch: u32,
+    /// Oldest key epoch with which its kernel may still send to anybody.
+    #[serde(default)]
+    pub sends_epoch: u32,
+    /// The phase of its life.
+    #[serde(default = "phase::first", with = "phase")]
+    pub phase: Phase,
+    /// Why it is held off; none if it is not.
+    #[serde(default)]
+    pub quarantine: Option<Quarantine>,
+    /// The newest certificate that its manager has used; none if it has not called since this is kept.
+    #[serde(default)]
+    pub certificate: Option<Certificate>,
+    /// What was asked of it when it joined last.
+    #[serde(default)]
+    pub demands: Demands,
+}
+
+impl Node {
+    pub(super) fn has_older_than(&self, epoch: u32) -> bool {
+        self.secrets.range(..epoch).next().is_some()
+    }
+
+    /// Whether others may send to it with the keys of an epoch: it is known to verify them, or has no older ones.
+    pub fn takes(&self, epoch: u32) -> bool {
+        self.secrets.contains_key(&epoch)
+            && (self.verifies_epoch >= epoch || !self.has_older_than(epoch))
+    }
+}
+
+/// Phases are kept by their names.
+pub(super) mod phase {
+    use dsi_engine::Phase;
+    use serde::{Deserialize as _, Deserializer, Serializer, de::Error as _};
+
+    /// That of a node of which nobody has said another.
+    pub fn first() -> Phase {
+        Phase::Execution
+    }
+
+    pub fn serialize<S: Serializer>(phase: &Phase, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(phase.name())
+    }
+
+    pub fn deserialize<'d, D: Deserializer<'d>>(from: D) -> Result<Phase, D::Error> {
+        let name = String::deserialize(from)?;
+        Phase::from_name(&name).ok_or_else(|| D::Error::custom(format!("no phase `{name}`")))
+    }
+}
+
+impl State {
+    /// The members, by id.
+    pub fn nodes(&self) -> &BTreeMap<SnId, Node> {
+        &self.nodes
+    }
+
+    /// The member of this name.
+    pub fn node_named(&self, name: &str) -> Option<&Node> {
+        self.names.get(name).and_then(|snid| self.nodes.get(snid))
+    }
+
+    /// Rises with each change of the node map or of the keys that go with it.
+    pub fn node_map_version(&self) -> u64 {
+        self.node_map_version
+    }
+
+    pub(super) fn join(
+        &self,
+        name: &str,
+        hash: &[u8; 32],
+        (certified, certificate): (SnId, Option<Certificate>),
+        addresses: &[IpAddr],
+        [secret, next_secret]: [&NodeSecret; 2],
+        now_unix_ms: i64,
+    ) -> Result<(Outcome, Vec<Change>), Rejection> {
+        let snid = self.check_token(name, hash, now_unix_ms)?;
+        if snid != certified {
+            return Err(Rejection::SnIdMoved {
+                name: name.to_owned(),
+                snid,
+            });
+        }
+        if !self.lets_in(name, certificate.map(|certificate| certificate.key)) {
+            return Err(Rejection::NotApproved {
+                name: name.to_owned(),
+            });
+        }
+        let mut token = self.tokens[name].clone();
+        token.spent = true;
+        if let Some(node) = self.nodes.get(&snid) {
+            // Its former key was used to renew a moment ago: the new certificate has to be newer than that.
+            let made = |certificate: Option<Certificate>| certificate.map(|it| it.made);
+            if certificate.is_some() && made(node.certificate) >= made(certificate) {
+                return Err(Rejection::NodesChanged);
+            }
+            // A member keeps all that it has: only the certificates that it had are worthless.
+            let (name, node) = (name.to_owned(), node.clone());
+            let node = Node {
+                certificate,
+                demands: token.demands.clone(),
+                quarantine: node.quarantine.map(|held| Quarantine {
+                    joined_again: true,
+                    key_epoch: match held.key_epoch {
+                        0 => self.epochs.next.unwrap_or(self.epochs.active),
+                        known => known,
+                    },
+                    ..held
+                }),
+                ..node
+            };
+            let changes = vec![Change::PutToken { name, token }, Change::PutNode(node)];
+            return Ok((Outcome::Joined { snid }, changes));
+        }
+        let addresses = self.usable_addresses(addresses)?;
+        let mut secrets = BTreeMap::from([(self.epochs.active, secret.clone())]);
+        if let Some(next) = self.epochs.next {
+            secrets.insert(next, next_secret.clone());
+        }
+        let node = Node {
+            name: name.to_owned(),
+            snid,
+            addresses,
+            secrets,
+            joined_unix_ms: now_unix_ms,
+            verifies_epoch: 0,
+            sends_epoch: 0,
+            phase: Phase::Execution,
+            quarantine: None,
+            certificate,
+            demands: token.demands.clone(),
+        };
+        let changes = vec![
+            Change::PutToken {
+                name: name.to_owned(),
+                token,
+            },
+            Change::PutNode(node),
+            Change::NodeMapVersion(self.node_map_version + 1),
+        ];
+        Ok((Outcome::Joined { snid }, changes))
+    }
+
+    pub(super) fn remove_node(&self, name: &str) -> Result<(Outcome, Vec<Change>), Rejection> {
+        let node = self.node_named(name).ok_or_else(|| Rejection::NoSuchNode {
+            name: name.to_owned(),
+        })?;
+        let (snid, node_map_version) = (node.snid, self.node_map_version + 1);
+        let changes = vec![
+            // The spent one: the name may come again, with a new id.
+            Change::DropToken {
+                name: name.to_owned(),
+            },
+            Change::DropNode { snid },
+            Change::NodeMapVersion(node_map_version),
+        ];
+        let removed = Outcome::Removed {
+            snid,
+            node_map_version,
+        };
+        Ok((removed, changes))
+    }
+
+    pub(super) fn set_phase(
+        &self,
+        phase: Phase,
+        names: &[String],
+    ) -> Result<(Outcome, Vec<Change>), Rejection> {
+        let named = |name: &String| {
+            let node = self.node_named(name);
+            node.ok_or_else(|| Rejection::NoSuchNode { name: name.clone() })
+        };
+        let nodes: Vec<&Node> = match names {
+            [] => self.nodes.values().collect(),
+            names => names.iter().map(named).collect::<Result<_, _>>()?,
+        };
+        let others = nodes.iter().filter(|node| node.phase != phase);
+        let mut changes: Vec<Change> = others
+            .map(|node| {
+                Change::PutNode(Node {
+                    phase,
+                    ..(*node).clone()
+                })
+            })
+            .collect();
+        let mut node_map_version = self.node_map_version;
+        if !changes.is_empty() {
+            node_map_version += 1;
+            changes.push(Change::NodeMapVersion(node_map_version));
+        }
+        let set = Outcome::PhaseSet {
+            node_map_version,
+            snids: nodes.iter().map(|node| node.snid).collect(),
+        };
+        Ok((set, changes))
+    }
+
+    pub(super) fn usable_addresses(&self, addresses: &[IpAddr]) -> Result<Vec<IpAddr>, Rejection> {
+        let unique: BTreeSet<IpAddr> = addresses.iter().map(IpAddr::to_canonical).collect();
+        if unique.is_empty() || unique.len() > MAX_ADDRESSES {
+            return Err(Rejection::AddressCount {
+                count: unique.len(),
+            });
+        }
+        for &address in &unique {
+            // A link-local address may be another node's on another link.
+            let no_host = match address {
+                IpAddr::V4(v4) => v4.octets()[0] == 0 || v4.octets()[0] >= 224,
+                IpAddr::V6(v6) => v6.is_unicast_link_local(),
+            };
+            if address.is_unspecified()
+                || address.is_multicast()
+                || address.is_loopback()
+                || no_host
+            {
+                return Err(Rejection::AddressUnusable { address });
+            }
+            if let Some(owner) = self
+                .addresses
+                .get(&address)
+                .and_then(|snid| self.nodes.get(snid))
+            {
+                return Err(Rejection::AddressTaken {
+                    address,
+                    owner: owner.name.clone(),
+                });
+            }
+        }
+        Ok(unique.into_iter().collect())
+    }
+}

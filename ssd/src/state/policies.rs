@@ -1,0 +1,315 @@
+//! The history of policies, and confirm-or-roll-back. Only metadata is held here: the store has the files.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::{Change, Outcome, Rejection, SnId, State};
+
+/// The metadata of a policy version.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PolicyRecord {
+    /// Its version.
+    pub version: u64,
+    /// Whether refusals are carried out.
+    pub enforcing: bool,
+    /// The document's own label.
+    pub label: String,
+    /// Comment given at apply.
+    pub comment: String,
+    /// The administrator who applied it.
+    pub applied_by: String,
+    /// When, ms since 1970.
+    pub applied_unix_ms: i64,
+    /// Rules of the document.
+    pub rules: u32,
+    /// Length of the image.
+    pub image_bytes: u64,
+    /// SHA-256 of the source.
+    pub source_sha256: [u8; 32],
+    /// The version of the signers that it was checked against.
+    #[serde(default)]
+    pub signers_version: u64,
+    /// What it is beside being a policy.
+    #[serde(default)]
+    pub standing: Standing,
+    /// Whether a node is put in quarantine whose key may have been copied.
+    #[serde(default)]
+    pub quarantine: bool,
+}
+
+/// The role of a policy version in confirm-or-roll-back.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Standing {
+    /// Nothing.
+    #[default]
+    Plain,
+    /// It was applied to be confirmed in time.
+    Trial,
+    /// It was signed together with a trial, with what was in force before.
+    WayBack {
+        /// The trial.
+        of: u64,
+        /// Whether it has been in force.
+        taken: bool,
+    },
+    /// It is a trial's content for good.
+    Confirmation {
+        /// The trial.
+        of: u64,
+    },
+}
+
+/// A point in time on the monotonic clock of one boot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deadline {
+    /// Which life.
+    pub boot: String,
+    /// Milliseconds since its start.
+    pub since_boot_ms: u64,
+}
+
+/// The nodes that get a policy before the others.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Canary {
+    /// These.
+    pub nodes: BTreeSet<SnId>,
+    /// So many refusals under it take it back; 0: no number does.
+    pub abandon_after: u64,
+}
+
+/// A policy that waits for its confirmation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pending {
+    /// Its version.
+    pub version: u64,
+    /// The version that is in force instead when the time is out.
+    pub way_back: u64,
+    /// When it is.
+    pub deadline: Deadline,
+    /// Who has it meanwhile; all, if this is none.
+    #[serde(default)]
+    pub canary: Option<Canary>,
+}
+
+impl Pending {
+    /// Whether a node gets it before it is confirmed.
+    pub fn is_for(&self, snid: SnId) -> bool {
+        let canary = self.canary.as_ref();
+        canary.is_none_or(|canary| canary.nodes.contains(&snid))
+    }
+}
+
+/// The rollback policy and deadline of a policy that must be confirmed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Trial {
+    /// What is known about its way back.
+    pub way_back: PolicyRecord,
+    /// When the time to confirm it is out.
+    pub deadline: Deadline,
+    /// Who gets it before it is confirmed; all, if this is none.
+    pub canary: Option<Canary>,
+}
+
+impl State {
+    /// All policies, by version.
+    pub fn policies(&self) -> &BTreeMap<u64, PolicyRecord> {
+        &self.policies
+    }
+
+    /// Version of the policy that the cluster is to have: the newest, but no way back that is not needed yet, nor one that
+    /// only some nodes have. 0 if there is none.
+    pub fn newest_policy(&self) -> u64 {
+        match &self.pending {
+            Some(pending) if pending.canary.is_some() => self.policy_before_pending(),
+            Some(pending) => pending.version,
+            None => self.highest_policy(),
+        }
+    }
+
+    /// Version of the policy that was in force before the one that waits to be confirmed: the newest below it, but no way
+    /// back that was not needed. 0 if there is none, or none waits.
+    pub fn policy_before_pending(&self) -> u64 {
+        let waits = self.pending.as_ref().map_or(0, |pending| pending.version);
+        let unused = |record: &PolicyRecord| {
+            matches!(record.standing, Standing::WayBack { taken: false, .. })
+        };
+        self.policies
+            .range(..waits)
+            .rfind(|(_, record)| !unused(record))
+            .map_or(0, |(version, _)| *version)
+    }
+
+    /// The highest version ever signed, which no other policy will have; 0 if there is none.
+    pub fn highest_policy(&self) -> u64 {
+        self.policies
+            .last_key_value()
+            .map_or(0, |(version, _)| *version)
+    }
+
+    /// The policy that waits for its confirmation.
+    pub fn pending(&self) -> Option<&Pending> {
+        self.pending.as_ref()
+    }
+
+    pub(super) fn add_policy(
+        &self,
+        record: &PolicyRecord,
+        cluster: Uuid,
+        trial: Option<&Trial>,
+        confirms: Option<u64>,
+    ) -> Result<(Outcome, Vec<Change>), Rejection> {
+        if cluster != self.cluster.uuid {
+            return Err(Rejection::ForeignCluster {
+                offered: cluster,
+                own: self.cluster.uuid,
+            });
+        }
+        // Who was a signer when it was checked may be none any more.
+        let way_back = trial.map(|trial| &trial.way_back);
+        let mut checked = iter::once(record).chain(way_back);
+        if checked.any(|record| record.signers_version != self.signers.version()) {
+            return Err(Rejection::Overtaken);
+        }
+        // What is wrong with a confirmation that comes too late is not its version.
+        self.check_confirms(record, confirms)?;
+        let newest = self.highest_policy();
+        if record.version <= newest {
+            return Err(Rejection::VersionNotRising {
+                offered: record.version,
+                newest,
+            });
+        }
+        let mut record = record.clone();
+        let mut changes = Vec::new();
+        if let Some(of) = confirms {
+            record.standing = Standing::Confirmation { of };
+            changes.push(Change::Pending(None));
+        }
+        if let Some(trial) = trial {
+            let way_back = self.way_back(record.version, trial)?;
+            record.standing = Standing::Trial;
+            changes.push(Change::Pending(Some(Pending {
+                version: record.version,
+                way_back: way_back.version,
+                deadline: trial.deadline.clone(),
+                canary: trial.canary.clone(),
+            })));
+            changes.push(Change::PutPolicy(way_back));
+        }
+        changes.push(Change::PutPolicy(record));
+        Ok((Outcome::PolicyAdded, changes))
+    }
+
+    /// Whether a policy may be added as what it is said to confirm, or as nothing of that kind.
+    fn check_confirms(
+        &self,
+        record: &PolicyRecord,
+        confirms: Option<u64>,
+    ) -> Result<(), Rejection> {
+        match (confirms, &self.pending) {
+            (None, None) => Ok(()),
+            (None, Some(pending)) => Err(Rejection::Unconfirmed {
+                version: pending.version,
+            }),
+            (Some(version), Some(pending)) if pending.version == version => {
+                let same = self
+                    .policies
+                    .get(&version)
+                    .is_some_and(|trial| trial.source_sha256 == record.source_sha256);
+                if same {
+                    Ok(())
+                } else {
+                    Err(Rejection::ConfirmsOther { version })
+                }
+            }
+            (Some(version), _) => Err(self.not_pending(version)),
+        }
+    }
+
+    /// Why a policy cannot be confirmed or taken back.
+    fn not_pending(&self, version: u64) -> Rejection {
+        match self.taken_back_by(version) {
+            Some(way_back) => Rejection::TakenBack { version, way_back },
+            None => Rejection::NotPending { version },
+        }
+    }
+
+    /// The way back that is in the place of a policy.
+    pub fn taken_back_by(&self, version: u64) -> Option<u64> {
+        let way_back = self.policies.get(&version.checked_add(1)?)?;
+        let taken = Standing::WayBack {
+            of: version,
+            taken: true,
+        };
+        (way_back.standing == taken).then_some(way_back.version)
+    }
+
+    /// The policy by which a trial was confirmed.
+    pub fn confirmed_by(&self, version: u64) -> Option<u64> {
+        // Nothing else comes after a way back as long as its trial waits.
+        let (next, record) = self.policies.range(version.checked_add(2)?..).next()?;
+        (record.standing == Standing::Confirmation { of: version }).then_some(*next)
+    }
+
+    /// The way back from a trial of this version, as it is kept.
+    fn way_back(&self, version: u64, trial: &Trial) -> Result<PolicyRecord, Rejection> {
+        let in_force = self
+            .policies
+            .get(&self.newest_policy())
+            .ok_or(Rejection::NoWayBack)?;
+        let mut way_back = trial.way_back.clone();
+        if Some(way_back.version) != version.checked_add(1) {
+            let found = way_back.version;
+            return Err(Rejection::WayBackVersion { version, found });
+        }
+        if way_back.source_sha256 != in_force.source_sha256 {
+            return Err(Rejection::WayBackElsewhere {
+                in_force: in_force.version,
+            });
+        }
+        way_back.comment = format!("the way back from {version} to {}", in_force.version);
+        way_back.standing = Standing::WayBack {
+            of: version,
+            taken: false,
+        };
+        Ok(way_back)
+    }
+
+    pub(super) fn take_policy_back(
+        &self,
+        version: u64,
+        by: Option<&str>,
+        comment: &str,
+        now_unix_ms: i64,
+    ) -> Result<(Outcome, Vec<Change>), Rejection> {
+        let way_back = match &self.pending {
+            Some(pending) if pending.version == version => pending.way_back,
+            _ => return Err(self.not_pending(version)),
+        };
+        let mut record = self
+            .policies
+            .get(&way_back)
+            .cloned()
+            .ok_or(Rejection::NotPending { version })?;
+        record.standing = Standing::WayBack {
+            of: version,
+            taken: true,
+        };
+        record.applied_unix_ms = now_unix_ms;
+        match by {
+            Some(by) => by.clone_into(&mut record.applied_by),
+            None if comment.is_empty() => {
+                record.comment.push_str(", which was not confirmed in time");
+            }
+            None => {}
+        }
+        if !comment.is_empty() {
+            record.comment = format!("{}: {comment}", record.comment);
+        }
+        let changes = vec![Change::Pending(None), Change::PutPolicy(record)];
+        Ok((Outcome::PolicyTakenBack { way_back }, changes))
+    }
+}

@@ -1,0 +1,140 @@
+//! Administrators' roles, and the table of the role that each method of the admin service requires.
+//!
+//! The table alone decides. A method that it does not list is refused to everybody.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+/// What an administrator may do. No role includes another one, but whoever has any may read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Role {
+    /// Looks, and changes nothing.
+    Read,
+    /// Keeps the nodes going: admits, numbers and expels them, changes their keys and phases.
+    Operate,
+    /// Applies policies and takes them back.
+    Policy,
+    /// Says who is to be trusted: administrators, servers, and who signs policies.
+    SecurityOfficer,
+}
+
+/// A word that is no role.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("there is no role `{}`: there are {}", .0.escape_debug(), named(&Role::ALL.into()))]
+pub struct NoRole(String);
+
+impl Role {
+    /// All of them.
+    pub const ALL: [Self; 4] = [
+        Self::Read,
+        Self::Operate,
+        Self::Policy,
+        Self::SecurityOfficer,
+    ];
+
+    /// As it is written.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Read => "read",
+            Self::Operate => "operate",
+            Self::Policy => "policy",
+            Self::SecurityOfficer => "security-officer",
+        }
+    }
+}
+
+impl fmt::Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl FromStr for Role {
+    type Err = NoRole;
+
+    fn from_str(name: &str) -> Result<Self, NoRole> {
+        let mut all = Self::ALL.into_iter();
+        all.find(|role| role.name() == name)
+            .ok_or_else(|| NoRole(name.to_owned()))
+    }
+}
+
+/// Roles in words.
+pub fn named(roles: &BTreeSet<Role>) -> String {
+    let names: Vec<&str> = roles.iter().map(|role| role.name()).collect();
+    match names.as_slice() {
+        [] => "none".to_owned(),
+        names => names.join(", "),
+    }
+}
+
+/// The role that each method of the administrators' service takes.
+const METHODS: [(&str, Role); 30] = [
+    ("AddRoot", Role::SecurityOfficer),
+    ("ApplyPolicy", Role::Policy),
+    ("ApproveNode", Role::Operate),
+    ("BackUp", Role::SecurityOfficer),
+    ("ChangeSigners", Role::SecurityOfficer),
+    ("CreateAdministratorToken", Role::SecurityOfficer),
+    ("CreateJoinToken", Role::Operate),
+    ("CreateServerToken", Role::SecurityOfficer),
+    ("GetPolicy", Role::Read),
+    ("GetSigners", Role::Read),
+    ("GetStatus", Role::Read),
+    ("ListAdministrators", Role::Read),
+    ("ListNodes", Role::Read),
+    ("ListPolicies", Role::Read),
+    ("ListRoots", Role::Read),
+    ("ListServers", Role::Read),
+    ("ReadAudit", Role::Read),
+    ("ReadJournal", Role::Read),
+    ("RemoveAdministrator", Role::SecurityOfficer),
+    ("RemoveNode", Role::Operate),
+    ("RemoveServer", Role::SecurityOfficer),
+    ("RenewCertificate", Role::Read),
+    ("RetireRoot", Role::SecurityOfficer),
+    ("RotateKeys", Role::Operate),
+    ("SetNodeId", Role::Operate),
+    ("SetPhase", Role::Operate),
+    ("SetQuarantine", Role::Operate),
+    ("SetRoles", Role::SecurityOfficer),
+    ("TailAudit", Role::Read),
+    ("TakePolicyBack", Role::Policy),
+];
+
+/// The role that a method takes.
+pub fn needed(method: &str) -> Option<Role> {
+    let found = METHODS.iter().find(|(name, _)| *name == method);
+    found.map(|(_, role)| *role)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_method_of_the_service_takes_a_role_and_the_table_names_no_other() {
+        let service = include_str!("../../../proto/dsi/v1/admin.proto");
+        let methods = service.lines().filter_map(|line| {
+            let (name, _) = line.trim().strip_prefix("rpc ")?.split_once('(')?;
+            Some(name)
+        });
+        let mut methods: Vec<&str> = methods.collect();
+        methods.sort_unstable();
+        assert_eq!(METHODS.map(|(name, _)| name), *methods);
+    }
+
+    #[test]
+    fn roles_are_kept_and_typed_by_one_name() {
+        for role in Role::ALL {
+            assert_eq!(role.name().parse(), Ok(role));
+            let kept = serde_json::to_string(&role).unwrap();
+            assert_eq!(kept, format!("\"{role}\""));
+        }
+        assert!("root".parse::<Role>().is_err());
+    }
+}

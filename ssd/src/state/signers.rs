@@ -1,0 +1,44 @@
+//! The policy signers, and how they change.
+
+use dsi_engine::SignerSet;
+use dsi_proto::signers::Signers;
+use dsi_proto::v1::SignerChange;
+
+use super::{Change, Outcome, Rejection, State};
+
+impl State {
+    /// Who signs the policies.
+    pub fn signers(&self) -> &Signers {
+        &self.signers
+    }
+
+    /// The policy in force is to stay believed by nodes that do not have it yet, and no other one: a way back that is
+    /// signed already would not be. So nothing may wait for its confirmation.
+    pub(super) fn change_signers(
+        &self,
+        change: &SignerChange,
+        in_force: u64,
+        image_sha256: Option<[u8; 32]>,
+    ) -> Result<(Outcome, Vec<Change>), Rejection> {
+        if let Some(pending) = &self.pending {
+            return Err(Rejection::Unconfirmed {
+                version: pending.version,
+            });
+        }
+        let mut signers = self.signers.clone();
+        signers
+            .change(self.cluster.uuid, change.clone())
+            .map_err(|fault| Rejection::Signers(Box::new(fault)))?;
+        let keeps = SignerSet::parse(&change.set)
+            .ok()
+            .and_then(|set| set.keeps());
+        if in_force != self.newest_policy() || keeps != image_sha256 {
+            return Err(Rejection::Overtaken);
+        }
+        let version = signers.version();
+        Ok((
+            Outcome::SignersChanged { version },
+            vec![Change::Signers(signers)],
+        ))
+    }
+}

@@ -1,0 +1,41 @@
+//! Allocation of node ids (SnIDs). An id is never reused.
+
+use super::{Rejection, State};
+
+/// A node's id; valid ones are 1 to 65,535.
+pub type SnId = u32;
+
+/// Largest valid [`SnId`].
+pub const MAX_SNID: SnId = 65_535;
+
+/// So many SnIDs may have been given out since a backup was made.
+const SNID_GAP: SnId = 1_000;
+
+impl State {
+    pub(super) fn free_snid(&self, snid: SnId) -> Result<SnId, Rejection> {
+        if !(1..=MAX_SNID).contains(&snid) {
+            return Err(Rejection::SnIdRange { snid });
+        }
+        if self.used_snids.contains(&snid) {
+            return Err(Rejection::SnIdUsed { snid });
+        }
+        Ok(snid)
+    }
+
+    /// An id that, once it is used, keeps those below from being given out by themselves: after a backup that is not the newest,
+    /// nodes may have them that nobody remembers.
+    pub fn skip_snids(&self) -> Option<SnId> {
+        let far = self.used_snids.last().copied().unwrap_or(0) + SNID_GAP;
+        (far <= MAX_SNID).then_some(far)
+    }
+
+    pub(super) fn next_snid(&self) -> Result<SnId, Rejection> {
+        let above = self.used_snids.last().copied().unwrap_or(0) + 1;
+        if above <= MAX_SNID {
+            return Ok(above);
+        }
+        (1..=MAX_SNID)
+            .find(|snid| !self.used_snids.contains(snid))
+            .ok_or(Rejection::SnIdsExhausted)
+    }
+}

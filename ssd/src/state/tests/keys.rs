@@ -1,0 +1,122 @@
+//! Key rotation.
+
+use super::{NOW, create, join, members, rotate, run};
+use crate::state::{Command, KeyEpochs, Outcome, Rejection, SnId, State};
+
+fn taken(state: &mut State, snid: SnId, verifies: u32, sends: u32) -> u64 {
+    let before = state.node_map_version;
+    let command = Command::KeysTaken {
+        snid,
+        verifies,
+        sends,
+    };
+    assert_eq!(run(state, command), Ok(Outcome::Noted));
+    state.node_map_version - before
+}
+
+fn epochs(active: u32, next: Option<u32>) -> KeyEpochs {
+    KeyEpochs { active, next }
+}
+
+#[test]
+fn keys_are_handed_out_then_used_then_retired_by_the_next_change() {
+    let mut state = members(&["a", "b"]);
+    let secrets =
+        |state: &State, snid| -> Vec<u32> { state.nodes[&snid].secrets.keys().copied().collect() };
+    assert_eq!(
+        rotate(&mut state, false),
+        Ok(Outcome::Rotating { epoch: 2 })
+    );
+    assert_eq!(state.epochs, epochs(1, Some(2)));
+    assert_eq!(secrets(&state, 1), [1, 2]);
+    assert!(state.nodes[&1].takes(1) && !state.nodes[&1].takes(2));
+    // Only one has them so far.
+    assert_eq!(taken(&mut state, 1, 2, 1), 0, "nobody need be told");
+    let names = vec!["b".to_owned()];
+    let under_way = Rejection::RotationUnderWay { epoch: 2, names };
+    assert_eq!(rotate(&mut state, false), Err(under_way));
+    // Who joins meanwhile has both.
+    run(&mut state, create("c", None, 3)).unwrap();
+    run(&mut state, join("c", 3, 3, "192.0.2.3", NOW)).unwrap();
+    assert_eq!(secrets(&state, 3), [1, 2]);
+    assert_eq!(taken(&mut state, 3, 2, 1), 0);
+
+    let activate = |epoch| Command::ActivateKeys { epoch };
+    run(&mut state, activate(3)).unwrap();
+    assert_eq!(state.epochs, epochs(1, Some(2)), "of another change");
+    run(&mut state, activate(2)).unwrap();
+    assert_eq!(state.epochs, epochs(2, None));
+    assert!(state.nodes[&1].takes(2) && !state.nodes[&2].takes(2));
+    // The third change would retire what b verifies with.
+    let names = vec!["b".to_owned()];
+    let in_use = Rejection::KeysInUse { epoch: 2, names };
+    assert_eq!(rotate(&mut state, false), Err(in_use));
+    assert_eq!(taken(&mut state, 2, 2, 2), 1, "the others are told");
+    // They have not heard of it.
+    let names = vec!["a".to_owned(), "c".to_owned()];
+    let in_use = Rejection::KeysInUse { epoch: 2, names };
+    assert_eq!(rotate(&mut state, false), Err(in_use));
+    for snid in [1, 3] {
+        assert_eq!(taken(&mut state, snid, 2, 2), 0);
+    }
+    assert_eq!(
+        rotate(&mut state, false),
+        Ok(Outcome::Rotating { epoch: 3 })
+    );
+    assert_eq!(secrets(&state, 2), [2, 3]);
+}
+
+#[test]
+fn way_out_of_a_change_with_a_node_that_is_away_for_good() {
+    // It is expelled.
+    let mut state = members(&["a", "b"]);
+    rotate(&mut state, false).unwrap();
+    run(&mut state, Command::ActivateKeys { epoch: 2 }).unwrap();
+    taken(&mut state, 1, 2, 1);
+    let refused = rotate(&mut state, false).unwrap_err().to_string();
+    assert!(
+        refused.contains(": b; ")
+            && refused.contains("dsictl node remove")
+            && refused.contains("--force"),
+        "{refused}"
+    );
+    let remove = Command::RemoveNode { name: "b".into() };
+    run(&mut state, remove).unwrap();
+    taken(&mut state, 1, 2, 2);
+    assert_eq!(
+        rotate(&mut state, false),
+        Ok(Outcome::Rotating { epoch: 3 })
+    );
+
+    // It is waited for no longer, then cut off until it is back.
+    let mut state = members(&["a", "b"]);
+    rotate(&mut state, false).unwrap();
+    taken(&mut state, 1, 2, 1);
+    let refused = rotate(&mut state, false).unwrap_err().to_string();
+    assert!(
+        refused.contains("yet: b; ") && refused.contains("--force"),
+        "{refused}"
+    );
+    assert_eq!(rotate(&mut state, true), Ok(Outcome::Rotating { epoch: 2 }));
+    assert_eq!(state.epochs, epochs(2, None));
+    assert!(state.nodes[&2].takes(1) && !state.nodes[&2].takes(2));
+    assert_eq!(rotate(&mut state, true), Ok(Outcome::Rotating { epoch: 3 }));
+    assert!(
+        state.nodes[&2].takes(2),
+        "there is nothing else to send with"
+    );
+    run(&mut state, Command::ActivateKeys { epoch: 3 }).unwrap();
+    assert_eq!(taken(&mut state, 2, 3, 3), 1);
+    assert!(state.nodes[&2].takes(3));
+}
+
+#[test]
+fn claims_about_keys_are_bounded_and_never_fall() {
+    let mut state = members(&["a"]);
+    assert_eq!(taken(&mut state, 1, 9, 9), 0);
+    let known = |state: &State| (state.nodes[&1].verifies_epoch, state.nodes[&1].sends_epoch);
+    assert_eq!(known(&state), (1, 1));
+    taken(&mut state, 1, 0, 0);
+    assert_eq!(known(&state), (1, 1));
+    assert_eq!(taken(&mut state, 7, 1, 1), 0, "nobody's");
+}

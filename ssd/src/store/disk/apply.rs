@@ -1,0 +1,225 @@
+//! Applies committed entries: decides each command, stores its changes, and then updates the state in memory.
+
+use dsi_proto::peers;
+use openraft::EntryPayload;
+use prost::Message as _;
+use redb::{Durability, ReadableTable as _, WriteTransaction};
+
+use super::Disk;
+use super::log::{applied, lead_alone, put_membership};
+use super::policies::PolicyPayload;
+use crate::error::StoreError;
+use crate::state::journal::{self, Line};
+use crate::state::servers::Server;
+use crate::state::{Change, Command};
+use crate::store::log::types::{Answer, Entry, Proposal};
+use crate::store::schema::records::{
+    ADMINISTRATORS, KEY_EPOCHS, NODE_MAP_VERSION, PENDING, ROOTS, SERVERS, SIGNERS, record,
+};
+use crate::store::schema::tables::{JOURNAL, META, NODES, PARTS, POLICIES, SNIDS, TOKENS, json};
+
+impl Disk {
+    /// Carries out what the group has agreed on, in its order.
+    pub fn apply(&self, entries: Vec<Entry>) -> Result<Vec<Answer>, StoreError> {
+        if self.arbiter {
+            return self.pass(&entries);
+        }
+        let last = entries.len();
+        let mut answers = Vec::with_capacity(last);
+        for (n, entry) in entries.into_iter().enumerate() {
+            // The log is on the disk already. What a crash takes back is done again.
+            let durability = match n + 1 == last {
+                true => Durability::Immediate,
+                false => Durability::None,
+            };
+            answers.push(self.apply_one(entry, durability)?);
+        }
+        Ok(answers)
+    }
+
+    fn apply_one(&self, entry: Entry, durability: Durability) -> Result<Answer, StoreError> {
+        let at = entry.log_id;
+        if !entry.sealed.is_empty() {
+            return Err(self.damaged("log", at.index, "it is sealed, for an arbiter"));
+        }
+        let (command, parts, rest) = match entry.payload {
+            EntryPayload::Normal(Proposal::Command {
+                command,
+                parts,
+                files,
+            }) => (command, parts, files),
+            EntryPayload::Blank => {
+                self.write(durability, |transaction| applied(transaction, &at))?;
+                return Ok(Answer::None);
+            }
+            EntryPayload::Membership(membership) => {
+                self.write(durability, |transaction| {
+                    put_membership(transaction, &at, &membership)?;
+                    applied(transaction, &at)
+                })?;
+                return Ok(Answer::None);
+            }
+            EntryPayload::Normal(Proposal::Part { number, bytes }) => {
+                // They are hundreds, and nobody is told anything until their command is applied.
+                self.write(Durability::None, |transaction| {
+                    let mut parts = transaction.open_table(PARTS)?;
+                    if number == 0 {
+                        parts.retain(|_, _| false)?;
+                    }
+                    parts.insert(number, bytes.as_slice())?;
+                    drop(parts);
+                    applied(transaction, &at)
+                })?;
+                return Ok(Answer::None);
+            }
+        };
+        let Some((long, files)) = self.files(parts, rest)? else {
+            self.write(durability, |transaction| applied(transaction, &at))?;
+            return Ok(Answer::Incomplete);
+        };
+        let command: Box<Command> = match command {
+            Some(command) => command,
+            None => record("log", at.index, &long)
+                .map_err(|damage| self.damaged(damage.table, damage.key, damage.fault))?,
+        };
+        let decided = self.state.read().decide(&command);
+        let (outcome, changes) = match decided {
+            Ok(decided) => decided,
+            Err(rejection) => {
+                self.write(durability, |transaction| applied(transaction, &at))?;
+                return Ok(Answer::Command(Err(rejection)));
+            }
+        };
+        self.write(durability, |transaction| {
+            if parts > 0 {
+                transaction.open_table(PARTS)?.retain(|_, _| false)?;
+            }
+            for change in &changes {
+                persist(transaction, change, &files)?;
+            }
+            applied(transaction, &at)
+        })?;
+        if changes.is_empty() {
+            return Ok(Answer::Command(Ok(outcome)));
+        }
+        self.keep(files.whole);
+        let concerns_managers = changes.iter().any(Change::concerns_managers);
+        {
+            let mut state = self.state.write();
+            changes.into_iter().for_each(|change| state.absorb(change));
+        }
+        self.tell(concerns_managers);
+        Ok(Answer::Command(Ok(outcome)))
+    }
+
+    /// What comes with a command, and it itself if it is long; none if parts are missing.
+    fn files(
+        &self,
+        parts: u32,
+        rest: Vec<u8>,
+    ) -> Result<Option<(Vec<u8>, PolicyPayload)>, StoreError> {
+        let mut bytes = Vec::new();
+        if parts > 0 {
+            let found = self.read(|transaction| {
+                let mut found = 0;
+                for row in transaction.open_table(PARTS)?.iter()? {
+                    let (number, part) = row?;
+                    if number.value() == found {
+                        found += 1;
+                        bytes.extend_from_slice(part.value());
+                    }
+                }
+                Ok(found)
+            })?;
+            if found != parts {
+                return Ok(None);
+            }
+        }
+        bytes.extend_from_slice(&rest);
+        let Ok(files) = peers::Files::decode(bytes.as_slice()) else {
+            return Ok(None);
+        };
+        let brought = PolicyPayload::from_wire(files.policies, &files.deltas);
+        Ok(brought.map(|brought| (files.command, brought)))
+    }
+
+    /// Makes this server the only one, and all that it has heard of the cluster's decision. Gives it back.
+    pub fn stand_alone(&self) -> Result<Server, StoreError> {
+        let (applied, _) = self.applied()?;
+        let next = applied.map_or(0, |at| at.index + 1);
+        self.apply(self.entries(next.., false)?)?;
+        let (_, last) = self.log_state()?;
+        let servers = self.state.read().servers().alone(self.own);
+        let own = servers.and_then(|all| Some((all.members().get(&self.own)?.clone(), all)));
+        let (Some((own, servers)), Some(last)) = (own, last) else {
+            let fault = "this server has not heard of the others yet: it cannot go on without them";
+            return Err(self.damaged("meta", SERVERS, fault));
+        };
+        let term = self.vote()?.map_or(0, |vote| vote.leader_id.term);
+        let term = term.max(last.leader_id.term) + 1;
+        self.write(Durability::Immediate, |transaction| {
+            lead_alone(transaction, term, self.own, &own, last.index)?;
+            persist(
+                transaction,
+                &Change::Servers(servers),
+                &PolicyPayload::default(),
+            )
+        })?;
+        Ok(own)
+    }
+}
+
+pub(super) fn persist(
+    transaction: &WriteTransaction,
+    change: &Change,
+    files: &PolicyPayload,
+) -> Result<(), redb::Error> {
+    let meta = |key: &str, value: Vec<u8>| -> Result<(), redb::Error> {
+        transaction
+            .open_table(META)?
+            .insert(key, value.as_slice())?;
+        Ok(())
+    };
+    match change {
+        Change::PutToken { name, token } => {
+            transaction
+                .open_table(TOKENS)?
+                .insert(name.as_str(), json(token).as_slice())?;
+        }
+        Change::DropToken { name } => {
+            transaction.open_table(TOKENS)?.remove(name.as_str())?;
+        }
+        Change::UseSnId { snid } => {
+            transaction.open_table(SNIDS)?.insert(snid, ())?;
+        }
+        Change::PutNode(node) => {
+            transaction
+                .open_table(NODES)?
+                .insert(node.snid, json(node).as_slice())?;
+        }
+        Change::DropNode { snid } => {
+            transaction.open_table(NODES)?.remove(snid)?;
+        }
+        Change::KeyEpochs(epochs) => meta(KEY_EPOCHS, json(epochs))?,
+        Change::NodeMapVersion(version) => meta(NODE_MAP_VERSION, json(version))?,
+        Change::PutPolicy(record) => {
+            transaction
+                .open_table(POLICIES)?
+                .insert(record.version, json(record).as_slice())?;
+            files.put(transaction, record.version)?;
+        }
+        Change::Pending(pending) => meta(PENDING, json(pending))?,
+        Change::Signers(signers) => meta(SIGNERS, json(&signers.after(0)))?,
+        Change::Roots(roots) => meta(ROOTS, json(roots))?,
+        Change::Servers(servers) => meta(SERVERS, json(servers))?,
+        Change::Administrators(administrators) => meta(ADMINISTRATORS, json(administrators))?,
+        Change::Journal(Line { number, text }) => {
+            let mut journal = transaction.open_table(JOURNAL)?;
+            journal.insert(number, text.as_bytes())?;
+            if let Some(old) = number.checked_sub(journal::KEPT) {
+                journal.remove(old)?;
+            }
+        }
+    }
+    Ok(())
+}

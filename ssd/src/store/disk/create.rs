@@ -1,0 +1,117 @@
+//! Creates the database file of a new, joining or restored server.
+
+use std::fs::{File, OpenOptions};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use redb::{Database, Durability, WriteTransaction};
+
+use super::apply::persist;
+use super::log::{lead_alone, put};
+use super::policies::PolicyPayload;
+use super::{Disk, begin, folder};
+use crate::error::StoreError;
+use crate::state::servers::{FIRST_SERVER, Server, ServerId, Servers};
+use crate::state::{Change, Cluster};
+use crate::store::schema::records::{CLUSTER, NODE_MAP_VERSION, SERVERS};
+use crate::store::schema::tables::{
+    ARBITER, FORMAT_VERSION, LOG, META, OWN, json, open_state_tables, put_format,
+};
+use crate::store::snapshot::format::Received;
+
+/// What a new store starts with.
+pub enum InitialState<'a> {
+    /// With the first server of a new cluster.
+    Founder(&'a Server),
+    /// With a server of this id, which the others will tell everything.
+    Joined(ServerId),
+    /// With an arbiter of this id.
+    Arbiter(ServerId),
+    /// With a server that has this state, and is none of those that it had.
+    Restored(&'a Received, &'a Server),
+}
+
+impl Disk {
+    /// Makes a store. Its file is private and must not exist.
+    pub fn create(
+        path: &Path,
+        cluster: &Cluster,
+        beginning: &InitialState<'_>,
+    ) -> Result<(), StoreError> {
+        if path.exists() {
+            return Err(StoreError::Exists {
+                path: path.to_owned(),
+            });
+        }
+        // Under another name until it is whole: a store that can be opened is one that was finished.
+        let mut unfinished = path.as_os_str().to_owned();
+        unfinished.push(".new");
+        let unfinished = PathBuf::from(unfinished);
+        let failed = |source| StoreError::File {
+            path: unfinished.clone(),
+            source,
+        };
+        OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(&unfinished)
+            .map_err(failed)?;
+        let error = |source: redb::Error| StoreError::Database {
+            path: unfinished.clone(),
+            source: Box::new(source),
+        };
+        let database = Database::create(&unfinished).map_err(|source| error(source.into()))?;
+        let write = || -> Result<(), redb::Error> {
+            let transaction = begin(&database, Durability::Immediate)?;
+            {
+                let mut meta = transaction.open_table(META)?;
+                meta.insert(CLUSTER, json(cluster).as_slice())?;
+                meta.insert(NODE_MAP_VERSION, json(&0).as_slice())?;
+            }
+            put_format(&transaction, FORMAT_VERSION)?;
+            open_state_tables(&transaction)?;
+            transaction.open_table(LOG)?;
+            match beginning {
+                InitialState::Founder(server) => found_group(&transaction, server)?,
+                InitialState::Joined(id) => put(&transaction, OWN, &id.to_le_bytes())?,
+                InitialState::Arbiter(id) => {
+                    put(&transaction, OWN, &id.to_le_bytes())?;
+                    put(&transaction, ARBITER, &[])?;
+                }
+                InitialState::Restored(received, server) => {
+                    received.put(&transaction)?;
+                    let state = received.state();
+                    let (id, servers) = state.servers().anew((*server).clone());
+                    let gap = state.skip_snids().map(|snid| Change::UseSnId { snid });
+                    for change in [Change::Servers(servers)].into_iter().chain(gap) {
+                        persist(&transaction, &change, &PolicyPayload::default())?;
+                    }
+                    lead_alone(&transaction, 1, id, server, 0)?;
+                }
+            }
+            transaction.commit()?;
+            Ok(())
+        };
+        write().map_err(error)?;
+        drop(database);
+        let finish = || {
+            std::fs::rename(&unfinished, path)?;
+            File::open(folder(path))?.sync_all()
+        };
+        finish().map_err(|source| StoreError::File {
+            path: path.to_owned(),
+            source,
+        })
+    }
+}
+
+/// A group of one, as if it had been elected and its log deleted.
+pub(super) fn found_group(transaction: &WriteTransaction, own: &Server) -> Result<(), redb::Error> {
+    let servers = Servers::founded_by(own.clone());
+    transaction
+        .open_table(META)?
+        .insert(SERVERS, json(&servers).as_slice())?;
+    lead_alone(transaction, 1, FIRST_SERVER, own, 0)
+}

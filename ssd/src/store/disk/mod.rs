@@ -1,0 +1,156 @@
+//! A server's database file: the state, the Raft log that leads to it, and the server's vote.
+//!
+//! It is one redb file. The state in memory changes only after the transaction that holds the change. The last
+//! transaction of a batch is durable when it returns, and all earlier ones with it, unless it holds a part of a
+//! command's files. Every function here blocks.
+
+mod apply;
+mod arbiter;
+pub mod create;
+mod log;
+mod open;
+pub mod policies;
+mod reader;
+mod snapshots;
+
+use std::path::{Path, PathBuf};
+
+use parking_lot::RwLock;
+use redb::{Database, Durability, ReadTransaction, ReadableDatabase as _, WriteTransaction};
+use tokio::sync::watch;
+
+use super::interface::Revision;
+use super::schema::tables::JOURNAL;
+use crate::error::StoreError;
+use crate::state::State;
+use crate::state::journal::Line;
+use crate::state::servers::ServerId;
+use policies::PolicyCache;
+use reader::Reader;
+
+/// A store's database file, and the state loaded from it.
+pub struct Disk {
+    path: PathBuf,
+    database: Database,
+    own: ServerId,
+    arbiter: bool,
+    state: RwLock<State>,
+    /// Files that managers are sent: of the newest policy, and of its way back if it has to be confirmed.
+    pub(super) kept: RwLock<PolicyCache>,
+    changed: watch::Sender<Revision>,
+    /// The same, when it concerns managers.
+    news: watch::Sender<Revision>,
+}
+
+impl Disk {
+    /// The id of this server.
+    pub fn own(&self) -> ServerId {
+        self.own
+    }
+
+    /// Whether this server is an arbiter.
+    pub fn is_arbiters(&self) -> bool {
+        self.arbiter
+    }
+
+    /// The state as of now; nothing with an arbiter.
+    pub fn state(&self) -> &RwLock<State> {
+        &self.state
+    }
+
+    /// Tells when the state has changed.
+    pub fn revisions(&self) -> watch::Receiver<Revision> {
+        self.changed.subscribe()
+    }
+
+    /// Tells when managers may be due something.
+    pub fn news(&self) -> watch::Receiver<Revision> {
+        self.news.subscribe()
+    }
+
+    fn tell(&self, concerns_managers: bool) {
+        let next = |revision: &mut Revision| *revision += 1;
+        self.changed.send_modify(next);
+        if concerns_managers {
+            self.news.send_modify(next);
+        }
+    }
+
+    pub(super) fn error(&self, source: impl Into<redb::Error>) -> StoreError {
+        StoreError::Database {
+            path: self.path.clone(),
+            source: Box::new(source.into()),
+        }
+    }
+
+    pub(super) fn damaged(
+        &self,
+        table: &'static str,
+        key: impl ToString,
+        fault: impl ToString,
+    ) -> StoreError {
+        StoreError::Damaged {
+            path: self.path.clone(),
+            table,
+            key: key.to_string(),
+            fault: fault.to_string(),
+        }
+    }
+
+    pub(super) fn read<T>(
+        &self,
+        read: impl FnOnce(&ReadTransaction) -> Result<T, redb::Error>,
+    ) -> Result<T, StoreError> {
+        let all = || read(&self.database.begin_read()?);
+        all().map_err(|source| self.error(source))
+    }
+
+    pub(super) fn write(
+        &self,
+        durability: Durability,
+        write: impl FnOnce(&WriteTransaction) -> Result<(), redb::Error>,
+    ) -> Result<(), StoreError> {
+        let all = || {
+            let transaction = begin(&self.database, durability)?;
+            write(&transaction)?;
+            transaction.commit()?;
+            Ok(())
+        };
+        all().map_err(|source: redb::Error| self.error(source))
+    }
+
+    /// A view of the file as it is now.
+    pub(super) fn view(&self) -> Result<ReadTransaction, StoreError> {
+        let transaction = self.database.begin_read();
+        transaction.map_err(|source| self.error(source))
+    }
+
+    fn group(&self, key: &'static str) -> Result<Option<Vec<u8>>, StoreError> {
+        let transaction = self.view()?;
+        Reader::new(&self.path, &transaction).group(key)
+    }
+
+    /// Entries of the journal, the oldest that is there first.
+    pub fn journal(&self, from: u64, most: usize) -> Result<Vec<Line>, StoreError> {
+        self.read(|transaction| {
+            let journal = transaction.open_table(JOURNAL)?;
+            let rows = journal.range(from..)?.take(most).map(|row| {
+                let (number, text) = row?;
+                Ok(Line::kept(number.value(), text.value()))
+            });
+            rows.collect()
+        })
+    }
+}
+
+fn folder(path: &Path) -> &Path {
+    path.parent()
+        .filter(|parent| !parent.as_os_str().is_empty())
+        .unwrap_or(Path::new("."))
+}
+
+fn begin(database: &Database, durability: Durability) -> Result<WriteTransaction, redb::Error> {
+    let mut transaction = database.begin_write()?;
+    transaction.set_durability(durability)?;
+    Ok(transaction)
+}

@@ -1,0 +1,126 @@
+//! Opens a database file: checks its integrity, migrates older formats, and loads the state.
+
+use std::path::Path;
+
+use parking_lot::RwLock;
+use redb::{Database, Durability, ReadableDatabase as _};
+use tokio::sync::watch;
+
+use super::create::found_group;
+use super::reader::Reader;
+use super::{Disk, begin};
+use crate::error::StoreError;
+use crate::state::servers::{Server, ServerId};
+use crate::store::schema::tables::{
+    ARBITER, FORMAT, FORMAT_VERSION, FORMAT_WITH_DELTAS, JOURNAL, LOG, OWN, open_state_tables,
+    put_format,
+};
+
+impl Disk {
+    /// Opens an existing store and reads its state. Nothing is written, unless it is of an earlier release: then `own`
+    /// says who this server is, which such a store does not know.
+    pub fn open(path: &Path, own: Option<&Server>) -> Result<Self, StoreError> {
+        if !path.exists() {
+            return Err(StoreError::Missing {
+                path: path.to_owned(),
+            });
+        }
+        Self::read_from(path, open_checked(path)?, own)
+    }
+
+    /// The same with the database of the file.
+    pub(crate) fn read_from(
+        path: &Path,
+        database: Database,
+        own: Option<&Server>,
+    ) -> Result<Self, StoreError> {
+        let error = |source: redb::Error| StoreError::Database {
+            path: path.to_owned(),
+            source: Box::new(source),
+        };
+        let read = || -> Result<_, redb::Error> { Ok(database.begin_read()?) };
+        let mut transaction = read().map_err(error)?;
+        let format = Reader::new(path, &transaction).format()?;
+        if let (1, Some(own)) = (format, own) {
+            drop(transaction);
+            found_in_place(&database, own).map_err(error)?;
+            tracing::info!(
+                server = own.name,
+                "the store is one of a group of servers now"
+            );
+            transaction = read().map_err(error)?;
+        }
+        if format == FORMAT_VERSION
+            && let Err(redb::TableError::TableDoesNotExist(_)) = transaction.open_table(JOURNAL)
+        {
+            drop(transaction);
+            add_journal(&database).map_err(error)?;
+            transaction = read().map_err(error)?;
+        }
+        let reader = Reader::new(path, &transaction);
+        let format = reader.format()?;
+        if ![FORMAT_VERSION, FORMAT_WITH_DELTAS].contains(&format) {
+            let fault =
+                format!("format {format} is neither {FORMAT_VERSION} nor {FORMAT_WITH_DELTAS}");
+            return Err(reader.damaged("meta", FORMAT, fault));
+        }
+        let state = reader.state()?;
+        let own = reader.group(OWN)?;
+        let own = own.and_then(|bytes| <[u8; 8]>::try_from(bytes).ok());
+        let own = own.ok_or_else(|| reader.damaged("group", OWN, "it is no id".into()))?;
+        let arbiter = reader.group(ARBITER)?.is_some();
+        drop(transaction);
+        Ok(Self {
+            path: path.to_owned(),
+            database,
+            own: ServerId::from_le_bytes(own),
+            arbiter,
+            state: RwLock::new(state),
+            kept: RwLock::default(),
+            changed: watch::channel(0).0,
+            news: watch::channel(0).0,
+        })
+    }
+}
+
+/// redb looks at its checksums only after a crash, or when it is asked to; on some damage it panics.
+fn open_checked(path: &Path) -> Result<Database, StoreError> {
+    let opened = std::panic::catch_unwind(|| -> Result<_, redb::Error> {
+        let mut database = Database::open(path)?;
+        if !database.check_integrity()? {
+            tracing::warn!(path = %path.display(), "the store was damaged, and is repaired");
+        }
+        Ok(database)
+    });
+    let path = path.to_owned();
+    let fault = match opened {
+        Ok(Ok(database)) => return Ok(database),
+        Ok(Err(redb::Error::Corrupted(fault))) => fault,
+        Ok(Err(redb::Error::Io(error))) if error.raw_os_error().is_none() => error.to_string(),
+        Ok(Err(source)) => {
+            let source = Box::new(source);
+            return Err(StoreError::Database { path, source });
+        }
+        Err(_) => "it cannot be read".to_owned(),
+    };
+    Err(StoreError::Corrupt { path, fault })
+}
+
+/// Gives a store of an earlier release its journal, which begins now.
+fn add_journal(database: &Database) -> Result<(), redb::Error> {
+    let transaction = begin(database, Durability::Immediate)?;
+    transaction.open_table(JOURNAL)?;
+    transaction.commit()?;
+    Ok(())
+}
+
+/// Makes a store of format 1 that of a group's first server.
+fn found_in_place(database: &Database, own: &Server) -> Result<(), redb::Error> {
+    let transaction = begin(database, Durability::Immediate)?;
+    open_state_tables(&transaction)?;
+    transaction.open_table(LOG)?;
+    found_group(&transaction, own)?;
+    put_format(&transaction, FORMAT_VERSION)?;
+    transaction.commit()?;
+    Ok(())
+}

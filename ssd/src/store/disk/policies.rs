@@ -1,0 +1,236 @@
+//! The files of policies, stored whole or as a delta from an earlier policy (`docs/policy-delta.md`).
+//!
+//! Callers never see which form is stored. Each server decides that for itself: it writes a policy whole from time to
+//! time, so that none depends on many deltas. A policy that another one depends on is never deleted.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use dsi_proto::delta;
+use dsi_proto::peers;
+use dsi_proto::v1::PolicyDelta;
+use prost::Message as _;
+use redb::{Durability, ReadTransaction, WriteTransaction};
+
+use super::Disk;
+use crate::error::StoreError;
+use crate::state::Command;
+use crate::store::interface::{NewFiles, PolicyFiles};
+use crate::store::schema::deltas::{delta_to, has_deltas, put_delta};
+use crate::store::schema::tables::{DELTAS, IMAGES, SIGNATURES, SOURCES};
+
+/// A policy that is made of so many deltas is written whole. Each takes some milliseconds for 100,000 rules, when a server that
+/// begins to lead reads the policy in force.
+pub(crate) const LONG_CHAIN: usize = 32;
+
+/// Whole policies, by version.
+pub(crate) type PolicyCache = BTreeMap<u64, Arc<PolicyFiles>>;
+
+/// The policy files that accompany a command.
+#[derive(Default)]
+pub(crate) struct PolicyPayload {
+    pub whole: PolicyCache,
+    deltas: Vec<PolicyDelta>,
+}
+
+impl PolicyPayload {
+    /// Those of a command, whole.
+    pub fn by(command: &Command, files: &NewFiles) -> Self {
+        let command = match command {
+            Command::Act { command, .. } => command,
+            command => command,
+        };
+        let mut brought = Self::default();
+        if let Command::AddPolicy { record, trial, .. } = command {
+            brought.whole.insert(record.version, files.policy.clone());
+            let way_back = trial.as_ref().map(|trial| trial.way_back.version);
+            brought.whole.extend(way_back.zip(files.way_back.clone()));
+        }
+        brought
+    }
+
+    /// The same as these deltas, if they are of the same versions and it is worth it.
+    pub fn as_deltas(&self, deltas: Vec<PolicyDelta>) -> Option<Self> {
+        let versions = deltas.iter().map(|delta| &delta.version);
+        let is_worth = |(delta, files): (&PolicyDelta, &Arc<PolicyFiles>)| {
+            let whole = files.parts(delta.version);
+            whole.size() > delta::SHORT_POLICY
+                && delta.base_version < delta.version
+                && delta::is_worth_it(delta, whole)
+        };
+        let fit = !deltas.is_empty()
+            && versions.eq(self.whole.keys())
+            && deltas.iter().zip(self.whole.values()).all(is_worth);
+        fit.then(|| Self {
+            whole: PolicyCache::new(),
+            deltas,
+        })
+    }
+
+    /// As they travel.
+    pub fn to_wire(&self) -> peers::Files {
+        let whole = self.whole.iter();
+        let policies = whole.map(|(version, files)| peers::PolicyFiles {
+            version: *version,
+            image: files.image.clone(),
+            source: files.source.clone(),
+            signature: files.signature.clone(),
+        });
+        peers::Files {
+            policies: policies.collect(),
+            deltas: self.deltas.iter().map(|it| it.encode_to_vec()).collect(),
+            command: Vec::new(),
+        }
+    }
+
+    /// As they have travelled; none if they cannot be read.
+    pub fn from_wire(policies: Vec<peers::PolicyFiles>, deltas: &[Vec<u8>]) -> Option<Self> {
+        let whole = policies.into_iter().map(|policy| {
+            let files = PolicyFiles {
+                image: policy.image,
+                source: policy.source,
+                signature: policy.signature,
+            };
+            (policy.version, Arc::new(files))
+        });
+        let deltas = deltas.iter().map(|it| PolicyDelta::decode(&it[..]).ok());
+        Some(Self {
+            whole: whole.collect(),
+            deltas: deltas.collect::<Option<_>>()?,
+        })
+    }
+
+    /// Stores the one of this version, if it is among them.
+    pub fn put(&self, to: &WriteTransaction, version: u64) -> Result<(), redb::Error> {
+        if let Some(files) = self.whole.get(&version) {
+            put_whole(to, version, files)?;
+        }
+        match self.deltas.iter().find(|delta| delta.version == version) {
+            Some(delta) => put_delta(to, version, &delta.encode_to_vec()),
+            None => Ok(()),
+        }
+    }
+}
+
+fn put_whole(to: &WriteTransaction, version: u64, files: &PolicyFiles) -> Result<(), redb::Error> {
+    for (table, file) in [
+        (IMAGES, &files.image),
+        (SOURCES, &files.source),
+        (SIGNATURES, &files.signature),
+    ] {
+        to.open_table(table)?.insert(version, file.as_slice())?;
+    }
+    Ok(())
+}
+
+fn delta(from: &ReadTransaction, version: u64) -> Result<Option<PolicyDelta>, redb::Error> {
+    if !has_deltas(from)? {
+        return Ok(None);
+    }
+    let row = from.open_table(DELTAS)?.get(version)?;
+    let damaged = || redb::Error::Corrupted(format!("the delta of policy {version} is none"));
+    row.map(|row| delta_to(version, row.value()).ok_or_else(damaged))
+        .transpose()
+}
+
+/// The deltas that lead to a version, the last one first, and the version that they begin with: one that is there whole, or of
+/// which nothing is.
+fn chain(from: &ReadTransaction, mut version: u64) -> Result<(Vec<PolicyDelta>, u64), redb::Error> {
+    let signatures = from.open_table(SIGNATURES)?;
+    let mut chain = Vec::new();
+    while signatures.get(version)?.is_none()
+        && let Some(delta) = delta(from, version)?
+    {
+        version = delta.base_version;
+        chain.push(delta);
+    }
+    Ok((chain, version))
+}
+
+fn whole(from: &ReadTransaction, version: u64) -> Result<Option<PolicyFiles>, redb::Error> {
+    let file = |table| -> Result<Option<Vec<u8>>, redb::Error> {
+        let table: redb::ReadOnlyTable<u64, &[u8]> = from.open_table(table)?;
+        Ok(table.get(version)?.map(|file| file.value().to_vec()))
+    };
+    let (Some(image), Some(source), Some(signature)) =
+        (file(IMAGES)?, file(SOURCES)?, file(SIGNATURES)?)
+    else {
+        return Ok(None);
+    };
+    Ok(Some(PolicyFiles {
+        image,
+        source,
+        signature,
+    }))
+}
+
+/// All of this blocks, but [`Disk::kept_files`] and [`Disk::keep`].
+impl Disk {
+    /// A kept policy's files, or those on the disk.
+    pub fn policy_files(&self, version: u64) -> Result<Option<Arc<PolicyFiles>>, StoreError> {
+        if let Some(kept) = self.kept_files(version) {
+            return Ok(Some(kept));
+        }
+        let Some(files) = self.make_files(version)?.map(Arc::new) else {
+            return Ok(None);
+        };
+        let state = self.state().read();
+        let way_back = state.pending().map(|pending| pending.way_back);
+        let is_needed = |version| version == state.newest_policy() || Some(version) == way_back;
+        if is_needed(version) {
+            let mut kept = self.kept.write();
+            kept.retain(|known, _| is_needed(*known));
+            kept.insert(version, files.clone());
+        }
+        Ok(Some(files))
+    }
+
+    fn make_files(&self, version: u64) -> Result<Option<PolicyFiles>, StoreError> {
+        let (chain, mut files) = self.read(|from| {
+            let (chain, first) = chain(from, version)?;
+            Ok((chain, whole(from, first)?))
+        })?;
+        for delta in chain.iter().rev() {
+            let damaged = |fault: &dyn ToString| {
+                self.damaged("policy-deltas", delta.version, fault.to_string())
+            };
+            let base = files.ok_or_else(|| damaged(&"the policy that it changes is missing"))?;
+            let made = delta::apply(base.parts(delta.base_version), delta);
+            files = Some(made.map_err(|fault| damaged(&fault))?.into());
+        }
+        Ok(files)
+    }
+
+    /// The delta as which a policy was stored, if it was.
+    pub fn policy_delta(&self, version: u64) -> Result<Option<PolicyDelta>, StoreError> {
+        self.read(|from| delta(from, version))
+    }
+
+    /// A policy's files if they are in memory.
+    pub fn kept_files(&self, version: u64) -> Option<Arc<PolicyFiles>> {
+        self.kept.read().get(&version).cloned()
+    }
+
+    /// Has the files of these policies in memory, which are stored, instead of those before.
+    pub(crate) fn keep(&self, files: PolicyCache) {
+        if !files.is_empty() {
+            // Giving back megabytes takes its time, for which nobody is to wait.
+            let former = std::mem::replace(&mut *self.kept.write(), files);
+            drop(former);
+        }
+    }
+
+    /// Writes the policy in force whole, if it is made of many deltas; whether it did.
+    pub(crate) fn shorten_chain(&self) -> Result<bool, StoreError> {
+        let version = self.state().read().newest_policy();
+        if self.read(|from| chain(from, version))?.0.len() < LONG_CHAIN {
+            return Ok(false);
+        }
+        let Some(files) = self.policy_files(version)? else {
+            return Ok(false);
+        };
+        // A version means the same in every state that comes after this one.
+        self.write(Durability::Immediate, |to| put_whole(to, version, &files))?;
+        Ok(true)
+    }
+}

@@ -1,0 +1,107 @@
+//! Exports the state as a snapshot, and replaces it with a received one.
+
+use std::fs::{File, OpenOptions};
+use std::os::unix::fs::OpenOptionsExt as _;
+
+use prost::Message as _;
+use redb::Durability;
+
+use super::log::{applied, purge, put};
+use super::{Disk, folder};
+use crate::error::StoreError;
+use crate::store::log::types::StateMeta;
+use crate::store::log::wire;
+use crate::store::schema::records::SERVERS;
+use crate::store::schema::tables::{FORMAT_VERSION, MEMBERSHIP, clear_state_tables, put_format};
+use crate::store::snapshot::format::{ImageError, Received, StateSnapshot};
+use crate::store::snapshot::sealed::SealedSnapshot;
+
+/// Name of the file that a state is received into; it has the name for a moment only.
+const SCRATCH: &str = "receiving.tmp";
+
+impl Disk {
+    /// The state as it is now, for another server; none if there is none.
+    pub fn export(&self) -> Result<Option<(StateMeta, StateSnapshot)>, StoreError> {
+        if self.arbiter {
+            return self.kept_state();
+        }
+        let transaction = self.view()?;
+        let (applied, membership) = self.applied_in(&transaction)?;
+        let Some(at) = applied else {
+            return Ok(None);
+        };
+        let meta = StateMeta {
+            last_log_id: applied,
+            last_membership: membership,
+            snapshot_id: at.to_string(),
+        };
+        Ok(Some((meta, StateSnapshot::View(Box::new(transaction)))))
+    }
+
+    /// Gives the state as it is now in pieces, until `take` wants no more.
+    pub fn copy(&self, take: impl FnMut(Vec<u8>) -> bool) -> Result<(), StoreError> {
+        let Some((_, image)) = self.export()? else {
+            let fault = "this server has not heard of the others yet";
+            return Err(self.damaged("meta", SERVERS, fault));
+        };
+        image.send(take).map_err(|source| self.error(source))
+    }
+
+    /// A private file without a name, for a state that is being received.
+    pub fn scratch(&self) -> Result<File, StoreError> {
+        let path = folder(&self.path).join(SCRATCH);
+        let make = || {
+            let file = OpenOptions::new()
+                .read(true)
+                .write(true)
+                .create(true)
+                .truncate(true)
+                .mode(0o600)
+                .open(&path)?;
+            // Before there is anything in it: who is killed leaves no secret behind.
+            std::fs::remove_file(&path)?;
+            Ok(file)
+        };
+        make().map_err(|source| StoreError::File {
+            path: path.clone(),
+            source,
+        })
+    }
+
+    /// Reads a state that another server has sent, to its end; nothing is changed yet.
+    pub fn received(&self, file: File) -> Result<StateSnapshot, ImageError> {
+        if self.arbiter {
+            return Ok(StateSnapshot::Sealed(SealedSnapshot::Received(file)));
+        }
+        let received = Received::read(file, 0)?;
+        let cluster = received.state().cluster().uuid;
+        match cluster == self.state.read().cluster().uuid {
+            true => Ok(StateSnapshot::Received(Box::new(received))),
+            false => Err(ImageError::ForeignCluster(cluster)),
+        }
+    }
+
+    /// Takes another server's state instead of the own one, and deletes what it includes from the log: all or nothing.
+    pub fn import(&self, meta: &StateMeta, image: StateSnapshot) -> Result<(), StoreError> {
+        if self.arbiter {
+            return self.keep_state(meta, image, true);
+        }
+        let (StateSnapshot::Received(received), Some(upto)) = (image, &meta.last_log_id) else {
+            let fault = "it is not one that was received";
+            return Err(self.damaged("group", "received state", fault));
+        };
+        self.write(Durability::Immediate, |transaction| {
+            clear_state_tables(transaction)?;
+            put_format(transaction, FORMAT_VERSION)?;
+            received.put(transaction)?;
+            let members = wire::stored_members(&meta.last_membership).encode_to_vec();
+            put(transaction, MEMBERSHIP, &members)?;
+            applied(transaction, upto)?;
+            purge(transaction, upto)
+        })?;
+        self.kept.write().clear();
+        *self.state.write() = received.into_state();
+        self.tell(true);
+        Ok(())
+    }
+}

@@ -1,0 +1,208 @@
+//! Converts openraft's types to and from the messages of `peers.proto`. The bytes are the same on the disk and between
+//! servers, and do not depend on openraft's own types.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dsi_proto::address::AddressError;
+use dsi_proto::peers::{self, entry};
+use openraft::{EntryPayload, LeaderId};
+
+use super::types::{Entry, LogId, Membership, Proposal, StateMeta, StoredMembership, Vote};
+use crate::state::servers::Server;
+
+/// Bytes that are not what they should be.
+#[derive(Debug, thiserror::Error)]
+pub enum WireError {
+    /// They are no message.
+    #[error("no message of the servers': {0}")]
+    Message(#[from] prost::DecodeError),
+    /// A part of the message is missing.
+    #[error("it has no {0}")]
+    Missing(&'static str),
+    /// The command cannot be read.
+    #[error("its command is not known to this release: {0}")]
+    Command(#[from] serde_json::Error),
+    /// A server's address is none.
+    #[error(transparent)]
+    Address(#[from] AddressError),
+}
+
+/// To bytes.
+pub fn position(id: &LogId) -> peers::Position {
+    peers::Position {
+        term: id.leader_id.term,
+        server: id.leader_id.node_id,
+        index: id.index,
+    }
+}
+
+/// From bytes.
+pub fn log_id(position: peers::Position) -> LogId {
+    let peers::Position {
+        term,
+        server,
+        index,
+    } = position;
+    LogId::new(LeaderId::new(term, server), index)
+}
+
+/// To bytes.
+pub fn ballot(vote: &Vote) -> peers::Ballot {
+    peers::Ballot {
+        term: vote.leader_id.term,
+        server: vote.leader_id.node_id,
+        committed: vote.committed,
+    }
+}
+
+/// From bytes.
+pub fn vote(ballot: Option<peers::Ballot>) -> Result<Vote, WireError> {
+    let ballot = ballot.ok_or(WireError::Missing("ballot"))?;
+    Ok(match ballot.committed {
+        true => Vote::new_committed(ballot.term, ballot.server),
+        false => Vote::new(ballot.term, ballot.server),
+    })
+}
+
+/// To bytes.
+pub fn members(membership: &Membership) -> peers::Membership {
+    let voters = membership.get_joint_config().iter().map(|set| {
+        let servers = set.iter().copied().collect();
+        peers::Voters { servers }
+    });
+    let servers = membership.nodes().map(|(id, member)| {
+        let (name, address, arbiter) = match member {
+            Some(server) => (
+                server.name.clone(),
+                server.address.to_string(),
+                server.arbiter,
+            ),
+            None => Default::default(),
+        };
+        peers::Server {
+            id: *id,
+            name,
+            address,
+            arbiter,
+        }
+    });
+    peers::Membership {
+        voters: voters.collect(),
+        servers: servers.collect(),
+    }
+}
+
+/// From bytes.
+pub fn membership(members: peers::Membership) -> Result<Membership, WireError> {
+    let voters = members.voters.into_iter();
+    let voters = voters.map(|set| set.servers.into_iter().collect::<BTreeSet<_>>());
+    let server = |server: peers::Server| {
+        let member = match server.name.is_empty() {
+            true => None,
+            false => Some(Server {
+                name: server.name,
+                address: server.address.parse()?,
+                arbiter: server.arbiter,
+            }),
+        };
+        Ok::<_, WireError>((server.id, member))
+    };
+    let servers: Result<BTreeMap<_, _>, _> = members.servers.into_iter().map(server).collect();
+    Ok(Membership::new(voters.collect(), servers?))
+}
+
+/// To bytes.
+pub fn stored_members(stored: &StoredMembership) -> peers::StoredMembership {
+    peers::StoredMembership {
+        at: stored.log_id().as_ref().map(position),
+        membership: Some(members(stored.membership())),
+    }
+}
+
+/// From bytes.
+pub fn stored_membership(
+    stored: Option<peers::StoredMembership>,
+) -> Result<StoredMembership, WireError> {
+    let stored = stored.ok_or(WireError::Missing("membership"))?;
+    let members = stored.membership.unwrap_or_default();
+    Ok(StoredMembership::new(
+        stored.at.map(log_id),
+        membership(members)?,
+    ))
+}
+
+/// What a state includes, for who is sent it.
+pub fn state_head(meta: &StateMeta) -> peers::InstallHead {
+    peers::InstallHead {
+        last: meta.last_log_id.as_ref().map(position),
+        membership: Some(stored_members(&meta.last_membership)),
+        id: meta.snapshot_id.clone(),
+        ..peers::InstallHead::default()
+    }
+}
+
+/// The same, from who has sent it.
+pub fn state_meta(head: peers::InstallHead) -> Result<StateMeta, WireError> {
+    Ok(StateMeta {
+        last_log_id: head.last.map(log_id),
+        last_membership: stored_membership(head.membership)?,
+        snapshot_id: head.id,
+    })
+}
+
+/// To bytes.
+pub fn entry_to_wire(entry: &Entry) -> peers::Entry {
+    let payload = match &entry.payload {
+        EntryPayload::Blank => None,
+        EntryPayload::Normal(Proposal::Part { number, bytes }) => {
+            Some(entry::Payload::Part(peers::Part {
+                number: *number,
+                bytes: bytes.clone(),
+            }))
+        }
+        EntryPayload::Normal(Proposal::Command {
+            command,
+            parts,
+            files,
+        }) => Some(entry::Payload::Proposal(peers::Proposal {
+            command: command
+                .as_ref()
+                .map(crate::store::schema::tables::json)
+                .unwrap_or_default(),
+            parts: *parts,
+            files: files.clone(),
+        })),
+        EntryPayload::Membership(membership) => {
+            Some(entry::Payload::Membership(members(membership)))
+        }
+    };
+    peers::Entry {
+        at: Some(position(&entry.log_id)),
+        payload,
+        sealed: entry.sealed.clone(),
+    }
+}
+
+/// From bytes.
+pub fn entry_from_wire(entry: peers::Entry) -> Result<Entry, WireError> {
+    let payload = match entry.payload {
+        None => EntryPayload::Blank,
+        Some(entry::Payload::Part(peers::Part { number, bytes })) => {
+            EntryPayload::Normal(Proposal::Part { number, bytes })
+        }
+        Some(entry::Payload::Proposal(proposal)) => EntryPayload::Normal(Proposal::Command {
+            command: match proposal.command.as_slice() {
+                [] => None,
+                command => Some(serde_json::from_slice(command)?),
+            },
+            parts: proposal.parts,
+            files: proposal.files,
+        }),
+        Some(entry::Payload::Membership(members)) => EntryPayload::Membership(membership(members)?),
+    };
+    Ok(Entry {
+        log_id: log_id(entry.at.ok_or(WireError::Missing("position"))?),
+        payload,
+        sealed: entry.sealed,
+    })
+}

@@ -1,0 +1,103 @@
+//! The store of a server that is not running: lists the other servers, and continues without them.
+
+use std::path::Path;
+
+use dsi_proto::address::ServerAddress;
+
+use super::disk::Disk;
+use crate::error::StoreError;
+use crate::state::servers::Server;
+
+/// The store of a server that is not running, opened exclusively.
+pub struct Stopped(Disk);
+
+/// The other servers of the group.
+#[derive(Debug, Default)]
+pub struct Others {
+    /// They.
+    pub servers: Vec<Server>,
+    /// Where those are that vote; none is this server. During a change there are two sets, and each has to agree.
+    voters: Vec<Vec<Option<ServerAddress>>>,
+}
+
+impl Others {
+    /// Whether these servers can decide something together with this one.
+    pub fn suffice(&self, there: &[ServerAddress]) -> bool {
+        let is_there = |voter: &&Option<ServerAddress>| match voter {
+            Some(address) => there.contains(address),
+            None => true,
+        };
+        let most = |set: &Vec<_>| set.iter().filter(is_there).count() > set.len() / 2;
+        self.voters.iter().all(most)
+    }
+}
+
+impl Stopped {
+    /// Opens it.
+    ///
+    /// # Errors
+    /// There is none, or it cannot be used: its server runs, for example.
+    pub fn open(path: &Path) -> Result<Self, StoreError> {
+        let disk = Disk::open(path, None)?;
+        match disk.is_arbiters() {
+            false => Ok(Self(disk)),
+            true => Err(StoreError::Arbiter {
+                path: path.to_owned(),
+            }),
+        }
+    }
+
+    /// The other servers, by the newest that this one has heard.
+    ///
+    /// # Errors
+    /// The store is damaged.
+    pub fn others(&self) -> Result<Others, StoreError> {
+        let membership = self.0.newest_membership()?;
+        let own = self.0.own();
+        let others = membership.nodes().filter(|(id, _)| **id != own);
+        let address = |id: &u64| {
+            let server = membership.get_node(id).cloned().flatten()?;
+            (*id != own).then_some(server.address)
+        };
+        let sets = membership.get_joint_config().iter();
+        Ok(Others {
+            servers: others.filter_map(|(_, server)| server.clone()).collect(),
+            voters: sets.map(|set| set.iter().map(address).collect()).collect(),
+        })
+    }
+
+    /// Makes this server the only one of its cluster: with all that it knows, whether or not most of the others had agreed.
+    ///
+    /// # Errors
+    /// The store cannot be used, or knows nothing yet.
+    pub fn stand_alone(&self) -> Result<Server, StoreError> {
+        self.0.stand_alone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn most_of_those_that_vote_suffice_and_in_each_set() {
+        let at = |name: &str| name.parse::<ServerAddress>().unwrap();
+        let [b, c, d] = ["b", "c", "d"].map(at);
+        let others = |voters: &[&[Option<&ServerAddress>]]| Others {
+            servers: Vec::new(),
+            voters: voters
+                .iter()
+                .map(|set| set.iter().map(|one| one.cloned()).collect())
+                .collect(),
+        };
+        let three = others(&[&[None, Some(&b), Some(&c)]]);
+        assert!(three.suffice(std::slice::from_ref(&b)));
+        assert!(!three.suffice(&[]) && !three.suffice(std::slice::from_ref(&d)));
+        // One that stands by has no vote.
+        let stands_by = others(&[&[Some(&b)]]);
+        assert!(stands_by.suffice(std::slice::from_ref(&b)) && !stands_by.suffice(&[]));
+        let change = others(&[&[None, Some(&b), Some(&c)], &[Some(&c), Some(&d), Some(&b)]]);
+        assert!(!change.suffice(std::slice::from_ref(&b)));
+        assert!(change.suffice(&[b, c]));
+    }
+}

@@ -1,0 +1,457 @@
+//! The replicated store. openraft orders the commands, and each server's file keeps them. A single server is a group of
+//! one.
+
+use std::collections::VecDeque;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsi_proto::address::ServerAddress;
+use dsi_proto::tls::ClientConfig;
+use dsi_proto::v1::PolicyDelta;
+use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
+use openraft::{RaftMetrics, ServerState, SnapshotPolicy};
+use parking_lot::RwLockReadGuard;
+use prost::Message as _;
+use tokio::sync::{Mutex, mpsc, watch};
+use tokio::task::AbortHandle;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::handover;
+use super::network::{Credentials, Network};
+use super::service::{Certifier, PeersService};
+use super::storage::RaftStorage;
+use crate::config::HEARTBEAT;
+use crate::error::StoreError;
+use crate::state::journal::Line;
+use crate::state::servers::{Server, ServerId};
+use crate::state::{Cluster, Command, Outcome, State};
+use crate::store::disk::Disk;
+use crate::store::disk::create::InitialState;
+use crate::store::disk::policies::PolicyPayload;
+use crate::store::interface::{
+    NewFiles, PolicyFiles, ProposeError, Revision, ServerStatus, Standing, Store,
+};
+use crate::store::log::types::{Answer, Member, Proposal, Types};
+use crate::store::schema::tables;
+use crate::store::snapshot::format::{PIECE, Received};
+
+/// Others stand for election when they have missed the longer of these, and between the two more.
+const ELECTION: [u64; 2] = [2, 3];
+
+/// A leader of whose signs of life most of the others have answered none of so many does not think that he leads.
+const LOST: u64 = 10;
+
+/// How long a leader may take to make sure of it.
+const CONFIRM: Duration = Duration::from_secs(20);
+
+/// How long one entry may take to be on the disks of most.
+const COMMIT: Duration = Duration::from_secs(30);
+
+/// For so long one confirmation is good for all who ask.
+const FRESH: Duration = Duration::from_secs(1);
+
+/// So many parts of what is long are on their way to the disks at once.
+const WINDOW: usize = 16;
+
+/// Bytes of one of them. redb rounds up to a power of two, and has some of its own beside: of a whole [`PIECE`] it writes twice as much.
+const PART: usize = PIECE - 1024;
+
+/// So many entries are kept for servers that lag; those that lag more get the whole state.
+const KEPT: u64 = 250;
+
+/// When it was last certain that a server leads.
+#[derive(Default)]
+pub(crate) struct Confirmed(Mutex<Option<Instant>>);
+
+impl Confirmed {
+    /// Whether it leads. What was certain so shortly ago is still so: the others elect nobody before they have missed its signs of
+    /// life for longer.
+    pub async fn by(&self, raft: &openraft::Raft<Types>, fresh: Duration) -> bool {
+        let mut confirmed = self.0.lock().await;
+        if confirmed.is_some_and(|at| at.elapsed() < fresh) {
+            return true;
+        }
+        let asked = Instant::now();
+        let leads = leads(raft).await;
+        *confirmed = leads.then_some(asked);
+        leads
+    }
+}
+
+/// A [`Store`] that is replicated among the servers.
+pub struct GroupStore {
+    pub(crate) disk: Arc<Disk>,
+    pub(crate) raft: openraft::Raft<Types>,
+    pub(crate) network: Network,
+    standing: watch::Receiver<Standing>,
+    confirmed: Confirmed,
+    /// One after the other: a part belongs to the command that follows.
+    files: Mutex<()>,
+    /// Held while a policy is read from the disk.
+    reading: Arc<Mutex<()>>,
+    watcher: AbortHandle,
+}
+
+impl GroupStore {
+    /// Makes the store of a new cluster, which `first` leads alone. Its file is private and must not exist.
+    pub fn create(path: &Path, cluster: &Cluster, first: &Server) -> Result<(), StoreError> {
+        Disk::create(path, cluster, &InitialState::Founder(first))
+    }
+
+    /// Makes the store of a server that has joined. The others will tell it everything.
+    pub fn create_joined(path: &Path, cluster: &Cluster, id: ServerId) -> Result<(), StoreError> {
+        Disk::create(path, cluster, &InitialState::Joined(id))
+    }
+
+    /// Makes the store of a server that begins anew, alone, with the state of a backup.
+    pub fn create_restored(path: &Path, state: &Received, own: &Server) -> Result<(), StoreError> {
+        let cluster = state.state().cluster();
+        Disk::create(path, cluster, &InitialState::Restored(state, own))
+    }
+
+    /// Opens an existing store and takes part in the group. `own` says who this server is, for a store of an earlier release;
+    /// without `credentials` no other server is spoken to. A server that is alone leads when this returns.
+    pub async fn open(
+        path: &Path,
+        own: Option<&Server>,
+        credentials: Option<Credentials>,
+    ) -> Result<Self, StoreError> {
+        let disk = Arc::new(Disk::open(path, own)?);
+        let alone = disk.applied()?.1.voter_ids().eq([disk.own()]);
+        if disk.is_arbiters() {
+            return Err(StoreError::Arbiter {
+                path: path.to_owned(),
+            });
+        }
+        let heartbeat = credentials.as_ref().map_or(HEARTBEAT, |c| c.heartbeat);
+        let network = Network::new(credentials);
+        let raft = take_part(&disk, &network, heartbeat).await?;
+        let (told, mut standing) = watch::channel(Standing::Follows(None));
+        let watching = watch_standing(raft.clone(), disk.own(), told);
+        let relieving = handover::relieve(raft.clone());
+        let watcher = tokio::spawn(async move { tokio::join!(watching, relieving) });
+        let store = Self {
+            disk,
+            raft,
+            network,
+            standing: standing.clone(),
+            confirmed: Confirmed::default(),
+            files: Mutex::default(),
+            reading: Arc::default(),
+            watcher: watcher.abort_handle(),
+        };
+        if alone {
+            let settled = standing.wait_for(|standing| !matches!(standing, Standing::Follows(_)));
+            // If it does not, it was not alone any more when it stopped.
+            if let Ok(Ok(standing)) = timeout(CONFIRM, settled).await
+                && *standing == Standing::Failed
+            {
+                return Err(StoreError::Stopped);
+            }
+        }
+        Ok(store)
+    }
+
+    /// Calls the other servers with these credentials from now on.
+    pub fn call_with(&self, credentials: Arc<ClientConfig>) {
+        self.network.renew(credentials);
+    }
+
+    /// The service for the other servers.
+    pub fn peers(&self, certifier: Certifier) -> PeersService {
+        PeersService {
+            raft: self.raft.clone(),
+            disk: self.disk.clone(),
+            seal: self.network.seal(),
+            certifier: Some(certifier),
+        }
+    }
+
+    /// Puts one entry into the log, after those before. What is given waits until it is carried out.
+    async fn write(
+        &self,
+        proposal: Proposal,
+    ) -> Result<impl Future<Output = Result<Answer, StoreError>> + Send + use<>, StoreError> {
+        let failed = |error: &dyn std::fmt::Display| {
+            tracing::error!(%error, "a command could not be stored");
+            StoreError::Stopped
+        };
+        let written = self.raft.client_write_ff(proposal).await;
+        let written = written.map_err(|error| failed(&error))?;
+        Ok(async move {
+            let written = timeout(COMMIT, written).await;
+            match written.map_err(|_| StoreError::NoMajority)? {
+                Ok(Ok(response)) => Ok(response.data),
+                Ok(Err(ClientWriteError::ForwardToLeader(to))) => {
+                    let leader = to.leader_node.and_then(serving);
+                    Err(StoreError::NotLeading { leader })
+                }
+                Ok(Err(error)) => Err(failed(&error)),
+                Err(error) => Err(failed(&error)),
+            }
+        })
+    }
+}
+
+/// Begins to speak with the others of the group.
+pub(crate) async fn take_part(
+    disk: &Arc<Disk>,
+    network: &Network,
+    heartbeat: Duration,
+) -> Result<openraft::Raft<Types>, StoreError> {
+    let is_arbiters = disk.is_arbiters();
+    // A few seconds, by the configuration.
+    let heartbeat = heartbeat.as_millis() as u64;
+    let config = openraft::Config {
+        cluster_name: disk.state().read().cluster().uuid.to_string(),
+        heartbeat_interval: heartbeat,
+        election_timeout_min: heartbeat * ELECTION[0],
+        election_timeout_max: heartbeat * ELECTION[1],
+        enable_elect: !is_arbiters,
+        snapshot_policy: match is_arbiters {
+            // It is sent one.
+            true => SnapshotPolicy::Never,
+            false => SnapshotPolicy::LogsSinceLast(KEPT),
+        },
+        max_in_snapshot_log_to_keep: KEPT,
+        replication_lag_threshold: 4 * KEPT,
+        ..openraft::Config::default()
+    };
+    let storage = RaftStorage(disk.clone());
+    let raft = openraft::Raft::new(
+        disk.own(),
+        Arc::new(config),
+        network.clone(),
+        storage.clone(),
+        storage,
+    );
+    raft.await.map_err(|error| {
+        tracing::error!(%error, "the store cannot be started");
+        StoreError::Stopped
+    })
+}
+
+/// Where managers and administrators find a server that leads; an arbiter that does serves nobody.
+fn serving(leader: Member) -> Option<ServerAddress> {
+    let server = leader.filter(|server| !server.arbiter);
+    server.map(|server| server.address)
+}
+
+impl Drop for GroupStore {
+    fn drop(&mut self) {
+        self.watcher.abort();
+    }
+}
+
+impl GroupStore {
+    /// Has a command carried out, in as many entries as it takes.
+    async fn commit(
+        &self,
+        command: Command,
+        files: &PolicyPayload,
+    ) -> Result<Outcome, ProposeError> {
+        let mut files = files.to_wire();
+        let text = tables::json(&command);
+        let mut command = Some(Box::new(command));
+        if text.len() + files.encoded_len() > PIECE {
+            files.command = text;
+            command = None;
+        }
+        let mut files = files.encode_to_vec();
+        let mut parts = 0;
+        let mut in_order = None;
+        if files.len() > PIECE {
+            in_order = Some(self.files.lock().await);
+            let rest = files.split_off(files.len() / PART * PART);
+            let mut under_way = VecDeque::with_capacity(WINDOW);
+            for (number, bytes) in (0..).zip(files.chunks(PART)) {
+                if under_way.len() == WINDOW
+                    && let Some(first) = under_way.pop_front()
+                {
+                    first.await?;
+                }
+                let bytes = bytes.to_vec();
+                under_way.push_back(self.write(Proposal::Part { number, bytes }).await?);
+                parts = number + 1;
+            }
+            for part in under_way {
+                part.await?;
+            }
+            files = rest;
+        }
+        let proposal = Proposal::Command {
+            command,
+            parts,
+            files,
+        };
+        let answer = self.write(proposal).await?.await?;
+        drop(in_order);
+        match answer {
+            Answer::Command(outcome) => Ok(outcome?),
+            // Another server has led in between.
+            Answer::Incomplete | Answer::None => {
+                Err(StoreError::NotLeading { leader: None }.into())
+            }
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl Store for GroupStore {
+    async fn propose(
+        &self,
+        command: Command,
+        files: Option<NewFiles>,
+    ) -> Result<Outcome, ProposeError> {
+        let Some(files) = files else {
+            return self.commit(command, &PolicyPayload::default()).await;
+        };
+        let whole = PolicyPayload::by(&command, &files);
+        match whole.as_deltas(files.deltas) {
+            Some(deltas) if self.all_take_deltas().await => {
+                let command = Command::WithDeltas(Box::new(command));
+                let outcome = self.commit(command, &deltas).await?;
+                self.disk.keep(whole.whole);
+                Ok(outcome)
+            }
+            _ => self.commit(command, &whole).await,
+        }
+    }
+
+    fn state(&self) -> RwLockReadGuard<'_, State> {
+        self.disk.state().read()
+    }
+
+    fn revisions(&self) -> watch::Receiver<Revision> {
+        self.disk.revisions()
+    }
+
+    fn news(&self) -> watch::Receiver<Revision> {
+        self.disk.news()
+    }
+
+    async fn policy_files(&self, version: u64) -> Result<Option<Arc<PolicyFiles>>, StoreError> {
+        let kept = self.disk.kept_files(version);
+        if kept.is_some() {
+            return Ok(kept);
+        }
+        let disk = self.disk.clone();
+        // Of thousands who want the same one reads it, and the others hold no thread that the log needs.
+        let turn = self.reading.clone().lock_owned().await;
+        let read = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            disk.policy_files(version)
+        });
+        read.await.map_err(|_| StoreError::Stopped)?
+    }
+
+    async fn policy_delta(&self, version: u64) -> Result<Option<PolicyDelta>, StoreError> {
+        let disk = self.disk.clone();
+        tokio::task::spawn_blocking(move || disk.policy_delta(version))
+            .await
+            .map_err(|_| StoreError::Stopped)?
+    }
+
+    async fn journal(&self, from: u64, most: usize) -> Result<Vec<Line>, StoreError> {
+        let disk = self.disk.clone();
+        tokio::task::spawn_blocking(move || disk.journal(from, most))
+            .await
+            .map_err(|_| StoreError::Stopped)?
+    }
+
+    fn standing(&self) -> watch::Receiver<Standing> {
+        self.standing.clone()
+    }
+
+    async fn confirm(&self) -> bool {
+        *self.standing.borrow() == Standing::Leads && self.confirmed.by(&self.raft, FRESH).await
+    }
+
+    fn servers(&self) -> Vec<ServerStatus> {
+        self.server_status()
+    }
+
+    fn copy(&self) -> mpsc::Receiver<Result<Vec<u8>, StoreError>> {
+        let (pieces, copy) = mpsc::channel(1);
+        let disk = self.disk.clone();
+        tokio::task::spawn_blocking(move || {
+            // Who does not want the rest is gone.
+            let take = |piece| pieces.blocking_send(Ok(piece)).is_ok();
+            if let Err(error) = disk.copy(take) {
+                let _ = pieces.blocking_send(Err(error));
+            }
+        });
+        copy
+    }
+
+    async fn parted_from(&self, id: ServerId) -> bool {
+        self.wait_for_parting(id).await
+    }
+
+    async fn close(&self) {
+        self.watcher.abort();
+        // It is over in either case.
+        let _ = self.raft.shutdown().await;
+    }
+}
+
+/// Makes sure that this server leads, and has carried out all that was acknowledged before.
+async fn leads(raft: &openraft::Raft<Types>) -> bool {
+    let until = Instant::now() + CONFIRM;
+    loop {
+        match timeout_at(until, raft.ensure_linearizable()).await {
+            Ok(Ok(_)) => return true,
+            // One sign of life was not answered in time: on a busy machine that means nothing.
+            Ok(Err(RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_)))) => {}
+            Ok(Err(_)) | Err(_) => return false,
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
+fn is_alone(metrics: &RaftMetrics<ServerId, Member>, own: ServerId) -> bool {
+    metrics.membership_config.voter_ids().eq([own])
+}
+
+/// Tells whether this server leads, and who does otherwise.
+async fn watch_standing(raft: openraft::Raft<Types>, own: ServerId, told: watch::Sender<Standing>) {
+    let mut metrics = raft.metrics();
+    let lost = Duration::from_millis(raft.config().heartbeat_interval * LOST);
+    loop {
+        let now = standing(&metrics.borrow_and_update(), own, lost);
+        let news = *told.borrow() != now;
+        if news && (now != Standing::Leads || leads(&raft).await) {
+            tracing::debug!(standing = ?now, "this server's place in the group");
+            told.send_replace(now);
+        }
+        if *told.borrow() == Standing::Failed {
+            return;
+        }
+        tokio::select! {
+            changed = metrics.changed() => if changed.is_err() {
+                told.send_replace(Standing::Failed);
+                return;
+            },
+            () = sleep(FRESH) => {}
+        }
+    }
+}
+
+fn standing(metrics: &RaftMetrics<ServerId, Member>, own: ServerId, lost: Duration) -> Standing {
+    if metrics.running_state.is_err() {
+        return Standing::Failed;
+    }
+    let heard = metrics.millis_since_quorum_ack.map(Duration::from_millis);
+    if metrics.state == ServerState::Leader {
+        return match is_alone(metrics, own) || heard.is_some_and(|heard| heard < lost) {
+            true => Standing::Leads,
+            false => Standing::Follows(None),
+        };
+    }
+    let leader = metrics.current_leader.and_then(|leader| {
+        let membership = metrics.membership_config.membership();
+        serving(membership.get_node(&leader)?.clone())
+    });
+    Standing::Follows(leader)
+}

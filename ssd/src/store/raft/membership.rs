@@ -1,0 +1,253 @@
+//! Which servers vote. The state says who is a server, and the leader changes the Raft membership to match, one step at
+//! a time, so that a later leader can resume.
+//!
+//! A new server is sent everything first. It gets a vote only when it has caught up and answers: otherwise one that
+//! never came up would be needed for every decision. The number of voters is odd, because an even number survives no
+//! more failures than the odd one below it. A server without a vote still gets everything, and replaces a voter that is
+//! offline.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use openraft::{ChangeMembers, LogIdOptionExt as _, RaftMetrics};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::group::GroupStore;
+use crate::state::servers::{Server, ServerId};
+use crate::store::interface::{ServerStatus, Standing, Store as _};
+use crate::store::log::types::Member;
+
+/// How often is looked, beside at each change.
+const LOOK: Duration = Duration::from_secs(1);
+
+/// A server that has not answered for so long is away.
+const AWAY: Duration = Duration::from_secs(15);
+
+/// How long one step may take.
+const STEP: Duration = Duration::from_secs(30);
+
+/// How long a server that was taken out may take to hand its vote on: a step, an election, and another step.
+const PARTING: Duration = Duration::from_secs(90);
+
+impl GroupStore {
+    /// The cluster's servers, as this one sees them.
+    pub(super) fn server_status(&self) -> Vec<ServerStatus> {
+        let metrics = self.raft.metrics().borrow().clone();
+        let state = self.state();
+        let servers = state.servers().members().iter();
+        servers
+            .map(|(&id, server)| self.look_at(id, server, &metrics))
+            .collect()
+    }
+
+    fn look_at(
+        &self,
+        id: ServerId,
+        server: &Server,
+        metrics: &RaftMetrics<ServerId, Member>,
+    ) -> ServerStatus {
+        let own = id == self.disk.own();
+        let known = metrics.replication.as_ref().and_then(|all| all.get(&id));
+        let known = known.copied().flatten();
+        let next = metrics.last_log_index.map_or(0, |last| last + 1);
+        let silent = self.network.silent_for(id);
+        ServerStatus {
+            id,
+            server: server.clone(),
+            leads: own && *self.standing().borrow() == Standing::Leads,
+            votes: metrics
+                .membership_config
+                .voter_ids()
+                .any(|voter| voter == id),
+            away: !own && silent.is_none_or(|silent| silent > AWAY),
+            behind: match own {
+                true => 0,
+                false => next.saturating_sub(known.next_index()),
+            },
+            empty: !own && known.is_none(),
+        }
+    }
+
+    /// Waits until the group has agreed that a server has no vote, and another one leads.
+    pub(super) async fn wait_for_parting(&self, id: ServerId) -> bool {
+        let mut metrics = self.raft.metrics();
+        let parted = metrics.wait_for(|metrics| {
+            let config = &metrics.membership_config;
+            let agreed = *config.log_id() <= metrics.last_applied
+                && config.membership().get_joint_config().len() == 1;
+            let votes = config.voter_ids().any(|voter| voter == id);
+            agreed && !votes && metrics.current_leader.is_some_and(|leader| leader != id)
+        });
+        matches!(timeout(PARTING, parted).await, Ok(Ok(_)))
+    }
+
+    /// Makes the group follow what the cluster has decided, whenever this server leads.
+    pub async fn keep_members(&self) {
+        let (mut revisions, mut standing) = (self.revisions(), self.standing());
+        loop {
+            if standing
+                .wait_for(|standing| *standing == Standing::Leads)
+                .await
+                .is_err()
+            {
+                return;
+            }
+            let since = Instant::now();
+            while *standing.borrow_and_update() == Standing::Leads {
+                revisions.mark_unchanged();
+                match timeout(STEP, self.next_step(since)).await {
+                    Ok(Ok(true)) => continue,
+                    Ok(Ok(false)) => {}
+                    // The next look finds what is left to do.
+                    Ok(Err(error)) => tracing::debug!(error, "the group of servers did not change"),
+                    Err(_) => tracing::warn!(
+                        "the servers that vote do not agree on who is to: most of them have to be up"
+                    ),
+                }
+                tokio::select! {
+                    _ = revisions.changed() => {}
+                    _ = standing.changed() => {}
+                    () = sleep(LOOK) => {}
+                }
+            }
+        }
+    }
+
+    /// Does what has to be done next; false if there is nothing.
+    async fn next_step(&self, since: Instant) -> Result<bool, String> {
+        let metrics = self.raft.metrics().borrow().clone();
+        let membership = metrics.membership_config.membership().clone();
+        let all = self.server_status();
+        let registered: BTreeSet<ServerId> = all.iter().map(|status| status.id).collect();
+
+        let new = all
+            .iter()
+            .find(|status| membership.get_node(&status.id).is_none());
+        if let Some(new) = new {
+            tracing::info!(server = new.server.name, "the server is told everything");
+            let node = Some(new.server.clone());
+            let added = self.raft.add_learner(new.id, node, false).await;
+            return added.map(|_| true).map_err(|error| error.to_string());
+        }
+
+        // A new leader has not heard of everybody yet.
+        let voters: BTreeSet<ServerId> = membership.voter_ids().collect();
+        let heard =
+            |id: &ServerId| *id == self.disk.own() || self.network.silent_for(*id).is_some();
+        if since.elapsed() < AWAY && !voters.iter().all(heard) {
+            return Ok(false);
+        }
+        let wanted = choose(&all);
+        if !wanted.is_empty() && (wanted != voters || membership.get_joint_config().len() > 1) {
+            tracing::info!(servers = ?names(&all, &wanted), "these servers vote from now on");
+            let changed = self.raft.change_membership(wanted, true).await;
+            return changed.map(|_| true).map_err(|error| error.to_string());
+        }
+
+        let nodes = membership.nodes().map(|(id, _)| *id);
+        let gone: BTreeSet<ServerId> = nodes
+            .filter(|id| !registered.contains(id) && !voters.contains(id))
+            .filter(|id| *id != self.disk.own())
+            .collect();
+        // One that led before is to hear who does now, if it lives: somebody waits for that there.
+        let told = |id: &ServerId| {
+            let silent = self.network.silent_for(*id);
+            silent.is_some_and(|silent| silent < since.elapsed())
+        };
+        if !gone.is_empty() && (since.elapsed() > AWAY || gone.iter().all(told)) {
+            let change = ChangeMembers::RemoveNodes(gone);
+            let changed = self.raft.change_membership(change, false).await;
+            return changed.map(|_| true).map_err(|error| error.to_string());
+        }
+        Ok(false)
+    }
+}
+
+fn names<'a>(all: &'a [ServerStatus], ids: &BTreeSet<ServerId>) -> Vec<&'a str> {
+    let chosen = all.iter().filter(|status| ids.contains(&status.id));
+    chosen.map(|status| status.server.name.as_str()).collect()
+}
+
+/// Who is to vote: an odd number of those that do or are ready to, and of them rather the leader, then who answers, and an arbiter only
+/// where there is no server to do it.
+fn choose(all: &[ServerStatus]) -> BTreeSet<ServerId> {
+    let mut able: Vec<&ServerStatus> = all
+        .iter()
+        .filter(|status| status.votes || status.is_ready())
+        .collect();
+    able.sort_by_key(|status| {
+        let arbiter = status.server.arbiter;
+        (
+            !status.leads,
+            status.away,
+            arbiter,
+            !status.votes,
+            status.id,
+        )
+    });
+    let odd = able.len().saturating_sub(1) / 2 * 2 + usize::from(!able.is_empty());
+    able.iter().take(odd).map(|status| status.id).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `L`: leads; `v`: votes; `V`: votes and is away; `r`: ready; `e`: empty; `a`: has everything and is away; `w`: an arbiter that is
+    /// ready; `W`: one that votes.
+    fn chosen(servers: &[(ServerId, char)]) -> Vec<ServerId> {
+        let status = |&(id, kind): &(ServerId, char)| ServerStatus {
+            id,
+            server: Server {
+                name: format!("s{id}"),
+                address: format!("s{id}").parse().unwrap(),
+                arbiter: matches!(kind, 'w' | 'W'),
+            },
+            leads: kind == 'L',
+            votes: matches!(kind, 'L' | 'v' | 'V' | 'W'),
+            away: matches!(kind, 'V' | 'a' | 'e'),
+            behind: 0,
+            empty: kind == 'e',
+        };
+        let all: Vec<_> = servers.iter().map(status).collect();
+        choose(&all).into_iter().collect()
+    }
+
+    #[test]
+    fn who_has_nothing_or_does_not_answer_gets_no_vote() {
+        assert_eq!(chosen(&[(1, 'L'), (2, 'e'), (3, 'e')]), [1]);
+        assert_eq!(chosen(&[(1, 'L'), (2, 'r'), (3, 'a')]), [1]);
+        assert_eq!(chosen(&[(1, 'L'), (2, 'r'), (3, 'r')]), [1, 2, 3]);
+    }
+
+    #[test]
+    fn votes_are_odd_in_number_and_stay_where_they_are() {
+        assert_eq!(chosen(&[(1, 'L'), (2, 'r')]), [1]);
+        assert_eq!(chosen(&[(1, 'r'), (2, 'v'), (3, 'L'), (4, 'v')]), [2, 3, 4]);
+        // One of three that is away may come back.
+        assert_eq!(chosen(&[(1, 'L'), (2, 'v'), (3, 'V')]), [1, 2, 3]);
+        // With a fourth it is not waited for.
+        assert_eq!(chosen(&[(1, 'L'), (2, 'V'), (3, 'v'), (4, 'r')]), [1, 3, 4]);
+    }
+
+    #[test]
+    fn arbiter_is_the_third_vote_of_two_servers_and_none_where_a_server_can_be_it() {
+        assert_eq!(chosen(&[(1, 'L'), (2, 'w')]), [1]);
+        assert_eq!(chosen(&[(1, 'L'), (2, 'e'), (3, 'w')]), [1]);
+        assert_eq!(chosen(&[(1, 'L'), (2, 'w'), (3, 'r')]), [1, 2, 3]);
+        // Nothing changes when one is lost.
+        assert_eq!(chosen(&[(1, 'L'), (2, 'W'), (3, 'V')]), [1, 2, 3]);
+        // A third server takes its place, and it that of one that is lost.
+        assert_eq!(chosen(&[(1, 'L'), (2, 'W'), (3, 'v'), (4, 'r')]), [1, 3, 4]);
+        assert_eq!(chosen(&[(1, 'L'), (2, 'w'), (3, 'V'), (4, 'v')]), [1, 2, 4]);
+    }
+
+    #[test]
+    fn when_one_that_answers_leaves_the_dead_do_not_keep_their_votes() {
+        // Of 1, 2 and 3, which is dead, 2 was taken out.
+        assert_eq!(chosen(&[(1, 'L'), (3, 'V')]), [1]);
+        // The leader was taken out.
+        assert_eq!(chosen(&[(2, 'V'), (3, 'v')]), [3]);
+        assert_eq!(chosen(&[]), Vec::<ServerId>::new());
+    }
+}

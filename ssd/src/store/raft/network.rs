@@ -1,0 +1,404 @@
+//! Sends Raft messages to the other servers, over the cluster's mutual TLS.
+
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use dsi_proto::peers::peers_client::PeersClient;
+use dsi_proto::peers::{
+    self, AppendRequest, AppendResponse, CertifyRequest, ElectRequest, InstallPart, append_response,
+};
+use dsi_proto::seal::Seal;
+use dsi_proto::tls;
+use dsi_proto::v1::enrolment_client::EnrolmentClient;
+use dsi_proto::v1::{GetRootsRequest, Roots};
+use openraft::error::{
+    Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
+};
+use openraft::network::RPCOption;
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+};
+use openraft::{RaftNetwork, RaftNetworkFactory, Snapshot};
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
+use tonic::transport::Channel;
+
+use super::transfer;
+use crate::state::servers::{Server, ServerId};
+use crate::store::log::sealing;
+use crate::store::log::types::{Member, Types, Vote};
+use crate::store::log::wire::{self, WireError};
+
+/// Longest message between servers; none has nearly that much.
+pub const MAX_FROM_SERVER: usize = 16 << 20;
+
+/// Pieces of a state that wait for who receives it.
+pub(super) const PIECES: usize = 4;
+
+/// A server that takes no piece of a state for so long is given up.
+pub(super) const SILENCE: Duration = Duration::from_secs(60);
+
+/// How long a server may take to write a state, when it has it.
+const IMPORT: Duration = Duration::from_secs(600);
+
+/// What a server has to do with the others.
+#[derive(Clone)]
+pub struct Credentials {
+    /// Proves who it is.
+    pub tls: Arc<tls::ClientConfig>,
+    /// Seals what an arbiter is to keep; an arbiter has none.
+    pub seal: Option<Arc<Seal>>,
+    /// How often whoever leads gives the others a sign of life.
+    pub heartbeat: Duration,
+}
+
+/// What connects this server with the others.
+#[derive(Clone)]
+pub struct Network(Arc<Mutex<Contacts>>);
+
+#[derive(Default)]
+struct Contacts {
+    credentials: Option<Credentials>,
+    servers: BTreeMap<ServerId, Contact>,
+}
+
+#[derive(Default)]
+struct Contact {
+    /// One for all messages, and where it leads.
+    channel: Option<(Server, Channel)>,
+    /// When it last answered.
+    heard: Option<Instant>,
+    /// It is an arbiter whose log has become long.
+    wants_state: bool,
+    /// Its release can be sent policies as deltas, by its last answer.
+    takes_deltas: bool,
+}
+
+impl Network {
+    /// With these credentials; without any, no other server can be reached.
+    pub fn new(credentials: Option<Credentials>) -> Self {
+        Self(Arc::new(Mutex::new(Contacts {
+            credentials,
+            ..Contacts::default()
+        })))
+    }
+
+    /// Makes all connections anew, with other credentials.
+    pub fn renew(&self, tls: Arc<tls::ClientConfig>) {
+        let mut contacts = self.0.lock();
+        if let Some(credentials) = &mut contacts.credentials {
+            credentials.tls = tls;
+        }
+        let servers = contacts.servers.values_mut();
+        servers.for_each(|contact| contact.channel = None);
+    }
+
+    /// How long ago a server last answered; none if it never did.
+    pub fn silent_for(&self, id: ServerId) -> Option<Duration> {
+        let contacts = self.0.lock();
+        let heard = contacts.servers.get(&id).and_then(|contact| contact.heard);
+        heard.map(|at| at.elapsed())
+    }
+
+    /// Whether a server has said that it can be sent policies as deltas.
+    pub fn takes_deltas(&self, id: ServerId) -> bool {
+        let contacts = self.0.lock();
+        contacts.servers.get(&id).is_some_and(|it| it.takes_deltas)
+    }
+
+    /// An arbiter that has said that it wants the state, since this was asked last.
+    pub fn wanting_state(&self) -> Option<ServerId> {
+        let mut contacts = self.0.lock();
+        let mut servers = contacts.servers.iter_mut();
+        servers.find_map(|(id, contact)| std::mem::take(&mut contact.wants_state).then_some(*id))
+    }
+
+    /// The seal of this server; none with an arbiter.
+    pub fn seal(&self) -> Option<Arc<Seal>> {
+        let contacts = self.0.lock();
+        contacts.credentials.as_ref()?.seal.clone()
+    }
+
+    /// The connection to a server: made when it is needed, kept, and made again when it is lost.
+    fn channel(&self, id: ServerId, server: &Server) -> Result<Channel, String> {
+        let mut contacts = self.0.lock();
+        let credentials = contacts.credentials.clone();
+        let contact = contacts.servers.entry(id).or_default();
+        if let Some((known, channel)) = &contact.channel
+            && known == server
+        {
+            return Ok(channel.clone());
+        }
+        let credentials = credentials.ok_or_else(|| "there are no credentials".to_owned())?;
+        let channel = tls::keep_connected(&server.address, server.arbiter, credentials.tls)?;
+        contact.channel = Some((server.clone(), channel.clone()));
+        Ok(channel)
+    }
+
+    /// It has answered, and as a server does: that a connection takes what is sent says nothing.
+    pub(crate) fn heard(&self, id: ServerId) {
+        let mut contacts = self.0.lock();
+        contacts.servers.entry(id).or_default().heard = Some(Instant::now());
+    }
+
+    /// Notes what it has said of itself.
+    pub(crate) fn note(&self, id: ServerId, answer: &AppendResponse) {
+        let mut contacts = self.0.lock();
+        let contact = contacts.servers.entry(id).or_default();
+        contact.takes_deltas = answer.takes_deltas;
+        if let Some(append_response::Outcome::Done(done)) = answer.outcome {
+            contact.wants_state = done.wants_state;
+        }
+    }
+
+    /// A server, to be called.
+    pub fn peer(&self, id: ServerId, member: Member) -> Peer {
+        Peer {
+            network: self.clone(),
+            id,
+            member,
+        }
+    }
+}
+
+impl RaftNetworkFactory<Types> for Network {
+    type Network = Peer;
+
+    async fn new_client(&mut self, target: ServerId, member: &Member) -> Peer {
+        self.peer(target, member.clone())
+    }
+}
+
+/// Another server, as it is called.
+pub struct Peer {
+    network: Network,
+    id: ServerId,
+    member: Member,
+}
+
+/// Why a call failed.
+#[derive(Debug, thiserror::Error)]
+pub enum CallError {
+    /// It is not known where it is.
+    #[error("it has no address")]
+    NoAddress,
+    /// It cannot be connected to.
+    #[error("{0}")]
+    Address(String),
+    /// It refuses.
+    #[error("{}: {}", .0.code(), .0.message())]
+    Refused(Box<Status>),
+    /// It says something else.
+    #[error("its answer makes no sense: {0}")]
+    Answer(#[from] WireError),
+    /// It says nothing.
+    #[error("no answer")]
+    Silent,
+    /// This server's store has failed.
+    #[error("the state cannot be read")]
+    Unsent,
+}
+
+impl From<Status> for CallError {
+    fn from(status: Status) -> Self {
+        Self::Refused(Box::new(status))
+    }
+}
+
+impl From<CallError> for RPCError<ServerId, Member, RaftError<ServerId>> {
+    fn from(error: CallError) -> Self {
+        match &error {
+            CallError::Refused(_) | CallError::Silent => Unreachable::new(&error).into(),
+            _ => NetworkError::new(&error).into(),
+        }
+    }
+}
+
+impl Peer {
+    fn channel(&self) -> Result<Channel, CallError> {
+        let server = self.member.as_ref().ok_or(CallError::NoAddress)?;
+        let channel = self.network.channel(self.id, server);
+        channel.map_err(CallError::Address)
+    }
+
+    fn client(&self) -> Result<PeersClient<Channel>, CallError> {
+        Ok(PeersClient::new(self.channel()?)
+            .max_decoding_message_size(MAX_FROM_SERVER)
+            .max_encoding_message_size(MAX_FROM_SERVER))
+    }
+
+    /// What seals all that this one is sent, if it is an arbiter. An arbiter itself has no seal, and sends what it was given.
+    fn seal(&self) -> Option<Arc<Seal>> {
+        let is_arbiter = self.member.as_ref().is_some_and(|server| server.arbiter);
+        self.network.seal().filter(|_| is_arbiter)
+    }
+
+    async fn append(
+        &self,
+        mut request: AppendEntriesRequest<Types>,
+    ) -> Result<AppendEntriesResponse<ServerId>, CallError> {
+        if let Some(seal) = self.seal() {
+            request.entries = sealing::close(&seal, request.prev_log_id, &request.entries);
+        }
+        let request = AppendRequest {
+            to: self.id,
+            ballot: Some(wire::ballot(&request.vote)),
+            previous: request.prev_log_id.as_ref().map(wire::position),
+            committed: request.leader_commit.as_ref().map(wire::position),
+            entries: request.entries.iter().map(wire::entry_to_wire).collect(),
+        };
+        let answer = self.client()?.append(request).await?.into_inner();
+        self.network.note(self.id, &answer);
+        use append_response::Outcome;
+        let outcome = answer.outcome.ok_or(WireError::Missing("outcome"))?;
+        let outcome = match outcome {
+            Outcome::Done(_) => AppendEntriesResponse::Success,
+            Outcome::Partly(peers::Partly { upto }) => {
+                AppendEntriesResponse::PartialSuccess(upto.map(wire::log_id))
+            }
+            Outcome::Conflict(_) => AppendEntriesResponse::Conflict,
+            Outcome::Higher(ballot) => AppendEntriesResponse::HigherVote(wire::vote(Some(ballot))?),
+        };
+        self.network.heard(self.id);
+        Ok(outcome)
+    }
+
+    async fn elect(
+        &self,
+        request: VoteRequest<ServerId>,
+    ) -> Result<VoteResponse<ServerId>, CallError> {
+        let request = ElectRequest {
+            to: self.id,
+            ballot: Some(wire::ballot(&request.vote)),
+            last: request.last_log_id.as_ref().map(wire::position),
+        };
+        let answer = self.client()?.elect(request).await?.into_inner();
+        let vote = wire::vote(answer.ballot)?;
+        self.network.heard(self.id);
+        Ok(VoteResponse::new(
+            vote,
+            answer.last.map(wire::log_id),
+            answer.granted,
+        ))
+    }
+
+    /// Asks it for the cluster's roots, which an arbiter cannot read in the log.
+    pub async fn roots(&self) -> Result<Roots, CallError> {
+        let mut client = EnrolmentClient::new(self.channel()?);
+        let answer = tokio::time::timeout(SILENCE, client.get_roots(GetRootsRequest {})).await;
+        Ok(answer.map_err(|_| CallError::Silent)??.into_inner())
+    }
+
+    /// Has it renew this arbiter's certificate.
+    pub async fn certify(&self, csr_der: Vec<u8>) -> Result<Vec<u8>, CallError> {
+        let mut client = self.client()?;
+        let answer = client.certify(CertifyRequest { csr_der });
+        let answer = tokio::time::timeout(SILENCE, answer).await;
+        let answer = answer.map_err(|_| CallError::Silent)??;
+        Ok(answer.into_inner().certificate_der)
+    }
+
+    /// Sends it the state.
+    pub async fn install(
+        &self,
+        vote: Vote,
+        mut snapshot: Snapshot<Types>,
+    ) -> Result<Vote, CallError> {
+        let mut client = self.client()?;
+        let seal = self.seal();
+        if seal.is_some() {
+            transfer::name_for_arbiter(&mut snapshot.meta);
+        }
+        let head = peers::InstallHead {
+            to: self.id,
+            ballot: Some(wire::ballot(&vote)),
+            ..wire::state_head(&snapshot.meta)
+        };
+        let (pieces, outgoing) = mpsc::channel(PIECES);
+        let first = InstallPart {
+            head: Some(head),
+            ..InstallPart::default()
+        };
+        // There is room: the queue is new.
+        let _ = pieces.try_send(first);
+        let reading = tokio::task::spawn_blocking(move || {
+            let runtime = tokio::runtime::Handle::current();
+            let send = |piece| {
+                runtime
+                    .block_on(pieces.send_timeout(piece, SILENCE))
+                    .is_ok()
+            };
+            let sent = transfer::send(&snapshot, seal.as_deref(), |bytes| {
+                send(InstallPart {
+                    bytes,
+                    ..InstallPart::default()
+                })
+            });
+            sent.map(|()| {
+                send(InstallPart {
+                    last: true,
+                    ..InstallPart::default()
+                })
+            })
+        });
+        let mut answer = std::pin::pin!(client.install(ReceiverStream::new(outgoing)));
+        let answer = tokio::select! {
+            // Who refuses it says why.
+            biased;
+            answer = &mut answer => answer,
+            sent = reading => match sent {
+                Ok(Ok(true)) => {
+                    let answer = tokio::time::timeout(IMPORT, answer).await;
+                    answer.map_err(|_| CallError::Silent)?
+                }
+                Ok(Err(error)) if !matches!(error, redb::Error::Io(_)) => {
+                    tracing::error!(to = self.id, %error, "the state cannot be read, to be sent");
+                    return Err(CallError::Unsent);
+                }
+                _ => return Err(CallError::Silent),
+            },
+        };
+        let vote = wire::vote(answer?.into_inner().ballot)?;
+        self.network.heard(self.id);
+        Ok(vote)
+    }
+}
+
+impl RaftNetwork<Types> for Peer {
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<Types>,
+        _: RPCOption,
+    ) -> Result<AppendEntriesResponse<ServerId>, RPCError<ServerId, Member, RaftError<ServerId>>>
+    {
+        Ok(self.append(request).await?)
+    }
+
+    async fn vote(
+        &mut self,
+        request: VoteRequest<ServerId>,
+        _: RPCOption,
+    ) -> Result<VoteResponse<ServerId>, RPCError<ServerId, Member, RaftError<ServerId>>> {
+        Ok(self.elect(request).await?)
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: Snapshot<Types>,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
+        _: RPCOption,
+    ) -> Result<SnapshotResponse<ServerId>, StreamingError<Types, Fatal<ServerId>>> {
+        tokio::select! {
+            closed = cancel => Err(closed.into()),
+            installed = self.install(vote, snapshot) => match installed {
+                Ok(vote) => Ok(SnapshotResponse::new(vote)),
+                Err(error) => Err(Unreachable::new(&error).into()),
+            },
+        }
+    }
+}

@@ -1,0 +1,288 @@
+//! The `Peers` gRPC service, which receives Raft messages from the other servers.
+//!
+//! A caller is authenticated by its certificate. A removed server is rejected as soon as this one knows of the removal.
+
+use std::sync::Arc;
+
+use dsi_proto::peers::peers_server::Peers;
+use dsi_proto::peers::{
+    self, AppendRequest, AppendResponse, CertifyRequest, CertifyResponse, ElectRequest,
+    ElectResponse, InstallPart, InstallResponse, append_response,
+};
+use dsi_proto::pki::{Identity, Role};
+use dsi_proto::seal::Seal;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
+use tokio::sync::mpsc;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::handover;
+use super::network::{PIECES, SILENCE};
+use super::storage::RaftStorage;
+use super::transfer::{SnapshotReceiver, TransferError};
+use crate::clock::Clock;
+use crate::identity::ca;
+use crate::state::servers::{Server, ServerId};
+use crate::store::disk::Disk;
+use crate::store::log::sealing::{self, UnsealError};
+use crate::store::log::types::{Raft, Vote};
+use crate::store::log::wire::{self, WireError};
+
+/// The service that the other servers call.
+pub struct PeersService {
+    pub(crate) raft: Raft,
+    pub(crate) disk: Arc<Disk>,
+    /// None with an arbiter.
+    pub(crate) seal: Option<Arc<Seal>>,
+    /// None with an arbiter.
+    pub(crate) certifier: Option<Certifier>,
+}
+
+impl PeersService {
+    fn storage(&self) -> RaftStorage {
+        RaftStorage(self.disk.clone())
+    }
+
+    async fn wants_state(&self) -> Result<bool, Status> {
+        let wants = self.storage().on_disk(Disk::wants_state).await;
+        wants.map_err(stops)
+    }
+
+    /// Whether a message is for this server, and of one that still belongs to the cluster. Gives what opens it, if it is of an arbiter.
+    fn check<T>(
+        &self,
+        request: &Request<T>,
+        to: ServerId,
+        vote: &Vote,
+    ) -> Result<Option<Arc<Seal>>, Status> {
+        if to != self.disk.own() {
+            return Err(Status::failed_precondition(format!(
+                "the message is for server {to}, this is {}",
+                self.disk.own()
+            )));
+        }
+        let caller = request.extensions().get::<CallingServer>();
+        let CallingServer { name, arbiter } =
+            caller.ok_or_else(|| Status::unauthenticated("the caller is not known"))?;
+        let from = vote.leader_id.node_id;
+        let metrics = self.raft.metrics().borrow().membership_config.clone();
+        // One that was taken out is heard until the group has let it go: if it leads, it is who hands the vote on.
+        let of_group = metrics.membership().get_node(&from).cloned().flatten();
+        let state = self.disk.state().read();
+        let servers = state.servers();
+        let known = servers.members().get(&from).or(of_group.as_ref());
+        let left = known.is_none() && servers.has_left(from);
+        let is_it = |known: &Server| known.name == *name && known.arbiter == *arbiter;
+        if left || !known.is_none_or(is_it) {
+            return Err(Status::permission_denied(format!(
+                "`{name}` is not server {from} of this cluster"
+            )));
+        }
+        match (arbiter, &self.seal) {
+            (false, _) => Ok(None),
+            (true, Some(seal)) => Ok(Some(seal.clone())),
+            (true, None) => Err(Status::permission_denied(
+                "an arbiter has nothing to say to another one",
+            )),
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl Peers for PeersService {
+    async fn append(
+        &self,
+        request: Request<AppendRequest>,
+    ) -> Result<Response<AppendResponse>, Status> {
+        let vote = wire::vote(request.get_ref().ballot).map_err(invalid)?;
+        let seal = self.check(&request, request.get_ref().to, &vote)?;
+        let request = request.into_inner();
+        let previous = request.previous.map(wire::log_id);
+        let entries = request.entries.into_iter().map(wire::entry_from_wire);
+        let mut entries: Vec<_> = entries.collect::<Result<_, _>>().map_err(invalid)?;
+        if let Some(seal) = seal {
+            let arbiter = vote.leader_id.node_id;
+            let opened = sealing::open(&seal, arbiter, previous, entries);
+            entries = opened.map_err(|error| untrue(&error, arbiter))?;
+        }
+        let is_arbiters = self.disk.is_arbiters();
+        if entries
+            .iter()
+            .any(|entry| entry.sealed.is_empty() == is_arbiters)
+        {
+            return Err(Status::invalid_argument(
+                "what is for an arbiter has to be sealed, and nothing else",
+            ));
+        }
+        let request = AppendEntriesRequest {
+            vote,
+            prev_log_id: previous,
+            leader_commit: request.committed.map(wire::log_id),
+            entries,
+        };
+        use append_response::Outcome;
+        let outcome = match self.raft.append_entries(request).await.map_err(stops)? {
+            AppendEntriesResponse::Success => Outcome::Done(peers::Done {
+                wants_state: is_arbiters && self.wants_state().await?,
+            }),
+            AppendEntriesResponse::PartialSuccess(upto) => Outcome::Partly(peers::Partly {
+                upto: upto.as_ref().map(wire::position),
+            }),
+            AppendEntriesResponse::Conflict => Outcome::Conflict(peers::Conflict {}),
+            AppendEntriesResponse::HigherVote(vote) => Outcome::Higher(wire::ballot(&vote)),
+        };
+        Ok(Response::new(AppendResponse {
+            outcome: Some(outcome),
+            takes_deltas: true,
+        }))
+    }
+
+    async fn elect(
+        &self,
+        request: Request<ElectRequest>,
+    ) -> Result<Response<ElectResponse>, Status> {
+        let vote = wire::vote(request.get_ref().ballot).map_err(invalid)?;
+        self.check(&request, request.get_ref().to, &vote)?;
+        let last = request.into_inner().last.map(wire::log_id);
+        let answer = self.raft.vote(VoteRequest::new(vote, last)).await;
+        let answer = answer.map_err(stops)?;
+        Ok(Response::new(ElectResponse {
+            ballot: Some(wire::ballot(&answer.vote)),
+            granted: answer.vote_granted,
+            last: answer.last_log_id.as_ref().map(wire::position),
+        }))
+    }
+
+    async fn install(
+        &self,
+        mut request: Request<Streaming<InstallPart>>,
+    ) -> Result<Response<InstallResponse>, Status> {
+        let first = next(request.get_mut()).await?;
+        let head = first
+            .head
+            .ok_or_else(|| invalid(WireError::Missing("head")))?;
+        let vote = wire::vote(head.ballot).map_err(invalid)?;
+        let seal = self.check(&request, head.to, &vote)?;
+        let meta = wire::state_meta(head).map_err(invalid)?;
+        let mut incoming = request.into_inner();
+        let disk = self.disk.clone();
+        let (pieces, mut received) = mpsc::channel::<Vec<u8>>(PIECES);
+        let writing = tokio::task::spawn_blocking(move || {
+            let receive = || {
+                let mut incoming = SnapshotReceiver::new(&disk, meta, seal.as_deref())?;
+                while let Some(bytes) = received.blocking_recv() {
+                    incoming.take(bytes)?;
+                }
+                // Before openraft has it: what it was given it has to keep.
+                incoming.end()
+            };
+            receive().map_err(|error: TransferError| match error {
+                TransferError::Kept(error) => untrue(&error, vote.leader_id.node_id),
+                TransferError::Image(error) => {
+                    tracing::error!(%error, "what another server has sent is no state; are both of one release?");
+                    Status::invalid_argument(format!("what was sent is no state: {error}"))
+                }
+                error => stops(error),
+            })
+        });
+        loop {
+            let part = next(&mut incoming).await?;
+            // If it is gone, it says below why.
+            if part.last || pieces.send(part.bytes).await.is_err() {
+                break;
+            }
+        }
+        drop(pieces);
+        let snapshot = writing.await.map_err(stops)??;
+        tracing::info!("another server has sent all that the cluster has decided");
+        let vote = match self.disk.is_arbiters() {
+            true => handover::take_state(&self.storage(), &self.raft, vote, snapshot).await,
+            false => {
+                let installed = self.raft.install_full_snapshot(vote, snapshot).await;
+                installed.map(|installed| installed.vote)
+            }
+        };
+        Ok(Response::new(InstallResponse {
+            ballot: Some(wire::ballot(&vote.map_err(stops)?)),
+        }))
+    }
+
+    async fn certify(
+        &self,
+        request: Request<CertifyRequest>,
+    ) -> Result<Response<CertifyResponse>, Status> {
+        let certifier = self.certifier.as_ref();
+        let certifier = certifier.ok_or_else(|| Status::unimplemented("an arbiter has no CA"))?;
+        let caller = request.extensions().get::<CallingServer>();
+        let caller = caller.ok_or_else(|| Status::unauthenticated("the caller is not known"))?;
+        let cluster = {
+            let state = self.disk.state().read();
+            let known = state.servers().named(&caller.name);
+            if !(caller.arbiter && known.is_some_and(|(_, server)| server.arbiter)) {
+                return Err(Status::permission_denied(format!(
+                    "`{}` is no arbiter of this cluster",
+                    caller.name
+                )));
+            }
+            state.cluster().uuid
+        };
+        let name = caller.name.clone();
+        let identity = Identity {
+            cluster,
+            role: Role::Arbiter { name },
+        };
+        let now = certifier.clock.now();
+        let csr = &request.get_ref().csr_der;
+        let ca = certifier.ca.borrow().clone();
+        let certified = ca
+            .issuer()
+            .issue_server_by_request(&identity, &[], csr, now);
+        let certificate_der =
+            certified.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        tracing::info!(
+            arbiter = caller.name,
+            "the arbiter's certificate was renewed"
+        );
+        Ok(Response::new(CertifyResponse { certificate_der }))
+    }
+}
+
+/// What an arbiter's certificate is renewed with.
+pub struct Certifier {
+    /// Who certifies.
+    pub ca: ca::Current,
+    /// The time.
+    pub clock: Clock,
+}
+
+/// The server that calls, as its certificate says. Set by the interceptor.
+#[derive(Clone, Debug)]
+pub struct CallingServer {
+    /// Its name.
+    pub name: String,
+    /// It is an arbiter.
+    pub arbiter: bool,
+}
+
+fn invalid(error: WireError) -> Status {
+    Status::invalid_argument(error.to_string())
+}
+
+/// Somebody has changed what an arbiter keeps, or it itself.
+fn untrue(error: &UnsealError, arbiter: ServerId) -> Status {
+    tracing::error!(
+        %error,
+        arbiter,
+        "the arbiter is not to be trusted: take it out with `dsictl server remove`"
+    );
+    Status::invalid_argument(error.to_string())
+}
+
+fn stops(error: impl std::fmt::Display) -> Status {
+    Status::unavailable(error.to_string())
+}
+
+async fn next(incoming: &mut Streaming<InstallPart>) -> Result<InstallPart, Status> {
+    let part = tokio::time::timeout(SILENCE, incoming.message()).await;
+    part.map_err(|_| Status::deadline_exceeded("no more of the state came"))??
+        .ok_or_else(|| Status::invalid_argument("the state has no end"))
+}

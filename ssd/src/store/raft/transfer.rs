@@ -1,0 +1,117 @@
+//! Sends and receives a snapshot in pieces. To and from an arbiter, the pieces are encrypted.
+
+use std::fs::File;
+use std::io::{self, BufWriter, Write as _};
+
+use dsi_proto::seal::Seal;
+use openraft::Snapshot;
+use uuid::Uuid;
+
+use crate::error::StoreError;
+use crate::store::disk::Disk;
+use crate::store::log::sealing::{Pieces, UnsealError};
+use crate::store::log::types::{StateMeta, Types};
+use crate::store::snapshot::format::{ImageError, StateSnapshot};
+
+/// Why a snapshot transfer was rejected.
+#[derive(Debug, thiserror::Error)]
+pub enum TransferError {
+    /// It makes no sense.
+    #[error(transparent)]
+    Image(#[from] ImageError),
+    /// It is not what the arbiter was given.
+    #[error(transparent)]
+    Kept(#[from] UnsealError),
+    /// There is no room for it.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The same.
+    #[error(transparent)]
+    Write(#[from] io::Error),
+}
+
+/// A name for a state that an arbiter is to keep. No other one has it: so pieces of two are never taken for one.
+pub fn name_for_arbiter(meta: &mut StateMeta) {
+    meta.snapshot_id = format!("{} {}", meta.snapshot_id, Uuid::new_v4());
+}
+
+/// Gives a state in pieces until `take` wants no more; with a `seal`, as an arbiter keeps it.
+pub fn send(
+    snapshot: &Snapshot<Types>,
+    seal: Option<&Seal>,
+    mut take: impl FnMut(Vec<u8>) -> bool,
+) -> Result<(), redb::Error> {
+    let Some(seal) = seal else {
+        return snapshot.snapshot.send(take);
+    };
+    let mut pieces = Pieces::new(seal, &snapshot.meta.snapshot_id);
+    match take(pieces.close_head(&snapshot.meta)) {
+        true => snapshot.snapshot.send(|bytes| take(pieces.close(&bytes))),
+        false => Err(redb::Error::Io(io::ErrorKind::BrokenPipe.into())),
+    }
+}
+
+/// A snapshot that is being received.
+pub struct SnapshotReceiver<'a> {
+    disk: &'a Disk,
+    meta: StateMeta,
+    file: BufWriter<File>,
+    /// Of an arbiter.
+    sealed: Option<Pieces<'a>>,
+    begun: bool,
+}
+
+impl<'a> SnapshotReceiver<'a> {
+    /// Begins with what the state is said to include. With a `seal`, an arbiter says so.
+    ///
+    /// # Errors
+    /// There is no room.
+    pub fn new(
+        disk: &'a Disk,
+        meta: StateMeta,
+        seal: Option<&'a Seal>,
+    ) -> Result<Self, TransferError> {
+        Ok(Self {
+            disk,
+            file: BufWriter::new(disk.scratch()?),
+            sealed: seal.map(|seal| Pieces::new(seal, &meta.snapshot_id)),
+            meta,
+            begun: false,
+        })
+    }
+
+    /// Takes the next piece.
+    ///
+    /// # Errors
+    /// An arbiter has sent another one than it was given, or there is no room.
+    pub fn take(&mut self, piece: Vec<u8>) -> Result<(), TransferError> {
+        let first = !std::mem::replace(&mut self.begun, true);
+        if self.disk.is_arbiters() {
+            let length = u32::try_from(piece.len()).map_err(io::Error::other)?;
+            self.file.write_all(&length.to_le_bytes())?;
+            return Ok(self.file.write_all(&piece)?);
+        }
+        match &mut self.sealed {
+            None => self.file.write_all(&piece)?,
+            Some(pieces) if first => self.meta = pieces.open_head(piece)?,
+            Some(pieces) => self.file.write_all(&pieces.open(piece)?)?,
+        }
+        Ok(())
+    }
+
+    /// The state, when it is there as a whole. Nothing is changed yet.
+    ///
+    /// # Errors
+    /// It is not whole, or makes no sense.
+    pub fn end(self) -> Result<Snapshot<Types>, TransferError> {
+        let file = self
+            .file
+            .into_inner()
+            .map_err(io::IntoInnerError::into_error)?;
+        let snapshot: StateSnapshot = self.disk.received(file)?;
+        Ok(Snapshot {
+            meta: self.meta,
+            snapshot: Box::new(snapshot),
+        })
+    }
+}

@@ -1,0 +1,32 @@
+//! Rows of the table of policy deltas. The first one raises the format version.
+
+use dsi_proto::v1::PolicyDelta;
+use prost::Message as _;
+use redb::{ReadTransaction, WriteTransaction};
+
+use super::tables::{self, DELTAS, FORMAT_WITH_DELTAS};
+
+/// Stores an encoded delta. Releases that know none refuse the file from then on.
+pub(crate) fn put_delta(
+    to: &WriteTransaction,
+    version: u64,
+    delta: &[u8],
+) -> Result<(), redb::Error> {
+    to.open_table(DELTAS)?.insert(version, delta)?;
+    tables::put_format(to, FORMAT_WITH_DELTAS)
+}
+
+/// Whether any policy was ever stored as a delta.
+pub(crate) fn has_deltas(from: &ReadTransaction) -> Result<bool, redb::Error> {
+    match from.open_table(DELTAS) {
+        Ok(_) => Ok(true),
+        Err(redb::TableError::TableDoesNotExist(_)) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// An encoded delta, if it is one that gives this version of an earlier one.
+pub(crate) fn delta_to(version: u64, bytes: &[u8]) -> Option<PolicyDelta> {
+    let delta = PolicyDelta::decode(bytes).ok()?;
+    (delta.version == version && delta.base_version < version).then_some(delta)
+}

@@ -1,0 +1,5 @@
+//! The layout of the database, which the file and snapshots share.
+
+pub mod deltas;
+pub mod records;
+pub mod tables;

@@ -1,0 +1,139 @@
+//! Builds the state from stored records, whether they come from this server's file or from another server's snapshot.
+//! Records that are not understood completely are rejected completely.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dsi_proto::signers::Signers;
+use dsi_proto::v1::SignerChange;
+use serde::de::DeserializeOwned;
+
+use crate::state::administrators::Administrators;
+use crate::state::journal::Line;
+use crate::state::servers::Servers;
+use crate::state::{Change, Cluster, KeyEpochs, Node, Pending, PolicyRecord, State, Token};
+
+/// Who the cluster is.
+pub const CLUSTER: &str = "cluster";
+/// Which nodes there are has changed so often.
+pub const NODE_MAP_VERSION: &str = "node-map-version";
+/// Absent before the first change of keys.
+pub const KEY_EPOCHS: &str = "key-epochs";
+/// Absent before the first policy that has to be confirmed.
+pub const PENDING: &str = "pending-policy";
+/// Absent before the first change of the signers.
+pub const SIGNERS: &str = "signers";
+/// Absent before the first administrator has called.
+pub const ADMINISTRATORS: &str = "administrators";
+/// Absent before the first change of the roots.
+pub const ROOTS: &str = "roots";
+/// Absent in a server that has joined and heard nothing yet.
+pub const SERVERS: &str = "servers";
+
+/// Records as they are kept, by table and key.
+#[derive(Default)]
+pub struct Records {
+    /// What there is one of.
+    pub meta: BTreeMap<String, Vec<u8>>,
+    /// Of nodes that are to join, by name.
+    pub tokens: BTreeMap<String, Vec<u8>>,
+    /// By SnID.
+    pub nodes: BTreeMap<u32, Vec<u8>>,
+    /// That were given out.
+    pub snids: BTreeSet<u32>,
+    /// By version.
+    pub policies: BTreeMap<u64, Vec<u8>>,
+    /// Last entry.
+    pub journal: Option<Line>,
+}
+
+/// A record that makes no sense.
+#[derive(Debug, thiserror::Error)]
+#[error("record `{key}` of table `{table}`: {fault}")]
+pub struct Damage {
+    /// Its table.
+    pub table: &'static str,
+    /// Which.
+    pub key: String,
+    /// What is wrong with it.
+    pub fault: String,
+}
+
+impl Damage {
+    fn new(table: &'static str, key: impl ToString, fault: impl ToString) -> Self {
+        Self {
+            table,
+            key: key.to_string(),
+            fault: fault.to_string(),
+        }
+    }
+}
+
+impl Records {
+    /// The state that they say.
+    pub fn state(&self) -> Result<State, Damage> {
+        let cluster: Cluster = self.meta(CLUSTER)?;
+        let changes: Option<Vec<SignerChange>> = self.meta_if_there(SIGNERS)?;
+        let signers = Signers::follow(
+            cluster.anchor_der.clone(),
+            cluster.uuid,
+            changes.unwrap_or_default(),
+        )
+        .map_err(|fault| Damage::new("meta", SIGNERS, fault))?;
+        let mut state = State::new(cluster);
+        let epochs: Option<KeyEpochs> = self.meta_if_there(KEY_EPOCHS)?;
+        let pending: Option<Option<Pending>> = self.meta_if_there(PENDING)?;
+        let servers: Option<Servers> = self.meta_if_there(SERVERS)?;
+        let administrators: Option<Administrators> = self.meta_if_there(ADMINISTRATORS)?;
+        let mut changes = vec![
+            Change::Administrators(administrators.unwrap_or_default()),
+            Change::NodeMapVersion(self.meta(NODE_MAP_VERSION)?),
+            Change::KeyEpochs(epochs.unwrap_or_default()),
+            Change::Pending(pending.flatten()),
+            Change::Roots(self.meta_if_there(ROOTS)?.unwrap_or_default()),
+            Change::Signers(signers),
+            Change::Servers(servers.unwrap_or_default()),
+        ];
+        changes.extend(self.snids.iter().map(|&snid| Change::UseSnId { snid }));
+        for (name, bytes) in &self.tokens {
+            let token: Token = record("tokens", name, bytes)?;
+            let name = name.clone();
+            changes.push(Change::PutToken { name, token });
+        }
+        for (snid, bytes) in &self.nodes {
+            let node: Node = record("nodes", snid, bytes)?;
+            if node.snid != *snid {
+                return Err(Damage::new("nodes", snid, "it is of another node"));
+            }
+            changes.push(Change::PutNode(node));
+        }
+        for (version, bytes) in &self.policies {
+            let policy: PolicyRecord = record("policies", version, bytes)?;
+            if policy.version != *version {
+                return Err(Damage::new("policies", version, "it is of another policy"));
+            }
+            changes.push(Change::PutPolicy(policy));
+        }
+        changes.extend(self.journal.clone().map(Change::Journal));
+        changes.into_iter().for_each(|change| state.absorb(change));
+        Ok(state)
+    }
+
+    fn meta<T: DeserializeOwned>(&self, key: &'static str) -> Result<T, Damage> {
+        self.meta_if_there(key)?
+            .ok_or_else(|| Damage::new("meta", key, "it is missing"))
+    }
+
+    fn meta_if_there<T: DeserializeOwned>(&self, key: &'static str) -> Result<Option<T>, Damage> {
+        let bytes = self.meta.get(key);
+        bytes.map(|bytes| record("meta", key, bytes)).transpose()
+    }
+}
+
+/// Reads a record.
+pub fn record<T: DeserializeOwned>(
+    table: &'static str,
+    key: impl ToString,
+    bytes: &[u8],
+) -> Result<T, Damage> {
+    serde_json::from_slice(bytes).map_err(|fault| Damage::new(table, key, fault))
+}

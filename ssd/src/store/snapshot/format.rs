@@ -1,0 +1,320 @@
+//! The snapshot format: the rows of the state's tables, sent in pieces. A received snapshot is parsed to its end before
+//! any of it is written to a store.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, BufReader, BufWriter, Read as _, Seek as _, SeekFrom, Write as _};
+
+use redb::{ReadTransaction, ReadableTable as _, WriteTransaction};
+use uuid::Uuid;
+
+use super::sealed::SealedSnapshot;
+use crate::state::State;
+use crate::state::journal::Line;
+use crate::store::schema::deltas;
+use crate::store::schema::records::{Damage, Records};
+use crate::store::schema::tables::{
+    DELTAS, FORMAT, IMAGES, JOURNAL, META, NODES, PARTS, POLICIES, SIGNATURES, SNIDS, SOURCES,
+    TOKENS,
+};
+
+/// Bytes that are sent to another server at once, but for a frame: openraft gives each message the time until the next sign of
+/// life, which is a second. So a line of 1 Mbit/s will do, however much there is to be sent.
+pub const PIECE: usize = 64 << 10;
+
+/// Begins a state as it is sent.
+const MAGIC: &[u8; 8] = b"DSIstate";
+
+/// The whole state, ready to be sent or installed.
+pub enum StateSnapshot {
+    /// As it was at one moment.
+    View(Box<ReadTransaction>),
+    /// As it was received.
+    Received(Box<Received>),
+    /// As an arbiter keeps it.
+    Sealed(SealedSnapshot),
+}
+
+/// A snapshot from another server that has been parsed completely.
+pub struct Received {
+    file: File,
+    begins: u64,
+    state: State,
+}
+
+/// Why received bytes are not a valid snapshot.
+#[derive(Debug, thiserror::Error)]
+pub enum ImageError {
+    /// It ends too early, or cannot be read.
+    #[error("it cannot be read to its end: {0}")]
+    Read(#[from] io::Error),
+    /// It begins with something else.
+    #[error("it does not begin as a state does")]
+    Magic,
+    /// Something follows its end.
+    #[error("something follows its end")]
+    Longer,
+    /// It has a row that this release does not know.
+    #[error("a row of table {0} is not known to this release")]
+    Row(u8),
+    /// A record makes no sense.
+    #[error(transparent)]
+    Damage(#[from] Damage),
+    /// A policy has no files.
+    #[error("policy {0} is not there as a whole")]
+    Policy(u64),
+    /// It is another cluster's.
+    #[error("it is of cluster {0}")]
+    ForeignCluster(Uuid),
+}
+
+impl StateSnapshot {
+    /// Gives the state in pieces, until `take` wants no more.
+    pub fn send(&self, mut take: impl FnMut(Vec<u8>) -> bool) -> Result<(), redb::Error> {
+        let transaction = match self {
+            Self::View(transaction) => transaction,
+            Self::Sealed(sealed) => return sealed.send(take),
+            Self::Received(_) => return Ok(()),
+        };
+        let mut pieces = BufWriter::with_capacity(PIECE, Pieces(&mut take));
+        let mut write = |row: &[&[u8]]| -> Result<(), redb::Error> {
+            for part in row {
+                pieces.write_all(part).map_err(redb::Error::Io)?;
+            }
+            Ok(())
+        };
+        write(&[MAGIC])?;
+        macro_rules! table {
+            ($number:literal, $table:ident, $key:expr, $value:expr) => {
+                for row in transaction.open_table($table)?.iter()? {
+                    let (key, value) = row?;
+                    let (key, value) = (key.value(), value.value());
+                    let (key, value): (Vec<u8>, &[u8]) = ($key(key), $value(&value));
+                    // How its tables are laid out is each server's own affair.
+                    if ($number, key.as_slice()) == (1, FORMAT.as_bytes()) {
+                        continue;
+                    }
+                    let lengths = [key.len() as u64, value.len() as u64].map(u64::to_le_bytes);
+                    write(&[&[$number], &lengths[0], &lengths[1], &key, value])?;
+                }
+            };
+        }
+        fn same<'a>(value: &&'a [u8]) -> &'a [u8] {
+            value
+        }
+        fn text(key: &str) -> Vec<u8> {
+            key.as_bytes().to_vec()
+        }
+        let short = |key: u32| u64::from(key).to_le_bytes().to_vec();
+        let long = |key: u64| key.to_le_bytes().to_vec();
+        // The numbers are those of [`Rows::next`].
+        table!(1, META, text, same);
+        table!(2, NODES, short, same);
+        table!(3, TOKENS, text, same);
+        table!(4, SNIDS, short, |_: &()| &[][..]);
+        table!(5, POLICIES, long, same);
+        table!(6, IMAGES, long, same);
+        table!(7, SOURCES, long, same);
+        table!(8, SIGNATURES, long, same);
+        table!(9, PARTS, short, same);
+        table!(10, JOURNAL, long, same);
+        if deltas::has_deltas(transaction)? {
+            table!(11, DELTAS, long, same);
+        }
+        write(&[&[0]])?;
+        pieces.flush().map_err(redb::Error::Io)
+    }
+}
+
+/// Hands on what is written.
+struct Pieces<'a, F>(&'a mut F);
+
+impl<F: FnMut(Vec<u8>) -> bool> io::Write for Pieces<'_, F> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let piece = &bytes[..bytes.len().min(PIECE)];
+        match (self.0)(piece.to_vec()) {
+            true => Ok(piece.len()),
+            false => Err(io::ErrorKind::BrokenPipe.into()),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Received {
+    /// Reads a state to its end, from where it begins in a file.
+    pub fn read(file: File, begins: u64) -> Result<Self, ImageError> {
+        let mut rows = Rows::new(&file, begins)?;
+        let mut records = Records::default();
+        let [mut images, mut sources, mut signatures] = [const { BTreeSet::new() }; 3];
+        let mut bases = BTreeMap::new();
+        while let Some(row) = rows.next()? {
+            match row {
+                Row::Meta(key, value) => drop(records.meta.insert(key, value)),
+                Row::Node(snid, value) => drop(records.nodes.insert(snid, value)),
+                Row::Token(name, value) => drop(records.tokens.insert(name, value)),
+                Row::SnId(snid) => drop(records.snids.insert(snid)),
+                Row::Policy(version, value) => drop(records.policies.insert(version, value)),
+                Row::Image(version, _) => drop(images.insert(version)),
+                Row::Source(version, _) => drop(sources.insert(version)),
+                Row::Signature(version, _) => drop(signatures.insert(version)),
+                Row::Delta(version, delta) => {
+                    let delta = deltas::delta_to(version, &delta);
+                    let delta = delta.ok_or(ImageError::Policy(version))?;
+                    bases.insert(version, delta.base_version);
+                }
+                Row::Part(..) => {}
+                // In their order, as they were sent: the last one stays.
+                Row::Entry(number, text) => records.journal = Some(Line::kept(number, &text)),
+            }
+        }
+        rows.end()?;
+        let state = records.state()?;
+        let whole = |version: &u64| {
+            let files = [&images, &sources, &signatures].map(|files| files.contains(version));
+            // A base is an earlier one, which is looked at itself.
+            let base = bases.get(version);
+            let has_base = base.is_some_and(|base| records.policies.contains_key(base));
+            files == [true; 3] || files == [false; 3] && has_base
+        };
+        match records.policies.keys().find(|version| !whole(version)) {
+            Some(version) => Err(ImageError::Policy(*version)),
+            None => Ok(Self {
+                file,
+                begins,
+                state,
+            }),
+        }
+    }
+
+    /// What it says.
+    pub fn state(&self) -> &State {
+        &self.state
+    }
+
+    /// What it says.
+    pub fn into_state(self) -> State {
+        self.state
+    }
+
+    /// Puts its rows into tables that are empty.
+    pub fn put(&self, to: &WriteTransaction) -> Result<(), redb::Error> {
+        let damaged = |fault: ImageError| match fault {
+            ImageError::Read(error) => redb::Error::Io(error),
+            other => redb::Error::Corrupted(other.to_string()),
+        };
+        let mut rows = Rows::new(&self.file, self.begins).map_err(damaged)?;
+        while let Some(row) = rows.next().map_err(damaged)? {
+            row.put(to)?;
+        }
+        Ok(())
+    }
+}
+
+/// A state's rows.
+struct Rows<'a>(BufReader<&'a File>);
+
+enum Row {
+    Meta(String, Vec<u8>),
+    Node(u32, Vec<u8>),
+    Token(String, Vec<u8>),
+    SnId(u32),
+    Policy(u64, Vec<u8>),
+    Image(u64, Vec<u8>),
+    Source(u64, Vec<u8>),
+    Signature(u64, Vec<u8>),
+    Part(u32, Vec<u8>),
+    Entry(u64, Vec<u8>),
+    Delta(u64, Vec<u8>),
+}
+
+impl<'a> Rows<'a> {
+    fn new(mut file: &'a File, begins: u64) -> Result<Self, ImageError> {
+        file.seek(SeekFrom::Start(begins))?;
+        let mut file = BufReader::new(file);
+        let mut magic = [0; 8];
+        file.read_exact(&mut magic)?;
+        match magic == *MAGIC {
+            true => Ok(Self(file)),
+            false => Err(ImageError::Magic),
+        }
+    }
+
+    /// The next row; none at the end.
+    fn next(&mut self) -> Result<Option<Row>, ImageError> {
+        let mut table = [0];
+        self.0.read_exact(&mut table)?;
+        let [table] = table;
+        if table == 0 {
+            return Ok(None);
+        }
+        let lengths = [self.length()?, self.length()?];
+        let (key, value) = (self.bytes(lengths[0])?, self.bytes(lengths[1])?);
+        let number = <[u8; 8]>::try_from(key.as_slice()).map(u64::from_le_bytes);
+        let short = number.ok().and_then(|number| u32::try_from(number).ok());
+        let row = match (table, String::from_utf8(key), short, number) {
+            (1, Ok(key), ..) if key != FORMAT => Row::Meta(key, value),
+            (2, _, Some(key), _) => Row::Node(key, value),
+            (3, Ok(key), ..) => Row::Token(key, value),
+            (4, _, Some(key), _) => Row::SnId(key),
+            (5, _, _, Ok(key)) => Row::Policy(key, value),
+            (6, _, _, Ok(key)) => Row::Image(key, value),
+            (7, _, _, Ok(key)) => Row::Source(key, value),
+            (8, _, _, Ok(key)) => Row::Signature(key, value),
+            (9, _, Some(key), _) => Row::Part(key, value),
+            (10, _, _, Ok(key)) => Row::Entry(key, value),
+            (11, _, _, Ok(key)) => Row::Delta(key, value),
+            _ => return Err(ImageError::Row(table)),
+        };
+        Ok(Some(row))
+    }
+
+    /// Makes sure that nothing follows.
+    fn end(&mut self) -> Result<(), ImageError> {
+        match self.0.read(&mut [0])? {
+            0 => Ok(()),
+            _ => Err(ImageError::Longer),
+        }
+    }
+
+    fn length(&mut self) -> io::Result<u64> {
+        let mut bytes = [0; 8];
+        self.0.read_exact(&mut bytes)?;
+        Ok(u64::from_le_bytes(bytes))
+    }
+
+    fn bytes(&mut self, length: u64) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        // As much as there is, whatever the length says.
+        (&mut self.0).take(length).read_to_end(&mut bytes)?;
+        match bytes.len() as u64 == length {
+            true => Ok(bytes),
+            false => Err(io::ErrorKind::UnexpectedEof.into()),
+        }
+    }
+}
+
+impl Row {
+    fn put(&self, to: &WriteTransaction) -> Result<(), redb::Error> {
+        match self {
+            Self::Meta(key, value) => drop(to.open_table(META)?.insert(key.as_str(), &value[..])?),
+            Self::Node(key, value) => drop(to.open_table(NODES)?.insert(key, &value[..])?),
+            Self::Token(key, value) => {
+                drop(to.open_table(TOKENS)?.insert(key.as_str(), &value[..])?);
+            }
+            Self::SnId(key) => drop(to.open_table(SNIDS)?.insert(key, ())?),
+            Self::Policy(key, value) => drop(to.open_table(POLICIES)?.insert(key, &value[..])?),
+            Self::Image(key, value) => drop(to.open_table(IMAGES)?.insert(key, &value[..])?),
+            Self::Source(key, value) => drop(to.open_table(SOURCES)?.insert(key, &value[..])?),
+            Self::Signature(key, value) => {
+                drop(to.open_table(SIGNATURES)?.insert(key, &value[..])?);
+            }
+            Self::Part(key, value) => drop(to.open_table(PARTS)?.insert(key, &value[..])?),
+            Self::Entry(key, value) => drop(to.open_table(JOURNAL)?.insert(key, &value[..])?),
+            Self::Delta(key, value) => deltas::put_delta(to, *key, value)?,
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,181 @@
+//! Records the answers that clients get while servers fail, and checks with todc-utils that they are linearizable: one
+//! server that never fails could have given them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use todc_utils::linearizability::WGLChecker;
+use todc_utils::linearizability::history::Action::{self, Call, Response};
+use todc_utils::linearizability::history::History;
+use todc_utils::specifications::register::RegisterOperation::{self, Read, Write};
+use todc_utils::specifications::register::RegisterSpecification;
+use tokio::task::JoinSet;
+
+use super::runtime::sleep;
+
+/// So many ask at the same time.
+const CLIENTS: usize = 3;
+
+/// What became of a request.
+pub enum Told<T> {
+    /// It was carried out.
+    Done(T),
+    /// It was not, and never will be.
+    Refused,
+    /// Nobody knows.
+    Nothing,
+}
+
+/// Servers that keep one value.
+#[tonic::async_trait]
+pub trait Register: Clone + Send + Sync + 'static {
+    /// Replaces it.
+    async fn write(&self, value: u64) -> Told<()>;
+
+    /// Asks for it; 0 is that nobody has written.
+    async fn read(&self) -> Told<u64>;
+}
+
+type Entry = (usize, Action<RegisterOperation<u64>>);
+
+#[derive(Default)]
+struct Record {
+    entries: Vec<Option<Entry>>,
+    /// Who was not answered does nothing more: another one goes on.
+    clients: usize,
+    values: u64,
+}
+
+impl Record {
+    fn client(&mut self) -> usize {
+        self.clients += 1;
+        self.clients - 1
+    }
+}
+
+/// Clients at work.
+pub struct Clients {
+    record: Arc<Mutex<Record>>,
+    tasks: JoinSet<()>,
+}
+
+impl Clients {
+    /// Sends them to these servers.
+    pub fn of(register: &impl Register) -> Self {
+        let record = Arc::new(Mutex::new(Record::default()));
+        let mut tasks = JoinSet::new();
+        for _ in 0..CLIENTS {
+            tasks.spawn(ask(register.clone(), record.clone()));
+        }
+        Self { record, tasks }
+    }
+
+    /// Calls them back. Whether all that they were told goes together, and how many answers these are.
+    pub async fn agree(mut self) -> (bool, usize) {
+        self.tasks.shutdown().await;
+        let entries = self.record.lock().entries.clone();
+        let answers = entries.iter().flatten();
+        let answers = answers.filter(|(_, action)| matches!(action, Response(_)));
+        let count = answers.count();
+        let actions = complete(entries.into_iter().flatten().collect());
+        let agree = actions.is_empty()
+            || WGLChecker::<RegisterSpecification<u64>>::is_linearizable(History::from_actions(
+                actions,
+            ));
+        (agree, count)
+    }
+}
+
+/// Writes without an answer may have been carried out at any time since. Those that nobody has read may as well have come last, and
+/// are left out, as are questions without an answer.
+fn complete(entries: Vec<Entry>) -> Vec<Entry> {
+    let answered = |client: usize, after: usize| {
+        entries[after..]
+            .iter()
+            .any(|(by, action)| *by == client && matches!(action, Response(_)))
+    };
+    let was_read = |value: u64| {
+        entries
+            .iter()
+            .any(|(_, action)| matches!(action, Response(Read(Some(read))) if *read == value))
+    };
+    let mut actions = Vec::new();
+    let mut late = Vec::new();
+    for (at, (client, action)) in entries.iter().enumerate() {
+        match action {
+            Call(asked) if !answered(*client, at) => match asked {
+                Write(value) if was_read(*value) => late.push((*client, Response(Write(*value)))),
+                _ => continue,
+            },
+            _ => {}
+        }
+        actions.push((*client, action.clone()));
+    }
+    actions.extend(late);
+    actions
+}
+
+async fn ask(register: impl Register, record: Arc<Mutex<Record>>) {
+    let mut client = record.lock().client();
+    loop {
+        sleep(Duration::from_millis(fastrand::u64(..300))).await;
+        let (call, asks) = {
+            let mut record = record.lock();
+            record.values += 1;
+            let asks = match fastrand::bool() {
+                true => Write(record.values),
+                false => Read(None),
+            };
+            record.entries.push(Some((client, Call(asks))));
+            (record.entries.len() - 1, asks)
+        };
+        let told = match asks {
+            Write(value) => match register.write(value).await {
+                Told::Done(()) => Told::Done(Write(value)),
+                Told::Refused => Told::Refused,
+                Told::Nothing => Told::Nothing,
+            },
+            Read(_) => match register.read().await {
+                Told::Done(value) => Told::Done(Read(Some(value))),
+                Told::Refused | Told::Nothing => Told::Refused,
+            },
+        };
+        let mut record = record.lock();
+        match told {
+            Told::Done(answer) => record.entries.push(Some((client, Response(answer)))),
+            Told::Refused => record.entries[call] = None,
+            Told::Nothing => client = record.client(),
+        }
+    }
+}
+
+#[test]
+fn what_no_single_server_could_have_told_is_found() {
+    let judge = |entries: Vec<Entry>| {
+        WGLChecker::<RegisterSpecification<u64>>::is_linearizable(History::from_actions(complete(
+            entries,
+        )))
+    };
+    let written = [
+        (0, Call(Write(1))),
+        (0, Response(Write(1))),
+        (1, Call(Write(2))),
+    ];
+    let read = |value| [(2, Call(Read(None))), (2, Response(Read(Some(value))))];
+    // Nobody was told what became of the second write.
+    for values in [[1, 1], [1, 2], [2, 2]] {
+        let entries = written
+            .iter()
+            .cloned()
+            .chain(values.into_iter().flat_map(read));
+        assert!(judge(entries.collect()), "{values:?}");
+    }
+    for values in [[0, 1], [2, 1]] {
+        let entries = written
+            .iter()
+            .cloned()
+            .chain(values.into_iter().flat_map(read));
+        assert!(!judge(entries.collect()), "{values:?}");
+    }
+}

@@ -1,0 +1,9 @@
+//! Tests and simulations of the store, and their support.
+
+mod durability;
+mod faults;
+mod linearizability;
+mod memory_file;
+pub mod runtime;
+mod schedules;
+pub mod slow_store;

@@ -1,0 +1,72 @@
+//! Many runs of [`super::faults`] on simulated time, where the same seed gives the same run, message by message.
+//!
+//! `DSI_SCHEDULES` sets their number. A failing run prints its seed, and `DSI_FAULT_SEED` repeats it.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use super::faults;
+use super::runtime::simulate;
+use crate::state::State;
+use crate::store::log::types::LogId;
+
+/// So many are enough for each day.
+const USUAL: u64 = 50;
+
+fn variable(name: &str) -> Option<u64> {
+    let value = std::env::var(name).ok()?;
+    Some(
+        value
+            .parse()
+            .unwrap_or_else(|_| panic!("{name}: `{value}` is no number")),
+    )
+}
+
+/// One run, from its beginning to its end on this thread.
+fn run(seed: u64) -> (State, Option<LogId>) {
+    simulate(faults::run(seed, has_arbiter(seed)))
+}
+
+/// Every second run is one of two servers and an arbiter.
+fn has_arbiter(seed: u64) -> bool {
+    seed % 2 == 1
+}
+
+#[test]
+fn nothing_acknowledged_is_lost_in_any_schedule() {
+    let repeated = variable("DSI_FAULT_SEED");
+    let (first, count) = match repeated {
+        Some(seed) => (seed, 1),
+        None => (
+            fastrand::u64(..1 << 48),
+            variable("DSI_SCHEDULES").unwrap_or(USUAL),
+        ),
+    };
+    let next = AtomicU64::new(first);
+    let work = || {
+        loop {
+            let seed = next.fetch_add(1, Ordering::Relaxed);
+            if seed >= first + count {
+                return;
+            }
+            let done = std::panic::catch_unwind(|| run(seed));
+            assert!(done.is_ok(), "repeat this with DSI_FAULT_SEED={seed}");
+            let done = seed - first + 1;
+            if done.is_multiple_of(1_000) {
+                eprintln!("{done} of {count} schedules are done");
+            }
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(work);
+        }
+    });
+}
+
+#[test]
+fn the_same_seed_gives_the_same_run() {
+    let first = fastrand::u64(..1 << 48);
+    for seed in [first, first + 1] {
+        assert!(run(seed) == run(seed), "seed {seed} gave two runs");
+    }
+}

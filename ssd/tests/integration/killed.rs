@@ -1,0 +1,203 @@
+//! A server that is killed while it writes: what it was doing is done or undone, never half, and can be asked for again.
+//!
+//! strace sends SIGKILL as one of the server's threads enters a system call.
+
+use std::error::Error;
+use std::io::{BufRead as _, BufReader};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant, SystemTime};
+
+use dsi_proto::profile::Profile;
+use dsi_proto::token::{JoinToken, Joining};
+use dsi_proto::v1::{self, admin_client::AdminClient};
+use smd::join::{Applicant, join};
+use smd::persist::Directory;
+use smd::renewal;
+use ssd::ops::bootstrap::{self, NewCluster};
+use tokio::net::TcpSocket;
+use tokio_stream::StreamExt as _;
+use tonic::transport::Channel;
+
+/// Before anything is written, in the middle of a transaction, and at the ends of the first ones.
+const MOMENTS: [&str; 5] = [
+    "pwrite64:when=1",
+    "pwrite64:when=2",
+    "fdatasync:when=1",
+    "fdatasync:when=2",
+    "fdatasync:when=3",
+];
+
+struct Killed(Child);
+
+impl Drop for Killed {
+    fn drop(&mut self) {
+        // Gone already, it needs no killing.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+async fn start(directory: &Path, profile: &Profile) -> (Killed, AdminClient<Channel>) {
+    let server = Command::new(env!("CARGO_BIN_EXE_ssd"))
+        .args([
+            "--metrics=127.0.0.1:0",
+            "--listen",
+            &profile.cluster.servers[0].to_string(),
+            "--dir",
+        ])
+        .arg(directory)
+        .stderr(Stdio::null())
+        .spawn();
+    let (server, deadline) = (
+        Killed(server.unwrap()),
+        Instant::now() + Duration::from_secs(60),
+    );
+    loop {
+        match profile.connect().await {
+            Ok(channel) => return (server, AdminClient::new(channel)),
+            Err(error) => assert!(Instant::now() < deadline, "{error}"),
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+fn aim(server: &Killed, moment: &str) -> Killed {
+    let strace = Command::new("strace")
+        .args([
+            "-f",
+            "-o/dev/null",
+            &format!("--inject={moment}:signal=KILL"),
+            &format!("-p{}", server.0.id()),
+        ])
+        .stderr(Stdio::piped())
+        .spawn();
+    let (mut strace, mut said) = (Killed(strace.unwrap()), String::new());
+    BufReader::new(strace.0.stderr.as_mut().unwrap())
+        .read_line(&mut said)
+        .unwrap();
+    assert!(said.contains(" attached"), "{said}");
+    strace
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Step {
+    Join,
+    Renewal,
+    SetQuarantine,
+    RotateKeys,
+}
+
+impl Step {
+    async fn take(
+        self,
+        admin: &mut AdminClient<Channel>,
+        node: &Directory,
+        token: &JoinToken,
+    ) -> Result<(), Box<dyn Error>> {
+        match self {
+            Self::Join => drop(join(node, token, &Applicant::at(&[[192, 0, 2, 1].into()])).await?),
+            Self::Renewal => {
+                let renewed = renewal::renew(node, &token.servers, &node.credentials()?).await?;
+                renewal::take_up(&token.servers, &renewed).await?;
+            }
+            Self::SetQuarantine => {
+                let request = v1::SetQuarantineRequest {
+                    name: token.name.clone(),
+                    held: true,
+                    reason: String::new(),
+                };
+                admin.set_quarantine(request).await?;
+            }
+            Self::RotateKeys => drop(
+                admin
+                    .rotate_keys(v1::RotateKeysRequest { force: true })
+                    .await?,
+            ),
+        }
+        Ok(())
+    }
+
+    /// Whether it is done, on which state and journal have to agree. A renewal is in neither.
+    async fn is_done(self, admin: &mut AdminClient<Channel>) -> bool {
+        let status = admin
+            .get_status(v1::GetStatusRequest {})
+            .await
+            .unwrap()
+            .into_inner();
+        let done = match self {
+            Self::Join => !status.nodes.is_empty(),
+            Self::Renewal => return true,
+            Self::SetQuarantine => status.nodes[0].quarantine.is_some(),
+            Self::RotateKeys => status.key_epoch.max(status.next_key_epoch) > 1,
+        };
+        let mut journal = admin
+            .read_journal(v1::ReadJournalRequest { from: 1 })
+            .await
+            .unwrap()
+            .into_inner();
+        let written = journal
+            .any(|entry| entry.unwrap().line.contains(&format!("\"{self:?}\"")))
+            .await;
+        assert_eq!(done, written, "{self:?}");
+        done
+    }
+}
+
+#[tokio::test]
+async fn enrolment_renewal_quarantine_and_rotation_are_done_or_undone() {
+    for moment in MOMENTS {
+        // Bound and not listened on, it is nobody else's while the server is down.
+        let port = TcpSocket::new_v4().unwrap();
+        port.set_reuseaddr(true).unwrap();
+        port.bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
+        let servers = vec![port.local_addr().unwrap().to_string().parse().unwrap()];
+        let directory = tempfile::tempdir().unwrap();
+        let [data, profile, node] =
+            ["server", "admin", "node"].map(|name| directory.path().join(name));
+        let new = NewCluster {
+            name: "test",
+            servers: &servers,
+            administrator: "anna",
+        };
+        let files = bootstrap::init(&data, &profile, &new, SystemTime::now()).unwrap();
+        let (profile, node) = (Profile::load(&profile).unwrap(), Directory::new(&node));
+        let (mut server, mut admin) = start(&data, &profile).await;
+        let request = v1::CreateJoinTokenRequest {
+            name: "munster".into(),
+            ..Default::default()
+        };
+        let made = admin.create_join_token(request).await.unwrap().into_inner();
+        let token = JoinToken {
+            joining: Joining::Node,
+            servers,
+            name: "munster".into(),
+            secret: made.token.parse().unwrap(),
+            ca_der: made.ca_der,
+            anchor_der: std::fs::read(files.anchor).unwrap(),
+        };
+        for step in [
+            Step::Join,
+            Step::Renewal,
+            Step::SetQuarantine,
+            Step::RotateKeys,
+        ] {
+            let strace = aim(&server, moment);
+            let answered = step.take(&mut admin, &node, &token).await.is_ok();
+            // Each thread is counted by itself, so a later moment may not come: then it is killed after its answer.
+            assert!(
+                !answered || !moment.ends_with("=1"),
+                "{step:?} was answered before {moment}"
+            );
+            drop((strace, server));
+            (server, admin) = start(&data, &profile).await;
+            if !answered {
+                let done = step.is_done(&mut admin).await;
+                println!("{step:?}, killed at {moment}: done {done}");
+                step.take(&mut admin, &node, &token).await.unwrap();
+            }
+            assert!(step.is_done(&mut admin).await, "{step:?} at {moment}");
+        }
+    }
+}

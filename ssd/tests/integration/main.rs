@@ -1,0 +1,8 @@
+//! Integration tests that run `ssd` as a process. They share one binary, because linking is slow.
+
+mod arbiter;
+mod killed;
+#[path = "../../benches/scale/load/mod.rs"]
+mod load;
+mod process;
+mod scale;
