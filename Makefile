@@ -50,7 +50,7 @@ check-programs: setup ## run unmodified Redis, nginx and PostgreSQL under load, 
 	@$(LONG) FILTER=programs/ scripts/check qemu
 
 check-schedules: setup ## run 10,000 seeded simulations (SCHEDULES=<number>) of three servers with network and power failures
-	@DSI_SCHEDULES=$(SCHEDULES) cargo test --locked --workspace --lib -- store::schedules --nocapture
+	@DSI_SCHEDULES=$(SCHEDULES) cargo test --locked --workspace --lib -- store::tests::schedules --nocapture
 
 check-selftests: setup ## run the kernel's network selftests with and without the module
 	@$(LONG) FILTER=selftests/ scripts/check qemu

@@ -7,16 +7,15 @@ mod help;
 use std::{io, net::IpAddr, path::PathBuf};
 
 use dsi_advisor::{event::denial::EventError, infer::InferError, policy::AnalysisError};
-use dsi_proto::{
-    files::FileError,
-    netlink::NetlinkError,
-    pki::PkiError,
-    policy::PolicyFault,
-    profile::ProfileError,
+use dsi_bundle::{
+    policy::PolicyError,
     signature::SignatureError,
-    signers::{Signers, SignersFault},
-    tls::ConnectError,
+    signers::{Signers, SignersError},
 };
+use dsi_netlink::NetlinkError;
+use dsi_pki::PkiError;
+use dsi_storage::files::FileError;
+use dsi_transport::{profile::ProfileError, tls::ConnectError};
 use dsp_schema::{
     CompileError, Faults,
     foresight::{CutOff, ProposalError},
@@ -91,11 +90,11 @@ pub enum Failure {
     #[error("the policy signers, as the server names them, are not to be trusted: {source}")]
     SignersUntrusted {
         /// Why.
-        source: SignersFault,
+        source: SignersError,
     },
     /// The signers cannot be changed like this.
     #[error(transparent)]
-    Signers(SignersFault),
+    Signers(SignersError),
     /// A signer that the cluster does not have.
     #[error("the cluster has no policy signer `{name}`: it has {}", .known.join(", "))]
     UnknownSigner {
@@ -146,7 +145,7 @@ pub enum Failure {
         /// Its version.
         version: u64,
         /// Why.
-        source: PolicyFault,
+        source: PolicyError,
     },
     /// The administrator's certificate is over.
     #[error("your certificate ended at {ended}, and no server takes it any more")]
@@ -225,7 +224,7 @@ pub enum Failure {
     },
     /// A token to join with is none.
     #[error(transparent)]
-    JoinToken(dsi_proto::token::TokenError),
+    JoinToken(dsi_enrolment::token::TokenError),
     /// A key or its request could not be made.
     #[error(transparent)]
     Key(PkiError),

@@ -12,10 +12,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
-use dsi_proto::{
-    files::{self, FileError},
-    pki,
-};
+use dsi_storage::files::{self, FileError};
 
 use crate::failure::Failure;
 
@@ -68,7 +65,7 @@ pub fn read(file: &Path, limit: u64) -> Result<Vec<u8>, Failure> {
 /// All certificates of a file in PEM.
 pub fn certificates(path: &Path) -> Result<Vec<u8>, Failure> {
     let pem = files::read(path, ssd::config::MAX_FILE)?;
-    pki::chain_from_pem(&pem).map_err(|source| Failure::Certificate {
+    dsi_pki::chain_from_pem(&pem).map_err(|source| Failure::Certificate {
         path: path.to_owned(),
         source,
     })

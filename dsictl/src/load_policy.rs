@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use dsi_advisor::policy::NamedPolicy;
-use dsi_proto::policy::VerifiedPolicy;
+use dsi_bundle::policy::VerifiedPolicy;
 
 use crate::{
     client::policies::fetch,

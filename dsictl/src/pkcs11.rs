@@ -19,7 +19,8 @@ use cryptoki::{
     slot::{Slot, TokenInfo},
     types::AuthPin,
 };
-use dsi_proto::{files, held::HeldKey, signature};
+use dsi_bundle::signature::{self, HeldKey};
+use dsi_storage::files;
 
 use self::uri::Pin;
 

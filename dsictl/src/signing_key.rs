@@ -6,12 +6,8 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use dsi_proto::{
-    files,
-    held::HeldKey,
-    pki,
-    signature::{self, SignatureError, Signer},
-};
+use dsi_bundle::signature::{self, HeldKey, SignatureError, Signer};
+use dsi_storage::files;
 
 use crate::{
     failure::Failure,
@@ -200,7 +196,7 @@ pub fn certificate(path: &Path, bytes: &[u8]) -> Result<Vec<u8>, Failure> {
     if !bytes.starts_with(b"-----BEGIN") {
         return Ok(bytes.to_vec());
     }
-    pki::certificate_from_pem(bytes).map_err(|source| Failure::Certificate {
+    dsi_pki::certificate_from_pem(bytes).map_err(|source| Failure::Certificate {
         path: path.to_owned(),
         source,
     })

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use dsi_proto::address::ServerAddress;
-use dsi_proto::files::{self, FileError};
+use dsi_storage::files::{self, FileError};
+use dsi_transport::address::ServerAddress;
 use serde::Deserialize;
 
 use crate::cluster::relay::Upstream;

@@ -27,10 +27,10 @@ mod tests;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dsi_proto::netlink::{Mode, Status};
-use dsi_proto::policy::VerifiedPolicy;
-use dsi_proto::signers::Signers;
-use dsi_proto::v1;
+use dsi_api::v1;
+use dsi_bundle::policy::VerifiedPolicy;
+use dsi_bundle::signers::Signers;
+use dsi_netlink::{Mode, Status};
 
 pub use self::events::{Action, Event, Stored};
 use self::lease::Lease;

@@ -10,8 +10,10 @@ use std::time::{Duration, SystemTime};
 use clap::{Args, Parser, Subcommand};
 use dsi_daemon::logs::{self, LogFormat};
 use dsi_daemon::{label, service};
-use dsi_proto::token::{JoinToken, Joining};
-use dsi_proto::{attestation, files, pki, resolve, secrets};
+use dsi_enrolment::attestation;
+use dsi_enrolment::token::{JoinToken, Joining};
+use dsi_storage::{files, secrets};
+use dsi_transport::resolve;
 use smd::boot_guard;
 use smd::config::{Config, DEFAULT_DIRECTORY};
 use smd::driver::Manager;
@@ -184,7 +186,7 @@ fn run_certify(arguments: &Certify) -> Result<(), Failure> {
         &arguments.out,
         own.key.to_pem_with(&own.certificate_der).as_bytes(),
     )?;
-    let name = pki::program_name(node.cluster, node.snid, arguments.scid);
+    let name = dsi_pki::program_name(node.cluster, node.snid, arguments.scid);
     Ok(writeln!(std::io::stdout(), "{name}")?)
 }
 

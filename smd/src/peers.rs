@@ -5,8 +5,8 @@ use std::fmt;
 use std::net::IpAddr;
 use std::ops::Deref;
 
-use dsi_proto::netlink::Phase;
-use dsi_proto::v1;
+use dsi_api::v1;
+use dsi_netlink::Phase;
 use zeroize::Zeroize as _;
 
 /// Largest id of a node.

@@ -4,8 +4,7 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use dsi_proto::files::{self, FileError};
-use dsi_proto::pki;
+use dsi_storage::files::{self, FileError};
 use serde::Deserialize;
 
 use crate::audit::AuditLimits;
@@ -116,7 +115,7 @@ impl TryFrom<String> for Validity {
 
     fn try_from(text: String) -> Result<Self, String> {
         match humantime::parse_duration(&text) {
-            Ok(time) if (SHORTEST..=pki::LEAF_VALIDITY).contains(&time) => Ok(Self(time)),
+            Ok(time) if (SHORTEST..=dsi_pki::LEAF_VALIDITY).contains(&time) => Ok(Self(time)),
             Ok(_) => Err(
                 "certificates of nodes are good for two minutes at least, and for 365 days at most"
                     .to_owned(),
@@ -221,10 +220,10 @@ struct AuditSection {
 impl Default for File {
     fn default() -> Self {
         Self {
-            listen: default_listen(dsi_proto::DEFAULT_PORT),
+            listen: default_listen(dsi_api::DEFAULT_PORT),
             metrics: MetricsSetting::At(SocketAddr::from(DEFAULT_METRICS)),
             fail_safe_ports: DEFAULT_FAIL_SAFE.to_vec(),
-            node_certificates: Validity(pki::MANAGER_VALIDITY),
+            node_certificates: Validity(dsi_pki::MANAGER_VALIDITY),
             key_lease: LeaseSetting::For(Lease(DEFAULT_LEASE)),
             heartbeat: Heartbeat(HEARTBEAT),
             audit: AuditSection::default(),

@@ -8,9 +8,9 @@ use std::process::ExitCode;
 use clap::{Args, Parser, Subcommand};
 use dsi_daemon::logs::{self, LogFormat};
 use dsi_daemon::{label, service};
-use dsi_proto::address::ServerAddress;
-use dsi_proto::token::{JoinToken, Joining};
-use dsi_proto::{files, secrets};
+use dsi_enrolment::token::{JoinToken, Joining};
+use dsi_storage::{files, secrets};
+use dsi_transport::address::ServerAddress;
 use ssd::app::arbiter::Arbiter;
 use ssd::app::server::Server;
 use ssd::clock::Clock;
@@ -254,7 +254,7 @@ fn run_server(arguments: &Arguments) -> Result<(), Failure> {
     };
     let config = Config::load(&arguments.dir, arguments.config.as_deref(), &overrides)?;
     claim_label();
-    dsi_proto::resolve::persist_in(&config.directory);
+    dsi_transport::resolve::persist_in(&config.directory);
     if let Err(error) = secrets::seal_up(&config.directory, &PRIVATE_KEYS, MAX_FILE) {
         tracing::error!(%error, "keys stay on the disk unsealed");
     }

@@ -2,7 +2,7 @@
 //! Takes the management ScID (1) on a node that runs DSI, so that no policy can cut off the connection to the server.
 
 use dsi_engine::ScId;
-use dsi_proto::netlink::{Netlink, NetlinkError};
+use dsi_netlink::{Netlink, NetlinkError};
 
 /// The process's zone and node before it took the management ScID.
 #[derive(Clone, Copy, Debug, Default)]

@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 
-use dsi_proto::v1::{self, admin_client::AdminClient};
+use dsi_api::v1::{self, admin_client::AdminClient};
 use dsp_schema::Names;
 use tonic::transport::Channel;
 

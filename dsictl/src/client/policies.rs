@@ -4,10 +4,10 @@
 
 use std::path::Path;
 
-use dsi_proto::{
-    policy::{self, PolicyFault, VerifiedPolicy},
+use dsi_api::v1;
+use dsi_bundle::{
+    policy::{self, PolicyError, VerifiedPolicy},
     signers::Signers,
-    v1,
 };
 use uuid::Uuid;
 
@@ -27,7 +27,7 @@ pub fn fetch(
 }
 
 /// When a policy is believed.
-type Check = fn(v1::PolicyBundle, &Signers, Uuid) -> Result<VerifiedPolicy, PolicyFault>;
+type Check = fn(v1::PolicyBundle, &Signers, Uuid) -> Result<VerifiedPolicy, PolicyError>;
 
 /// The same in a conversation that goes on, for what is in force or is to be signed again: only the signers of today are
 /// believed, and what their set has kept.

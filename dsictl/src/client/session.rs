@@ -8,14 +8,14 @@ use std::{
 };
 
 use dsi_advisor::time;
-use dsi_proto::{
-    pki::{self, Life},
+use dsi_api::v1::{self, admin_client::AdminClient, enrolment_client::EnrolmentClient};
+use dsi_bundle::{
     policy::{MAX_MESSAGE, MAX_TRIAL},
-    profile::Profile,
     signature::Signer,
     signers::Signers,
-    v1::{self, admin_client::AdminClient, enrolment_client::EnrolmentClient},
 };
+use dsi_pki::Lifetime;
+use dsi_transport::profile::Profile;
 use tokio::{
     runtime::{Builder, Runtime},
     time::{Instant, timeout_at},
@@ -118,9 +118,9 @@ impl Session {
     }
 
     /// That of the administrator's certificate.
-    fn life(&self) -> Option<Life> {
+    fn life(&self) -> Option<Lifetime> {
         let own = self.profile.credentials.own.as_ref()?;
-        Life::of_certificate(&own.certificate_der).ok()
+        Lifetime::of_certificate(&own.certificate_der).ok()
     }
 
     /// Keeps the cluster's roots. Whether the administrator's certificate is to come under another one.
@@ -168,7 +168,7 @@ impl Session {
         let renewed = renewed.into_inner().certificate_der;
         let own = self.profile.credentials.own.as_ref();
         let is_his = own.is_some_and(|own| {
-            let key = |der: &[u8]| pki::key_sha256(der).ok();
+            let key = |der: &[u8]| dsi_pki::key_sha256(der).ok();
             key(&renewed).is_some_and(|new| key(&own.certificate_der) == Some(new))
         });
         if !is_his {

@@ -9,14 +9,14 @@ use std::{
 
 use clap::{Args, Subcommand};
 use dsi_advisor::time::moment_ms;
-use dsi_proto::{
-    files,
-    pki::{self, Identity, PrivateKey},
+use dsi_api::v1::{self, enrolment_client::EnrolmentClient};
+use dsi_enrolment::token::{JoinToken, Joining};
+use dsi_pki::{Identity, PrivateKey};
+use dsi_storage::files;
+use dsi_transport::{
     profile::{Description, Profile},
     servers,
     tls::{self, ClientCredentials, OwnCredentials},
-    token::{JoinToken, Joining},
-    v1::{self, enrolment_client::EnrolmentClient},
 };
 use serde::Serialize;
 use ssd::roles::Role;
@@ -244,7 +244,7 @@ fn join(arguments: &AdminJoin, profile: &Path, output: &Output) -> Result<(), Fa
         let uuid = Uuid::from_slice(&joined.cluster_uuid).map_err(|error| error.to_string())?;
         let expected = Identity {
             cluster: uuid,
-            role: pki::Role::Administrator {
+            role: dsi_pki::Role::Administrator {
                 name: token.name.clone(),
             },
         };

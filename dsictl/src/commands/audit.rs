@@ -12,7 +12,7 @@ use dsi_advisor::{
     text::{endpoint, printable},
     time::moment_ns,
 };
-use dsi_proto::v1;
+use dsi_api::v1;
 use serde::Serialize;
 
 use crate::{
@@ -99,7 +99,7 @@ struct Event {
 impl Report for Event {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         let it = &self.refusal;
-        let verdict = if it.reason == dsi_proto::audit::UNCONFINED {
+        let verdict = if it.reason == dsi_api::audit::UNCONFINED {
             "UNCONFINED"
         } else if it.enforced {
             "REFUSED"

@@ -9,11 +9,9 @@ use std::{
 
 use clap::Subcommand;
 use dsi_advisor::time::moment_ms;
-use dsi_proto::{
-    files,
-    pki::{self, Authority, PkiError, PrivateKey, RootId},
-    v1,
-};
+use dsi_api::v1;
+use dsi_pki::{Authority, PkiError, PrivateKey, RootId};
+use dsi_storage::files;
 use serde::Serialize;
 use ssd::config::MAX_FILE;
 use zeroize::Zeroizing;
@@ -136,7 +134,7 @@ impl Report for Written {
 }
 
 fn write(file: &Path, der: &[u8]) -> Result<Written, Failure> {
-    files::write_public(file, pki::certificate_pem(der).as_bytes())?;
+    files::write_public(file, dsi_pki::certificate_pem(der).as_bytes())?;
     Ok(Written {
         file: file.display().to_string(),
         root: RootId::of(der).map_err(at(file))?.to_string(),

@@ -8,7 +8,7 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use dsi_proto::address::ServerAddress;
+use dsi_transport::address::ServerAddress;
 use serde::Serialize;
 use ssd::bootstrap::{self, NewCluster};
 

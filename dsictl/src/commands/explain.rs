@@ -12,8 +12,8 @@ use dsi_advisor::{
     explain::{Context, Explanation, explain_denial},
     time::now,
 };
+use dsi_api::v1;
 use dsi_engine::Phase;
-use dsi_proto::v1;
 use tonic::Code;
 
 use super::shared::nodes::phase_of;

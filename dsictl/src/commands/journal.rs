@@ -9,7 +9,8 @@ use std::{
 
 use clap::{Args, Subcommand};
 use dsi_advisor::time::moment_ms;
-use dsi_proto::{files, v1};
+use dsi_api::v1;
+use dsi_storage::files;
 use serde::Serialize;
 use ssd::journal::{self, Entry, Fault, Head};
 

@@ -9,7 +9,10 @@ use std::{
 
 use clap::Args;
 use dsi_advisor::text::printable;
-use dsi_proto::{files, netlink::Netlink, policy::MAX_MESSAGE, v1::PolicyBundle};
+use dsi_api::v1::PolicyBundle;
+use dsi_bundle::policy::MAX_MESSAGE;
+use dsi_netlink::Netlink;
+use dsi_storage::files;
 use dsp_schema::Names;
 use prost::Message as _;
 use serde::Serialize;

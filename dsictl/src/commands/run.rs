@@ -4,7 +4,7 @@
 use std::{ffi::OsString, os::unix::process::CommandExt, path::PathBuf, process::Command};
 
 use clap::Args;
-use dsi_proto::netlink::Netlink;
+use dsi_netlink::Netlink;
 
 use crate::{failure::Failure, input::scid::ScidArgument, pkcs11, signing_key::KEY_VARIABLE};
 

@@ -8,7 +8,9 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use dsi_proto::{files, token::Joining, v1};
+use dsi_api::v1;
+use dsi_enrolment::token::Joining;
+use dsi_storage::files;
 use serde::Serialize;
 
 use super::shared::join_token::{IssuedToken, Joiner, hand_over, ttl_seconds};
@@ -249,7 +251,7 @@ fn backup(arguments: &Backup, profile: &Path, output: &Output) -> Result<(), Fai
     let bytes = Session::open(profile)?.talk(async |mut client| {
         let answer = client.back_up(v1::BackUpRequest {}).await;
         let mut parts = answer.map_err(Failure::server(ACTION))?.into_inner();
-        let mut file = files::Unfinished::private(&arguments.file)?;
+        let mut file = files::AtomicFile::private(&arguments.file)?;
         let mut length = 0;
         while let Some(part) = parts.message().await.map_err(Failure::server(ACTION))? {
             file.write(&part.bytes)?;

@@ -8,7 +8,8 @@ use std::{
 
 use clap::Args;
 use dsi_advisor::time::moment_ms;
-use dsi_proto::{netlink::Netlink, v1};
+use dsi_api::v1;
+use dsi_netlink::Netlink;
 use serde::Serialize;
 use uuid::Uuid;
 

@@ -4,7 +4,9 @@
 use std::io;
 
 use dsi_advisor::infer::InferError;
-use dsi_proto::{files::FileError, netlink::NetlinkError, profile::ProfileError};
+use dsi_netlink::NetlinkError;
+use dsi_storage::files::FileError;
+use dsi_transport::profile::ProfileError;
 use ssd::bootstrap::InitError;
 use tonic::Code;
 

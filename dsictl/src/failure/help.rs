@@ -3,7 +3,8 @@
 
 use std::io;
 
-use dsi_proto::{netlink::NetlinkError, profile::ProfileError};
+use dsi_netlink::NetlinkError;
+use dsi_transport::profile::ProfileError;
 use dsp_schema::foresight::ProposalError;
 use ssd::{bootstrap::InitError, journal::Fault};
 use tonic::Code;

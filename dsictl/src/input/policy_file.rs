@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use dsi_proto::files;
+use dsi_storage::files;
 use dsp_schema::{CompileInput, Dsp, MAX_SOURCE_LEN, files::File};
 use uuid::Uuid;
 

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use dsi_proto::pki::{self, Authority, Identity, Life, PrivateKey};
+use dsi_pki::{Authority, Identity, Lifetime, PrivateKey};
 use ssd::credentials::renew_administrator;
 
 use crate::common::{
@@ -229,15 +229,15 @@ fn a_certificate_is_renewed_in_passing_and_one_that_has_ended_on_a_server() {
     let path = world.cluster.file("admin.pem");
     let read = || fs::read(&path).unwrap();
     let pem = |name: &str| fs::read(world.cluster.data.join(name)).unwrap();
-    let ca = pki::certificate_from_pem(&pem("ca.pem")).unwrap();
+    let ca = dsi_pki::certificate_from_pem(&pem("ca.pem")).unwrap();
     let authority = Authority::load(ca, PrivateKey::from_pem(&pem("ca.key")).unwrap()).unwrap();
     let key = fs::read(world.cluster.file("admin.key")).unwrap();
     let key = PrivateKey::from_pem(&key).unwrap();
     let age = |days: u32| {
-        let own = Identity::of_certificate(&pki::certificate_from_pem(&read()).unwrap());
+        let own = Identity::of_certificate(&dsi_pki::certificate_from_pem(&read()).unwrap());
         let then = SystemTime::now() - Duration::from_secs(24 * 60 * 60) * days;
         let der = authority.issue_client(&own.unwrap(), &key, then).unwrap();
-        fs::write(&path, pki::certificate_pem(&der)).unwrap();
+        fs::write(&path, dsi_pki::certificate_pem(&der)).unwrap();
         read()
     };
     let young = age(100);
@@ -248,7 +248,7 @@ fn a_certificate_is_renewed_in_passing_and_one_that_has_ended_on_a_server() {
     let run = world.dsictl(&["status"]).ends(0);
     assert!(run.stderr.is_empty(), "{run:?}");
     assert_ne!(read(), old);
-    let life = Life::of_certificate(&pki::certificate_from_pem(&read()).unwrap()).unwrap();
+    let life = Lifetime::of_certificate(&dsi_pki::certificate_from_pem(&read()).unwrap()).unwrap();
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
     assert!(life.renewal > now.try_into().unwrap(), "{life:?}");
     let journal = world.dsictl(&["journal", "ls"]).ends(0);

@@ -273,7 +273,7 @@ fn a_policy_of_a_foreign_signer_is_refused_and_nothing_changes() {
     let world = World::start();
     let file = example("two-operators.xml");
     world.dsictl(&["policy", "apply", &file]).ends(0);
-    let stranger = dsi_proto::signature::generate_signer("stranger").unwrap();
+    let stranger = dsi_bundle::signature::generate_signer("stranger").unwrap();
     fs::write(world.cluster.file("signer.key"), stranger.key_pem()).unwrap();
     let run = world.dsictl(&["policy", "apply", &file]).ends(1);
     assert!(
@@ -390,7 +390,7 @@ fn the_policy_in_force_is_asked_and_compared() {
     assert_eq!(run.stdout, "policy 2: 1 passed, 0 failed\n");
 
     // A policy that the policy signers did not sign answers nothing.
-    let stranger = dsi_proto::signature::generate_signer("stranger").unwrap();
+    let stranger = dsi_bundle::signature::generate_signer("stranger").unwrap();
     fs::write(world.cluster.file("anchor.der"), stranger.certificate_der()).unwrap();
     let run = world.dsictl(&question).ends(2);
     assert!(run.stderr.contains("is not to be trusted"), "{run:?}");

@@ -398,7 +398,7 @@ fn a_compiled_policy_is_signed_so_that_openssl_agrees() {
 
     let signature = fs::read(at("image.sig")).unwrap();
     let anchor = fs::read(cluster.file("anchor.der")).unwrap();
-    dsi_proto::signature::verify_detached(&anchor, &image, &signature).unwrap();
+    dsi_bundle::signature::verify_detached(&anchor, &image, &signature).unwrap();
 
     let convert = [
         "x509",

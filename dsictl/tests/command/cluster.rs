@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! `key rotate` and `server` against a server.
 
-use dsi_proto::token::{JoinToken, Joining};
+use dsi_enrolment::token::{JoinToken, Joining};
 
 use crate::common::world::{Temper, World};
 

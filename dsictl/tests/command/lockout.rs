@@ -3,10 +3,8 @@
 
 use std::fs;
 
-use dsi_proto::{
-    profile::Profile,
-    v1::{self, admin_client::AdminClient},
-};
+use dsi_api::v1::{self, admin_client::AdminClient};
+use dsi_transport::profile::Profile;
 
 use crate::common::{
     Run, command, example,

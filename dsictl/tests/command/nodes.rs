@@ -3,11 +3,9 @@
 
 use std::fs;
 
-use dsi_proto::{
-    pki::PrivateKey,
-    token::{JoinToken, Joining},
-    v1::{self, FromManager, from_manager::Body},
-};
+use dsi_api::v1::{self, FromManager, from_manager::Body};
+use dsi_enrolment::token::{JoinToken, Joining};
+use dsi_pki::PrivateKey;
 
 use crate::common::{
     example,
@@ -234,7 +232,7 @@ fn a_manager_is_no_administrator() {
     let token = JoinToken::read(&made.stdout, Joining::Node).unwrap();
     let (joined, key) = world.runtime.block_on(join(&token));
     // The manager's credentials in an administrator's place.
-    let pem = dsi_proto::pki::certificate_pem(&joined.certificate_der);
+    let pem = dsi_pki::certificate_pem(&joined.certificate_der);
     fs::write(world.cluster.file("admin.pem"), pem).unwrap();
     fs::write(world.cluster.file("admin.key"), key.to_pem().as_bytes()).unwrap();
     for command in [

@@ -3,7 +3,8 @@
 
 use std::fs;
 
-use dsi_proto::{profile::Description, v1};
+use dsi_api::v1;
+use dsi_transport::profile::Description;
 use ssd::{
     config,
     state::{Command as StoreCommand, PolicyRecord, Standing},
@@ -161,7 +162,7 @@ fn outdated_policy(cluster: &Cluster) {
     let hash = parse(&good).source_sha256;
     let at = image.windows(32).position(|bytes| bytes == hash).unwrap();
     image[at..at + 32].copy_from_slice(&text_hash);
-    let signer = dsi_proto::signature::load_signer(
+    let signer = dsi_bundle::signature::load_signer(
         &fs::read_to_string(cluster.file("signer.key")).unwrap(),
         &fs::read(cluster.file("anchor.der")).unwrap(),
     )
@@ -181,7 +182,7 @@ fn outdated_policy(cluster: &Cluster) {
         quarantine: false,
     };
     let files = PolicyFiles {
-        signature: dsi_proto::signature::sign_detached(&signer, &image).unwrap(),
+        signature: dsi_bundle::signature::sign_detached(&signer, &image).unwrap(),
         image,
         source: text.into_bytes(),
     };

@@ -7,12 +7,12 @@ use std::{
     process::Command,
 };
 
-use dsi_proto::{
-    profile::Profile,
+use dsi_api::v1;
+use dsi_bundle::{
     signature::{Signer, load_signer, sign_detached},
-    signers::{Named, Signers},
-    v1,
+    signers::{NamedSigner, Signers},
 };
+use dsi_transport::profile::Profile;
 use prost::Message as _;
 use ssd::{
     config,
@@ -369,9 +369,9 @@ fn a_key_is_rotated_where_others_have_to_agree_and_after_it_was_stopped() {
 /// Has a server say that a policy is in force which a revoked signer has signed after he was.
 fn policy_of_a_revoked_signer(cluster: &Cluster) {
     let first = signer(cluster);
-    let bert = dsi_proto::signature::generate_signer("bert").unwrap();
+    let bert = dsi_bundle::signature::generate_signer("bert").unwrap();
     let uuid = Profile::load(&cluster.profile).unwrap().cluster.uuid;
-    let named = Named {
+    let named = NamedSigner {
         name: "bert".to_owned(),
         certificate_der: bert.certificate_der().to_vec(),
     };
@@ -420,7 +420,7 @@ fn policy_of_a_revoked_signer(cluster: &Cluster) {
         store.close().await;
     });
     fs::write(cluster.file("signer.key"), bert.key_pem()).unwrap();
-    let pem = dsi_proto::pki::certificate_pem(bert.certificate_der());
+    let pem = dsi_pki::certificate_pem(bert.certificate_der());
     fs::write(cluster.file("signer.pem"), pem).unwrap();
 }
 

@@ -7,10 +7,10 @@ use std::hint::black_box;
 use std::path::Path;
 use std::time::Instant;
 
+use dsi_bundle::delta::{Parts, apply, make};
 use dsi_engine::image::{Image, NetworkEntry};
 use dsi_engine::outside::Address;
 use dsi_engine::{NetworkPermission, Peer, Remote, ScId, SnId};
-use dsi_proto::delta::{Parts, apply, make};
 use dsp_schema::{CompileInput, Dsp, RuleBody, compile, parse};
 use prost::Message as _;
 

@@ -1,7 +1,7 @@
 //! A delta applied to the policy that it was made from gives the other policy, byte for byte, whatever the two are.
 
 #[allow(dead_code, reason = "it serves other tests, too")]
-#[path = "../../../dsp-schema/tests/generate/mod.rs"]
+#[path = "../../../dsp-schema/tests/integration/support/generate.rs"]
 mod generate;
 
 use dsi_api::v1::{PolicyBundle, PolicyDelta};

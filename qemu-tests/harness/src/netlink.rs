@@ -6,7 +6,7 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use dsi_proto::netlink::{Netlink, NetlinkError, NodeEntry, Phase, Status, TaskEntry, TxKey};
+use dsi_netlink::{Netlink, NetlinkError, NodeEntry, Phase, Status, TaskEntry, TxKey};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};

@@ -9,7 +9,7 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use dsi_proto::netlink::{Netlink, NetlinkError};
+use dsi_netlink::{Netlink, NetlinkError};
 
 use crate::leaks::{LOOKS, Ledger};
 use crate::traffic::{BASE, Flows, PATIENCE, Servers, has_mptcp};

@@ -4,7 +4,7 @@ use std::io::{BufRead, Read};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use dsi_proto::netlink::Netlink;
+use dsi_netlink::Netlink;
 
 use crate::traffic::{Datagrams, Kind, Servers, Verified, kinds};
 use crate::{Outcome, at};

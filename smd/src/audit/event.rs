@@ -1,7 +1,7 @@
 //! Converts a kernel event to the audit message that servers receive.
 
-use dsi_proto::netlink::Event;
-use dsi_proto::v1::AuditEvent;
+use dsi_api::v1::AuditEvent;
+use dsi_netlink::Event;
 
 /// A refusal as it is told to the servers. Its id is the one that the kernel's log shows; `boot` tells one life of the
 /// kernel from another where an older module does not say which load of it this is.
@@ -55,10 +55,10 @@ pub fn message(event: &Event, snid: u32, boot: &str) -> AuditEvent {
 
 #[cfg(test)]
 mod tests {
-    use dsi_proto::netlink::Reason;
+    use dsi_netlink::Reason;
 
     use super::*;
-    use dsi_proto::netlink::Class;
+    use dsi_netlink::Class;
 
     #[test]
     fn id_is_the_one_in_the_kernels_log_and_differs_from_load_to_load() {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use dsi_proto::netlink::{NetlinkError, Notice};
+use dsi_netlink::{NetlinkError, Notice};
 use tokio::sync::mpsc;
 
 use crate::kernel::{Events, KernelAccess};

@@ -6,8 +6,8 @@
 
 use std::collections::VecDeque;
 
-use dsi_proto::v1::{AuditBatch, AuditEvent};
-use dsi_proto::{AUDIT_BATCH, AUDIT_WINDOW};
+use dsi_api::v1::{AuditBatch, AuditEvent};
+use dsi_api::{AUDIT_BATCH, AUDIT_WINDOW};
 
 /// Events kept while no server listens.
 pub const QUEUE: usize = 16_384;
@@ -146,7 +146,7 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
-    use dsi_proto::netlink::Reason;
+    use dsi_netlink::Reason;
 
     use super::*;
 

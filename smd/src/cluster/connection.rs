@@ -1,10 +1,10 @@
 //! One connection to a server. It runs in its own task and forwards what it receives to the driver.
 
-use dsi_proto::address::ServerAddress;
-use dsi_proto::policy::MAX_TRIAL;
-use dsi_proto::servers;
-use dsi_proto::v1::manager_client::ManagerClient;
-use dsi_proto::v1::{FromManager, Hello, ToManager, from_manager, to_manager};
+use dsi_api::v1::manager_client::ManagerClient;
+use dsi_api::v1::{FromManager, Hello, ToManager, from_manager, to_manager};
+use dsi_bundle::policy::MAX_TRIAL;
+use dsi_transport::address::ServerAddress;
+use dsi_transport::servers;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tokio_stream::wrappers::ReceiverStream;

@@ -8,8 +8,8 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsi_proto::revocation::MAX_LENGTH;
-use dsi_proto::v1::Revocations;
+use dsi_api::revocation::MAX_LENGTH;
+use dsi_api::v1::Revocations;
 use prost::Message as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};

@@ -9,14 +9,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dsi_api::v1::relay_client::RelayClient;
+use dsi_api::v1::relay_server::{self, RelayServer};
+use dsi_api::v1::{FetchPolicyRequest, PolicyBundle};
+use dsi_bundle::policy::{MAX_MESSAGE, VerifiedPolicy};
 use dsi_daemon::label::MANAGEMENT;
-use dsi_proto::address::ServerAddress;
-use dsi_proto::pki;
-use dsi_proto::policy::{MAX_MESSAGE, VerifiedPolicy};
-use dsi_proto::tls::{self, AcceptObserver, ServerConfig};
-use dsi_proto::v1::relay_client::RelayClient;
-use dsi_proto::v1::relay_server::{self, RelayServer};
-use dsi_proto::v1::{FetchPolicyRequest, PolicyBundle};
+use dsi_transport::address::ServerAddress;
+use dsi_transport::tls::{self, AcceptObserver, ServerConfig};
 use prost::Message as _;
 use serde::Deserialize;
 use tokio::net::TcpListener;
@@ -68,7 +67,8 @@ impl Upstream {
         version: u64,
     ) -> Result<PolicyBundle, String> {
         let fetching = async {
-            let name = pki::program_name(directory.identity()?.node.cluster, self.snid, MANAGEMENT);
+            let name =
+                dsi_pki::program_name(directory.identity()?.node.cluster, self.snid, MANAGEMENT);
             let config = tls::client_config(&directory.credentials()?)?;
             let channel =
                 tls::connect_as(self.address.to_string().parse()?, name.try_into()?, config)
@@ -239,7 +239,7 @@ mod tests {
     #[test]
     fn relay_asks_ever_less_often_for_a_ca_that_it_cannot_have() {
         let first = Duration::from_secs(5);
-        let useless = RenewalError::Pki(pki::PkiError::Certificate("path length".into()));
+        let useless = RenewalError::Pki(dsi_pki::PkiError::Certificate("path length".into()));
         for error in [useless, Status::resource_exhausted("").into()] {
             let failure = Some(Failure::from(error));
             let next = |pause: &Duration| longer(*pause, failure.as_ref());

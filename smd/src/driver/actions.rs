@@ -2,8 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use dsi_proto::files::FileError;
-use dsi_proto::policy::VerifiedPolicy;
+use dsi_bundle::policy::VerifiedPolicy;
+use dsi_storage::files::FileError;
 use tokio::task::JoinSet;
 
 use super::event_loop::Driver;

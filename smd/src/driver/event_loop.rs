@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
-use dsi_proto::address::ServerAddress;
-use dsi_proto::resolve;
-use dsi_proto::v1::{PolicyBundle, Revocations, Roots, ToManager, to_manager::Body};
+use dsi_api::v1::{PolicyBundle, Revocations, Roots, ToManager, to_manager::Body};
+use dsi_transport::address::ServerAddress;
+use dsi_transport::resolve;
 use prometheus_client::registry::Registry;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -52,7 +52,7 @@ pub(super) struct Driver<F> {
     /// Resolves the names of the other servers.
     pub(super) prefetching: JoinSet<()>,
     pub(super) listener: Listener,
-    pub(super) notices: mpsc::Receiver<dsi_proto::netlink::Notice>,
+    pub(super) notices: mpsc::Receiver<dsi_netlink::Notice>,
     pub(super) link: Option<Connection>,
     pub(super) ready: Option<F>,
     pub(super) metrics: Arc<Metrics>,

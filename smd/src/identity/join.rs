@@ -6,14 +6,14 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use dsi_proto::attestation::{self, AttestationError, Challenge};
-use dsi_proto::files::{self, FileError};
-use dsi_proto::pki::{self, Identity as CertificateIdentity, PkiError, PrivateKey, Role};
-use dsi_proto::servers::{self, Leader};
-use dsi_proto::tls::{self, ClientCredentials, ConnectError, CredentialError, OwnCredentials};
-use dsi_proto::token::JoinToken;
-use dsi_proto::v1::enrolment_client::EnrolmentClient;
-use dsi_proto::v1::{Evidence, EvidenceWanted, JoinRequest, JoinResponse};
+use dsi_api::v1::enrolment_client::EnrolmentClient;
+use dsi_api::v1::{Evidence, EvidenceWanted, JoinRequest, JoinResponse};
+use dsi_enrolment::attestation::{self, AttestationError, Challenge};
+use dsi_enrolment::token::JoinToken;
+use dsi_pki::{Identity as CertificateIdentity, PkiError, PrivateKey, Role};
+use dsi_storage::files::{self, FileError};
+use dsi_transport::servers::{self, Leader};
+use dsi_transport::tls::{self, ClientCredentials, ConnectError, CredentialError, OwnCredentials};
 use tonic::{Code, Status};
 use uuid::Uuid;
 use zeroize::Zeroizing;
@@ -275,7 +275,7 @@ fn check(
     let addresses = if known.is_empty() { addresses } else { known };
     let cluster = Uuid::from_slice(&cluster_uuid)
         .map_err(|_| JoinError::Answer("the cluster UUID is malformed"))?;
-    if !pki::overlap(&ca_der, &token.ca_der) {
+    if !dsi_pki::overlap(&ca_der, &token.ca_der) {
         return Err(JoinError::Answer("the CA does not match the token's"));
     }
     if anchor_der != token.anchor_der {

@@ -7,12 +7,12 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use dsi_proto::address::ServerAddress;
-use dsi_proto::pki::{Identity, Life, PkiError, PrivateKey, RootId};
-use dsi_proto::servers;
-use dsi_proto::tls::{self, ClientCredentials, ConnectError, CredentialError, OwnCredentials};
-use dsi_proto::v1::manager_client::ManagerClient;
-use dsi_proto::v1::{RenewRequest, Roots, UseCertificateRequest};
+use dsi_api::v1::manager_client::ManagerClient;
+use dsi_api::v1::{RenewRequest, Roots, UseCertificateRequest};
+use dsi_pki::{Identity, Lifetime, PkiError, PrivateKey, RootId};
+use dsi_transport::address::ServerAddress;
+use dsi_transport::servers;
+use dsi_transport::tls::{self, ClientCredentials, ConnectError, CredentialError, OwnCredentials};
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
@@ -173,9 +173,9 @@ impl Renewal {
     }
 }
 
-fn life(credentials: &ClientCredentials) -> Result<Life, RenewalError> {
+fn life(credentials: &ClientCredentials) -> Result<Lifetime, RenewalError> {
     let own = credentials.own.as_ref().ok_or(RenewalError::Stranger)?;
-    Ok(Life::of_certificate(&own.certificate_der)?)
+    Ok(Lifetime::of_certificate(&own.certificate_der)?)
 }
 
 /// Gets a certificate for a new key and stores both. The former ones are good until the new ones are used.

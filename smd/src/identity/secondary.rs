@@ -4,10 +4,10 @@
 use std::fs::{File, TryLockError};
 use std::time::{Duration, SystemTime};
 
-use dsi_proto::address::ServerAddress;
-use dsi_proto::pki::{self, Authority, Life, PrivateKey, RootId};
-use dsi_proto::tls::{ClientCredentials, OwnCredentials};
-use dsi_proto::v1::RenewRequest;
+use dsi_api::v1::RenewRequest;
+use dsi_pki::{Authority, Lifetime, PrivateKey, RootId};
+use dsi_transport::address::ServerAddress;
+use dsi_transport::tls::{ClientCredentials, OwnCredentials};
 
 use crate::identity::renewal::{RenewalError, connect};
 use crate::store::directory::{Directory, PersistError};
@@ -23,11 +23,11 @@ pub async fn certify(
     (now, valid_for): (SystemTime, Duration),
 ) -> Result<OwnCredentials, RenewalError> {
     let (node, credentials) = (directory.identity()?.node, directory.credentials()?);
-    let name = pki::program_name(node.cluster, node.snid, scid);
+    let name = dsi_pki::program_name(node.cluster, node.snid, scid);
     let issue = |ca: &Authority| {
         let key = PrivateKey::generate()?;
         let certificate_der = ca.issue_program(&name, &key, now, valid_for)?;
-        pki::verify(&certificate_der, &credentials.ca_der, now)?;
+        dsi_pki::verify(&certificate_der, &credentials.ca_der, now)?;
         Ok::<_, RenewalError>(OwnCredentials {
             certificate_der,
             key,
@@ -82,9 +82,9 @@ fn is_fresh(ca: &Authority, manager: &ClientCredentials, now: SystemTime) -> boo
         .as_ref()
         .and_then(|own| RootId::of(&own.certificate_der).ok());
     let due =
-        |life: Life| SystemTime::UNIX_EPOCH + Duration::from_secs(life.renewal.unsigned_abs());
+        |life: Lifetime| SystemTime::UNIX_EPOCH + Duration::from_secs(life.renewal.unsigned_abs());
     RootId::of(ca.certificate_der()).ok() == root
-        && Life::of_certificate(ca.certificate_der()).is_ok_and(|life| now < due(life))
+        && Lifetime::of_certificate(ca.certificate_der()).is_ok_and(|life| now < due(life))
 }
 
 async fn ask(

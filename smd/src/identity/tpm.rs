@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::Command;
 use std::{fs, io};
 
-use dsi_proto::attestation::{AttestationError, Tpm, pcr_list};
-use dsi_proto::v1::Evidence;
+use dsi_api::v1::Evidence;
+use dsi_enrolment::attestation::{AttestationError, Tpm, pcr_list};
 
 /// The kernel's resource manager of the first TPM, as tpm2-tools name it.
 pub const DEVICE: &str = "device:/dev/tpmrm0";

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use dsi_daemon::label::MANAGEMENT;
-use dsi_proto::netlink::{
+use dsi_netlink::{
     AuditSubscription, Netlink, NetlinkError, NodeEntry, Notice, Phase, Status, TxKey,
 };
 

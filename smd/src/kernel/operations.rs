@@ -5,11 +5,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use dsi_api::v1::SignerChange;
+use dsi_bundle::policy::VerifiedPolicy;
+use dsi_bundle::signers::Signers;
 use dsi_engine::image::FORMAT;
-use dsi_proto::netlink::{NetlinkError, Phase, Status, TxKey};
-use dsi_proto::policy::VerifiedPolicy;
-use dsi_proto::signers::Signers;
-use dsi_proto::v1::SignerChange;
+use dsi_netlink::{NetlinkError, Phase, Status, TxKey};
 
 use super::access::{Kernel, KernelAccess};
 use crate::peers::{Peers, Taken};

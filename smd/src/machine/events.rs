@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use dsi_proto::netlink::Notice;
-use dsi_proto::policy::VerifiedPolicy;
-use dsi_proto::v1::{self, ToManager};
+use dsi_api::v1::{self, ToManager};
+use dsi_bundle::policy::VerifiedPolicy;
+use dsi_netlink::Notice;
 
 use crate::kernel::operations::{Operation, Outcome};
 use crate::peers::StoredPeers;

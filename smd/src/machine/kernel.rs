@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use dsi_proto::netlink::Status;
-use dsi_proto::policy::VerifiedPolicy;
+use dsi_bundle::policy::VerifiedPolicy;
+use dsi_netlink::Status;
 
 use super::events::Action;
 use super::{Link, Machine, Module};

@@ -1,6 +1,6 @@
 //! Publishes the state machine's state as metrics.
 
-use dsi_proto::netlink::Status;
+use dsi_netlink::Status;
 
 use super::{Machine, is_enforcing};
 use crate::metrics::{KernelCounter, Metrics};

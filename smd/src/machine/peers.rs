@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsi_proto::v1;
+use dsi_api::v1;
 
 use super::Machine;
 use super::events::Action;

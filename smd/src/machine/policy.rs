@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use dsi_proto::delta;
-use dsi_proto::policy::{self, PolicyFault, VerifiedPolicy};
-use dsi_proto::signers::{Signers, SignersFault};
-use dsi_proto::v1;
+use dsi_api::v1;
+use dsi_bundle::delta;
+use dsi_bundle::policy::{self, PolicyError, VerifiedPolicy};
+use dsi_bundle::signers::{Signers, SignersError};
 
 use super::Machine;
 use super::events::Action;
@@ -16,7 +16,7 @@ use crate::store::pending::StateFile;
 const MOST_AHEAD: u64 = 1 << 32;
 
 impl Machine {
-    pub(super) fn verify(&self, bundle: v1::PolicyBundle) -> Result<VerifiedPolicy, PolicyFault> {
+    pub(super) fn verify(&self, bundle: v1::PolicyBundle) -> Result<VerifiedPolicy, PolicyError> {
         policy::verify(bundle, &self.signers, self.identity.node.cluster)
     }
 
@@ -24,7 +24,7 @@ impl Machine {
     pub(super) fn verify_stored(
         &self,
         bundle: v1::PolicyBundle,
-    ) -> Result<VerifiedPolicy, PolicyFault> {
+    ) -> Result<VerifiedPolicy, PolicyError> {
         policy::verify_former(bundle, &self.signers, self.identity.node.cluster)
     }
 
@@ -221,7 +221,7 @@ impl Machine {
             match signers.change(self.identity.node.cluster, change) {
                 Ok(()) => {}
                 // Told twice.
-                Err(SignersFault::NotNext { found, newest }) if found <= newest => {}
+                Err(SignersError::NotNext { found, newest }) if found <= newest => {}
                 Err(fault) => {
                     tracing::error!(%fault, "signer change rejected; keeping the current signers");
                     self.faults.signers = fault.to_string();

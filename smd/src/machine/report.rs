@@ -1,7 +1,7 @@
 //! What the servers learn about this node: its state, its scan results and its audit events.
 
-use dsi_proto::netlink::Notice;
-use dsi_proto::v1;
+use dsi_api::v1;
+use dsi_netlink::Notice;
 
 use super::{Faults, Machine};
 use crate::audit;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use dsi_proto::policy::VerifiedPolicy;
-use dsi_proto::v1;
+use dsi_api::v1;
+use dsi_bundle::policy::VerifiedPolicy;
 
 use super::Machine;
 use super::events::Action;

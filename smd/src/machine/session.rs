@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use dsi_proto::v1::{self, FromManager, ToManager, from_manager, to_manager};
+use dsi_api::v1::{self, FromManager, ToManager, from_manager, to_manager};
 
 use super::events::Action;
 use super::{Link, Machine};
@@ -19,7 +19,7 @@ impl Machine {
             self.link = Link::Connecting;
             let status = self.status();
             actions.push(Action::Connect(v1::Hello {
-                protocol: dsi_proto::PROTOCOL,
+                protocol: dsi_api::PROTOCOL,
                 software_version: env!("CARGO_PKG_VERSION").to_owned(),
                 module_version: status
                     .map(|status| status.module_version.clone())

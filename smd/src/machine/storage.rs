@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use dsi_proto::signers::Signers;
-use dsi_proto::v1;
+use dsi_api::v1;
+use dsi_bundle::signers::Signers;
 
 use super::Machine;
 use super::events::{Action, Stored};

@@ -13,9 +13,9 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use dsi_proto::netlink::{NetlinkError, Notice, Status};
-use dsi_proto::signature::{self, Signer};
-use dsi_proto::v1::{ToManager, from_manager, to_manager};
+use dsi_api::v1::{ToManager, from_manager, to_manager};
+use dsi_bundle::signature::{self, Signer};
+use dsi_netlink::{NetlinkError, Notice, Status};
 use dsp_schema::CompileInput;
 use prost::Message as _;
 use uuid::Uuid;
@@ -84,7 +84,7 @@ fn policy(bundle: v1::PolicyBundle) -> Event {
 
 /// What the server sends to one that has `base`.
 fn delta(base: &v1::PolicyBundle, new: &v1::PolicyBundle) -> v1::PolicyDelta {
-    dsi_proto::delta::make(base.into(), new.into()).unwrap()
+    dsi_bundle::delta::make(base.into(), new.into()).unwrap()
 }
 
 fn policy_delta(delta: v1::PolicyDelta) -> Event {

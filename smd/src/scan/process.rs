@@ -1,7 +1,7 @@
 //! The scan's view of a node's processes. Tests replace the implementation.
 
 use dsi_engine::ScId;
-use dsi_proto::netlink::NetlinkError;
+use dsi_netlink::NetlinkError;
 
 /// Why the processes cannot be inspected.
 #[derive(Debug, thiserror::Error)]

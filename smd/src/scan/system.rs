@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use dsi_engine::workload::file_name;
 use dsi_engine::{ScId, xattr};
-use dsi_proto::netlink::{Netlink, NetlinkError};
+use dsi_netlink::{Netlink, NetlinkError};
 use procfs::net::TcpState;
 use procfs::process::{self, FDTarget, StatFlags, Status};
 use procfs::{FromBufRead as _, ProcError, ProcResult, ProcessCGroups};

@@ -5,12 +5,12 @@ use std::sync::{Arc, mpsc as blocking};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
+use dsi_api::audit::UNCONFINED;
+use dsi_api::v1::{AuditEvent, ProcessScan, UnconfinedCause, UnconfinedUnit};
+use dsi_api::{MAX_UNCONFINED_UNITS, v1};
+use dsi_bundle::policy::VerifiedPolicy;
 use dsi_engine::Image;
-use dsi_proto::audit::UNCONFINED;
-use dsi_proto::netlink::NetlinkError;
-use dsi_proto::policy::VerifiedPolicy;
-use dsi_proto::v1::{AuditEvent, ProcessScan, UnconfinedCause, UnconfinedUnit};
-use dsi_proto::{MAX_UNCONFINED_UNITS, v1};
+use dsi_netlink::NetlinkError;
 use tokio::sync::mpsc;
 
 use super::plan::{Misplaced, Selectors};

@@ -7,12 +7,13 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use dsi_proto::address::ServerAddress;
-use dsi_proto::files::{self, FileError};
-use dsi_proto::pki::{self, Authority, PkiError, PrivateKey};
-use dsi_proto::tls::{ClientCredentials, OwnCredentials};
-use dsi_proto::v1::{AuditBatch, PolicyBundle, SignerChanges};
-use dsi_proto::{policy, secrets};
+use dsi_api::v1::{AuditBatch, PolicyBundle, SignerChanges};
+use dsi_bundle::policy;
+use dsi_pki::{Authority, PkiError, PrivateKey};
+use dsi_storage::files::{self, FileError};
+use dsi_storage::secrets;
+use dsi_transport::address::ServerAddress;
+use dsi_transport::tls::{ClientCredentials, OwnCredentials};
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -181,19 +182,22 @@ impl Directory {
     pub fn secondary(&self) -> Result<Authority, PersistError> {
         let path = self.0.join(SECONDARY);
         let pem = secrets::read(&path, MAX_SMALL)?;
-        let read = || Authority::load(pki::chain_from_pem(&pem)?, PrivateKey::from_pem(&pem)?);
+        let read = || Authority::load(dsi_pki::chain_from_pem(&pem)?, PrivateKey::from_pem(&pem)?);
         read().map_err(|source| PersistError::Credential { path, source })
     }
 
     /// Keeps the cluster's roots.
     pub fn save_roots(&self, ca_der: &[u8]) -> Result<(), FileError> {
-        files::write_public(&self.0.join(CA), pki::certificate_pem(ca_der).as_bytes())
+        files::write_public(
+            &self.0.join(CA),
+            dsi_pki::certificate_pem(ca_der).as_bytes(),
+        )
     }
 
     /// Keeps a certificate of the node with its key, instead of those that it had.
     pub fn save_credentials(&self, credentials: &ClientCredentials) -> Result<(), FileError> {
         if let Some(own) = &credentials.own {
-            let certificate = pki::certificate_pem(&own.certificate_der);
+            let certificate = dsi_pki::certificate_pem(&own.certificate_der);
             let both = own.key.to_pem_with(&own.certificate_der);
             secrets::write(&self.0.join(KEY), both.as_bytes())?;
             // What counts is there.
@@ -242,13 +246,14 @@ impl Directory {
     pub fn credentials(&self) -> Result<ClientCredentials, PersistError> {
         let certificate = |name: &str| {
             let path = self.0.join(name);
-            pki::chain_from_pem(&files::read(&path, MAX_SMALL)?)
+            dsi_pki::chain_from_pem(&files::read(&path, MAX_SMALL)?)
                 .map_err(|source| PersistError::Credential { path, source })
         };
         let ca_der = certificate(CA)?;
         let path = self.0.join(KEY);
         let pem = secrets::read(&path, MAX_SMALL)?;
-        let certificate_der = pki::chain_from_pem(&pem).or_else(|_| certificate(CERTIFICATE))?;
+        let certificate_der =
+            dsi_pki::chain_from_pem(&pem).or_else(|_| certificate(CERTIFICATE))?;
         let key = PrivateKey::from_pem(&pem)
             .map_err(|source| PersistError::Credential { path, source })?;
         Ok(ClientCredentials {

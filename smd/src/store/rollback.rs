@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dsi_proto::policy::{MAX_CONFIRM, VerifiedPolicy};
-use dsi_proto::v1::PolicyBundle;
+use dsi_api::v1::PolicyBundle;
+use dsi_bundle::policy::{MAX_CONFIRM, VerifiedPolicy};
 
 use crate::time::Now;
 

@@ -4,10 +4,9 @@ use std::path::Path;
 use std::process::{Child, Command};
 use std::time::Duration;
 
-use dsi_proto::attestation::{AttestationError, Challenge, Tpm};
-use dsi_proto::pki;
-use dsi_proto::token::{JoinToken, TokenSecret};
-use dsi_proto::v1::{self, demands::Machine};
+use dsi_api::v1::{self, demands::Machine};
+use dsi_enrolment::attestation::{AttestationError, Challenge, Tpm};
+use dsi_enrolment::token::{JoinToken, TokenSecret};
 use smd::identity::join::{JoinError, JoinOptions, join};
 use smd::identity::tpm;
 use smd::store::directory::{Directory, NodeDescription};
@@ -287,7 +286,7 @@ async fn only_the_machine_with_the_certificate_and_its_key_joins() {
     let cluster = Cluster::start().await;
     let files = cluster.directory.path();
     sh(files, OWNERS);
-    let ca_der = pki::chain_from_pem(&std::fs::read(files.join("owner.pem")).unwrap()).unwrap();
+    let ca_der = dsi_pki::chain_from_pem(&std::fs::read(files.join("owner.pem")).unwrap()).unwrap();
     let name = "m.rack.example".into();
     let token = token_for(&cluster, Machine::Certified(v1::Certified { ca_der, name })).await;
     let by = async |certificate: &str, key: &str| {

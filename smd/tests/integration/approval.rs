@@ -1,7 +1,7 @@
 //! Nodes that an administrator has to let in.
 
-use dsi_proto::token::JoinToken;
-use dsi_proto::v1;
+use dsi_api::v1;
+use dsi_enrolment::token::JoinToken;
 use smd::identity::join::{JoinError, JoinOptions};
 use smd::store::directory::NodeDescription;
 use tokio::task::JoinHandle;

@@ -1,7 +1,7 @@
 //! A policy that some nodes try out: the others never have it, until it is promoted; refusals take it back.
 
-use dsi_proto::netlink::Event;
-use dsi_proto::v1;
+use dsi_api::v1;
+use dsi_netlink::Event;
 use tonic::Code;
 
 use crate::support::{self, Cluster, Node, assert_refused, until};

@@ -3,11 +3,11 @@
 
 use std::time::{Duration, SystemTime};
 
-use dsi_proto::address::ServerAddress;
-use dsi_proto::pki::{PrivateKey, certificate_from_pem, key_sha256};
-use dsi_proto::tls::{self, ClientCredentials};
-use dsi_proto::v1::manager_client::ManagerClient;
-use dsi_proto::v1::{self, from_manager, to_manager};
+use dsi_api::v1::manager_client::ManagerClient;
+use dsi_api::v1::{self, from_manager, to_manager};
+use dsi_pki::{PrivateKey, certificate_from_pem, key_sha256};
+use dsi_transport::address::ServerAddress;
+use dsi_transport::tls::{self, ClientCredentials};
 use smd::identity::renewal::{RenewalError, renew, take_up};
 use smd::store::directory::Directory;
 use tonic::transport::Channel;
@@ -63,7 +63,7 @@ async fn connect(cluster: &Cluster, credentials: &ClientCredentials) -> ManagerC
 /// Begins the stream of a manager; what the server sends, after what it begins with.
 async fn stream(client: &mut ManagerClient<Channel>) -> Streaming<v1::ToManager> {
     let hello = v1::Hello {
-        protocol: dsi_proto::PROTOCOL,
+        protocol: dsi_api::PROTOCOL,
         ..v1::Hello::default()
     };
     let hello = v1::FromManager {
@@ -380,7 +380,7 @@ async fn certificate_as_earlier_releases_keep_it_is_read_and_renewed() {
     let (directory, credentials) = joined(&cluster).await;
     let path = directory.path().join("node.key");
     let own = credentials.own.as_ref().unwrap();
-    dsi_proto::files::write_private(&path, own.key.to_pem().as_bytes()).unwrap();
+    dsi_storage::files::write_private(&path, own.key.to_pem().as_bytes()).unwrap();
     let read = directory.credentials().unwrap();
     assert_eq!(key(&read), key(&credentials));
     let renewed = renew(&directory, &servers(&cluster), &read).await.unwrap();

@@ -1,8 +1,9 @@
 //! Policies and nodes on their way to managers as what changes them, and whole for those who cannot make them of that.
 
-use dsi_proto::v1::manager_client::ManagerClient;
-use dsi_proto::v1::{self, ToManager, from_manager, to_manager};
-use dsi_proto::{delta, signature, tls};
+use dsi_api::v1::manager_client::ManagerClient;
+use dsi_api::v1::{self, ToManager, from_manager, to_manager};
+use dsi_bundle::{delta, signature};
+use dsi_transport::tls;
 use smd::store::directory::Directory;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -327,7 +328,7 @@ async fn node_that_comes_back_is_told_what_it_has_missed() {
         cluster.join(&token, name, address).await.unwrap();
     };
     let having = |tag: &[u8]| v1::Hello {
-        protocol: dsi_proto::PROTOCOL,
+        protocol: dsi_api::PROTOCOL,
         peers: Some(tag.to_vec()),
         ..v1::Hello::default()
     };

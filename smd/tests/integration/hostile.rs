@@ -2,12 +2,12 @@
 
 use std::net::SocketAddr;
 
-use dsi_proto::tls::callers::{MAX_FROM_STRANGER, MAX_OF_MANAGER, MAX_STRANGERS};
-use dsi_proto::tls::{self, ClientCredentials};
-use dsi_proto::v1::enrolment_client::EnrolmentClient;
-use dsi_proto::v1::from_manager::Body;
-use dsi_proto::v1::manager_client::ManagerClient;
-use dsi_proto::v1::{self, FromManager, ToManager};
+use dsi_api::v1::enrolment_client::EnrolmentClient;
+use dsi_api::v1::from_manager::Body;
+use dsi_api::v1::manager_client::ManagerClient;
+use dsi_api::v1::{self, FromManager, ToManager};
+use dsi_transport::tls::callers::{MAX_FROM_STRANGER, MAX_OF_MANAGER, MAX_STRANGERS};
+use dsi_transport::tls::{self, ClientCredentials};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use smd::store::directory::Directory;
 use tokio::net::TcpSocket;
@@ -59,7 +59,7 @@ async fn connect(cluster: &Cluster, who: &ClientCredentials) -> Channel {
 
 fn hello() -> Body {
     Body::Hello(v1::Hello {
-        protocol: dsi_proto::PROTOCOL,
+        protocol: dsi_api::PROTOCOL,
         ..v1::Hello::default()
     })
 }

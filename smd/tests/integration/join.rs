@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use dsi_proto::pki::Authority;
-use dsi_proto::signature;
-use dsi_proto::token::TokenSecret;
-use dsi_proto::v1;
+use dsi_api::v1;
+use dsi_bundle::signature;
+use dsi_enrolment::token::TokenSecret;
+use dsi_pki::Authority;
 use smd::identity::join::JoinError;
 use smd::store::directory::Directory;
 use tonic::Code;

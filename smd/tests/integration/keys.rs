@@ -1,8 +1,8 @@
 //! Key rotation under traffic.
 
-use dsi_proto::tls;
-use dsi_proto::v1;
-use dsi_proto::v1::manager_client::ManagerClient;
+use dsi_api::v1;
+use dsi_api::v1::manager_client::ManagerClient;
+use dsi_transport::tls;
 use smd::store::directory::Directory;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -177,7 +177,7 @@ async fn server_that_stops_in_a_change_goes_on_with_it() {
     let (out, queue) = tokio::sync::mpsc::channel(4);
     let bodies = [
         v1::from_manager::Body::Hello(v1::Hello {
-            protocol: dsi_proto::PROTOCOL,
+            protocol: dsi_api::PROTOCOL,
             ..v1::Hello::default()
         }),
         v1::from_manager::Body::State(v1::State {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use dsi_proto::netlink::Phase;
-use dsi_proto::v1;
+use dsi_api::v1;
+use dsi_netlink::Phase;
 use smd::store::directory::Directory;
 use tonic::Code;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dsi_proto::v1;
+use dsi_api::v1;
 
 use crate::support::{Cluster, denial, next, until};
 

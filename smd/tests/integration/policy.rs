@@ -1,7 +1,7 @@
 //! Applying a policy, and its refusal by a server or a kernel.
 
-use dsi_proto::signature;
-use dsi_proto::v1::{self, PolicyBundle};
+use dsi_api::v1::{self, PolicyBundle};
+use dsi_bundle::signature;
 use smd::store::directory::Directory;
 use tonic::Code;
 use uuid::Uuid;

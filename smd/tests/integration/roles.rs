@@ -1,9 +1,9 @@
 //! Authentication and authorization of clients.
 
-use dsi_proto::pki::{Authority, Identity, PrivateKey, Role};
-use dsi_proto::tls::{self, ClientCredentials, OwnCredentials};
-use dsi_proto::v1;
-use dsi_proto::v1::admin_client::AdminClient;
+use dsi_api::v1;
+use dsi_api::v1::admin_client::AdminClient;
+use dsi_pki::{Authority, Identity, PrivateKey, Role};
+use dsi_transport::tls::{self, ClientCredentials, OwnCredentials};
 use smd::store::directory::Directory;
 use tonic::Code;
 use uuid::Uuid;

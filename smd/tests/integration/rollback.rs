@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dsi_proto::v1;
+use dsi_api::v1;
 use smd::store::directory::Directory;
 use tonic::{Code, Status};
 

@@ -2,9 +2,10 @@
 
 use std::time::SystemTime;
 
-use dsi_proto::pki::{self, Authority, RootId};
-use dsi_proto::profile::Profile;
-use dsi_proto::{files, v1};
+use dsi_api::v1;
+use dsi_pki::{Authority, RootId};
+use dsi_storage::files;
+use dsi_transport::profile::Profile;
 use smd::identity::renewal::{RenewalError, renew, take_up};
 use smd::store::directory::Directory;
 use ssd::ca::{self, Ca, InstallError};
@@ -16,7 +17,7 @@ use crate::support::{Cluster, Node, assert_refused, collect, until};
 fn install(cluster: &Cluster, root: &Authority) -> Result<(), InstallError> {
     let directory = &cluster.files.server_directory;
     let issuer = root.issue_issuer(ca::request(directory)?.as_bytes(), SystemTime::now())?;
-    ca::install(directory, pki::certificate_pem(&issuer).as_bytes())
+    ca::install(directory, dsi_pki::certificate_pem(&issuer).as_bytes())
 }
 
 /// Brings server and administrator under a new root.
@@ -177,7 +178,10 @@ async fn backup_makes_no_server_without_the_offline_root() {
         .await
         .unwrap();
     ca::request(&directory).unwrap();
-    let of_another_key = ca::install(&directory, pki::certificate_pem(&lost.unwrap()).as_bytes());
+    let of_another_key = ca::install(
+        &directory,
+        dsi_pki::certificate_pem(&lost.unwrap()).as_bytes(),
+    );
     assert!(matches!(of_another_key, Err(InstallError::Unusable(_))));
     assert!(matches!(Ca::read(&directory), Err(StartError::NoIssuer)));
     install(&cluster, &root).unwrap();

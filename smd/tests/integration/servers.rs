@@ -7,14 +7,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use dsi_proto::address::ServerAddress;
-use dsi_proto::files;
-use dsi_proto::pki::{self, Authority, Identity, PrivateKey};
-use dsi_proto::servers;
-use dsi_proto::tls;
-use dsi_proto::token::{JoinToken, Joining, TokenSecret};
-use dsi_proto::v1::admin_client::AdminClient;
-use dsi_proto::v1::{self, PolicyBundle, ServerInfo};
+use dsi_api::v1::admin_client::AdminClient;
+use dsi_api::v1::{self, PolicyBundle, ServerInfo};
+use dsi_enrolment::token::{JoinToken, Joining, TokenSecret};
+use dsi_pki::{Authority, Identity, PrivateKey};
+use dsi_storage::files;
+use dsi_transport::address::ServerAddress;
+use dsi_transport::servers;
+use dsi_transport::tls;
 use smd::store::directory::Directory;
 use ssd::backup::{RestoreError, restore};
 use ssd::clock::Clock;
@@ -205,7 +205,7 @@ async fn policies_that_came_as_deltas_are_whole_with_the_next_leader() {
         };
         until("the change is stored", async || {
             let mut admin = admin(cluster, known).await?;
-            let request = dsi_proto::delta::shortened(&mut admin, &request).await?;
+            let request = dsi_bundle::delta::shortened(&mut admin, &request).await?;
             match admin.apply_policy(request).await {
                 Ok(_) => Some(()),
                 Err(status) => status.message().contains("does not rise").then_some(()),
@@ -464,16 +464,16 @@ async fn state_longer_than_any_message_reaches_a_server_that_joins() {
 fn certify(directory: &Path, ago: Duration) {
     let read = |name: &str| std::fs::read(directory.join(name)).unwrap();
     let key = |name: &str| PrivateKey::from_pem(&read(name)).unwrap();
-    let certificate = |name: &str| pki::certificate_from_pem(&read(name)).unwrap();
+    let certificate = |name: &str| dsi_pki::certificate_from_pem(&read(name)).unwrap();
     let authority = Authority::load(certificate(config::CA), key(config::CA_KEY)).unwrap();
     let own = certificate(config::SERVER);
     let (identity, hosts) = (
         Identity::of_certificate(&own).unwrap(),
-        pki::hosts(&own).unwrap(),
+        dsi_pki::hosts(&own).unwrap(),
     );
     let then = SystemTime::now() - ago;
     let old = authority.issue_server(&identity, &hosts, &key(config::SERVER_KEY), then);
-    let pem = pki::certificate_pem(&old.unwrap());
+    let pem = dsi_pki::certificate_pem(&old.unwrap());
     std::fs::write(directory.join(config::SERVER), pem).unwrap();
 }
 
@@ -563,7 +563,7 @@ async fn back_up(cluster: &Cluster, path: &Path) {
         .await
         .unwrap()
         .into_inner();
-    let mut file = files::Unfinished::private(path).unwrap();
+    let mut file = files::AtomicFile::private(path).unwrap();
     for part in collect(&mut parts).await.unwrap() {
         file.write(&part.bytes).unwrap();
     }

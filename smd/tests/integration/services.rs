@@ -5,8 +5,9 @@ use std::process::{Child, Command};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsi_proto::v1::relay_client::RelayClient;
-use dsi_proto::{pki, tls, v1};
+use dsi_api::v1;
+use dsi_api::v1::relay_client::RelayClient;
+use dsi_transport::tls;
 use smd::cluster::relay::Upstream;
 use smd::identity::secondary;
 use smd::store::directory::Directory;
@@ -156,7 +157,9 @@ async fn policy_goes_down_a_tree_of_relays_and_around_one_that_is_gone() {
     assert_eq!(whole().await, 2);
 
     let fetch = async |who: &tls::ClientCredentials| {
-        let name = pki::program_name(cluster.uuid(), 1, 1).try_into().unwrap();
+        let name = dsi_pki::program_name(cluster.uuid(), 1, 1)
+            .try_into()
+            .unwrap();
         let at = address.to_string().parse().unwrap();
         let channel = tls::connect_as(at, name, tls::client_config(who).unwrap())
             .await
@@ -249,7 +252,7 @@ async fn program_gets_a_certificate_that_openssl_takes_and_no_server_does() {
     let verified = verify(&String::from_utf8_lossy(&made.stdout));
     assert!(verified.status.success(), "{verified:?}");
     assert!(
-        !verify(&pki::program_name(cluster.uuid(), 1, 20))
+        !verify(&dsi_pki::program_name(cluster.uuid(), 1, 20))
             .status
             .success()
     );
@@ -257,7 +260,7 @@ async fn program_gets_a_certificate_that_openssl_takes_and_no_server_does() {
     // Root on the node makes a certificate for the administrator's own key.
     let (mut profile, clock) = (cluster.profile(), cluster.clock());
     let anna = profile.credentials.own.as_mut().unwrap();
-    let identity = pki::Identity::of_certificate(&anna.certificate_der).unwrap();
+    let identity = dsi_pki::Identity::of_certificate(&anna.certificate_der).unwrap();
     let first = directory.secondary().unwrap();
     anna.certificate_der = first.issue_client(&identity, &anna.key, clock()).unwrap();
     assert!(profile.connect().await.is_err());

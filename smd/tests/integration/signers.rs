@@ -1,9 +1,9 @@
 //! Who signs policies: a change reaches every kernel, a revoked signer is believed by none, and the policy in force stays.
 
-use dsi_proto::netlink::NetlinkError;
-use dsi_proto::signature::{Signer, generate_signer, sign_detached};
-use dsi_proto::signers::{Named, Signers};
-use dsi_proto::v1::{self, PolicyBundle, SignerChange};
+use dsi_api::v1::{self, PolicyBundle, SignerChange};
+use dsi_bundle::signature::{Signer, generate_signer, sign_detached};
+use dsi_bundle::signers::{NamedSigner, Signers};
+use dsi_netlink::NetlinkError;
 use smd::kernel::KernelAccess as _;
 use tonic::{Code, Status};
 
@@ -49,7 +49,7 @@ async fn changed(
 ) -> Result<v1::ChangeSignersProgress, Status> {
     let list: Vec<_> = list
         .iter()
-        .map(|(name, signer)| Named {
+        .map(|(name, signer)| NamedSigner {
             name: (*name).into(),
             certificate_der: signer.certificate_der().to_vec(),
         })

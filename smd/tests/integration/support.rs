@@ -9,15 +9,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime};
 
-use dsi_proto::address::ServerAddress;
-use dsi_proto::netlink::{Class, Event, Phase, Reason};
-use dsi_proto::profile::Profile;
-use dsi_proto::signature::{self, Signer};
-use dsi_proto::tls::{self, ClientCredentials};
-use dsi_proto::token::{JoinToken, Joining, TokenSecret};
-use dsi_proto::v1::admin_client::AdminClient;
-use dsi_proto::v1::manager_client::ManagerClient;
-use dsi_proto::v1::{self, ApplyPolicyProgress, PolicyBundle};
+use dsi_api::v1::admin_client::AdminClient;
+use dsi_api::v1::manager_client::ManagerClient;
+use dsi_api::v1::{self, ApplyPolicyProgress, PolicyBundle};
+use dsi_bundle::signature::{self, Signer};
+use dsi_enrolment::token::{JoinToken, Joining, TokenSecret};
+use dsi_netlink::{Class, Event, Phase, Reason};
+use dsi_transport::address::ServerAddress;
+use dsi_transport::profile::Profile;
+use dsi_transport::tls::{self, ClientCredentials};
 use dsp_schema::CompileInput;
 use smd::config::Config as ManagerConfig;
 use smd::driver::Manager;
@@ -577,7 +577,7 @@ pub async fn greet(
 ) -> Result<(), Status> {
     let channel = tls::connect(servers, credentials).await.unwrap();
     let hello = v1::Hello {
-        protocol: dsi_proto::PROTOCOL,
+        protocol: dsi_api::PROTOCOL,
         ..v1::Hello::default()
     };
     let hello = v1::FromManager {

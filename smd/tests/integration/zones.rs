@@ -1,7 +1,7 @@
 //! Policies that select processes: old modules are protected from them, and no process stays outside its zone unreported.
 
+use dsi_api::v1::{self, PolicyBundle, UnconfinedCause as Cause};
 use dsi_engine::ScId;
-use dsi_proto::v1::{self, PolicyBundle, UnconfinedCause as Cause};
 use smd::scan::Process;
 use smd::store::directory::Directory;
 use tonic::Code;

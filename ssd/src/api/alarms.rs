@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use dsi_proto::v1::AuditEvent;
+use dsi_api::v1::AuditEvent;
 use parking_lot::Mutex;
 
 use crate::audit::Audit;
@@ -66,7 +66,7 @@ impl Alarms {
             time_unix_ns,
             enforced: true,
             reason: reason.to_owned(),
-            class: dsi_proto::audit::CERTIFICATE.to_owned(),
+            class: dsi_api::audit::CERTIFICATE.to_owned(),
             permission: "connect".to_owned(),
             protocol: "tcp".to_owned(),
             source_address: from.to_owned(),

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::task::{Context as Task, Poll};
 use std::time::{Duration, Instant};
 
-use dsi_proto::pki::{self, PkiError};
+use dsi_pki::PkiError;
 use http_body::Frame;
 use parking_lot::Mutex;
 use tonic::body::Body;
@@ -53,8 +53,8 @@ impl Caller {
     pub fn new<T>(request: &Request<T>, (name, der): (String, &[u8])) -> Result<Self, PkiError> {
         Ok(Self {
             name,
-            key: hex(&pki::key_sha256(der)?),
-            ends: pki::not_after(der)?,
+            key: hex(&dsi_pki::key_sha256(der)?),
+            ends: dsi_pki::not_after(der)?,
             from: from(request),
         })
     }

@@ -1,6 +1,6 @@
 //! Authenticates each call by the client's certificate, and attaches the caller's identity to the request.
 
-use dsi_proto::tls;
+use dsi_transport::tls;
 use tokio::sync::watch;
 use tonic::{Request, Status};
 use uuid::Uuid;

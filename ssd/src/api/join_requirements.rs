@@ -4,8 +4,8 @@
 use std::net::IpAddr;
 use std::time::SystemTime;
 
-use dsi_proto::attestation::{AttestationError, Certified, Challenge};
-use dsi_proto::{pki, v1};
+use dsi_api::v1;
+use dsi_enrolment::attestation::{AttestationError, Certified, Challenge};
 use tonic::Status;
 
 use super::authz::AdminAction;
@@ -54,10 +54,10 @@ pub(super) fn read(
                     "the machine's CAs may have {MAX_CA} bytes, and its name 1 to {MAX_HOST}"
                 )));
             }
-            let cas = pki::split(&ca_der).map_err(invalid)?;
+            let cas = dsi_pki::split(&ca_der).map_err(invalid)?;
             let keys = cas
                 .iter()
-                .map(|ca| pki::key_sha256(ca).map(|key| hex(&key)));
+                .map(|ca| dsi_pki::key_sha256(ca).map(|key| hex(&key)));
             let keys: Vec<_> = keys.collect::<Result<_, _>>().map_err(invalid)?;
             act = act
                 .saying("machine_ca", keys.join(", "))

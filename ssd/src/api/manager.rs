@@ -4,8 +4,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context as Task, Poll};
 
-use dsi_proto::v1::manager_server::Manager;
-use dsi_proto::v1::{
+use dsi_api::v1::manager_server::Manager;
+use dsi_api::v1::{
     FromManager, RenewRequest, RenewResponse, ToManager, UseCertificateRequest,
     UseCertificateResponse,
 };

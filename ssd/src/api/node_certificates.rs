@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use dsi_proto::pki::{self, Identity, PkiError, Role};
+use dsi_pki::{Identity, PkiError, Role};
 use parking_lot::Mutex;
 use tonic::Status;
 
@@ -42,7 +42,7 @@ const HOLD: Duration = Duration::from_secs(30);
 
 /// By so much a server's clock may be behind that of the one that made a certificate: by this server's clock the next one, which
 /// has to be newer, holds already.
-const BEHIND: Duration = pki::BACKDATE.saturating_sub(Duration::from_secs(30 * 60));
+const BEHIND: Duration = dsi_pki::BACKDATE.saturating_sub(Duration::from_secs(30 * 60));
 
 /// The manager that calls, as the certificate says that the handshake has verified. Set by the interceptor.
 #[derive(Clone, Debug)]

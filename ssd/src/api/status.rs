@@ -1,6 +1,6 @@
 //! Maps rejections and store failures to gRPC status codes.
 
-use dsi_proto::signers::SignersFault;
+use dsi_bundle::signers::SignersError;
 use tonic::Status;
 
 use crate::distribution::policy_check::PolicyError;
@@ -45,10 +45,10 @@ pub(super) fn status_of_rejection(rejection: &Rejection) -> Status {
         | Rejection::RootsChanged
         | Rejection::Overtaken => Status::aborted(message),
         Rejection::Signers(fault) => match **fault {
-            SignersFault::NotAuthorised(_) | SignersFault::NotProven(_) => {
+            SignersError::NotAuthorised(_) | SignersError::NotProven(_) => {
                 Status::permission_denied(message)
             }
-            SignersFault::ForeignCluster { .. } | SignersFault::NotNext { .. } => {
+            SignersError::ForeignCluster { .. } | SignersError::NotNext { .. } => {
                 Status::failed_precondition(message)
             }
             _ => Status::invalid_argument(message),
@@ -94,7 +94,7 @@ pub(super) fn status_of_rejection(rejection: &Rejection) -> Status {
 }
 
 pub(super) fn status_of_refusal(refusal: &PolicyError) -> Status {
-    use dsi_proto::policy::PolicyFault;
+    use dsi_bundle::policy::PolicyError as PolicyFault;
     let message = refusal.to_string();
     match refusal {
         PolicyError::Fault(fault) if fault.is_untrusted() => Status::permission_denied(message),

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsi_proto::peers::peers_server::PeersServer;
-use dsi_proto::pki::{Identity, PkiError, RootId};
-use dsi_proto::tls::{self, AcceptObserver, ServerConfig};
+use dsi_api::peers::peers_server::PeersServer;
+use dsi_pki::{Identity, PkiError, RootId};
+use dsi_transport::tls::{self, AcceptObserver, ServerConfig};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::sleep;

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsi_proto::peers::peers_server::PeersServer;
-use dsi_proto::tls::{self, AcceptObserver, ServerConfig};
-use dsi_proto::v1::admin_server::AdminServer;
-use dsi_proto::v1::enrolment_server::EnrolmentServer;
-use dsi_proto::v1::manager_server::ManagerServer;
+use dsi_api::peers::peers_server::PeersServer;
+use dsi_api::v1::admin_server::AdminServer;
+use dsi_api::v1::enrolment_server::EnrolmentServer;
+use dsi_api::v1::manager_server::ManagerServer;
+use dsi_transport::tls::{self, AcceptObserver, ServerConfig};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -66,7 +66,8 @@ impl Components {
         let admin = self.admin_service(&shutdown);
         let manager = self.manager_service(notices);
         let enrolment = EnrolmentServer::new(enrolment).max_decoding_message_size(MAX_JOIN);
-        let admin = AdminServer::new(admin).max_decoding_message_size(dsi_proto::policy::MAX_TRIAL);
+        let admin =
+            AdminServer::new(admin).max_decoding_message_size(dsi_bundle::policy::MAX_TRIAL);
         let admin = Authorizer::new(admin, context.clone(), metrics.clone());
         let manager = ManagerServer::new(manager).max_decoding_message_size(MAX_FROM_MANAGER);
         let manager = PreEncoded(manager);

@@ -4,9 +4,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use dsi_proto::delta::PATIENCE;
-use dsi_proto::pki::Identity;
-use dsi_proto::seal::Seal;
+use dsi_bundle::delta::PATIENCE;
+use dsi_pki::Identity;
+use dsi_storage::seal::Seal;
 use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 use tokio::sync::watch;

@@ -1,6 +1,6 @@
 //! Starts a server's background tasks.
 
-use dsi_proto::v1::to_manager;
+use dsi_api::v1::to_manager;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;

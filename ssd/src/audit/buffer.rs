@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use dsi_api::AUDIT_WINDOW;
+use dsi_api::audit::UNCONFINED;
+use dsi_api::v1::{AuditEvent, TailAuditRequest};
 use dsi_engine::Reason;
-use dsi_proto::AUDIT_WINDOW;
-use dsi_proto::audit::UNCONFINED;
-use dsi_proto::v1::{AuditEvent, TailAuditRequest};
 use tokio::sync::mpsc;
 
 use crate::state::SnId;

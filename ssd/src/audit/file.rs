@@ -6,7 +6,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use dsi_proto::v1::AuditEvent;
+use dsi_api::v1::AuditEvent;
 use tokio::sync::oneshot;
 
 use super::record::EventRecord;

@@ -5,7 +5,7 @@ use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dsi_proto::v1::{AuditBatch, AuditEvent, TailAuditRequest};
+use dsi_api::v1::{AuditBatch, AuditEvent, TailAuditRequest};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 

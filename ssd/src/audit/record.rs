@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use dsi_proto::v1::AuditEvent;
+use dsi_api::v1::AuditEvent;
 use serde::{Deserialize, Serialize};
 
 /// One line of the audit file.

@@ -2,8 +2,8 @@
 
 use std::time::SystemTime;
 
-use dsi_proto::audit::CERTIFICATE;
-use dsi_proto::v1::{AuditBatch, AuditEvent};
+use dsi_api::audit::CERTIFICATE;
+use dsi_api::v1::{AuditBatch, AuditEvent};
 use dsp_schema::text::is_unprintable;
 
 use crate::state::SnId;

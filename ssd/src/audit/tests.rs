@@ -6,9 +6,9 @@ use std::io::Write as _;
 use std::path::Path;
 use std::sync::Arc;
 
+use dsi_api::audit::CERTIFICATE;
+use dsi_api::v1::{AuditBatch, AuditEvent, TailAuditRequest};
 use dsi_engine::Reason;
-use dsi_proto::audit::CERTIFICATE;
-use dsi_proto::v1::{AuditBatch, AuditEvent, TailAuditRequest};
 use tokio::sync::mpsc;
 
 use super::file::{LogFile, history, put_aside};

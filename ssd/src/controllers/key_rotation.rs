@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dsi_proto::v1::RotateKeysProgress;
+use dsi_api::v1::RotateKeysProgress;
 use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use dsi_proto::tls::ServerConfig;
+use dsi_transport::tls::ServerConfig;
 use tokio::sync::watch;
 
 use crate::clock::Clock;

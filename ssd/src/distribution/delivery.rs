@@ -8,8 +8,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsi_proto::delta;
-use dsi_proto::v1::{PolicyAnnounced, to_manager};
+use dsi_api::v1::{PolicyAnnounced, to_manager};
+use dsi_bundle::delta;
 use parking_lot::Mutex;
 use prost::Message as _;
 use prost::bytes::Bytes;
@@ -211,8 +211,8 @@ async fn read(store: &dyn Store, version: u64) -> Option<Arc<PolicyFiles>> {
 mod tests {
     use std::sync::atomic::Ordering;
 
-    use dsi_proto::delta::MAX_DELTA;
-    use dsi_proto::v1::PolicyDelta;
+    use dsi_api::v1::PolicyDelta;
+    use dsi_bundle::delta::MAX_DELTA;
 
     use super::*;
     use crate::store::tests::slow_store::SlowStore;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::vec;
 
-use dsi_proto::v1::{self, ToManager, to_manager};
+use dsi_api::v1::{self, ToManager, to_manager};
 use http_body::{Body, Frame};
 use prost::Message;
 use prost::bytes::{BufMut as _, Bytes, BytesMut};

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use dsi_proto::v1::{Heartbeat, to_manager};
+use dsi_api::v1::{Heartbeat, to_manager};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 use tonic::Status;

@@ -4,9 +4,9 @@
 
 use std::hash::Hasher as _;
 
+use dsi_api::v1;
 use dsi_engine::SnId as EngineSnId;
 use dsi_engine::label::{Prf, pair_key};
-use dsi_proto::v1;
 use prost::Message as _;
 use prost::bytes::Bytes;
 use siphasher::sip::SipHasher24;

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use dsi_proto::v1;
+use dsi_api::v1;
 use parking_lot::Mutex;
 use prost::Message as _;
 use prost::bytes::Bytes;

@@ -1,9 +1,9 @@
 //! Messages that are the same for all managers, sent when they connect and on every change. They are built once for
 //! all.
 
-use dsi_proto::tls::OwnCredentials;
-use dsi_proto::v1::to_manager::Body;
-use dsi_proto::v1::{Revocations, Servers};
+use dsi_api::v1::to_manager::Body;
+use dsi_api::v1::{Revocations, Servers};
+use dsi_transport::tls::OwnCredentials;
 use tokio::sync::{mpsc, watch};
 use tonic::Status;
 

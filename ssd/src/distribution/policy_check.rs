@@ -6,11 +6,11 @@
 
 use std::sync::Arc;
 
+use dsi_api::v1::{PolicyBundle, PolicyDelta};
+use dsi_bundle::delta;
+use dsi_bundle::policy::{self, PolicyError as PolicyFault, VerifiedPolicy};
+use dsi_bundle::signers::Signers;
 use dsi_engine::image::header;
-use dsi_proto::delta;
-use dsi_proto::policy::{self, PolicyFault, VerifiedPolicy};
-use dsi_proto::signers::Signers;
-use dsi_proto::v1::{PolicyBundle, PolicyDelta};
 use dsp_schema::foresight::{Compiled, CutOff, ForesightError, cut_off};
 use dsp_schema::{CompileError, CompileInput, Faults, Reading};
 use parking_lot::Mutex;

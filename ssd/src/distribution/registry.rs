@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use dsi_api::{MAX_UNCONFINED_UNITS, UNREPORTED_IMAGE_FORMAT, v1};
 use dsi_engine::image::FORMAT;
-use dsi_proto::{MAX_UNCONFINED_UNITS, UNREPORTED_IMAGE_FORMAT, v1};
 use parking_lot::Mutex;
 use tokio::sync::broadcast;
 use tokio_util::sync::CancellationToken;
@@ -422,7 +422,7 @@ mod tests {
 
     fn hello(policy_version: u64) -> v1::Hello {
         v1::Hello {
-            protocol: dsi_proto::PROTOCOL,
+            protocol: dsi_api::PROTOCOL,
             policy_version,
             ..v1::Hello::default()
         }

@@ -4,9 +4,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use dsi_proto::files::FileError;
-use dsi_proto::pki::PkiError;
-use dsi_proto::tls::CredentialError;
+use dsi_pki::PkiError;
+use dsi_storage::files::FileError;
+use dsi_transport::tls::CredentialError;
 
 use super::StoreError;
 

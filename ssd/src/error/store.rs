@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use dsi_proto::address::ServerAddress;
+use dsi_transport::address::ServerAddress;
 
 /// A failure of the store.
 #[derive(Debug, thiserror::Error)]

@@ -8,8 +8,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use dsi_proto::pki::{self, Authority, Identity, PkiError, PrivateKey, RootId};
-use dsi_proto::{files, secrets, v1};
+use dsi_api::v1;
+use dsi_pki::{Authority, Identity, PkiError, PrivateKey, RootId};
+use dsi_storage::{files, secrets};
 use tokio::sync::watch;
 use zeroize::Zeroizing;
 
@@ -106,7 +107,7 @@ fn issuing(directory: &Path) -> Result<Authority, StartError> {
     let pem = credentials::secret(directory, config::ISSUER)?;
     let read = || {
         Authority::load(
-            pki::certificate_from_pem(&pem)?,
+            dsi_pki::certificate_from_pem(&pem)?,
             PrivateKey::from_pem(&pem)?,
         )
     };
@@ -118,7 +119,7 @@ fn certify(by: &Authority, server: &Credentials, now: SystemTime) -> Result<Vec<
     let der = &server.own.certificate_der;
     by.issue_server(
         &Identity::of_certificate(der)?,
-        &pki::hosts(der)?,
+        &dsi_pki::hosts(der)?,
         &server.own.key,
         now,
     )
@@ -174,7 +175,7 @@ pub enum InstallError {
 pub fn install(directory: &Path, certificate_pem: &[u8]) -> Result<(), InstallError> {
     let key = credentials::if_there(credentials::key(directory, config::NEXT_ISSUER))?;
     let issuer = Authority::load(
-        pki::certificate_from_pem(certificate_pem)?,
+        dsi_pki::certificate_from_pem(certificate_pem)?,
         key.ok_or(InstallError::NotAsked)?,
     )?;
     let (server, now) = (Credentials::read(directory)?, SystemTime::now());
@@ -182,8 +183,8 @@ pub fn install(directory: &Path, certificate_pem: &[u8]) -> Result<(), InstallEr
     if root != RootId::of(&server.roots_der)? {
         return Err(InstallError::OtherRoot(root));
     }
-    pki::verify(&certify(&issuer, &server, now)?, &server.roots_der, now)?;
-    let certificate = pki::certificate_pem(issuer.certificate_der());
+    dsi_pki::verify(&certify(&issuer, &server, now)?, &server.roots_der, now)?;
+    let certificate = dsi_pki::certificate_pem(issuer.certificate_der());
     let both = Zeroizing::new([issuer.key().to_pem().as_str(), &certificate].concat());
     let written = secrets::write(&directory.join(config::ISSUER), both.as_bytes());
     written.map_err(StartError::from)?;
@@ -194,7 +195,7 @@ pub fn install(directory: &Path, certificate_pem: &[u8]) -> Result<(), InstallEr
 
 /// Whether roots come after those that are believed. A server that is told the log from its beginning passes some that are retired.
 pub(crate) fn follows(decided: &[u8], believed: &[u8]) -> bool {
-    pki::split(decided).is_ok_and(|roots| pki::overlap(&roots[0], believed))
+    dsi_pki::split(decided).is_ok_and(|roots| dsi_pki::overlap(&roots[0], believed))
 }
 
 #[cfg(test)]

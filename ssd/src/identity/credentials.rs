@@ -7,11 +7,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsi_proto::address::ServerAddress;
-use dsi_proto::files::{self, FileError};
-use dsi_proto::pki::{self, Identity, PkiError, PrivateKey, Role, RootId};
-use dsi_proto::secrets;
-use dsi_proto::tls::{self, ClientConfig, CredentialError, OwnCredentials, ServerConfig};
+use dsi_pki::{Identity, PkiError, PrivateKey, Role, RootId};
+use dsi_storage::files::{self, FileError};
+use dsi_storage::secrets;
+use dsi_transport::address::ServerAddress;
+use dsi_transport::tls::{self, ClientConfig, CredentialError, OwnCredentials, ServerConfig};
 use zeroize::Zeroizing;
 
 use crate::clock::Clock;
@@ -43,11 +43,14 @@ pub(crate) fn if_there<T>(read: Result<T, StartError>) -> Result<Option<T>, Star
 
 pub(crate) fn chain(directory: &Path, name: &str) -> Result<Vec<u8>, StartError> {
     let pem = files::read(&directory.join(name), config::MAX_FILE)?;
-    pki::chain_from_pem(&pem).map_err(damaged(directory, name))
+    dsi_pki::chain_from_pem(&pem).map_err(damaged(directory, name))
 }
 
 pub(crate) fn write_chain(directory: &Path, name: &str, der: &[u8]) -> Result<(), FileError> {
-    files::write_public(&directory.join(name), pki::certificate_pem(der).as_bytes())
+    files::write_public(
+        &directory.join(name),
+        dsi_pki::certificate_pem(der).as_bytes(),
+    )
 }
 
 pub(crate) fn secret(directory: &Path, name: &str) -> Result<Zeroizing<Vec<u8>>, FileError> {
@@ -138,9 +141,9 @@ impl Credentials {
     /// Whether the certificate has to be renewed now.
     pub fn is_due(&self, clock: &Clock) -> bool {
         let der = &self.own.certificate_der;
-        let left = pki::not_after(der).map(|at| at.saturating_sub(clock.unix_ms() / 1000));
+        let left = dsi_pki::not_after(der).map(|at| at.saturating_sub(clock.unix_ms() / 1000));
         let renewal = i64::try_from(RENEWAL.as_secs()).unwrap_or(i64::MAX);
-        left.is_ok_and(|left| left <= renewal) || !pki::may_call(der).unwrap_or(false)
+        left.is_ok_and(|left| left <= renewal) || !dsi_pki::may_call(der).unwrap_or(false)
     }
 }
 
@@ -156,13 +159,16 @@ pub fn arbiter(directory: &Path) -> Option<String> {
 /// Who this server is, by its certificate.
 pub fn describe(own: &OwnCredentials, port: u16) -> Option<Server> {
     let port = match port {
-        0 => dsi_proto::DEFAULT_PORT,
+        0 => dsi_api::DEFAULT_PORT,
         port => port,
     };
     let Role::Server { name } = Identity::of_certificate(&own.certificate_der).ok()?.role else {
         return None;
     };
-    let host = pki::hosts(&own.certificate_der).ok()?.into_iter().next()?;
+    let host = dsi_pki::hosts(&own.certificate_der)
+        .ok()?
+        .into_iter()
+        .next()?;
     let address = ServerAddress::new(&host, port).ok()?;
     Some(Server {
         name,

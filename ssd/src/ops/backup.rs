@@ -9,13 +9,14 @@ use std::io::{self, Read as _, Seek as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use dsi_proto::address::ServerAddress;
-use dsi_proto::files::{self, FileError};
-use dsi_proto::peers::BackupHead;
-use dsi_proto::pki::{self, Authority, Identity, PkiError, PrivateKey, Role};
-use dsi_proto::tls::{ClientCredentials, ConnectError, CredentialError};
-use dsi_proto::v1::BackUpPart;
-use dsi_proto::{secrets, servers};
+use dsi_api::peers::BackupHead;
+use dsi_api::v1::BackUpPart;
+use dsi_pki::{Authority, Identity, PkiError, PrivateKey, Role};
+use dsi_storage::files::{self, FileError};
+use dsi_storage::secrets;
+use dsi_transport::address::ServerAddress;
+use dsi_transport::servers;
+use dsi_transport::tls::{ClientCredentials, ConnectError, CredentialError};
 use prost::Message as _;
 use tokio::sync::mpsc;
 use tonic::Status;
@@ -174,11 +175,11 @@ pub async fn restore(
     files::create_private_directory(directory)?;
     let path = |name: &str| directory.join(name);
     secrets::write(&path(config::CA_KEY), authority.key().to_pem().as_bytes())?;
-    let ca = pki::certificate_pem(authority.certificate_der());
+    let ca = dsi_pki::certificate_pem(authority.certificate_der());
     files::write_public(&path(config::CA), ca.as_bytes())?;
     credentials::write_chain(directory, config::ROOTS, roots)?;
     secrets::write(&path(config::SERVER_KEY), own.to_pem().as_bytes())?;
-    let certificate = pki::certificate_pem(&certificate);
+    let certificate = dsi_pki::certificate_pem(&certificate);
     files::write_public(&path(config::SERVER), certificate.as_bytes())?;
     if !path(config::CONFIG).exists() {
         let text = config::template(address.port());

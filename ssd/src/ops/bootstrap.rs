@@ -7,13 +7,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use dsi_proto::address::ServerAddress;
-use dsi_proto::files::{self, FileError};
-use dsi_proto::pki::{self, Authority, Identity, NameError, PkiError, PrivateKey, Role};
-use dsi_proto::profile::{Description, Profile};
-use dsi_proto::secrets;
-use dsi_proto::signature::{self, SignatureError};
-use dsi_proto::tls::{ClientCredentials, OwnCredentials};
+use dsi_bundle::signature::{self, SignatureError};
+use dsi_pki::{Authority, Identity, NameError, PkiError, PrivateKey, Role};
+use dsi_storage::files::{self, FileError};
+use dsi_storage::secrets;
+use dsi_transport::address::ServerAddress;
+use dsi_transport::profile::{Description, Profile};
+use dsi_transport::tls::{ClientCredentials, OwnCredentials};
 use uuid::Uuid;
 
 use crate::config;
@@ -98,8 +98,8 @@ pub fn init(
     new: &NewCluster<'_>,
     now: SystemTime,
 ) -> Result<ClusterFiles, InitError> {
-    pki::check_name(new.name)?;
-    pki::check_name(new.administrator)?;
+    dsi_pki::check_name(new.name)?;
+    dsi_pki::check_name(new.administrator)?;
     let first = new.servers.first().ok_or(InitError::NoServer)?;
     let store = server_directory.join(config::STORE);
     require_absent(&store)?;
@@ -122,7 +122,7 @@ pub fn init(
     files::write_private(&signer_key, signer.key_pem().as_bytes())?;
     files::write_public(
         &signer_certificate,
-        pki::certificate_pem(signer.certificate_der()).as_bytes(),
+        dsi_pki::certificate_pem(signer.certificate_der()).as_bytes(),
     )?;
     files::write_public(&anchor, signer.certificate_der())?;
 
@@ -239,7 +239,7 @@ fn write_server_files(
     )?;
     files::write_public(
         &in_server(config::CA),
-        pki::certificate_pem(authority.certificate_der()).as_bytes(),
+        dsi_pki::certificate_pem(authority.certificate_der()).as_bytes(),
     )?;
     secrets::write(
         &in_server(config::SERVER_KEY),
@@ -247,7 +247,7 @@ fn write_server_files(
     )?;
     files::write_public(
         &in_server(config::SERVER),
-        pki::certificate_pem(&server.certificate_der).as_bytes(),
+        dsi_pki::certificate_pem(&server.certificate_der).as_bytes(),
     )?;
     files::write_public(
         &in_server(config::CONFIG),
@@ -271,7 +271,7 @@ pub(crate) fn server_name(address: &ServerAddress) -> String {
         .collect();
     format!(
         "s-{}",
-        host.chars().take(pki::MAX_NAME - 2).collect::<String>()
+        host.chars().take(dsi_pki::MAX_NAME - 2).collect::<String>()
     )
 }
 

@@ -6,14 +6,15 @@
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use dsi_proto::address::ServerAddress;
-use dsi_proto::files::{self, FileError};
-use dsi_proto::pki::{self, Authority, Identity, PkiError, PrivateKey, Role};
-use dsi_proto::tls::{self, ClientCredentials, ConnectError, CredentialError, OwnCredentials};
-use dsi_proto::token::JoinToken;
-use dsi_proto::v1::enrolment_client::EnrolmentClient;
-use dsi_proto::v1::{JoinServerRequest, JoinServerResponse};
-use dsi_proto::{secrets, servers};
+use dsi_api::v1::enrolment_client::EnrolmentClient;
+use dsi_api::v1::{JoinServerRequest, JoinServerResponse};
+use dsi_enrolment::token::JoinToken;
+use dsi_pki::{Authority, Identity, PkiError, PrivateKey, Role};
+use dsi_storage::files::{self, FileError};
+use dsi_storage::secrets;
+use dsi_transport::address::ServerAddress;
+use dsi_transport::servers;
+use dsi_transport::tls::{self, ClientCredentials, ConnectError, CredentialError, OwnCredentials};
 use uuid::Uuid;
 use zeroize::Zeroizing;
 
@@ -121,10 +122,10 @@ pub async fn join(
     if let Some(ca_key) = &ca_key {
         write(config::CA_KEY, true, &ca_key.to_pem())?;
     }
-    write(config::CA, false, &pki::certificate_pem(&ca_der))?;
-    write(config::ROOTS, false, &pki::certificate_pem(&roots_der))?;
+    write(config::CA, false, &dsi_pki::certificate_pem(&ca_der))?;
+    write(config::ROOTS, false, &dsi_pki::certificate_pem(&roots_der))?;
     write(config::SERVER_KEY, true, &own.key.to_pem())?;
-    let certificate = pki::certificate_pem(&own.certificate_der);
+    let certificate = dsi_pki::certificate_pem(&own.certificate_der);
     write(config::SERVER, false, &certificate)?;
     if !directory.join(config::CONFIG).exists() {
         write(config::CONFIG, false, &config::template(address.port()))?;
@@ -159,7 +160,7 @@ fn check(
         true => response.ca_der.clone(),
         false => response.roots_der,
     };
-    if !pki::overlap(&roots_der, &token.ca_der) {
+    if !dsi_pki::overlap(&roots_der, &token.ca_der) {
         return Err(JoinError::Answer("it names another CA than the token"));
     }
     if response.anchor_der != token.anchor_der {

@@ -3,9 +3,9 @@
 
 use std::path::Path;
 
-use dsi_proto::address::ServerAddress;
-use dsi_proto::servers;
-use dsi_proto::tls::{self, ClientCredentials, ConnectError, CredentialError};
+use dsi_transport::address::ServerAddress;
+use dsi_transport::servers;
+use dsi_transport::tls::{self, ClientCredentials, ConnectError, CredentialError};
 
 use crate::config;
 use crate::error::{StartError, StoreError};

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::SystemTime;
 
-use dsi_proto::files::{self, FileError};
-use dsi_proto::pki::{self, Identity, PkiError};
+use dsi_pki::{Identity, PkiError};
+use dsi_storage::files::{self, FileError};
 
 use crate::config;
 use crate::error::StartError;
@@ -30,10 +30,10 @@ pub enum RenewError {
 /// See [`RenewError`]; the file stays as it was.
 pub fn renew_administrator(directory: &Path, file: &Path) -> Result<Identity, RenewError> {
     let ca = Ca::read(directory)?;
-    let former = pki::chain_from_pem(&files::read(file, config::MAX_FILE)?)?;
+    let former = dsi_pki::chain_from_pem(&files::read(file, config::MAX_FILE)?)?;
     let renewed =
         ca.issuer()
             .renew_administrator(&former, &ca.credentials.roots_der, SystemTime::now())?;
-    files::write_public(file, pki::certificate_pem(&renewed).as_bytes())?;
+    files::write_public(file, dsi_pki::certificate_pem(&renewed).as_bytes())?;
     Ok(Identity::of_certificate(&renewed)?)
 }

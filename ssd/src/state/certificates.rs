@@ -7,7 +7,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use dsi_proto::pki::{self, Life, PkiError, RootId};
+use dsi_pki::{Lifetime, PkiError, RootId};
 use serde::{Deserialize, Serialize};
 
 use super::{Change, Node, Outcome, Rejection, SnId, State};
@@ -29,9 +29,9 @@ pub struct Certificate {
 impl Certificate {
     /// What matters of a certificate that the handshake has verified.
     pub fn of(der: &[u8]) -> Result<Self, PkiError> {
-        let Life { made, ends, .. } = Life::of_certificate(der)?;
-        let key = pki::key_sha256(der)?;
-        let root = (pki::split(der)?.len() > 1).then_some(RootId::of(der)?);
+        let Lifetime { made, ends, .. } = Lifetime::of_certificate(der)?;
+        let key = dsi_pki::key_sha256(der)?;
+        let root = (dsi_pki::split(der)?.len() > 1).then_some(RootId::of(der)?);
         Ok(Self {
             key,
             made,

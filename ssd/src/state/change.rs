@@ -1,6 +1,6 @@
 //! The changes that an accepted command makes, and how they are applied to the state.
 
-use dsi_proto::signers::Signers;
+use dsi_bundle::signers::Signers;
 
 use super::administrators::Administrators;
 use super::journal::Line;

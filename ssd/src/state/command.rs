@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use dsi_api::v1::SignerChange;
 use dsi_engine::Phase;
-use dsi_proto::v1::SignerChange;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 

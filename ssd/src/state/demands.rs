@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use dsi_proto::attestation::{Certified, Tpm};
+use dsi_enrolment::attestation::{Certified, Tpm};
 use serde::{Deserialize, Serialize};
 
 /// What is asked of a node; by default nothing.

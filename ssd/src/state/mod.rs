@@ -38,7 +38,7 @@ pub use tokens::Token;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use dsi_proto::signers::Signers;
+use dsi_bundle::signers::Signers;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 

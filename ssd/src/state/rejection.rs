@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use dsi_proto::signers::SignersFault;
+use dsi_bundle::signers::SignersError;
 use uuid::Uuid;
 
 use super::administrators::{AdministratorsRejection, NotAllowed};
@@ -278,7 +278,7 @@ pub enum Rejection {
     },
     /// The change of the signers is not believed.
     #[error(transparent)]
-    Signers(Box<SignersFault>),
+    Signers(Box<SignersError>),
     /// A policy was applied while the signers were about to change, or the other way round.
     #[error("the policy in force or its signers have changed meanwhile: begin again")]
     Overtaken,

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use dsi_proto::address::ServerAddress;
+use dsi_transport::address::ServerAddress;
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq as _;
 

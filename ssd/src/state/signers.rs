@@ -1,8 +1,8 @@
 //! The policy signers, and how they change.
 
+use dsi_api::v1::SignerChange;
+use dsi_bundle::signers::Signers;
 use dsi_engine::SignerSet;
-use dsi_proto::signers::Signers;
-use dsi_proto::v1::SignerChange;
 
 use super::{Change, Outcome, Rejection, State};
 

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsi_proto::tls::ClientConfig;
+use dsi_transport::tls::ClientConfig;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 use uuid::Uuid;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use dsi_proto::address::ServerAddress;
-use dsi_proto::delta::Parts;
-use dsi_proto::v1::{PolicyBundle, PolicyDelta};
+use dsi_api::v1::{PolicyBundle, PolicyDelta};
+use dsi_bundle::delta::Parts;
+use dsi_transport::address::ServerAddress;
 use parking_lot::RwLockReadGuard;
 use tokio::sync::{mpsc, watch};
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use dsi_proto::address::ServerAddress;
+use dsi_transport::address::ServerAddress;
 
 use super::disk::Disk;
 use crate::error::StoreError;

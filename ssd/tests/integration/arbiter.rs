@@ -6,17 +6,17 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, SystemTime};
 
-use dsi_proto::address::ServerAddress;
-use dsi_proto::peers::peers_client::PeersClient;
-use dsi_proto::peers::{self, AppendRequest, CertifyRequest, append_response};
-use dsi_proto::pki::{self, Authority, Identity, PrivateKey};
-use dsi_proto::profile::Profile;
-use dsi_proto::servers;
-use dsi_proto::tls::{self, ClientCredentials, OwnCredentials};
-use dsi_proto::token::{JoinToken, Joining};
-use dsi_proto::v1::admin_client::AdminClient;
-use dsi_proto::v1::enrolment_client::EnrolmentClient;
-use dsi_proto::v1::{self, ServerInfo};
+use dsi_api::peers::peers_client::PeersClient;
+use dsi_api::peers::{self, AppendRequest, CertifyRequest, append_response};
+use dsi_api::v1::admin_client::AdminClient;
+use dsi_api::v1::enrolment_client::EnrolmentClient;
+use dsi_api::v1::{self, ServerInfo};
+use dsi_enrolment::token::{JoinToken, Joining};
+use dsi_pki::{Authority, Identity, PrivateKey};
+use dsi_transport::address::ServerAddress;
+use dsi_transport::profile::Profile;
+use dsi_transport::servers;
+use dsi_transport::tls::{self, ClientCredentials, OwnCredentials};
 use redb::{Database, ReadableDatabase as _, ReadableTableMetadata as _, TableDefinition};
 use rustix::process::{Pid, Signal, kill_process};
 use ssd::error::StoreError;
@@ -326,7 +326,7 @@ async fn arbiter_has_its_certificate_renewed_by_a_server() {
     let read = |member: &Member, name: &str| std::fs::read(member.directory.join(name)).unwrap();
     let certificate = |member: &Member, name: &str| {
         let pem = read(member, name);
-        pki::certificate_from_pem(&pem).unwrap()
+        dsi_pki::certificate_from_pem(&pem).unwrap()
     };
     let key = |member: &Member, name: &str| PrivateKey::from_pem(&read(member, name)).unwrap();
     let authority = Authority::load(certificate(&a, "ca.pem"), key(&a, "ca.key")).unwrap();
@@ -335,7 +335,7 @@ async fn arbiter_has_its_certificate_renewed_by_a_server() {
     let own = key(&arbiter, "server.key");
     let old = authority.issue_server(&identity, &[], &own, then).unwrap();
     let path = arbiter.directory.join("server.pem");
-    std::fs::write(path, pki::certificate_pem(&old)).unwrap();
+    std::fs::write(path, dsi_pki::certificate_pem(&old)).unwrap();
 
     arbiter.start();
     let renewed = until("it is renewed", async || {
@@ -343,7 +343,7 @@ async fn arbiter_has_its_certificate_renewed_by_a_server() {
         (now != old).then_some(now)
     })
     .await;
-    assert!(pki::not_after(&renewed).unwrap() > pki::not_after(&old).unwrap());
+    assert!(dsi_pki::not_after(&renewed).unwrap() > dsi_pki::not_after(&old).unwrap());
     assert_eq!(Identity::of_certificate(&renewed).unwrap(), identity);
     cluster.until_votes(1).await;
 }
@@ -351,7 +351,7 @@ async fn arbiter_has_its_certificate_renewed_by_a_server() {
 /// Calls a member as another one, with the credentials in that one's directory.
 fn peer(of: &Member, is_arbiter: bool, by: &Member) -> PeersClient<Channel> {
     let read = |name: &str| std::fs::read(by.directory.join(name)).unwrap();
-    let certificate = |name: &str| pki::certificate_from_pem(&read(name)).unwrap();
+    let certificate = |name: &str| dsi_pki::certificate_from_pem(&read(name)).unwrap();
     let caller = ClientCredentials {
         ca_der: certificate("ca.pem"),
         own: Some(OwnCredentials {
@@ -470,7 +470,7 @@ async fn servers_and_arbiter_come_under_the_next_root_and_survive_a_loss() {
     let install = async |server: &Member| {
         let request = ca::request(&server.directory).unwrap();
         let issuer = root.issue_issuer(request.as_bytes(), SystemTime::now());
-        let pem = pki::certificate_pem(&issuer.unwrap());
+        let pem = dsi_pki::certificate_pem(&issuer.unwrap());
         until("it knows the root", async || {
             ca::install(&server.directory, pem.as_bytes()).ok()
         })
@@ -509,7 +509,7 @@ async fn servers_and_arbiter_come_under_the_next_root_and_survive_a_loss() {
         .administer(
             "it is not taken back while a server is away",
             async |mut admin| {
-                let id = pki::RootId::of(root_der).unwrap().to_string();
+                let id = dsi_pki::RootId::of(root_der).unwrap().to_string();
                 let refused = admin
                     .retire_root(v1::RetireRootRequest { id, force: true })
                     .await

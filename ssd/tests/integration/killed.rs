@@ -9,9 +9,9 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant, SystemTime};
 
-use dsi_proto::profile::Profile;
-use dsi_proto::token::{JoinToken, Joining};
-use dsi_proto::v1::{self, admin_client::AdminClient};
+use dsi_api::v1::{self, admin_client::AdminClient};
+use dsi_enrolment::token::{JoinToken, Joining};
+use dsi_transport::profile::Profile;
 use smd::join::{Applicant, join};
 use smd::persist::Directory;
 use smd::renewal;

@@ -9,7 +9,8 @@ use std::{
 };
 
 use clap::Args;
-use dsi_proto::{attestation::Tpm, token::Joining, v1};
+use dsi_api::v1;
+use dsi_enrolment::{attestation::Tpm, token::Joining};
 use serde::Serialize;
 
 use crate::{

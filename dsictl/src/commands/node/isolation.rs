@@ -8,7 +8,7 @@ use std::{
 };
 
 use clap::Args;
-use dsi_proto::v1;
+use dsi_api::v1;
 use serde::Serialize;
 use tokio::time::Instant;
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use dsi_advisor::policy::NamedPolicy;
-use dsi_proto::policy::MAX_CONFIRM;
+use dsi_bundle::policy::MAX_CONFIRM;
 
 use super::{
     delivery::{Content, Delivery, Trial, TrialOption, Waiting, next_version},

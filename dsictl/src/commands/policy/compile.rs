@@ -7,7 +7,9 @@ use std::{
 };
 
 use clap::Args;
-use dsi_proto::{files, profile::Profile, signature};
+use dsi_bundle::signature;
+use dsi_storage::files;
+use dsi_transport::profile::Profile;
 use dsp_schema::Faults;
 use serde::Serialize;
 use uuid::Uuid;

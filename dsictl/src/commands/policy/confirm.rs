@@ -9,7 +9,7 @@ use std::{
 
 use clap::Args;
 use dsi_advisor::{text::printable, time::moment_ms};
-use dsi_proto::v1;
+use dsi_api::v1;
 use serde::Serialize;
 
 use super::{

@@ -7,7 +7,7 @@ use std::{
 };
 
 use dsi_advisor::time::moment_ms;
-use dsi_proto::v1;
+use dsi_api::v1;
 use serde::Serialize;
 
 use crate::{

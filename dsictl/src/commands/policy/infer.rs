@@ -8,7 +8,7 @@ use std::{
 
 use clap::Args;
 use dsi_advisor::infer::{self, Left, Zone};
-use dsi_proto::files;
+use dsi_storage::files;
 use dsp_schema::encoding;
 use serde::Serialize;
 

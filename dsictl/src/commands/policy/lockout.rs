@@ -10,7 +10,7 @@ use dsi_advisor::{
     policy::NamedPolicy,
     time::now,
 };
-use dsi_proto::v1;
+use dsi_api::v1;
 use dsp_schema::foresight::{Compiled, cut_off};
 
 use crate::{

@@ -9,7 +9,8 @@ use std::{
 };
 
 use dsi_advisor::event::denial::{Denial, EventError};
-use dsi_proto::{files::FileError, v1};
+use dsi_api::v1;
+use dsi_storage::files::FileError;
 
 use crate::{
     client::{names::NameCache, session::Session},

@@ -8,7 +8,8 @@ use std::{
 
 use clap::Args;
 use dsi_advisor::text::printable;
-use dsi_proto::{files, v1};
+use dsi_api::v1;
+use dsi_storage::files;
 use dsp_schema::files::File;
 use serde::Serialize;
 

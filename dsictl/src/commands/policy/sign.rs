@@ -10,7 +10,8 @@ use std::{
 
 use clap::Args;
 use dsi_advisor::{policy::NamedPolicy, text::printable};
-use dsi_proto::{policy::MAX_TRIAL, signers::add_signature, v1};
+use dsi_api::v1;
+use dsi_bundle::{policy::MAX_TRIAL, signers::add_signature};
 use prost::Message as _;
 use serde::Serialize;
 

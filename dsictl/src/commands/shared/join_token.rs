@@ -8,10 +8,8 @@ use std::{
 };
 
 use dsi_advisor::time::moment_ms;
-use dsi_proto::{
-    files,
-    token::{JoinToken, Joining, TokenSecret},
-};
+use dsi_enrolment::token::{JoinToken, Joining, TokenSecret};
+use dsi_storage::files;
 use serde::Serialize;
 
 use crate::{

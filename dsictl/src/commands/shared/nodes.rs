@@ -4,7 +4,7 @@
 use std::io::{self, Write};
 
 use dsi_advisor::time::{self, moment_ms};
-use dsi_proto::v1;
+use dsi_api::v1;
 use serde::Serialize;
 
 use crate::output;

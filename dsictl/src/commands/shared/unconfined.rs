@@ -4,7 +4,7 @@
 use std::io::{self, Write};
 
 use dsi_advisor::text::printable;
-use dsi_proto::v1::{self, UnconfinedCause, admin_client::AdminClient};
+use dsi_api::v1::{self, UnconfinedCause, admin_client::AdminClient};
 use serde::Serialize;
 use tonic::transport::Channel;
 

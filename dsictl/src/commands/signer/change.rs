@@ -4,11 +4,9 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use dsi_proto::{
-    files,
-    signers::{Named, add_signature},
-    v1,
-};
+use dsi_api::v1;
+use dsi_bundle::signers::{NamedSigner, add_signature};
+use dsi_storage::files;
 use prost::Message as _;
 
 use super::submit::{Plan, Step, WaitForNodes, named, next, parse, sign, submit};
@@ -40,12 +38,12 @@ pub struct SignerAdd {
 pub fn add(arguments: &SignerAdd, profile: &Path, output: &Output) -> Result<(), Failure> {
     let path = &arguments.certificate;
     let certificate_der = signing_key::certificate(path, &files::read(path, MAX_FILE)?)?;
-    let edit = |list: &mut Vec<Named>| {
+    let edit = |list: &mut Vec<NamedSigner>| {
         let name = arguments.name.clone();
         if list.iter().any(|signer| signer.name == name) {
             return Err(Failure::SignerNamed { name });
         }
-        list.push(Named {
+        list.push(NamedSigner {
             name,
             certificate_der,
         });
@@ -70,7 +68,7 @@ pub struct SignerRevoke {
 
 /// `dsictl signer revoke`
 pub fn revoke(arguments: &SignerRevoke, profile: &Path, output: &Output) -> Result<(), Failure> {
-    let edit = |list: &mut Vec<Named>| {
+    let edit = |list: &mut Vec<NamedSigner>| {
         let known: Vec<_> = list.iter().map(|signer| signer.name.clone()).collect();
         list.retain(|signer| signer.name != arguments.name);
         if list.len() == known.len() {
@@ -106,7 +104,7 @@ fn change(
     needed: Option<u8>,
     waiting: &WaitForNodes,
     output: &Output,
-    edit: impl FnOnce(&mut Vec<Named>) -> Result<(), Failure>,
+    edit: impl FnOnce(&mut Vec<NamedSigner>) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let session = Session::open(profile)?;
     let signer = session.signer()?;

@@ -7,10 +7,8 @@ use std::{
 };
 
 use clap::Args;
-use dsi_proto::{
-    files, pki,
-    signature::{self, Signer},
-};
+use dsi_bundle::signature::{self, Signer};
+use dsi_storage::files;
 use serde::Serialize;
 
 use crate::{
@@ -59,7 +57,7 @@ pub fn write(directory: &Path, suffix: &str, signer: &Signer) -> Result<[PathBuf
         return Err(Failure::InTheWay { path: path.clone() });
     }
     files::write_private(&paths[0], signer.key_pem().as_bytes())?;
-    let pem = pki::certificate_pem(signer.certificate_der());
+    let pem = dsi_pki::certificate_pem(signer.certificate_der());
     files::write_public(&paths[1], pem.as_bytes())?;
     Ok(paths)
 }

@@ -6,7 +6,7 @@ use std::{
     path::Path,
 };
 
-use dsi_proto::signers::{Named, SignersFault};
+use dsi_bundle::signers::{NamedSigner, SignersError};
 use serde::Serialize;
 
 use crate::{
@@ -36,13 +36,13 @@ pub struct List {
 impl List {
     pub(super) fn of(
         (version, needed): (u64, usize),
-        signers: &[Named],
+        signers: &[NamedSigner],
         own: Option<&[u8]>,
     ) -> Result<Self, Failure> {
         let listed = signers.iter().map(|signer| {
             let info = signer.info().map_err(|source| {
                 let name = signer.name.clone();
-                Failure::Signers(SignersFault::Certificate { name, source })
+                Failure::Signers(SignersError::Certificate { name, source })
             })?;
             Ok(Listed {
                 name: signer.name.clone(),

@@ -4,7 +4,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use dsi_proto::{signature::Signer, signers::Named, v1};
+use dsi_api::v1;
+use dsi_bundle::{signature::Signer, signers::NamedSigner};
 
 use super::{
     create::{made, write},
@@ -74,7 +75,9 @@ pub fn rotate(arguments: &SignerRotate, profile: &Path, output: &Output) -> Resu
             write(session.directory(), NEXT, &new)?;
             new
         };
-        let is = |signer: &Signer, named: &Named| named.certificate_der == signer.certificate_der();
+        let is = |signer: &Signer, named: &NamedSigner| {
+            named.certificate_der == signer.certificate_der()
+        };
         // Others may have agreed to it since.
         let mut in_force = signers.list().iter().any(|named| is(&new, named));
         if !in_force {

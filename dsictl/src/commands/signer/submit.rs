@@ -8,13 +8,13 @@ use std::{
 };
 
 use clap::Args;
-use dsi_engine::SignerSet;
-use dsi_proto::{
-    files,
+use dsi_api::v1;
+use dsi_bundle::{
     signature::{self, SignatureError, Signer},
-    signers::{Named, Signers, SignersFault},
-    v1,
+    signers::{NamedSigner, Signers, SignersError},
 };
+use dsi_engine::SignerSet;
+use dsi_storage::files;
 use prost::Message as _;
 use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
@@ -55,11 +55,11 @@ impl Plan {
     pub(super) fn of(signers: &Signers, set: &[u8], own: Option<&[u8]>) -> Result<Self, Failure> {
         let set = parse(set)?;
         let (before, after) = (signers.list(), named(&set));
-        let names = |list: &[Named], is: &dyn Fn(&Named) -> bool| {
+        let names = |list: &[NamedSigner], is: &dyn Fn(&NamedSigner) -> bool| {
             let these = list.iter().filter(|signer| is(signer));
             these.map(|signer| signer.name.clone()).collect::<Vec<_>>()
         };
-        let has = |list: &[Named], name: &str| list.iter().any(|signer| signer.name == name);
+        let has = |list: &[NamedSigner], name: &str| list.iter().any(|signer| signer.name == name);
         Ok(Self {
             added: names(&after, &|signer| !has(before, &signer.name)),
             revoked: names(before, &|signer| !has(&after, &signer.name)),
@@ -98,8 +98,8 @@ pub fn parse(set: &[u8]) -> Result<SignerSet<'_>, Failure> {
     SignerSet::parse(set).map_err(|fault| Failure::Signers(fault.into()))
 }
 
-pub fn named(set: &SignerSet<'_>) -> Vec<Named> {
-    set.signers().map(Named::from).collect()
+pub fn named(set: &SignerSet<'_>) -> Vec<NamedSigner> {
+    set.signers().map(NamedSigner::from).collect()
 }
 
 pub fn sign(signer: &Signer, set: &[u8]) -> Result<Vec<u8>, Failure> {
@@ -111,7 +111,7 @@ pub async fn next(
     session: &Session,
     client: &mut Client,
     needed: usize,
-    list: &[Named],
+    list: &[NamedSigner],
 ) -> Result<Vec<u8>, Failure> {
     let policy = in_force(session, client).await?;
     let image = policy
@@ -182,8 +182,8 @@ pub async fn submit(
         Ok(()) => {}
         // Some have signed, or those who are named have not yet.
         Err(
-            fault @ (SignersFault::NotAuthorised(SignatureError::TooFew { .. })
-            | SignersFault::NotProven(
+            fault @ (SignersError::NotAuthorised(SignatureError::TooFew { .. })
+            | SignersError::NotProven(
                 SignatureError::TooFew { .. } | SignatureError::Foreign { .. },
             )),
         ) => {

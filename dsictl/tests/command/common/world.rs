@@ -8,16 +8,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-use dsi_proto::{
+use dsi_api::v1::{
+    self, FromManager, ToManager, enrolment_client::EnrolmentClient, from_manager::Body,
+    manager_client::ManagerClient, to_manager,
+};
+use dsi_enrolment::token::{JoinToken, Joining};
+use dsi_pki::PrivateKey;
+use dsi_transport::{
     address::ServerAddress,
-    pki::PrivateKey,
     profile::Description,
     tls::{self, ClientCredentials, OwnCredentials},
-    token::{JoinToken, Joining},
-    v1::{
-        self, FromManager, ToManager, enrolment_client::EnrolmentClient, from_manager::Body,
-        manager_client::ManagerClient, to_manager,
-    },
 };
 use ssd::{
     clock::Clock,
@@ -224,7 +224,7 @@ impl Manager {
         let channel = tls::connect(&token.servers, &credentials).await.unwrap();
         let (out, queue) = mpsc::channel(16);
         let hello = v1::Hello {
-            protocol: dsi_proto::PROTOCOL,
+            protocol: dsi_api::PROTOCOL,
             image_format: dsi_engine::image::FORMAT,
             ..v1::Hello::default()
         };
@@ -234,7 +234,7 @@ impl Manager {
         .await
         .unwrap();
         let mut orders = ManagerClient::new(channel)
-            .max_decoding_message_size(dsi_proto::policy::MAX_MESSAGE)
+            .max_decoding_message_size(dsi_bundle::policy::MAX_MESSAGE)
             .sync(ReceiverStream::new(queue))
             .await
             .unwrap()

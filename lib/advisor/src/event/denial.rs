@@ -2,8 +2,8 @@
 //! A denial, parsed from the server's message, a line of JSON (`audit tail --json` or the server's audit file), or a line
 //! of the kernel log. Processes choose its strings, so display them only through [`printable`].
 
+use dsi_api::v1;
 use dsi_engine::{Phase, Reason, ScId, SnId};
-use dsi_proto::v1;
 use serde::{Deserialize, Serialize};
 
 use crate::text::printable;

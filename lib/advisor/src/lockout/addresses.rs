@@ -4,8 +4,8 @@
 
 use std::net::IpAddr;
 
+use dsi_api::v1;
 use dsi_engine::outside::{Address, IPV4_PREFIX};
-use dsi_proto::v1;
 use dsp_schema::RuleBody;
 
 use super::Warning;

@@ -9,8 +9,8 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
 
+use dsi_api::v1;
 use dsi_engine::{Phase, ScId, SnId, SystemPermission, instance::Instance};
-use dsi_proto::v1;
 use dsp_schema::foresight::{Compiled, Deed, End, Question, Set, When};
 
 use super::Warning;

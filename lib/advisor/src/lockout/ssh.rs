@@ -4,8 +4,8 @@
 
 use std::{fs, net::IpAddr};
 
+use dsi_api::v1;
 use dsi_engine::{ScId, SnId};
-use dsi_proto::v1;
 use dsp_schema::foresight::{Compiled, Deed, End, Question, Service, When};
 
 use crate::{policy::NamedPolicy, time::now};

@@ -5,7 +5,7 @@
 
 use std::time::Instant;
 
-use dsi_proto::token::{JoinToken, Joining};
+use dsi_enrolment::token::{JoinToken, Joining};
 use serde_json::Value;
 
 use crate::support::deployment::{

@@ -35,12 +35,12 @@ fn lost_connections_are_made_again_later_and_later_until_a_server_speaks() {
 fn events_wait_for_a_server_and_come_after_the_report() {
     let mut world = World::new();
     world.start(Stored::default());
-    let event = dsi_proto::netlink::Event {
+    let event = dsi_netlink::Event {
         id: 5,
         time_ns: 1,
         enforced: true,
-        reason: dsi_proto::netlink::Reason::NoPermission,
-        class: dsi_proto::netlink::Class::Network,
+        reason: dsi_netlink::Reason::NoPermission,
+        class: dsi_netlink::Class::Network,
         permission: "send".into(),
         sscid: 10,
         ssnid: 1,
@@ -58,7 +58,7 @@ fn events_wait_for_a_server_and_come_after_the_report() {
         suppressed: 0,
         hook: "h".into(),
         instance: 0x1234_5678_0bad_cafe,
-        phase: Some(dsi_proto::netlink::Phase::Installation),
+        phase: Some(dsi_netlink::Phase::Installation),
     };
     world.tell(Event::Notice(Notice::Denial(Box::new(event))));
     assert!(!world.machine.has_outgoing() && world.machine.next_outgoing().is_none());

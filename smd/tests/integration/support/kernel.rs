@@ -5,11 +5,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dsi_api::v1::SignerChange;
+use dsi_bundle::signers::Signers;
 use dsi_engine::image::FORMAT;
 use dsi_engine::{Image, ScId};
-use dsi_proto::netlink::{Event, Mode, NetlinkError, NodeEntry, Notice, Phase, Status, TxKey};
-use dsi_proto::signers::Signers;
-use dsi_proto::v1::SignerChange;
+use dsi_netlink::{Event, Mode, NetlinkError, NodeEntry, Notice, Phase, Status, TxKey};
 use parking_lot::{Condvar, Mutex};
 use smd::kernel::{Events, Kernel, KernelAccess};
 use smd::scan::{Process, Processes, ScanError};

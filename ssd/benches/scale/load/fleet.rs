@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use dsi_proto::delta;
-use dsi_proto::pki::{self, PrivateKey};
-use dsi_proto::policy;
-use dsi_proto::profile::Profile;
-use dsi_proto::servers;
-use dsi_proto::signers::Signers;
-use dsi_proto::tls::{ClientCredentials, OwnCredentials};
-use dsi_proto::v1::{self, FromManager, PolicyBundle, PolicyDelta, from_manager};
+use dsi_api::v1::{self, FromManager, PolicyBundle, PolicyDelta, from_manager};
+use dsi_bundle::delta;
+use dsi_bundle::policy;
+use dsi_bundle::signers::Signers;
+use dsi_pki::PrivateKey;
+use dsi_transport::profile::Profile;
+use dsi_transport::servers;
+use dsi_transport::tls::{ClientCredentials, OwnCredentials};
 use parking_lot::Mutex;
 use tokio::sync::{OnceCell, mpsc};
 use tokio::task::JoinSet;
@@ -125,7 +125,7 @@ impl Fleet {
         let credentials = ClientCredentials {
             ca_der: self.shared.profile.credentials.ca_der.clone(),
             own: Some(OwnCredentials {
-                certificate_der: pki::certificate_from_pem(member.certificate.as_bytes())?,
+                certificate_der: dsi_pki::certificate_from_pem(member.certificate.as_bytes())?,
                 key: PrivateKey::from_pem(member.key.as_bytes())?,
             }),
         };
@@ -247,7 +247,7 @@ impl Manager {
             said.map_err(|_| Lost::Unreachable)
         };
         say(from_manager::Body::Hello(v1::Hello {
-            protocol: dsi_proto::PROTOCOL,
+            protocol: dsi_api::PROTOCOL,
             software_version: "simulated".into(),
             module_version: "simulated".into(),
             policy_version: self.policy,

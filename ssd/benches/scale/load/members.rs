@@ -2,11 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use dsi_proto::pki::{self, PrivateKey};
-use dsi_proto::profile::Profile;
-use dsi_proto::v1::admin_client::AdminClient;
-use dsi_proto::v1::enrolment_client::EnrolmentClient;
-use dsi_proto::v1::{CreateJoinTokenRequest, JoinRequest};
+use dsi_api::v1::admin_client::AdminClient;
+use dsi_api::v1::enrolment_client::EnrolmentClient;
+use dsi_api::v1::{CreateJoinTokenRequest, JoinRequest};
+use dsi_pki::PrivateKey;
+use dsi_transport::profile::Profile;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
@@ -100,7 +100,7 @@ async fn join(number: usize, channel: Channel) -> Result<Member, Failure> {
     let mut enrolment = EnrolmentClient::new(channel);
     let joined = enrolment.join(request).await?.into_inner();
     Ok(Member {
-        certificate: pki::certificate_pem(&joined.certificate_der),
+        certificate: dsi_pki::certificate_pem(&joined.certificate_der),
         key: key.to_pem().to_string(),
     })
 }

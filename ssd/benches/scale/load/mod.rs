@@ -12,9 +12,9 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
-use dsi_proto::profile::Profile;
-use dsi_proto::v1::SetQuarantineRequest;
-use dsi_proto::v1::admin_client::AdminClient;
+use dsi_api::v1::SetQuarantineRequest;
+use dsi_api::v1::admin_client::AdminClient;
+use dsi_transport::profile::Profile;
 use ssd::ops::bootstrap::{self, NewCluster};
 
 use fleet::Fleet;

@@ -4,11 +4,11 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Instant;
 
-use dsi_proto::delta;
-use dsi_proto::profile::Profile;
-use dsi_proto::signature::{self, Signer};
-use dsi_proto::v1::admin_client::AdminClient;
-use dsi_proto::v1::{ApplyPolicyRequest, GetPolicyRequest, GetStatusRequest, PolicyBundle};
+use dsi_api::v1::admin_client::AdminClient;
+use dsi_api::v1::{ApplyPolicyRequest, GetPolicyRequest, GetStatusRequest, PolicyBundle};
+use dsi_bundle::delta;
+use dsi_bundle::signature::{self, Signer};
+use dsi_transport::profile::Profile;
 use dsp_schema::CompileInput;
 use tonic::transport::Channel;
 

@@ -7,10 +7,10 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
-use dsi_proto::profile::Profile;
-use dsi_proto::token::{JoinToken, Joining};
-use dsi_proto::v1::admin_client::AdminClient;
-use dsi_proto::v1::{CreateServerTokenRequest, ListServersRequest};
+use dsi_api::v1::admin_client::AdminClient;
+use dsi_api::v1::{CreateServerTokenRequest, ListServersRequest};
+use dsi_enrolment::token::{JoinToken, Joining};
+use dsi_transport::profile::Profile;
 use procfs::process::Process;
 use rustix::process::{Pid, Signal, kill_process};
 

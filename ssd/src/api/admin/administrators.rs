@@ -4,8 +4,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dsi_proto::token::TokenSecret;
-use dsi_proto::{pki, tls, v1};
+use dsi_api::v1;
+use dsi_enrolment::token::TokenSecret;
+use dsi_transport::tls;
 use sha2::{Digest as _, Sha256};
 use tonic::{Request, Response, Status};
 
@@ -99,7 +100,7 @@ impl AdminService {
         ttl: Duration,
     ) -> Result<v1::CreateAdministratorTokenResponse, Status> {
         let name = request.name;
-        pki::check_name(&name).map_err(invalid)?;
+        dsi_pki::check_name(&name).map_err(invalid)?;
         let roles = roles(&request.roles)?;
         let secret = TokenSecret::generate();
         let now_unix_ms = self.context.clock.unix_ms();

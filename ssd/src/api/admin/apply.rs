@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsi_proto::policy::MAX_CONFIRM;
-use dsi_proto::v1::{self, ApplyPolicyProgress};
+use dsi_api::v1::{self, ApplyPolicyProgress};
+use dsi_bundle::policy::MAX_CONFIRM;
 use tokio::sync::{broadcast, mpsc};
 use tonic::{Request, Response, Status};
 
@@ -267,7 +267,7 @@ impl AdminService {
         force: bool,
     ) -> Result<(), Status> {
         let format = accepted.image_format();
-        if format <= dsi_proto::UNREPORTED_IMAGE_FORMAT {
+        if format <= dsi_api::UNREPORTED_IMAGE_FORMAT {
             return Ok(());
         }
         let version = self.context.store.state().newest_policy();

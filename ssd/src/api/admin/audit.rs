@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dsi_proto::v1::{self, AuditEvent};
+use dsi_api::v1::{self, AuditEvent};
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;

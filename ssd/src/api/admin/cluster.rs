@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dsi_proto::v1;
+use dsi_api::v1;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 

@@ -1,6 +1,6 @@
 //! Starts a key rotation, and reports its progress.
 
-use dsi_proto::v1::{self, RotateKeysProgress};
+use dsi_api::v1::{self, RotateKeysProgress};
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status};
 

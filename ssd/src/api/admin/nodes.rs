@@ -1,7 +1,7 @@
 //! Lists, approves and removes nodes, and sets their ids and phases.
 
+use dsi_api::v1;
 use dsi_engine::Phase;
-use dsi_proto::v1;
 use tonic::{Request, Response, Status};
 
 use super::progress::{ResponseStream, having, report};

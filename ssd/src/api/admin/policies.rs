@@ -1,6 +1,6 @@
 //! Reads stored policies and their history.
 
-use dsi_proto::v1;
+use dsi_api::v1;
 use tonic::{Request, Response, Status};
 
 use super::service::AdminService;

@@ -1,6 +1,6 @@
 //! Quarantines a node, and restores it.
 
-use dsi_proto::v1::{self, SetQuarantineProgress, SetQuarantineRequest};
+use dsi_api::v1::{self, SetQuarantineProgress, SetQuarantineRequest};
 use tonic::{Request, Response, Status};
 
 use super::progress::{ResponseStream, having, report};

@@ -1,8 +1,8 @@
 //! The cluster's trusted roots: one, or two during a change. A root is not retired if that would lock out the caller.
 
-use dsi_proto::pki::{self, Identity, PkiError, Role, RootId};
-use dsi_proto::tls::{self, ClientCredentials};
-use dsi_proto::v1;
+use dsi_api::v1;
+use dsi_pki::{Identity, PkiError, Role, RootId};
+use dsi_transport::tls::{self, ClientCredentials};
 use tokio::task::JoinSet;
 use tonic::{Request, Response, Status};
 
@@ -90,7 +90,7 @@ impl AdminService {
 
     async fn describe(&self, roots_der: &[u8]) -> Result<Vec<v1::Root>, PkiError> {
         let founding = RootId::of(self.ca.borrow().founding.certificate_der())?;
-        let roots = pki::split(roots_der)?;
+        let roots = dsi_pki::split(roots_der)?;
         let mut list = Vec::new();
         for root in &roots {
             let id = RootId::of(root)?;
@@ -100,7 +100,7 @@ impl AdminService {
                 .filter(|node| node.certificate.and_then(|it| it.root).unwrap_or(founding) == id);
             list.push(v1::Root {
                 id: id.to_string(),
-                ends_unix_ms: pki::not_after(root)?.saturating_mul(1000),
+                ends_unix_ms: dsi_pki::not_after(root)?.saturating_mul(1000),
                 on_servers: id == founding,
                 nodes: under.map(|node| node.name.clone()).collect(),
                 servers: Vec::new(),
@@ -134,18 +134,19 @@ impl AdminService {
                 "a root's certificate may have {MAX_ROOT} bytes"
             )));
         }
-        pki::check_root(root).map_err(invalid)?;
+        dsi_pki::check_root(root).map_err(invalid)?;
         let id = RootId::of(root).map_err(invalid)?;
-        let act = act
-            .saying("root", id)
-            .saying("root_key", hex(&pki::key_sha256(root).map_err(invalid)?));
+        let act = act.saying("root", id).saying(
+            "root_key",
+            hex(&dsi_pki::key_sha256(root).map_err(invalid)?),
+        );
         let (decided, roots) = self.decided_roots();
         if id.is_among(&roots) || id.is_among(self.ca.borrow().founding.certificate_der()) {
             return Err(Status::already_exists(format!(
                 "the cluster has or had a root of this name, {id}"
             )));
         }
-        if pki::split(&roots).map_err(invalid)?.len() > 1 {
+        if dsi_pki::split(&roots).map_err(invalid)?.len() > 1 {
             return Err(Status::failed_precondition(
                 "the cluster has two roots already: `dsictl ca retire` one of them first",
             ));
@@ -169,7 +170,7 @@ impl AdminService {
                 "the cluster has no such root; `dsictl ca ls` lists them",
             ));
         };
-        let mut staying = pki::split(&roots).map_err(invalid)?;
+        let mut staying = dsi_pki::split(&roots).map_err(invalid)?;
         staying.remove(at);
         let Some(staying) = staying.pop() else {
             return Err(Status::failed_precondition(

@@ -1,7 +1,7 @@
 //! The methods of the `Admin` service. Each passes its request to the module of its resource.
 
-use dsi_proto::v1::admin_server::Admin;
-use dsi_proto::v1::{self, ApplyPolicyProgress, AuditEvent};
+use dsi_api::v1::admin_server::Admin;
+use dsi_api::v1::{self, ApplyPolicyProgress, AuditEvent};
 use tonic::{Request, Response, Status};
 
 use super::progress::ResponseStream;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use dsi_proto::token::TokenSecret;
-use dsi_proto::{pki, v1};
+use dsi_api::v1;
+use dsi_enrolment::token::TokenSecret;
 use sha2::{Digest as _, Sha256};
 use tonic::{Request, Response, Status};
 
@@ -56,7 +56,7 @@ impl AdminService {
         ttl: Duration,
     ) -> Result<v1::CreateServerTokenResponse, Status> {
         let name = request.name;
-        pki::check_name(&name).map_err(invalid)?;
+        dsi_pki::check_name(&name).map_err(invalid)?;
         let store = &self.context.store;
         if store.state().servers().members().len() >= MAX_SERVERS {
             return Err(Status::resource_exhausted(format!(

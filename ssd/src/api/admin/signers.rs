@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dsi_proto::v1;
+use dsi_api::v1;
 use sha2::{Digest as _, Sha256};
 use tonic::{Request, Response, Status};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use dsi_proto::token::TokenSecret;
-use dsi_proto::{pki, v1};
+use dsi_api::v1;
+use dsi_enrolment::token::TokenSecret;
 use sha2::{Digest as _, Sha256};
 use tonic::{Request, Response, Status};
 
@@ -49,7 +49,7 @@ impl AdminService {
         if approval {
             act = act.saying("approval", approval);
         }
-        pki::check_name(&name).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        dsi_pki::check_name(&name).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let ttl = life_of_token(ttl_seconds, MAX_TTL)?;
         let secret = TokenSecret::generate();
         let now_unix_ms = self.context.clock.unix_ms();

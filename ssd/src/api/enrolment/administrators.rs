@@ -1,8 +1,8 @@
 //! Enrols an administrator.
 
-use dsi_proto::pki::{self, Identity, PkiError};
-use dsi_proto::token::TokenSecret;
-use dsi_proto::v1::{JoinAdministratorRequest, JoinAdministratorResponse};
+use dsi_api::v1::{JoinAdministratorRequest, JoinAdministratorResponse};
+use dsi_enrolment::token::TokenSecret;
+use dsi_pki::{Identity, PkiError};
 use sha2::{Digest as _, Sha256};
 use tonic::Status;
 use zeroize::Zeroizing;
@@ -32,7 +32,7 @@ impl EnrolmentService {
             name,
             csr_der,
         } = request;
-        pki::check_name(&name).map_err(invalid)?;
+        dsi_pki::check_name(&name).map_err(invalid)?;
         let now_unix_ms = self.clock.unix_ms();
         let token = Zeroizing::new(token);
         let secret: Result<TokenSecret, _> = token.parse();
@@ -47,20 +47,20 @@ impl EnrolmentService {
         };
         let identity = Identity {
             cluster: cluster.uuid,
-            role: pki::Role::Administrator { name: name.clone() },
+            role: dsi_pki::Role::Administrator { name: name.clone() },
         };
         let issued = self.ca.borrow().issuer().issue_client_by_request(
             &identity,
             &name,
             &csr_der,
             self.clock.now(),
-            pki::LEAF_VALIDITY,
+            dsi_pki::LEAF_VALIDITY,
         );
         let certificate_der = issued.map_err(|error| match error {
             PkiError::Request(_) | PkiError::RequestKey => invalid(error),
             other => Status::internal(other.to_string()),
         })?;
-        let key = pki::key_sha256(&certificate_der);
+        let key = dsi_pki::key_sha256(&certificate_der);
         let key = key.map_err(|error| Status::internal(error.to_string()))?;
         let act = self.joining("JoinAdministrator", &name, from, &certificate_der);
         let command = act.saying("roles", roles).command(

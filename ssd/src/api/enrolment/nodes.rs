@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
-use dsi_proto::attestation::Challenge;
-use dsi_proto::pki::{self, Identity, PkiError, Role};
-use dsi_proto::token::TokenSecret;
-use dsi_proto::v1::{self, JoinRequest, JoinResponse};
+use dsi_api::v1::{self, JoinRequest, JoinResponse};
+use dsi_enrolment::attestation::Challenge;
+use dsi_enrolment::token::TokenSecret;
+use dsi_pki::{Identity, PkiError, Role};
 use sha2::{Digest as _, Sha256};
 use tonic::Status;
 use zeroize::Zeroizing;
@@ -78,7 +78,7 @@ impl EnrolmentService {
     ) -> Result<JoinResponse, Refused> {
         leadership::require(&self.store.standing()).map_err(|status| Refused(status, "other"))?;
         let name = request.name.clone();
-        pki::check_name(&name).map_err(invalid)?;
+        dsi_pki::check_name(&name).map_err(invalid)?;
         let now_unix_ms = self.clock.unix_ms();
         let text = Zeroizing::new(std::mem::take(&mut request.token));
         let secret: TokenSecret = text

@@ -1,7 +1,7 @@
 //! The methods of the `Enrolment` service. They log and count refused joins.
 
-use dsi_proto::v1::enrolment_server::Enrolment;
-use dsi_proto::v1::{
+use dsi_api::v1::enrolment_server::Enrolment;
+use dsi_api::v1::{
     self, FindLeaderRequest, FindLeaderResponse, JoinRequest, JoinResponse, JoinServerRequest,
     JoinServerResponse,
 };

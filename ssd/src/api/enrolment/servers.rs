@@ -1,9 +1,9 @@
 //! Enrols a server or an arbiter, and tells clients which server leads.
 
-use dsi_proto::address::ServerAddress;
-use dsi_proto::pki::{self, Identity, PkiError, Role};
-use dsi_proto::token::TokenSecret;
-use dsi_proto::v1::{FindLeaderResponse, JoinServerRequest, JoinServerResponse};
+use dsi_api::v1::{FindLeaderResponse, JoinServerRequest, JoinServerResponse};
+use dsi_enrolment::token::TokenSecret;
+use dsi_pki::{Identity, PkiError, Role};
+use dsi_transport::address::ServerAddress;
 use sha2::{Digest as _, Sha256};
 use tonic::Status;
 use zeroize::Zeroizing;
@@ -49,7 +49,7 @@ impl EnrolmentService {
             csr_der,
             address,
         } = request;
-        pki::check_name(&name).map_err(invalid)?;
+        dsi_pki::check_name(&name).map_err(invalid)?;
         let address: ServerAddress = address.parse().map_err(invalid)?;
         let now_unix_ms = self.clock.unix_ms();
         let token = Zeroizing::new(token);

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsi_proto::pki;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::alarms::Alarms;
@@ -41,7 +40,7 @@ impl EnrolmentService {
         Act {
             unix_ms: self.clock.unix_ms(),
             by: name.to_owned(),
-            key: pki::key_sha256(certificate).map_or_else(|_| String::new(), |key| hex(&key)),
+            key: dsi_pki::key_sha256(certificate).map_or_else(|_| String::new(), |key| hex(&key)),
             from,
             does: how.to_owned(),
             ..Act::default()

@@ -1,7 +1,7 @@
 //! Handles a manager's messages: its status, its audit events, and deltas that it could not use.
 
-use dsi_proto::v1::{self, FromManager, from_manager, to_manager};
-use dsi_proto::{AUDIT_BATCH, AUDIT_WINDOW};
+use dsi_api::v1::{self, FromManager, from_manager, to_manager};
+use dsi_api::{AUDIT_BATCH, AUDIT_WINDOW};
 use tokio::sync::{mpsc, watch};
 use tonic::{Code, Status, Streaming};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use dsi_proto::AUDIT_WINDOW;
-use dsi_proto::v1::{self, FromManager, from_manager, to_manager};
+use dsi_api::AUDIT_WINDOW;
+use dsi_api::v1::{self, FromManager, from_manager, to_manager};
 use tokio::sync::{mpsc, watch};
 use tonic::{Status, Streaming};
 
@@ -24,7 +24,7 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 pub const OUT_QUEUE: usize = 4;
 
 /// Oldest and newest protocol spoken here.
-const PROTOCOLS: std::ops::RangeInclusive<u32> = 2..=dsi_proto::PROTOCOL;
+const PROTOCOLS: std::ops::RangeInclusive<u32> = 2..=dsi_api::PROTOCOL;
 
 /// Takes a manager's first message; then serves it until either side ends the stream.
 pub async fn start(

@@ -1,6 +1,6 @@
 //! Sends a manager the node map, signers and policies that it lacks.
 
-use dsi_proto::v1::{self, to_manager};
+use dsi_api::v1::{self, to_manager};
 use tokio::sync::{mpsc, watch};
 use tonic::Status;
 

@@ -1,6 +1,6 @@
 //! What a manager has been sent, and what follows from that and the state: the next message. No I/O.
 
-use dsi_proto::v1::{self, to_manager};
+use dsi_api::v1::{self, to_manager};
 
 use crate::distribution::encode::Encoded;
 use crate::distribution::node_map::{self, NodeMapUpdate, Tag};

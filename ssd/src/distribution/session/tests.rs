@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsi_proto::v1::{self, to_manager};
+use dsi_api::v1::{self, to_manager};
 use tokio::sync::{mpsc, watch};
 use tonic::Status;
 use uuid::Uuid;

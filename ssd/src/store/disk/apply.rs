@@ -1,6 +1,6 @@
 //! Applies committed entries: decides each command, stores its changes, and then updates the state in memory.
 
-use dsi_proto::peers;
+use dsi_api::peers;
 use openraft::EntryPayload;
 use prost::Message as _;
 use redb::{Durability, ReadableTable as _, WriteTransaction};

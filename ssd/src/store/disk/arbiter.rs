@@ -3,7 +3,7 @@
 
 use std::io::{BufReader, Seek as _};
 
-use dsi_proto::peers::InstallHead;
+use dsi_api::peers::InstallHead;
 use openraft::EntryPayload;
 use prost::Message as _;
 use redb::{Durability, ReadableTable};

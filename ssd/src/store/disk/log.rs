@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
 
-use dsi_proto::peers;
+use dsi_api::peers;
 use openraft::{EntryPayload, LeaderId};
 use prost::Message as _;
 use redb::{Durability, ReadTransaction, ReadableTable as _, WriteTransaction};

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dsi_proto::delta;
-use dsi_proto::peers;
-use dsi_proto::v1::PolicyDelta;
+use dsi_api::peers;
+use dsi_api::v1::PolicyDelta;
+use dsi_bundle::delta;
 use prost::Message as _;
 use redb::{Durability, ReadTransaction, WriteTransaction};
 

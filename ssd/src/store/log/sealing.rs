@@ -3,8 +3,8 @@
 //!
 //! An arbiter that leads writes one blank entry of its own. It is the only entry that is accepted unencrypted.
 
-use dsi_proto::peers::{self, InstallHead};
-use dsi_proto::seal::{Seal, Unsealed};
+use dsi_api::peers::{self, InstallHead};
+use dsi_storage::seal::{Seal, UnsealError as Unsealed};
 use openraft::EntryPayload;
 use prost::Message as _;
 
@@ -138,7 +138,7 @@ impl<'a> Pieces<'a> {
 
 #[cfg(test)]
 mod tests {
-    use dsi_proto::pki::PrivateKey;
+    use dsi_pki::PrivateKey;
     use openraft::LeaderId;
     use uuid::Uuid;
 

@@ -55,7 +55,7 @@ pub enum Proposal {
         command: Option<Box<Command>>,
         /// So many [`Proposal::Part`]s before it are the beginning of its files.
         parts: u32,
-        /// What follows them; [`peers::Files`](dsi_proto::peers::Files).
+        /// What follows them; [`peers::Files`](dsi_api::peers::Files).
         files: Vec<u8>,
     },
     /// A piece of what is too long for one entry.

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dsi_proto::address::AddressError;
-use dsi_proto::peers::{self, entry};
+use dsi_api::peers::{self, entry};
+use dsi_transport::address::AddressError;
 use openraft::{EntryPayload, LeaderId};
 
 use super::types::{Entry, LogId, Membership, Proposal, StateMeta, StoredMembership, Vote};

@@ -6,9 +6,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsi_proto::address::ServerAddress;
-use dsi_proto::tls::ClientConfig;
-use dsi_proto::v1::PolicyDelta;
+use dsi_api::v1::PolicyDelta;
+use dsi_transport::address::ServerAddress;
+use dsi_transport::tls::ClientConfig;
 use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
 use openraft::{RaftMetrics, ServerState, SnapshotPolicy};
 use parking_lot::RwLockReadGuard;

@@ -5,14 +5,14 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dsi_proto::peers::peers_client::PeersClient;
-use dsi_proto::peers::{
+use dsi_api::peers::peers_client::PeersClient;
+use dsi_api::peers::{
     self, AppendRequest, AppendResponse, CertifyRequest, ElectRequest, InstallPart, append_response,
 };
-use dsi_proto::seal::Seal;
-use dsi_proto::tls;
-use dsi_proto::v1::enrolment_client::EnrolmentClient;
-use dsi_proto::v1::{GetRootsRequest, Roots};
+use dsi_api::v1::enrolment_client::EnrolmentClient;
+use dsi_api::v1::{GetRootsRequest, Roots};
+use dsi_storage::seal::Seal;
+use dsi_transport::tls;
 use openraft::error::{
     Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
 };

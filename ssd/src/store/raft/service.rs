@@ -4,13 +4,13 @@
 
 use std::sync::Arc;
 
-use dsi_proto::peers::peers_server::Peers;
-use dsi_proto::peers::{
+use dsi_api::peers::peers_server::Peers;
+use dsi_api::peers::{
     self, AppendRequest, AppendResponse, CertifyRequest, CertifyResponse, ElectRequest,
     ElectResponse, InstallPart, InstallResponse, append_response,
 };
-use dsi_proto::pki::{Identity, Role};
-use dsi_proto::seal::Seal;
+use dsi_pki::{Identity, Role};
+use dsi_storage::seal::Seal;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
 
-use dsi_proto::seal::Seal;
+use dsi_storage::seal::Seal;
 use openraft::Snapshot;
 use uuid::Uuid;
 

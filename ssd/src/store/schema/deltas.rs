@@ -1,6 +1,6 @@
 //! Rows of the table of policy deltas. The first one raises the format version.
 
-use dsi_proto::v1::PolicyDelta;
+use dsi_api::v1::PolicyDelta;
 use prost::Message as _;
 use redb::{ReadTransaction, WriteTransaction};
 

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dsi_proto::signers::Signers;
-use dsi_proto::v1::SignerChange;
+use dsi_api::v1::SignerChange;
+use dsi_bundle::signers::Signers;
 use serde::de::DeserializeOwned;
 
 use crate::state::administrators::Administrators;

@@ -5,7 +5,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use dsi_proto::{delta, peers};
+use dsi_api::peers;
+use dsi_bundle::delta;
 use prost::Message as _;
 use redb::{Database, ReadableDatabase as _, ReadableTable as _, TableDefinition};
 use uuid::Uuid;
@@ -741,7 +742,7 @@ async fn policies_that_are_kept_as_deltas_come_back_whole_here_and_on_another_se
 
     GroupStore::create_joined(&path("b.redb"), &cluster(), 2).unwrap();
     let other = open(&path("b.redb")).await.unwrap();
-    let of = |base_version| dsi_proto::v1::PolicyDelta {
+    let of = |base_version| dsi_api::v1::PolicyDelta {
         version: 3,
         base_version,
         ..Default::default()

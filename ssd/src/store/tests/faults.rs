@@ -11,8 +11,8 @@ use std::future::Future;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use dsi_proto::pki::PrivateKey;
-use dsi_proto::seal::Seal;
+use dsi_pki::PrivateKey;
+use dsi_storage::seal::Seal;
 use openraft::error::{
     ClientWriteError, Fatal, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
 };

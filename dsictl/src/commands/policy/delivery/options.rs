@@ -4,7 +4,7 @@
 use std::{str::FromStr, time::Duration};
 
 use clap::Args;
-use dsi_proto::policy::MAX_CONFIRM;
+use dsi_bundle::policy::MAX_CONFIRM;
 
 /// Whether a policy needs confirmation.
 #[derive(Debug, Args)]

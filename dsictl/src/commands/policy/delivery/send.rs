@@ -6,7 +6,9 @@ use std::{
     time::Duration,
 };
 
-use dsi_proto::{delta, files, v1};
+use dsi_api::v1;
+use dsi_bundle::delta;
+use dsi_storage::files;
 use prost::Message as _;
 use tokio::time::Instant;
 use tonic::{Code, Response, Status, Streaming};

@@ -4,12 +4,12 @@
 use std::{path::Path, time::Duration};
 
 use dsi_advisor::time::now;
-use dsi_engine::Image;
-use dsi_proto::{
+use dsi_api::v1;
+use dsi_bundle::{
     policy::VerifiedPolicy,
     signature::{self, Signer},
-    v1,
 };
+use dsi_engine::Image;
 use dsp_schema::Dsp;
 use ssd::policies;
 use uuid::Uuid;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use dsi_proto::v1;
+use dsi_api::v1;
 use tokio::time::{Instant, timeout_at};
 use tonic::Streaming;
 

@@ -7,9 +7,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::time::Instant;
 
+use dsi_bundle::signature::{self, Signer};
 use dsi_engine::ScId;
-use dsi_proto::netlink::{Mode, Netlink, Status, TxKey};
-use dsi_proto::signature::{self, Signer};
+use dsi_netlink::{Mode, Netlink, Status, TxKey};
 use dsp_schema::model::{Ends, Permissions, Rule, RuleBody, Whose};
 use dsp_schema::{CompileInput, Dsp, Nodes, Zones};
 use rustix::fs::{XattrFlags, setxattr};
