@@ -65,7 +65,7 @@ pub enum ConfigError {
     #[error("configuration: {0}")]
     File(#[from] FileError),
     /// The file is not text.
-    #[error("configuration {}: it is not UTF-8 text", .0.display())]
+    #[error("configuration {}: not valid UTF-8", .0.display())]
     Text(PathBuf),
     /// The file does not say what it should.
     #[error("configuration {}: {source}", path.display())]
@@ -117,7 +117,7 @@ impl TryFrom<String> for Validity {
         match humantime::parse_duration(&text) {
             Ok(time) if (SHORTEST..=dsi_pki::LEAF_VALIDITY).contains(&time) => Ok(Self(time)),
             Ok(_) => Err(
-                "certificates of nodes are good for two minutes at least, and for 365 days at most"
+                "the lifetime of node certificates must be between 2 minutes and 365 days"
                     .to_owned(),
             ),
             Err(error) => Err(no_time(&text, "90d", &error)),
@@ -127,7 +127,10 @@ impl TryFrom<String> for Validity {
 
 /// `key_lease = "30d"` or `key_lease = false`.
 #[derive(Clone, Debug, Deserialize)]
-#[serde(untagged, expecting = "ten minutes or more, as in `30d`, or false")]
+#[serde(
+    untagged,
+    expecting = "expected a duration of at least 10 minutes, such as `30d`, or false"
+)]
 enum LeaseSetting {
     For(Lease),
     Off(Off),
@@ -144,7 +147,7 @@ impl TryFrom<String> for Lease {
     fn try_from(text: String) -> Result<Self, String> {
         let time = humantime::parse_duration(&text).map_err(|error| error.to_string())?;
         let long_enough = (time >= SHORTEST_LEASE).then_some(Self(time));
-        long_enough.ok_or_else(|| "it is shorter than ten minutes".to_owned())
+        long_enough.ok_or_else(|| "must be at least 10 minutes".to_owned())
     }
 }
 
@@ -159,7 +162,7 @@ impl TryFrom<String> for Heartbeat {
     fn try_from(text: String) -> Result<Self, String> {
         match humantime::parse_duration(&text) {
             Ok(time) if (HEARTBEAT..=RAREST).contains(&time) => Ok(Self(time)),
-            Ok(_) => Err("`heartbeat` is a second at least, and three at most".to_owned()),
+            Ok(_) => Err("`heartbeat` must be between 1 and 3 seconds".to_owned()),
             Err(error) => Err(no_time(&text, "1s", &error)),
         }
     }
@@ -167,14 +170,14 @@ impl TryFrom<String> for Heartbeat {
 
 fn no_time(text: &str, example: &str, error: &humantime::DurationError) -> String {
     format!(
-        "`{}` is no time as in `{example}`: {error}",
+        "invalid duration `{}`: {error}; expected a value such as `{example}`",
         text.escape_debug()
     )
 }
 
 /// `metrics = "address:port"` or `metrics = false`.
 #[derive(Clone, Debug, Deserialize)]
-#[serde(untagged, expecting = "an address and port, or false")]
+#[serde(untagged, expecting = "expected an address and port, or false")]
 enum MetricsSetting {
     At(SocketAddr),
     Off(Off),
@@ -190,7 +193,7 @@ impl TryFrom<bool> for Off {
 
     fn try_from(on: bool) -> Result<Self, Self::Error> {
         if on {
-            Err("it is false, or has a value")
+            Err("expected a value or false, not true")
         } else {
             Ok(Self)
         }

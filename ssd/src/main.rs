@@ -159,20 +159,21 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
         Some(Command::Issuer(Issuer::Install { file })) => {
             ca::install(&arguments.dir, &files::read(file, MAX_FILE)?)?;
             tracing::info!(
-                "this server has its issuing CA; `dsictl ca ls` shows who has come under it"
+                "issuing CA installed; `dsictl ca ls` shows which servers and nodes have moved to its root"
             );
             Ok(())
         }
         Some(Command::Seal) => {
             let by = secrets::make_seal(&arguments.dir)?;
             tracing::info!(
-                "from the server's next start on its private keys are sealed by {by}; keep a backup, for they are lost with it"
+                "from its next start, the server seals its private keys with {by}; keep a backup, because the keys are \
+                 lost if the sealing key is lost"
             );
             Ok(())
         }
         Some(Command::RenewAdministrator(renew)) => {
             let renewed = renew_administrator(&arguments.dir, &renew.file)?;
-            tracing::info!(administrator = %renewed, file = %renew.file.display(), "the certificate was renewed");
+            tracing::info!(administrator = %renewed, file = %renew.file.display(), "administrator certificate renewed");
             Ok(())
         }
     }
@@ -190,7 +191,7 @@ fn run_restore(directory: &Path, arguments: &Restore) -> Result<(), Failure> {
         server = server.name,
         %address,
         directory = %directory.display(),
-        "this server is the only one of its cluster now; start it (`systemctl start ssd`), and add others"
+        "this server is now the only one in its cluster; start it with `systemctl start ssd`, then add other servers"
     );
     Ok(())
 }
@@ -201,12 +202,13 @@ fn run_recover(directory: &Path, force: bool) -> Result<(), Failure> {
     for other in answering {
         tracing::warn!(
             %other,
-            "this server answers: stop it now and remove its directory, it must never run again with what it has"
+            "another server is still running: stop it now and remove its directory; it must never run again with its \
+             old data"
         );
     }
     tracing::info!(
         server = server.name,
-        "this server is the only one of its cluster now; start it (`systemctl start ssd`), and add others"
+        "this server is now the only one in its cluster; start it with `systemctl start ssd`, then add other servers"
     );
     Ok(())
 }
@@ -214,7 +216,7 @@ fn run_recover(directory: &Path, force: bool) -> Result<(), Failure> {
 /// Before any socket and any other thread.
 fn claim_label() {
     if let Err(error) = label::claim() {
-        tracing::warn!(%error, "this process has no management ScID; a policy may cut it off");
+        tracing::warn!(%error, "failed to claim the management ScID; a policy may block this process");
     }
 }
 
@@ -242,7 +244,7 @@ fn run_join(directory: &Path, arguments: &Join) -> Result<(), Failure> {
         server = token.name,
         address = %arguments.address,
         directory = %directory.display(),
-        "this machine is {place} of the cluster; start it: `systemctl start ssd`, or `ssd` by hand"
+        "joined the cluster as {place}; start it with `systemctl start ssd`, or run `ssd`"
     );
     Ok(())
 }
@@ -256,7 +258,7 @@ fn run_server(arguments: &Arguments) -> Result<(), Failure> {
     claim_label();
     dsi_transport::resolve::persist_in(&config.directory);
     if let Err(error) = secrets::seal_up(&config.directory, &PRIVATE_KEYS, MAX_FILE) {
-        tracing::error!(%error, "keys stay on the disk unsealed");
+        tracing::error!(%error, "failed to seal the private keys; they remain unsealed on disk");
     }
     // Of its own, so that no signal is lost between two runs.
     let signals = Builder::new_multi_thread()
@@ -272,7 +274,9 @@ fn run_server(arguments: &Arguments) -> Result<(), Failure> {
             return Ok(());
         }
         // Dropped, the runtime has let go of all files and sockets.
-        tracing::info!("the module was loaded: beginning anew, with sockets of the management");
+        tracing::info!(
+            "kernel module loaded; restarting to reopen sockets with the management ScID"
+        );
     }
 }
 
@@ -281,16 +285,16 @@ async fn serve(config: &Config, run: CancellationToken) -> Result<(), Failure> {
     if let Some(name) = credentials::arbiter(&config.directory) {
         let arbiter = Arbiter::build(config, Clock::system()).await?;
         let address = arbiter.address()?;
-        tracing::info!(name, %address, directory = %config.directory.display(), "ssd votes as the arbiter");
-        service::ready(&format!("arbiter, answering servers on {address}"));
+        tracing::info!(name, %address, directory = %config.directory.display(), "ssd is listening as the arbiter");
+        service::ready(&format!("arbiter, listening on {address}"));
         tokio::spawn(service::watchdog(run.clone()));
         tokio::spawn(label::keep(run.clone()));
         return Ok(arbiter.run(run).await?);
     }
     let server = Server::build(config, Clock::system()).await?;
     let address = server.address()?;
-    tracing::info!(%address, metrics = ?server.metrics_address(), directory = %config.directory.display(), "ssd answers");
-    service::ready(&format!("answering on {address}"));
+    tracing::info!(%address, metrics = ?server.metrics_address(), directory = %config.directory.display(), "ssd is listening");
+    service::ready(&format!("listening on {address}"));
     tokio::spawn(service::watchdog(run.clone()));
     tokio::spawn(label::keep(run.clone()));
     Ok(server.run(run).await?)

@@ -56,7 +56,7 @@ impl Alarms {
             snid,
             from,
             reason,
-            "somebody was refused as this node: its key or token may have been copied"
+            "rejected a client that claimed to be this node; the node's key or token may have been copied"
         );
         let time_unix_ns = self.clock.unix_ms().saturating_mul(1_000_000);
         self.audit.note(AuditEvent {

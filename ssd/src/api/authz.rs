@@ -171,14 +171,16 @@ impl Keeper {
         S: Service<http::Request<Body>, Response = Answer, Error = Infallible>,
     {
         let caller = request.extensions().get::<Caller>().cloned();
-        let caller = caller.ok_or_else(|| Status::unauthenticated("the caller is not known"))?;
+        let caller =
+            caller.ok_or_else(|| Status::unauthenticated("the client is not authenticated"))?;
         let method = request.uri().path().rsplit('/').next().unwrap_or_default();
         let role = roles::needed(method)
-            .ok_or_else(|| Status::unimplemented("this server knows no such request"))?;
+            .ok_or_else(|| Status::unimplemented("this server does not support the request"))?;
         // What it thinks of itself is not enough: one that is cut off would tell what was so before.
         if !self.context.store.confirm().await {
             return Err(Status::unavailable(
-                "this server cannot make sure that it leads: most of those that vote do not answer it",
+                "no quorum: this server cannot confirm that it is the leader, because a majority of the voters is not \
+                 responding",
             ));
         }
         let act = Act {
@@ -287,7 +289,7 @@ impl Keeper {
             }
             tokio::select! {
                 changed = revisions.changed() => if changed.is_err() {
-                    return Status::unavailable("the server stops");
+                    return Status::unavailable("the server is shutting down");
                 },
                 () = tokio::time::sleep(LOOK) => {}
             }
@@ -309,7 +311,7 @@ impl Keeper {
         let act = act.saying("refusals_left_out", left_out);
         let command = act.refused(status.message());
         if let Err(error) = self.context.store.propose(command, None).await {
-            tracing::warn!(%error, "the journal does not say that an administrator was refused");
+            tracing::warn!(%error, "failed to record a denied administrator request in the journal");
         }
     }
 
@@ -386,5 +388,5 @@ pub(super) fn extension<E: Clone + Send + Sync + 'static, T>(
         .extensions()
         .get::<E>()
         .cloned()
-        .ok_or_else(|| Status::unauthenticated("the caller is not known"))
+        .ok_or_else(|| Status::unauthenticated("the client is not authenticated"))
 }

@@ -29,7 +29,7 @@ pub(super) fn addresses(texts: &[String]) -> Result<Vec<IpAddr>, Status> {
     let read = |text: &String| match text.parse::<IpAddr>() {
         Ok(address) => Ok(address.to_canonical()),
         Err(_) => Err(invalid(format!(
-            "`{}` is no IP address",
+            "invalid IP address `{}`",
             text.escape_debug()
         ))),
     };
@@ -51,7 +51,7 @@ pub(super) fn read(
         Some(v1::demands::Machine::Certified(v1::Certified { ca_der, name })) => {
             if ca_der.len() > MAX_CA || !(1..=MAX_HOST).contains(&name.len()) {
                 return Err(invalid(format!(
-                    "the machine's CAs may have {MAX_CA} bytes, and its name 1 to {MAX_HOST}"
+                    "the machine's CA certificates must be at most {MAX_CA} bytes, and its name 1 to {MAX_HOST} bytes"
                 )));
             }
             let cas = dsi_pki::split(&ca_der).map_err(invalid)?;

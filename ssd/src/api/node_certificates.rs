@@ -140,7 +140,7 @@ impl NodeCertificates {
         };
         match used {
             Ok(_) => {
-                tracing::info!(node = name, snid, "the node has another certificate");
+                tracing::info!(node = name, snid, "node switched to a new certificate");
                 Ok(())
             }
             Err(error) => {
@@ -186,11 +186,11 @@ impl NodeCertificates {
         let new = Certificate::of(&certificate_der);
         if new.is_ok_and(|new| new.key == former.key) {
             return Err(Status::invalid_argument(
-                "a certificate is renewed for a new key, and this is the former one",
+                "a certificate renewal requires a new key, but the request has the current one",
             ));
         }
         self.metrics.certificates_renewed.inc();
-        tracing::info!(node = name, snid, "certificate renewed");
+        tracing::info!(node = name, snid, "node certificate renewed");
         Ok(certificate_der)
     }
 
@@ -214,7 +214,7 @@ impl NodeCertificates {
         tracing::info!(
             snid = caller.snid,
             from = caller.from,
-            "secondary CA certified"
+            "secondary CA certificate issued"
         );
         Ok(issued)
     }
@@ -261,7 +261,7 @@ impl NodeCertificates {
         if quota.made == MOST {
             self.count("too-many");
             return Err(Status::resource_exhausted(format!(
-                "this node has had {MOST} certificates lately"
+                "rate limit reached: this node was issued {MOST} certificates recently"
             )));
         }
         quota.made += 1;
@@ -313,12 +313,12 @@ impl NodeCertificates {
                         snid,
                         policy,
                         from,
-                        "put in quarantine: somebody else has its former key"
+                        "node quarantined: another client has its previous key"
                     );
                 }
                 // He is refused in any case, and will come again.
                 Err(error) => {
-                    tracing::error!(node = name, snid, %error, "could not be put in quarantine");
+                    tracing::error!(node = name, snid, %error, "failed to quarantine the node");
                 }
             }
         });
@@ -369,7 +369,8 @@ pub fn moment(clock: &Clock, former: Option<&Certificate>) -> Result<SystemTime,
     let made = now.max(SystemTime::UNIX_EPOCH + next);
     match made > now + BEHIND {
         true => Err(Status::unavailable(
-            "this server's clock is behind that of the server which has made the node's certificate: set the clocks",
+            "this server's clock is behind that of the server that issued the node's certificate; synchronise the \
+             clocks",
         )),
         false => Ok(made),
     }

@@ -108,7 +108,7 @@ impl AcceptObserver for Silent {
     fn accepted(&self) {}
 
     fn refused(&self, why: &io::Error) {
-        tracing::debug!(%why, "a connection did not come about");
+        tracing::debug!(%why, "TLS handshake failed");
     }
 }
 
@@ -131,7 +131,7 @@ async fn keep(
             Ok::<_, Failure>(())
         };
         if let Err(error) = looked.await {
-            tracing::warn!(%error, "the arbiter's certificates could not be renewed");
+            tracing::warn!(%error, "failed to renew the arbiter's certificates");
             sleep(RETRY).await;
         }
         sleep(LOOK).await;
@@ -164,12 +164,16 @@ async fn newer(
         .certify(own.own.key.signing_request("arbiter")?)
         .await?;
     if Identity::of_certificate(&renewed)? != Identity::of_certificate(had)? {
-        return Err(PkiError::Identity("it is of somebody else").into());
+        return Err(
+            PkiError::Identity("the renewed certificate is for a different identity").into(),
+        );
     }
     if !RootId::of(&renewed)?.is_among(&own.roots_der) {
-        return Err(PkiError::Identity("its root is not known here yet").into());
+        return Err(
+            PkiError::Identity("the renewed certificate's root is not trusted here yet").into(),
+        );
     }
     own.replace(directory, renewed)?;
-    tracing::info!("the arbiter's certificate was renewed");
+    tracing::info!("arbiter certificate renewed");
     Ok(Some(own))
 }

@@ -155,6 +155,6 @@ impl AcceptObserver for Observer {
 
     fn refused(&self, why: &io::Error) {
         self.0.handshakes_failed.inc();
-        tracing::debug!(%why, "a connection did not come about");
+        tracing::debug!(%why, "TLS handshake failed");
     }
 }

@@ -43,7 +43,7 @@ impl Server {
         let mut ca = Ca::read(&config.directory)?;
         // A full disk does not prevent a start.
         if let Err(error) = ca.renew(&config.directory, &clock) {
-            tracing::warn!(%error, "the server's certificate could not be renewed");
+            tracing::warn!(%error, "failed to renew the server certificate");
         }
         let (tls, to_others) = ca.credentials.configs(&clock)?;
         let own = &ca.credentials.own;
@@ -154,7 +154,7 @@ impl Server {
                 Err(StoreError::Stopped.into())
             }
             () = drained => {
-                tracing::warn!("some connections did not end in time and are cut");
+                tracing::warn!("shutdown timed out; closing the remaining connections");
                 Ok(())
             }
         };

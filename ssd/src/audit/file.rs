@@ -62,14 +62,14 @@ impl LogFile {
                 tracing::error!(
                     %error,
                     path = %self.path.display(),
-                    "audit events cannot be written; managers keep theirs until they can"
+                    "failed to write audit events; managers keep their events until a write succeeds"
                 );
             }
             failed = true;
             std::thread::sleep(RETRY);
         }
         if failed {
-            tracing::info!(path = %self.path.display(), "audit events are written again");
+            tracing::info!(path = %self.path.display(), "writing of audit events resumed");
         }
     }
 

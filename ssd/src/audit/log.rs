@@ -42,23 +42,23 @@ pub struct AuditLimits {
 
 /// No more readers are taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{MAX_READERS} readers of the audit are connected, which is as many as a server takes")]
+#[error("too many audit readers: the server's limit is {MAX_READERS}")]
 pub struct TooManyReaders;
 
 /// Why the audit's files are not read.
 #[derive(Debug, thiserror::Error)]
 pub enum HistoryError {
     /// As many as may read them do.
-    #[error("{MAX_READING} others read the audit's files, which is as many as may; try again")]
+    #[error("too many clients are reading the audit files (the limit is {MAX_READING}); try again")]
     Busy,
     /// They cannot be.
-    #[error("the audit's files cannot be read: {0}")]
+    #[error("cannot read the audit files: {0}")]
     File(#[from] io::Error),
 }
 
 /// The audit ends before the batch was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the audit has ended")]
+#[error("the audit writer has stopped")]
 pub struct Ended;
 
 /// The cluster's audit log.

@@ -101,8 +101,10 @@ pub async fn drive(context: Context) {
         if let Some(epoch) = due {
             let command = Command::ActivateKeys { epoch };
             match context.store.propose(command, None).await {
-                Ok(_) => tracing::info!(epoch, "the new label keys are in use"),
-                Err(error) => tracing::error!(epoch, %error, "the new label keys cannot be used"),
+                Ok(_) => tracing::info!(epoch, "new label keys activated"),
+                Err(error) => {
+                    tracing::error!(epoch, %error, "failed to activate the new label keys")
+                }
             }
         }
         tokio::select! {

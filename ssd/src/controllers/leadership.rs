@@ -20,10 +20,10 @@ pub fn require(standing: &watch::Receiver<Standing>) -> Result<(), Status> {
     match &*standing.borrow() {
         Standing::Leads => Ok(()),
         Standing::Follows(Some(leader)) => Err(Status::unavailable(format!(
-            "this server does not lead, {leader} does"
+            "this server is not the leader; the leader is {leader}"
         ))),
         Standing::Follows(None) => Err(Status::unavailable(
-            "this server does not lead, and knows of none that does",
+            "this server is not the leader, and no leader is known",
         )),
         Standing::Failed => Err(Status::unavailable("this server's store has failed")),
     }
@@ -58,11 +58,11 @@ pub async fn send_on(context: Context) {
         let now = standing.borrow_and_update().clone();
         let leads = now == Standing::Leads;
         if leads && !led {
-            tracing::info!("this server leads");
+            tracing::info!("this server is now the leader");
         }
         if !leads {
             if led {
-                tracing::warn!("this server does not lead any more");
+                tracing::warn!("this server is no longer the leader");
             }
             context.hub.close();
         }

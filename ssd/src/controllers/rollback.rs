@@ -70,17 +70,12 @@ async fn take_back(context: &Context, version: u64, reason: Option<String>) {
     );
     match context.store.propose(command, None).await {
         Ok(Outcome::PolicyTakenBack { way_back }) => {
-            tracing::warn!(
-                version,
-                way_back,
-                why,
-                "the policy was not confirmed; its way back is in force"
-            );
+            tracing::warn!(version, way_back, why, "unconfirmed policy rolled back");
         }
         // An administrator was faster.
         Ok(_)
         | Err(ProposeError::Rejected(Rejection::TakenBack { .. } | Rejection::NotPending { .. })) =>
             {}
-        Err(error) => tracing::error!(version, %error, "the policy could not be taken back"),
+        Err(error) => tracing::error!(version, %error, "failed to roll back the policy"),
     }
 }

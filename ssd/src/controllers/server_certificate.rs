@@ -40,7 +40,7 @@ pub(crate) async fn keep(
         if let Some(fault) = fault.as_ref().filter(|_| fault != told) {
             tracing::error!(
                 fault,
-                "the server's certificates stay as they are; it is tried again and again"
+                "failed to update the server's certificates; keeping the current ones and retrying"
             );
         }
         told = fault;

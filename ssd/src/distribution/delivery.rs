@@ -180,13 +180,13 @@ async fn look_for(store: &dyn Store, turn: Arc<Semaphore>, (base, version): Pair
         let new = new.parts(version);
         let delta = delta::make(old.parts(base), new)?;
         let (len, whole) = (delta.encoded_len(), new.size());
-        tracing::debug!(base, version, len, whole, "a policy's delta was made");
+        tracing::debug!(base, version, len, whole, "policy delta computed");
         delta::is_worth_it(&delta, new).then(|| delta.encode_to_vec().into())
     });
     match made.await {
         Ok(made) => Some(made),
         Err(error) => {
-            tracing::error!(base, version, %error, "no delta could be made; the policy goes whole");
+            tracing::error!(base, version, %error, "failed to compute a delta; sending the full policy");
             Some(None)
         }
     }
@@ -197,11 +197,11 @@ async fn read(store: &dyn Store, version: u64) -> Option<Arc<PolicyFiles>> {
     match store.policy_files(version).await {
         Ok(Some(files)) => Some(files),
         Ok(None) => {
-            tracing::error!(version, "the policy's files are not in the store");
+            tracing::error!(version, "policy files are missing from the store");
             None
         }
         Err(error) => {
-            tracing::error!(version, %error, "the policy's files cannot be read");
+            tracing::error!(version, %error, "failed to read the policy files");
             None
         }
     }

@@ -29,16 +29,16 @@ impl fmt::Display for TooNew {
         if !self.old.is_empty() {
             write!(
                 f,
-                "; these nodes cannot enforce it: {}. Upgrade the packages dsi and dsi-module on them and reboot them, or \
-                 take them out with `dsictl node quarantine`",
+                "; these nodes cannot enforce it: {}; upgrade their dsi and dsi-module packages and reboot them, or \
+                 quarantine them with `dsictl node quarantine`",
                 listed(&self.old)
             )?;
         }
         if !self.offline.is_empty() {
             write!(
                 f,
-                "; these nodes are offline and not known to support it: {}. Wait for them, or use --force: a node that \
-                 returns with an old module then keeps its current policy until it is upgraded",
+                "; these nodes are offline and not known to support it: {}; wait for them, or use --force (a node that \
+                 returns with an old module then keeps its current policy until it is upgraded)",
                 listed(&self.offline)
             )?;
         }

@@ -56,7 +56,9 @@ fn revoke(store: &dyn Store, server: &OwnCredentials, signed: &mut Option<Revoca
     if !is_known {
         match Revocations::sign(version, snids, server) {
             Ok(revocations) => *signed = Some(revocations),
-            Err(error) => tracing::error!(%error, "managers get no revocations to pass on"),
+            Err(error) => {
+                tracing::error!(%error, "failed to sign the revocation list that managers pass on")
+            }
         }
     }
 }

@@ -45,24 +45,25 @@ pub enum PolicyError {
     #[error(transparent)]
     Fault(#[from] PolicyFault),
     /// Nothing that is believed comes of a delta. The whole policy may be fine.
-    #[error("no policy comes of the delta: {0}; send it whole")]
+    #[error("cannot use the policy delta: {0}; send the full policy")]
     Delta(String),
     /// The source is no policy.
-    #[error("the policy's source is not valid:\n{0}")]
+    #[error("invalid policy source:\n{0}")]
     Source(String),
     /// The source gives no image.
-    #[error("the policy's source cannot be compiled: {0}")]
+    #[error("cannot compile the policy source: {0}")]
     Compile(#[from] CompileError),
     /// It cuts off ports that none may.
     #[error(
-        "the policy would cut off a fail-safe port of the cluster: {}; let it through, or force the policy \
-         (`dsictl policy apply --force`)",
+        "the policy would block a fail-safe port of the cluster: {}; allow the port, or use `dsictl policy apply \
+         --force`",
         listed(.0)
     )]
     CutsOff(Vec<CutOff>),
     /// Its version leaves out many, and no policy could follow the highest one that there is.
     #[error(
-        "policy version {offered} is more than {MOST_AHEAD} above {newest}, the newest of this cluster; sign it as version {}",
+        "policy version {offered} is more than {MOST_AHEAD} above the cluster's newest version ({newest}); sign it as \
+         version {}",
         .newest.saturating_add(1)
     )]
     LeavesOut {
@@ -73,8 +74,8 @@ pub enum PolicyError {
     },
     /// Nodes have newer ones than the server, and would keep them.
     #[error(
-        "nodes have policy {nodes}, and would not take policy {offered}: this server's data are older than theirs. Restore a \
-         newer backup, or sign it as version {}, above theirs (`dsictl policy apply --force`)",
+        "nodes already have policy {nodes} and would reject policy {offered}: this server's data is out of date; \
+         restore a newer backup, or sign the policy as version {} with `dsictl policy apply --force`",
         .nodes.saturating_add(1)
     )]
     Passed {
@@ -85,7 +86,8 @@ pub enum PolicyError {
     },
     /// The image is another one.
     #[error(
-        "the image is not what its source compiles to (first difference at byte {at}); sign the image that the `dsictl` of this release makes"
+        "the policy image does not match its compiled source (first difference at byte {at}); sign an image compiled \
+         by the `dsictl` of this server's release"
     )]
     OtherImage {
         /// Offset of the first byte that differs.

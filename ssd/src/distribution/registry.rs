@@ -75,13 +75,13 @@ impl ManagerReport {
         let newer = [("policy", policy), ("policy signers", signers)]
             .into_iter()
             .filter(|(_, (its, ours))| its > ours)
-            .map(|(what, (its, ours))| format!("{what} {its}, and this server {ours}"))
+            .map(|(what, (its, ours))| format!("{what} version {its} (this server has {ours})"))
             .collect::<Vec<_>>();
         (!newer.is_empty()).then(|| {
             format!(
-                "the node has {}: this server's data are older, as after an old backup. If this is the only server, restore a \
-                 newer backup; otherwise remove it and add another",
-                newer.join("; ")
+                "the node has {}: this server's data is out of date, for example after restoring an old backup; if \
+                 this is the only server, restore a newer backup, otherwise remove it and add another",
+                newer.join(" and ")
             )
         })
     }
@@ -103,7 +103,8 @@ impl Live {
         let has_refused = self.report.refused_policy_version > self.report.policy_version;
         (has_refused && self.image_format < FORMAT).then(|| {
             format!(
-                "the node reads policy images only up to version {}: upgrade the packages dsi and dsi-module on it and reboot it",
+                "the node supports policy images only up to version {}; upgrade its dsi and dsi-module packages and \
+                 reboot it",
                 self.image_format
             )
         })

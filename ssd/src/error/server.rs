@@ -14,7 +14,7 @@ use super::StoreError;
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// A file of its directory is missing or wrong.
-    #[error("server's directory: {0}{cure}", cure = cure(.0))]
+    #[error("server directory: {0}{cure}", cure = cure(.0))]
     File(#[from] FileError),
     /// A certificate or key is damaged.
     #[error("{}: {source}", path.display())]
@@ -25,18 +25,19 @@ pub enum StartError {
         source: PkiError,
     },
     /// Certificate, key and CA do not fit together.
-    #[error("server's certificate: {0}")]
+    #[error("server certificate: {0}")]
     Tls(#[from] CredentialError),
     /// It could certify nobody.
     #[error(
-        "this server has no issuing CA under the cluster's root: `ssd issuer request`, `dsictl ca sign` where the root's key is, and `ssd issuer install`"
+        "this server has no issuing CA under the cluster's root; run `ssd issuer request`, then `dsictl ca sign` on \
+         the machine with the root key, then `ssd issuer install`"
     )]
     NoIssuer,
     /// The store cannot be opened.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// An address cannot be listened on.
-    #[error("listening on {address}: {source}")]
+    #[error("cannot listen on {address}: {source}")]
     Listen {
         /// The address.
         address: SocketAddr,
@@ -44,7 +45,7 @@ pub enum StartError {
         source: io::Error,
     },
     /// The audit's file cannot be opened.
-    #[error("audit file: {0}")]
+    #[error("cannot open the audit file: {0}")]
     Audit(io::Error),
 }
 
@@ -61,7 +62,7 @@ pub enum RunError {
 
 fn cure(error: &FileError) -> &'static str {
     if error.is_not_found() {
-        "; `dsictl cluster init` makes it"
+        "; create it with `dsictl cluster init`"
     } else {
         ""
     }

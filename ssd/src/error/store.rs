@@ -18,8 +18,8 @@ pub enum StoreError {
     },
     /// The file is not what was written.
     #[error(
-        "store {}: the file is damaged: {fault}; if this is the cluster's only server, `ssd restore` a backup, otherwise take \
-         the server out (`dsictl server remove`) and add another one",
+        "store {}: the file is damaged: {fault}; if this is the cluster's only server, restore a backup with `ssd \
+         restore`, otherwise remove the server with `dsictl server remove` and add another",
         path.display()
     )]
     Corrupt {
@@ -30,8 +30,8 @@ pub enum StoreError {
     },
     /// A stored record makes no sense: the file is damaged, or of a newer release.
     #[error(
-        "store {}: record `{key}` of table `{table}` is damaged: {fault}; if this is the cluster's only server, restore the \
-         file from a backup, otherwise take the server out (`dsictl server remove`) and add another one",
+        "store {}: record `{key}` of table `{table}` is damaged: {fault}; if this is the cluster's only server, \
+         restore a backup with `ssd restore`, otherwise remove the server with `dsictl server remove` and add another",
         path.display()
     )]
     Damaged {
@@ -45,13 +45,13 @@ pub enum StoreError {
         fault: String,
     },
     /// There is no store where one should be.
-    #[error("store {}: not there; `dsictl cluster init` makes one", path.display())]
+    #[error("store {}: not found; create one with `dsictl cluster init`", path.display())]
     Missing {
         /// Where it should be.
         path: PathBuf,
     },
     /// There is one where none should be.
-    #[error("store {}: there already; a cluster is initialised once", path.display())]
+    #[error("store {}: already exists; a cluster can be initialised only once", path.display())]
     Exists {
         /// Its file.
         path: PathBuf,
@@ -66,7 +66,8 @@ pub enum StoreError {
     },
     /// It is an arbiter's.
     #[error(
-        "store {}: it is an arbiter's, which cannot read what it keeps: do this on a server (`dsictl server ls` lists them)",
+        "store {}: belongs to an arbiter, which cannot read the data it stores; run this on a server (see `dsictl \
+         server ls`)",
         path.display()
     )]
     Arbiter {
@@ -74,15 +75,15 @@ pub enum StoreError {
         path: PathBuf,
     },
     /// It is none of an arbiter's.
-    #[error("store {}: it is a server's, and the certificate is an arbiter's", path.display())]
+    #[error("store {}: belongs to a server, but the certificate is for an arbiter", path.display())]
     NoArbiter {
         /// Its file.
         path: PathBuf,
     },
     /// Another server leads, or none.
     #[error(
-        "this server does not lead{}; nothing was done",
-        leader.as_ref().map(|leader| format!(", {leader} does")).unwrap_or_default()
+        "this server is not the leader{}; nothing was changed",
+        leader.as_ref().map(|leader| format!(" (the leader is {leader})")).unwrap_or_default()
     )]
     NotLeading {
         /// Where the one is that does.
@@ -90,7 +91,8 @@ pub enum StoreError {
     },
     /// The other servers do not answer.
     #[error(
-        "most of the servers that vote do not answer (`dsictl server ls`); look whether it was done before you try again"
+        "no quorum: a majority of the voters is not responding (see `dsictl server ls`); check whether the change took \
+         effect before you try again"
     )]
     NoMajority,
     /// The store is gone, after a failure that was logged.

@@ -88,7 +88,7 @@ impl Ca {
             directory,
             renewed.map_err(damaged(directory, config::SERVER))?,
         )?;
-        tracing::info!("the server's certificate was renewed");
+        tracing::info!("server certificate renewed");
         Ok(())
     }
 
@@ -155,16 +155,18 @@ pub enum InstallError {
     Directory(#[from] StartError),
     /// No key waits.
     #[error(
-        "this server has not asked for an issuing CA, or has got it already; `ssd issuer request` asks"
+        "no issuing CA request is pending: none was made, or its certificate is already installed; create one with \
+         `ssd issuer request`"
     )]
     NotAsked,
     /// The cluster does not move to its root.
     #[error(
-        "the issuing CA is under root {0}, which is not the newest that this server knows: `dsictl ca add` comes first, while this server runs"
+        "the issuing CA is under root {0}, which is not the newest root known to this server; run `dsictl ca add` \
+         first, while this server is running"
     )]
     OtherRoot(RootId),
     /// What it certifies would not be believed.
-    #[error("the issuing CA cannot be used; is it the answer to this server's request? {0}")]
+    #[error("cannot use the issuing CA: {0}; check that it was signed from this server's request")]
     Unusable(#[from] PkiError),
 }
 

@@ -95,7 +95,7 @@ impl Credentials {
         if self.roots_der != roots_der {
             write_chain(directory, config::ROOTS, roots_der)?;
             self.roots_der = roots_der.to_vec();
-            tracing::info!("the cluster's roots have changed");
+            tracing::info!("cluster root certificates changed");
         }
         Ok(())
     }

@@ -43,7 +43,7 @@ const PARTS: usize = 4;
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// There is a server's data already.
-    #[error("{}: there is a server's data already; choose another directory", .0.display())]
+    #[error("{} already contains server data; choose another directory", .0.display())]
     Exists(PathBuf),
     /// The backup cannot be read.
     #[error("backup {}: {source}", path.display())]
@@ -54,10 +54,11 @@ pub enum RestoreError {
         source: io::Error,
     },
     /// Others can read it.
-    #[error("backup {}: readable by others, and it holds the CA's key: chmod 600 it, and mind who may have read it", .0.display())]
+    #[error("backup {}: contains the CA key but is readable by other users; run `chmod 600` on it, and check who may \
+         have read it", .0.display())]
     NotPrivate(PathBuf),
     /// It is none.
-    #[error("backup {}: it does not begin as a backup does", .0.display())]
+    #[error("backup {}: not a DSI backup file", .0.display())]
     Magic(PathBuf),
     /// What it holds makes no sense.
     #[error("backup {}: {source}", path.display())]
@@ -75,8 +76,9 @@ pub enum RestoreError {
     Credentials(#[from] CredentialError),
     /// A server lives.
     #[error(
-        "{} answers and knows more than any backup: if most of the servers that vote are lost, run `ssd recover` there. If it is \
-         to be given up, stop it for good and remove its directory; `--force` does not ask",
+        "the cluster is still reachable at {}, with newer data than any backup; if a majority of the voters is lost, \
+         run `ssd recover` there; to abandon that data, stop each of those servers permanently and remove its \
+         directory (`--force` skips this check)",
         .0.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
     )]
     Lives(Vec<ServerAddress>),

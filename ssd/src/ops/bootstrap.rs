@@ -26,10 +26,10 @@ use crate::store::GroupStore;
 #[derive(Debug, thiserror::Error)]
 pub enum InitError {
     /// There is one already.
-    #[error("{} holds a cluster already; choose another directory, or remove it if you mean to lose that cluster", .0.display())]
+    #[error("{} already contains a cluster; choose another directory, or remove it to destroy that cluster", .0.display())]
     Exists(PathBuf),
     /// The cluster needs a server.
-    #[error("name at least one address at which the server is reached")]
+    #[error("at least one server address is required")]
     NoServer,
     /// A name cannot be borne.
     #[error(transparent)]

@@ -30,19 +30,19 @@ const MAX_RESPONSE: usize = 64 << 10;
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
     /// There is a server's data already.
-    #[error("{}: there is a server's data already; choose another directory", .0.display())]
+    #[error("{} already contains server data; choose another directory", .0.display())]
     Exists(PathBuf),
     /// No server can be reached.
     #[error(transparent)]
     Connect(#[from] ConnectError),
     /// The other servers refuse.
-    #[error("the cluster refuses: {}", .0.message())]
+    #[error("the cluster rejected the join: {}", .0.message())]
     Refused(Box<tonic::Status>),
     /// The answer is not what it should be.
-    #[error("the cluster's answer makes no sense: {0}")]
+    #[error("invalid response from the cluster: {0}")]
     Answer(&'static str),
     /// The certificate is not usable.
-    #[error("the certificate for this server is not usable: {0}")]
+    #[error("cannot use the certificate issued to this server: {0}")]
     Certificate(#[from] CredentialError),
     /// A key could not be made, or is damaged.
     #[error(transparent)]
@@ -52,14 +52,14 @@ pub enum JoinError {
     Directory(FileError),
     /// The result could not be stored.
     #[error(
-        "the token is spent, but the result could not be stored: {0}; take the server out with `dsictl server remove` and \
-         add it again when that is mended"
+        "the token is spent, but saving the result failed: {0}; fix the cause, remove the server with `dsictl server \
+         remove`, and add it again"
     )]
     File(FileError),
     /// The same.
     #[error(
-        "the token is spent, but the store could not be made: {0}; take the server out with `dsictl server remove` and add \
-         it again when that is mended"
+        "the token is spent, but creating the store failed: {0}; fix the cause, remove the server with `dsictl server \
+         remove`, and add it again"
     )]
     Store(#[from] StoreError),
 }
@@ -155,17 +155,17 @@ fn check(
 ) -> Result<Joined, JoinError> {
     let ca_key = Zeroizing::new(response.ca_key_pem);
     let uuid = Uuid::from_slice(&response.cluster_uuid)
-        .map_err(|_| JoinError::Answer("the cluster has no UUID"))?;
+        .map_err(|_| JoinError::Answer("the cluster UUID is missing or malformed"))?;
     let roots_der = match response.roots_der.is_empty() {
         true => response.ca_der.clone(),
         false => response.roots_der,
     };
     if !dsi_pki::overlap(&roots_der, &token.ca_der) {
-        return Err(JoinError::Answer("it names another CA than the token"));
+        return Err(JoinError::Answer("the CA does not match the token"));
     }
     if response.anchor_der != token.anchor_der {
         return Err(JoinError::Answer(
-            "it names another policy anchor than the token",
+            "the policy anchor does not match the token",
         ));
     }
     let name = token.name.clone();
@@ -177,7 +177,9 @@ fn check(
         },
     };
     if Identity::of_certificate(&response.certificate_der)? != expected {
-        return Err(JoinError::Answer("the certificate is for somebody else"));
+        return Err(JoinError::Answer(
+            "the certificate is for a different identity",
+        ));
     }
     let ca_key = match ca_key.is_empty() {
         true => None,

@@ -27,14 +27,14 @@ pub enum RecoverError {
     Store(#[from] StoreError),
     /// There is nothing to recover.
     #[error(
-        "a server leads the cluster: nothing is lost but what can be replaced. Start `ssd` here; take out whoever does not \
-         come back with `dsictl server remove`, and add another one"
+        "the cluster has a leader, so recovery is not needed; start `ssd` here, and replace any lost server: remove it \
+         with `dsictl server remove` and add another"
     )]
     Led,
     /// With this server, there would be enough.
     #[error(
-        "{}: start `ssd` here, and the cluster goes on. If it is to go on without the others all the same, stop them for good and \
-         remove their directories; `--force` does not ask",
+        "{}; start `ssd` here and the cluster will resume; to continue without the other servers anyway, stop them \
+         permanently and remove their directories (`--force` skips this check)",
         majority(.0)
     )]
     Majority(Vec<ServerAddress>),
@@ -43,12 +43,12 @@ pub enum RecoverError {
 fn majority(answering: &[ServerAddress]) -> String {
     let names: Vec<_> = answering.iter().map(ToString::to_string).collect();
     let answer = match names.as_slice() {
-        [] => return "this server is the only one that votes".to_owned(),
-        [_] => "answers",
-        _ => "answer",
+        [] => return "this server is the only voter".to_owned(),
+        [_] => "is",
+        _ => "are",
     };
     let names = names.join(", ");
-    format!("{names} {answer}, and with this one that is most of the servers that vote")
+    format!("{names} {answer} reachable, which with this server makes a majority of the voters")
 }
 
 /// A server that has become the only one of its cluster.

@@ -17,10 +17,10 @@ pub enum RenewError {
     #[error(transparent)]
     Directory(#[from] StartError),
     /// The certificate's file cannot be read or written.
-    #[error("the administrator's certificate: {0}")]
+    #[error("administrator certificate: {0}")]
     File(#[from] FileError),
     /// It is none that this cluster's CA has made for an administrator.
-    #[error("the administrator's certificate: {0}")]
+    #[error("administrator certificate: {0}")]
     Certificate(#[from] PkiError),
 }
 

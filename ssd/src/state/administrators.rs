@@ -93,26 +93,26 @@ pub enum AdministratorsCommand {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotAllowed {
     /// He is none, or none any more.
-    #[error("`{name}` is no administrator of this cluster")]
+    #[error("`{name}` is not an administrator of this cluster")]
     Stranger {
         /// The name in his certificate.
         name: String,
     },
     /// Somebody else has the name now.
-    #[error("the certificate is not the one of administrator `{name}`")]
+    #[error("the certificate does not match the key registered for administrator `{name}`")]
     OtherKey {
         /// The name in it.
         name: String,
     },
     /// His certificate is over.
-    #[error("the certificate of administrator `{name}` has ended")]
+    #[error("the certificate of administrator `{name}` has expired")]
     Ended {
         /// His name.
         name: String,
     },
     /// His roles do not include this one.
     #[error(
-        "this takes the role `{role}`, and administrator `{name}` has {}; `dsictl admin ls` shows who can change that",
+        "this requires the role `{role}`, but administrator `{name}` has {}; `dsictl admin ls` shows who can grant it",
         named(roles)
     )]
     Lacks {
@@ -141,14 +141,14 @@ impl NotAllowed {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AdministratorsRejection {
     /// There is one.
-    #[error("there is an administrator `{name}` already; `dsictl admin ls` lists them")]
+    #[error("administrator `{name}` already exists; see `dsictl admin ls`")]
     NameTaken {
         /// The name.
         name: String,
     },
     /// There is no such token.
     #[error(
-        "the token is not valid for an administrator `{name}`, or was used before; make another with `dsictl admin add`"
+        "the token is not valid for administrator `{name}`, or was already used; create another with `dsictl admin add`"
     )]
     TokenUnknown {
         /// The name that was claimed.
@@ -156,21 +156,21 @@ pub enum AdministratorsRejection {
     },
     /// It came too late.
     #[error(
-        "the token of administrator `{name}` has expired; make another with `dsictl admin add`"
+        "the token for administrator `{name}` has expired; create another with `dsictl admin add`"
     )]
     TokenExpired {
         /// The name.
         name: String,
     },
     /// There is none.
-    #[error("the cluster has no administrator `{name}`; `dsictl admin ls` lists them")]
+    #[error("administrator `{name}` not found; see `dsictl admin ls`")]
     NoSuchAdministrator {
         /// The name.
         name: String,
     },
     /// Nobody could administer the administrators any more.
     #[error(
-        "`{name}` is the only one with the role `{}`; give it to another one first",
+        "`{name}` is the only administrator with the role `{}`; grant it to another administrator first",
         Role::SecurityOfficer
     )]
     LastOfficer {

@@ -134,7 +134,7 @@ impl fmt::Display for Head {
 /// A text that is no head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "a journal's head is the number of an entry, a colon and 64 hexadecimal digits, as `dsictl status` shows it"
+    "invalid journal head: expected an entry number, a colon and 64 hexadecimal digits, as shown by `dsictl status`"
 )]
 pub struct NoHead;
 
@@ -174,7 +174,7 @@ impl Head {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JournalError {
     /// A line is something else.
-    #[error("line {line} of the journal is no entry: {detail}")]
+    #[error("journal line {line} is not a valid entry: {detail}")]
     NoEntry {
         /// From 1.
         line: usize,
@@ -182,13 +182,13 @@ pub enum JournalError {
         detail: String,
     },
     /// An entry is gone.
-    #[error("entry {number} of the journal is missing")]
+    #[error("journal entry {number} is missing")]
     Missing {
         /// Its number; others after it may be gone as well.
         number: u64,
     },
     /// An entry is somewhere else.
-    #[error("entry {number} of the journal is not in its place: it follows entry {after}")]
+    #[error("journal entry {number} is out of order: it follows entry {after}")]
     Misplaced {
         /// Its number.
         number: u64,
@@ -196,13 +196,15 @@ pub enum JournalError {
         after: u64,
     },
     /// An entry does not say what it said.
-    #[error("entry {number} of the journal was changed")]
+    #[error("journal entry {number} was modified")]
     Changed {
         /// Its number.
         number: u64,
     },
     /// Entries that were there are not.
-    #[error("the journal ends with entry {last}: entry {known}, which is known, is missing")]
+    #[error(
+        "the journal is truncated: it ends at entry {last}, but entry {known} is known to exist"
+    )]
     CutShort {
         /// The last one now.
         last: u64,
@@ -211,7 +213,7 @@ pub enum JournalError {
     },
     /// Another one is in the place of a known one.
     #[error(
-        "entry {number} of the journal is not the one that is known: it, or one before it, was changed"
+        "journal entry {number} does not match the known head: it or an earlier entry was modified"
     )]
     Rewritten {
         /// Its number.
@@ -280,7 +282,7 @@ pub fn verify<L: AsRef<str>>(lines: &[L]) -> Result<Chain, JournalError> {
 fn parse(line: &str) -> Result<Entry, String> {
     let entry: Entry = serde_json::from_str(line).map_err(|error| error.to_string())?;
     match entry.number {
-        0 => Err("there is no entry 0".to_owned()),
+        0 => Err("entry numbers start at 1".to_owned()),
         _ => Ok(entry),
     }
 }

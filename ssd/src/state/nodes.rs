@@ -75,7 +75,7 @@ pub(super) mod phase {
 
     pub fn deserialize<'d, D: Deserializer<'d>>(from: D) -> Result<Phase, D::Error> {
         let name = String::deserialize(from)?;
-        Phase::from_name(&name).ok_or_else(|| D::Error::custom(format!("no phase `{name}`")))
+        Phase::from_name(&name).ok_or_else(|| D::Error::custom(format!("unknown phase `{name}`")))
     }
 }
 

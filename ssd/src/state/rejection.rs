@@ -14,8 +14,8 @@ use super::{MAX_ADDRESSES, MAX_SNID, SnId};
 pub enum Rejection {
     /// The name belongs to a member.
     #[error(
-        "node `{name}` is a member already, with SnID {snid}; if it has no good certificate any more, `dsictl node join-token \
-         {name} --again` lets it in again"
+        "node `{name}` is already a member, with SnID {snid}; if it no longer has a valid certificate, re-enrol it \
+         with `dsictl node join-token {name} --again`"
     )]
     NameTaken {
         /// The name.
@@ -25,25 +25,25 @@ pub enum Rejection {
     },
     /// The id belongs, or once belonged, to somebody.
     #[error(
-        "SnID {snid} was given out before and is never reused; leave it out and the server chooses one"
+        "SnID {snid} was assigned before and cannot be reused; omit it to let the server choose one"
     )]
     SnIdUsed {
         /// The id.
         snid: SnId,
     },
     /// The id is none.
-    #[error("SnID {snid} is not valid: use 1 to {MAX_SNID}")]
+    #[error("invalid SnID {snid}: must be 1 to {MAX_SNID}")]
     SnIdRange {
         /// The id.
         snid: SnId,
     },
     /// All ids have been given out.
-    #[error("all {MAX_SNID} SnIDs have been given out")]
+    #[error("all {MAX_SNID} SnIDs have been assigned")]
     SnIdsExhausted,
     /// Its manager has come by a newer one.
     #[error(
-        "this certificate of node `{name}` is worthless: a newer one was used. If the node was set back to an earlier state, \
-         `dsictl node join-token {name} --again` lets it in again; if not, somebody else has had its key"
+        "this certificate of node `{name}` is superseded: a newer one has been used; if the node was restored to an \
+         earlier state, re-enrol it with `dsictl node join-token {name} --again`; otherwise its key was copied"
     )]
     CertificateReplaced {
         /// The node's name.
@@ -51,8 +51,8 @@ pub enum Rejection {
     },
     /// It was not renewed in time.
     #[error(
-        "the certificate of node `{name}` ended at {at} and was not renewed: `dsictl node join-token {name} --again` lets it \
-         in again"
+        "the certificate of node `{name}` expired at {at}; re-enrol the node with `dsictl node join-token {name} \
+         --again`"
     )]
     CertificateEnded {
         /// The node's name.
@@ -61,29 +61,31 @@ pub enum Rejection {
         at: String,
     },
     /// There is no such token.
-    #[error("the join token is not valid for the name `{name}`")]
+    #[error("the join token is not valid for node `{name}`")]
     TokenUnknown {
         /// The name that was claimed.
         name: String,
     },
     /// A node joined with it before.
     #[error(
-        "the join token of `{name}` was used before; make another with `dsictl node join-token`"
+        "the join token for `{name}` was already used; create another with `dsictl node join-token`"
     )]
     TokenSpent {
         /// The name.
         name: String,
     },
     /// It came too late.
-    #[error("the join token of `{name}` has expired; make another with `dsictl node join-token`")]
+    #[error(
+        "the join token for `{name}` has expired; create another with `dsictl node join-token`"
+    )]
     TokenExpired {
         /// The name.
         name: String,
     },
     /// An administrator has to let it in, and has not.
     #[error(
-        "no administrator has approved this node as `{name}`, and another one has come with its token since: make another \
-         token, and find out who has this one"
+        "this node was not approved as `{name}`, and another machine has since presented the same token; create a new \
+         token, and find out who else has this one"
     )]
     NotApproved {
         /// The name.
@@ -91,7 +93,8 @@ pub enum Rejection {
     },
     /// It calls from an address that is not its own.
     #[error(
-        "node `{name}` may not call from {from}; if it is the node, make its token anew with another `--from` and all else as before, for a member with `--again`"
+        "node `{name}` is not allowed to connect from {from}; if that is the node's address, create a new token with a \
+         different `--from` and the other options unchanged (add `--again` if it is already a member)"
     )]
     OtherSource {
         /// The name.
@@ -101,7 +104,8 @@ pub enum Rejection {
     },
     /// It has not proved since its quarantine which machine it is.
     #[error(
-        "node `{name}` has to prove again which machine it is: `dsictl node join-token {name} --again`, `smd join` on it, and then restore it"
+        "node `{name}` must prove its machine identity again; run `dsictl node join-token {name} --again`, run `smd \
+         join` on the node, then restore it"
     )]
     NotAttested {
         /// The name.
@@ -109,8 +113,8 @@ pub enum Rejection {
     },
     /// There is nobody to be let in.
     #[error(
-        "no node waits to join as `{name}`; `dsictl node list` shows those that do. One waits if its token was made with \
-         `--approval`, and `smd join` runs on it"
+        "no node is awaiting approval as `{name}` (see `dsictl node list`); a node awaits approval while it runs `smd \
+         join` with a token created with `--approval`"
     )]
     NobodyWaits {
         /// The name.
@@ -118,8 +122,8 @@ pub enum Rejection {
     },
     /// It is not the one that the administrator means.
     #[error(
-        "the node that waits as `{name}` has the key {key}: give that, or 16 digits or more of its beginning, if `smd join` \
-         shows the same on the node itself. If it does not, somebody else has come with the token"
+        "the node awaiting approval as `{name}` has the key {key}; if `smd join` on the node shows the same key, pass \
+         it or at least its first 16 digits; otherwise another machine has presented the token"
     )]
     OtherKey {
         /// The name.
@@ -128,7 +132,9 @@ pub enum Rejection {
         key: String,
     },
     /// An administrator gave the token's holder another id while he joined.
-    #[error("the SnID of `{name}` was set to {snid} meanwhile; join again with the same token")]
+    #[error(
+        "the SnID of `{name}` was changed to {snid} during the join; join again with the same token"
+    )]
     SnIdMoved {
         /// The name.
         name: String,
@@ -136,20 +142,21 @@ pub enum Rejection {
         snid: SnId,
     },
     /// No token waits for a node of this name.
-    #[error("there is no node and no unused join token of the name `{name}`")]
+    #[error("no node or unused join token is named `{name}`")]
     NoSuchName {
         /// The name.
         name: String,
     },
     /// There is no node of this name.
-    #[error("the cluster has no node `{name}`; `dsictl node list` shows the nodes")]
+    #[error("node `{name}` not found; see `dsictl node list`")]
     NoSuchNode {
         /// The name.
         name: String,
     },
     /// The node has joined: its id is in its certificate and in its peers' kernels.
     #[error(
-        "node `{name}` has joined as SnID {snid}, which its certificate binds; an id can be set only before a node joins"
+        "node `{name}` has already joined, and its certificate is bound to SnID {snid}; an SnID can be set only before \
+         the node joins"
     )]
     AlreadyJoined {
         /// The name.
@@ -165,7 +172,7 @@ pub enum Rejection {
     },
     /// The address names no single host.
     #[error(
-        "{address} is not an address at which other nodes can reach this one; name another with `smd join --address`"
+        "other nodes cannot reach this node at {address}; specify another address with `smd join --address`"
     )]
     AddressUnusable {
         /// The address.
@@ -181,8 +188,8 @@ pub enum Rejection {
     },
     /// One change of keys at a time.
     #[error(
-        "a change to the keys of epoch {epoch} is under way, and these nodes do not have them yet: {}; wait, expel them \
-         with `dsictl node remove`, or go on without them with `dsictl key rotate --force`",
+        "the key rotation to epoch {epoch} is in progress, and these nodes do not have the new keys yet: {}; wait, \
+         remove them with `dsictl node remove`, or continue without them with `dsictl key rotate --force`",
         names.join(", ")
     )]
     RotationUnderWay {
@@ -193,8 +200,8 @@ pub enum Rejection {
     },
     /// Somebody still depends on the keys that the change would retire.
     #[error(
-        "the keys before epoch {epoch} are still in use because of these nodes: {}; wait until they are back, expel \
-         them with `dsictl node remove`, or cut them off until they are back with `dsictl key rotate --force`",
+        "keys older than epoch {epoch} are still in use because of these nodes: {}; wait for them to reconnect, remove \
+         them with `dsictl node remove`, or use `dsictl key rotate --force` to cut them off until they reconnect",
         names.join(", ")
     )]
     KeysInUse {
@@ -204,17 +211,17 @@ pub enum Rejection {
         names: Vec<String>,
     },
     /// Another administrator came between.
-    #[error("the roots have changed meanwhile; see `dsictl ca ls`")]
+    #[error("the root certificates were changed concurrently; see `dsictl ca ls`")]
     RootsChanged,
     /// A node came between.
-    #[error("the nodes have changed meanwhile; try again")]
+    #[error("the node list was changed concurrently; try again")]
     NodesChanged,
     /// All epochs have been used.
-    #[error("there is no key epoch after {0}")]
+    #[error("key epochs are exhausted: {0} is the last")]
     EpochsExhausted(u32),
     /// The policy is not newer.
     #[error(
-        "policy version {offered} does not rise above {newest}, the newest of this cluster; give it a higher version"
+        "policy version {offered} is not higher than the cluster's newest version ({newest}); use a higher version"
     )]
     VersionNotRising {
         /// Version offered.
@@ -224,8 +231,8 @@ pub enum Rejection {
     },
     /// A policy has to be confirmed or taken back first.
     #[error(
-        "policy {version} waits for its confirmation: `dsictl policy confirm` keeps it, `dsictl policy rollback` takes \
-         it back; then try again"
+        "policy {version} is awaiting confirmation; run `dsictl policy confirm` or `dsictl policy rollback`, then try \
+         again"
     )]
     Unconfirmed {
         /// Its version.
@@ -233,8 +240,8 @@ pub enum Rejection {
     },
     /// The time was out, or an administrator has taken it back.
     #[error(
-        "policy {version} was taken back: policy {way_back}, which says what was in force before it, is in its place; \
-         `dsictl policy rollback {version}` brings {version} back under a new version"
+        "policy {version} was rolled back: policy {way_back} restored the previous policy; `dsictl policy rollback \
+         {version}` reapplies {version} under a new version"
     )]
     TakenBack {
         /// The version that was to be confirmed or taken back.
@@ -243,13 +250,13 @@ pub enum Rejection {
         way_back: u64,
     },
     /// Nobody waits for this.
-    #[error("policy {version} does not wait for a confirmation")]
+    #[error("policy {version} is not awaiting confirmation")]
     NotPending {
         /// The version.
         version: u64,
     },
     /// A way back is the next version.
-    #[error("the way back from policy {version} has to be version {}, not {found}", .version.saturating_add(1))]
+    #[error("the rollback policy for policy {version} must be version {}, not {found}", .version.saturating_add(1))]
     WayBackVersion {
         /// The policy.
         version: u64,
@@ -257,21 +264,19 @@ pub enum Rejection {
         found: u64,
     },
     /// A way back leads to what is in force.
-    #[error(
-        "the way back does not say what policy {in_force} says, which is in force now; try again"
-    )]
+    #[error("the rollback policy does not match the active policy (version {in_force}); try again")]
     WayBackElsewhere {
         /// The policy in force.
         in_force: u64,
     },
     /// There is nothing to go back to.
     #[error(
-        "there is no policy to go back to: apply a first one without a time to confirm it, in permissive mode if it is \
-         to refuse nothing"
+        "there is no policy to roll back to; apply the first policy without `--confirm-within`, in permissive mode if \
+         it must not deny anything"
     )]
     NoWayBack,
     /// A confirmation says the same again.
-    #[error("what is to confirm policy {version} does not say the same")]
+    #[error("the confirming policy does not match policy {version}")]
     ConfirmsOther {
         /// The policy that waits.
         version: u64,
@@ -280,7 +285,7 @@ pub enum Rejection {
     #[error(transparent)]
     Signers(Box<SignersError>),
     /// A policy was applied while the signers were about to change, or the other way round.
-    #[error("the policy in force or its signers have changed meanwhile: begin again")]
+    #[error("the active policy or its signers were changed concurrently; try again")]
     Overtaken,
     /// What is wished of the servers cannot be.
     #[error(transparent)]
@@ -292,7 +297,7 @@ pub enum Rejection {
     #[error(transparent)]
     NotAllowed(NotAllowed),
     /// The policy is for somebody else.
-    #[error("the policy is for cluster {offered}, this is cluster {own}")]
+    #[error("the policy is for cluster {offered}, but this is cluster {own}")]
     ForeignCluster {
         /// Cluster in the policy's header.
         offered: Uuid,

@@ -24,7 +24,7 @@ pub enum Role {
 
 /// A word that is no role.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("there is no role `{}`: there are {}", .0.escape_debug(), named(&Role::ALL.into()))]
+#[error("unknown role `{}`; the roles are {}", .0.escape_debug(), named(&Role::ALL.into()))]
 pub struct NoRole(String);
 
 impl Role {

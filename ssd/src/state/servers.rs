@@ -90,13 +90,13 @@ pub struct NewToken {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ServersRejection {
     /// There is one.
-    #[error("there is a server `{name}` already; `dsictl server ls` lists them")]
+    #[error("server `{name}` already exists; see `dsictl server ls`")]
     NameTaken {
         /// The name.
         name: String,
     },
     /// Two servers cannot be at one place.
-    #[error("{address} is the address of server `{owner}`")]
+    #[error("address {address} belongs to server `{owner}`")]
     AddressTaken {
         /// The address.
         address: ServerAddress,
@@ -105,34 +105,35 @@ pub enum ServersRejection {
     },
     /// There is no such token.
     #[error(
-        "the token is not valid for a server `{name}`, or was used before; make another with `dsictl server add`"
+        "the token is not valid for server `{name}`, or was already used; create another with `dsictl server add`"
     )]
     TokenUnknown {
         /// The name that was claimed.
         name: String,
     },
     /// It came too late.
-    #[error("the token of server `{name}` has expired; make another with `dsictl server add`")]
+    #[error("the token for server `{name}` has expired; create another with `dsictl server add`")]
     TokenExpired {
         /// The name.
         name: String,
     },
     /// There is none.
-    #[error("the cluster has no server `{name}`; `dsictl server ls` lists them")]
+    #[error("server `{name}` not found; see `dsictl server ls`")]
     NoSuchServer {
         /// The name.
         name: String,
     },
     /// More than one would be of no use.
     #[error(
-        "the cluster has an arbiter already, `{name}`, and a second one is of no use; `dsictl server remove {name}` takes it out"
+        "the cluster already has an arbiter, `{name}`, and a second would not help; to replace it, first run `dsictl \
+         server remove {name}`"
     )]
     ArbiterThere {
         /// Its name.
         name: String,
     },
     /// A cluster needs one, and an arbiter cannot go on alone.
-    #[error("`{name}` is the only server of the cluster; add another one first")]
+    #[error("`{name}` is the cluster's only server; add another one first")]
     LastServer {
         /// Its name.
         name: String,

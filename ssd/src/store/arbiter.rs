@@ -130,9 +130,11 @@ impl GroupStore {
             if let Some(id) = self.network.wanting_state() {
                 match self.send_state(id).await {
                     Ok(()) => tracing::info!(
-                        "the arbiter has got the state, and can forget the log before it"
+                        "snapshot sent to the arbiter, which can now purge its older log entries"
                     ),
-                    Err(error) => tracing::warn!(%error, "the arbiter did not get the state"),
+                    Err(error) => {
+                        tracing::warn!(%error, "failed to send a snapshot to the arbiter")
+                    }
                 }
             }
             sleep(LOOK).await;

@@ -105,7 +105,7 @@ fn service_manager_hears_ready_alive_and_stopping() {
         .read_to_string(&mut log)
         .unwrap();
     assert!(
-        log.contains("ssd answers") && log.contains("stopped"),
+        log.contains("ssd is listening") && log.contains("stopped"),
         "{log}"
     );
 }

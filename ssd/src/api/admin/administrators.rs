@@ -115,7 +115,7 @@ impl AdminService {
             now_unix_ms,
         };
         self.administer(&act, command).await?;
-        tracing::info!(administrator, name, "token for an administrator made");
+        tracing::info!(administrator, name, "administrator token created");
         Ok(v1::CreateAdministratorTokenResponse {
             token: secret.to_text().to_string(),
             expires_unix_ms,
@@ -151,7 +151,7 @@ impl AdminService {
             administrator,
             name,
             roles = named(&roles),
-            "roles are to change"
+            "role change requested"
         );
         let command = AdministratorsCommand::SetRoles { name, roles };
         self.administer(&act, command).await
@@ -186,7 +186,7 @@ impl AdminService {
         let command = act.command(Command::Nothing);
         let noted = self.context.store.propose(command, None).await;
         noted.map_err(|error| status_of(&error))?;
-        tracing::info!(administrator, "the administrator's certificate was renewed");
+        tracing::info!(administrator, "administrator certificate renewed");
         Ok(renewed)
     }
 

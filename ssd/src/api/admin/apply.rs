@@ -43,9 +43,9 @@ impl RequestPolicy {
             (Some(policy), way_back, []) => Ok((Self::Whole(policy), way_back.map(Self::Whole))),
             (None, None, [policy]) => Ok((delta(policy), None)),
             (None, None, [policy, way_back]) => Ok((delta(policy), Some(delta(way_back)))),
-            (None, _, []) => Err(Status::invalid_argument("the request holds no policy")),
+            (None, _, []) => Err(Status::invalid_argument("the request contains no policy")),
             _ => Err(Status::invalid_argument(
-                "a policy and its way back come both whole, or as one delta each",
+                "a policy and its rollback policy must both be sent in full, or as one delta each",
             )),
         }
     }
@@ -163,9 +163,11 @@ impl AdminService {
         let outcome = self.context.store.propose(command, None).await;
         let outcome = outcome.map_err(|error| status_of(&error))?;
         let Outcome::PolicyTakenBack { way_back } = outcome else {
-            return Err(Status::internal(format!("the store answered {outcome:?}")));
+            return Err(Status::internal(format!(
+                "unexpected result from the store: {outcome:?}"
+            )));
         };
-        tracing::info!(administrator, version, way_back, "policy taken back");
+        tracing::info!(administrator, version, way_back, "policy rolled back");
         Ok(self.watch(way_back, wait, changes))
     }
 
@@ -179,7 +181,7 @@ impl AdminService {
             administrator,
             cause,
             message = status.message(),
-            "a policy was refused"
+            "policy rejected"
         );
         status
     }
@@ -219,7 +221,7 @@ impl AdminService {
                 let base = self.context.store.policy_files(version).await;
                 let base = base.map_err(|error| error.to_string());
                 let base =
-                    base.and_then(|base| base.ok_or(format!("there is no policy {version}")));
+                    base.and_then(|base| base.ok_or(format!("base policy {version} not found")));
                 SubmittedPolicy::Delta(
                     delta,
                     base.map_err(|why| status_of_refusal(&PolicyError::Delta(why)))?,
@@ -325,7 +327,7 @@ impl AdminService {
 fn check_comment(comment: &str) -> Result<(), Status> {
     if comment.len() > MAX_COMMENT || comment.chars().any(char::is_control) {
         return Err(Status::invalid_argument(format!(
-            "the comment is not one line of at most {MAX_COMMENT} bytes"
+            "the comment must be one line of at most {MAX_COMMENT} bytes"
         )));
     }
     Ok(())
@@ -341,18 +343,18 @@ fn check_trial_options(
 ) -> Result<(), Status> {
     if confirms != 0 && has_way_back {
         return Err(Status::invalid_argument(
-            "a confirmation is for good: it cannot have a way back itself",
+            "a confirmation is final and cannot have a rollback policy",
         ));
     }
     if has_way_back == within.is_zero() || within > MAX_CONFIRM {
         return Err(Status::invalid_argument(format!(
-            "a policy that has to be confirmed needs a way back, and a time of at most {} seconds",
+            "a policy that requires confirmation needs both a rollback policy and a timeout of at most {} seconds",
             MAX_CONFIRM.as_secs()
         )));
     }
     if !has_way_back && !canary.is_empty() || canary.is_empty() && abandon_after > 0 {
         return Err(Status::invalid_argument(
-            "a canary needs a way back, and only a canary is abandoned for its refusals",
+            "a canary requires a rollback policy, and a denial limit requires a canary",
         ));
     }
     Ok(())

@@ -64,7 +64,7 @@ impl AdminService {
                 Err(error @ HistoryError::Busy) => Status::resource_exhausted(error.to_string()),
                 Err(error @ HistoryError::File(_)) => Status::internal(error.to_string()),
                 Ok(()) if !id.is_empty() && !found => {
-                    Status::not_found(format!("the server's audit has no event `{id}`"))
+                    Status::not_found(format!("audit event `{id}` not found on this server"))
                 }
                 Ok(()) => return,
             };

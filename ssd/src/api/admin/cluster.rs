@@ -67,7 +67,10 @@ impl AdminService {
             .store
             .propose(act.command(Command::Nothing), None);
         noted.await.map_err(|error| status_of(&error))?;
-        tracing::warn!(administrator, "a backup is made, with the CA's key");
+        tracing::warn!(
+            administrator,
+            "creating a backup, which includes the CA key"
+        );
         let Context { store, clock, .. } = &self.context;
         let made = backup::make(&self.ca.borrow().founding, &**store, clock);
         Ok(Response::new(Box::pin(ReceiverStream::new(made))))

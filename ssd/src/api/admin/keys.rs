@@ -24,10 +24,10 @@ pub enum BeginError {
     #[error(transparent)]
     Propose(#[from] ProposeError),
     /// The store has done something else.
-    #[error("the store answered {0:?}")]
+    #[error("unexpected result from the store: {0:?}")]
     Answer(Outcome),
     /// There is no randomness.
-    #[error("drawing the new keys: {0}")]
+    #[error("cannot generate the new keys: {0}")]
     Random(#[from] getrandom::Error),
 }
 
@@ -48,13 +48,8 @@ impl AdminService {
                     Status::internal(error.to_string())
                 }
             })?;
-        tracing::info!(
-            administrator,
-            epoch,
-            force,
-            "the label keys are being changed"
-        );
-        Ok(self.follow("the change of keys", |context, answers| {
+        tracing::info!(administrator, epoch, force, "label key rotation started");
+        Ok(self.follow("the key rotation", |context, answers| {
             report_rotation(context, epoch, watch, answers)
         }))
     }

@@ -48,7 +48,9 @@ impl AdminService {
                 tracing::info!(administrator, node = name, snid, "node approved");
                 Ok(Response::new(v1::ApproveNodeResponse { snid }))
             }
-            other => Err(Status::internal(format!("the store answered {other:?}"))),
+            other => Err(Status::internal(format!(
+                "unexpected result from the store: {other:?}"
+            ))),
         }
     }
 
@@ -68,7 +70,7 @@ impl AdminService {
             .propose(command, None)
             .await
             .map_err(|error| status_of(&error))?;
-        tracing::info!(administrator, node = name, snid, "node id set");
+        tracing::info!(administrator, node = name, snid, "node SnID set");
         let state = self.context.store.state();
         let node = match state.node_named(&name) {
             Some(node) => self.context.hub.describe(&state, node),
@@ -104,18 +106,20 @@ impl AdminService {
             node_map_version,
         } = outcome
         else {
-            return Err(Status::internal(format!("the store answered {outcome:?}")));
+            return Err(Status::internal(format!(
+                "unexpected result from the store: {outcome:?}"
+            )));
         };
         // After it is stored: it finds no way back.
         self.context.hub.disconnect(snid);
-        tracing::info!(administrator, node = name, snid, "node expelled");
+        tracing::info!(administrator, node = name, snid, "node removed");
         let node = v1::Node {
             snid,
             name,
             connected: false,
             ..node.unwrap_or_default()
         };
-        Ok(self.follow("the expulsion", |context, answers| {
+        Ok(self.follow("the removal", |context, answers| {
             let how_far = move || expulsion(&context, &node, node_map_version);
             report(how_far, |progress| progress.done, changes, answers)
         }))
@@ -131,7 +135,7 @@ impl AdminService {
         let wanted = Phase::from_name(&name).ok_or_else(|| {
             let known: Vec<&str> = Phase::ALL.iter().map(|phase| phase.name()).collect();
             let known = known.join(", ");
-            Status::invalid_argument(format!("there is no such phase; there are: {known}"))
+            Status::invalid_argument(format!("unknown phase; the phases are {known}"))
         })?;
         // From before it is stored, or a fast node's answer would be missed.
         let changes = self.context.hub.changes();
@@ -146,10 +150,12 @@ impl AdminService {
             snids,
         } = outcome
         else {
-            return Err(Status::internal(format!("the store answered {outcome:?}")));
+            return Err(Status::internal(format!(
+                "unexpected result from the store: {outcome:?}"
+            )));
         };
         tracing::info!(administrator, phase = name, nodes = ?snids, "phase set");
-        Ok(self.follow("the phase", |context, answers| {
+        Ok(self.follow("the phase change", |context, answers| {
             let how_far = move || phase(&context, &snids, node_map_version);
             report(how_far, |progress| progress.finished, changes, answers)
         }))

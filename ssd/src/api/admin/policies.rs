@@ -26,7 +26,7 @@ impl AdminService {
         let info = info.ok_or_else(|| match wanted {
             0 => Status::not_found("no policy has been applied yet"),
             version => Status::not_found(format!(
-                "there is no policy version {version}; `dsictl policy history` lists them"
+                "policy version {version} not found; see `dsictl policy history`"
             )),
         })?;
         let files = self

@@ -35,7 +35,7 @@ impl AdminService {
         tokio::spawn(async move {
             tokio::select! {
                 () = shutdown.cancelled() => {
-                    let stops = format!("the server stops; {what} is stored");
+                    let stops = format!("the server is shutting down; {what} has been stored");
                     // Whoever waits may be gone already.
                     let _ = answers.send(Err(Status::unavailable(stops))).await;
                 }

@@ -34,15 +34,15 @@ impl AdminService {
             .saying("reason", &reason);
         if reason.len() > MAX_REASON {
             return Err(Status::invalid_argument(format!(
-                "the reason has {} bytes; it may have {MAX_REASON}",
+                "the reason is too long: {} bytes, and the limit is {MAX_REASON}",
                 reason.len()
             )));
         }
         let rotations = self.context.store.state().rotations_before_restoring(&name);
         if !held && rotations > 0 {
             return Err(Status::failed_precondition(format!(
-                "the label keys that `{name}` had before its quarantine would be good again; `dsictl key rotate` voids them: \
-                 {rotations} more to go"
+                "restoring `{name}` would make the label keys it had before its quarantine usable again; revoke them \
+                 with `dsictl key rotate` (rotations still needed: {rotations})"
             )));
         }
         // From before it is stored, or a fast node's answer would be missed.
@@ -64,28 +64,36 @@ impl AdminService {
             node_map_version,
         } = outcome.map_err(|error| status_of(&error))?
         else {
-            return Err(Status::internal("the store has done something else"));
+            return Err(Status::internal("unexpected result from the store"));
         };
         if held {
             // After it is stored: it finds no way back.
             self.context.hub.disconnect(snid);
         }
-        tracing::info!(administrator, node = name, snid, held, "quarantine set");
-        Ok(self.follow("the quarantine", move |context, answers| {
-            let how_far = move || {
-                let [done, waiting, away] =
-                    having(&context, node_map_version, |other| other != snid);
-                let state = context.store.state();
-                let node = state.nodes().get(&snid);
-                SetQuarantineProgress {
-                    node: node.map(|node| context.hub.describe(&state, node)),
-                    finished: waiting.is_empty(),
-                    done,
-                    waiting,
-                    away,
-                }
-            };
-            report(how_far, |progress| progress.finished, changes, answers)
-        }))
+        tracing::info!(
+            administrator,
+            node = name,
+            snid,
+            held,
+            "node quarantine changed"
+        );
+        Ok(
+            self.follow("the quarantine change", move |context, answers| {
+                let how_far = move || {
+                    let [done, waiting, away] =
+                        having(&context, node_map_version, |other| other != snid);
+                    let state = context.store.state();
+                    let node = state.nodes().get(&snid);
+                    SetQuarantineProgress {
+                        node: node.map(|node| context.hub.describe(&state, node)),
+                        finished: waiting.is_empty(),
+                        done,
+                        waiting,
+                        away,
+                    }
+                };
+                report(how_far, |progress| progress.finished, changes, answers)
+            }),
+        )
     }
 }

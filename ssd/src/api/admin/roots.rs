@@ -131,7 +131,7 @@ impl AdminService {
     async fn add_next_root(&self, act: AdminAction, root: &[u8]) -> Result<(), Status> {
         if root.len() > MAX_ROOT {
             return Err(Status::invalid_argument(format!(
-                "a root's certificate may have {MAX_ROOT} bytes"
+                "a root certificate must be at most {MAX_ROOT} bytes"
             )));
         }
         dsi_pki::check_root(root).map_err(invalid)?;
@@ -143,12 +143,12 @@ impl AdminService {
         let (decided, roots) = self.decided_roots();
         if id.is_among(&roots) || id.is_among(self.ca.borrow().founding.certificate_der()) {
             return Err(Status::already_exists(format!(
-                "the cluster has or had a root of this name, {id}"
+                "the cluster already has, or once had, a root with this name ({id})"
             )));
         }
         if dsi_pki::split(&roots).map_err(invalid)?.len() > 1 {
             return Err(Status::failed_precondition(
-                "the cluster has two roots already: `dsictl ca retire` one of them first",
+                "the cluster already has two roots; retire one first with `dsictl ca retire`",
             ));
         }
         self.set_roots(&act, decided, [&roots, root].concat()).await
@@ -166,26 +166,25 @@ impl AdminService {
         let (decided, roots) = self.decided_roots();
         let list = self.describe(&roots).await.map_err(invalid)?;
         let Some(at) = list.iter().position(|root| root.id == id) else {
-            return Err(Status::not_found(
-                "the cluster has no such root; `dsictl ca ls` lists them",
-            ));
+            return Err(Status::not_found("root not found; see `dsictl ca ls`"));
         };
         let mut staying = dsi_pki::split(&roots).map_err(invalid)?;
         staying.remove(at);
         let Some(staying) = staying.pop() else {
             return Err(Status::failed_precondition(
-                "it is the cluster's only root: `dsictl ca add` the next one first",
+                "cannot retire the cluster's only root; add the next one first with `dsictl ca add`",
             ));
         };
         let kept = RootId::of(&staying).ok();
         if self.ca.borrow().root() != kept {
             return Err(Status::failed_precondition(format!(
-                "the server that leads certifies under root {id}; `ssd issuer request` on it asks for a CA under the next one"
+                "the leader still issues certificates under root {id}; run `ssd issuer request` on it to request an \
+                 issuing CA under the next root"
             )));
         }
         if RootId::of(caller).ok() != kept {
             return Err(Status::failed_precondition(format!(
-                "your own certificate is under root {id}; dsictl renews it in passing, so try again"
+                "your own certificate is still under root {id}; dsictl renews it automatically, so try again"
             )));
         }
         if at > 0 {
@@ -194,7 +193,8 @@ impl AdminService {
         let under = [&list[at].servers[..], &list[at].nodes].concat();
         if !under.is_empty() && !force {
             return Err(Status::failed_precondition(format!(
-                "{} servers and nodes would be cut off, among them {}: see `dsictl ca ls`, or go on without them with --force",
+                "retiring the root would cut off {} servers and nodes, including {}; see `dsictl ca ls`, or use \
+                 --force to continue without them",
                 under.len(),
                 under[..under.len().min(NAMED)].join(", ")
             )));
@@ -218,7 +218,7 @@ impl AdminService {
                 || !answers_under(&ca, server, current.to_vec()).await
             {
                 return Err(Status::failed_precondition(format!(
-                    "server `{}` has moved to root {}, or does not answer; start it, or take it out first",
+                    "server `{}` has already moved to root {}, or is unreachable; start it, or remove it first",
                     server.name, next.id
                 )));
             }
@@ -247,7 +247,7 @@ impl AdminService {
         match tokio::time::timeout(TAKEN, taken).await {
             Ok(true) => Ok(()),
             _ => Err(Status::internal(
-                "it is decided, but this server still has the former roots; its log says why",
+                "the change is committed, but this server still uses the previous roots; see its log for the cause",
             )),
         }
     }

@@ -60,7 +60,7 @@ impl AdminService {
         let store = &self.context.store;
         if store.state().servers().members().len() >= MAX_SERVERS {
             return Err(Status::resource_exhausted(format!(
-                "the cluster has {MAX_SERVERS} servers already, and more make it slower, not safer"
+                "the cluster already has the maximum of {MAX_SERVERS} servers; more would make it slower, not safer"
             )));
         }
         let secret = TokenSecret::generate();
@@ -80,7 +80,7 @@ impl AdminService {
         });
         let made = store.propose(act.command(command), None).await;
         made.map_err(|error| status_of(&error))?;
-        tracing::info!(administrator, server = name, "token for a server made");
+        tracing::info!(administrator, server = name, "server token created");
         Ok(v1::CreateServerTokenResponse {
             token: secret.to_text().to_string(),
             expires_unix_ms,
@@ -122,21 +122,21 @@ impl AdminService {
             .partition(is_it);
         if !it.is_empty() && !others.is_empty() && !others.iter().any(|one| one.is_ready()) {
             return Err(Status::failed_precondition(format!(
-                "`{name}` is the only server that answers and has all that the cluster has decided; `dsictl server ls` \
-                 tells when another one does"
+                "`{name}` is the only server that is reachable and up to date; wait until `dsictl server ls` shows \
+                 another one"
             )));
         }
         let id = servers.iter().find(is_it).map(|status| status.id);
         let command = Command::Servers(ServersCommand::Remove { name: name.clone() });
         let removed = store.propose(act.command(command), None).await;
         removed.map_err(|error| status_of(&error))?;
-        tracing::info!(administrator, server = name, "server taken out");
+        tracing::info!(administrator, server = name, "server removed");
         // Who is told that it is done stops it, and its vote must not be needed any more.
         match id {
             Some(id) if !store.parted_from(id).await => Err(Status::deadline_exceeded(format!(
-                "`{name}` is no server of the cluster any more, but its vote could not be handed on yet: most of the servers \
-                 that vote have to answer; leave it running until `dsictl server ls` shows one that leads and an odd number of \
-                 votes"
+                "server `{name}` was removed, but its vote has not been transferred yet, which requires a reachable \
+                 majority of the voters; leave it running until `dsictl server ls` shows a leader and an odd number \
+                 of voters"
             ))),
             _ => Ok(()),
         }

@@ -27,7 +27,7 @@ impl AdminService {
         let (administrator, act) = AdminAction::of(&request)?;
         let change = request.into_inner().change;
         let change =
-            change.ok_or_else(|| Status::invalid_argument("the request holds no signers"))?;
+            change.ok_or_else(|| Status::invalid_argument("the request contains no signers"))?;
         let strays = strays(&self.context);
         let act = act.saying("set_sha256", hex(&Sha256::digest(&change.set)));
         let in_force = self.context.store.state().newest_policy();
@@ -43,15 +43,15 @@ impl AdminService {
         let outcome = self.context.store.propose(command, None).await;
         let outcome = outcome.map_err(|error| status_of(&error))?;
         let Outcome::SignersChanged { version } = outcome else {
-            return Err(Status::internal(format!("the store answered {outcome:?}")));
+            return Err(Status::internal(format!(
+                "unexpected result from the store: {outcome:?}"
+            )));
         };
-        tracing::info!(administrator, version, "the policy signers have changed");
-        Ok(
-            self.follow("the change of the signers", |context, answers| {
-                let how_far = move || signers_known(&context, version, &strays);
-                report(how_far, |progress| progress.finished, changes, answers)
-            }),
-        )
+        tracing::info!(administrator, version, "policy signers changed");
+        Ok(self.follow("the signer change", |context, answers| {
+            let how_far = move || signers_known(&context, version, &strays);
+            report(how_far, |progress| progress.finished, changes, answers)
+        }))
     }
 }
 

@@ -41,7 +41,7 @@ impl AdminService {
         if again {
             if !demands.addresses.is_empty() {
                 return Err(Status::invalid_argument(
-                    "a node that is let in again keeps its addresses",
+                    "cannot set addresses when re-enrolling a node: it keeps its current ones",
                 ));
             }
             act = act.saying("again", again);
@@ -74,7 +74,7 @@ impl AdminService {
             .map_err(|error| status_of(&error))?
         {
             Outcome::TokenCreated { snid } => {
-                tracing::info!(administrator, node = name, snid, "join token made");
+                tracing::info!(administrator, node = name, snid, "join token created");
                 Ok(Response::new(v1::CreateJoinTokenResponse {
                     token: secret.to_text().to_string(),
                     snid,
@@ -83,7 +83,9 @@ impl AdminService {
                     takes_demands: true,
                 }))
             }
-            other => Err(Status::internal(format!("the store answered {other:?}"))),
+            other => Err(Status::internal(format!(
+                "unexpected result from the store: {other:?}"
+            ))),
         }
     }
 }
@@ -96,7 +98,7 @@ pub(super) fn life_of_token(seconds: i64, most: Duration) -> Result<Duration, St
     let ttl = u64::try_from(seconds).ok().map(Duration::from_secs);
     ttl.filter(|ttl| *ttl <= most).ok_or_else(|| {
         Status::invalid_argument(format!(
-            "such a join token lives 1 to {} seconds",
+            "the lifetime of this kind of token must be 1 to {} seconds",
             most.as_secs()
         ))
     })

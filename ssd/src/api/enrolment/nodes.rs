@@ -65,7 +65,7 @@ fn addresses_of(
         return Ok(given.clone());
     };
     let message = format!(
-        "the token of `{name}` is for the addresses {given:?}, and not for {other}; `smd join --address` names one"
+        "the token for `{name}` allows the addresses {given:?}, not {other}; choose one with `smd join --address`"
     );
     Err(Refused(Status::permission_denied(message), "other-address"))
 }
@@ -99,7 +99,8 @@ impl EnrolmentService {
         };
         if ![0, snid].contains(&request.snid) {
             return Err(invalid(format!(
-                "the token is for SnID {snid}, and this node has {}: it was expelled, and joins anew in a new directory",
+                "the token is for SnID {snid}, but this node has SnID {}: it was removed from the cluster and must \
+                 join again with a new directory",
                 request.snid
             )));
         }
@@ -180,7 +181,7 @@ impl EnrolmentService {
             tracing::info!(
                 node = request.name,
                 from,
-                "somebody has the token, and is asked which machine he is"
+                "valid join token presented; requesting proof of machine identity"
             );
             return Ok(Some(machine.wanted()));
         };
@@ -277,7 +278,7 @@ impl EnrolmentService {
             node = name,
             key = hex(&newcomer.key),
             from = newcomer.from,
-            "a node waits for an administrator's approval"
+            "node is awaiting an administrator's approval"
         );
         let command = Command::Come {
             name: name.to_owned(),
@@ -313,7 +314,7 @@ impl EnrolmentService {
                 _ = standing.changed() => {}
                 () = tokio::time::sleep(Duration::from_millis(left.unsigned_abs())) => {}
                 () = self.shutdown.cancelled() => {
-                    let stops = Status::unavailable("this server stops; ask again");
+                    let stops = Status::unavailable("the server is shutting down; try again");
                     return Err(Refused(stops, "other"));
                 }
             }

@@ -49,7 +49,7 @@ impl Enrolment for EnrolmentService {
             .await;
         if let Err(status) = &joined {
             let message = status.message();
-            tracing::warn!(?from, message, "a server was refused that wanted to join");
+            tracing::warn!(?from, message, "server join rejected");
         }
         joined.map(Response::new)
     }
@@ -64,11 +64,7 @@ impl Enrolment for EnrolmentService {
             .await;
         if let Err(status) = &joined {
             let message = status.message();
-            tracing::warn!(
-                from,
-                message,
-                "somebody was refused who wanted to be an administrator"
-            );
+            tracing::warn!(from, message, "administrator join rejected");
         }
         joined.map(Response::new)
     }
@@ -86,7 +82,7 @@ impl Enrolment for EnrolmentService {
             tracing::info!(
                 node = name,
                 ?from,
-                "a node that has joined is answered once more"
+                "resending the join response to a node that has already joined"
             );
             return Ok(Response::new(answer));
         }
@@ -106,7 +102,7 @@ impl Enrolment for EnrolmentService {
                     ?from,
                     cause,
                     message = status.message(),
-                    "a join was refused"
+                    "node join rejected"
                 );
                 let snid = self.store.state().token(&name).map(|token| token.snid);
                 if let Some(snid) = snid.filter(|_| ALARMING.contains(&cause)) {

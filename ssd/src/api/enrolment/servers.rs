@@ -95,7 +95,7 @@ impl EnrolmentService {
         // Nothing leaves this machine before the token is spent.
         let outcome = self.store.propose(command, None).await;
         let Outcome::ServerJoined { id } = outcome.map_err(|error| status_of(&error))? else {
-            return Err(Status::internal("the store has done something else"));
+            return Err(Status::internal("unexpected result from the store"));
         };
         tracing::info!(server = name, id, arbiter, "server joined");
         let ca = self.ca.borrow().clone();

@@ -29,7 +29,7 @@ pub(super) async fn receive(
                             node = name,
                             snid,
                             error = state.error,
-                            "the node could not apply what it got"
+                            "node failed to apply an update"
                         );
                     }
                     // The stream goes on: after an old backup it is the truth.
@@ -44,8 +44,8 @@ pub(super) async fn receive(
                     let is_one = batch.events.len() <= AUDIT_BATCH && batch.sequence > 0;
                     if !is_one || audit.try_send(batch).is_err() {
                         let why = format!(
-                            "a batch of audit events without a number, with more than {AUDIT_BATCH} events, or \
-                             beside {AUDIT_WINDOW} unanswered ones"
+                            "invalid audit batch: it has no sequence number, has more than {AUDIT_BATCH} events, or \
+                             exceeds the limit of {AUDIT_WINDOW} unacknowledged batches"
                         );
                         return Err(("protocol", Status::invalid_argument(why)));
                     }
@@ -56,13 +56,16 @@ pub(super) async fn receive(
                         snid,
                         version,
                         why,
-                        "no policy came of a delta; the node gets the whole"
+                        "node could not use a policy delta; sending the full policy"
                     );
                     missed.send_replace(version);
                 }
                 from_manager::Body::Heartbeat(_) => context.hub.count_heartbeat(),
                 from_manager::Body::Hello(_) => {
-                    return Err(("protocol", Status::invalid_argument("a second Hello")));
+                    return Err((
+                        "protocol",
+                        Status::invalid_argument("unexpected second Hello"),
+                    ));
                 }
             },
             // A kind of message that a newer manager knows.
@@ -70,7 +73,7 @@ pub(super) async fn receive(
             Ok(None) => return Ok(()),
             Err(status) if status.code() == Code::OutOfRange => return Err(("too-long", status)),
             Err(status) => {
-                tracing::debug!(node = name, snid, %status, "the manager's stream broke");
+                tracing::debug!(node = name, snid, %status, "manager stream failed");
                 return Ok(());
             }
         }
@@ -113,7 +116,7 @@ pub async fn record_key_epochs(context: &Context, snid: SnId, told: &v1::State) 
             sends,
         };
         if let Err(error) = context.store.propose(command, None).await {
-            tracing::error!(snid, %error, "which keys the node has could not be stored");
+            tracing::error!(snid, %error, "failed to store the node's key epochs");
         }
     }
 }

@@ -72,7 +72,7 @@ pub async fn start(
             received = receive(&context, &session, snid, &name, &mut incoming, audit, missed) => {
                 if let Err((cause, status)) = received {
                     context.hub.count_bad_input(cause);
-                    tracing::warn!(node = name, snid, why = status.message(), "the manager's stream is ended");
+                    tracing::warn!(node = name, snid, why = status.message(), "closing the manager's stream");
                     let _ = outgoing.try_send(Err(status));
                 }
             }
@@ -94,19 +94,19 @@ async fn read_hello(
 ) -> Result<v1::Hello, Status> {
     let first = tokio::time::timeout(HELLO_TIMEOUT, incoming.message())
         .await
-        .map_err(|_| Status::deadline_exceeded("no Hello came"))??;
+        .map_err(|_| Status::deadline_exceeded("timed out waiting for Hello"))??;
     let Some(FromManager {
         body: Some(from_manager::Body::Hello(hello)),
     }) = first
     else {
         context.hub.count_bad_input("protocol");
         return Err(Status::invalid_argument(
-            "the first message of a manager is Hello",
+            "a manager's first message must be Hello",
         ));
     };
     if !PROTOCOLS.contains(&hello.protocol) {
         return Err(Status::failed_precondition(format!(
-            "the manager speaks protocol {}, this server {} to {}; upgrade the older of the two",
+            "the manager uses protocol version {}, but this server supports {} to {}; upgrade the older of the two",
             hello.protocol,
             PROTOCOLS.start(),
             PROTOCOLS.end()
@@ -125,9 +125,9 @@ pub fn member(context: &Context, snid: SnId) -> Result<String, Status> {
             ..
         }) => return Ok(name.clone()),
         Some(Node { name, .. }) => {
-            format!("node `{name}` is in quarantine; `dsictl node restore {name}` takes it back")
+            format!("node `{name}` is quarantined; restore it with `dsictl node restore {name}`")
         }
-        None => format!("node {snid} is no member of this cluster"),
+        None => format!("node {snid} is not a member of this cluster"),
     };
     Err(Status::permission_denied(denied))
 }
@@ -143,7 +143,7 @@ fn tell_of_other_addresses(context: &Context, snid: SnId, hello: &v1::Hello) {
             .collect();
         let other = |address: &&std::net::IpAddr| !node.addresses.contains(address);
         for address in told.iter().filter(other).take(MAX_ADDRESSES) {
-            tracing::warn!(node = node.name, snid, %address, "the node names an address that it did not join with");
+            tracing::warn!(node = node.name, snid, %address, "node reported an address that it did not join with");
         }
     }
 }
@@ -160,6 +160,6 @@ pub fn farewell(context: &Context, snid: SnId) -> Status {
             Status::unauthenticated(ended.to_string())
         }
         // This is no fault of its own.
-        _ => Status::unavailable("this session has ended; connect again"),
+        _ => Status::unavailable("this session was closed; reconnect"),
     }
 }

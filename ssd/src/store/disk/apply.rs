@@ -40,7 +40,7 @@ impl Disk {
     fn apply_one(&self, entry: Entry, durability: Durability) -> Result<Answer, StoreError> {
         let at = entry.log_id;
         if !entry.sealed.is_empty() {
-            return Err(self.damaged("log", at.index, "it is sealed, for an arbiter"));
+            return Err(self.damaged("log", at.index, "the entry is sealed for an arbiter"));
         }
         let (command, parts, rest) = match entry.payload {
             EntryPayload::Normal(Proposal::Command {
@@ -152,7 +152,8 @@ impl Disk {
         let servers = self.state.read().servers().alone(self.own);
         let own = servers.and_then(|all| Some((all.members().get(&self.own)?.clone(), all)));
         let (Some((own, servers)), Some(last)) = (own, last) else {
-            let fault = "this server has not heard of the others yet: it cannot go on without them";
+            let fault = "this server has not received the cluster state yet, so it cannot continue without the other \
+                 servers";
             return Err(self.damaged("meta", SERVERS, fault));
         };
         let term = self.vote()?.map_or(0, |vote| vote.leader_id.term);

@@ -58,7 +58,7 @@ impl Disk {
         let (StateSnapshot::Sealed(SealedSnapshot::Received(mut file)), Some(upto)) =
             (image, &meta.last_log_id)
         else {
-            let fault = "it is not one that was received";
+            let fault = "not a snapshot received from another server";
             return Err(self.damaged("group", HEAD, fault));
         };
         self.write(Durability::Immediate, |transaction| {

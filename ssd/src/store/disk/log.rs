@@ -104,7 +104,7 @@ impl Disk {
     pub fn is_followed_by(&self, index: u64, late: bool) -> Result<bool, StoreError> {
         let next = self.log_state()?.1.map_or(0, |last| last.index + 1);
         if late && next < index {
-            let fault = format!("entry {index} was to follow it");
+            let fault = format!("missing from the log before entry {index}");
             return Err(self.damaged("log", next, fault));
         }
         Ok(next >= index)

@@ -44,10 +44,7 @@ impl Disk {
         if let (1, Some(own)) = (format, own) {
             drop(transaction);
             found_in_place(&database, own).map_err(error)?;
-            tracing::info!(
-                server = own.name,
-                "the store is one of a group of servers now"
-            );
+            tracing::info!(server = own.name, "store migrated to the replicated format");
             transaction = read().map_err(error)?;
         }
         if format == FORMAT_VERSION
@@ -60,14 +57,16 @@ impl Disk {
         let reader = Reader::new(path, &transaction);
         let format = reader.format()?;
         if ![FORMAT_VERSION, FORMAT_WITH_DELTAS].contains(&format) {
-            let fault =
-                format!("format {format} is neither {FORMAT_VERSION} nor {FORMAT_WITH_DELTAS}");
+            let fault = format!(
+                "unsupported format {format}, expected {FORMAT_VERSION} or {FORMAT_WITH_DELTAS}"
+            );
             return Err(reader.damaged("meta", FORMAT, fault));
         }
         let state = reader.state()?;
         let own = reader.group(OWN)?;
         let own = own.and_then(|bytes| <[u8; 8]>::try_from(bytes).ok());
-        let own = own.ok_or_else(|| reader.damaged("group", OWN, "it is no id".into()))?;
+        let own =
+            own.ok_or_else(|| reader.damaged("group", OWN, "not a valid server ID".into()))?;
         let arbiter = reader.group(ARBITER)?.is_some();
         drop(transaction);
         Ok(Self {
@@ -88,7 +87,7 @@ fn open_checked(path: &Path) -> Result<Database, StoreError> {
     let opened = std::panic::catch_unwind(|| -> Result<_, redb::Error> {
         let mut database = Database::open(path)?;
         if !database.check_integrity()? {
-            tracing::warn!(path = %path.display(), "the store was damaged, and is repaired");
+            tracing::warn!(path = %path.display(), "the store was damaged and has been repaired");
         }
         Ok(database)
     });
@@ -101,7 +100,7 @@ fn open_checked(path: &Path) -> Result<Database, StoreError> {
             let source = Box::new(source);
             return Err(StoreError::Database { path, source });
         }
-        Err(_) => "it cannot be read".to_owned(),
+        Err(_) => "the database is unreadable".to_owned(),
     };
     Err(StoreError::Corrupt { path, fault })
 }

@@ -128,7 +128,7 @@ fn delta(from: &ReadTransaction, version: u64) -> Result<Option<PolicyDelta>, re
         return Ok(None);
     }
     let row = from.open_table(DELTAS)?.get(version)?;
-    let damaged = || redb::Error::Corrupted(format!("the delta of policy {version} is none"));
+    let damaged = || redb::Error::Corrupted(format!("the delta of policy {version} is invalid"));
     row.map(|row| delta_to(version, row.value()).ok_or_else(damaged))
         .transpose()
 }
@@ -194,7 +194,7 @@ impl Disk {
             let damaged = |fault: &dyn ToString| {
                 self.damaged("policy-deltas", delta.version, fault.to_string())
             };
-            let base = files.ok_or_else(|| damaged(&"the policy that it changes is missing"))?;
+            let base = files.ok_or_else(|| damaged(&"the delta's base policy is missing"))?;
             let made = delta::apply(base.parts(delta.base_version), delta);
             files = Some(made.map_err(|fault| damaged(&fault))?.into());
         }

@@ -55,7 +55,8 @@ impl<'a> Reader<'a> {
     /// How this server's tables are laid out.
     pub(super) fn format(&self) -> Result<u32, StoreError> {
         let bytes = self.value(META, FORMAT)?;
-        let bytes = bytes.ok_or_else(|| self.damaged("meta", FORMAT, "it is missing".into()))?;
+        let bytes =
+            bytes.ok_or_else(|| self.damaged("meta", FORMAT, "the record is missing".into()))?;
         record("meta", FORMAT, &bytes).map_err(|damage| self.found(damage))
     }
 

@@ -41,7 +41,7 @@ impl Disk {
     /// Gives the state as it is now in pieces, until `take` wants no more.
     pub fn copy(&self, take: impl FnMut(Vec<u8>) -> bool) -> Result<(), StoreError> {
         let Some((_, image)) = self.export()? else {
-            let fault = "this server has not heard of the others yet";
+            let fault = "this server has not received the cluster state yet";
             return Err(self.damaged("meta", SERVERS, fault));
         };
         image.send(take).map_err(|source| self.error(source))
@@ -87,8 +87,8 @@ impl Disk {
             return self.keep_state(meta, image, true);
         }
         let (StateSnapshot::Received(received), Some(upto)) = (image, &meta.last_log_id) else {
-            let fault = "it is not one that was received";
-            return Err(self.damaged("group", "received state", fault));
+            let fault = "not a snapshot received from another server";
+            return Err(self.damaged("group", "received snapshot", fault));
         };
         self.write(Durability::Immediate, |transaction| {
             clear_state_tables(transaction)?;

@@ -16,13 +16,13 @@ use crate::state::servers::ServerId;
 #[derive(Debug, thiserror::Error)]
 pub enum UnsealError {
     /// It cannot be opened.
-    #[error("what an arbiter has sent is to be believed only as it was given: {0}")]
+    #[error("data from the arbiter failed verification: {0}")]
     Unsealed(#[from] Unsealed),
     /// It was not sealed, and says something.
-    #[error("an arbiter has sent entry {0} of its own")]
+    #[error("the arbiter sent entry {0}, which no server sealed")]
     Own(LogId),
     /// It is sealed, and cannot be read.
-    #[error("what an arbiter was given is not known to this release: {0}")]
+    #[error("this release cannot decode the data from the arbiter: {0}")]
     Wire(#[from] WireError),
 }
 

@@ -14,13 +14,13 @@ use crate::state::servers::Server;
 #[derive(Debug, thiserror::Error)]
 pub enum WireError {
     /// They are no message.
-    #[error("no message of the servers': {0}")]
+    #[error("malformed peer message: {0}")]
     Message(#[from] prost::DecodeError),
     /// A part of the message is missing.
-    #[error("it has no {0}")]
+    #[error("the {0} is missing")]
     Missing(&'static str),
     /// The command cannot be read.
-    #[error("its command is not known to this release: {0}")]
+    #[error("the command is not supported by this release: {0}")]
     Command(#[from] serde_json::Error),
     /// A server's address is none.
     #[error(transparent)]

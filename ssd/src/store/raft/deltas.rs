@@ -30,7 +30,7 @@ impl GroupStore {
             news.mark_unchanged();
             // A failure is logged, and loses nothing.
             if let Ok(true) = disk.on_disk(Disk::shorten_chain).await {
-                tracing::info!("the policy in force is stored whole, after many deltas");
+                tracing::info!("stored the active policy in full to shorten its chain of deltas");
             }
             if news.changed().await.is_err() {
                 return;

@@ -174,7 +174,7 @@ impl GroupStore {
         proposal: Proposal,
     ) -> Result<impl Future<Output = Result<Answer, StoreError>> + Send + use<>, StoreError> {
         let failed = |error: &dyn std::fmt::Display| {
-            tracing::error!(%error, "a command could not be stored");
+            tracing::error!(%error, "failed to store a command");
             StoreError::Stopped
         };
         let written = self.raft.client_write_ff(proposal).await;
@@ -227,7 +227,7 @@ pub(crate) async fn take_part(
         storage,
     );
     raft.await.map_err(|error| {
-        tracing::error!(%error, "the store cannot be started");
+        tracing::error!(%error, "failed to start the store");
         StoreError::Stopped
     })
 }
@@ -422,7 +422,7 @@ async fn watch_standing(raft: openraft::Raft<Types>, own: ServerId, told: watch:
         let now = standing(&metrics.borrow_and_update(), own, lost);
         let news = *told.borrow() != now;
         if news && (now != Standing::Leads || leads(&raft).await) {
-            tracing::debug!(standing = ?now, "this server's place in the group");
+            tracing::debug!(standing = ?now, "Raft role changed");
             told.send_replace(now);
         }
         if *told.borrow() == Standing::Failed {

@@ -64,9 +64,7 @@ pub async fn relieve(raft: Raft) {
     let mut metrics = raft.metrics();
     loop {
         if has_all_of_an_arbiter(&metrics.borrow_and_update()) {
-            tracing::info!(
-                "this server has got from the arbiter what it lacked, and wants to lead"
-            );
+            tracing::info!("caught up with the arbiter; starting an election to become the leader");
             // An arbiter that has just begun to lead does not let go at once. Not for ever: others may want to as well.
             for _ in 0..TRIES {
                 if raft.trigger().elect().await.is_err() {

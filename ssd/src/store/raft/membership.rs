@@ -99,9 +99,9 @@ impl GroupStore {
                     Ok(Ok(true)) => continue,
                     Ok(Ok(false)) => {}
                     // The next look finds what is left to do.
-                    Ok(Err(error)) => tracing::debug!(error, "the group of servers did not change"),
+                    Ok(Err(error)) => tracing::debug!(error, "Raft membership change failed"),
                     Err(_) => tracing::warn!(
-                        "the servers that vote do not agree on who is to: most of them have to be up"
+                        "Raft membership change timed out: a majority of the voters must be running"
                     ),
                 }
                 tokio::select! {
@@ -124,7 +124,10 @@ impl GroupStore {
             .iter()
             .find(|status| membership.get_node(&status.id).is_none());
         if let Some(new) = new {
-            tracing::info!(server = new.server.name, "the server is told everything");
+            tracing::info!(
+                server = new.server.name,
+                "adding the server as a non-voter and replicating the state to it"
+            );
             let node = Some(new.server.clone());
             let added = self.raft.add_learner(new.id, node, false).await;
             return added.map(|_| true).map_err(|error| error.to_string());
@@ -139,7 +142,7 @@ impl GroupStore {
         }
         let wanted = choose(&all);
         if !wanted.is_empty() && (wanted != voters || membership.get_joint_config().len() > 1) {
-            tracing::info!(servers = ?names(&all, &wanted), "these servers vote from now on");
+            tracing::info!(servers = ?names(&all, &wanted), "changing the set of voters");
             let changed = self.raft.change_membership(wanted, true).await;
             return changed.map(|_| true).map_err(|error| error.to_string());
         }

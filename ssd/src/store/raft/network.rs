@@ -133,7 +133,7 @@ impl Network {
         {
             return Ok(channel.clone());
         }
-        let credentials = credentials.ok_or_else(|| "there are no credentials".to_owned())?;
+        let credentials = credentials.ok_or_else(|| "no TLS credentials are loaded".to_owned())?;
         let channel = tls::keep_connected(&server.address, server.arbiter, credentials.tls)?;
         contact.channel = Some((server.clone(), channel.clone()));
         Ok(channel)
@@ -184,7 +184,7 @@ pub struct Peer {
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
     /// It is not known where it is.
-    #[error("it has no address")]
+    #[error("the peer has no address")]
     NoAddress,
     /// It cannot be connected to.
     #[error("{0}")]
@@ -193,13 +193,13 @@ pub enum CallError {
     #[error("{}: {}", .0.code(), .0.message())]
     Refused(Box<Status>),
     /// It says something else.
-    #[error("its answer makes no sense: {0}")]
+    #[error("invalid response: {0}")]
     Answer(#[from] WireError),
     /// It says nothing.
-    #[error("no answer")]
+    #[error("no response")]
     Silent,
     /// This server's store has failed.
-    #[error("the state cannot be read")]
+    #[error("cannot read the snapshot")]
     Unsent,
 }
 
@@ -356,7 +356,7 @@ impl Peer {
                     answer.map_err(|_| CallError::Silent)?
                 }
                 Ok(Err(error)) if !matches!(error, redb::Error::Io(_)) => {
-                    tracing::error!(to = self.id, %error, "the state cannot be read, to be sent");
+                    tracing::error!(to = self.id, %error, "failed to read the snapshot to send");
                     return Err(CallError::Unsent);
                 }
                 _ => return Err(CallError::Silent),

@@ -56,13 +56,13 @@ impl PeersService {
     ) -> Result<Option<Arc<Seal>>, Status> {
         if to != self.disk.own() {
             return Err(Status::failed_precondition(format!(
-                "the message is for server {to}, this is {}",
+                "the message is for server {to}, but this is server {}",
                 self.disk.own()
             )));
         }
         let caller = request.extensions().get::<CallingServer>();
         let CallingServer { name, arbiter } =
-            caller.ok_or_else(|| Status::unauthenticated("the caller is not known"))?;
+            caller.ok_or_else(|| Status::unauthenticated("the client is not authenticated"))?;
         let from = vote.leader_id.node_id;
         let metrics = self.raft.metrics().borrow().membership_config.clone();
         // One that was taken out is heard until the group has let it go: if it leads, it is who hands the vote on.
@@ -81,7 +81,7 @@ impl PeersService {
             (false, _) => Ok(None),
             (true, Some(seal)) => Ok(Some(seal.clone())),
             (true, None) => Err(Status::permission_denied(
-                "an arbiter has nothing to say to another one",
+                "an arbiter does not accept messages from another arbiter",
             )),
         }
     }
@@ -110,7 +110,7 @@ impl Peers for PeersService {
             .any(|entry| entry.sealed.is_empty() == is_arbiters)
         {
             return Err(Status::invalid_argument(
-                "what is for an arbiter has to be sealed, and nothing else",
+                "log entries must be sealed for an arbiter, and unsealed for a server",
             ));
         }
         let request = AppendEntriesRequest {
@@ -178,8 +178,8 @@ impl Peers for PeersService {
             receive().map_err(|error: TransferError| match error {
                 TransferError::Kept(error) => untrue(&error, vote.leader_id.node_id),
                 TransferError::Image(error) => {
-                    tracing::error!(%error, "what another server has sent is no state; are both of one release?");
-                    Status::invalid_argument(format!("what was sent is no state: {error}"))
+                    tracing::error!(%error, "invalid snapshot from another server; check that both run the same release");
+                    Status::invalid_argument(format!("invalid snapshot: {error}"))
                 }
                 error => stops(error),
             })
@@ -193,7 +193,7 @@ impl Peers for PeersService {
         }
         drop(pieces);
         let snapshot = writing.await.map_err(stops)??;
-        tracing::info!("another server has sent all that the cluster has decided");
+        tracing::info!("snapshot received from another server");
         let vote = match self.disk.is_arbiters() {
             true => handover::take_state(&self.storage(), &self.raft, vote, snapshot).await,
             false => {
@@ -211,15 +211,17 @@ impl Peers for PeersService {
         request: Request<CertifyRequest>,
     ) -> Result<Response<CertifyResponse>, Status> {
         let certifier = self.certifier.as_ref();
-        let certifier = certifier.ok_or_else(|| Status::unimplemented("an arbiter has no CA"))?;
+        let certifier = certifier
+            .ok_or_else(|| Status::unimplemented("an arbiter cannot issue certificates"))?;
         let caller = request.extensions().get::<CallingServer>();
-        let caller = caller.ok_or_else(|| Status::unauthenticated("the caller is not known"))?;
+        let caller =
+            caller.ok_or_else(|| Status::unauthenticated("the client is not authenticated"))?;
         let cluster = {
             let state = self.disk.state().read();
             let known = state.servers().named(&caller.name);
             if !(caller.arbiter && known.is_some_and(|(_, server)| server.arbiter)) {
                 return Err(Status::permission_denied(format!(
-                    "`{}` is no arbiter of this cluster",
+                    "`{}` is not an arbiter of this cluster",
                     caller.name
                 )));
             }
@@ -238,10 +240,7 @@ impl Peers for PeersService {
             .issue_server_by_request(&identity, &[], csr, now);
         let certificate_der =
             certified.map_err(|error| Status::invalid_argument(error.to_string()))?;
-        tracing::info!(
-            arbiter = caller.name,
-            "the arbiter's certificate was renewed"
-        );
+        tracing::info!(arbiter = caller.name, "arbiter certificate renewed");
         Ok(Response::new(CertifyResponse { certificate_der }))
     }
 }
@@ -272,7 +271,7 @@ fn untrue(error: &UnsealError, arbiter: ServerId) -> Status {
     tracing::error!(
         %error,
         arbiter,
-        "the arbiter is not to be trusted: take it out with `dsictl server remove`"
+        "the arbiter cannot be trusted; remove it with `dsictl server remove`"
     );
     Status::invalid_argument(error.to_string())
 }
@@ -283,6 +282,6 @@ fn stops(error: impl std::fmt::Display) -> Status {
 
 async fn next(incoming: &mut Streaming<InstallPart>) -> Result<InstallPart, Status> {
     let part = tokio::time::timeout(SILENCE, incoming.message()).await;
-    part.map_err(|_| Status::deadline_exceeded("no more of the state came"))??
-        .ok_or_else(|| Status::invalid_argument("the state has no end"))
+    part.map_err(|_| Status::deadline_exceeded("timed out waiting for the rest of the snapshot"))??
+        .ok_or_else(|| Status::invalid_argument("the snapshot stream ended early"))
 }

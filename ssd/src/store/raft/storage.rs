@@ -24,7 +24,7 @@ type Result<T> = std::result::Result<T, StorageError<ServerId>>;
 const GAP: Duration = Duration::from_secs(60);
 
 fn failed(error: StoreError) -> StorageError<ServerId> {
-    tracing::error!(%error, "the store cannot do its work");
+    tracing::error!(%error, "store operation failed");
     StorageIOError::write(AnyError::new(&error)).into()
 }
 
@@ -146,7 +146,7 @@ impl RaftStateMachine<Types> for RaftStorage {
 
     /// Nobody asks: a state is given to openraft when it is there as a whole.
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<StateSnapshot>> {
-        let error = AnyError::error("a state is received as a whole");
+        let error = AnyError::error("receiving a snapshot in chunks is not supported");
         Err(StorageIOError::write_snapshot(None, error).into())
     }
 
@@ -176,7 +176,7 @@ impl RaftSnapshotBuilder<Types> for RaftStorage {
         match self.get_current_snapshot().await? {
             Some(snapshot) => Ok(snapshot),
             None => {
-                let error = AnyError::error("there is no state yet");
+                let error = AnyError::error("no snapshot exists yet");
                 Err(StorageIOError::read_state_machine(error).into())
             }
         }

@@ -102,14 +102,22 @@ impl Records {
         for (snid, bytes) in &self.nodes {
             let node: Node = record("nodes", snid, bytes)?;
             if node.snid != *snid {
-                return Err(Damage::new("nodes", snid, "it is of another node"));
+                return Err(Damage::new(
+                    "nodes",
+                    snid,
+                    "the record is for a different node",
+                ));
             }
             changes.push(Change::PutNode(node));
         }
         for (version, bytes) in &self.policies {
             let policy: PolicyRecord = record("policies", version, bytes)?;
             if policy.version != *version {
-                return Err(Damage::new("policies", version, "it is of another policy"));
+                return Err(Damage::new(
+                    "policies",
+                    version,
+                    "the record is for a different policy",
+                ));
             }
             changes.push(Change::PutPolicy(policy));
         }
@@ -120,7 +128,7 @@ impl Records {
 
     fn meta<T: DeserializeOwned>(&self, key: &'static str) -> Result<T, Damage> {
         self.meta_if_there(key)?
-            .ok_or_else(|| Damage::new("meta", key, "it is missing"))
+            .ok_or_else(|| Damage::new("meta", key, "the record is missing"))
     }
 
     fn meta_if_there<T: DeserializeOwned>(&self, key: &'static str) -> Result<Option<T>, Damage> {

@@ -46,25 +46,25 @@ pub struct Received {
 #[derive(Debug, thiserror::Error)]
 pub enum ImageError {
     /// It ends too early, or cannot be read.
-    #[error("it cannot be read to its end: {0}")]
+    #[error("the snapshot is truncated or unreadable: {0}")]
     Read(#[from] io::Error),
     /// It begins with something else.
-    #[error("it does not begin as a state does")]
+    #[error("the snapshot header is invalid")]
     Magic,
     /// Something follows its end.
-    #[error("something follows its end")]
+    #[error("unexpected data after the end of the snapshot")]
     Longer,
     /// It has a row that this release does not know.
-    #[error("a row of table {0} is not known to this release")]
+    #[error("table {0} has a row that this release does not support")]
     Row(u8),
     /// A record makes no sense.
     #[error(transparent)]
     Damage(#[from] Damage),
     /// A policy has no files.
-    #[error("policy {0} is not there as a whole")]
+    #[error("policy {0} is incomplete")]
     Policy(u64),
     /// It is another cluster's.
-    #[error("it is of cluster {0}")]
+    #[error("the snapshot belongs to another cluster ({0})")]
     ForeignCluster(Uuid),
 }
 
