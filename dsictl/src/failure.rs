@@ -31,7 +31,7 @@ use crate::{exit::Exit, file_label::LabelError, pkcs11::TokenError};
 pub const APPLYING: &str = "applying the policy";
 
 /// The request for one event.
-pub const EXPLAINING: &str = "looking the event up";
+pub const EXPLAINING: &str = "looking up the event";
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
@@ -65,15 +65,15 @@ pub enum Failure {
     #[error("policy signer: {0}")]
     Token(Box<TokenError>),
     /// The signer's key is in a token, and a new one is not made there.
-    #[error("the signer's key is in a token, where dsictl makes none")]
+    #[error("the signer's key is in a PKCS #11 token, where dsictl cannot generate a new one")]
     KeyInToken,
     /// The profile's key was to be changed, and another one is named.
     #[error(
-        "`signer rotate` changes the key of the profile, and another key is named to sign with"
+        "`signer rotate` replaces the profile's key, but a different signing key was specified"
     )]
     OtherKey,
     /// A root's key would be overwritten.
-    #[error("{}: there is a root already; name another directory", path.display())]
+    #[error("{}: a root already exists; choose another directory", path.display())]
     RootExists {
         /// Its key.
         path: PathBuf,
@@ -87,7 +87,7 @@ pub enum Failure {
         source: PkiError,
     },
     /// Who signs policies by the server's word does not follow from the anchor.
-    #[error("the policy signers, as the server names them, are not to be trusted: {source}")]
+    #[error("cannot trust the policy signers that the server reports: {source}")]
     SignersUntrusted {
         /// Why.
         source: SignersError,
@@ -96,7 +96,7 @@ pub enum Failure {
     #[error(transparent)]
     Signers(SignersError),
     /// A signer that the cluster does not have.
-    #[error("the cluster has no policy signer `{name}`: it has {}", .known.join(", "))]
+    #[error("unknown policy signer `{name}`; the cluster's signers are: {}", .known.join(", "))]
     UnknownSigner {
         /// As it was written.
         name: String,
@@ -104,25 +104,25 @@ pub enum Failure {
         known: Vec<String>,
     },
     /// A name that another signer has.
-    #[error("the cluster has a policy signer `{name}` already")]
+    #[error("policy signer `{name}` already exists")]
     SignerNamed {
         /// The name.
         name: String,
     },
     /// The profile's key signs no policies of the cluster.
-    #[error("the signer of this profile is none of the cluster's: it has {}", .known.join(", "))]
+    #[error("this profile's key is not a policy signer; the cluster's signers are: {}", .known.join(", "))]
     NotASigner {
         /// Those that it has.
         known: Vec<String>,
     },
     /// The server would take a canary for all nodes.
     #[error(
-        "the server's release knows no canaries, and would give the policy to all nodes: nothing is applied"
+        "the server's release does not support canaries and would send the policy to all nodes; nothing was applied"
     )]
     NoCanaries,
     /// The server has made a token for a server.
     #[error(
-        "the server's release knows no arbiters, and has made a token for a server: it is not given out"
+        "the server's release does not support arbiters; it created a token for a full server, which was discarded"
     )]
     NoArbiters,
     /// A file holds nothing that can be signed.
@@ -134,13 +134,13 @@ pub enum Failure {
         detail: String,
     },
     /// Not every connected node's kernel knows the new signers.
-    #[error("the new policy signers are not known yet to {}", .nodes.join(", "))]
+    #[error("the new policy signers have not yet reached {}", .nodes.join(", "))]
     SignersNotKnown {
         /// The nodes.
         nodes: Vec<String>,
     },
     /// The server's policy is not one that the policy signers signed.
-    #[error("policy {version}, as the server gave it, is not to be trusted: {source}")]
+    #[error("cannot trust policy {version} as received from the server: {source}")]
     Untrusted {
         /// Its version.
         version: u64,
@@ -148,7 +148,7 @@ pub enum Failure {
         source: PolicyError,
     },
     /// The administrator's certificate is over.
-    #[error("your certificate ended at {ended}, and no server takes it any more")]
+    #[error("your certificate expired at {ended}, so the servers no longer accept it")]
     CertificateEnded {
         /// When, RFC 3339.
         ended: String,
@@ -170,7 +170,7 @@ pub enum Failure {
         status: tonic::Status,
     },
     /// The server answered what cannot be.
-    #[error("the server's answer is not understood: {detail}")]
+    #[error("unexpected response from the server: {detail}")]
     Protocol {
         /// What is wrong with it.
         detail: String,
@@ -189,16 +189,16 @@ pub enum Failure {
         exit: Exit,
     },
     /// Two arguments are `-`.
-    #[error("`-` is given twice, and standard input can be read only once")]
+    #[error("`-` was given twice, but standard input can be read only once")]
     StdinTwice,
     /// An included file is somewhere else.
-    #[error("{}: leads out of the directory of the policy that includes it", path.display())]
+    #[error("{}: resolves to a file outside the directory of the policy that includes it", path.display())]
     IncludeOutside {
         /// Its path.
         path: PathBuf,
     },
     /// A file is where one is to be written.
-    #[error("{}: is there already", path.display())]
+    #[error("{}: already exists", path.display())]
     InTheWay {
         /// Its path.
         path: PathBuf,
@@ -262,9 +262,7 @@ pub enum Failure {
         source: CompileError,
     },
     /// A policy of the server is none any more.
-    #[error(
-        "the content of policy {version} is refused by this release of dsictl; nothing was applied"
-    )]
+    #[error("this release of dsictl cannot compile policy {version}; nothing was applied")]
     NoLongerCompiles {
         /// Its version.
         version: u64,
@@ -308,15 +306,14 @@ pub enum Failure {
         found: Vec<CutOff>,
     },
     /// A policy has to be confirmed or taken back first.
-    #[error("policy {version} waits for its confirmation")]
+    #[error("policy {version} is awaiting confirmation")]
     Unconfirmed {
         /// Its version.
         version: u64,
     },
     /// The time to confirm it is out, or it was taken back.
     #[error(
-        "policy {version} was taken back: policy {way_back}, which says what was in force before it, is in its place \
-         since {since}"
+        "policy {version} was rolled back at {since}: policy {way_back} restored the previous content"
     )]
     TakenBack {
         /// Its version.
@@ -329,10 +326,10 @@ pub enum Failure {
     /// No policy waits, or another one.
     #[error("{}", match (.version, .waits) {
         (Some(version), Some(waits)) => {
-            format!("policy {version} does not wait for a confirmation, policy {waits} does")
+            format!("policy {version} is not awaiting confirmation, but policy {waits} is")
         }
-        (Some(version), None) => format!("policy {version} does not wait for a confirmation"),
-        (None, _) => "no policy waits for a confirmation".to_owned(),
+        (Some(version), None) => format!("policy {version} is not awaiting confirmation"),
+        (None, _) => "no policy is awaiting confirmation".to_owned(),
     })]
     NothingToConfirm {
         /// The version that was named.
@@ -341,14 +338,14 @@ pub enum Failure {
         waits: Option<u64>,
     },
     /// No policy is tried out by some nodes.
-    #[error("no policy has a canary")]
+    #[error("no canary is in progress")]
     NoCanary,
     /// The first policy cannot be one that has to be confirmed.
-    #[error("there is no policy in force to go back to")]
+    #[error("there is no active policy to roll back to")]
     NoWayBack,
     /// There is no policy to go back to.
     #[error("{}", match .newest {
-        Some(newest) => format!("there is no policy with another content before policy {newest}"),
+        Some(newest) => format!("no policy before policy {newest} has different content"),
         None => "no policy has been applied yet".to_owned(),
     })]
     NothingEarlier {
@@ -360,7 +357,7 @@ pub enum Failure {
     Signing(SignatureError),
     /// Nodes have newer policies than the server, and would keep them.
     #[error(
-        "the server's newest policy is {newest}, and nodes have newer ones, which they would keep: {}",
+        "the server's newest policy is {newest}, but these nodes have newer ones and would keep them: {}",
         .nodes.join(", ")
     )]
     NodesAhead {
@@ -372,7 +369,7 @@ pub enum Failure {
         nodes: Vec<String>,
     },
     /// Not every connected node has the policy.
-    #[error("policy {version} is not in force on {}", .nodes.join(", "))]
+    #[error("policy {version} is not active on {}", .nodes.join(", "))]
     NotInForce {
         /// Its version.
         version: u64,
@@ -380,7 +377,9 @@ pub enum Failure {
         nodes: Vec<String>,
     },
     /// Fewer have it than were asked for.
-    #[error("policy {version} is stored, and in force on {found} nodes; the quorum is {needed}")]
+    #[error(
+        "policy {version} is stored, but active on only {found} of the {needed} nodes that the quorum requires"
+    )]
     NoQuorum {
         /// Its version.
         version: u64,
@@ -400,7 +399,7 @@ pub enum Failure {
         nodes: Vec<String>,
     },
     /// Nodes have not said that they are in the phase.
-    #[error("not in phase {phase} yet: {}", .nodes.join(", "))]
+    #[error("not yet in phase {phase}: {}", .nodes.join(", "))]
     NotInPhaseYet {
         /// The phase.
         phase: String,
@@ -408,25 +407,25 @@ pub enum Failure {
         nodes: Vec<String>,
     },
     /// The change of keys has not come to its end.
-    #[error("the new keys are not in use yet on {}", .nodes.join(", "))]
+    #[error("the new keys are not yet in use on {}", .nodes.join(", "))]
     KeysNotInUse {
         /// The nodes.
         nodes: Vec<String>,
     },
     /// A node that the cluster does not have.
-    #[error("the cluster has no node `{name}`")]
+    #[error("unknown node `{name}`")]
     UnknownNode {
         /// As it was written.
         name: String,
     },
     /// A ScID by name, without the policy that names it.
-    #[error("`{name}` is a name, and no policy says which ScID has it")]
+    #[error("cannot resolve the name `{name}` to a ScID without a policy")]
     NameWithoutPolicy {
         /// The name.
         name: String,
     },
     /// A name that the policy does not give.
-    #[error("{} names no context `{name}`", policy.display())]
+    #[error("{} declares no zone `{name}`", policy.display())]
     UnknownName {
         /// The name.
         name: String,
@@ -458,7 +457,7 @@ pub enum Failure {
         source: io::Error,
     },
     /// The cluster could not be made.
-    #[error("making the cluster: {0}")]
+    #[error("creating the cluster: {0}")]
     Bootstrap(#[from] InitError),
 }
 

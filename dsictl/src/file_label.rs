@@ -34,7 +34,7 @@ pub enum LabelError {
         path: PathBuf,
     },
     /// It is neither a program nor any other plain file.
-    #[error("{} is a {kind}; only plain files have labels", path.display())]
+    #[error("{} is a {kind}; only regular files have labels", path.display())]
     Kind {
         /// The file.
         path: PathBuf,
@@ -42,7 +42,7 @@ pub enum LabelError {
         kind: &'static str,
     },
     /// Its label is no ScID.
-    #[error("{}: its label is damaged: {fault}", path.display())]
+    #[error("{}: invalid label: {fault}", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -50,7 +50,7 @@ pub enum LabelError {
         fault: XattrError,
     },
     /// A ScID that no binary can bear.
-    #[error("ScID {scid} is {what} and cannot be a binary's")]
+    #[error("cannot label a program with ScID {scid}: {what}")]
     Reserved {
         /// The ScID.
         scid: u32,
@@ -58,7 +58,7 @@ pub enum LabelError {
         what: &'static str,
     },
     /// The caller may not change labels.
-    #[error("{}: changing its label is not permitted ({source})", path.display())]
+    #[error("{}: not permitted to change the label: {source}", path.display())]
     NotPermitted {
         /// The file.
         path: PathBuf,
@@ -66,13 +66,13 @@ pub enum LabelError {
         source: io::Error,
     },
     /// The file system keeps no such attributes.
-    #[error("{}: its file system keeps no security.* attributes", path.display())]
+    #[error("{}: the file system does not support security.* extended attributes", path.display())]
     Unsupported {
         /// The file.
         path: PathBuf,
     },
     /// Reading or writing the attribute failed.
-    #[error("{}: {action} its label: {source}", path.display())]
+    #[error("{}: {action} the label: {source}", path.display())]
     Attribute {
         /// The file.
         path: PathBuf,
@@ -99,21 +99,21 @@ impl LabelError {
     /// What to do about it.
     pub fn help(&self) -> Option<String> {
         Some(match self {
-            Self::Link { .. } => "name the file that it points at, or follow it with -L".to_owned(),
+            Self::Link { .. } => "specify the link's target, or follow the link with -L".to_owned(),
             Self::Kind { kind: "directory", .. } => "`dsictl label ls DIR` lists the labels in a directory".to_owned(),
             Self::Damaged { path, .. } => format!(
-                "set it anew with `dsictl label set {} --scid N`, or take it off with `dsictl label rm`",
+                "replace the label with `dsictl label set {} --scid N`, or remove it with `dsictl label rm`",
                 path.display()
             ),
-            Self::Reserved { scid: 0, .. } => "`dsictl label rm FILE` takes a label off".to_owned(),
-            Self::Reserved { .. } => "choose one from 2 to 4294967294".to_owned(),
+            Self::Reserved { scid: 0, .. } => "`dsictl label rm FILE` removes a label".to_owned(),
+            Self::Reserved { .. } => "choose a ScID from 2 to 4294967294".to_owned(),
             Self::NotPermitted { .. } => {
-                "it needs CAP_SYS_ADMIN, and CAP_MAC_ADMIN where dsm.ko is loaded, in the initial user namespace: run \
-                 it as root, on a file system that is mounted writable"
+                "run dsictl as root, on a writable file system: changing a label needs CAP_SYS_ADMIN in the initial \
+                 user namespace, and also CAP_MAC_ADMIN while dsm.ko is loaded"
                     .to_owned()
             }
             Self::Unsupported { .. } => {
-                "put the program on a file system that does: ext4, xfs, btrfs or tmpfs, not NFS or FAT".to_owned()
+                "move the program to a file system that does, such as ext4, xfs, btrfs or tmpfs (not NFS or FAT)".to_owned()
             }
             _ => return None,
         })
@@ -191,11 +191,13 @@ impl LabelledFile {
     pub fn set(&self, scid: ScId) -> Result<(), LabelError> {
         let reserved = |what| Err(LabelError::Reserved { scid: scid.0, what });
         match scid {
-            ScId::KERNEL => return reserved("no label at all"),
+            ScId::KERNEL => return reserved("it means that a file has no label"),
             ScId::MANAGEMENT => {
-                return reserved("management's, whose programs take it by themselves,");
+                return reserved(
+                    "it is reserved for DSI's management programs, which switch to it themselves",
+                );
             }
-            ScId::OUTSIDE => return reserved("that of peers outside of the cluster"),
+            ScId::OUTSIDE => return reserved("it is reserved for peers outside the cluster"),
             _ => {}
         }
         fsetxattr(

@@ -45,13 +45,13 @@ const POINT: usize = 65;
 #[derive(Debug, thiserror::Error)]
 pub enum TokenError {
     /// The URI is none.
-    #[error("this names no key in a token: {detail}")]
+    #[error("invalid PKCS #11 URI: {detail}")]
     Uri {
         /// What is wrong with it.
         detail: String,
     },
     /// The module cannot be loaded.
-    #[error("{uri}: the module {} cannot be loaded: {source}", module.display())]
+    #[error("{uri}: cannot load the PKCS #11 module {}: {source}", module.display())]
     Module {
         /// The key.
         uri: String,
@@ -61,7 +61,7 @@ pub enum TokenError {
         source: Error,
     },
     /// None or several of the tokens are meant.
-    #[error("{uri}: it means {} of the tokens that are there: {}", count(*.meant), listed(.found))]
+    #[error("{uri}: the URI matches {} of the tokens (available: {})", count(*.meant), listed(.found))]
     Token {
         /// The key.
         uri: String,
@@ -71,7 +71,7 @@ pub enum TokenError {
         found: Vec<String>,
     },
     /// None or several of the keys are meant.
-    #[error("{uri}: it means {} of the private EC keys in token `{token}`: {}", count(*.meant), listed(.found))]
+    #[error("{uri}: the URI matches {} of the private EC keys in token `{token}` (available: {})", count(*.meant), listed(.found))]
     Key {
         /// The key.
         uri: String,
@@ -91,7 +91,7 @@ pub enum TokenError {
         detail: &'static str,
     },
     /// There is no PIN.
-    #[error("{uri}: token `{token}` wants a PIN, and none can be asked for: {source}")]
+    #[error("{uri}: token `{token}` needs a PIN, but dsictl cannot prompt for it: {source}")]
     NoPin {
         /// The key.
         uri: String,
@@ -109,10 +109,10 @@ pub enum TokenError {
         source: files::FileError,
     },
     /// The PIN is not the token's.
-    #[error("{uri}: token `{token}` does not take the PIN{}", match .left {
+    #[error("{uri}: token `{token}` rejected the PIN{}", match .left {
         Left::Some => "",
-        Left::One => "; one more wrong one locks it",
-        Left::None => ": it is locked",
+        Left::One => "; one more wrong PIN will lock it",
+        Left::None => ": the PIN is locked",
     })]
     WrongPin {
         /// The key.
@@ -152,7 +152,7 @@ fn count(meant: usize) -> String {
 
 fn listed(found: &[String]) -> String {
     match found {
-        [] => "there are none".to_owned(),
+        [] => "none".to_owned(),
         found => found.join(", "),
     }
 }
@@ -162,36 +162,39 @@ impl TokenError {
     pub fn help(&self) -> Option<String> {
         let help = match self {
             Self::Uri { .. } => {
-                "write it like 'pkcs11:token=TOKEN;object=KEY?module-path=/usr/lib/softhsm/libsofthsm2.so'; \
-                 `p11tool --list-all` prints such names"
+                "use the form 'pkcs11:token=TOKEN;object=KEY?module-path=/usr/lib/softhsm/libsofthsm2.so'; `p11tool \
+                 --list-all` prints such URIs"
             }
             Self::Module { .. } => {
-                "name the module that came with the token: …?module-path=/usr/lib/….so; without it p11-kit's is taken, \
-                 which speaks to all that `p11-kit list-modules` shows (package libp11-kit0)"
+                "specify the token's own module with …?module-path=/usr/lib/….so; the default is p11-kit (package \
+                 libp11-kit0), which uses the modules that `p11-kit list-modules` shows"
             }
             Self::Token { meant: 0, .. } => {
-                "put the token in, or correct token=, serial= or slot-id="
+                "insert the token, or correct token=, serial= or slot-id="
             }
-            Self::Token { .. } => "say which one, with token=LABEL or serial=NUMBER",
+            Self::Token { .. } => "select one with token=LABEL or serial=NUMBER",
             Self::Key { meant: 0, .. } => {
-                "correct object= or id=, or make a key: pkcs11-tool --module MODULE --login --keypairgen \
-                 --key-type EC:prime256v1 --label KEY --id ID (hexadecimal), label and id being no other key's"
+                "correct object= or id=, or generate a key with an unused label and hexadecimal id: pkcs11-tool \
+                 --module MODULE --login --keypairgen --key-type EC:prime256v1 --label KEY --id ID"
             }
-            Self::Key { .. } => "say which one, with object=LABEL or id=%01",
+            Self::Key { .. } => "select one with object=LABEL or id=%01",
             Self::Unusable { .. } => {
-                "make another one: pkcs11-tool --module MODULE --login --keypairgen --key-type EC:prime256v1 --label KEY --id ID \
-                 (hexadecimal), label and id being no other key's"
+                "generate another key with an unused label and hexadecimal id: pkcs11-tool --module MODULE --login \
+                 --keypairgen --key-type EC:prime256v1 --label KEY --id ID"
             }
             Self::NoPin { .. } => {
-                "put it into DSI_TOKEN_PIN, or into a file that only you can read, and name that: …?pin-source=/run/pin"
+                "set DSI_TOKEN_PIN, or put the PIN in a file that only you can read and add it to the URI: \
+                 …?pin-source=/run/pin"
             }
             Self::WrongPin {
                 left: Left::None, ..
             } => {
-                "its security officer unlocks it: `pkcs11-tool --module MODULE --login --login-type so --init-pin`"
+                "the token's security officer can unlock it: `pkcs11-tool --module MODULE --login --login-type so \
+                 --init-pin`"
             }
             Self::WrongPin { .. } => {
-                "pin-value and pin-source of the URI are taken first, then DSI_TOKEN_PIN, then the terminal is asked"
+                "dsictl takes the PIN from the URI's pin-value or pin-source, or else from DSI_TOKEN_PIN, or else \
+                 prompts for it"
             }
             Self::PinFile { .. } | Self::Refused { .. } => return None,
         };
@@ -281,7 +284,8 @@ impl TokenKey {
         let Ok([point]) = <[_; 1]>::try_from(points) else {
             return Err(TokenError::Unusable {
                 uri: uri.to_string(),
-                detail: "not exactly one public key, or certificate, in the token has its id, or where several have that, its label",
+                detail: "the token must have exactly one public key or certificate with the key's id (and with its \
+                     label, if several share the id)",
             });
         };
         let certificate = certificates
@@ -314,7 +318,7 @@ impl HeldKey for TokenKey {
         let key = self.key.lock().unwrap_or_else(PoisonError::into_inner);
         key.0
             .sign(&Mechanism::Ecdsa, key.1, digest)
-            .map_err(|error| format!("the token does not sign: {error}"))
+            .map_err(|error| format!("the token failed to sign: {error}"))
     }
 }
 
@@ -460,7 +464,7 @@ fn pin(uri: &TokenUri, token: &str) -> Result<AuthPin, TokenError> {
     if let Ok(pin) = env::var(PIN) {
         return Ok(AuthPin::from(pin));
     }
-    rpassword::prompt_password(format!("PIN of token `{token}`: "))
+    rpassword::prompt_password(format!("PIN for token `{token}`: "))
         .map(AuthPin::from)
         .map_err(|source| TokenError::NoPin {
             uri: uri.to_string(),

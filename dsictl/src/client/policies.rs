@@ -64,7 +64,7 @@ async fn fetch_as(
         .into_inner();
     let (Some(info), Some(bundle)) = (answer.info, answer.policy) else {
         return Err(Failure::Protocol {
-            detail: "it holds no policy".to_owned(),
+            detail: "no policy was returned".to_owned(),
         });
     };
     let given = bundle.version;
@@ -79,7 +79,7 @@ async fn fetch_as(
     let claimed = version.unwrap_or(info.version);
     if policy.version() != claimed || info.version != claimed {
         return Err(Failure::Protocol {
-            detail: format!("policy {claimed} was asked for, it gives policy {given}"),
+            detail: format!("requested policy {claimed}, but received policy {given}"),
         });
     }
     Ok((info, policy))
@@ -100,7 +100,7 @@ pub async fn in_force(
 pub async fn status(client: &mut Client) -> Result<v1::GetStatusResponse, Failure> {
     let status = client.get_status(v1::GetStatusRequest {}).await;
     Ok(status
-        .map_err(Failure::server("asking for the newest policy"))?
+        .map_err(Failure::server("fetching the newest policy version"))?
         .into_inner())
 }
 

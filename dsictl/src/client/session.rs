@@ -134,7 +134,9 @@ impl Session {
         if roots.replace(&known.ca_der)
             && let Err(error) = Profile::keep_roots(&self.directory, &roots.ca_der)
         {
-            eprintln!("dsictl: the cluster's roots have changed and could not be kept: {error}");
+            eprintln!(
+                "dsictl: the cluster's root certificates have changed, but could not be saved: {error}"
+            );
             return false;
         }
         known
@@ -156,7 +158,9 @@ impl Session {
         let client = AdminClient::new(channel);
         if let Err(error) = self.renew_now(client).await {
             let ends = time::moment_ms(life.ends.saturating_mul(1000));
-            eprintln!("dsictl: your certificate ends at {ends} and could not be renewed: {error}");
+            eprintln!(
+                "dsictl: your certificate expires at {ends} and could not be renewed: {error}"
+            );
         }
     }
 
@@ -173,7 +177,7 @@ impl Session {
         });
         if !is_his {
             return Err(Failure::Protocol {
-                detail: "the certificate is for another key".to_owned(),
+                detail: "the renewed certificate is for a different key".to_owned(),
             });
         }
         Ok(Profile::keep_certificate(&self.directory, &renewed)?)
@@ -188,7 +192,7 @@ impl Session {
             Ok(answer) => answer.into_inner().changes,
             // An earlier release, whose signer is the anchor's.
             Err(status) if status.code() == Code::Unimplemented => Vec::new(),
-            Err(status) => return Err(Failure::server("asking for the policy signers")(status)),
+            Err(status) => return Err(Failure::server("fetching the policy signers")(status)),
         };
         let signers = Signers::follow(anchor(&self.directory)?, self.profile.cluster.uuid, changes)
             .map_err(|source| Failure::SignersUntrusted { source })?;
@@ -245,6 +249,6 @@ pub async fn last<M>(
         }
     }
     last.ok_or_else(|| Failure::Protocol {
-        detail: format!("{action}: it does not say what came of it"),
+        detail: format!("{action}: no result was reported"),
     })
 }

@@ -148,7 +148,7 @@ fn add(arguments: &AdminAdd, profile: &Path, output: &Output) -> Result<(), Fail
     let answer = session.talk(async |mut client| {
         let answer = client.create_administrator_token(request).await;
         Ok(answer
-            .map_err(Failure::server("making the token"))?
+            .map_err(Failure::server("creating the token"))?
             .into_inner())
     })?;
     let made = IssuedToken {
@@ -167,7 +167,8 @@ fn add(arguments: &AdminAdd, profile: &Path, output: &Output) -> Result<(), Fail
     );
     let expires = hand_over(&session, profile, who, made, out, output)?;
     output.note(&format!(
-        "the token is good once, until {expires}: give it to {name}, over a safe way, for `dsictl admin join`"
+        "the token can be used once and expires at {expires}; send it to {name} over a secure channel, for `dsictl \
+         admin join`"
     ));
     Ok(())
 }
@@ -183,7 +184,7 @@ impl Report for Joined {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         writeln!(
             out,
-            "{} is an administrator of cluster {}, with the profile {}",
+            "{} is now an administrator of cluster {}; the profile is in {}",
             self.name, self.cluster, self.profile
         )
     }
@@ -237,7 +238,11 @@ fn join(arguments: &AdminJoin, profile: &Path, output: &Output) -> Result<(), Fa
         })?;
         let mut client = EnrolmentClient::new(leader.channel);
         let joined = client.join_administrator(request).await;
-        Ok::<_, Failure>(joined.map_err(Failure::server("joining"))?.into_inner())
+        Ok::<_, Failure>(
+            joined
+                .map_err(Failure::server("joining the cluster"))?
+                .into_inner(),
+        )
     })?;
 
     let profile_of = |joined: v1::JoinAdministratorResponse| {
@@ -250,7 +255,7 @@ fn join(arguments: &AdminJoin, profile: &Path, output: &Output) -> Result<(), Fa
         };
         let found = Identity::of_certificate(&joined.certificate_der);
         if found.map_err(|error| error.to_string())? != expected {
-            return Err("the certificate is for somebody else".to_owned());
+            return Err("the certificate is for a different identity".to_owned());
         }
         let credentials = ClientCredentials {
             ca_der: token.ca_der.clone(),
@@ -344,7 +349,7 @@ impl Report for Changed {
         match self.roles.as_slice() {
             [] => writeln!(
                 out,
-                "{}: no administrator of this cluster any more",
+                "{}: removed from the cluster's administrators",
                 self.name
             ),
             roles => writeln!(out, "{}: {}", self.name, roles.join(", ")),
@@ -381,7 +386,8 @@ fn remove(arguments: &AdminRemove, profile: &Path, output: &Output) -> Result<()
         roles: Vec::new(),
     })?;
     output.note(
-        "if he signs policies as well, `dsictl signer revoke` ends that: who administers and who signs are two things",
+        "removing an administrator does not revoke their signing key; if they are also a policy signer, run `dsictl \
+         signer revoke`",
     );
     Ok(())
 }

@@ -102,9 +102,9 @@ impl Report for Event {
         let verdict = if it.reason == dsi_api::audit::UNCONFINED {
             "UNCONFINED"
         } else if it.enforced {
-            "REFUSED"
+            "DENIED"
         } else {
-            "would refuse"
+            "would deny"
         };
         write!(
             out,
@@ -133,7 +133,7 @@ impl Report for Event {
         }
         write!(
             out,
-            ", {} by {}, policy {}",
+            ", {}: {}, policy {}",
             printable(&it.reason),
             printable(&self.rule_text),
             it.policy_version
@@ -143,7 +143,7 @@ impl Report for Event {
         }
         match it.suppressed {
             0 => Ok(()),
-            suppressed => write!(out, " ({suppressed} more before it were not recorded)"),
+            suppressed => write!(out, " ({suppressed} earlier events were not recorded)"),
         }?;
         writeln!(out, ", {}", printable(&it.id))
     }
@@ -174,7 +174,7 @@ fn tail(arguments: &AuditTail, profile: &Path, output: &Output) -> Result<(), Fa
         let mut left = arguments.count;
         while left != Some(0) {
             let Some(event) = events.message().await.map_err(Failure::server(following))? else {
-                let status = tonic::Status::unavailable("the server has ended the stream");
+                let status = tonic::Status::unavailable("the server closed the stream");
                 return Err(Failure::Server {
                     action: following,
                     status,

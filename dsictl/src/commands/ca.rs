@@ -94,7 +94,7 @@ pub fn run(command: CaCommand, profile: &Path, output: &Output) -> Result<(), Fa
                     .map_err(Failure::server("adding the root"))
             })?;
             output
-                .note("next `dsictl server backup`, and then on each server `ssd issuer request`");
+                .note("next, run `dsictl server backup`, then `ssd issuer request` on each server");
             output.report(&list(profile)?)
         }
         CaCommand::Retire { id, force } => {
@@ -107,7 +107,7 @@ pub fn run(command: CaCommand, profile: &Path, output: &Output) -> Result<(), Fa
                 answer.map_err(Failure::server("retiring the root"))
             })?;
             output.note(
-                "`dsictl server backup` now: an earlier backup would bring the retired root back",
+                "run `dsictl server backup` now: restoring an earlier backup would bring back the retired root",
             );
             output.report(&list(profile)?)
         }
@@ -204,7 +204,7 @@ impl Report for Roots {
         let rows: Vec<_> = self.roots.iter().map(row).collect();
         output::table(
             out,
-            &["ROOT", "SLOT", "KEY", "ENDS", "SERVERS", "NODES"],
+            &["ROOT", "SLOT", "KEY", "EXPIRES", "SERVERS", "NODES"],
             &rows,
         )
     }

@@ -66,7 +66,7 @@ impl Report for Made {
         writeln!(out, "cluster  {} ({})", self.cluster, self.uuid)?;
         writeln!(
             out,
-            "server   {}, its data in {}",
+            "server   {}, data in {}",
             self.servers.join(", "),
             self.server_directory
         )?;
@@ -94,8 +94,9 @@ fn init(arguments: &ClusterInit, profile: &Path, output: &Output) -> Result<(), 
         anchor: made.anchor.display().to_string(),
     })?;
     output.note(&format!(
-        "start the server: `systemctl start ssd`, or by hand `ssd --dir {}`; keep a copy of {} in a safe place: who has it can make every node \
-         enforce his policy, and without it none can be changed",
+        "start the server with `systemctl start ssd`, or manually with `ssd --dir {}`; keep a copy of {} in a safe \
+         place: anyone with this key can make every node enforce their policy, and without it the policy cannot be \
+         changed",
         made.server_directory.display(),
         made.signer_key.display()
     ));

@@ -117,7 +117,7 @@ fn explain_input(policies: &mut Policies<'_>, output: &Output) -> Result<(), Fai
         let text = match line {
             Ok((_, text)) => text,
             Err(source) => {
-                let action = "reading the standard input";
+                let action = "reading standard input";
                 return Some(Err(Failure::System { action, source }));
             }
         };
@@ -174,7 +174,7 @@ fn fetch(id: &str, profile: &Path) -> Result<(Denial, Vec<v1::Node>), Failure> {
             .await
             .map_err(Failure::server(EXPLAINING))?
             .ok_or_else(|| Failure::Protocol {
-                detail: "it told no event".to_owned(),
+                detail: "no event was returned".to_owned(),
             })?;
         let nodes = client
             .list_nodes(v1::ListNodesRequest {})

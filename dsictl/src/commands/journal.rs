@@ -120,7 +120,7 @@ fn ls(arguments: &JournalLs, profile: &Path, output: &Output) -> Result<(), Fail
             return output.raw(&bytes);
         }
         let entry = serde_json::from_str(&line).map_err(|error| Failure::Protocol {
-            detail: format!("an entry of the journal: {error}"),
+            detail: format!("invalid journal entry: {error}"),
         })?;
         output.line(&Shown(entry))
     })
@@ -154,13 +154,9 @@ struct Verified {
 
 impl Report for Verified {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
-        writeln!(
-            out,
-            "entries  {}, each follows the one before",
-            self.entries
-        )?;
+        writeln!(out, "entries  {}, hash chain verified", self.entries)?;
         if let Some(last) = self.not_kept {
-            writeln!(out, "before   1 to {last} are not in it")?;
+            writeln!(out, "omitted  entries 1 to {last}")?;
         }
         writeln!(out, "head     {}", self.head)
     }
@@ -192,7 +188,8 @@ fn verify(arguments: &JournalVerify, profile: &Path, output: &Output) -> Result<
     for head in &known {
         if !chain.check(head).map_err(Failure::Journal)? {
             output.note(&format!(
-                "entry {}, which is known, is older than all that is there: whether it is the same journal cannot be told",
+                "known entry {} is older than all available entries, so dsictl cannot verify that this is the same \
+                 journal",
                 head.number
             ));
         }

@@ -50,7 +50,7 @@ pub fn run(command: KeyCommand, profile: &Path, output: &Output) -> Result<(), F
     }
 }
 
-const ROTATING: &str = "changing the keys";
+const ROTATING: &str = "rotating the keys";
 
 /// How far the change has come, one JSON line each.
 #[derive(Serialize)]
@@ -96,7 +96,7 @@ impl Report for Step {
                 let away = self.away.join(", ");
                 writeln!(
                     out,
-                    "; not there, and sent to with the former keys until they are back: {away}"
+                    "; traffic to these offline nodes uses the previous keys until they reconnect: {away}"
                 )
             };
         }

@@ -87,7 +87,7 @@ impl Report for Set {
             [] => Ok(()),
             away => writeln!(
                 out,
-                "not connected, will be in it when they are back: {}",
+                "offline, will enter the phase after reconnecting: {}",
                 away.join(", ")
             ),
         }

@@ -102,7 +102,7 @@ fn add(arguments: &AddServer, profile: &Path, output: &Output) -> Result<(), Fai
     let answer = session.talk(async |mut client| {
         let answer = client.create_server_token(request).await;
         Ok(answer
-            .map_err(Failure::server("making the token"))?
+            .map_err(Failure::server("creating the token"))?
             .into_inner())
     })?;
     if arguments.arbiter && !answer.arbiter {
@@ -121,12 +121,12 @@ fn add(arguments: &AddServer, profile: &Path, output: &Output) -> Result<(), Fai
     let expires = hand_over(&session, profile, who, made, out, output)?;
     output.note(&match arguments.arbiter {
         true => format!(
-            "the token is good once, until {expires}, and whoever has it votes in the cluster's name: give it to `ssd join` on \
-             {name}"
+            "the token can be used once and expires at {expires}; anyone who has it can vote in the cluster; pass it \
+             to `ssd join` on {name}"
         ),
         false => format!(
-            "the token is good once, until {expires}, and whoever has it gets all of the cluster's keys: give it to `ssd join` \
-             on server {name}, over a safe way"
+            "the token can be used once and expires at {expires}; anyone who has it can get all of the cluster's keys; \
+             send it to server {name} over a secure channel, for `ssd join`"
         ),
     });
     Ok(())
@@ -179,7 +179,15 @@ impl Report for Servers {
                 vec![
                     server.name.clone(),
                     if server.arbiter { "arbiter" } else { "server" }.to_owned(),
-                    server.state.to_owned(),
+                    match server.state {
+                        "leads" => "leader",
+                        "votes" => "voter",
+                        "stands by" => "standby",
+                        "away" => "offline",
+                        "never came" => "never seen",
+                        other => other,
+                    }
+                    .to_owned(),
                     if server.votes { "yes" } else { "no" }.to_owned(),
                     server.behind.to_string(),
                     server.address.clone(),
@@ -215,7 +223,7 @@ struct Removed {
 
 impl Report for Removed {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
-        writeln!(out, "{}: no server of this cluster any more", self.name)
+        writeln!(out, "{}: removed from the cluster's servers", self.name)
     }
 }
 
@@ -225,11 +233,11 @@ fn remove(arguments: &RemoveServer, profile: &Path, output: &Output) -> Result<(
     let request = v1::RemoveServerRequest { name: name.clone() };
     Session::open(profile)?.talk(async |mut client| {
         let answer = client.remove_server(request).await;
-        answer.map_err(Failure::server("taking the server out"))?;
+        answer.map_err(Failure::server("removing the server"))?;
         Ok(())
     })?;
     output.report(&Removed { name })?;
-    output.note("stop its `ssd` and remove its directory: it holds the CA's key");
+    output.note("stop `ssd` on that server and delete its directory, which contains the CA's key");
     Ok(())
 }
 
@@ -247,7 +255,7 @@ impl Report for BackedUp {
 
 /// `dsictl server backup`
 fn backup(arguments: &Backup, profile: &Path, output: &Output) -> Result<(), Failure> {
-    const ACTION: &str = "making the backup";
+    const ACTION: &str = "creating the backup";
     let bytes = Session::open(profile)?.talk(async |mut client| {
         let answer = client.back_up(v1::BackUpRequest {}).await;
         let mut parts = answer.map_err(Failure::server(ACTION))?.into_inner();
@@ -265,7 +273,7 @@ fn backup(arguments: &Backup, profile: &Path, output: &Output) -> Result<(), Fai
         bytes,
     })?;
     output.note(
-        "whoever has this file has the CA's key and those of all nodes: keep it where nobody else reads it, and not on a server",
+        "this file contains the CA's key and all nodes' keys; keep it private, and do not store it on a server",
     );
     Ok(())
 }

@@ -85,21 +85,25 @@ impl Unconfirmed {
         let Some(canary) = &self.canary else {
             return writeln!(
                 out,
-                "; unconfirmed, {left} left, then policy {}",
+                "; unconfirmed, {left} left until rollback to policy {}",
                 self.way_back
             );
         };
         write!(
             out,
-            "\ncanary   {} on {}: {} refusals",
+            "\ncanary   {} on {}: {} denials",
             self.version,
             canary.nodes.join(", "),
             canary.refusals
         )?;
         if let Some(most) = canary.abandon_after {
-            write!(out, ", abandoned after {most}")?;
+            write!(out, " (rollback at {most})")?;
         }
-        writeln!(out, "; {left} left, then policy {}", self.way_back)
+        writeln!(
+            out,
+            "; {left} left until rollback to policy {}",
+            self.way_back
+        )
     }
 }
 
@@ -124,7 +128,7 @@ impl Report for ClusterStatus {
         write!(out, "keys     epoch {}", self.key_epoch)?;
         match self.next_key_epoch {
             None => writeln!(out)?,
-            Some(next) => writeln!(out, ", those of {next} are being handed out")?,
+            Some(next) => writeln!(out, ", distributing epoch {next}")?,
         }
         if !self.journal.is_empty() {
             writeln!(out, "journal  {}", self.journal)?;
@@ -156,7 +160,7 @@ pub fn cluster(profile: &Path, output: &Output) -> Result<(), Failure> {
     let session = Session::open(profile)?;
     let (status, unconfined) = session.talk(async |mut client| {
         let answer = client.get_status(v1::GetStatusRequest {}).await;
-        let status = answer.map_err(Failure::server("asking for the status"))?;
+        let status = answer.map_err(Failure::server("fetching the status"))?;
         let status = status.into_inner();
         let unconfined = Unconfined::of(&client, status.nodes.iter()).await?;
         Ok((status, unconfined))
@@ -248,7 +252,7 @@ impl Report for LocalStatus {
             Some(details) => details.text(out),
             None => writeln!(
                 out,
-                "the rest, and the counters, need CAP_MAC_ADMIN, and in a zone the permission `label`"
+                "details and counters need CAP_MAC_ADMIN and, in a zone, the `label` permission"
             ),
         }
     }
@@ -260,7 +264,7 @@ impl LocalDetails {
             0 => writeln!(out, "policy   none")?,
             version => writeln!(
                 out,
-                "policy   {version} (installation {})",
+                "policy   {version} (install count {})",
                 self.policy_epoch
             )?,
         }

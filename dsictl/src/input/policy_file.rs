@@ -52,7 +52,7 @@ pub fn read(file: &Path) -> Result<Vec<u8>, Failure> {
 fn within(main: &Path, path: &Path) -> Result<(), Failure> {
     let real = |path: &Path| {
         path.canonicalize().map_err(|source| Failure::System {
-            action: "finding an included file",
+            action: "resolving an included file",
             source,
         })
     };

@@ -19,7 +19,7 @@ pub enum ScidArgument {
 
 /// Neither a number that a ScID can have, nor a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}; a ScID is a number up to 4294967294, or a name of the policy")]
+#[error("{0}; expected a ScID up to 4294967294, or a zone name from the policy")]
 pub struct NotAScid(XattrError);
 
 impl FromStr for ScidArgument {

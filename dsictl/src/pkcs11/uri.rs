@@ -69,7 +69,8 @@ impl TokenUri {
         let mut others = attributes.clone().filter(|text| !holds_pin(text));
         if others.any(names_pin) || names_pin(path) || query.contains(';') {
             return Err(
-                "what follows the ? is separated by & and not by ;, and a pin-value stands there: ?module-path=FILE&pin-value=PIN"
+                "pin-value belongs after the ?, where attributes are separated by & instead of ;, as in \
+                 ?module-path=FILE&pin-value=PIN"
                     .to_owned(),
             );
         }
@@ -86,11 +87,11 @@ impl TokenUri {
                 "id" => uri.id = Some(percent_decode_str(value).collect()),
                 "slot-id" => {
                     let slot = text()?.parse();
-                    uri.slot = Some(slot.map_err(|_| "slot-id is no number".to_owned())?);
+                    uri.slot = Some(slot.map_err(|_| "slot-id is not a number".to_owned())?);
                 }
                 "type" if value == "private" => {}
-                "type" => return Err(format!("type is `{value}`: a private key signs")),
-                _ => return Err(format!("`{name}` says nothing of a signer's key")),
+                "type" => return Err(format!("type is `{value}`, but signing needs type=private")),
+                _ => return Err(format!("unsupported attribute `{name}`")),
             }
         }
         let mut kept = Vec::new();
@@ -103,7 +104,7 @@ impl TokenUri {
                 }
                 "module-name" => {
                     return Err(
-                        "module-name is not known here: name the module's file, with module-path"
+                        "module-name is not supported; specify the module's file with module-path"
                             .to_owned(),
                     );
                 }
@@ -114,9 +115,7 @@ impl TokenUri {
                     let path = path.strip_prefix("file:").unwrap_or(&path);
                     let path = path.strip_prefix("//").unwrap_or(path);
                     if path.starts_with('|') {
-                        return Err(
-                            "pin-source is a command, which is not run: name a file".to_owned()
-                        );
+                        return Err("pin-source must be a file, not a command".to_owned());
                     }
                     uri.pin = Some(Pin::File(path.into()));
                     kept.push(attribute);

@@ -322,7 +322,7 @@ fn learning_adds_both_forms_in_the_encoding_of_the_document_and_warns_of_systemd
     assert!(json["rules"][0]["warning"].is_null() && json["rules"][2]["warning"].is_string());
     assert_eq!(
         json["left_out"][0]["why"],
-        "no rule can name this socket alone"
+        "no rule can match only this socket"
     );
 
     let output = command(&["policy", "learn", "--policy", &policy, &events])

@@ -220,7 +220,7 @@ fn rules_are_learned_of_the_servers_events_and_of_files() {
     let told = world
         .dsictl(&["explain", "2-0badcafe-1", "--policy", &file("learned.xml")])
         .ends(0);
-    assert!(told.stdout.contains("would let it pass"), "{told:?}");
+    assert!(told.stdout.contains("would allow it"), "{told:?}");
 
     fs::write(file("broken"), format!("{}nonsense\n", tail.stdout)).unwrap();
     let run = dsictl(&["policy", "learn", "--policy", &example, &file("broken")]).ends(2);

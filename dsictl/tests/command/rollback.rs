@@ -257,7 +257,7 @@ fn a_policy_that_has_to_be_confirmed_waits_and_stays_once_it_is() {
     );
     let none = world.dsictl(&["policy", "confirm"]).ends(1);
     assert!(
-        none.stderr.contains("no policy waits for a confirmation"),
+        none.stderr.contains("no policy is awaiting confirmation"),
         "{none:?}"
     );
 
@@ -483,7 +483,7 @@ fn a_canary_is_shown_with_its_refusals_and_abandoned_or_promoted() {
     let file = example("two-operators.xml");
     world.dsictl(&["policy", "apply", &file]).ends(0);
     let none = world.dsictl(&["policy", "abandon"]).ends(1);
-    assert!(none.stderr.contains("no policy has a canary"), "{none:?}");
+    assert!(none.stderr.contains("no canary is in progress"), "{none:?}");
 
     let apply = ["policy", "apply", &file, "--canary", "munster"];
     let run = world.dsictl(&apply).ends(0);

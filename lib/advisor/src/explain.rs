@@ -81,7 +81,7 @@ pub fn explain_denial(refusal: Denial, policies: &Context) -> Explanation {
         (Some(_), None) if is_policy => (
             None,
             None,
-            Some("no rule of the language is about this".to_owned()),
+            Some("the policy language has no rule for this access".to_owned()),
         ),
         _ => (None, None, None),
     };
@@ -128,10 +128,10 @@ fn original_decision(
     let by = found.and_then(|found| found.as_ref().ok());
     let mut remark = match (refusal.policy_version, found) {
         (_, Some(Err(why))) => Some(format!(
-            "policy {} cannot be shown: {why}",
+            "cannot show policy {}: {why}",
             refusal.policy_version
         )),
-        (0, _) => Some("there was no policy in force".to_owned()),
+        (0, _) => Some("no policy was active".to_owned()),
         _ => None,
     };
     let mut decided_by = None;
@@ -269,18 +269,19 @@ fn odd(refusal: &Denial, said: &Decision) -> Option<String> {
     }
     let why = match (refusal.hook.as_str(), refusal.rule) {
         _ if said.is_reply => {
-            "it is no reply to a recent datagram of that socket, and the policy allows only replies"
+            "the policy allows only replies, and this is not a reply to a recent datagram from that socket"
         }
         ("socket_sock_rcv_skb", _) => {
-            "the process that owns the socket is in another zone than the socket, and that zone may not have it"
+            "the socket and the process that owns it are in different zones, and the process's zone is not allowed \
+             this access"
         }
         ("local_out", 0) => {
-            "a socket that several zones hold: whose the packet is could not be told, so nobody may send it"
+            "several zones share the socket, so the packet's zone could not be determined"
         }
-        _ => "the kernel knew more than the event tells",
+        _ => "the kernel used information that the event does not record",
     };
     Some(format!(
-        "{} allows what the event names ({}); it was refused nevertheless: {why}",
+        "{} allows the access in the event ({}), but it was denied: {why}",
         said.policy, said.text
     ))
 }
@@ -301,11 +302,11 @@ fn stands_in_the_way(asked: &NamedPolicy, question: &Question, error: &ProposalE
             format!("{error}; `dsictl policy can {whom} --unit UNIT` proposes one for a unit")
         }
         ProposalError::Obstacle(Obstacle::Denied { rule }) => format!(
-            "a deny beats every grant, so {} would have to go or say less",
+            "a deny overrides every grant, so remove or narrow {}",
             asked.policy.rule_in_words(*rule, &asked.name)
         ),
         ProposalError::Obstacle(Obstacle::Undeclared { scid }) => format!(
-            "{} declares no context with ScID {scid}; declare it first",
+            "{} declares no zone with ScID {scid}; declare it first",
             asked.name
         ),
         other => other.to_string(),

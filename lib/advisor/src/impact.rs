@@ -45,23 +45,23 @@ impl Impact {
     /// For people.
     pub fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         let more = if self.more { " or more" } else { "" };
-        write!(out, "recorded refusals: {}{more} flows", self.flows)?;
+        write!(out, "recorded denials: {}{more} flows", self.flows)?;
         if let Some(period) = self.events.period() {
             write!(out, " {period}")?;
         }
         writeln!(
             out,
-            ": {} now allowed, {} now denied, {} decided as before",
+            ": {} now allowed, {} now denied, {} unchanged",
             self.now_allowed,
             self.now_denied,
             self.flows - self.now_allowed - self.now_denied
         )?;
         if let missing @ 1.. = self.events.missing {
-            writeln!(out, "refusals that no event tells of: {missing}")?;
+            writeln!(out, "denials without an event: {missing}")?;
         }
         writeln!(
             out,
-            "allowed traffic is not recorded: how much of it a change would cut off is not known"
+            "allowed traffic is not recorded, so these counts do not show how much of it a change would cut off"
         )
     }
 }

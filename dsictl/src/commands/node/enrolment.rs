@@ -76,13 +76,13 @@ pub fn join_token(arguments: &JoinToken, profile: &Path, output: &Output) -> Res
     let answer = session.talk(async |mut client| {
         let answer = client.create_join_token(request).await;
         Ok(answer
-            .map_err(Failure::server("making the token"))?
+            .map_err(Failure::server("creating the token"))?
             .into_inner())
     })?;
     if demands && !answer.takes_demands {
         return Err(Failure::Protocol {
             detail:
-                "it is of a release that binds a token to no address and no machine; upgrade it"
+                "its release cannot bind a token to an address or a machine; upgrade the server"
                     .to_owned(),
         });
     }
@@ -101,7 +101,8 @@ pub fn join_token(arguments: &JoinToken, profile: &Path, output: &Output) -> Res
     let expires = hand_over(&session, profile, who, made, out, output)?;
     let gets = if arguments.again { "keeps" } else { "gets" };
     output.note(&format!(
-        "node {name} {gets} SnID {snid}; the token is good once, until {expires}: give it to smd on that node, over a safe way"
+        "node {name} {gets} SnID {snid}; the token can be used once and expires at {expires}; send it to that node \
+         over a secure channel, for `smd join`"
     ));
     Ok(())
 }
@@ -174,11 +175,11 @@ pub fn set_id(arguments: &SetId, profile: &Path, output: &Output) -> Result<(), 
     let answer = Session::open(profile)?.talk(async |mut client| {
         let answer = client.set_node_id(request).await;
         Ok(answer
-            .map_err(Failure::server("numbering the node"))?
+            .map_err(Failure::server("setting the node's SnID"))?
             .into_inner())
     })?;
     let node = answer.node.ok_or_else(|| Failure::Protocol {
-        detail: "it names no node".to_owned(),
+        detail: "no node was returned".to_owned(),
     })?;
     output.report(&Numbered {
         name: node.name,

@@ -36,13 +36,13 @@ pub fn remove(arguments: &RemoveNode, profile: &Path, output: &Output) -> Result
     let removed = Session::open(profile)?.talk(async |mut client| {
         let deadline = Instant::now() + arguments.timeout;
         let answer = client.remove_node(request).await;
-        session::last("expelling the node", answer, deadline, |m| m.done).await
+        session::last("removing the node", answer, deadline, |m| m.done).await
     })?;
     let removed = Removed::from(removed);
     output.report(&removed)?;
     told(
         removed.name,
-        "is expelled, and not refused yet",
+        "is removed, but not yet rejected",
         removed.waiting,
     )
 }
@@ -76,12 +76,12 @@ impl Report for Removed {
         let (refusing, waiting) = (self.refused_by.len(), self.waiting.len());
         writeln!(
             out,
-            "{}: SnID {} is expelled, and refused by {refusing} of {} connected nodes",
+            "{}: SnID {} is removed, and rejected by {refusing} of {} connected nodes",
             self.name,
             self.snid,
             refusing + waiting
         )?;
-        absent(out, "will refuse it", &self.away)
+        absent(out, "will reject it", &self.away)
     }
 }
 
@@ -117,7 +117,7 @@ pub fn quarantine(arguments: &Quarantine, profile: &Path, output: &Output) -> Re
     output.report(&held)?;
     told(
         held.name,
-        "is in quarantine, and not refused yet",
+        "is quarantined, but not yet rejected",
         held.waiting,
     )
 }
@@ -150,7 +150,7 @@ pub fn restore(arguments: &Restore, profile: &Path, output: &Output) -> Result<(
     output.report(&restored)?;
     told(
         restored.name,
-        "is out of quarantine, and still refused",
+        "is restored, but still rejected",
         restored.waiting,
     )
 }
@@ -163,7 +163,13 @@ fn set_quarantine(
     Session::open(profile)?.talk(async |mut client| {
         let deadline = Instant::now() + timeout;
         let answer = client.set_quarantine(request).await;
-        session::last("the quarantine", answer, deadline, |m| m.finished).await
+        session::last(
+            "changing the node's quarantine state",
+            answer,
+            deadline,
+            |m| m.finished,
+        )
+        .await
     })
 }
 
@@ -196,9 +202,9 @@ impl Report for Held {
         let (name, snid, connected) = (&self.name, self.snid, refusing + waiting);
         writeln!(
             out,
-            "{name}: SnID {snid} is in quarantine, and refused by {refusing} of {connected} connected nodes"
+            "{name}: SnID {snid} is quarantined, and rejected by {refusing} of {connected} connected nodes"
         )?;
-        absent(out, "will refuse it", &self.away)
+        absent(out, "will reject it", &self.away)
     }
 }
 
@@ -219,9 +225,9 @@ impl Report for Restored {
         let (name, snid, connected) = (&self.name, self.snid, knowing + waiting);
         writeln!(
             out,
-            "{name}: SnID {snid} is out of quarantine, and known again to {knowing} of {connected} connected nodes"
+            "{name}: SnID {snid} is restored, and accepted by {knowing} of {connected} connected nodes"
         )?;
-        absent(out, "will know it again", &self.away)
+        absent(out, "will accept it", &self.away)
     }
 }
 
@@ -231,7 +237,7 @@ fn absent(out: &mut dyn Write, will: &str, away: &[String]) -> io::Result<()> {
         [] => Ok(()),
         away => writeln!(
             out,
-            "not connected, {will} when they are back: {}",
+            "offline, {will} after reconnecting: {}",
             away.join(", ")
         ),
     }

@@ -48,8 +48,8 @@ impl Report for Nodes {
         {
             writeln!(
                 out,
-                "\n{name} waits to join since {since}, from {from}. If `smd join` shows this key on it, let it in:\n  \
-                 dsictl node approve {name} --key {key}"
+                "\n{name} has been awaiting approval since {since}, from {from}. If `smd join` on that node shows this \
+                 key, approve it:\n  dsictl node approve {name} --key {key}"
             )?;
         }
         Ok(())

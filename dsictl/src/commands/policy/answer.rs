@@ -216,6 +216,6 @@ fn ends(words: &Words<'_>, question: &Question, space: &Space, answer: &Answer) 
 /// Notes that a permissive policy does not enforce its denials.
 pub fn note_mode(asked: &NamedPolicy, output: &Output) {
     if asked.is_permissive() {
-        output.note("the policy is permissive: what it denies goes ahead and is audited");
+        output.note("the policy is permissive: denials are logged but not enforced");
     }
 }

@@ -107,7 +107,10 @@ impl Report for History {
                     policy.rules.to_string(),
                     policy.applied.clone(),
                     policy.applied_by.clone(),
-                    policy.state.clone(),
+                    policy
+                        .state
+                        .replace("way back from", "rollback policy for")
+                        .replace("taken back", "rolled back"),
                     policy.version_label.clone(),
                     policy.comment.clone(),
                 ]

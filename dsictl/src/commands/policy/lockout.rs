@@ -145,8 +145,8 @@ fn check_ssh(
     if !never.is_empty() {
         let reasons: Vec<_> = never.into_iter().map(|(reason, _)| reason).collect();
         output.note(&format!(
-            "{} does not grant this SSH session, from {} to {server}, nor does the policy in force; it is not as it is \
-             taken to be here, and nothing is refused for it:\n  {}",
+            "{} does not allow this SSH session, from {} to {server}, but neither does the active policy; the lockout \
+             check's assumptions do not fit this session, so it ignores:\n  {}",
             asked.name,
             connection.client,
             reasons.join("\n  ")

@@ -83,7 +83,7 @@ impl Report for Plan {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         writeln!(
             out,
-            "back to version {}, {}",
+            "rolling back to version {}, {}",
             self.to,
             printable(&applied_in_words(
                 &self.applied,
@@ -97,7 +97,7 @@ impl Report for Plan {
         }
         writeln!(
             out,
-            "it decides the same as the policy in force: nothing is applied (--force applies it all the same)"
+            "it makes the same decisions as the active policy, so nothing was applied (--force applies it anyway)"
         )
     }
 }

@@ -72,7 +72,12 @@ impl Report for Shown {
             policy.applied, policy.applied_by
         )?;
         writeln!(out, "comment    {}", printable(&policy.comment))?;
-        match policy.state.as_str() {
+        match policy
+            .state
+            .replace("way back from", "rollback policy for")
+            .replace("taken back", "rolled back")
+            .as_str()
+        {
             "" => Ok(()),
             state => writeln!(out, "state      {state}"),
         }
@@ -110,7 +115,7 @@ pub fn show(arguments: &PolicyShow, profile: &Path, output: &Output) -> Result<(
         {
             let names: Vec<&str> = others.iter().map(|part| part.name.as_str()).collect();
             output.note(&format!(
-                "this is {}, which includes {}; --out DIR writes all of them",
+                "showing only {}, which includes {}; --out DIR writes all files",
                 parts[0].name,
                 names.join(", ")
             ));
@@ -180,7 +185,7 @@ fn write_files(parts: &[File], directory: &Path, output: &Output) -> Result<(), 
     }
     for (part, path) in parts.iter().zip(&paths) {
         std::fs::create_dir_all(path.parent().unwrap_or(directory))
-            .map_err(failed("making a directory for the policy"))?;
+            .map_err(failed("creating a directory for the policy"))?;
         files::write_public(path, &part.bytes)?;
     }
     output.report(&Written {

@@ -72,18 +72,18 @@ impl Report for Plan {
         }
         writeln!(
             out,
-            ", signed by {} before",
+            ", already signed by {}",
             printable(&self.signed.join(", "))
         )?;
         if self.force {
             writeln!(
                 out,
-                "it was applied with --force: it may cut off fail-safe ports"
+                "it was submitted with --force, so it may cut off fail-safe ports"
             )?;
         }
         match &self.changes {
             Some(changes) => changes.text(out),
-            None => writeln!(out, "it is the first policy"),
+            None => writeln!(out, "this is the cluster's first policy"),
         }
     }
 }
@@ -107,9 +107,8 @@ pub fn sign(arguments: &PolicySign, profile: &Path, output: &Output) -> Result<(
         detail: detail.to_owned(),
     };
     let bytes = input::read(file, MAX_TRIAL as u64)?;
-    let mut request = v1::ApplyPolicyRequest::decode(bytes.as_slice()).map_err(|_| {
-        nothing("it is none of the files that `dsictl policy apply` writes for other signers")
-    })?;
+    let mut request = v1::ApplyPolicyRequest::decode(bytes.as_slice())
+        .map_err(|_| nothing("not a file that `dsictl policy apply` wrote for other signers"))?;
     let session = Session::open(profile)?;
     session.talk(async |mut client| {
         let signers = session.signers(&mut client).await?;
@@ -120,7 +119,7 @@ pub fn sign(arguments: &PolicySign, profile: &Path, output: &Output) -> Result<(
             let cluster = session.profile.cluster.uuid;
             if image(Path::new(&name), &document, bundle.version, cluster)? != bundle.image {
                 return Err(nothing(
-                    "its image is not what its source says, for this cluster and by this release of dsictl",
+                    "the image does not match its source, as this release of dsictl compiles it for this cluster",
                 ));
             }
             Ok(Content {
@@ -133,7 +132,8 @@ pub fn sign(arguments: &PolicySign, profile: &Path, output: &Output) -> Result<(
         let status = status(&mut client).await?;
         if bundle.version != next_version(&status, request.force || arguments.force)? {
             return Err(nothing(
-                "its version is not the next one, for a policy was applied since it was written: apply it again",
+                "the version is out of date because another policy was applied after this file was written; apply the \
+                 policy again",
             ));
         }
         let before = in_force(&session, &mut client).await?;
@@ -144,7 +144,8 @@ pub fn sign(arguments: &PolicySign, profile: &Path, output: &Output) -> Result<(
                 || Some(way_back.version) != bundle.version.checked_add(1)
             {
                 return Err(nothing(
-                    "its way back is not what the policy in force says, under the version after its own: apply it again",
+                    "the rollback policy does not match the active policy, or does not have the next version; apply \
+                     the policy again",
                 ));
             }
             read(way_back)?;

@@ -46,7 +46,7 @@ impl Report for Valid {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         writeln!(
             out,
-            "{}: valid, {}, {} rules, what no rule names is {}",
+            "{}: valid, {}, {} rules, unmatched access is {}",
             printable(&self.file),
             self.mode,
             self.rules,

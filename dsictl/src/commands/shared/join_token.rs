@@ -79,7 +79,7 @@ pub fn hand_over(
     output: &Output,
 ) -> Result<String, Failure> {
     let secret: TokenSecret = made.secret.parse().map_err(|error| Failure::Protocol {
-        detail: format!("the token: {error}"),
+        detail: format!("invalid token: {error}"),
     })?;
     let token = JoinToken {
         joining,

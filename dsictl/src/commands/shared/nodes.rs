@@ -63,7 +63,7 @@ impl From<v1::Quarantine> for Quarantine {
 
 impl std::fmt::Display for Quarantine {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "in quarantine since {} by {}", self.since, self.by)?;
+        write!(f, "quarantined since {} by {}", self.since, self.by)?;
         match self.reason.as_str() {
             "" => Ok(()),
             reason => write!(f, ": {reason}"),
@@ -79,9 +79,9 @@ impl NodeReport {
         Self {
             certificate_fault: known.as_ref().and_then(|at| {
                 match i64::try_from(time::now()).map_or(i64::MAX, |now| now.saturating_mul(1000)) {
-                    now if now >= ends => Some(format!("its certificate ended at {at}")),
+                    now if now >= ends => Some(format!("certificate expired at {at}")),
                     now if now >= node.certificate_overdue_unix_ms => {
-                        Some(format!("its certificate was not renewed, and ends at {at}"))
+                        Some(format!("certificate was not renewed and expires at {at}"))
                     }
                     _ => None,
                 }
@@ -130,8 +130,8 @@ pub fn node_table(out: &mut dyn Write, nodes: &[NodeReport]) -> io::Result<()> {
             let state = match (node.connected, node.lags()) {
                 (true, false) => "connected",
                 (true, true) => "LAGS",
-                (false, _) if node.quarantine.is_some() => "QUARANTINE",
-                (false, _) => "away",
+                (false, _) if node.quarantine.is_some() => "QUARANTINED",
+                (false, _) => "offline",
             };
             let held = node.quarantine.as_ref().map(ToString::to_string);
             let faults = [&node.certificate_fault, &node.last_error];

@@ -138,7 +138,7 @@ fn why(cause: UnconfinedCause) -> &'static str {
         UnconfinedCause::Unconfirmed => "processes are moved only once the policy is confirmed",
         UnconfinedCause::Refused => "the kernel refused to move it",
         UnconfinedCause::OtherName => {
-            "the policy has another name of the unit, which selects nothing"
+            "the policy names the unit by another name, which selects nothing"
         }
         UnconfinedCause::AfterExec => "it changes its user or loads its script after the exec",
         UnconfinedCause::Unspecified => "it was not moved",

@@ -146,7 +146,7 @@ pub fn agree(arguments: &SignerSign, profile: &Path, output: &Output) -> Result<
     let change = v1::SignerChange::decode(files::read(file, MAX_FILE)?.as_slice());
     let mut change = change.map_err(|_| Failure::NothingToSign {
         path: file.to_owned(),
-        detail: "it is none of the files that `dsictl signer` writes for other signers".to_owned(),
+        detail: "not a signer change file written by `dsictl signer`".to_owned(),
     })?;
     let session = Session::open(profile)?;
     session.talk(async |mut client| {
@@ -157,7 +157,7 @@ pub fn agree(arguments: &SignerSign, profile: &Path, output: &Output) -> Result<
         if next(&session, &mut client, needed, &list).await? != change.set {
             return Err(Failure::NothingToSign {
                 path: file.to_owned(),
-                detail: "it does not follow from the signers and the policy that are in force now: begin the change again"
+                detail: "the change is not based on the current signers and the active policy; start the change again"
                     .to_owned(),
             });
         }

@@ -40,10 +40,10 @@ struct Created {
 
 impl Report for Created {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
-        writeln!(out, "{}: the key; nobody else needs it", self.key)?;
+        writeln!(out, "{}: private key; do not share it", self.key)?;
         writeln!(
             out,
-            "{}: its certificate, for a signer to add: `dsictl signer add NAME {}`",
+            "{}: certificate; ask a signer to run `dsictl signer add NAME {}`",
             self.certificate, self.certificate
         )
     }

@@ -84,8 +84,8 @@ impl Report for List {
         if self.needed > 1 && self.needed == self.signers.len() {
             writeln!(
                 out,
-                "warning: that is all of them; if one key is lost, nobody can change the policy or the signers any more: add \
-                 another signer"
+                "warning: every signer must sign, so losing one key makes it impossible to change the policy or the \
+                 signers; add another signer"
             )?;
         }
         Ok(())

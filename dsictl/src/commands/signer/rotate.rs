@@ -44,11 +44,11 @@ pub fn rotate(arguments: &SignerRotate, profile: &Path, output: &Output) -> Resu
     let next_at = |name: &str| at(&format!("{name}{NEXT}"));
     let put = |name: &str| {
         std::fs::rename(next_at(name), at(name)).map_err(|source| Failure::System {
-            action: "putting the new key in the place of the old one",
+            action: "replacing the old key with the new one",
             source,
         })
     };
-    let done = "the new key is in the profile, and the old one is worthless";
+    let done = "the new key is in the profile, and the old one is revoked";
     // Stopped when the key was in its place and its certificate was not.
     if !next_at(SIGNER_KEY).exists()
         && next_at(SIGNER).exists()
@@ -101,8 +101,9 @@ pub fn rotate(arguments: &SignerRotate, profile: &Path, output: &Output) -> Resu
             // Stored it is also if a node lags.
             in_force = matches!(sent, Ok(true) | Err(Failure::SignersNotKnown { .. }));
             if !in_force {
-                return sent
-                    .map(|_| output.note("run `dsictl signer rotate` again once they have"));
+                return sent.map(|_| {
+                    output.note("run `dsictl signer rotate` again after they have signed")
+                });
             }
         }
         put(SIGNER_KEY)?;

@@ -75,9 +75,9 @@ impl Plan {
 impl Report for Plan {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         for (what, names) in [
-            ("signs from now on", &self.added),
-            ("signs no more", &self.revoked),
-            ("has another key", &self.rotated),
+            ("is added as a signer", &self.added),
+            ("is revoked", &self.revoked),
+            ("gets a new key", &self.rotated),
         ] {
             for name in names {
                 writeln!(out, "{name} {what}")?;
@@ -86,7 +86,7 @@ impl Report for Plan {
         if self.needed_before != self.list.needed {
             writeln!(
                 out,
-                "a policy needed {} signatures before",
+                "signatures previously required: {}",
                 self.needed_before
             )?;
         }
@@ -144,7 +144,7 @@ impl Report for Step {
             Self::Plan(plan) => plan.text(out),
             Self::NeedsSignatures { why, file } => writeln!(
                 out,
-                "nothing is changed yet: {why}; have them run `dsictl signer sign {file}`"
+                "nothing has changed yet: {why}; ask the remaining signers to run `dsictl signer sign {file}`"
             ),
             Self::Stored {
                 version,
@@ -154,13 +154,17 @@ impl Report for Step {
             } => {
                 write!(
                     out,
-                    "signers {version}: known to {} of {} connected nodes",
+                    "signer set {version} is active on {} of {} connected nodes",
                     known.len(),
                     known.len() + waiting.len()
                 )?;
                 match away.as_slice() {
                     [] => writeln!(out),
-                    away => writeln!(out, "; not connected, told later: {}", away.join(", ")),
+                    away => writeln!(
+                        out,
+                        "; offline, will get it after reconnecting: {}",
+                        away.join(", ")
+                    ),
                 }
             }
         }

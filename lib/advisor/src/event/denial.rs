@@ -71,22 +71,22 @@ pub struct Denial {
 pub enum EventError {
     /// It is neither a line of dsm's nor JSON.
     #[error(
-        "it is no refusal: expected an event's id, a line of dsm's in the kernel's log, or a line of `audit tail --json`"
+        "not a denial: expected an event id, a dsm line from the kernel log, or a line of `audit tail --json`"
     )]
     Neither,
     /// It is no JSON, where only that is read.
     #[error(
-        "it is no line of `audit tail --json`, and nothing else is learned from: into a log, anybody may write"
+        "expected a line of `audit tail --json`; log lines are not accepted because anyone can forge them"
     )]
     NotJson,
     /// A line of dsm's without something.
-    #[error("the line has no usable {0}=: it is cut off, or of an older dsm")]
+    #[error("missing or invalid field {0}=: the line is truncated or comes from an older dsm")]
     Field(&'static str),
     /// A line that is longer than any event.
-    #[error("it is no event: no event is so long")]
+    #[error("the line is too long to be an event")]
     TooLong,
     /// JSON of something else.
-    #[error("it is no event in JSON: {0}")]
+    #[error("invalid JSON event: {0}")]
     Json(String),
 }
 
@@ -152,7 +152,7 @@ impl Denial {
         let event: Self =
             serde_json::from_str(text).map_err(|error| EventError::Json(error.to_string()))?;
         match event.reason.is_empty() {
-            true => Err(EventError::Json("it has no `reason`".to_owned())),
+            true => Err(EventError::Json("missing field `reason`".to_owned())),
             false => Ok(event),
         }
     }

@@ -123,7 +123,7 @@ fn question(refusal: &Denial, direction: Direction<'_>) -> Option<Query> {
                             path,
                         },
                         taken: service.map(
-                            |_| "systemd held the socket for the zone that the policy lists it for",
+                            |_| "assumes that systemd held the socket for the zone that the policy lists it for",
                         ),
                     })
                 }
@@ -186,8 +186,8 @@ pub fn generalised(question: &Question, policy: &Compiled) -> Option<&'static st
             Question::Permission {
                 deed: Deed::Datagram | Deed::Reply | Deed::Multicast,
                 ..
-            } => Some("the rule holds on every node, and covers requests and their replies"),
-            _ => Some("the rule holds on every node"),
+            } => Some("the rule applies on every node, and covers requests and their replies"),
+            _ => Some("the rule applies on every node"),
         };
     }
     let rule = question.as_a_rule_says_it();
@@ -200,10 +200,11 @@ pub fn generalised(question: &Question, policy: &Compiled) -> Option<&'static st
     };
     match ports {
         [Some((0, 0)), _] | [_, Some((0, 0))] => Some(
-            "it had no port, as a ping has none; the rule is about every port, as no rule can name only that",
+            "the packet had no port (a ping, for example); no rule can match only such packets, so the rule covers \
+             every port",
         ),
         _ => Some(
-            "the rule is about every port of its source, as a rule names the port of its target alone",
+            "the rule covers every source port, because a rule can name only the target's port",
         ),
     }
 }
@@ -231,7 +232,7 @@ pub fn danger(question: &Question) -> Option<&'static str> {
             let commands = COMMANDING.iter().any(|end| path.ends_with(end))
                 || path.strip_suffix('*').is_some_and(is_above);
             commands.then_some(
-                "through this socket the zone can ask systemd or a container runtime to start programs outside of the zone",
+                "through this socket the zone can ask systemd or a container runtime to start programs outside the zone",
             )
         }
         Question::Permission {
@@ -240,7 +241,7 @@ pub fn danger(question: &Question) -> Option<&'static str> {
             target,
             ..
         } if target.scid == ScId::DEFAULT && source.scid != ScId::DEFAULT => Some(
-            "this opens every AF_UNIX socket of default, so the zone can ask systemd to start programs outside of the zone",
+            "this opens every AF_UNIX socket of default, so the zone can ask systemd to start programs outside the zone",
         ),
         _ => None,
     }
@@ -300,7 +301,7 @@ fn datagram(
             target,
         },
         taken: receive.then_some(
-            "by its ports it is an answer, so the rule names the port that it comes from",
+            "the ports suggest that the packet is a reply, so the rule names its source port",
         ),
     })
 }
@@ -350,9 +351,7 @@ fn connection(
     };
     let back = Query {
         question: back,
-        taken: Some(
-            "by its ports and the policy it is a packet of a connection that the target opened",
-        ),
+        taken: Some("the ports and the policy suggest that the target opened this connection"),
     };
     let policy = match direction {
         Direction::Request => return Some(forth),

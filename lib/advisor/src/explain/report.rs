@@ -54,7 +54,7 @@ impl End {
             write!(out, ", process {pid} ({})", printable(binary))?;
         }
         if let Some(ask) = &self.ask {
-            write!(out, "; its process is not known here: {ask}")?;
+            write!(out, "; process unknown, find it with {ask}")?;
         }
         writeln!(out)
     }
@@ -135,9 +135,9 @@ impl Explanation {
     pub fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
         let verdict = match self.verdict {
             _ if self.event.reason == "unconfined" => "UNCONFINED",
-            "refused" => "REFUSED",
-            "told" => "went ahead, and is told for a staged rule,",
-            _ => "would be refused (only audited)",
+            "refused" => "DENIED",
+            "told" => "allowed (logged for a staged rule)",
+            _ => "would be denied (only logged)",
         };
         let phase = self.event.odd_phase();
         writeln!(
@@ -179,20 +179,20 @@ impl Explanation {
         }
         if let Some(said) = &self.now {
             let still = match (said.allowed, said.mode) {
-                (true, _) => "would let it pass",
-                (false, "permissive") => "would refuse it, were it not permissive",
-                (false, _) => "would still refuse it",
+                (true, _) => "would allow it",
+                (false, "permissive") => "would deny it in enforcing mode",
+                (false, _) => "would still deny it",
             };
             writeln!(out, "  now    {} {still}: {}", said.policy, said.text)?;
         }
         if let Some(allow) = &self.allow {
             let (these, say) = match allow.rules.len() {
-                1 => ("this rule", "it says"),
-                _ => ("these rules", "they say"),
+                1 => ("this rule", "it names"),
+                _ => ("these rules", "they name"),
             };
             writeln!(
                 out,
-                "  allow  {} allows it with {these}, and nothing changes but what {say} (tried):",
+                "  allow  {} would allow it with {these} (verified to change only what {say}):",
                 allow.policy
             )?;
             for rule in &allow.rules {
@@ -206,7 +206,7 @@ impl Explanation {
             }
         }
         if let Some(why) = &self.no_rule {
-            writeln!(out, "  allow  no rule more would: {why}")?;
+            writeln!(out, "  allow  no rule can be proposed: {why}")?;
         }
         Ok(())
     }

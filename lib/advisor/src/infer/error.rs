@@ -15,13 +15,13 @@ pub enum InferError {
         source: io::Error,
     },
     /// There is no package database that is understood.
-    #[error("{} has no database of dpkg (/var/lib/dpkg/status) and none of rpm", root.display())]
+    #[error("{} has no dpkg database (/var/lib/dpkg/status) and no rpm database", root.display())]
     NoPackages {
         /// The root directory.
         root: PathBuf,
     },
     /// There is a database of rpm's, and no rpm.
-    #[error("{}: only `rpm` reads its database, and it does not run: {source}", database.display())]
+    #[error("{}: cannot run `rpm` to read this database: {source}", database.display())]
     NoRpm {
         /// The database.
         database: PathBuf,
@@ -29,7 +29,7 @@ pub enum InferError {
         source: io::Error,
     },
     /// Something cannot be copied out of the root directory, to be read by another program.
-    #[error("{}: cannot be copied to {}: {source}", path.display(), to.display())]
+    #[error("cannot copy {} to {}: {source}", path.display(), to.display())]
     NotCopied {
         /// What.
         path: PathBuf,
@@ -39,7 +39,7 @@ pub enum InferError {
         source: io::Error,
     },
     /// There is no directory for such a copy.
-    #[error("{}: rpm's database cannot be copied there, to be read: {source}", directory.display())]
+    #[error("{}: cannot use this directory for a temporary copy of the rpm database: {source}", directory.display())]
     NoScratch {
         /// Where it was to be.
         directory: PathBuf,
@@ -55,13 +55,13 @@ pub enum InferError {
         detail: String,
     },
     /// No free ScID is left above the base.
-    #[error("there is no free ScID from {base} on")]
+    #[error("no free ScID at or above {base}")]
     NoScid {
         /// Where the search began.
         base: u32,
     },
     /// The existing policy is written in a way that nothing can be added to.
-    #[error("{}: its elements have a prefix (`{prefix}:`)", file.display())]
+    #[error("{}: elements with a namespace prefix (`{prefix}:`) are not supported", file.display())]
     Prefixed {
         /// The policy.
         file: PathBuf,
@@ -74,16 +74,16 @@ impl InferError {
     /// What to do about it.
     pub fn help(&self) -> Option<&'static str> {
         match self {
-            Self::NoRpm { .. } => Some("install it here; Debian has it as the package rpm"),
+            Self::NoRpm { .. } => Some("install rpm on this machine (Debian package `rpm`)"),
             Self::NotCopied { .. } | Self::NoScratch { .. } => {
-                Some("TMPDIR names another directory for such copies")
+                Some("set TMPDIR to another directory for temporary copies")
             }
             Self::NoPackages { .. } => {
-                Some("--root names the root directory of a system with packages of dpkg or rpm")
+                Some("set --root to the root directory of a system that uses dpkg or rpm")
             }
-            Self::NoScid { .. } => Some("choose a lower one with --base"),
+            Self::NoScid { .. } => Some("choose a lower first ScID with --base"),
             Self::Prefixed { .. } => Some(
-                "declare the namespace without a prefix, xmlns=\"urn:dsi:dsp:1\", and take the prefix off",
+                "declare the default namespace, xmlns=\"urn:dsi:dsp:1\", and remove the prefix",
             ),
             Self::Read { .. } | Self::Damaged { .. } => None,
         }

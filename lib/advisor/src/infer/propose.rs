@@ -209,8 +209,8 @@ fn extend_known(zone: &mut Zone, known: Known, mut listeners: Listeners, policy:
         Entered::ByLabel => zone.labelled = true,
         Entered::Never => {
             zone.held_back = Some(format!(
-                "the existing policy declares {name} and nothing puts {unit} in it; its <zone name=\"{name}\" \
-                 ScID=\"{scid}\"> needs <workload unit=\"{unit}\"/>",
+                "the existing policy declares {name}, but nothing puts {unit} in it; add <workload unit=\"{unit}\"/> \
+                 to <zone name=\"{name}\" ScID=\"{scid}\">",
                 name = zone.name,
                 scid = zone.scid,
                 unit = selector(&zone.units[0]),

@@ -64,7 +64,7 @@ pub fn packages(root: &Root) -> Result<Option<Vec<Package>>, InferError> {
         let said = String::from_utf8_lossy(&listed.stderr);
         return Err(InferError::Damaged {
             path: database,
-            detail: format!("rpm finds no packages in it. {}", said.trim()),
+            detail: format!("rpm found no packages in this database. {}", said.trim()),
         });
     }
     let protected = protected(root)?;
@@ -90,7 +90,7 @@ fn scratch() -> Result<TempDir, InferError> {
         .contains(&b'%')
     {
         return Err(failed(io::Error::other(
-            "rpm would expand the `%` in its name",
+            "rpm would expand the `%` in its path",
         )));
     }
     Ok(scratch)

@@ -306,7 +306,7 @@ fn listens(value: &str) -> Option<(u16, bool)> {
 /// The file that a service executes first, or why the service cannot start.
 fn program(root: &Root, unit: &Unit) -> Result<Result<PathBuf, String>, InferError> {
     let Some(command) = unit.list("Service", "ExecStart").first().copied() else {
-        return Ok(Err("it executes nothing (ExecStart)".into()));
+        return Ok(Err("it has no ExecStart command".into()));
     };
     let Some(word) = first_word(command) else {
         return Ok(Ok(command.into()));
@@ -328,7 +328,7 @@ fn program(root: &Root, unit: &Unit) -> Result<Result<PathBuf, String>, InferErr
             return Ok(Ok(real));
         }
     }
-    Ok(Err(format!("{word} is not there")))
+    Ok(Err(format!("{word} does not exist")))
 }
 
 /// The program of a command line of systemd.service(5), without the prefixes that say how to execute it; none if it
@@ -350,11 +350,13 @@ fn stays(
     package: Option<&Package>,
 ) -> Result<Option<String>, InferError> {
     if ["smd.service", "ssd.service"].contains(&name) {
-        return Ok(Some("it is DSI's own: management".into()));
+        return Ok(Some(
+            "it is one of DSI's own daemons, which run as management".into(),
+        ));
     }
     if is_login_unit(name) || unit.last("Service", "PAMName").is_some() {
         return Ok(Some(
-            "it is a login service: logins would be in its zone".into(),
+            "it is a login service: sessions would inherit its zone".into(),
         ));
     }
     if DHCP_CLIENTS.contains(&name) {
@@ -388,7 +390,7 @@ fn stays(
             && root.read(file)?.is_some_and(|text| opens_sessions(&text))
         {
             return Ok(Some(format!(
-                "the package {} opens sessions ({}): they would be in its zone",
+                "the package {} opens PAM sessions ({}), which would inherit its zone",
                 package.name,
                 file.display()
             )));
@@ -398,7 +400,7 @@ fn stays(
 }
 
 fn oneshot(unit: &Unit) -> Option<String> {
-    (unit.last("Service", "Type") == Some("oneshot")).then(|| "it does one thing and ends".into())
+    (unit.last("Service", "Type") == Some("oneshot")).then(|| "it is a one-shot service".into())
 }
 
 /// Whether a configuration of PAM has sessions in it.

@@ -37,8 +37,8 @@ const MAX_KNOWN: usize = 100_000;
 const MAX_LEFT_OUT: usize = 10_000;
 
 /// Why no rule is proposed for a packet that looks like an answer.
-const UNASKED: &str = "by its ports it is an answer, which anybody can send unasked: what its target may open or receive is \
-                       learned only from the target's own requests";
+const UNASKED: &str = "the ports suggest a reply, which anyone can send unsolicited; the target's access is learned \
+     only from its own requests";
 
 /// A rule, the events that it is for, and the warning about it.
 type Draft = (Addition, Occurrences, Option<&'static str>);
@@ -100,17 +100,21 @@ impl<'p> Learner<'p> {
             return;
         }
         if !is_for_the_rules(refusal) {
-            let why = format!("{}: not for want of a rule", printable(&refusal.reason));
+            let why = format!(
+                "{}: not caused by a missing rule",
+                printable(&refusal.reason)
+            );
             return self.leave_out(self.what(refusal), why, 1);
         }
         if refusal.reason == "not-hosted" {
-            let why = "the node does not host the zone; `<hosting>` says so on purpose".to_owned();
+            let why = "`<hosting>` explicitly excludes the node from this zone".to_owned();
             return self.leave_out(self.what(refusal), why, 1);
         }
         if Exchanges::is_ambiguous(refusal) {
             if !self.exchanges.keep(refusal) {
                 let why = format!(
-                    "{MAX_FLOWS} other flows were seen whose ports do not show the server; learn from fewer events at a time"
+                    "limit of {MAX_FLOWS} flows reached whose ports do not identify the server; learn from fewer \
+                     events at a time"
                 );
                 self.leave_out(self.what(refusal), why, 1);
             }
@@ -128,7 +132,7 @@ impl<'p> Learner<'p> {
     fn learn(&mut self, refusal: &Denial, asked: Option<Query>, seen: &Occurrences) {
         let outcome = match asked {
             Some(asked) => self.consider(refusal, &asked, seen),
-            None => Err("no rule of the language is about it".to_owned()),
+            None => Err("the policy language has no rule for this access".to_owned()),
         };
         if let Err(why) = outcome {
             self.leave_out(self.what(refusal), why, seen.count);
@@ -159,7 +163,7 @@ impl<'p> Learner<'p> {
             .missing(&question)
             .map_err(|obstacle| match obstacle {
                 Obstacle::Denied { rule } => format!(
-                    "denied on purpose by {}",
+                    "explicitly denied by {}",
                     self.policy.rule_in_words(rule, self.name)
                 ),
                 other => other.to_string(),
@@ -168,7 +172,9 @@ impl<'p> Learner<'p> {
             .iter()
             .any(|(_, about)| matches!(about, Question::Host { .. }))
         {
-            return Err("a node does not host its zone; `<hosting>` says so on purpose".to_owned());
+            return Err(
+                "`<hosting>` explicitly excludes one of the nodes from its zone".to_owned(),
+            );
         }
         // A reply never gets its request allowed: it only adds the replies to a request that is.
         if matches!(
@@ -191,7 +197,7 @@ impl<'p> Learner<'p> {
         }
         let has_lost_its_path = !refusal.path.is_empty() && question.path().is_none();
         if has_lost_its_path && self.policy.document().uses_short_form() {
-            return Err("no rule can name this socket alone".to_owned());
+            return Err("no rule can match only this socket".to_owned());
         }
         self.want(question, is_stranger, seen)
     }
@@ -220,13 +226,13 @@ impl<'p> Learner<'p> {
             && !self.strange.contains_key(&rule)
         {
             return Err(format!(
-                "{MAX_STRANGE_RULES} rules are proposed already for what came from outside, where anybody can try \
-                 anything; --any-port and --ipv4-networks make fewer of them"
+                "limit of {MAX_STRANGE_RULES} rules reached for traffic from outside, which anyone can send; \
+                 --any-port and --ipv4-networks produce fewer rules"
             ));
         }
         if self.wanted.len() >= MAX_WANTED {
             return Err(format!(
-                "{MAX_WANTED} other things were seen before; learn of one --node at a time"
+                "limit of {MAX_WANTED} distinct accesses reached; learn from one --node at a time"
             ));
         }
         if let Question::Permission { source, target, .. } = rule
@@ -236,7 +242,7 @@ impl<'p> Learner<'p> {
             let ports = self.ports.entry(ends).or_default();
             if ports.len() >= MAX_PORTS && !ports.contains(&rule) {
                 return Err(format!(
-                    "{MAX_PORTS} other ports are proposed for this pair already; write a range, or use --any-port"
+                    "limit of {MAX_PORTS} ports reached for this pair; write a port range, or use --any-port"
                 ));
             }
             ports.insert(rule);
@@ -269,8 +275,8 @@ impl<'p> Learner<'p> {
         let mut key = (what, why);
         if self.left_out.len() >= MAX_LEFT_OUT && !self.left_out.contains_key(&key) {
             key = (
-                "all else".to_owned(),
-                "more kinds of it than are told apart".to_owned(),
+                "other events".to_owned(),
+                "too many kinds to list separately".to_owned(),
             );
         }
         *self.left_out.entry(key).or_default() += times;

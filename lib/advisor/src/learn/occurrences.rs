@@ -73,7 +73,7 @@ impl Occurrences {
             by.push(&others);
         }
         if self.unknown {
-            by.push("programs not known where the packets arrived");
+            by.push("unknown programs (logged on packet arrival)");
         }
         if !by.is_empty() {
             comment += &format!(", by {}", by.join(", "));

@@ -110,34 +110,34 @@ impl LearnReport {
 pub fn remarks(lesson: &LearnReport) -> Vec<String> {
     let seen = &lesson.seen;
     let period = seen.told.period().map_or_else(String::new, |period| {
-        format!(" {period}; of what was before, nothing is known")
+        format!(" {period}; earlier activity is not covered")
     });
     let mut remarks = vec![format!(
-        "rules: {}, of events: {}{period}",
+        "rules proposed: {}, events read: {}{period}",
         lesson.rules.len(),
         seen.events
     )];
     if seen.told.missing > 0 {
         remarks.push(format!(
-            "there are gaps, so some rule may be missing: refusals that no event tells of: {}",
+            "some rules may be missing; denials without an event: {}",
             seen.told.missing
         ));
     }
     if seen.enforced > 0 {
         remarks.push(format!(
-            "left out, as they were carried out: {}; --enforced learns of them too",
+            "enforced denials skipped: {}; --enforced includes them",
             seen.enforced
         ));
     }
     if seen.allowed > 0 {
         remarks.push(format!(
-            "about what {} allows already: {}",
+            "events that {} already allows: {}",
             lesson.policy, seen.allowed
         ));
     }
     if seen.replies > 0 {
         remarks.push(format!(
-            "replies, which the rules for their requests cover: {}",
+            "replies covered by the rules for their requests: {}",
             seen.replies
         ));
     }

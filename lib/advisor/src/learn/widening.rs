@@ -55,15 +55,17 @@ impl Widening {
     pub(super) fn remarks(self) -> Vec<String> {
         let mut remarks = Vec::new();
         if self.any_node {
-            remarks.push("rules name no node: what was seen on one is proposed for all".to_owned());
+            remarks.push(
+                "the rules name no node, so access seen on one node is allowed on all".to_owned(),
+            );
         }
         if self.any_port {
-            remarks.push("rules name no port".to_owned());
+            remarks.push("the rules name no port".to_owned());
         }
         for (family, bits) in [("IPv4", self.ipv4), ("IPv6", self.ipv6)] {
             if let Some(bits) = bits {
                 remarks.push(format!(
-                    "an address of {family} stands for its network of {bits} bits"
+                    "each {family} address is widened to its /{bits} network"
                 ));
             }
         }

@@ -18,7 +18,7 @@ fn confirm_time(text: &str) -> Result<Duration, String> {
     let time = humantime::parse_duration(text).map_err(|error| error.to_string())?;
     if time < Duration::from_secs(1) || time > MAX_CONFIRM {
         return Err(format!(
-            "1s to {} are possible",
+            "must be between 1s and {}",
             humantime::format_duration(MAX_CONFIRM)
         ));
     }
@@ -70,7 +70,7 @@ impl FromStr for Quorum {
         match (text.parse(), text.strip_suffix('%').map(str::parse)) {
             (Ok(count @ 1..), _) => Ok(Self::Nodes(count)),
             (_, Some(Ok(share @ 1..=100))) => Ok(Self::Percent(share)),
-            _ => Err("give a number of nodes from 1 on, or a share from 1% to 100%"),
+            _ => Err("expected a number of nodes (1 or more) or a percentage (1% to 100%)"),
         }
     }
 }

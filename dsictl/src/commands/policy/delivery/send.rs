@@ -179,7 +179,7 @@ impl Sending<'_> {
 fn knows_no_canaries(status: Status) -> Failure {
     match status.code() {
         Code::Unimplemented => Failure::NoCanaries,
-        _ => Failure::server("asking whether the server knows canaries")(status),
+        _ => Failure::server("checking whether the server supports canaries")(status),
     }
 }
 
@@ -230,7 +230,7 @@ async fn begin(
     {
         Some(_) => Ok(progress),
         None => Err(Failure::Protocol {
-            detail: "it does not say that the policy is stored".to_owned(),
+            detail: "no acknowledgement that the policy was stored".to_owned(),
         }),
     }
 }

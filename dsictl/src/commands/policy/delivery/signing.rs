@@ -143,7 +143,7 @@ pub fn next_version(status: &v1::GetStatusResponse, force: bool) -> Result<u64, 
             .filter(|node| node.policy_version > newest);
         let described = ahead.map(|node| {
             let by = node.policy_version - newest;
-            format!("{} (policy {}, {by} above)", node.name, node.policy_version)
+            format!("{} (policy {}, {by} ahead)", node.name, node.policy_version)
         });
         return Err(Failure::NodesAhead {
             newest,

@@ -91,8 +91,8 @@ impl Report for Step {
                 file,
             } => writeln!(
                 out,
-                "policy {version} is signed by {}, and needs {needed} signatures: nothing is applied yet; have another \
-                 signer run `dsictl policy sign {file}`",
+                "policy {version} is signed by {} and needs {needed} signatures, so it is not applied yet; ask another \
+                 signer to run `dsictl policy sign {file}`",
                 signed.join(", ")
             ),
             Self::Unconfirmed {
@@ -103,9 +103,9 @@ impl Report for Step {
                 canary,
             } if !canary.is_empty() => writeln!(
                 out,
-                "policy {version} is for {} alone, for {}: `dsictl status` counts refusals under it, `dsictl policy promote \
-                 {version}` gives it to all nodes, `dsictl policy abandon` takes it back; without either these go back to \
-                 what policy {before} says, as policy {way_back}",
+                "policy {version} is a canary on {} for {}: `dsictl status` counts its denials, `dsictl policy promote \
+                 {version}` applies it to all nodes, and `dsictl policy abandon` rolls it back; otherwise these \
+                 nodes roll back to the content of policy {before}, as policy {way_back}",
                 canary.join(", "),
                 left_in_words(left_seconds * 1000)
             ),
@@ -117,12 +117,12 @@ impl Report for Step {
                 ..
             } => writeln!(
                 out,
-                "policy {version} has to be confirmed within {}: `dsictl policy confirm {version}`; without that every node \
-                 goes back to what policy {before} says, as policy {way_back}",
+                "policy {version} must be confirmed within {}: run `dsictl policy confirm {version}`, or every node \
+                 rolls back to the content of policy {before}, as policy {way_back}",
                 left_in_words(left_seconds * 1000)
             ),
             Self::TakenBack { version, way_back } => {
-                writeln!(out, "policy {version} is taken back, by policy {way_back}")
+                writeln!(out, "policy {version} is rolled back by policy {way_back}")
             }
             Self::Node {
                 node,
@@ -132,14 +132,14 @@ impl Report for Step {
                 expected,
                 ..
             } => {
-                writeln!(out, "{node}: in force, {mode} ({enforcing} of {expected})")
+                writeln!(out, "{node}: active, {mode} ({enforcing} of {expected})")
             }
             Self::Node {
                 node,
                 error: Some(error),
                 ..
-            } => writeln!(out, "{node}: refused: {error}"),
-            Self::Node { node, .. } => writeln!(out, "{node}: not yet"),
+            } => writeln!(out, "{node}: rejected: {error}"),
+            Self::Node { node, .. } => writeln!(out, "{node}: not yet active"),
             Self::Unconfined(found) => found.text(out),
             Self::Done {
                 version,
@@ -150,15 +150,19 @@ impl Report for Step {
                 let connected = in_force.len() + lagging.len();
                 writeln!(
                     out,
-                    "policy {version} is in force on {} of {connected} connected nodes",
+                    "policy {version} is active on {} of {connected} connected nodes",
                     in_force.len()
                 )?;
                 if !lagging.is_empty() {
-                    writeln!(out, "not in force on: {}", lagging.join(", "))?;
+                    writeln!(out, "not active on: {}", lagging.join(", "))?;
                 }
                 match away.as_slice() {
                     [] => Ok(()),
-                    away => writeln!(out, "not connected, will get it later: {}", away.join(", ")),
+                    away => writeln!(
+                        out,
+                        "offline, will get it after reconnecting: {}",
+                        away.join(", ")
+                    ),
                 }
             }
         }

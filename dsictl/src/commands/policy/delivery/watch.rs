@@ -69,7 +69,7 @@ impl Watch<'_> {
         deadline: Instant,
     ) -> Result<(), Failure> {
         while let Ok(next) = timeout_at(deadline, progress.message()).await {
-            let Some(message) = next.map_err(Failure::server("watching the nodes"))? else {
+            let Some(message) = next.map_err(Failure::server("waiting for the nodes"))? else {
                 break;
             };
             if let Some(node) = message.node.as_ref().filter(|node| self.is_for(&node.name)) {

@@ -226,10 +226,10 @@ impl Summary {
 
 fn meaning(name: &str, after: &str) -> &'static str {
     match (name, after) {
-        ("mode", "permissive") => ": nothing is refused any more, what would be is audited",
-        ("mode", _) => ": what is denied is refused",
-        ("default", "allow") => ": what no rule of either policy names was denied and is allowed",
-        ("default", _) => ": what no rule of either policy names was allowed and is denied",
+        ("mode", "permissive") => ": denials are now logged but not enforced",
+        ("mode", _) => ": denials are now enforced",
+        ("default", "allow") => ": access that no rule of either policy matches is now allowed",
+        ("default", _) => ": access that no rule of either policy matches is now denied",
         ("kernel_sockets", "default") => {
             ": the kernel's own sockets, such as NFS, are checked as default"
         }

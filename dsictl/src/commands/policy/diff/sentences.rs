@@ -32,10 +32,10 @@ impl Sentence {
             } => {
                 let (sign, may, told) = match outcomes {
                     [_, Outcome::Denied] => ('-', "may no longer", ""),
-                    [Outcome::Denied, Outcome::Told] => ('+', "may now", ", which is told"),
+                    [Outcome::Denied, Outcome::Told] => ('+', "may now", ", which is logged"),
                     [Outcome::Denied, _] => ('+', "may now", ""),
-                    [_, Outcome::Told] => ('~', "may still", ", which is now told"),
-                    [..] => ('~', "may still", ", which is no longer told"),
+                    [_, Outcome::Told] => ('~', "may still", ", which is now logged"),
+                    [..] => ('~', "may still", ", which is no longer logged"),
                 };
                 let object = match class {
                     "network" => format!(" to {target}"),
@@ -87,7 +87,7 @@ pub fn other(words: &Words<'_>, what: &What, [source, target]: [String; 2]) -> S
             let whose = (!jobs.is_empty()).then(|| format!(" ({})", jobs.join("; ")));
             let zone = |scid: &Option<ScId>| words.zone(scid.unwrap_or(ScId::DEFAULT));
             format!(
-                "~ processes{}{} now run in {}, ran in {} (workload)",
+                "~ processes{}{} now run in {} instead of {} (workload)",
                 program.unwrap_or_default(),
                 whose.unwrap_or_default(),
                 zone(after),
@@ -112,7 +112,7 @@ pub fn other(words: &Words<'_>, what: &What, [source, target]: [String; 2]) -> S
             match (before, after) {
                 (Some(before), Some(after)) => {
                     format!(
-                        "~ {who} now becomes {}, became {} (transition)",
+                        "~ {who} now becomes {} instead of {} (transition)",
                         became(after),
                         became(before)
                     )
@@ -121,7 +121,7 @@ pub fn other(words: &Words<'_>, what: &What, [source, target]: [String; 2]) -> S
                     format!("+ {who} now becomes {} (transition)", became(after))
                 }
                 (before, _) => format!(
-                    "- {who} is now refused, became {} (transition)",
+                    "- {who} is now denied instead of becoming {} (transition)",
                     before.as_ref().map_or_else(String::new, became)
                 ),
             }
@@ -134,12 +134,12 @@ pub fn other(words: &Words<'_>, what: &What, [source, target]: [String; 2]) -> S
         } => {
             let whose = |scid: &Option<ScId>| {
                 scid.map_or_else(
-                    || "their process'".to_owned(),
-                    |scid| format!("{}'s", words.zone(scid)),
+                    || "the zone of their process".to_owned(),
+                    |scid| words.zone(scid),
                 )
             };
             format!(
-                "~ sockets of {} port {} are now {}, were {} (socket_label)",
+                "~ sockets of {} port {} now belong to {} instead of {} (socket_label)",
                 protocol_name(*protocol),
                 words.port_list(ports).join(", "),
                 whose(after),
@@ -154,7 +154,7 @@ pub fn other(words: &Words<'_>, what: &What, [source, target]: [String; 2]) -> S
                 true => ('+', "may now"),
                 false => ('-', "may no longer"),
             };
-            format!("{sign} {nodes} {may} speak for {source} (hosting)")
+            format!("{sign} {nodes} {may} send as {source} (hosting)")
         }
         // Told with others of its kind.
         What::Permission { .. } | What::Unix { .. } | What::Group { .. } => String::new(),
