@@ -1,9 +1,10 @@
-//! How a manager is configured: an optional TOML file in its directory, and what the command line says instead.
+//! A manager's configuration: its TOML files, and the command line's overrides.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use dsi_storage::files::{self, FileError};
+use dsi_daemon::config::{self, Sources};
+use dsi_storage::files::FileError;
 use dsi_transport::address::ServerAddress;
 use serde::Deserialize;
 
@@ -15,8 +16,8 @@ pub const CONFIG: &str = "smd.toml";
 /// Where a manager's directory is unless told otherwise.
 pub const DEFAULT_DIRECTORY: &str = "/var/lib/dsi/node";
 
-/// Largest configuration.
-const MAX_FILE: u64 = 64 << 10;
+/// The configuration files.
+const SOURCES: Sources<'_> = Sources::new(CONFIG, DEFAULT_DIRECTORY);
 
 /// Where metrics are shown unless configured otherwise.
 const DEFAULT_METRICS: ([u8; 4], u16) = ([127, 0, 0, 1], 7432);
@@ -44,6 +45,16 @@ pub enum ConfigError {
     /// Metrics are switched on without an address.
     #[error("configuration {}: `metrics` must be an address and port, or false", .0.display())]
     Metrics(PathBuf),
+}
+
+impl From<config::ConfigError> for ConfigError {
+    fn from(error: config::ConfigError) -> Self {
+        match error {
+            config::ConfigError::File(error) => Self::File(error),
+            config::ConfigError::Text(path) => Self::Text(path),
+            config::ConfigError::Syntax { path, source } => Self::Syntax { path, source },
+        }
+    }
 }
 
 /// The keys of `smd.toml`. All are optional.
@@ -94,7 +105,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// Reads the configuration: `file`, which must be there, or the one in the directory, if there is one.
+    /// Reads the configuration, as [`Sources::read`] describes.
     ///
     /// # Errors
     /// The file is missing or wrong; the message names the line.
@@ -103,18 +114,7 @@ impl Config {
         file: Option<&Path>,
         metrics: Option<SocketAddr>,
     ) -> Result<Self, ConfigError> {
-        let path = file.map_or_else(|| directory.join(CONFIG), Path::to_owned);
-        let settings = match files::read(&path, MAX_FILE) {
-            Ok(bytes) => {
-                let text = String::from_utf8(bytes).map_err(|_| ConfigError::Text(path.clone()))?;
-                toml::from_str(&text).map_err(|source| ConfigError::Syntax {
-                    path: path.clone(),
-                    source,
-                })?
-            }
-            Err(error) if error.is_not_found() && file.is_none() => File::default(),
-            Err(error) => return Err(error.into()),
-        };
+        let (settings, path): (File, _) = SOURCES.read(directory, file)?;
         let configured = match settings.metrics {
             None => Some(SocketAddr::from(DEFAULT_METRICS)),
             Some(MetricsSetting::At(address)) => Some(address),

@@ -130,7 +130,7 @@ struct Run {
     /// The node's directory, as created by `smd join`
     #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
     dir: PathBuf,
-    /// Configuration file to read instead of smd.toml in the node's directory
+    /// Configuration file to read instead of /etc/dsi/smd.toml and smd.toml in the node's directory
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Address on which to serve metrics; overrides the configuration file

@@ -1,10 +1,11 @@
-//! How a server is configured: one TOML file in its directory, and what the command line says instead.
+//! A server's configuration: its TOML files, the command line's overrides, and the names of the files in its directory.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use dsi_storage::files::{self, FileError};
+pub use dsi_daemon::config::ConfigError;
+use dsi_daemon::config::Sources;
 use serde::Deserialize;
 
 use crate::audit::AuditLimits;
@@ -29,6 +30,12 @@ pub const FORMER: &str = "server.former.pem";
 pub const SERVER: &str = "server.pem";
 /// The server's private key, PEM, private.
 pub const SERVER_KEY: &str = "server.key";
+
+/// The default data directory.
+pub const DEFAULT_DIRECTORY: &str = "/var/lib/dsi/server";
+
+/// The configuration files.
+const SOURCES: Sources<'_> = Sources::new(CONFIG, DEFAULT_DIRECTORY);
 
 /// The files that `ssd seal` is for.
 pub const PRIVATE_KEYS: [&str; 4] = [CA_KEY, ISSUER, NEXT_ISSUER, SERVER_KEY];
@@ -57,25 +64,6 @@ const RAREST: Duration = Duration::from_secs(3);
 
 /// The default interval between the leader's heartbeats.
 pub const HEARTBEAT: Duration = Duration::from_secs(1);
-
-/// A configuration that cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub enum ConfigError {
-    /// The file cannot be read.
-    #[error("configuration: {0}")]
-    File(#[from] FileError),
-    /// The file is not text.
-    #[error("configuration {}: not valid UTF-8", .0.display())]
-    Text(PathBuf),
-    /// The file does not say what it should.
-    #[error("configuration {}: {source}", path.display())]
-    Syntax {
-        /// Which file.
-        path: PathBuf,
-        /// What is wrong, with the line.
-        source: toml::de::Error,
-    },
-}
 
 /// The keys of `ssd.toml`. All are optional.
 #[derive(Clone, Debug, Deserialize)]
@@ -250,7 +238,7 @@ fn default_listen(port: u16) -> SocketAddr {
 /// The file that a new cluster starts with.
 pub fn template(port: u16) -> String {
     format!(
-        "# The security server (ssd). The values shown are the defaults.\n\
+        "# The security server (ssd). The values shown are the defaults. Keys in /etc/dsi/ssd.toml take precedence.\n\
          \n\
          # Address for managers and administrators; [::] includes IPv4.\n\
          listen = \"{}\"\n\
@@ -314,7 +302,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// Reads the configuration: `file`, which must be there, or the one in the directory, if there is one.
+    /// Reads the configuration, as [`Sources::read`] describes.
     ///
     /// # Errors
     /// The file is missing or wrong; the message names the line.
@@ -323,15 +311,7 @@ impl Config {
         file: Option<&Path>,
         overrides: &Overrides,
     ) -> Result<Self, ConfigError> {
-        let path = file.map_or_else(|| directory.join(CONFIG), Path::to_owned);
-        let settings: File = match files::read(&path, MAX_FILE) {
-            Ok(bytes) => {
-                let text = String::from_utf8(bytes).map_err(|_| ConfigError::Text(path.clone()))?;
-                toml::from_str(&text).map_err(|source| ConfigError::Syntax { path, source })?
-            }
-            Err(error) if error.is_not_found() && file.is_none() => File::default(),
-            Err(error) => return Err(error.into()),
-        };
+        let (settings, _): (File, _) = SOURCES.read(directory, file)?;
         Ok(Self {
             directory: directory.to_owned(),
             listen: overrides.listen.unwrap_or(settings.listen),

@@ -14,7 +14,7 @@ use dsi_transport::address::ServerAddress;
 use ssd::app::arbiter::Arbiter;
 use ssd::app::server::Server;
 use ssd::clock::Clock;
-use ssd::config::{Config, MAX_FILE, Overrides, PRIVATE_KEYS};
+use ssd::config::{Config, DEFAULT_DIRECTORY, MAX_FILE, Overrides, PRIVATE_KEYS};
 use ssd::identity::{ca, credentials};
 use ssd::ops::backup::restore;
 use ssd::ops::join::join;
@@ -41,11 +41,11 @@ struct Arguments {
         long,
         visible_alias = "data-dir",
         value_name = "DIR",
-        default_value = "/var/lib/dsi/server",
+        default_value = DEFAULT_DIRECTORY,
         global = true
     )]
     dir: PathBuf,
-    /// Configuration file to read instead of ssd.toml in the data directory
+    /// Configuration file to read instead of /etc/dsi/ssd.toml and ssd.toml in the data directory
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Address on which to listen; overrides the configuration file

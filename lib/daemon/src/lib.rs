@@ -1,8 +1,7 @@
-//! What makes `ssd` and `smd` good services: logs, metrics, readiness and shutdown, their own ScID, and a clock that nobody sets.
-//!
-//! Nothing in here knows what a daemon is for.
+//! What `ssd` and `smd` share as services: configuration, logs, metrics, readiness, shutdown, their ScID and the boot clock.
 
 pub mod boot;
+pub mod config;
 pub mod label;
 pub mod logs;
 pub mod metrics;

@@ -231,7 +231,7 @@ fn figures<const N: usize>(node: &Node, names: [&str; N]) -> Result<[u64; N], Fa
 
 /// Gives a manager other settings, while it runs.
 fn reload(node: &Node, settings: &str) -> TestResult {
-    node.write("/var/lib/dsi/node/smd.toml", settings)?;
+    node.write("/etc/dsi/smd.toml", settings)?;
     node.run(&["systemctl", "reload", "smd"])?.ok().map(drop)
 }
 
