@@ -228,6 +228,11 @@ mod tests {
     }
 
     #[test]
+    fn released_commands_and_flags_exist() {
+        dsi_reference::check_commands(&Cli::command());
+    }
+
+    #[test]
     fn reference_page_is_current() {
         let commands = dsi_reference::commands(Cli::command());
         dsi_reference::check("dsictl", "dsictl", &format!("## Commands\n\n{commands}"));

@@ -1,15 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Test support: generates the pages of `docs/reference` from the programs' own definitions. Each program has a test that
-//! fails if its page is outdated, and `make reference` writes the pages.
+//! fails if its page is outdated, and `make reference` writes the pages. The same tests check that nothing released is missing.
 
 mod commands;
 mod metrics;
+mod released;
 mod settings;
 
 use std::fs;
 
 pub use commands::commands;
 pub use metrics::metrics;
+pub use released::check_commands;
 pub use settings::settings;
 
 /// Compares a page with what it should say, or writes it if `DSP_REFERENCE` is set.
@@ -37,8 +39,12 @@ pub fn check(name: &str, title: &str, body: &str) {
 /// The same for a daemon's page, which has the rows of its [`settings`], its [`metrics`] and its commands.
 pub fn check_daemon(program: clap::Command, settings: &str, metrics: &str) {
     let name = program.get_name().to_owned();
+    check_commands(&program);
+    released::check_metrics(&name, metrics);
     let body = format!(
-        "## Configuration\n\n`{name}.toml` is optional. It is read from the directory of `--dir`, or from the file of `--config`.\n\n\
+        "## Configuration\n\nSettings are read from `{name}.toml` in the data directory, and then from `/etc/dsi/{name}.toml`, \
+         whose keys take precedence. Both files are optional. With another `--dir` than the default, `/etc/dsi` is not read. \
+         With `--config`, only that file is read.\n\n\
          | key | meaning |\n|---|---|\n{settings}\n## Metrics\n\nThey are served over plain HTTP at `/metrics`, on the address \
          of the key `metrics`. A metric with a label appears once it has a value.\n\n{metrics}\n## Commands\n\n{}",
         commands(program)
