@@ -85,7 +85,7 @@ fn explained(munster: &Node, colby: &Node, teller: Teller) -> TestResult {
     let denial = Denial::wait(colby, mark, &format!("denied sscid=2 ssnid=1 tscid={DB} "))?;
     let explain = ["dsictl", "explain", denial.field("id").unwrap_or_default()];
     // The event takes a moment to reach the server.
-    let explanation = munster.poll(&explain, "REFUSED")?;
+    let explanation = munster.poll(&explain, "DENIED")?;
     teller.typed(munster, &explanation);
     let rule = r#"<allow from="default" to="db" tcp="5432"/>"#;
     explanation.says(rule)?;
