@@ -378,7 +378,7 @@ mod tests {
         assert_eq!(lease("false").unwrap().key_lease, Duration::ZERO);
         for wrong in ["true", "\"9m\"", "\"soon\""] {
             let error = lease(wrong).unwrap_err().to_string();
-            assert!(error.contains("ten minutes or more"), "{error}");
+            assert!(error.contains("at least 10 minutes"), "{error}");
         }
         for wrong in ["0s", "4s", "soon"] {
             let text = format!("heartbeat = \"{wrong}\"");

@@ -169,13 +169,13 @@ async fn node_gets_the_addresses_of_its_token_and_no_other() {
     .await;
     denied(
         come(&cluster, &token, at("192.0.2.2")).await,
-        "not for 192.0.2.2",
+        ", not 192.0.2.2;",
     );
     alarmed(&cluster, "other-address", 1).await;
     come(&cluster, &token, at("192.0.2.1")).await.unwrap();
     assert_eq!(cluster.nodes().await[0].addresses, addresses);
     let twice = come(&cluster, &token, at("192.0.2.1")).await;
-    assert_refused(refusal(twice), Code::Unauthenticated, "used before");
+    assert_refused(refusal(twice), Code::Unauthenticated, "was already used");
     alarmed(&cluster, "spent-token", 1).await;
 }
 
@@ -193,7 +193,7 @@ async fn token_is_worthless_from_another_address() {
         .await;
         come(&cluster, &token, at("192.0.2.1")).await
     };
-    denied(from("192.0.2.1").await, "may not call from 127.0.0.1");
+    denied(from("192.0.2.1").await, "not allowed to connect from 127.0.0.1");
     alarmed(&cluster, "other-source", 1).await;
     from("127.0.0.1").await.unwrap();
 }
@@ -204,7 +204,7 @@ async fn only_the_machine_with_the_tpm_joins_and_only_as_it_had_started() {
     let token = token_for(&cluster, Machine::Tpm(own.identity().to_string())).await;
     denied(
         come(&cluster, &token, other.applicant()).await,
-        "another TPM",
+        "a different TPM",
     );
     own.start_something_else();
     denied(come(&cluster, &token, own.applicant()).await, "PCRs 7,16");
@@ -306,13 +306,13 @@ async fn only_the_machine_with_the_certificate_and_its_key_joins() {
     };
     let without = come(&cluster, &token, at("192.0.2.1")).await;
     assert!(matches!(without, Err(JoinError::NoCertificate)));
-    denied(by("foreign", "foreign").await, "no good one of the CA");
+    denied(by("foreign", "foreign").await, "failed verification against the CA");
     denied(
         by("neighbour", "neighbour").await,
         "not for `m.rack.example`",
     );
     denied(by("any", "any").await, "not for `m.rack.example`");
-    denied(by("own", "neighbour").await, "has not signed");
+    denied(by("own", "neighbour").await, "not signed with the key");
     cluster.advance(Duration::from_secs(3 * 86_400));
     denied(by("own", "own").await, "Expired");
     cluster.set_back();
@@ -366,7 +366,7 @@ async fn join_that_is_killed_anywhere_is_finished_by_the_same_command() {
             // The second time the thief says that he resumes.
             for _ in 0..2 {
                 let thief = cluster.join(&token, "thief", "192.0.2.250").await;
-                assert_refused(refusal(thief), Code::Unauthenticated, "used before");
+                assert_refused(refusal(thief), Code::Unauthenticated, "was already used");
             }
         }
     }

@@ -90,7 +90,7 @@ async fn who_comes_with_a_copied_token_is_not_let_in_by_the_approval_of_another(
     assert!(
         told.unwrap_err()
             .to_string()
-            .contains("another one has come")
+            .contains("another machine has since presented")
     );
     assert!(cluster.nodes().await.is_empty() && !thief.is_finished());
     // It is by the key alone that one of them is taken.

@@ -113,7 +113,7 @@ async fn manager_renews_its_certificate_and_who_has_the_former_key_is_found_out(
         .into_inner();
     let refused = async || {
         let refused = come(&cluster, &former).await;
-        assert_refused(refused, Code::Unauthenticated, "a newer one was used");
+        assert_refused(refused, Code::Unauthenticated, "a newer one has been used");
     };
     // It may be the node itself, whose attempt to connect began before: nobody is told.
     refused().await;
@@ -151,7 +151,7 @@ async fn node_whose_former_key_somebody_else_has_is_put_in_quarantine_if_the_pol
     assert!(come(&cluster, &second).await.is_ok());
     let refused = async || {
         let refused = come(&cluster, &first).await;
-        assert_refused(refused, Code::Unauthenticated, "a newer one was used");
+        assert_refused(refused, Code::Unauthenticated, "a newer one has been used");
     };
     let policy = |version, word: &str| {
         let text = source("enforcing").replace("mode=", &format!("copied_key=\"{word}\" mode="));
@@ -192,7 +192,7 @@ async fn node_whose_former_key_somebody_else_has_is_put_in_quarantine_if_the_pol
         )
     );
     let late = come(&cluster, &second).await;
-    assert_refused(late, Code::PermissionDenied, "is in quarantine");
+    assert_refused(late, Code::PermissionDenied, "is quarantined");
     until("the other kernel knows it no more", async || {
         let known: Vec<u32> = colby.kernel.state().nodes.into_keys().collect();
         (known == [colby.description.snid]).then_some(())
@@ -238,7 +238,7 @@ async fn clock_that_is_set_back_by_days_cuts_nobody_off_and_the_newest_certifica
     let second = renew(&directory, &servers(&cluster), &first).await;
     assert!(come(&cluster, &second.unwrap()).await.is_ok());
     let refused = come(&cluster, &first).await;
-    assert_refused(refused, Code::Unauthenticated, "a newer one was used");
+    assert_refused(refused, Code::Unauthenticated, "a newer one has been used");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -266,7 +266,7 @@ async fn renewal_that_is_broken_off_anywhere_leaves_a_node_that_can_come() {
     cluster.stop_server().await;
     cluster.start_server().await;
     let refused = come(&cluster, &first).await;
-    assert_refused(refused, Code::Unauthenticated, "a newer one was used");
+    assert_refused(refused, Code::Unauthenticated, "a newer one has been used");
     assert!(come(&cluster, &second).await.is_ok());
 }
 
@@ -278,7 +278,7 @@ async fn server_certifies_only_new_keys_and_not_without_end() {
     let mut ask = async |csr_der| client.renew(v1::RenewRequest { csr_der }).await;
     let own = credentials.own.as_ref().unwrap();
     let same = ask(own.key.signing_request("x").unwrap()).await;
-    assert_refused(same, Code::InvalidArgument, "former one");
+    assert_refused(same, Code::InvalidArgument, "requires a new key");
     assert_refused(ask(vec![1, 2, 3]).await, Code::InvalidArgument, "request");
     let mut made = 0;
     let refused = loop {
@@ -369,7 +369,7 @@ async fn node_that_has_lost_everything_is_let_in_again_as_it_was_and_its_former_
     let ended = within("the former stream ends", collect(&mut old)).await;
     assert_refused(ended.map(|_| ()), Code::Unavailable, "ended");
     let refused = come(&cluster, &former).await;
-    assert_refused(refused, Code::Unauthenticated, "a newer one was used");
+    assert_refused(refused, Code::Unauthenticated, "a newer one has been used");
     let new = Directory::new(&cluster.node_directory("new disk"));
     assert!(come(&cluster, &new.credentials().unwrap()).await.is_ok());
 }

@@ -187,15 +187,15 @@ async fn delta_of_an_administrator_is_believed_in_nothing() {
     lie.signature = signature::sign_detached(&cluster.signer, &lie.image).unwrap();
     let lie = shortened(&cluster, lie, None).await.unwrap();
     let refused = cluster.request(lie).await;
-    assert_refused(refused, Code::InvalidArgument, "not what its source");
+    assert_refused(refused, Code::InvalidArgument, "does not match its compiled source");
 
     type Spoil = fn(&mut v1::PolicyDelta);
     let spoilt: [(Spoil, &str); 5] = [
-        (|it| it.base_version = 9, "there is no policy 9"),
+        (|it| it.base_version = 9, "base policy 9 not found"),
         (|it| it.base_version = 1, "malformed"),
         (|it| it.source.push(1), "three numbers"),
         (|it| it.added_source = vec![b'7'].into(), "SHA-256"),
-        (|it| it.version = 5, "image says version 4"),
+        (|it| it.version = 5, "image has version 4"),
     ];
     for (spoil, why) in spoilt {
         let mut request = good.clone();
@@ -209,7 +209,7 @@ async fn delta_of_an_administrator_is_believed_in_nothing() {
     assert_refused(
         cluster.request(both).await,
         Code::InvalidArgument,
-        "both whole",
+        "both be sent in full",
     );
     assert_eq!(cluster.newest_policy().await, 3);
 

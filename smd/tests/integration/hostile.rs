@@ -162,7 +162,7 @@ async fn manager_that_breaks_the_protocol_is_told_and_one_that_lies_is_not_count
         (
             Body::Audit(v1::AuditBatch::default()),
             Code::InvalidArgument,
-            "without a number",
+            "no sequence number",
         ),
         (Body::State(long), Code::OutOfRange, "too large"),
     ] {

@@ -111,7 +111,7 @@ async fn token_is_refused_twice_late_for_another_name_or_unknown() {
     assert_refused(
         refusal(cluster.join(&token, "e", "192.0.2.2").await),
         Code::Unauthenticated,
-        "used before",
+        "was already used",
     );
 
     let late = cluster.token("colby").await;

@@ -30,7 +30,7 @@ async fn expelled_node_is_gone_from_every_kernel_and_has_no_way_back() {
         let told = within("the others refuse it", collect(&mut progress)).await?;
         Ok(told.last().expect("there is a last message").clone())
     };
-    assert_refused(remove("cork").await, Code::NotFound, "no node `cork`");
+    assert_refused(remove("cork").await, Code::NotFound, "node `cork` not found");
     let done = remove("munster").await.unwrap();
     assert!(done.done);
     assert_eq!(done.node.unwrap().snid, 1);
@@ -87,7 +87,7 @@ async fn node_in_quarantine_is_gone_from_every_kernel_until_it_is_restored() {
         Ok(told.last().expect("there is a last message").clone())
     };
     let known = || -> Vec<u32> { colby.kernel.state().nodes.into_keys().collect() };
-    assert_refused(set("cork", true).await, Code::NotFound, "no node `cork`");
+    assert_refused(set("cork", true).await, Code::NotFound, "node `cork` not found");
     assert_eq!(known(), [1, 2]);
 
     let held = set("munster", true).await.unwrap();
@@ -103,7 +103,7 @@ async fn node_in_quarantine_is_gone_from_every_kernel_until_it_is_restored() {
     assert_refused(
         greeted,
         Code::PermissionDenied,
-        "`munster` is in quarantine",
+        "`munster` is quarantined",
     );
     let last = cluster.apply(cluster.policy(1)).await.unwrap();
     assert_eq!((last.enforcing, last.expected), (1, 1));
@@ -142,7 +142,7 @@ async fn phase_is_in_the_kernel_when_it_is_answered_and_outlives_server_and_mach
     let running = set("running", &[]).await;
     assert_refused(running, Code::InvalidArgument, "installation, activation");
     let cork = set("installation", &["munster", "cork"]).await;
-    assert_refused(cork, Code::NotFound, "no node `cork`");
+    assert_refused(cork, Code::NotFound, "node `cork` not found");
     assert_eq!(munster.kernel.state().phase, None, "nothing is half done");
 
     let done = set("installation", &["munster"]).await.unwrap();

@@ -124,17 +124,17 @@ async fn server_refuses_every_policy_that_is_not_as_it_should_be() {
         (
             cluster.policy(3),
             Code::FailedPrecondition,
-            "does not rise above 3",
+            "not higher than the cluster's newest version (3)",
         ),
         (
             cluster.policy(2),
             Code::FailedPrecondition,
-            "does not rise above 3",
+            "not higher than the cluster's newest version (3)",
         ),
         (
             cluster.policy(20),
             Code::FailedPrecondition,
-            "more than 16 above 3",
+            "more than 16 above the cluster's newest version (3)",
         ),
         (
             bundle(&cluster.signer, Uuid::from_u128(9), 5, &source("enforcing")),
@@ -200,7 +200,7 @@ async fn image_that_is_not_what_the_source_compiles_to_is_refused() {
     assert_refused(
         cluster.apply(liar).await,
         Code::InvalidArgument,
-        "not what its source compiles to",
+        "does not match its compiled source",
     );
     assert!(cluster.apply(honest).await.unwrap().done);
 }

@@ -42,7 +42,7 @@ async fn nobody_can_do_what_another_role_may() {
     assert_refused(
         status(&manager).await,
         Code::PermissionDenied,
-        "no administrator",
+        "is not an administrator; this service",
     );
     assert_refused(status(&nobody).await, Code::Unauthenticated, "certificate");
 
@@ -50,7 +50,7 @@ async fn nobody_can_do_what_another_role_may() {
     assert_refused(
         greet(&servers, &administrator).await,
         Code::PermissionDenied,
-        "no manager",
+        "is not a manager",
     );
     assert_refused(
         greet(&servers, &nobody).await,
@@ -102,7 +102,7 @@ async fn nobody_can_do_what_another_role_may() {
     assert_refused(
         status(&unknown).await,
         Code::PermissionDenied,
-        "`berta` is no administrator",
+        "`berta` is not an administrator",
     );
     assert!(
         status(&administrator).await.is_ok(),

@@ -104,7 +104,7 @@ async fn policy_that_was_confirmed_stays_and_comes_to_who_was_away() {
     assert!(cluster.apply(cluster.policy(3)).await.unwrap().done);
     let hour = Duration::from_secs(3600);
     for (bad, code, word) in [
-        (0, Code::InvalidArgument, "way back"),
+        (0, Code::InvalidArgument, "needs both a rollback policy"),
         (25 * 3600, Code::InvalidArgument, "86400 seconds"),
     ] {
         let refused = try_out(&cluster, 5, Duration::from_secs(bad)).await;
@@ -126,11 +126,11 @@ async fn policy_that_was_confirmed_stays_and_comes_to_who_was_away() {
     cluster.stop_server().await;
     cluster.start_server().await;
     let refused = cluster.apply(cluster.policy(7)).await;
-    assert_refused(refused, Code::FailedPrecondition, "policy 5 waits");
+    assert_refused(refused, Code::FailedPrecondition, "policy 5 is awaiting");
     assert_refused(
         confirm(&cluster, 7, 3).await,
         Code::FailedPrecondition,
-        "policy 3 does not wait",
+        "policy 3 is not awaiting",
     );
     confirm(&cluster, 7, 5).await.unwrap();
     until_in_force(&[&munster, &colby], 7).await;
@@ -191,6 +191,6 @@ async fn server_takes_back_what_nobody_confirms_in_time() {
     assert_refused(
         take_back().await,
         Code::FailedPrecondition,
-        "was taken back",
+        "was rolled back",
     );
 }

@@ -35,7 +35,7 @@ async fn next_root(cluster: &Cluster) -> Authority {
     assert_refused(
         retire(cluster, true).await,
         Code::FailedPrecondition,
-        "the server that leads",
+        "the leader still issues",
     );
     install(cluster, &root).unwrap();
     let renewed = until("the server certifies by it", async || {

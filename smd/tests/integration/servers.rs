@@ -132,7 +132,7 @@ async fn apply(cluster: &Cluster, known: &[SocketAddr], policy: PolicyBundle) {
         };
         match admin.apply_policy(request).await {
             Ok(_) => Some(()),
-            Err(status) => status.message().contains("does not rise").then_some(()),
+            Err(status) => status.message().contains("is not higher").then_some(()),
         }
     })
     .await;
@@ -208,7 +208,7 @@ async fn policies_that_came_as_deltas_are_whole_with_the_next_leader() {
             let request = dsi_bundle::delta::shortened(&mut admin, &request).await?;
             match admin.apply_policy(request).await {
                 Ok(_) => Some(()),
-                Err(status) => status.message().contains("does not rise").then_some(()),
+                Err(status) => status.message().contains("is not higher").then_some(()),
             }
         })
         .await;

@@ -315,7 +315,7 @@ async fn node_gets_few_secondary_cas_and_many_programs_need_one() {
     }
     forget();
     let refusal = certify().await.unwrap_err().to_string();
-    assert!(refusal.contains("10 certificates lately"), "{refusal}");
+    assert!(refusal.contains("10 certificates recently"), "{refusal}");
     let credentials = directory.credentials().unwrap();
     smd::identity::renewal::renew(&directory, &token.servers, &credentials)
         .await

@@ -257,7 +257,7 @@ async fn server_from_an_old_backup_is_noticed_and_says_of_nothing_old_that_nodes
     closed().await;
     std::fs::write(&store, backup).unwrap();
     cluster.start_server().await;
-    let told = "policy signers 1, and this server 0: this server's data are older";
+    let told = "policy signers version 1 (this server has 0): this server's data is out of date";
     cluster
         .until_node("munster", "the server is told", |node| {
             node.last_error.contains(told) && node.last_error.contains("add another")
@@ -267,7 +267,7 @@ async fn server_from_an_old_backup_is_noticed_and_says_of_nothing_old_that_nodes
     // The node has policies of these versions, which are other ones.
     for version in [2, 3] {
         let refused = cluster.apply(cluster.policy(version)).await;
-        assert_refused(refused, Code::FailedPrecondition, "nodes have policy 3");
+        assert_refused(refused, Code::FailedPrecondition, "nodes already have policy 3");
     }
     let told = cluster.apply(cluster.policy(4)).await.unwrap();
     assert_eq!((told.enforcing, told.expected), (1, 1));

@@ -237,7 +237,7 @@ async fn policy_is_refused_until_every_node_can_enforce_it() {
     assert_refused(
         refused,
         Code::FailedPrecondition,
-        "cannot enforce it: colby.",
+        "cannot enforce it: colby;",
     );
     assert_eq!(munster.kernel.state().policy_version, 0);
     assert_eq!(cluster.apply(cluster.policy(1)).await.unwrap().enforcing, 2);
@@ -259,7 +259,7 @@ async fn offline_node_holds_up_the_first_new_policy_and_is_shown_when_it_returns
     cluster.stop_server().await;
     cluster.start_server().await;
     let refused = cluster.apply(zones(&cluster, 2)).await;
-    assert_refused(refused, Code::FailedPrecondition, "support it: munster.");
+    assert_refused(refused, Code::FailedPrecondition, "support it: munster;");
     let forced = v1::ApplyPolicyRequest {
         policy: Some(zones(&cluster, 2)),
         force: true,
@@ -269,7 +269,7 @@ async fn offline_node_holds_up_the_first_new_policy_and_is_shown_when_it_returns
     cluster.apply(zones(&cluster, 3)).await.unwrap();
 
     node.start().await;
-    let names_the_fix = |it: &v1::Node| it.last_error.contains("only up to version 5: upgrade");
+    let names_the_fix = |it: &v1::Node| it.last_error.contains("only up to version 5; upgrade");
     let shown = cluster.until_node("munster", "it is shown", names_the_fix);
     assert_eq!(shown.await.policy_version, 1);
     node.kernel.replace(false);

@@ -397,7 +397,7 @@ async fn arbiter_takes_nothing_that_it_could_read_and_is_certified_only_while_it
     assert!(is_higher, "{answered:?}");
     let refused = append(entry(b"")).await.unwrap_err();
     assert_eq!(refused.code(), Code::InvalidArgument, "{refused}");
-    assert!(refused.message().contains("has to be sealed"), "{refused}");
+    assert!(refused.message().contains("must be sealed"), "{refused}");
 
     let csr_der = PrivateKey::generate()
         .unwrap()

@@ -82,7 +82,7 @@ fn service_manager_hears_ready_alive_and_stopping() {
     let mut process = Killed(started);
     let first = hear();
     assert!(
-        first.starts_with("READY=1\n") && first.contains("STATUS=answering on 127.0.0.1:"),
+        first.starts_with("READY=1\n") && first.contains("STATUS=listening on 127.0.0.1:"),
         "{first}"
     );
     assert_eq!(hear().trim(), "WATCHDOG=1");

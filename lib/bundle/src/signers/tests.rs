@@ -189,7 +189,7 @@ fn certificates_that_are_for_something_else_are_refused() {
     assert!(refused(&client).contains("connections"));
     assert!(refused(b"rubbish").contains("signer `other`"));
     // The same certificate is no second signer, nor is the same key in another one.
-    assert!(refused(a.certificate_der()).contains("another signer"));
+    assert!(refused(a.certificate_der()).contains("a unique signer"));
     let again = signature::certify_pem("again", a.key_pem()).unwrap();
     assert!(refused(again.certificate_der()).contains("same key"));
 }

@@ -593,7 +593,7 @@ async fn survivor_goes_on_alone_with_all_that_it_knows() {
     GroupStore::create_joined(&path, &cluster(), 2).unwrap();
     let refused = Stopped::open(&path).unwrap().stand_alone();
     let refused = refused.unwrap_err().to_string();
-    assert!(refused.contains("has not heard of the others"), "{refused}");
+    assert!(refused.contains("has not received the cluster state"), "{refused}");
 }
 
 /// The state of a store as another server is sent it, piece by piece.
@@ -649,15 +649,15 @@ async fn whole_state_goes_in_small_pieces_and_what_is_damaged_is_not_taken() {
     };
     let foreign = serde_json::to_vec(&foreign).unwrap();
     for (damaged, fault) in [
-        (whole[..whole.len() - 1].to_vec(), "read to its end"),
-        ([&whole[..], &[1]].concat(), "follows its end"),
-        ([&b"x"[..], &whole].concat(), "does not begin"),
+        (whole[..whole.len() - 1].to_vec(), "truncated or unreadable"),
+        ([&whole[..], &[1]].concat(), "data after the end"),
+        ([&b"x"[..], &whole].concat(), "header is invalid"),
         (with(42, b"", b""), "table 42"),
         // How another server keeps it is not this one's affair.
         (with(1, b"format", b"1"), "table 1"),
         (with(2, &two, b"{}"), "record `2` of table `nodes`"),
-        (with(5, &two, &unknown), "policy 2 is not there"),
-        (with(1, b"cluster", &foreign), "it is of cluster"),
+        (with(5, &two, &unknown), "policy 2 is incomplete"),
+        (with(1, b"cluster", &foreign), "belongs to another cluster"),
     ] {
         let refused = received(&other, &damaged).err().expect(fault).to_string();
         assert!(refused.contains(fault), "{fault}: {refused}");
