@@ -856,7 +856,7 @@ fn told_of_the_module(cluster: &mut Cluster, who: &str, counters: bool) -> TestR
         check_eq!(said.contains(whole), counters, "{said}");
         let json = !format.is_empty();
         check_eq!(said.contains("\"snid\":"), counters && json, "{said}");
-        let plain = said.contains("the rest, and the counters, need CAP_MAC_ADMIN");
+        let plain = said.contains("details and counters need CAP_MAC_ADMIN");
         check_eq!(plain, !counters && !json, "{said}");
     }
     let refusals = Counters::of(node)?.refusals(&before)?;
@@ -1118,7 +1118,7 @@ fn set_during_exec(cluster: &mut Cluster) -> TestResult {
 }
 
 /// Why not.
-const WATCHED: &str = "somebody traces or measures it";
+const WATCHED: &str = "the process is being traced or profiled";
 const SHARED: &str = "another process shares its memory";
 
 /// Traces or measures a child, which it names, until it is ended itself; or shares its memory with it.

@@ -193,7 +193,7 @@ fn ends(cluster: &mut Cluster) -> TestResult {
             ahead *= 2;
             continue;
         }
-        munster.wait_kernel_line(mark, "the time of a rule is out")?;
+        munster.wait_kernel_line(mark, "a rule has expired")?;
         stream.acceptor.wait_line(ABORTED)?;
         stream.connector.wait_line(ABORTED)?;
         check!(time(munster)? >= end, "it has ended before its time");

@@ -215,7 +215,7 @@ fn kinds() -> impl Iterator<Item = (&'static str, usize)> {
 }
 
 /// The node says once in a while which address is no node's.
-const MESSAGE: &str = "is no node's address by the node map";
+const MESSAGE: &str = "is not in the node map, so it and the node of";
 
 fn client_denied(cluster: &mut Cluster) -> TestResult {
     enforce(cluster, &[])?;
