@@ -1,7 +1,9 @@
-//! Proves that of floods of forged packets, `DSI_ATTACK_PACKETS` of them in all (100,000; `make check-attack`
-//! takes a million), half of them IPv4 and half IPv6 to the same sockets, nothing is delivered but copies of what was rightly labelled, and that each packet
-//! is counted once, under the reason or by the layer that must have dropped it. Afterwards the rightful
-//! sender still gets through, by datagram and in the connection that was attacked. No servers.
+//! Floods sockets with forged packets, half IPv4 and half IPv6, aimed at the same sockets. `DSI_ATTACK_PACKETS` sets
+//! the total: 100,000 by default, a million in `make check-attack`.
+//!
+//! Only copies of correctly labelled packets may be delivered. Each packet must be counted once, under the reason or by
+//! the layer that should have dropped it. Afterwards the legitimate sender must still get through, by datagram and on
+//! the attacked connection. No servers run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,7 +26,7 @@ use dsi_harness::{check, check_eq};
 /// The suite.
 pub const SUITE: Suite = Suite {
     name: "attack",
-    proves: "of floods of forged packets only copies of rightful ones are delivered, and every packet is accounted for",
+    proves: "a flood of forged packets delivers only copies of legitimate ones, and every packet is accounted for",
     nodes: &[
         NodeSpec::new("munster"),
         NodeSpec::new("colby"),

@@ -1,7 +1,9 @@
-//! Proves that a process does not leave its zone, as an ordinary user or as root: not by what it executes or how, not
-//! through another process, and not through the machine itself. Each way that is refused has a twin that goes through:
-//! within the own zone, or from a zone to which the policy grants it. All ways are tried once, in one boot, by a
-//! program of the guest (`dsi-escape`); the tests look at what came of them. No servers.
+//! Checks that a process cannot leave its zone, as an ordinary user or as root: not by what it executes or how it does
+//! so, not through another process, and not through the machine itself. Each denied attempt has a twin that succeeds,
+//! either within the process's own zone or from a zone that has the permission.
+//!
+//! The guest program `dsi-escape` makes all attempts once, in one boot, and the tests check its results. No servers
+//! run.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +20,7 @@ use dsi_harness::{check, check_eq, tests};
 /// The suite.
 pub const SUITE: Suite = Suite {
     name: "escape",
-    proves: "no process leaves its zone, and what the policy grants goes through",
+    proves: "no process can leave its zone, and what the policy grants succeeds",
     nodes: &[NodeSpec::new("munster")],
     needs: &[Need::Module, Need::Servers],
     setup,

@@ -1,8 +1,9 @@
-//! Proves that nobody gets a packet into a zone's socket who may not: neither a machine that is no node,
-//! nor a node's administrator with raw sockets. Packets without label, with labels that are made up,
-//! copied from elsewhere or broken are refused, counted one by one under their reason, and not
-//! delivered, whichever byte of the label was changed; the same packets with the right label are
-//! delivered, so that a broken network cannot pass. No servers.
+//! Checks that neither a machine outside the cluster nor a node's administrator with raw sockets can get an
+//! unauthorised packet into a zone's socket.
+//!
+//! Packets with a missing, forged, copied or corrupt label are dropped, whichever byte of the label was changed, and
+//! each is counted under its reason. The same packets with the correct label are delivered, so a broken network cannot
+//! pass the tests. No servers run.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -24,7 +25,7 @@ use dsi_harness::{check, check_eq, tests};
 /// The suite. The stranger has no module and is in nobody's node map; colby's administrator forges.
 pub const SUITE: Suite = Suite {
     name: "forgery",
-    proves: "no forged, copied or missing label gets a packet into a zone's socket, and each is counted by its reason",
+    proves: "packets with a forged, copied or missing label never reach a zone's socket, and each is counted by reason",
     nodes: &[
         NodeSpec::new("munster"),
         NodeSpec::new("colby"),

@@ -1,8 +1,8 @@
-//! Proves that keys are wiped from the kernel's memory: when the node that they are shared with is expelled, when a
-//! change of keys retires them, and when the module goes. The memory is read from outside, as QEMU has it.
+//! Checks that keys are wiped from kernel memory when the node that shares them is removed, when a key rotation retires
+//! them, and when the module is unloaded. The tests read the guest's memory from outside, through QEMU.
 //!
-//! What is looked for are the keys that the module derives by itself: what came in by netlink has been in other
-//! programs' memory too. No servers.
+//! They search only for keys that the module derives itself, because keys that arrive by netlink have also been in
+//! other programs' memory. No servers run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -22,7 +22,7 @@ use dsi_harness::{check, check_eq, tests};
 /// The suite.
 pub const SUITE: Suite = Suite {
     name: "memory",
-    proves: "keys are gone from the kernel's memory with their node, with their epoch and with the module",
+    proves: "keys are wiped from kernel memory on node removal, key rotation and module unload",
     // All of it is written over and searched, several times a test.
     nodes: &[NodeSpec::new(NODE).memory_mib(256).readable_memory()],
     needs: &[Need::Module],

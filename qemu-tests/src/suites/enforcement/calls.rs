@@ -1,7 +1,12 @@
-//! Proves that no call on a socket leads out of a zone, whoever makes it: on streams that were inherited, encrypted by the
-//! kernel or not, by read, splice, sendfile, without copying and by io_uring; on inherited sockets for datagrams; by
-//! threads; and with credentials of somebody else's. Each `...-denied` has a twin `...-ok` with the same steps. No
-//! servers; a native helper does the steps.
+//! Checks that no socket call crosses a zone boundary, whoever makes it. The tests cover:
+//!
+//! - inherited streams, with and without kernel encryption, used through read, splice, sendfile, zero-copy and
+//!   io_uring;
+//! - inherited datagram sockets;
+//! - threads;
+//! - calls made with another process's credentials.
+//!
+//! Each `...-denied` test has an `...-ok` twin with the same steps. A native helper performs the steps. No servers run.
 
 use crate::support::enrol::tell_all;
 use crate::support::policies::{self, Counters, Denial, Regime, network, until};
@@ -19,7 +24,7 @@ use dsi_harness::{check, check_eq, tests};
 /// The suite.
 pub const SUITE: Suite = Suite {
     name: "calls",
-    proves: "no call on a socket leads out of a zone, whoever makes it",
+    proves: "no socket call crosses a zone boundary, whoever makes it",
     nodes: &[NodeSpec::new("munster"), NodeSpec::new("colby")],
     needs: &[Need::Module, Need::Servers],
     setup: setup_beside_older,

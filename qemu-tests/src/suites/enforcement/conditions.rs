@@ -1,6 +1,8 @@
-//! Proves that a rule's conditions hold in the kernel: what a staged rule decides goes ahead and is told, the same rule
-//! enforced refuses; a grant that ends takes its connection with it and leaves its twin's alone; a grant of one phase is
-//! none in another, and `dsictl phase set` changes between them.
+//! Checks that the kernel applies rule conditions:
+//!
+//! - An action that a staged rule decides proceeds and is logged. Once enforced, the same rule denies it.
+//! - When a grant expires, its connection is aborted and its twin's is not.
+//! - A grant for one phase does not apply in another, and `dsictl phase set` switches between phases.
 
 use crate::support::deployment::{Control, Families};
 use crate::support::enrol::load;
@@ -19,7 +21,7 @@ use super::revoke::{
 /// The suite.
 pub const SUITE: Suite = Suite {
     name: "conditions",
-    proves: "staged rules are told of only, rules end by themselves, and hold in their phases alone",
+    proves: "staged rules only log, rules expire on time, and phase rules apply only in their phases",
     nodes: &[NodeSpec::new("munster")],
     needs: &[Need::Module, Need::Servers],
     setup,

@@ -1,7 +1,8 @@
-//! Proves that TCP by handshake lets nobody in who would not be let in by a label on each packet: the labels of a
-//! handshake cover where its sequence numbers start, data goes without them at full size only once both ends are bound,
-//! and neither SYN cookies, Fast Open, a lost segment nor a change of the policy leaves a gap or loses an allowed flow.
-//! No servers. Labels are read and made here, by nothing of the module's.
+//! Checks that labelling only the TCP handshake admits no sender that a label on every packet would deny. The
+//! handshake's labels cover the initial sequence numbers. Data travels unlabelled, at full size, only after both ends
+//! are bound. SYN cookies, Fast Open, a lost segment and a policy change neither open a gap nor break an allowed flow.
+//!
+//! The tests parse and build labels without the module's code. No servers run.
 
 use std::net::IpAddr;
 
@@ -25,7 +26,7 @@ use dsi_harness::{check, check_eq, tests};
 /// The suite.
 pub const SUITE: Suite = Suite {
     name: "handshake",
-    proves: "a TCP connection's label is in its handshake, and holds for all of it and for nothing else",
+    proves: "the label in a TCP handshake covers that whole connection and nothing else",
     nodes: &[NodeSpec::new("munster"), NodeSpec::new("colby")],
     needs: &[Need::Module, Need::Servers],
     setup,

@@ -1,6 +1,8 @@
-//! Proves that IPv6 is judged as IPv4 is: each packet between nodes carries a label where the wire format puts it, what
-//! a policy denies is denied beside its allowed twin, forged and malformed labels reach nobody, and no process sheds
-//! its label or puts another one there. No servers. The labels are read and made here, by nothing of the module's.
+//! Checks that IPv6 is enforced like IPv4. Every packet between nodes carries a label where the wire format specifies.
+//! What the policy denies is denied, and its allowed twin succeeds. Packets with forged or malformed labels are not
+//! delivered, and no process can remove or replace its label.
+//!
+//! The tests parse and build labels without the module's code. No servers run.
 
 use std::net::Ipv6Addr;
 
@@ -21,7 +23,7 @@ use dsi_harness::{check, check_eq, tests};
 /// The suite.
 pub const SUITE: Suite = Suite {
     name: "ipv6",
-    proves: "an IPv6 packet has the same authenticated label as an IPv4 packet, and no other way in or out",
+    proves: "IPv6 packets carry the same authenticated label as IPv4 packets, and cannot bypass it in either direction",
     nodes: &[NodeSpec::new("munster"), NodeSpec::new("colby")],
     needs: &[Need::Module, Need::Servers],
     setup,

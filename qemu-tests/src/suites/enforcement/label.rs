@@ -1,5 +1,5 @@
-//! Proves what the label looks like on the wire, with readers that share nothing with the module: the
-//! harness' own, tshark on the host, and scapy in a guest. No policy is in force.
+//! Checks the label's wire format with three parsers that share no code with the module: the harness's own, tshark on
+//! the host, and scapy in a guest. No policy is active.
 
 use std::path::Path;
 use std::process::Command;
@@ -18,7 +18,7 @@ use dsi_harness::{check, check_eq};
 /// The suite. The stranger has no module and is in nobody's node map.
 pub const SUITE: Suite = Suite {
     name: "label",
-    proves: "each packet of a member carries the label that the wire format describes, and no other does",
+    proves: "every packet from a cluster member carries a label in the wire format, and no other packet does",
     nodes: &[
         NodeSpec::new("munster"),
         NodeSpec::new("colby"),

@@ -1,9 +1,13 @@
-//! Proves that who is behind NAT is outside: his address is no node's, so no label of his can be verified by anybody, and
-//! none that comes to him by him. Both nodes have a container, a network namespace whose address the node map does not
-//! name: munster's goes out under munster's address, colby's is served by ports of colby's. Munster also reaches colby by a
-//! service's address, which it translates itself. What is denied is denied at once, with a message that says why, beside
-//! its twin that a rule for outside allows; over UDP and TCP, IPv4 and IPv6. And that a packet which the node's filter
-//! takes through a process of the administrator's (NFQUEUE) stays its sender's. No servers.
+//! Checks that a peer behind NAT is treated as `outside`. Its address belongs to no node, so no node can verify its
+//! labels and it cannot verify the labels it receives.
+//!
+//! Each node has a container: a network namespace whose address is not in the node map. munster's container connects
+//! out under munster's address, and colby's is reached through ports on colby. munster also reaches colby through a
+//! service address that munster itself translates.
+//!
+//! Denials are immediate and come with a message that gives the reason. Each has a twin that a rule for `outside`
+//! allows. The tests cover UDP and TCP over IPv4 and IPv6. They also check that a packet keeps its sender's zone when
+//! the node's packet filter passes it through an administrator's process (NFQUEUE). No servers run.
 
 use crate::support::enrol::{enrol, load};
 use crate::support::policies::{self, Counters, Denial, Regime, WITHIN_10, ZONES, document};
@@ -17,7 +21,7 @@ use dsi_harness::{check, check_eq, tests};
 /// The suite.
 pub const SUITE: Suite = Suite {
     name: "nat",
-    proves: "who is behind NAT is outside, which a message says, and gets through by a rule for outside only",
+    proves: "a peer behind NAT is logged and treated as outside, and only a rule for outside admits it",
     nodes: &[NodeSpec::new("munster"), NodeSpec::new("colby")],
     needs: &[Need::Module, Need::Servers],
     setup,

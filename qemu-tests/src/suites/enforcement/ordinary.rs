@@ -1,6 +1,7 @@
-//! Proves that an ordinary user does not get out of a zone by sockets either, nor by programs that make him root: the ways
-//! of the suites `sockets`, `unix` and `calls` that need no root, by the same steps in processes of a user, where it takes
-//! one in name spaces of his own; and set-uid programs. No servers.
+//! Checks that an ordinary user cannot leave a zone through sockets or through set-uid programs that make them root.
+//!
+//! The tests repeat those attempts of the suites `sockets`, `unix` and `calls` that need no root. They run the same
+//! steps in a user's processes, inside the user's own namespaces where necessary. No servers run.
 
 use super::calls::{
     READS, WRITES, exec_by_thread, foreign_datagrams, foreign_stream_allowed,
@@ -25,7 +26,7 @@ use dsi_harness::{check, check_eq, tests};
 /// The suite.
 pub const SUITE: Suite = Suite {
     name: "ordinary",
-    proves: "no socket leads an ordinary user out of his zone, and no program that makes him root",
+    proves: "an ordinary user cannot leave their zone through a socket or a set-uid root program",
     nodes: &[NodeSpec::new("munster"), NodeSpec::new("colby")],
     needs: &[Need::Module, Need::Servers],
     setup,

@@ -1,7 +1,9 @@
-//! Proves that a machine which is no node is reached, and reaches, only where a rule names its address, the port and the
-//! direction: UDP and TCP, IPv4 and IPv6, each denied beside its allowed twin. Also that what was let through to one
-//! port is no excuse for another, and that a policy which closes a port or an address ends the flows over it. Munster is
-//! the cluster; colby is a machine outside of it, without module. No servers.
+//! Checks that traffic to and from a machine outside the cluster passes only if a rule names its address, the port and
+//! the direction. The tests cover UDP and TCP over IPv4 and IPv6, and each denial has an allowed twin. They also check
+//! that traffic allowed to one port does not open another, and that a policy which closes a port or an address ends the
+//! flows that use it.
+//!
+//! munster is the cluster. colby is the outside machine and has no module. No servers run.
 
 use crate::support::enrol::{enrol, load, tell};
 use crate::support::policies::{self, Counters, Denial, Regime, document, until};
@@ -15,7 +17,7 @@ use dsi_harness::{check, check_eq, tests};
 /// The suite.
 pub const SUITE: Suite = Suite {
     name: "outside",
-    proves: "a machine outside is reached, and reaches, by the address, port and direction of a rule only",
+    proves: "traffic with an outside machine passes only for the address, port and direction that a rule names",
     nodes: &[NodeSpec::new("munster"), NodeSpec::new("colby")],
     needs: &[Need::Module, Need::Servers],
     setup,

@@ -1,7 +1,9 @@
-//! Proves that what a change forbids ends with it: established TCP connections that a new policy, an expelled
-//! node or a changed ScID forbids are aborted before the command is answered, at each end by its own
-//! kernel, and their allowed twins lose nothing; no datagram arrives that is sent later. Also what becomes of
-//! refused packets and of attempts to unload the module, as the policy says. No servers.
+//! Checks that a change ends the traffic it forbids. When a new policy, a node's removal or a changed ScID forbids an
+//! established TCP connection, each end's kernel aborts it before the command returns. Allowed twins lose no data, and
+//! no forbidden datagram sent after the change arrives.
+//!
+//! The suite also checks that denied packets and attempts to unload the module are handled as the policy specifies. No
+//! servers run.
 
 use serde_json::json;
 
@@ -18,7 +20,7 @@ use dsi_harness::{check, check_eq, tests};
 /// The suite.
 pub const SUITE: Suite = Suite {
     name: "revoke",
-    proves: "what a change forbids is ended by it at both ends, and its allowed twin loses nothing",
+    proves: "a change ends the flows it forbids at both ends, and their allowed twins lose no data",
     nodes: &[NodeSpec::new("munster"), NodeSpec::new("colby")],
     needs: &[Need::Module, Need::Servers],
     setup,

@@ -1,6 +1,6 @@
-//! Proves that a label holds over a route: munster and colby talk by way of a third node, which only forwards, over IPv4
-//! and IPv6, and what a policy denies is denied beside its allowed twin. Relay hosts neither zone, and can say nothing in
-//! the name of what it forwards. No servers.
+//! Checks that labels stay valid across a router. munster and colby communicate over IPv4 and IPv6 through a third
+//! node, relay, which only forwards. What the policy denies is denied, and its allowed twin succeeds. relay hosts
+//! neither zone and cannot send on behalf of the zones whose traffic it forwards. No servers run.
 
 use serde_json::json;
 
@@ -19,7 +19,7 @@ use dsi_harness::{check, check_eq, tests};
 /// The suite.
 pub const SUITE: Suite = Suite {
     name: "routes",
-    proves: "a label holds by way of a node that only forwards, and what is denied is denied there, too",
+    proves: "labels stay valid and denials still apply across a node that only forwards",
     nodes: &[
         NodeSpec::new("munster"),
         NodeSpec::new("colby"),

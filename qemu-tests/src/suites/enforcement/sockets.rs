@@ -1,7 +1,8 @@
-//! Proves that no kind of socket leads out of a zone: source routes, addresses of no family, MPTCP, raw and ICMP sockets,
-//! families without label, maps of sockets, multicast, other network namespaces, and what a socket remembers of an
-//! earlier flow or policy. Each `...-denied` has a twin `...-ok` with the same steps. No servers; a native helper does
-//! the steps.
+//! Checks that no kind of socket crosses a zone boundary. The tests cover source routes, addresses without a family,
+//! MPTCP, raw and ICMP sockets, unlabelled address families, socket maps, multicast, other network namespaces, and
+//! state that a socket has cached from an earlier flow or policy.
+//!
+//! Each `...-denied` test has an `...-ok` twin with the same steps. A native helper performs the steps. No servers run.
 
 use crate::support::enrol::{addresses, members, requests, tell};
 use crate::support::label::Label;
@@ -24,7 +25,7 @@ use dsi_harness::{check, check_eq, tests};
 /// The suite.
 pub const SUITE: Suite = Suite {
     name: "sockets",
-    proves: "no kind of socket leads out of a zone",
+    proves: "no kind of socket crosses a zone boundary",
     nodes: &[NodeSpec::new("munster"), NodeSpec::new("colby")],
     needs: &[Need::Module, Need::Servers],
     setup,

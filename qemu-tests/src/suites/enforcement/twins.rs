@@ -1,8 +1,13 @@
-//! Proves that whatever an enforcing policy denies is denied because of the policy: each `...-denied` has
-//! an `...-ok` twin with the same programs and ports. Who may talk to whom by UDP and TCP, on one node
-//! and across nodes, in both directions; rules for nodes; what a process may do with sockets and
-//! execute; the change of a policy under an established flow; sockets that are older than the module.
-//! What is denied on the way in is told and counted by the receiving node. No servers.
+//! Checks that each denial under an enforcing policy is caused by the policy: every `...-denied` test has an `...-ok`
+//! twin with the same programs and ports. The tests cover:
+//!
+//! - UDP and TCP between zones, on one node and across nodes, in both directions;
+//! - rules that name nodes;
+//! - what a process may do with sockets, and what it may execute;
+//! - a policy change during an established flow;
+//! - sockets opened before the module was loaded.
+//!
+//! The receiving node logs and counts inbound denials. No servers run.
 
 mod instances;
 
@@ -22,7 +27,7 @@ use dsi_harness::{check, check_eq, tests};
 /// The suite.
 pub const SUITE: Suite = Suite {
     name: "twins",
-    proves: "what a policy denies is refused by the receiving node, and its allowed twin goes through",
+    proves: "the receiving node drops what the policy denies, and the allowed twin gets through",
     nodes: &[NodeSpec::new("munster"), NodeSpec::new("colby")],
     needs: &[Need::Module, Need::Servers],
     setup,

@@ -1,6 +1,7 @@
-//! Proves that what the processes of a node say and hand over to each other does not lead out of a zone: AF_UNIX,
-//! netlink, descriptors by SCM_RIGHTS and pidfd_getfd, and the use of a socket that was handed over. Each `...-denied`
-//! has a twin `...-ok` with the same steps. No servers; a native helper does the steps.
+//! Checks that messages and descriptors passed between the processes of one node do not cross a zone boundary. The
+//! tests cover AF_UNIX, netlink, descriptors passed by SCM_RIGHTS and pidfd_getfd, and the use of a passed socket.
+//!
+//! Each `...-denied` test has an `...-ok` twin with the same steps. A native helper performs the steps. No servers run.
 
 use crate::support::policies::Denial;
 use crate::support::probe::{
@@ -17,7 +18,7 @@ use dsi_harness::{check, check_eq, tests};
 /// The suite.
 pub const SUITE: Suite = Suite {
     name: "unix",
-    proves: "no message between processes of a node, and no descriptor handed over, leads out of a zone",
+    proves: "no message or descriptor passed between processes of a node crosses a zone boundary",
     nodes: &[NodeSpec::new("munster"), NodeSpec::new("colby")],
     needs: &[Need::Module, Need::Servers],
     setup,

@@ -1,7 +1,8 @@
-//! Proves that the kernel enforces the short form: selectors put processes into zones and open no way between them,
-//! rules hold by port and socket path, and UDP replies pass without opening the reverse direction.
+//! Checks that the kernel enforces the short policy form. Selectors put processes into zones without opening a path
+//! between zones. Rules apply by port and by socket path. UDP replies pass without opening the reverse direction.
 //!
-//! The guests have no systemd: cgroups are made as it makes them. The suite `services` covers what needs the real one.
+//! The guests have no systemd, so the tests create cgroups as systemd would. The suite `services` covers what needs
+//! real systemd.
 
 mod rules;
 mod selection;
@@ -16,7 +17,7 @@ use dsi_harness::tests;
 /// The suite.
 pub const SUITE: Suite = Suite {
     name: "workloads",
-    proves: "selectors choose zones, and rules hold by port, by socket path and for replies",
+    proves: "selectors assign zones, and rules apply by port, by socket path and to replies",
     nodes: &[NodeSpec::new("munster"), NodeSpec::new("colby")],
     needs: &[Need::Module],
     setup,

@@ -1,6 +1,7 @@
-//! Services that execute one program, and get the zones of their units, cgroups and users. The program is labelled 20; who
-//! becomes a process of zone 10 by it reaches that zone's server, and who stays of zone 20 does not. The cgroups are made as
-//! systemd makes them; the guest has none.
+//! Services that execute the same program but get their zones from their units, cgroups and users.
+//!
+//! The program is labelled 20. A process that enters zone 10 by executing it reaches that zone's server; one that stays
+//! in zone 20 does not. The guest has no systemd, so the tests create cgroups as systemd would.
 
 use super::{ALLOWED_MS, DENIED_MS, TRAFFIC, ZONE_10, enforce, of_zone, policy};
 use crate::support::policies::Denial;

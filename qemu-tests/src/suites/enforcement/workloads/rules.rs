@@ -1,4 +1,4 @@
-//! What `<allow>` and `<deny>` let through: by port, as a reply, by socket path; and the management on its own node.
+//! What `<allow>` and `<deny>` permit by port, for replies and by socket path, and management traffic within a node.
 
 use super::{APP, DB, PROBE, enforce, run, spawn, start};
 use crate::support::enrol::in_zone;

@@ -1,4 +1,4 @@
-//! Which zone a process gets from the policy's workloads, and which ways into a zone stay closed.
+//! Which zone the policy's workloads assign to a process, and which ways of entering a zone are denied.
 
 use serde_json::json;
 
