@@ -266,9 +266,9 @@ mod tests {
         event().text(&mut out).unwrap();
         assert_eq!(
             String::from_utf8(out).unwrap(),
-            "2026-11-21T23:19:43.000Z munster REFUSED: network send, 10 (phonemania)@colby -> 20@node 2, udp \
-             10.0.0.1:8800 -> 10.0.0.2:9001, Ring?[2JBE[123], no-permission by no rule (the policy's default), policy \
-             3 in phase installation (4 more before it were not recorded), 2-0badcafe-5\n"
+            "2026-11-21T23:19:43.000Z munster DENIED: network send, 10 (phonemania)@colby -> 20@node 2, udp \
+             10.0.0.1:8800 -> 10.0.0.2:9001, Ring?[2JBE[123], no-permission: no rule (the policy's default), policy \
+             3 in phase installation (4 earlier events were not recorded), 2-0badcafe-5\n"
         );
     }
 
@@ -287,7 +287,7 @@ mod tests {
         let line = String::from_utf8(out).unwrap();
         assert!(
             line.contains(
-                "would refuse: transition execute, 10 (phonemania)@colby -> 20@node 2, sh[123]"
+                "would deny: transition execute, 10 (phonemania)@colby -> 20@node 2, sh[123]"
             ),
             "{line}"
         );

@@ -91,14 +91,14 @@ fn what_a_role_allows_is_refused_to_the_others() {
             }
             let run = run.ends(5);
             let says =
-                format!("this takes the role `{takes}`, and administrator `{has}` has {has}");
+                format!("this requires the role `{takes}`, but administrator `{has}` has {has}");
             assert!(run.stderr.contains(&says), "{run:?}");
         }
     }
     let journal = world.dsictl(&["journal", "ls"]).ends(0).stdout;
     let refused = journal
         .lines()
-        .filter(|line| line.contains("refused: this takes"));
+        .filter(|line| line.contains("refused: this requires"));
     assert_eq!(refused.count(), 12, "{journal}");
     assert!(
         journal.contains("policy  JoinAdministrator roles=policy"),
@@ -145,7 +145,7 @@ fn a_removed_administrator_is_cut_off_and_nobody_comes_in_by_his_tokens() {
     let ended: Run = removed.wait_with_output().unwrap().into();
     let ended = ended.ends(5);
     assert!(
-        ended.stderr.contains("`bert` is no administrator"),
+        ended.stderr.contains("`bert` is not an administrator"),
         "{ended:?}"
     );
     let (done, followed) = std::sync::mpsc::channel();
@@ -185,7 +185,7 @@ fn a_removed_administrator_is_cut_off_and_nobody_comes_in_by_his_tokens() {
     let _other = Administrator::join(&world, "bert", "read");
     let former = bert.dsictl(&["node", "list"]).ends(5);
     assert!(
-        former.stderr.contains("is not the one of administrator"),
+        former.stderr.contains("does not match the key registered for administrator"),
         "{former:?}"
     );
 }
@@ -195,7 +195,7 @@ fn the_last_who_can_administer_the_others_stays() {
     let world = World::start();
     let alone = world.dsictl(&["admin", "remove", "admin"]).ends(1);
     assert!(
-        alone.stderr.contains("the only one with the role"),
+        alone.stderr.contains("the only administrator with the role"),
         "{alone:?}"
     );
     world
@@ -257,7 +257,7 @@ fn a_certificate_is_renewed_in_passing_and_one_that_has_ended_on_a_server() {
     age(366);
     let refused = world.dsictl(&["status"]).ends(5);
     assert!(
-        refused.stderr.contains("your certificate ended"),
+        refused.stderr.contains("your certificate expired"),
         "{refused:?}"
     );
     assert!(

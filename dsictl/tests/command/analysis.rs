@@ -138,8 +138,8 @@ fn answers_name_the_zone_that_implies_a_grant_and_each_case_that_is_left_open() 
     for (question, error) in [
         ("web unix_connect db --path db.sock", "db.sock is n"),
         ("default start --path dump", "not the absolute path"),
-        ("web signal db --path /run/a", "has no place here"),
-        ("web start", "web is no subject of start"),
+        ("web signal db --path /run/a", "unexpected path"),
+        ("web start", "web is not a valid subject for start"),
     ] {
         let run = can(question).ends(2);
         assert!(run.stderr.contains(error), "{run:?}");
@@ -162,8 +162,8 @@ fn a_difference_lists_ports_replies_paths_workloads_and_kernel_sockets() {
         &run,
         &[
             "! kernel_sockets is default, was exempt",
-            "~ processes (unit caddy.service) now run in web, ran in default (workload)\n",
-            "~ processes (unit nginx.service) now run in default, ran in web (workload)\n",
+            "~ processes (unit caddy.service) now run in web instead of default (workload)\n",
+            "~ processes (unit nginx.service) now run in default instead of web (workload)\n",
             "+ web may now unix_connect, unix_send processes of db at /run/postgresql/* (process)\n",
             "+ web may now connect to db port 5432 (network)\n",
             "+ db port 53 may now reply to web (network)\n",

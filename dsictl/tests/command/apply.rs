@@ -41,7 +41,7 @@ fn a_policy_goes_to_every_node_and_its_history_is_kept() {
     assert!(
         applied
             .stdout
-            .ends_with("policy 1 is in force on 2 of 2 connected nodes\n"),
+            .ends_with("policy 1 is active on 2 of 2 connected nodes\n"),
         "{applied:?}"
     );
 
@@ -153,7 +153,7 @@ fn a_policy_of_several_files_comes_back_byte_for_byte() {
         );
     }
     let again = world.dsictl(&write).ends(1);
-    assert!(again.stderr.contains("is there already"), "{again:?}");
+    assert!(again.stderr.contains("already exists"), "{again:?}");
 
     // What was written back is the same policy; one comment in one file is not, though it decides nothing.
     let written = out.join("main.xml").display().to_string();
@@ -213,10 +213,10 @@ fn nodes_with_newer_policies_than_the_server_are_passed_by_force_only_and_never_
     colby.has_policy(&world, 9);
     let run = world.dsictl(&apply).ends(1);
     assert!(run.stderr.contains("newest policy is 1"), "{run:?}");
-    assert!(run.stderr.contains("colby (policy 9, 8 above)"), "{run:?}");
-    assert!(run.stderr.contains("makes this policy 10"), "{run:?}");
+    assert!(run.stderr.contains("colby (policy 9, 8 ahead)"), "{run:?}");
+    assert!(run.stderr.contains("from the nodes' version with policy 10"), "{run:?}");
     let run = world.dsictl(&[&apply[..], &["--force"]].concat()).ends(0);
-    let all = "policy 10 is in force on 1 of 1 connected nodes";
+    let all = "policy 10 is active on 1 of 1 connected nodes";
     assert!(run.stdout.contains(all), "{run:?}");
     world.dsictl(&apply).ends(0);
 
@@ -224,9 +224,9 @@ fn nodes_with_newer_policies_than_the_server_are_passed_by_force_only_and_never_
     let munster = world.join("munster", 2, Temper::Silent);
     munster.has_policy(&world, u64::MAX);
     let run = world.dsictl(&apply).ends(1);
-    let one = "policy 12 is in force on 1 of 2 connected nodes";
+    let one = "policy 12 is active on 1 of 2 connected nodes";
     assert!(run.stdout.contains(one), "{run:?}");
-    assert!(run.stderr.contains("not in force on munster"), "{run:?}");
+    assert!(run.stderr.contains("not active on munster"), "{run:?}");
 }
 
 #[test]
@@ -238,16 +238,16 @@ fn a_node_that_refuses_or_is_silent_is_named() {
     let run = world.dsictl(&["policy", "apply", &file]).ends(1);
     assert!(
         run.stdout
-            .contains("munster: refused: policy-commit: the kernel has no memory"),
+            .contains("munster: rejected: policy-commit: the kernel has no memory"),
         "{run:?}"
     );
     assert!(
-        run.stdout.contains("in force on 1 of 2 connected nodes"),
+        run.stdout.contains("active on 1 of 2 connected nodes"),
         "{run:?}"
     );
     assert!(
         run.stderr
-            .contains("policy 1 is not in force on munster (policy-commit"),
+            .contains("policy 1 is not active on munster (policy-commit"),
         "{run:?}"
     );
     let status = world.dsictl(&["status"]).ends(0);
@@ -290,7 +290,7 @@ fn a_policy_of_a_foreign_signer_is_refused_and_nothing_changes() {
     );
     // And what such an administrator is shown, he does not believe.
     let run = world.dsictl(&["policy", "show"]).ends(1);
-    assert!(run.stderr.contains("is not to be trusted"), "{run:?}");
+    assert!(run.stderr.contains("cannot trust"), "{run:?}");
 }
 
 #[test]
@@ -312,12 +312,13 @@ fn quorum_is_enough_and_names_the_others() {
     };
     for enough in ["1", "50%"] {
         let run = apply(enough).ends(0);
-        assert!(run.stdout.contains("not in force on: munster"), "{run:?}");
+        assert!(run.stdout.contains("not active on: munster"), "{run:?}");
     }
     drop(munster);
     let run = apply("51%").ends(1);
     assert!(
-        run.stderr.contains("the quorum is 2") && run.stdout.contains("later: munster"),
+        run.stderr.contains("of the 2 nodes that the quorum requires")
+            && run.stdout.contains("after reconnecting: munster"),
         "{run:?}"
     );
     apply("101%").ends(2);
@@ -393,5 +394,5 @@ fn the_policy_in_force_is_asked_and_compared() {
     let stranger = dsi_bundle::signature::generate_signer("stranger").unwrap();
     fs::write(world.cluster.file("anchor.der"), stranger.certificate_der()).unwrap();
     let run = world.dsictl(&question).ends(2);
-    assert!(run.stderr.contains("is not to be trusted"), "{run:?}");
+    assert!(run.stderr.contains("cannot trust"), "{run:?}");
 }

@@ -50,8 +50,8 @@ fn refusals_of_the_kernels_are_followed_with_their_names() {
     assert!(id.starts_with("2-0badcafe-"), "{id}");
     assert_eq!(
         line,
-        "2023-11-14T22:13:20.000Z munster REFUSED: network send, 10 (phonemania)@colby -> 20 (ringbell)@munster, udp \
-         10.0.0.1:8800 -> 10.0.0.2:9001, RingBellBE[42], no-permission by no rule (the policy's default), policy 1"
+        "2023-11-14T22:13:20.000Z munster DENIED: network send, 10 (phonemania)@colby -> 20 (ringbell)@munster, udp \
+         10.0.0.1:8800 -> 10.0.0.2:9001, RingBellBE[42], no-permission: no rule (the policy's default), policy 1"
     );
 
     let replayed = world
@@ -69,7 +69,7 @@ fn refusals_of_the_kernels_are_followed_with_their_names() {
     let run = world
         .dsictl(&["audit", "tail", "--node", "nowhere"])
         .ends(1);
-    assert!(run.stderr.contains("no node `nowhere`"), "{run:?}");
+    assert!(run.stderr.contains("unknown node `nowhere`"), "{run:?}");
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn a_refusal_is_explained_by_the_policy_of_then_and_asked_of_the_newest() {
     world.dsictl(&["policy", "apply", &example]).ends(0);
     let unknown = world.dsictl(&["explain", "2-0badcafe-7"]).ends(1);
     assert!(
-        unknown.stderr.contains("no event `2-0badcafe-7`")
+        unknown.stderr.contains("audit event `2-0badcafe-7` not found")
             && unknown.stderr.contains("audit tail --replay"),
         "{unknown:?}"
     );
@@ -103,16 +103,16 @@ fn a_refusal_is_explained_by_the_policy_of_then_and_asked_of_the_newest() {
     assert_eq!(
         lines,
         [
-            "2-0badcafe-7 2023-11-14T22:13:20.000Z: REFUSED on node munster",
-            "who    phonemania (ScID 10) on node colby, 10.0.0.1:8800; its process is not known here: `ss -anup 'sport = \
-             :8800'` on colby while it runs",
+            "2-0badcafe-7 2023-11-14T22:13:20.000Z: DENIED on node munster",
+            "who    phonemania (ScID 10) on node colby, 10.0.0.1:8800; process unknown, find it with `ss -anup 'sport \
+             = :8800'` on colby while it runs",
             "what   network send, udp",
-            "whom   ringbell (ScID 20) on node munster, 10.0.0.2:9001; its process is not known here: `ss -anup 'sport = \
-             :9001'` on munster while it runs",
+            "whom   ringbell (ScID 20) on node munster, 10.0.0.2:9001; process unknown, find it with `ss -anup 'sport \
+             = :9001'` on munster while it runs",
             "why    no rule allows it, and the policy denies by default [no-permission]",
             "rule   policy 1: denied: no rule grants it",
-            "now    policy 1 would still refuse it: denied: no rule grants it",
-            "allow  policy 1 allows it with this rule, and nothing changes but what it says (tried):",
+            "now    policy 1 would still deny it: denied: no rule grants it",
+            "allow  policy 1 would allow it with this rule (verified to change only what it names):",
             rule,
         ],
         "{told:?}"
@@ -135,7 +135,7 @@ fn a_refusal_is_explained_by_the_policy_of_then_and_asked_of_the_newest() {
         told.stdout
             .contains("rule   policy 1: denied: no rule grants it\n")
             && told.stdout.contains(
-                "now    policy 2 would let it pass: allowed by network_permission (policy 2:"
+                "now    policy 2 would allow it: allowed by network_permission (policy 2:"
             )
             && !told.stdout.contains("  allow "),
         "{told:?}"
@@ -181,15 +181,15 @@ fn rules_are_learned_of_the_servers_events_and_of_files() {
         munster.refused(&world, event);
     }
     world.poll(&["explain", "2-0badcafe-4"], |run| run.code == 0);
-    let rule = "<network_permission comment=\"learned: seen 2 times, last 2023-11-14T22:13:20.000Z, by programs not known \
-                where the packets arrived\"><source_ScID>phonemania</source_ScID><source_SnID>1</source_SnID>\
-                <target_ScID>ringbell</target_ScID><target_SnID>2</target_SnID><grant>send</grant></network_permission>";
+    let rule = "<network_permission comment=\"learned: seen 2 times, last 2023-11-14T22:13:20.000Z, by unknown \
+         programs (logged on packet \
+         arrival)\"><source_ScID>phonemania</source_ScID><source_SnID>1</source_SnID><target_ScID>ringbell</target_ScID><target_SnID>2</target_SnID><grant>send</grant></network_permission>";
     let run = world.dsictl(&["policy", "learn"]).ends(0);
     assert_eq!(run.stdout, format!("{rule}\n"));
     for told in [
-        "rules: 1, of events: 4 from 2023-11-14T22:13:20.000Z to ",
-        "refusals that no event tells of: 9",
-        "left out, as they were carried out: 1;",
+        "rules proposed: 1, events read: 4 from 2023-11-14T22:13:20.000Z to ",
+        "denials without an event: 9",
+        "enforced denials skipped: 1;",
         "not proposed, seen once: phonemania network:send ringbell: bad-mac",
     ] {
         assert!(run.stderr.contains(told), "{told}: {run:?}");
@@ -202,7 +202,7 @@ fn rules_are_learned_of_the_servers_events_and_of_files() {
     let run = world
         .dsictl(&["policy", "learn", "--node", "colby"])
         .ends(1);
-    assert!(run.stderr.contains("no node `colby`"), "{run:?}");
+    assert!(run.stderr.contains("unknown node `colby`"), "{run:?}");
 
     // The same of a file, into the whole document, which is what it was but for the rule.
     let directory = tempfile::tempdir().unwrap();
@@ -220,13 +220,13 @@ fn rules_are_learned_of_the_servers_events_and_of_files() {
     let told = world
         .dsictl(&["explain", "2-0badcafe-1", "--policy", &file("learned.xml")])
         .ends(0);
-    assert!(told.stdout.contains("would allow it"), "{told:?}");
+    assert!(told.stdout.contains("would allow it: allowed by"), "{told:?}");
 
     fs::write(file("broken"), format!("{}nonsense\n", tail.stdout)).unwrap();
     let run = dsictl(&["policy", "learn", "--policy", &example, &file("broken")]).ends(2);
     assert!(
         run.stderr
-            .contains("broken:5: it is no line of `audit tail --json`"),
+            .contains("broken:5: expected a line of `audit tail --json`"),
         "{run:?}"
     );
 }

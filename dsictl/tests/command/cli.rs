@@ -170,7 +170,7 @@ fn a_cluster_is_made_once_and_its_keys_are_private() {
         &data,
     ];
     let run = cluster.dsictl(&again).ends(1);
-    assert!(run.stderr.contains("holds a cluster already"), "{run:?}");
+    assert!(run.stderr.contains("already contains a cluster"), "{run:?}");
     assert_eq!(fs::read(cluster.file("signer.key")).unwrap(), signer);
 }
 
@@ -234,7 +234,7 @@ fn a_policy_of_several_files_is_read_from_beside_its_main_document() {
     );
     assert!(
         run.stderr
-            .contains("ScID 300 was not given to ringbell.xml"),
+            .contains("ScID 300 is not delegated to ringbell.xml"),
         "{run:?}"
     );
     let json = dsictl(&["--json", "policy", "validate", &main])
@@ -250,7 +250,7 @@ fn a_policy_of_several_files_is_read_from_beside_its_main_document() {
     let run = validate().ends(4);
     assert!(
         run.stderr
-            .contains("the included file ringbell.xml is not there"),
+            .contains("included file ringbell.xml not found"),
         "{run:?}"
     );
     let elsewhere = tempfile::tempdir().unwrap();
@@ -258,7 +258,7 @@ fn a_policy_of_several_files_is_read_from_beside_its_main_document() {
     fs::write(&other, &ringbell).unwrap();
     std::os::unix::fs::symlink(&other, path("ringbell.xml")).unwrap();
     let run = validate().ends(4);
-    assert!(run.stderr.contains("leads out of the directory"), "{run:?}");
+    assert!(run.stderr.contains("a file outside the directory"), "{run:?}");
     fs::remove_file(path("ringbell.xml")).unwrap();
     fs::write(path("other.xml"), &ringbell).unwrap();
     std::os::unix::fs::symlink("other.xml", path("ringbell.xml")).unwrap();
@@ -280,7 +280,7 @@ fn a_policy_is_warned_of_and_valid_all_the_same() {
     let run = dsictl(&["policy", "validate", &name]).ends(0);
     for part in [
         "warning[unused-context]",
-        "no rule is about idle",
+        "no rule uses idle",
         "^^^^",
         &name,
         ": 1 warning\n",
@@ -310,7 +310,7 @@ fn a_policy_is_warned_of_and_valid_all_the_same() {
         dsictl(&compile)
             .ends(0)
             .stderr
-            .contains("no rule is about idle")
+            .contains("no rule uses idle")
     );
     assert!(
         dsictl(&["policy", "validate", &example("two-operators.xml")])
@@ -500,7 +500,7 @@ fn labels_are_set_shown_and_taken_off() {
     let program = program.display().to_string();
 
     let set = dsictl(&["label", "set", &program, "--scid", "10"]);
-    if set.code == 5 || set.stderr.contains("keeps no security.* attributes") {
+    if set.code == 5 || set.stderr.contains("does not support security.*") {
         eprintln!("labels cannot be set here: {}", set.stderr);
         return;
     }

@@ -37,13 +37,13 @@ fn keys_are_changed_step_by_step_and_who_holds_it_up_is_named() {
     assert!(
         status
             .stdout
-            .contains("keys     epoch 3, those of 4 are being handed out\n"),
+            .contains("keys     epoch 3, distributing epoch 4\n"),
         "{status:?}"
     );
     let run = world.poll(&["key", "rotate"], |run| {
-        run.stderr.contains("do not have them yet: limerick;")
+        run.stderr.contains("do not have the new keys yet: limerick;")
     });
-    for word in ["under way", "limerick", "dsictl node remove", "--force"] {
+    for word in ["in progress", "limerick", "dsictl node remove", "--force"] {
         assert!(run.stderr.contains(word), "{word}: {run:?}");
     }
     // Both ways out.
@@ -51,9 +51,9 @@ fn keys_are_changed_step_by_step_and_who_holds_it_up_is_named() {
     world.poll(&["--json", "status"], |run| {
         run.json()["key_epoch"] == 4 && run.json()["connected"] == 2
     });
-    let run = world.poll(&["key", "rotate"], |run| !run.stderr.contains("under way"));
+    let run = world.poll(&["key", "rotate"], |run| !run.stderr.contains("in progress"));
     for word in [
-        "before epoch 4",
+        "older than epoch 4",
         "limerick",
         "dsictl node remove",
         "--force",
@@ -63,8 +63,8 @@ fn keys_are_changed_step_by_step_and_who_holds_it_up_is_named() {
     let run = world.dsictl(&["key", "rotate", "--force"]).ends(0);
     assert!(
         run.stdout.ends_with(
-            "keys of epoch 5 are in use on all 2 connected nodes; not there, and sent to with the former keys until \
-             they are back: limerick\n"
+            "keys of epoch 5 are in use on all 2 connected nodes; traffic to these offline nodes uses the previous \
+             keys until they reconnect: limerick\n"
         ),
         "{run:?}"
     );

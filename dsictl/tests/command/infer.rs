@@ -510,13 +510,13 @@ fn what_stays_in_the_default_zone_is_told_with_its_reason() {
     );
     system.write("opt/own", "\x7fELF");
     let json = system.json();
-    assert!(left(&json, "once.service").contains("ends"));
+    assert!(left(&json, "once.service").contains("one-shot"));
     assert!(left(&json, "core.service").contains("operating system"));
     assert!(left(&json, "dropbear.service").contains("login service"));
     assert!(left(&json, "rpcbind.service").contains("operating system"));
-    assert!(left(&json, "samba.service").contains("opens sessions"));
-    assert!(left(&json, "gone.service").contains("not there"));
-    assert!(left(&json, "login.service").contains("opens sessions (/etc/pam.d/login)"));
+    assert!(left(&json, "samba.service").contains("opens PAM sessions"));
+    assert!(left(&json, "gone.service").contains("does not exist"));
+    assert!(left(&json, "login.service").contains("opens PAM sessions (/etc/pam.d/login)"));
     let names: Vec<&str> = json["zones"]
         .as_array()
         .unwrap()
@@ -636,11 +636,11 @@ fn a_system_without_packages_is_refused_by_name() {
     // Debian's rpm brings an empty directory.
     fs::create_dir_all(system.path("var/lib/rpm")).unwrap();
     let run = system.infer(&[]).ends(1);
-    assert!(run.stderr.contains("none of rpm"), "{run:?}");
+    assert!(run.stderr.contains("no rpm database"), "{run:?}");
     let database = system.path("var/lib/rpm").display().to_string();
     run_rpm("rpm", &["--dbpath", &database, "--initdb"]);
     let run = system.infer(&[]).ends(1);
-    let place = "var/lib/rpm/rpmdb.sqlite: rpm finds no packages in it";
+    let place = "var/lib/rpm/rpmdb.sqlite: rpm found no packages in this database";
     assert!(run.stderr.contains(place), "{run:?}");
     let run = dsictl(&["policy", "infer", "--root", "/nonexistent/root"]).ends(1);
     assert!(run.stderr.contains("/nonexistent/root"));

@@ -80,7 +80,7 @@ fn every_act_is_in_the_journal_with_who_did_it_and_what_he_was_refused() {
     assert_eq!(applied["key"], entries[0]["key"], "the same administrator");
     assert_eq!(applied.get("refused"), None);
     let refused = entries[5]["refused"].as_str().unwrap();
-    assert!(refused.contains("no node `nobody`"), "{refused}");
+    assert!(refused.contains("node `nobody` not found"), "{refused}");
 
     let shown = world.dsictl(&["journal", "ls", "--from", "6"]).ends(0);
     assert_eq!(shown.stdout.lines().count(), 1, "{shown:?}");
@@ -113,25 +113,25 @@ fn a_journal_that_was_edited_cut_or_put_in_another_order_is_found_with_the_entry
     };
     let mut edited = lines.clone();
     edited[2] = edited[2].replace("\"admin\"", "\"bert\"");
-    says(&edited, &[], "entry 3 of the journal was changed");
+    says(&edited, &[], "journal entry 3 was modified");
     let mut cut = lines.clone();
     cut.remove(1);
-    says(&cut, &[], "entry 2 of the journal is missing");
+    says(&cut, &[], "journal entry 2 is missing");
     let mut swapped = lines.clone();
     swapped.swap(1, 2);
-    says(&swapped, &[], "entry 3 of the journal is not in its place");
+    says(&swapped, &[], "journal entry 3 is out of order");
 
     // What is missing at the end shows only to who knows what was there.
     let short = &lines[..3];
     verify(&world, short, &[]).ends(0);
-    says(short, &["--head", &head], "ends with entry 3: entry 5");
+    says(short, &["--head", &head], "ends at entry 3, but entry 5");
     let mut last = lines.clone();
     last[4] = last[4].replace("\"admin\"", "\"bert\"");
     verify(&world, &last, &[]).ends(0);
     says(
         &last,
         &["--head", &head],
-        "entry 5 of the journal is not the one",
+        "journal entry 5 does not match the known head",
     );
 }
 
@@ -154,7 +154,7 @@ fn a_server_that_was_set_back_is_found_by_the_profile_that_remembers_its_journal
     for _ in 0..2 {
         let found = world.dsictl(&["journal", "verify"]).ends(1);
         assert!(
-            found.stderr.contains("ends with entry 2: entry 3"),
+            found.stderr.contains("ends at entry 2, but entry 3"),
             "{found:?}"
         );
         assert!(found.stderr.contains("journal.head"), "{found:?}");
@@ -165,7 +165,7 @@ fn a_server_that_was_set_back_is_found_by_the_profile_that_remembers_its_journal
     assert!(
         found
             .stderr
-            .contains("entry 3 of the journal is not the one"),
+            .contains("journal entry 3 does not match the known head"),
         "{found:?}"
     );
     fs::remove_file(world.cluster.file("journal.head")).unwrap();

@@ -26,8 +26,8 @@ fn a_policy_that_cuts_off_a_fail_safe_port_is_refused_unless_it_is_forced() {
     let refused = world.dsictl(&["policy", "apply", &shut]).ends(1);
     for said in [
         "shut.xml would cut off a fail-safe port of the cluster:\n",
-        "TCP port 22 on every node: denied: no rule grants it; policy 1 lets in by network_permission (policy 1:",
-        "this would keep it: <network_permission><source_ScID>outside</source_ScID>",
+        "TCP port 22 on every node: denied: no rule grants it; policy 1 allows it by network_permission (policy 1:",
+        "to keep access, add <network_permission><source_ScID>outside</source_ScID>",
         "--force",
     ] {
         assert!(refused.stderr.contains(said), "{said}: {refused:?}");
@@ -110,7 +110,7 @@ fn a_canary_that_cuts_off_a_fail_safe_port_is_promoted_with_force_alone() {
         .into();
     assert!(run.stderr.contains("cut off this SSH session"), "{run:?}");
     assert!(
-        run.stdout.contains("policy 4 is in force on 1 of 1"),
+        run.stdout.contains("policy 4 is active on 1 of 1"),
         "{run:?}"
     );
 }
@@ -144,7 +144,7 @@ fn a_policy_that_would_cut_off_its_administrator_is_refused() {
     for said in [
         "shut.xml would cut off this SSH session, from 192.0.2.9 to port 22 of colby:\n",
         "network:connect: denied: no rule grants it\n",
-        "this would keep it: <network_permission>",
+        "to keep access, add <network_permission>",
         "--confirm-within 2m",
     ] {
         assert!(refused.stderr.contains(said), "{said}: {refused:?}");
@@ -172,7 +172,8 @@ fn a_policy_that_would_cut_off_its_administrator_is_refused() {
     let run = over(&session, &["apply", &shut]).ends(0);
     assert!(!run.stderr.contains("would cut off"), "{run:?}");
     for said in [
-        "shut.xml does not grant this SSH session, from 192.0.2.9 to port 22 of colby, nor does the policy in force",
+        "shut.xml does not allow this SSH session, from 192.0.2.9 to port 22 of colby, but neither does the active \
+         policy",
         "network:connect: denied: no rule grants it",
     ] {
         assert!(run.stderr.contains(said), "{said}: {run:?}");

@@ -96,7 +96,7 @@ fn a_node_is_numbered_before_it_joins_and_its_token_stays_private() {
 
     // Its certificate binds the number now.
     let run = world.dsictl(&["node", "set-id", "colby", "78"]).ends(1);
-    assert!(run.stderr.contains("has joined as SnID 77"), "{run:?}");
+    assert!(run.stderr.contains("its certificate is bound to SnID 77"), "{run:?}");
     world.dsictl(&["node", "set-id", "nowhere", "78"]).ends(1);
     drop(manager);
 }
@@ -105,14 +105,14 @@ fn a_node_is_numbered_before_it_joins_and_its_token_stays_private() {
 fn an_expelled_node_is_refused_by_all_that_say_so() {
     let world = World::start();
     let run = world.dsictl(&["node", "remove", "nowhere"]).ends(1);
-    assert!(run.stderr.contains("no node `nowhere`"), "{run:?}");
+    assert!(run.stderr.contains("node `nowhere` not found"), "{run:?}");
     let _colby = world.join("colby", 1, Temper::Willing);
     let munster = world.join("munster", 2, Temper::Willing);
     let limerick = world.join("limerick", 3, Temper::Willing);
     let run = world.dsictl(&["node", "remove", "munster"]).ends(0);
     assert_eq!(
         run.stdout,
-        "munster: SnID 2 is expelled, and refused by 2 of 2 connected nodes\n"
+        "munster: SnID 2 is removed, and rejected by 2 of 2 connected nodes\n"
     );
     assert!(
         world
@@ -125,7 +125,7 @@ fn an_expelled_node_is_refused_by_all_that_say_so() {
     let run = world
         .dsictl(&["node", "join-token", "munster", "--snid", "2"])
         .ends(1);
-    assert!(run.stderr.contains("never reused"), "{run:?}");
+    assert!(run.stderr.contains("cannot be reused"), "{run:?}");
 
     // One is away, one says nothing.
     drop(limerick);
@@ -143,7 +143,7 @@ fn an_expelled_node_is_refused_by_all_that_say_so() {
     assert_eq!(run.json(), expected);
     assert!(
         run.stderr
-            .contains("`dublin` is expelled, and not refused yet by cork"),
+            .contains("`dublin` is removed, but not yet rejected by cork"),
         "{run:?}"
     );
 }
@@ -152,7 +152,7 @@ fn an_expelled_node_is_refused_by_all_that_say_so() {
 fn a_node_is_held_off_with_its_reason_and_restored() {
     let world = World::start();
     let run = world.dsictl(&["node", "quarantine", "nowhere"]).ends(1);
-    assert!(run.stderr.contains("no node `nowhere`"), "{run:?}");
+    assert!(run.stderr.contains("node `nowhere` not found"), "{run:?}");
     let _colby = world.join("colby", 1, Temper::Willing);
     let munster = world.join("munster", 2, Temper::Willing);
     let run = world
@@ -160,7 +160,7 @@ fn a_node_is_held_off_with_its_reason_and_restored() {
         .ends(0);
     assert_eq!(
         run.stdout,
-        "munster: SnID 2 is in quarantine, and refused by 1 of 1 connected nodes\n"
+        "munster: SnID 2 is quarantined, and rejected by 1 of 1 connected nodes\n"
     );
     let closed = async { tokio::time::timeout(PATIENCE, munster.out.closed()).await };
     assert!(world.runtime.block_on(closed).is_ok(), "its stream ends");
@@ -168,7 +168,7 @@ fn a_node_is_held_off_with_its_reason_and_restored() {
     let row = run.stdout.lines().find(|line| line.contains("munster"));
     let row = row.expect("it is still a member");
     assert!(
-        row.contains("QUARANTINE") && row.ends_with("by admin: it scans"),
+        row.contains("QUARANTINED") && row.ends_with("by admin: it scans"),
         "{row}"
     );
 
@@ -180,7 +180,7 @@ fn a_node_is_held_off_with_its_reason_and_restored() {
         "name": "munster", "snid": 2, "known_to": ["colby"], "waiting": ["cork"], "away": [],
     });
     assert_eq!(run.json(), expected);
-    let told = "`munster` is out of quarantine, and still refused by cork";
+    let told = "`munster` is restored, but still rejected by cork";
     assert!(run.stderr.contains(told), "{run:?}");
 }
 

@@ -107,7 +107,7 @@ fn a_transition_is_answered_for_each_job_that_it_tells_apart() {
         "unit postgres@phonemania.service: allowed by transition \"phonemania-job\"",
         "unit postgres@ringbell.service: allowed by transition \"ringbell-job\"",
         "cgroup /dumps.slice, user 900: allowed by transition \"dump-job\"",
-        "any other; cgroup /dumps.slice, any other user: denied: no transition is for processes of this unit",
+        "any other; cgroup /dumps.slice, any other user: denied: no transition matches this unit",
     ] {
         assert!(run.stdout.contains(case), "{case}: {}", run.stdout);
     }
@@ -127,7 +127,7 @@ fn a_transition_is_answered_for_each_job_that_it_tells_apart() {
         &["dumps", "connect", "ringbell", "--user", "900"],
     )
     .ends(2);
-    assert!(run.stderr.contains("user has no place here"), "{run:?}");
+    assert!(run.stderr.contains("unexpected user"), "{run:?}");
 }
 
 #[test]
@@ -145,8 +145,8 @@ fn a_difference_says_whose_processes_become_something_else() {
     for line in [
         "+ default (unit postgres@*.service; unit postgres@*.service in /dumps.slice, any other user) that executes a binary \
          of postgres now becomes ringbell (transition)\n",
-        "~ default (unit postgres@*.service in /dumps.slice, user 900) that executes a binary of postgres now becomes ringbell, \
-         became dumps (transition)\n",
+        "~ default (unit postgres@*.service in /dumps.slice, user 900) that executes a binary of postgres now becomes \
+         ringbell instead of dumps (transition)\n",
         "1 allowed, 0 denied, 1 changed otherwise",
     ] {
         assert!(run.stdout.contains(line), "{line}: {}", run.stdout);
@@ -237,13 +237,13 @@ fn hosting_is_asked_before_the_permission() {
     let run = ask(&["ringbell@munster", "network:send", "ringbell@9"]).ends(0);
     assert!(
         run.stdout
-            .contains("may speak for ringbell by hosting \"home\""),
+            .contains("may host ringbell by hosting \"home\""),
         "{run:?}"
     );
     let run = ask(&["ringbell@9", "network:send", "ringbell@munster"]).ends(1);
     assert!(
         run.stdout
-            .contains("denied: only other nodes may speak for ringbell"),
+            .contains("denied: only other nodes may host ringbell"),
         "{run:?}"
     );
     let run = ask(&["ringbell", "network:send", "ringbell"]).ends(1);
@@ -266,42 +266,42 @@ fn a_question_that_is_none_ends_with_2_and_says_where() {
     for fault in [
         "did you mean shop?",
         "did you mean connect?",
-        "1.2.3 is no IP address",
+        "1.2.3 is not an IP address",
         "70000 is neither a port",
     ] {
         assert!(run.stderr.contains(fault), "{fault}: {run:?}");
     }
     for (question, fault) in [
         (&["shop", "connect"][..], "the object is missing"),
-        (&["1", "connect", "shop"], "ScID 1 is the management's"),
+        (&["1", "connect", "shop"], "ScID 1 is reserved for management"),
         (&["7", "connect", "shop"], "ScID 7 is not declared"),
         (
             &["outside", "connect", "outside"],
-            "one end has to be a zone",
+            "at least one end must be a zone",
         ),
         (&["outside", "create", "shop"], "cannot be outside"),
         (
             &["outside@1", "connect", "shop"],
-            "a node is named for a peer outside",
+            "a peer outside the cluster cannot have a node",
         ),
         (
             &["shop", "multicast", "shop"],
-            "multicast is a permission between a zone and outside",
+            "multicast applies only between a zone and outside",
         ),
         (
             &["shop", "signal", "shop", "--port", "1"],
-            "no rule names a port",
+            "does not depend on a port",
         ),
         (
             &["outside", "connect", "shop", "--from-port", "1"],
-            "no rule names this port",
+            "not checked by source port",
         ),
-        (&["shop", "signal", "shop@1"], "its own node only"),
-        (&["shop", "net_admin", "shop"], "shop has no place here"),
+        (&["shop", "signal", "shop@1"], "on its own node"),
+        (&["shop", "net_admin", "shop"], "unexpected shop"),
         (&["shop", "sockets:send", "shop"], "did you mean socket?"),
         (
             &["shop", "signal", "shop", "--becomes", "shop"],
-            "becomes has no place here",
+            "unexpected becomes",
         ),
     ] {
         let run = can(SHOP, question).ends(2);
@@ -390,7 +390,7 @@ fn all_faults_of_expectations_are_told_and_nothing_is_tested() {
         "send is a permission of several classes: socket, network",
         "write socket:send or network:send",
         "did you mean send?",
-        "no context is named nobody",
+        "unknown zone nobody",
     ] {
         assert!(run.stderr.contains(fault), "{fault}: {}", run.stderr);
     }
@@ -543,9 +543,9 @@ fn a_change_is_told_where_it_is_and_nowhere_else() {
         "+ shop@till may now bpf, net_admin (system)\n",
         "- shop may no longer bind sockets of shop (socket)\n",
         "+ outside:198.51.100.128/25 may now connect to shop port 443 (network)\n",
-        "~ sockets of tcp port 440, 441, 442 are now shop's, were their process' (socket_label)\n",
-        "~ default that executes a binary of shop now becomes default, became shop (transition)\n",
-        "- node any but till may no longer speak for shop (hosting)\n",
+        "~ sockets of tcp port 440, 441, 442 now belong to shop instead of the zone of their process (socket_label)\n",
+        "~ default that executes a binary of shop now becomes default instead of shop (transition)\n",
+        "- node any but till may no longer send as shop (hosting)\n",
         ": 2 allowed, 2 denied, 2 changed otherwise, 0 settings\n",
     ] {
         assert!(run.stdout.contains(line), "{line}\nin\n{}", run.stdout);
@@ -640,7 +640,7 @@ fn conditions_are_told_by_can_held_by_test_and_listed_by_diff() {
     let run = ask(&[]).ends(1);
     for text in [
         "depends: ",
-        " until 2027-01-01T00:00:00Z: allowed and told, by network_permission \"customers\"",
+        " until 2027-01-01T00:00:00Z: allowed and audited: only network_permission \"customers\"",
         " from 2027-01-01T00:00:00Z on: denied: no rule grants it",
     ] {
         assert!(run.stdout.contains(text), "{text}\nin\n{}", run.stdout);
@@ -657,7 +657,7 @@ fn conditions_are_told_by_can_held_by_test_and_listed_by_diff() {
     let run = dsictl(&["policy", "diff", &example(SHOP), &limited]).ends(1);
     for text in [
         "may no longer connect to shop port 443 from 2027-01-01T00:00:00Z on (network)",
-        "may still connect to shop port 443 until 2027-01-01T00:00:00Z, which is now told (network)",
+        "may still connect to shop port 443 until 2027-01-01T00:00:00Z, which is now logged (network)",
     ] {
         assert!(run.stdout.contains(text), "{text}\nin\n{}", run.stdout);
     }
@@ -701,8 +701,8 @@ fn a_difference_is_held_against_recorded_traffic() {
     let run = dsictl(&["policy", "diff", &closed, &open, "--events", &recorded]).ends(1);
     for said in [
         "    recorded: 2 flows\n",
-        "recorded refusals: 3 flows: 2 now allowed, 0 now denied, 1 decided as before\n",
-        "no event tells of: 8\n",
+        "recorded denials: 3 flows: 2 now allowed, 0 now denied, 1 unchanged\n",
+        "denials without an event: 8\n",
         "allowed traffic is not recorded",
     ] {
         assert!(run.stdout.contains(said), "{said}: {run:?}");

@@ -34,7 +34,7 @@ fn an_earlier_policy_comes_back_under_the_next_version() {
     let none = world.dsictl(&["policy", "rollback"]).ends(1);
     assert!(
         none.stderr
-            .contains("there is no policy with another content before policy 1"),
+            .contains("no policy before policy 1 has different content"),
         "{none:?}"
     );
     let comment = ["--comment", "ticket 4711"];
@@ -44,13 +44,13 @@ fn an_earlier_policy_comes_back_under_the_next_version() {
 
     let run = world.dsictl(&["policy", "rollback"]).ends(0);
     assert!(
-        run.stdout.starts_with("back to version 1, applied 20"),
+        run.stdout.starts_with("rolling back to version 1, applied 20"),
         "{run:?}"
     );
     for said in [
         "policy 2 -> policy 1: 2 allowed, 0 denied, 0 changed otherwise, 0 settings\n",
         "policy 3 is signed and stored: enforcing, 24 rules",
-        "policy 3 is in force on 1 of 1 connected nodes\n",
+        "policy 3 is active on 1 of 1 connected nodes\n",
     ] {
         assert!(run.stdout.contains(said), "{said}: {run:?}");
     }
@@ -103,7 +103,7 @@ fn an_earlier_policy_comes_back_under_the_next_version() {
     for version in ["4", "2"] {
         let run = world.dsictl(&["policy", "rollback", version]).ends(0);
         assert!(
-            run.stdout.contains("nothing is applied (--force"),
+            run.stdout.contains("nothing was applied (--force"),
             "{run:?}"
         );
     }
@@ -120,11 +120,11 @@ fn an_earlier_policy_comes_back_under_the_next_version() {
     );
     // Versions 5 and 4 say the same: neither is what comes before.
     let run = world.dsictl(&["policy", "rollback"]).ends(0);
-    assert!(run.stdout.starts_with("back to version 3, "), "{run:?}");
+    assert!(run.stdout.starts_with("rolling back to version 3, "), "{run:?}");
 
     let none = world.dsictl(&["policy", "rollback", "99"]).ends(1);
     assert!(
-        none.stderr.contains("there is no policy version 99"),
+        none.stderr.contains("policy version 99 not found"),
         "{none:?}"
     );
     assert_eq!(
@@ -209,7 +209,7 @@ fn a_policy_that_compiles_no_longer_is_not_brought_back() {
     for arguments in [&["policy", "rollback"][..], &["policy", "rollback", "1"]] {
         let run = world.dsictl(arguments).ends(4);
         for said in [
-            "the content of policy 1 is refused by this release of dsictl; nothing was applied",
+            "this release of dsictl cannot compile policy 1; nothing was applied",
             "dsictl policy show 1 --xml > 1.xml",
         ] {
             assert!(run.stderr.contains(said), "{said}: {run:?}");
@@ -252,7 +252,7 @@ fn a_policy_that_has_to_be_confirmed_waits_and_stays_once_it_is() {
     }
     let run = within(&old, "10m").ends(1);
     assert!(
-        run.stderr.contains("no policy in force to go back to"),
+        run.stderr.contains("no active policy to roll back to"),
         "{run:?}"
     );
     let none = world.dsictl(&["policy", "confirm"]).ends(1);
@@ -266,8 +266,8 @@ fn a_policy_that_has_to_be_confirmed_waits_and_stays_once_it_is() {
     let run = within(&new, "10m").ends(0);
     assert!(
         run.stdout.contains(
-            "policy 2 has to be confirmed within 10m: `dsictl policy confirm 2`; without that every node goes back to \
-             what policy 1 says, as policy 3\n"
+            "policy 2 must be confirmed within 10m: run `dsictl policy confirm 2`, or every node rolls back to the \
+             content of policy 1, as policy 3\n"
         ),
         "{run:?}"
     );
@@ -278,7 +278,7 @@ fn a_policy_that_has_to_be_confirmed_waits_and_stays_once_it_is() {
         "{run:?}"
     );
     assert!(
-        run.stdout.contains("policy 2 is in force on 1 of 1"),
+        run.stdout.contains("policy 2 is active on 1 of 1"),
         "{run:?}"
     );
     let status = world.dsictl(&["status"]).ends(0);
@@ -289,7 +289,7 @@ fn a_policy_that_has_to_be_confirmed_waits_and_stays_once_it_is() {
         "{status:?}"
     );
     assert!(
-        status.stdout.contains(" left, then policy 3\n"),
+        status.stdout.contains(" left until rollback to policy 3\n"),
         "{status:?}"
     );
     let json = world.dsictl(&["--json", "status"]).json();
@@ -312,14 +312,14 @@ fn a_policy_that_has_to_be_confirmed_waits_and_stays_once_it_is() {
     for other in [&["policy", "apply", &old][..], &["policy", "rollback", "1"]] {
         let run = world.dsictl(other).ends(1);
         assert!(
-            run.stderr.contains("policy 2 waits for its confirmation"),
+            run.stderr.contains("policy 2 is awaiting confirmation"),
             "{run:?}"
         );
     }
     let run = world.dsictl(&["policy", "confirm", "3"]).ends(1);
     assert!(
         run.stderr
-            .contains("policy 3 does not wait for a confirmation, policy 2 does"),
+            .contains("policy 3 is not awaiting confirmation, but policy 2 is"),
         "{run:?}"
     );
     let run = world
@@ -330,7 +330,7 @@ fn a_policy_that_has_to_be_confirmed_waits_and_stays_once_it_is() {
         "who names the version is not told it: {run:?}"
     );
     assert!(
-        run.stdout.contains("policy 4 is in force on 1 of 1"),
+        run.stdout.contains("policy 4 is active on 1 of 1"),
         "{run:?}"
     );
     assert!(!world.dsictl(&["status"]).stdout.contains("unconfirmed"));
@@ -358,9 +358,9 @@ fn a_policy_that_has_to_be_confirmed_waits_and_stays_once_it_is() {
     world.dsictl(&["policy", "confirm"]).ends(1);
     // What comes before 4 is neither 2, which says the same, nor 3, which never was in force.
     let run = world.dsictl(&["policy", "rollback"]).ends(0);
-    assert!(run.stdout.starts_with("back to version 1, "), "{run:?}");
+    assert!(run.stdout.starts_with("rolling back to version 1, "), "{run:?}");
     assert!(
-        run.stdout.contains("policy 5 is in force on 1 of 1"),
+        run.stdout.contains("policy 5 is active on 1 of 1"),
         "{run:?}"
     );
 
@@ -377,7 +377,7 @@ fn a_policy_that_has_to_be_confirmed_waits_and_stays_once_it_is() {
     for said in [
         " by admin (ticket 4713)\n",
         "policy 7 -> policy 6: 0 allowed, 2 denied, 0 changed otherwise, 0 settings\n",
-        "policy 8 is in force on 1 of 1",
+        "policy 8 is active on 1 of 1",
     ] {
         assert!(run.stdout.contains(said), "{said}: {run:?}");
     }
@@ -403,11 +403,9 @@ fn a_policy_that_is_not_confirmed_is_taken_back() {
         ] {
             let run = world.dsictl(arguments).ends(1);
             for said in [
-                format!(
-                    "policy {version} was taken back: policy {}, which",
-                    version + 1
-                ),
-                format!("`dsictl policy rollback {version}` brings it back"),
+                format!("policy {version} was rolled back at "),
+                format!(": policy {} restored the previous content", version + 1),
+                format!("`dsictl policy rollback {version}` applies it again"),
             ] {
                 assert!(run.stderr.contains(&said), "{said}: {run:?}");
             }
@@ -423,8 +421,8 @@ fn a_policy_that_is_not_confirmed_is_taken_back() {
         .ends(0);
     for said in [
         "policy 2 -> policy 3: 2 allowed, 0 denied",
-        "policy 2 is taken back, by policy 3\n",
-        "policy 3 is in force on 1 of 1",
+        "policy 2 is rolled back by policy 3\n",
+        "policy 3 is active on 1 of 1",
     ] {
         assert!(run.stdout.contains(said), "{said}: {run:?}");
     }
@@ -451,7 +449,7 @@ fn a_policy_that_is_not_confirmed_is_taken_back() {
         .ends(0);
     assert!(
         run.stdout
-            .contains("policy 4 has to be confirmed within 1s"),
+            .contains("policy 4 must be confirmed within 1s"),
         "{run:?}"
     );
     world.poll(&["--json", "status"], |run| {
@@ -469,7 +467,7 @@ fn a_policy_that_is_not_confirmed_is_taken_back() {
     // And the next version is one that nobody has had.
     let run = world.dsictl(&["policy", "rollback", "4"]).ends(0);
     assert!(
-        run.stdout.contains("policy 6 is in force on 1 of 1"),
+        run.stdout.contains("policy 6 is active on 1 of 1"),
         "{run:?}"
     );
     world.dsictl(&question).ends(1);
@@ -488,8 +486,8 @@ fn a_canary_is_shown_with_its_refusals_and_abandoned_or_promoted() {
     let apply = ["policy", "apply", &file, "--canary", "munster"];
     let run = world.dsictl(&apply).ends(0);
     for said in [
-        "policy 2 is for munster alone, for 1day",
-        "policy 2 is in force on 1 of 1 connected nodes",
+        "policy 2 is a canary on munster for 1day",
+        "policy 2 is active on 1 of 1 connected nodes",
     ] {
         assert!(run.stdout.contains(said), "{said}: {run:?}");
     }
@@ -500,17 +498,17 @@ fn a_canary_is_shown_with_its_refusals_and_abandoned_or_promoted() {
             ..refusal(1)
         },
     );
-    let status = world.poll(&["status"], |run| run.stdout.contains("1 refusals"));
+    let status = world.poll(&["status"], |run| run.stdout.contains("1 denials"));
     for said in [
         "policy   1, ",
-        "canary   2 on munster: 1 refusals; ",
+        "canary   2 on munster: 1 denials; ",
         "2 of 2 connected\n",
     ] {
         assert!(status.stdout.contains(said), "{said}: {status:?}");
     }
     let run = world.dsictl(&["policy", "abandon"]).ends(0);
     assert!(
-        run.stdout.contains("policy 3 is in force on 2 of 2"),
+        run.stdout.contains("policy 3 is active on 2 of 2"),
         "{run:?}"
     );
 
@@ -518,12 +516,12 @@ fn a_canary_is_shown_with_its_refusals_and_abandoned_or_promoted() {
         .dsictl(&[&apply[..], &["--abandon-after", "5"]].concat())
         .ends(0);
     assert!(
-        run.stdout.contains("policy 4 is for munster alone"),
+        run.stdout.contains("policy 4 is a canary on munster for"),
         "{run:?}"
     );
     let run = world.dsictl(&["policy", "promote", "4"]).ends(0);
     assert!(
-        run.stdout.contains("policy 6 is in force on 2 of 2"),
+        run.stdout.contains("policy 6 is active on 2 of 2"),
         "{run:?}"
     );
 }

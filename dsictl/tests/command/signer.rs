@@ -131,7 +131,7 @@ fn a_policy_that_needs_two_signatures_is_applied_with_the_second() {
     let file = example("two-operators.xml");
     anna.dsictl(&["policy", "apply", &file]).ends(0);
     let run = bert.dsictl(&["policy", "apply", &file]).ends(5);
-    says(&run, "none of the cluster's");
+    says(&run, "key is not a policy signer");
 
     let run = anna.dsictl(&[
         "signer",
@@ -141,11 +141,11 @@ fn a_policy_that_needs_two_signatures_is_applied_with_the_second() {
         "--signatures",
         "2",
     ]);
-    says(&run.ends(0), "nothing is changed yet");
+    says(&run.ends(0), "nothing has changed yet");
     let change = anna.file("signers-1.unsigned");
     let run = bert.dsictl(&["signer", "sign", &change]).ends(0);
     says(&run, "a policy needs 2 of 2 signatures");
-    says(&run, "known to 1 of 1 connected nodes");
+    says(&run, "signer set 1 is active on 1 of 1 connected nodes");
     let list = bert.dsictl(&["--json", "signer", "list"]).ends(0).json();
     assert_eq!(
         (&list["needed"], &list["signers"][1]["own"]),
@@ -157,17 +157,17 @@ fn a_policy_that_needs_two_signatures_is_applied_with_the_second() {
     let run = anna
         .dsictl(&["policy", "apply", &file, "--comment", "ticket 4711"])
         .ends(0);
-    says(&run, "needs 2 signatures: nothing is applied yet");
+    says(&run, "needs 2 signatures, so it is not applied yet");
     assert_eq!(in_force(&anna), 1);
     let policy = anna.file("policy-2.unsigned");
     let again = anna.dsictl(&["policy", "sign", &policy]).ends(0);
-    says(&again, "needs 2 signatures: nothing is applied yet");
+    says(&again, "needs 2 signatures, so it is not applied yet");
     let run = bert.dsictl(&["policy", "sign", &policy]).ends(0);
     says(
         &run,
-        "signing policy 2 (ticket 4711), signed by first before",
+        "signing policy 2 (ticket 4711), already signed by first",
     );
-    says(&run, "policy 2 is in force on 1 of 1 connected nodes");
+    says(&run, "policy 2 is active on 1 of 1 connected nodes");
     assert_eq!(in_force(&anna), 2);
     anna.dsictl(&["policy", "sign", &file]).ends(1);
 }
@@ -186,7 +186,7 @@ fn a_revoked_signer_signs_no_more_and_a_rotated_key_takes_the_place_of_the_old_o
     let twice = anna
         .dsictl(&["signer", "add", "bert", &bert.certificate()])
         .ends(2);
-    says(&twice, "a policy signer `bert` already");
+    says(&twice, "policy signer `bert` already exists");
     bert.dsictl(&["policy", "apply", &file]).ends(0);
     openssl_agrees(&anna, &[&bert]);
 
@@ -195,14 +195,14 @@ fn a_revoked_signer_signs_no_more_and_a_rotated_key_takes_the_place_of_the_old_o
     let before = fs::read(&own).unwrap();
     let others = others.display().to_string();
     let run = anna.dsictl(&["--signer-key", &others, "signer", "rotate"]);
-    says(&run.ends(2), "leave out --signer-key");
+    says(&run.ends(2), "omit --signer-key");
     assert_eq!(fs::read(&own).unwrap(), before);
 
     let unknown = bert.dsictl(&["signer", "revoke", "carl"]).ends(2);
-    says(&unknown, "it has first, bert");
+    says(&unknown, "the cluster's signers are: first, bert");
     bert.dsictl(&["signer", "revoke", "first"]).ends(0);
     let run = anna.dsictl(&["policy", "apply", &file]).ends(5);
-    says(&run, "none of the cluster's: it has bert");
+    says(&run, "not a policy signer; the cluster's signers are: bert");
     assert_eq!(in_force(&anna), 2);
     // Nobody can revoke himself when he is the last.
     let last = bert.dsictl(&["signer", "revoke", "bert"]).ends(1);
@@ -234,8 +234,8 @@ fn two_of_two(world: &World) -> (Person, Person) {
     let change = anna.file("signers-1.unsigned");
     let before = fs::read(&change).unwrap();
     let run = bert.dsictl(&["signer", "sign", &change, "--show"]).ends(0);
-    says(&run, "bert signs from now on\n");
-    says(&run, "a policy needed 1 signatures before\n");
+    says(&run, "bert is added as a signer\n");
+    says(&run, "signatures previously required: 1\n");
     assert_eq!(fs::read(&change).unwrap(), before);
 
     // A set that keeps another image believed than that in force looks the same.
@@ -244,10 +244,10 @@ fn two_of_two(world: &World) -> (Person, Person) {
     forged.signature = sign_detached(&signer(&world.cluster), &forged.set).unwrap();
     fs::write(&change, forged.encode_to_vec()).unwrap();
     let run = bert.dsictl(&["signer", "sign", &change]).ends(1);
-    says(&run, "does not follow from the signers and the policy");
+    says(&run, "is not based on the current signers");
     fs::write(&change, before).unwrap();
     let run = bert.dsictl(&["signer", "sign", &change]).ends(0);
-    says(&run, "if one key is lost");
+    says(&run, "losing one key");
     (anna, bert)
 }
 
@@ -296,14 +296,14 @@ fn nothing_is_signed_that_the_signer_is_not_shown() {
         };
         fs::write(&file, forged.encode_to_vec()).unwrap();
         let run = bert.dsictl(&["policy", "sign", &file]).ends(1);
-        says(&run, "its way back is not what the policy in force says");
+        says(&run, "the rollback policy does not match the active policy, or");
         assert_eq!(fs::read(&file).unwrap(), forged.encode_to_vec());
     }
 
     fs::write(&file, &honest).unwrap();
     let run = bert.dsictl(&["policy", "sign", &file, "--show"]).ends(0);
     says(&run, "may no longer");
-    says(&run, "it was applied with --force");
+    says(&run, "it was submitted with --force");
     assert_eq!(fs::read(&file).unwrap(), honest);
     let run = bert.dsictl(&["policy", "sign", &file]).ends(0);
     says(&run, "policy 2 would cut off a fail-safe port");
@@ -343,8 +343,8 @@ fn a_key_is_rotated_where_others_have_to_agree_and_after_it_was_stopped() {
     let at = |name: &str| bert.profile.join(name);
     let old = fs::read(at("signer.pem")).unwrap();
     let run = bert.dsictl(&["signer", "rotate"]).ends(0);
-    says(&run, "bert has another key\n");
-    says(&run, "nothing is changed yet");
+    says(&run, "bert gets a new key\n");
+    says(&run, "nothing has changed yet");
     assert_eq!(fs::read(at("signer.pem")).unwrap(), old);
     let change = bert.file("signers-2.unsigned");
     anna.dsictl(&["signer", "sign", &change]).ends(0);
@@ -437,7 +437,7 @@ fn what_a_revoked_signer_has_signed_is_shown_and_not_signed_again_unread() {
         &["signer", "require", "1"][..],
         &["policy", "apply", &file, "--confirm-within", "10m"],
     ] {
-        says(&bert.dsictl(unread).ends(1), "is not to be trusted");
+        says(&bert.dsictl(unread).ends(1), "cannot trust");
     }
     // One that leaves nothing of it is the way out.
     bert.dsictl(&["policy", "apply", &file]).ends(0);

@@ -553,7 +553,8 @@ mod tests {
         );
         assert!(
             text.contains(
-                "no rule more would: a deny beats every grant, so network_permission \"banned\""
+                "no rule can be proposed: a deny overrides every grant, so remove or narrow network_permission \
+                 \"banned\""
             ),
             "{text}"
         );
@@ -598,12 +599,12 @@ mod tests {
         let explained = explain_by(POLICY, owned);
         let remark = explained.remark.as_ref().unwrap();
         assert!(
-            remark.contains("the process that owns the socket"),
+            remark.contains("the socket and the process that owns it"),
             "{remark}"
         );
         let text = text(&explained);
         assert!(
-            text.contains("would be refused (only audited) on node munster"),
+            text.contains("would be denied (only logged) on node munster"),
             "{text}"
         );
     }
@@ -651,7 +652,7 @@ mod tests {
             let explained = denied(list);
             assert!(explained.allow.is_none(), "{list}");
             let why = explained.no_rule.unwrap();
-            assert!(why.contains("a deny beats every grant"), "{why}");
+            assert!(why.contains("a deny overrides every grant"), "{why}");
         }
     }
 
@@ -661,6 +662,6 @@ mod tests {
         other.tscid = 77;
         let explained = explain_by(POLICY, other);
         let why = explained.no_rule.unwrap();
-        assert!(why.contains("declares no context with ScID 77"), "{why}");
+        assert!(why.contains("declares no zone with ScID 77"), "{why}");
     }
 }

@@ -310,7 +310,7 @@ mod tests {
             "{text}"
         );
         assert!(
-            text.contains("1 decided as before") && text.contains("is not recorded"),
+            text.contains("1 unchanged") && text.contains("is not recorded"),
             "{text}"
         );
     }

@@ -201,15 +201,15 @@ fn what_a_rule_denies_and_what_proves_nothing_is_named_and_not_proposed() {
             .count()
     };
     assert_eq!(
-        why("denied on purpose by network_permission \"banned\" (shop.xml:"),
+        why("explicitly denied by network_permission \"banned\" (shop.xml:"),
         1
     );
     assert_eq!(
-        why("denied on purpose by socket_permission \"own\" (shop.xml:"),
+        why("explicitly denied by socket_permission \"own\" (shop.xml:"),
         1
     );
-    assert_eq!(why("does not host"), 1);
-    assert_eq!(why("not for want of a rule"), technical);
+    assert_eq!(why("`<hosting>` explicitly excludes"), 1);
+    assert_eq!(why("not caused by a missing rule"), technical);
 }
 
 #[test]
@@ -276,7 +276,7 @@ fn a_stranger_cannot_have_a_zone_allowed_to_go_out_by_what_looks_like_an_answer(
     assert_eq!(made.proposal.source, POLICY.as_bytes());
     assert_eq!(made.left_out.len(), 2);
     for left in &made.left_out {
-        assert!(left.why.contains("send unasked"), "{}", left.why);
+        assert!(left.why.contains("send unsolicited"), "{}", left.why);
     }
     // Nor does he add to what was learned of the zone's own doing, which is proposed.
     let own = fetch("192.0.2.66", 443);
@@ -359,7 +359,7 @@ fn gaps_and_what_was_carried_out_are_counted_and_told() {
     };
     let told = remarks(&lesson).join("\n");
     for text in [
-        "no event tells of: 7",
+        "denials without an event: 7",
         "--enforced",
         "from 1970-01-01T00:00:01.000Z to",
     ] {
