@@ -636,7 +636,7 @@ fn unknown_event(cluster: &mut Cluster) -> TestResult {
     let output = control(cluster)?.dsictl(cluster, &["explain", "2-00000000-1"])?;
     check!(
         output.code == Some(1)
-            && output.stderr.contains("no event `2-00000000-1`")
+            && output.stderr.contains("audit event `2-00000000-1` not found")
             && output.stderr.contains("dsictl audit tail --replay"),
         "{}",
         output.describe()
@@ -698,7 +698,7 @@ fn unconfirmed(cluster: &mut Cluster) -> TestResult {
         ],
     )?
     .ok()?
-    .says("without that every node goes back")?;
+    .says("or every node rolls back")?;
     held.ssd.end_by(9)?;
     let former = held.smd.iter().rfind(|(name, _)| name == "munster");
     let (_, former) = former.ok_or_else(|| Failure::new("munster has no manager"))?;
@@ -737,7 +737,7 @@ fn unconfirmed(cluster: &mut Cluster) -> TestResult {
         .says("which was not confirmed in time")?;
     held.dsictl(cluster, &["policy", "confirm"])?
         .exits_with(1)?
-        .says("was taken back")?;
+        .says("was rolled back at")?;
     unchanged(cluster, before + 2)?;
     door.stop()?;
     Ok(())
@@ -810,7 +810,7 @@ fn canary(cluster: &mut Cluster) -> TestResult {
     control(cluster)?
         .dsictl(cluster, &[&apply[..], &["/tmp/shut.xml"]].concat())?
         .ok()?
-        .says("is for munster alone")?;
+        .says("is a canary on munster for")?;
     check_eq!(kernel_policy(cluster, "colby")?.0, before, "colby's policy");
     let mark = munster.kernel_mark();
     // Whether he comes in at last is open: his computer knocks again, and then munster may have gone back.
@@ -825,7 +825,7 @@ fn canary(cluster: &mut Cluster) -> TestResult {
         node.poll(&["dsictl", "--json", "status", "--local"], &awaited)?;
     }
     check!(comes_in(cluster)?, "what was cut off should work again");
-    let had = format!("dmesg | grep 'dsm: policy {} in force'", before + 1);
+    let had = format!("dmesg | grep 'dsm: policy {} is active'", before + 1);
     munster.sh(&had)?.ok()?;
     colby.sh(&had)?.exits_with(1)?;
     control(cluster)?

@@ -304,7 +304,10 @@ fn versions(node: &Node, mark: u64) -> Vec<u64> {
     let lines = node.kernel_lines_since(mark);
     let version = |line: &String| {
         let (_, policy) = line.split_once("dsm: policy ")?;
-        policy.split_once(" in force")?.0.parse().ok()
+        // The earlier revision's module says "in force".
+        let split = |words| policy.split_once(words);
+        let (version, _) = split(" is active").or_else(|| split(" in force"))?;
+        version.parse().ok()
     };
     lines.iter().filter_map(version).collect()
 }
@@ -529,7 +532,9 @@ impl Life {
         load_module(node, has_new_module, &["enrolled=1"])?;
         let (smd, ssd) = (start_smd(node)?, Some(start_ssd(node)?));
         // Until then nobody may do anything there.
-        node.wait_kernel_line(started, " in force")?;
+        until(&format!("{name} to activate a policy"), || {
+            Ok(!versions(node, started).is_empty())
+        })?;
         let (had, first) = (self.had, versions(node, started).first().copied());
         equip(node, &kept::<Kept>(cluster)?.profile)?;
         *of(cluster, name)? = Running {
@@ -793,7 +798,7 @@ fn short_form_refused(cluster: &mut Cluster) -> TestResult {
     let life = led_by_limerick(cluster)?;
     apply_short_form(cluster.node(life.at)?)?
         .exits_with(1)?
-        .says("these nodes cannot enforce it: munster, colby.")?;
+        .says("these nodes cannot enforce it: munster, colby;")?;
     life.lost_nothing(cluster)
 }
 
@@ -813,7 +818,7 @@ fn short_form_accepted(cluster: &mut Cluster) -> TestResult {
     let (_busy, busy) = job("busy", &connect)?;
     apply_short_form(node)?
         .ok()?
-        .says("in force on 3 of 3")?
+        .says("is active on 3 of 3")?
         .says(&format!(
             "colby: UNCONFINED: sleep[{busy}] runs in default instead of jobs: it has established TCP connections"
         ))?

@@ -327,7 +327,7 @@ fn change_signers(cluster: &mut Cluster) -> TestResult {
     has(cluster, 6, 1)?;
     tell(node, &request)?
         .exits_with(1)?
-        .says("does not follow 1")?;
+        .says("does not follow current version 1")?;
     has(cluster, 6, 1)
 }
 
@@ -343,12 +343,12 @@ fn hand(cluster: &Cluster, version: u64, by: &[&Signer], refusal: Option<&str>) 
 
 fn revoked_signer(cluster: &mut Cluster) -> TestResult {
     let [signer, anna, _] = signers(cluster)?;
-    hand(cluster, 8, &[signer], Some("none of this node's signers"))?;
+    hand(cluster, 8, &[signer], Some("not trusted by this node"))?;
     hand(
         cluster,
         8,
         &[signer, anna],
-        Some("none of this node's signers"),
+        Some("not trusted by this node"),
     )?;
     has(cluster, 6, 1)
 }
@@ -360,8 +360,8 @@ fn kept_policy(cluster: &mut Cluster) -> TestResult {
 
 fn one_of_two(cluster: &mut Cluster) -> TestResult {
     let [_, anna, bert] = signers(cluster)?;
-    hand(cluster, 8, &[anna], Some("1 of the 2 signers"))?;
-    hand(cluster, 8, &[bert, bert], Some("1 of the 2 signers"))?;
+    hand(cluster, 8, &[anna], Some("1 of 2 required signatures"))?;
+    hand(cluster, 8, &[bert, bert], Some("1 of 2 required signatures"))?;
     has(cluster, 7, 1)
 }
 

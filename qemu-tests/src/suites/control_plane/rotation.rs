@@ -259,7 +259,7 @@ fn killed(cluster: &mut Cluster) -> TestResult {
         let rotate = ["key", "rotate", "--timeout", "10s"];
         let output = control(cluster)?.dsictl(cluster, &rotate)?;
         // On a slow machine the server has given the manager up by now, and has gone on without it.
-        let is_over = output.stdout.contains("until they are back: munster");
+        let is_over = output.stdout.contains("until they reconnect: munster");
         former += u64::from(is_over);
         // Or the change before has not come to its end.
         if is_over || output.stderr.contains("are still in use because of") {
@@ -281,7 +281,7 @@ fn killed(cluster: &mut Cluster) -> TestResult {
     let epochs = [epoch(munster)?, epoch(colby)?];
     // After so long the new server does without the manager that is away.
     if started.elapsed() < RETURN {
-        again.exits_with(1)?.says("under way")?;
+        again.exits_with(1)?.says("is in progress")?;
         check_eq!(epochs, [former; 2], "key epochs");
     } else {
         println!("  too slow to see the change under way");
@@ -369,7 +369,7 @@ fn held_off(cluster: &mut Cluster) -> TestResult {
             &[&["node", "quarantine", "munster"], &reason[..]].concat(),
         )?
         .ok()?
-        .says("SnID 2 is in quarantine, and refused by 2 of 2 connected nodes")?;
+        .says("SnID 2 is quarantined, and rejected by 2 of 2 connected nodes")?;
     let seen = || Counters::of(cluster.node("colby")?);
     let before = seen()?;
     from_munster(cluster, "1500")?.exits_with(11)?;
@@ -383,7 +383,7 @@ fn held_off(cluster: &mut Cluster) -> TestResult {
             &["node", "restore", "munster", "--timeout", "170s"],
         )?
         .ok()?
-        .says("known again to")?;
+        .says("is restored, and accepted by")?;
     from_munster(cluster, ALLOWED_MS)?.ok()?;
     // The tests behind this one count on its manager.
     until("its manager to be back", || {
@@ -403,7 +403,7 @@ fn expelled(cluster: &mut Cluster) -> TestResult {
     control(cluster)?
         .dsictl(cluster, &["node", "remove", "munster", "--timeout", "170s"])?
         .ok()?
-        .says("SnID 2 is expelled, and refused by 2 of 2 connected nodes")?;
+        .says("SnID 2 is removed, and rejected by 2 of 2 connected nodes")?;
     // It is over when the command is answered.
     let colby = cluster.node("colby")?;
     let aborted = Counters::of(colby)?.rise(&before[1], "flows-aborted")?;
@@ -425,14 +425,14 @@ fn expelled(cluster: &mut Cluster) -> TestResult {
     // Its certificate opens nothing, and its SnID is not given out again.
     cluster
         .node("munster")?
-        .wait_line(SMD_LOG, "no member of this cluster")?;
+        .wait_line(SMD_LOG, "is not a member of this cluster")?;
     let control = control(cluster)?;
     let list = control.dsictl(cluster, &["node", "list"])?.ok()?;
     list.says_not("munster")?;
     control
         .dsictl(cluster, &["node", "join-token", "cork", "--snid", "2"])?
         .exits_with(1)?
-        .says("never reused")?;
+        .says("cannot be reused")?;
     let kept: &Kept = policies::kept(cluster)?;
     for server in &kept.servers {
         check!(server.is_running()?, "{}", server.output()?);

@@ -103,11 +103,11 @@ fn by_tpm(cluster: &mut Cluster) -> TestResult {
     limerick
         .sh(JOIN)?
         .exits_with(1)?
-        .says(&format!("not for {}", limerick.ip))?;
+        .says(&format!("not {}; choose one", limerick.ip))?;
     limerick
         .sh(&format!("{JOIN} {}", addresses(munster)))?
         .exits_with(1)?
-        .says("another TPM")?;
+        .says("a different TPM")?;
     alarmed(colby, "not-attested")?;
     token(
         colby,
@@ -115,7 +115,7 @@ fn by_tpm(cluster: &mut Cluster) -> TestResult {
         &[munster],
     )?;
     munster.sh(JOIN)?.ok()?;
-    munster.sh(JOIN)?.exits_with(1)?.says("used before")?;
+    munster.sh(JOIN)?.exits_with(1)?.says("already used")?;
     start_manager(cluster, "munster")
 }
 
@@ -128,7 +128,7 @@ fn stolen(cluster: &mut Cluster) -> TestResult {
     // Or the thief would give it the SnID of munster.
     limerick.run(&["rmmod", "dsm"])?.ok()?;
     let thief = limerick.spawn("thief", &["smd", "run", "--dir", "/root/stolen"])?;
-    thief.wait_line(&format!("may not call from {}", limerick.ip))?;
+    thief.wait_line(&format!("not allowed to connect from {}", limerick.ip))?;
     drop(thief);
     insmod(limerick, &[])?;
     alarmed(colby, "other-source")?;
@@ -158,7 +158,7 @@ fn by_certificate(cluster: &mut Cluster) -> TestResult {
     limerick
         .sh(&format!("{join}/owner.key"))?
         .exits_with(1)?
-        .says("has not signed")?;
+        .says("not signed with the key")?;
     let joining = limerick.spawn("join", &["sh", "-c", &format!("{join}/own.key")])?;
     let line = joining.wait_line("dsictl node approve")?;
     let (_, key) = line.split_once("--key ").unwrap_or_default();
@@ -327,7 +327,7 @@ fn cut_off(cluster: &mut Cluster) -> TestResult {
     colby
         .sh("dsictl node quarantine munster --timeout 20s")?
         .says("limerick")?;
-    limerick.wait_line("/var/log/dsi-test/smd.log", "another manager has passed on")?;
+    limerick.wait_line("/var/log/dsi-test/smd.log", "another manager reports")?;
     until("its kernel to forget the node", || {
         Ok(status(limerick)?["nodes"] == 2)
     })?;
@@ -348,7 +348,7 @@ fn not_restored(cluster: &mut Cluster) -> TestResult {
     token(colby, "munster --again", &[munster])?;
     munster.sh(JOIN)?.exits_with(1)?.says("PCRs 7,9")?;
     let restore = || colby.sh("dsictl node restore munster --timeout 170s");
-    restore()?.exits_with(1)?.says("prove again")?;
+    restore()?.exits_with(1)?.says("prove its machine identity again")?;
     // Its twin: the administrator takes what it has started for sound.
     let tpm = munster.sh("smd tpm --pcrs 7,9")?.ok()?.stdout;
     token(colby, &format!("munster --again --tpm {tpm}"), &[munster])?;

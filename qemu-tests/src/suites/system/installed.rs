@@ -103,7 +103,8 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     // The server is there before the module: it makes its sockets anew then, or a policy would cut them off.
     install(munster, MODULE)?;
     munster.run(&["modprobe", "dsm"])?.ok()?;
-    munster.poll(&["journalctl", "--no-pager", "-u", "ssd"], "beginning anew")?;
+    let journal = ["journalctl", "--no-pager", "-u", "ssd"];
+    munster.poll(&journal, "restarting to reopen sockets")?;
     munster.poll(&["dsictl", "status"], "telecom")?;
     install(cluster.node("colby")?, MODULE)?;
     for node in cluster.nodes() {
@@ -171,7 +172,7 @@ fn sealed(cluster: &mut Cluster) -> TestResult {
     colby
         .run(&["unshare", "--mount", "sh", "-c", script])?
         .exits_with(1)?
-        .says("this machine's seal")
+        .says("machine seal error")
         .map(drop)
 }
 
@@ -248,7 +249,7 @@ fn goes_whole(cluster: &Cluster, file: &str) -> Result<[u64; 3], Failure> {
     munster
         .run(&["dsictl", "policy", "apply", "--timeout", "170s", file])?
         .ok()?;
-    colby.wait_kernel_line(mark, " in force")?;
+    colby.wait_kernel_line(mark, " is active")?;
     let after = figures(munster, names)?;
     Ok(std::array::from_fn(|at| after[at] - before[at]))
 }
@@ -269,7 +270,7 @@ fn relayed(cluster: &mut Cluster) -> TestResult {
     // A manager tells of its relay when it connects.
     let connections = || {
         let log = colby.run(&["journalctl", "--no-pager", "-u", "smd"])?;
-        let (_, since) = log.stdout.split_once("was read anew").unwrap_or_default();
+        let (_, since) = log.stdout.split_once("configuration reloaded").unwrap_or_default();
         Ok(since.contains("connected to a server"))
     };
     reload(

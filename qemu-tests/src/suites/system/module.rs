@@ -601,7 +601,7 @@ fn sockets_limit(cluster: &mut Cluster) -> TestResult {
     // ENOMEM, where a thousand had been asked for; the machine has a few of its own.
     let output = output?.ok()?.says("errno=12")?;
     output.says("opened again")?;
-    munster.wait_kernel_line(mark, "state is kept of 64 at most")?;
+    munster.wait_kernel_line(mark, " of 64, parameter sockets=): refusing new sockets")?;
     let refused = counter(&after?, "sockets-full")?;
     check!(refused >= 1, "the refusal was not counted");
     Ok(())
