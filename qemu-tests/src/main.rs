@@ -12,18 +12,19 @@ const USAGE: &str =
     "usage: dsi-qemu-tests [--list] [--filter TEXT] [--kernel RELEASE] [--jobs N] [--bound SECONDS]
                       [--no-build]
 Boots nodes in QEMU and runs the suites on them. Logs go to target/qemu/SUITE/NODE/.
---list            tells the tests
---filter TEXT     only tests whose 'suite/test' contains TEXT, or one of TEXT,TEXT,...; 'failover', 'programs',
-                  'selftests', 'services', 'soak', 'tutorial' and 'wire' only run if it begins so
---kernel RELEASE  the stock kernel to run on (newest); its logs go to target/qemu/RELEASE/
---jobs N          suites at the same time (1)
---bound SECONDS   ends the guests of a test that takes longer, and its suite with them (900)
---no-build        takes the programs as they are
---shell NODES     boots the nodes (a,b,...) and runs lines 'NODE COMMAND', 'put NODE FILE PATH' and
-                  'reboot NODE' of standard input on them
---shell SUITE/    the same on the nodes of a suite; also takes lines 'test NAME' ('test setup' first)
---servers         with --shell: has smd, ssd and dsictl on them, too
-exit code: 0 all passed, 1 a test failed, 2 usage, 3 the harness failed";
+--list            list the tests
+--filter TEXT     run only tests whose 'suite/test' contains TEXT, or one of TEXT,TEXT,...; the suites 'failover',
+                  'programs', 'selftests', 'services', 'soak', 'tutorial', 'upgrade' and 'wire' run only if TEXT
+                  starts with one of these names
+--kernel RELEASE  the stock kernel to boot (default: newest); its logs go to target/qemu/RELEASE/
+--jobs N          the number of suites to run in parallel (default: 1)
+--bound SECONDS   the time limit of a test; exceeding it stops the guests and the suite (default: 900)
+--no-build        use the programs that are already built
+--shell NODES     boot the nodes (a,b,...) and read commands from standard input: 'NODE COMMAND',
+                  'put NODE FILE PATH' and 'reboot NODE'
+--shell SUITE/    the same with the nodes of a suite; also accepts 'test NAME' (run 'test setup' first)
+--servers         with --shell: also put smd, ssd and dsictl on the nodes
+exit code: 0 all passed, 1 a test failed, 2 usage error, 3 the harness failed";
 
 fn main() -> ExitCode {
     match options(std::env::args().skip(1)) {

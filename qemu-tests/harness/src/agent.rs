@@ -1,7 +1,7 @@
-//! The guest's side: serves the harness' requests, each in a thread of its own.
+//! The guest agent, which serves each request from the harness in its own thread.
 //!
-//! It must do only what it is asked, as root and without a label of its own, and must end when the
-//! harness closes the port.
+//! It must do only what is requested, run as root without a label of its own, and exit when the harness closes the
+//! port.
 
 use std::collections::HashMap;
 use std::fs::{self, File, OpenOptions};

@@ -1,5 +1,5 @@
-//! A guest's console on the host: its tail for reports, its kernel lines for tests, and the search for
-//! anything that the kernel complains of.
+//! A guest's console, read on the host. Provides its tail for reports and its kernel lines for tests, and detects
+//! kernel warnings and errors.
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};

@@ -1,4 +1,4 @@
-//! What can go wrong: the thing under test (a failure) or the harness around it (a fault).
+//! Error types: a failure is an error in the product under test, and a fault is an error in the harness.
 
 use std::fmt;
 use std::path::Path;

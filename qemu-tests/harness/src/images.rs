@@ -1,5 +1,5 @@
-//! What guests boot from: kernel and root come from `scripts/guest-image`; the payload, with what this
-//! checkout builds, is made here and only when something in it has changed.
+//! The guests' boot images. The kernel and the root file system come from `scripts/guest-image`. The payload holds what
+//! this checkout builds, and is rebuilt here only when its contents change.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! What a kernel with kmemleak (`scripts/debug-kernel`) knows of memory that nothing refers to any more.
+//! Reads the memory leaks that a kernel with kmemleak (`scripts/debug-kernel`) has found.
 
 use std::time::Duration;
 

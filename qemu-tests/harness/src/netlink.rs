@@ -1,7 +1,8 @@
-//! Requests to the module's netlink family as tests write them, in JSON, carried out by the client that managers have.
-//! They and their answers read as those of `guest/ynl-do`, which takes seconds to start in an emulated guest.
+//! Sends the tests' JSON requests to the module's netlink family, using the manager's client. Requests and responses
+//! have the same format as those of `guest/ynl-do`, which takes seconds to start in an emulated guest.
 //!
-//! Runs in guests. It must encode nothing itself, and must keep what the kernel refuses apart from what it was not asked.
+//! This code runs in guests. It must not encode messages itself, and must distinguish a request that the kernel
+//! rejected from one that was never sent.
 
 use std::fmt;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! One node: what a test does on it and asks of it.
+//! One node, with the commands and queries that tests run on it.
 
 use std::collections::HashMap;
 use std::fs::File;

@@ -1,7 +1,7 @@
-//! What harness and guest agent say to each other: one JSON object a line over a virtio-serial port.
+//! The protocol between the harness and the guest agent: one JSON object per line over a virtio-serial port.
 //!
-//! Requests carry a number, answers repeat it and may come in any order. Each wait has its deadline
-//! inside the guest, so that a lost answer is a fault of the harness and never a matter of patience.
+//! Each response repeats its request's number, and responses may arrive in any order. Every wait times out inside the
+//! guest, so a missing response is always a fault of the harness, never just a slow operation.
 
 use std::collections::BTreeMap;
 

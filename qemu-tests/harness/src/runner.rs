@@ -1,8 +1,8 @@
-//! Runs suites and tells what came of each test.
+//! Runs suites and reports each test's result.
 //!
-//! A test fails if it says so, if it panics, or if a kernel complained while it ran. A fault of the
-//! harness ends its suite, is told as such, and decides the exit code: what was not seen must never be
-//! counted as passed.
+//! A test fails if it returns an error, if it panics, or if a kernel logs a warning while it runs. A fault of the
+//! harness stops its suite, is reported as a fault, and determines the exit code. A test that did not run must never
+//! count as passed.
 
 use std::any::Any;
 use std::collections::BTreeMap;

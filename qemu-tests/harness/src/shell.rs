@@ -1,5 +1,5 @@
-//! Nodes for a developer: boots some, or those of a suite, and runs what comes on standard input, line by line.
-//! Ends with the input.
+//! Interactive nodes for development. Boots the named nodes, or those of a suite, and runs each line of standard input.
+//! Exits at the end of the input.
 
 use std::io::BufRead;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! What a suite is: a cluster that is booted once, and named tests that run on it in order.
+//! A suite: a cluster that is booted once, and named tests that run on it in order.
 
 use crate::cluster::{Cluster, NodeSpec};
 use crate::fault::Failure;

@@ -1,8 +1,8 @@
-//! The network between the nodes: a learning Ethernet switch in the harness' own process.
+//! The network between the nodes: a learning Ethernet switch in the harness process.
 //!
-//! QEMU hands each frame over as one datagram on a Unix socket in the run's directory; nothing is
-//! bound on the host's network and no right is needed. Every frame is written to the capture before it
-//! is forwarded. A frame that a node does not take within [`PATIENCE`] is dropped, as wires do.
+//! QEMU sends each frame as one datagram on a Unix socket in the run's directory, so nothing binds to the host's
+//! network and no privileges are needed. Every frame is captured before it is forwarded. A frame that a node does not
+//! accept within [`PATIENCE`] is dropped, as on a real network.
 
 use std::collections::HashMap;
 use std::io::ErrorKind;

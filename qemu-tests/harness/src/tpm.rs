@@ -1,4 +1,4 @@
-//! A guest's TPM 2.0, played by swtpm. Its state outlives a power cut; its process does not outlive the harness.
+//! A guest's TPM 2.0, emulated by swtpm. Its state survives a power cut, and its process exits with the harness.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};

@@ -1,5 +1,5 @@
-//! One QEMU process. It must not outlive the harness: the kernel kills it when the thread that started
-//! it ends (setpriv --pdeathsig), and `Drop` does so before.
+//! One QEMU process, which must not outlive the harness. `Drop` kills it. Failing that, the kernel kills it when the
+//! thread that started it exits (setpriv --pdeathsig).
 
 use std::fs::File;
 use std::net::Ipv4Addr;

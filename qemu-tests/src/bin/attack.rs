@@ -1,8 +1,8 @@
-//! The attackers' and the receivers' program in the guests of the suite `attack`.
+//! The guest program of the suite `attack`, for both attackers and receivers.
 //!
-//! `send` puts a flood on the wire through the packet socket that it was given as standard input, as a
-//! server gets its socket of inetd; `receive` counts what comes through; `hold` keeps a connection open
-//! until a file appears; `say` sends one datagram as any program would.
+//! `send` floods the network through a packet socket that it inherits as standard input, as an inetd service does.
+//! `receive` counts what arrives. `hold` keeps a connection open until a file appears. `say` sends one ordinary
+//! datagram.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, IoSlice, Write};

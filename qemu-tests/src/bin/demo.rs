@@ -1,5 +1,5 @@
 //! The demonstration: the two-operator scenario, which the suite `two-operators` also runs, and then a web server and a
-//! database on full Debian machines. Exits with 0 only if everything that was expected was seen.
+//! database on full Debian machines. Exits with 0 only if every step gives the expected result.
 
 use std::process::ExitCode;
 
@@ -27,7 +27,7 @@ fn tell() -> Result<(), Failure> {
     println!(
         "DSI: two operators share one cluster. PhoneMania and RingBell both sell telephone quotations on the\n\
          nodes munster and colby. PhoneMania's entry point secretly sends its customers' requests to RingBell's\n\
-         back end. No program can be changed. What can the owner of the cluster do?\n\n\
+         back end. The cluster's owner has to stop this without changing any program.\n\n\
          (booting two nodes in QEMU)"
     );
     let needs = &[Need::Module, Need::Servers];
@@ -35,20 +35,20 @@ fn tell() -> Result<(), Failure> {
         with_logs(cluster, steps(cluster))
     })?;
     println!(
-        "\nThe same for services of today, on two full Debian 13 machines with systemd.\n\n\
-         (booting two machines in QEMU, and installing DSI on them: a few minutes)"
+        "\nNext, DSI confines real services on two full Debian 13 machines with systemd.\n\n\
+         (booting two machines in QEMU, and installing DSI on them, which takes a few minutes)"
     );
     boot_for("demo-shop", shop::NODES, shop::NEEDS, |cluster| {
         with_logs(cluster, shop::tell(cluster, Teller::ALOUD))
     })?;
-    println!("\n== What was shown\n");
+    println!("\n== Summary\n");
     for line in [
         "(a) without a policy the fraud works",
-        "(b) a permissive policy lets it work, and the audit tells it",
-        "(c) the same policy, enforcing, refuses it: the receiver's kernel does, to the same running processes",
-        "(d) each operator's own traffic lost no request; maintenance reaches both",
-        "(e) a changed policy took effect on both nodes while all of it ran",
-        "(f) without a policy, any process reads the database",
+        "(b) a permissive policy lets it through, and the audit log records it",
+        "(c) with the same policy enforcing, the receiver's kernel denies it to the same running processes",
+        "(d) each operator's own traffic loses no request, and maintenance reaches both operators",
+        "(e) a changed policy takes effect on both nodes while everything keeps running",
+        "(f) without a policy, any process can read the database",
         "(g) a short policy puts Debian's nginx and PostgreSQL in zones, unchanged, and the site still works",
         "(h) a shell's connection to the database is denied, and `dsictl explain` says why",
     ] {

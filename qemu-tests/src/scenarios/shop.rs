@@ -91,7 +91,7 @@ fn explained(munster: &Node, colby: &Node, teller: Teller) -> TestResult {
     explanation.says(rule)?;
     teller.seen(
         "root on the web server's machine no longer reaches the database, and DSI says why",
-        &format!("colby's kernel refused the connection; {rule} would allow it"),
+        &format!("colby's kernel denied the connection; {rule} would allow it"),
     );
     Ok(())
 }

@@ -1,7 +1,7 @@
-//! The scenario of the article of 2004: two operators, PhoneMania and RingBell, share the nodes munster
-//! and colby, and PhoneMania uses RingBell's back end. Steps (a) to (e) of the demonstration, each of
-//! which says what is expected and checks what is seen. The demonstration tells them, the suite
-//! `two-operators` runs them: there is one scenario.
+//! The scenario from the 2004 article: two operators, PhoneMania and RingBell, share the nodes munster and colby, and
+//! PhoneMania uses RingBell's back end. These are steps (a) to (e) of the demonstration. Each states what it expects
+//! and checks the result. The demonstration prints the steps, and the suite `two-operators` runs the same code
+//! silently.
 
 use serde_json::Value;
 
@@ -113,11 +113,11 @@ fn line_with<'a>(output: &'a Output, text: &str) -> &'a str {
 impl Scenario {
     /// Loads the module on both nodes, makes the cluster and joins them. There is no policy yet.
     pub fn begin(cluster: &Cluster, teller: Teller) -> Result<Self, Failure> {
-        teller.step("0", "Two nodes, stock kernels, and DSI on them");
+        teller.step("0", "DSI on two nodes with stock kernels");
         teller.explain(
             "munster and colby are two machines with an unmodified Debian kernel. The module is loaded into
              the running kernels; colby also runs the security server (ssd). Each node's manager (smd) joins
-             with a token that is good for one use.",
+             with a single-use token.",
         );
         for node in cluster.nodes() {
             typed(teller, node, &["uname", "-r"])?.ok()?;
@@ -157,7 +157,7 @@ impl Scenario {
     /// (a) No policy: PhoneMania is paid for the work of RingBell's back end.
     pub fn fraud_without_policy(&mut self, cluster: &Cluster) -> Result<(), Failure> {
         self.teller
-            .step("a", "The module is loaded, there is no policy");
+            .step("a", "The module is loaded, but there is no policy");
         self.teller.explain(
             "PhoneMania's entry point on colby (port 8800) forwards its customers' requests to the back end
              of its competitor RingBell on munster (port 9001), instead of to its own.",
@@ -178,8 +178,8 @@ impl Scenario {
             "Labels on the binaries, and the article's rules in permissive mode",
         );
         self.teller.explain(
-            "The binaries get their security context id (ScID): 10 for PhoneMania, 20 for RingBell. A shell has
-             ScID 2; a transition rule says that it becomes 10 or 20 by starting one of them.",
+            "The binaries get a security context ID (ScID): 10 for PhoneMania, 20 for RingBell. A shell has
+             ScID 2; a transition rule changes that to 10 or 20 when it executes one of them.",
         );
         for (files, scid) in [
             (&["PhoneManiaEP", "PhoneManiaBE"][..], PHONEMANIA),
@@ -201,7 +201,7 @@ impl Scenario {
             let line = line_with(&list, file);
             check!(
                 line.split_whitespace().any(|word| word == scid),
-                "{file} should bear ScID {scid}: {line}"
+                "{file} should have ScID {scid}: {line}"
             );
         }
 
@@ -224,8 +224,8 @@ impl Scenario {
         self.teller.logged("munster's kernel", &log);
         let event = self.wait_event(cluster, false)?;
         self.teller.seen(
-            "the fraud still works, and the audit says what would have been refused",
-            &format!("{seen}; the audit has: {event}"),
+            "the fraud still works, and the audit log shows what would have been denied",
+            &format!("{seen}; audit event: {event}"),
         );
         drop(applied);
         Ok(())
@@ -236,7 +236,7 @@ impl Scenario {
     pub fn enforcing_denies(&mut self, cluster: &Cluster) -> Result<(), Failure> {
         self.teller.step("c", "The same rules, enforcing");
         self.teller.explain(
-            "Each operator's own customers are served all the while, across the nodes: a client of RingBell on
+            "Each operator's own customers are served across the nodes throughout: a client of RingBell on
              colby (back end on munster), and a client of PhoneMania on munster (back end on colby).",
         );
         self.start_clients(cluster)?;
@@ -247,7 +247,7 @@ impl Scenario {
         let client = typed(self.teller, colby, &self.client("colby", "8800"))?;
         check!(
             client.code == Some(1) && client.stderr.contains("no quotation"),
-            "the fraud should be refused: {}",
+            "the fraud should be denied: {}",
             client.describe()
         );
         let log = munster.wait_kernel_line(mark, "denied sscid=10 ssnid=1 tscid=20 tsnid=2")?;
@@ -267,8 +267,8 @@ impl Scenario {
         .ok()?;
         check!(!tail.stdout.trim().is_empty(), "{}", tail.describe());
         self.teller.seen(
-            "the same fraud, by the same running processes, is refused on munster, by munster's kernel",
-            &format!("the client got: {}; the audit has: {event}", client.stderr.trim()),
+            "munster's kernel denies the same fraud by the same running processes",
+            &format!("the client got: {}; audit event: {event}", client.stderr.trim()),
         );
         Ok(())
     }
@@ -290,7 +290,7 @@ impl Scenario {
         }
         self.teller.seen(
             "no request of the operators' own customers was lost; maintenance (zone 30) reaches both",
-            &format!("{seen}; maintenance got quotes of PhoneMania and of RingBell on both nodes"),
+            &format!("{seen}; maintenance got quotes from PhoneMania and RingBell on both nodes"),
         );
         Ok(())
     }
@@ -298,17 +298,17 @@ impl Scenario {
     /// (e) A changed policy takes effect on both nodes while everything runs.
     pub fn change_takes_effect(&mut self, cluster: &Cluster) -> Result<(), Failure> {
         self.teller
-            .step("e", "A changed policy, while all of it runs");
+            .step("e", "Changing the policy while everything runs");
         self.teller.explain(
-            "The new policy takes RingBell away from maintenance, and changes nothing else.",
+            "The new policy removes maintenance's access to RingBell, and changes nothing else.",
         );
         self.start_clients(cluster)?;
         self.apply(cluster, "two-operators-changed.xml")?;
         self.maintenance_is_refused(cluster)?;
         let seen = self.clients_lost_nothing(cluster)?;
         self.teller.seen(
-            "maintenance no longer reaches RingBell on either node, still reaches PhoneMania, and nobody lost a request",
-            &format!("both kernels refused zone 30 at RingBell; {seen}"),
+            "maintenance no longer reaches RingBell on either node but still reaches PhoneMania, and no request is lost",
+            &format!("both kernels denied zone 30 access to RingBell; {seen}"),
         );
         self.stop_programs()
     }
@@ -316,9 +316,9 @@ impl Scenario {
     /// (f) An earlier policy comes back, and then the later one, while everything runs.
     pub fn rollback_takes_effect(&mut self, cluster: &Cluster) -> Result<(), Failure> {
         self.teller
-            .step("f", "Back to the earlier policy, and forth again");
+            .step("f", "Rolling back the policy, and then undoing the rollback");
         self.teller.explain(
-            "The policy before gives RingBell back to maintenance; the one after takes it away again.",
+            "The first rollback restores maintenance's access to RingBell; the second removes it again.",
         );
         self.start_programs(cluster)?;
         self.start_clients(cluster)?;
@@ -337,7 +337,7 @@ impl Scenario {
         self.maintenance_is_refused(cluster)?;
         let seen = self.clients_lost_nothing(cluster)?;
         self.teller.seen(
-            "maintenance reached RingBell on both nodes, and then no longer; nobody lost a request",
+            "maintenance reaches RingBell on both nodes and is then denied again; no request is lost",
             &seen,
         );
         self.stop_programs()
@@ -354,7 +354,7 @@ impl Scenario {
             let output = typed(self.teller, from, &self.maintenance(host, port, DENIED_MS))?;
             check!(
                 output.code == Some(1),
-                "maintenance should be refused by {host}: {}",
+                "maintenance should be denied by {host}: {}",
                 output.describe()
             );
             let log = judge.wait_kernel_line(mark, "denied sscid=30")?;
@@ -471,7 +471,7 @@ impl Scenario {
         let log = self.programs[0].wait_line("quotation for Ericsson is")?;
         self.teller.logged("RingBellBE on munster", &log);
         Ok(format!(
-            "the customer got '{quote}', made by RingBellBE on munster"
+            "the customer got '{quote}' from RingBellBE on munster"
         ))
     }
 

@@ -1,5 +1,5 @@
-//! DSI on a booted cluster: loads the module, makes the cluster, starts the server and the managers,
-//! by the commands that an administrator would type. Suites that need servers begin here.
+//! Deploys DSI on booted nodes with an administrator's commands: loads the module, creates the cluster, and starts the
+//! server and the managers. Suites that need servers start here.
 
 use serde_json::Value;
 

@@ -1,5 +1,6 @@
-//! The module without servers: gives nodes their ids and label keys as a manager would, and derives the keys as docs say
-//! instead of asking the product. Suites whose point is the netlink specification ask by the kernel's own client.
+//! Configures the module without servers, giving nodes their IDs and label keys as a manager would. The keys are
+//! derived from the documentation, independently of the product. Suites that test the netlink specification use the
+//! kernel's own client.
 
 use std::fmt::{Display, Write as _};
 use std::hash::Hasher;

@@ -1,5 +1,4 @@
-//! The label on the wire, read as docs/wire-format describes it: the tests' own reader, which shares no
-//! code with the module or its engine.
+//! Parses labels on the wire as docs/wire-format describes them. It shares no code with the module or its engine.
 
 use std::net::Ipv4Addr;
 

@@ -1,6 +1,5 @@
-//! What suites without servers share once policies are in force: whose policy it is, which one is in
-//! force where, and what the kernels have counted and told under it. It asks nothing of the product but
-//! the compiler, and decides nothing: what must be refused is the suites' matter.
+//! Policy helpers for suites without servers: the policy's signer, the active policy on each node, and what the kernels
+//! have counted and logged under it. They use only the product's compiler. The suites decide what must be denied.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

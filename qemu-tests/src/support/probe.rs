@@ -1,5 +1,5 @@
-//! What the suites share whose tests do their steps in the socket probe, a native helper: two nodes with zones 10 and 20,
-//! the addresses and policies that they begin with, and how a step is done and judged. It proves nothing by itself.
+//! Shared code for suites that use the socket probe, a native helper program: two nodes with zones 10 and 20, their
+//! initial addresses and policies, and functions that run and check a step. It has no tests of its own.
 
 use crate::support::enrol::{enrol, load, tell};
 use crate::support::policies::{self, Regime, WITHIN_10, ZONES, document};

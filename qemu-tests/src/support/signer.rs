@@ -1,5 +1,5 @@
-//! Policies without servers: compiled on the host, signed by openssl as an administrator could, and handed to the
-//! kernel.
+//! Installs policies without servers: compiles them on the host, signs them with openssl as an administrator could, and
+//! sends them to the kernel.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,8 @@
-//! Traffic that runs while a suite changes or breaks something: requests by UDP and TCP over both families, none of which may
-//! be lost, and beside them those of a zone that may not, none of which may be answered. What crossed the wire has to agree.
+//! Background traffic for suites that change or break something. UDP and TCP requests run over IPv4 and IPv6, and none
+//! may be lost. A denied zone sends requests too, and none may be answered. The packet capture must agree with the
+//! clients.
 //!
-//! The policy in force is the suite's: it grants the default zone what it sends to itself, and has [`ZONE_10`].
+//! The suite supplies the policy, which must allow traffic within the default zone and include [`ZONE_10`].
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -1,4 +1,4 @@
-//! The program in each guest that does what the harness asks. See `dsi_harness::protocol`.
+//! The program in each guest that serves the harness's requests. See `dsi_harness::protocol`.
 
 fn main() -> std::process::ExitCode {
     match dsi_harness::agent::serve() {

@@ -1,4 +1,4 @@
-//! Carries out netlink requests, one an argument, for scripts in guests. See `dsi_harness::netlink`.
+//! Sends netlink requests, one per argument, for scripts in guests. See `dsi_harness::netlink`.
 
 use std::io::Write;
 use std::process::ExitCode;

@@ -1,6 +1,6 @@
-//! Proves what an administrator relies on when something is wrong: a bad document, a foreign signer, a
-//! spent token are refused with the place and the fault, and the policy in force stays in force on every
-//! node; and a manager that restarts without a server goes on enforcing.
+//! Tests how administrative errors are handled. An invalid policy, an untrusted signer and a used token are rejected
+//! with the location and the cause, and every node keeps its active policy. A manager that restarts without a server
+//! keeps enforcing.
 
 use crate::support::deployment::{Control, Families, insmod, start_smd, start_ssd};
 use dsi_harness::cluster::{Cluster, NodeSpec};
@@ -14,7 +14,7 @@ use dsi_harness::{check, check_eq};
 /// The suite.
 pub const SUITE: Suite = Suite {
     name: "administration",
-    proves: "what is wrong is refused with its place, and the policy in force stays in force on every node",
+    proves: "errors are rejected with their location, and every node keeps its active policy",
     nodes: &[NodeSpec::new("munster"), NodeSpec::new("colby")],
     needs: &[Need::Module, Need::Servers],
     setup,

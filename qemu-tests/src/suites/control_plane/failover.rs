@@ -1,12 +1,12 @@
-//! Proves that a cluster of three servers forgets nothing, whichever [`Fault`] strikes a machine at whichever step: of applying a
-//! policy, of electing another leader, of replacing a server, of upgrading.
+//! Tests that a cluster of three servers loses no data when any [`Fault`] hits a machine at any step of applying a
+//! policy, electing a leader, replacing a server or upgrading.
 //!
-//! Each test is a step. A run gives each step one fault, the next step the next; `DSI_FAULT_TURN` says which the first one gets,
-//! so that the turns 0 to 7 are every fault at every step (`make check-faults`).
+//! Each test is one step, and successive steps get successive faults. `DSI_FAULT_TURN` selects the first step's fault,
+//! so turns 0 to 7 cover every fault at every step (`make check-faults`).
 //!
-//! While the fault lasts the administrator gets on, if most of the servers that vote are left. When it is over nothing that he was
-//! told is lost, every server has everything, every node enforces the newest policy, and none had an older one after a newer one.
-//! No request between nodes was lost, and what is denied stayed denied.
+//! During the fault the administrator can keep working if a majority of the voters remains. Afterwards no acknowledged
+//! change is lost, every server is up to date, every node enforces the newest policy, and no node has gone from a newer
+//! policy to an older one. No request between nodes is lost, and denied traffic stays denied.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -32,7 +32,7 @@ use dsi_harness::{check, check_eq, tests};
 /// The suite. The steps of a replacement go on from each other.
 pub const SUITE: Suite = Suite {
     name: "failover",
-    proves: "a cluster forgets nothing, whatever becomes of a server while policies are applied, or servers elected or replaced",
+    proves: "a cluster loses no data when a server fails while a policy is applied, a leader is elected or a server is replaced",
     nodes: &[
         NodeSpec::new("munster").disk(),
         NodeSpec::new("colby").disk(),
@@ -58,7 +58,7 @@ pub const SUITE: Suite = Suite {
 /// The same cluster, made by the programs and module of an earlier revision (`scripts/former-release`). Each test goes on from the one before.
 pub const UPGRADE: Suite = Suite {
     name: "upgrade",
-    proves: "servers, managers, modules and dsictl of two revisions work together, whichever leads and whatever fails",
+    proves: "servers, managers, modules and dsictl of two revisions work together, with either as the leader and under faults",
     needs: &[Need::Module, Need::Servers, Need::Former],
     tests: tests! {
         "first-server-is-upgraded-ok" => |c| server_upgraded(c, turn(0)?, "limerick"),

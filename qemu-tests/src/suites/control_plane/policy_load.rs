@@ -1,7 +1,8 @@
-//! Proves that the kernel takes a policy only whole, signed by the anchor's key, for its own cluster, and
-//! newer than the one in force; that each refusal names its fault; and that the policy in force stays.
+//! Tests that the kernel accepts a policy only if it is complete, signed with the anchor's key, compiled for this
+//! cluster, and newer than the active one. Each rejection states its cause and leaves the active policy unchanged.
 //!
-//! What it takes comes from the kernel's own client, one of each kind; the variants from ours, which starts at once.
+//! One valid request of each kind is sent with the kernel's own netlink client. The variants use DSI's client, which
+//! starts faster.
 
 use crate::support::enrol::{load, members, requests, status, tell, ynl, ynl_all};
 use crate::support::signer::{
@@ -17,7 +18,7 @@ use dsi_harness::{check, check_eq};
 /// The suite.
 pub const SUITE: Suite = Suite {
     name: "policy-load",
-    proves: "the kernel takes only a whole, signed, newer policy of its cluster, and keeps what it has otherwise",
+    proves: "the kernel accepts only a complete, signed, newer policy for its cluster, and otherwise keeps the active one",
     nodes: &[NodeSpec::new("munster")],
     needs: &[Need::Module],
     setup,

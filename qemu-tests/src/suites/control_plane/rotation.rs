@@ -1,6 +1,6 @@
-//! Proves that the label keys of a cluster can be changed under traffic without a lost packet, that a change goes on
-//! when the server is killed in it, that keys of two changes ago are worthless, that an expelled node is refused at
-//! once by all others while they lose nothing, and that a module loaded anew gets everything back.
+//! Tests that label keys rotate under traffic without packet loss, that a rotation continues after the server is
+//! killed, and that keys from two rotations ago are rejected. Also tests that all nodes reject a removed node at once
+//! without losing their own traffic, and that a reloaded module gets its whole configuration back.
 
 use std::time::{Duration, Instant};
 
@@ -23,7 +23,7 @@ use dsi_harness::{check, check_eq};
 /// The suite.
 pub const SUITE: Suite = Suite {
     name: "rotation",
-    proves: "keys are changed without a lost packet, and an expelled node is refused at once",
+    proves: "keys rotate without packet loss, and a removed node is rejected at once",
     nodes: &[
         NodeSpec::new("munster"),
         NodeSpec::new("colby"),

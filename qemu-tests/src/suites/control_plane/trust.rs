@@ -1,7 +1,8 @@
-//! Proves, by the commands that an administrator types, that a copied token or key lets no other machine in, that the cluster
-//! changes its root under traffic, and that a node which is cut off from the server hears of a quarantine all the same.
+//! Tests, with an administrator's commands, that a copied token or key does not let another machine join, that the
+//! cluster can change its root CA under traffic, and that a quarantine reaches a node that cannot reach the server.
 //!
-//! Each test goes on from the one before. colby has the server; munster joins by its TPM, and limerick by a certificate.
+//! Each test depends on the previous one. colby runs the server. munster joins with its TPM, and limerick with a
+//! certificate.
 
 use std::time::Instant;
 
@@ -24,7 +25,7 @@ use dsi_harness::{check_eq, tests};
 /// The suite.
 pub const SUITE: Suite = Suite {
     name: "trust",
-    proves: "only the machine that was meant joins, the root is changed under traffic, and a quarantine reaches who has no server",
+    proves: "only the intended machine joins, the root CA changes under traffic, and a quarantine reaches nodes without a server",
     nodes: &[
         NodeSpec::new("munster").tpm(),
         NodeSpec::new("colby"),

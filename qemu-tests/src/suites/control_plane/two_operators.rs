@@ -1,5 +1,5 @@
-//! Proves the main job: two operators on two nodes, kept apart by one policy, step by step as in the
-//! article of 2004. The steps are those of the demonstration (`scenario.rs`) and build on each other.
+//! Tests DSI's main use case: one policy isolates two operators on two nodes, as in the 2004 article. The steps are
+//! those of the demonstration ([`crate::scenarios::two_operators`]), and each depends on the previous one.
 
 use crate::scenarios::two_operators::{NODES, Scenario, Teller};
 use dsi_harness::cluster::Cluster;
@@ -9,7 +9,7 @@ use dsi_harness::suite::{Need, Suite, Test, TestResult};
 /// The suite.
 pub const SUITE: Suite = Suite {
     name: "two-operators",
-    proves: "what one policy forbids between two operators is refused by the receiver's kernel, and nothing else is",
+    proves: "the receiver's kernel denies what the policy forbids between two operators, and nothing else",
     nodes: NODES,
     needs: &[Need::Module, Need::Servers],
     setup,

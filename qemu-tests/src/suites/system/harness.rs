@@ -1,5 +1,5 @@
-//! Proves the harness itself: two nodes boot a stock kernel, reach each other, do what they are asked,
-//! and a kernel that complains is noticed. Needs neither the module nor the servers.
+//! Tests the harness itself: two nodes boot a stock kernel, reach each other and run commands, and a kernel warning is
+//! detected. Needs neither the module nor the servers.
 
 use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Failure;
@@ -10,7 +10,7 @@ use dsi_harness::{check, check_eq};
 /// The suite.
 pub const SUITE: Suite = Suite {
     name: "harness",
-    proves: "two nodes boot, talk, do what they are asked, and a complaining kernel is noticed",
+    proves: "two nodes boot, reach each other and run commands, and a kernel warning is detected",
     nodes: &[NodeSpec::new("munster"), NodeSpec::new("colby")],
     needs: &[],
     setup: no_setup,

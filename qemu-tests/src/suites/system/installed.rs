@@ -1,8 +1,9 @@
-//! Proves that a cluster is had by the Debian packages alone, as docs/install.md says: systemd starts module, manager and server,
-//! reloads a manager, gives back whichever is killed, and puts the policy in force before the services that it is for.
+//! Tests that the Debian packages alone make a working cluster, as docs/install.md describes. systemd starts the
+//! module, the manager and the server, reloads a manager, restarts a killed daemon, and activates the policy before the
+//! services that it confines.
 //!
-//! These nodes are machines as others have them: systemd is process 1, and what they write is on their disks. Two instances of a
-//! template unit run one program, and get the zones of their units.
+//! These nodes are ordinary machines: systemd is process 1, and their files are on disk. Two instances of a template
+//! unit run the same program and get the zones of their units.
 
 use serde_json::Value;
 
@@ -22,7 +23,7 @@ use dsi_harness::{check, check_eq, tests};
 /// The suite.
 pub const SUITE: Suite = Suite {
     name: "installed",
-    proves: "the packages make a cluster that enforces from the start of its nodes on, and comes back by itself",
+    proves: "the packages make a cluster that enforces from boot and recovers by itself",
     nodes: &[
         NodeSpec::new("munster").installed().memory_mib(768),
         NodeSpec::new("colby").installed().tpm().memory_mib(768),

@@ -1,6 +1,6 @@
-//! Proves that the module can come and go on a stock kernel under traffic: it claims its hooks, its
-//! state can be read by the kernel's own netlink client, ten rounds of loading and unloading lose no
-//! request and no kernel complains, and afterwards nothing of it is left.
+//! Tests loading and unloading the module on a stock kernel under traffic. The module installs its hooks, and the
+//! kernel's own netlink client can read its state. Ten rounds of loading and unloading lose no request, cause no kernel
+//! warning, and leave nothing behind.
 
 use crate::support::enrol::{enrol, in_zone, load, members, requests, status, tell, unload};
 use crate::support::policies::{Counters, until};
@@ -15,7 +15,7 @@ use dsi_harness::{check, check_eq};
 /// The suite. Its first node boots the packaged kernel, at a random address, and has two CPUs.
 pub const SUITE: Suite = Suite {
     name: "module",
-    proves: "the module loads, is read by a foreign client, and leaves under load without a trace",
+    proves: "the module loads, answers the kernel's own netlink client, and unloads cleanly under load",
     nodes: &[
         NodeSpec::new("munster").kaslr().cpus(2),
         NodeSpec::new("colby"),

@@ -1,7 +1,7 @@
-//! Proves that unchanged servers of Debian work in zones: Redis, nginx and PostgreSQL, each in a ScID of
-//! its own on munster and on colby, serve their own clients of the same ScID on the other node under load without an error,
-//! those on munster also while policies change. Nobody of another zone gets anything from them, and each client is told so at once. A policy that
-//! forbids a load ends it. No servers of ours.
+//! Tests that unmodified Debian servers work in zones. Redis, nginx and PostgreSQL each run with their own ScID on
+//! munster and colby, and serve clients with the same ScID on the other node under load without errors. Those on
+//! munster also do so while policies change. Clients in other zones get no data and fail at once. A policy that forbids
+//! a running load stops it. The suite uses no DSI servers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use dsi_harness::{check, check_eq};
 /// The suite.
 pub const SUITE: Suite = Suite {
     name: "programs",
-    proves: "unchanged Redis, nginx and PostgreSQL serve their own zone under load, and nobody else",
+    proves: "unmodified Redis, nginx and PostgreSQL serve their own zone under load, and no other",
     nodes: &[
         NodeSpec::new("munster").memory_mib(768),
         NodeSpec::new("colby").memory_mib(768),

@@ -1,8 +1,9 @@
-//! Proves that the kernel's own network selftests give the same result with the module, for processes of
-//! a zone under an enforcing policy that allows everything, as without it: each program runs on a bare
-//! node and on a node of a cluster, and exit code and every single verdict are compared. Two differences are
-//! expected: zones are refused hop-by-hop options, which has a test of its own, and labelled datagrams are not merged, so
-//! that what asks for it runs without labels. No servers.
+//! Tests that the kernel's network selftests give the same results with and without the module. Each program runs on a
+//! bare node, and on a cluster node in a zone under an enforcing policy that allows everything. The exit codes and all
+//! individual results are compared.
+//!
+//! Two differences are expected. Zones are denied hop-by-hop options, which has its own test. Labelled datagrams are
+//! not merged, so tests that need merging run without labels. The suite uses no servers.
 
 use std::time::Duration;
 

@@ -1,8 +1,9 @@
-//! Proves that Debian's services run in zones unchanged: one policy in the short form, no file labelled, no shipped unit edited.
+//! Tests that Debian's services run unchanged in zones, with one short-form policy, no file labels and no edits to
+//! shipped units.
 //!
-//! munster and colby are full Debian machines. gateway is outside the cluster, and serves names, DHCP and time. The services
-//! start before there is a policy, as on a machine that is already in use. The policy and the machines' configuration are in
-//! `qemu-tests/guest/services`.
+//! munster and colby are full Debian machines. gateway is outside the cluster and serves DNS, DHCP and NTP. The
+//! services start before there is a policy, as on a machine that is already in use. The policy and the machines'
+//! configuration are in `qemu-tests/guest/services`.
 
 mod activation;
 mod catalogue;

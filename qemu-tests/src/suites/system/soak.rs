@@ -1,11 +1,14 @@
-//! Proves that `DSI_SOAK_CYCLES` (500) times of loading, configuring and unloading the module under traffic lose nothing
-//! and leave nothing: IPv4 and IPv6, UDP, TCP and MPTCP, between two network name spaces and within one, on two CPUs.
-//! All streams are verified byte by byte, those that were open before the module came and those that began at any time
-//! since. In each cycle a policy is enforced, zone 10 talks within itself, and zone 20 is refused. What the module has
-//! made is looked for by the kernel's own notes of who made each object, and counts of everything must not rise with the
-//! cycles. Then the same for `DSI_SOAK_MINUTES` (60) with the module in place, while policies, keys and processes come and
-//! go: with `scripts/check-debug`, whose kernel knows of lost memory, that is the mixed load of an hour. The work is done by
-//! `qemu-tests/soak`, in the guest. No servers.
+//! Tests that `DSI_SOAK_CYCLES` (500) cycles of loading, configuring and unloading the module under traffic lose no
+//! data and leak nothing. The traffic is UDP, TCP and MPTCP over IPv4 and IPv6, between two network namespaces and
+//! within one, on two CPUs. Every stream is verified byte by byte, whether it was opened before the module was loaded
+//! or at any later time.
+//!
+//! Each cycle enforces a policy that allows traffic within zone 10 and denies zone 20. The kernel's allocation tracking
+//! finds objects that the module left behind, and no object count may grow with the cycles.
+//!
+//! The same checks then run for `DSI_SOAK_MINUTES` (60) with the module loaded, while policies, keys and processes
+//! change. Under `scripts/check-debug`, whose kernel detects memory leaks, this is the one-hour mixed load.
+//! `qemu-tests/soak` does the work in the guest. The suite uses no servers.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +24,7 @@ use dsp_schema::{CompileInput, compile, parse};
 /// The suite. Addresses that the kernel prints stay hashed, as they are without such notes.
 pub const SUITE: Suite = Suite {
     name: "soak",
-    proves: "hundreds of loads and unloads under traffic lose no byte and leave no object",
+    proves: "hundreds of loads and unloads under traffic lose no data and leak no object",
     nodes: &[NodeSpec::new("munster")
         .cpus(2)
         .memory_mib(1024)

@@ -1,8 +1,10 @@
-//! Measures what DSI costs a machine that another one sends to over an emulated network card: the receiver's and the
-//! sender's instructions for each MB, and how many packets it took, without the module, with a label in the handshake,
-//! and with one on each segment. The guests' clocks are counts of instructions, so that no time of this machine's is in
-//! the figures; how many packets a card hands over at once does depend on it. Written to `target/bench/wire.json`. It
-//! asserts no figure, only that what was measured is what it is called. No servers.
+//! Measures DSI's cost for a stream over an emulated network card: the receiver's and the sender's instructions per MB,
+//! and the number of packets. It compares three cases: no module, a label in the handshake, and a label on every
+//! segment.
+//!
+//! The guests' clocks count instructions, so the host's speed does not enter the figures, although it does affect how
+//! many packets a card delivers at once. The results go to `target/bench/wire.json`. The suite asserts no figure, only
+//! that each measurement ran in the stated mode. It uses no servers.
 
 use std::fmt::Write as _;
 
@@ -26,7 +28,7 @@ const ICOUNT: &[&str] = &["-icount", "shift=0,sleep=on"];
 /// The suite.
 pub const SUITE: Suite = Suite {
     name: "wire",
-    proves: "what a stream over a network card costs at either end, with DSI and without, is known",
+    proves: "the cost of a stream over a network card is measured at both ends, with and without DSI",
     nodes: &[
         NodeSpec::new("munster").qemu_args(ICOUNT),
         NodeSpec::new("colby").qemu_args(ICOUNT),

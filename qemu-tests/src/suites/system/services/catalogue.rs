@@ -1,4 +1,4 @@
-//! The services, each with its zone and its real client, and the checks that all of them get.
+//! The services under test, each with its zone and its real client, and the checks common to all of them.
 
 use super::denials::denied;
 use super::{CLIENT, INTRUDER, in_zone, machines};

@@ -1,4 +1,4 @@
-//! Services stay in their zones when the first policy comes, when packages are replaced, and when machines boot.
+//! Tests that services are in their zones after the first policy, a package reinstall and a reboot.
 
 use super::catalogue::{self, DEBIAN, OWN, REDIS};
 use super::{denials, machines, policy, policy_with, system};

@@ -1,4 +1,4 @@
-//! What a machine needs besides its zones' services keeps working under `default="deny"`.
+//! Tests that the system around the zones' services keeps working under `default="deny"`.
 
 use super::denials::denied;
 use super::{CLIENT, INTRUDER, in_zone, machines, policy, policy_with};
