@@ -7,6 +7,11 @@
 macro_rules! entries {
     ($($(#[$meta:meta])* fn $name:ident($($arg:ident: $ty:ty),* $(,)?) $(-> $ret:ty)? $body:block)*) => {$(
         $(#[$meta])*
+        ///
+        /// # Safety
+        ///
+        /// Only the kernel or the shim may call it, with the arguments and in the context of its
+        /// declaration in the shim.
         #[no_mangle]
         unsafe extern "C" fn $name($($arg: $ty),*) $(-> $ret)? $body
         const _: unsafe extern "C" fn($($ty),*) $(-> $ret)? = bindings::$name;

@@ -33,10 +33,8 @@ unsafe fn on_device(file: *const bindings::file, hook: &'static str) -> c_int {
 /// `name` is a NUL-terminated string.
 unsafe fn on_attribute(name: *const c_char) -> c_int {
     // SAFETY: by the caller's promise.
-    errno(
-        option::attribute(unsafe { CStr::from_char_ptr(name) }),
-        EPERM,
-    )
+    let name = unsafe { CStr::from_char_ptr(name) };
+    errno(option::attribute(name), EPERM)
 }
 
 entries! {

@@ -56,7 +56,7 @@ fn answer(result: Result<(), Refusal>, command: &str, fault: &mut dsm_nl_fault) 
     let text = Text::<{ bindings::DSM_NL_TEXT as usize - 1 }>::of(&refusal);
     fault.attr = refusal.attribute();
     for (to, from) in fault.text.iter_mut().zip(text.as_bytes()) {
-        *to = *from as _;
+        *to = *from;
     }
     let whole = Text::<160>::of(&refusal);
     pr_warn!("{command} refused: {}\n", whole.as_str());
@@ -183,8 +183,10 @@ entries! {
         let (request, fault) = unsafe { (&*request, &mut *fault) };
         let node = netlink::NodeRequest {
             snid: number(&request.snid),
-            // SAFETY: as promised.
-            addresses: core::array::from_fn(|i| unsafe { bytes(&request.address[i]) }),
+            addresses: core::array::from_fn(|i| {
+                // SAFETY: as promised.
+                unsafe { bytes(&request.address[i]) }
+            }),
             count: request.n_addresses,
             key_epoch: number(&request.key_epoch),
             // SAFETY: as promised.

@@ -13,6 +13,9 @@ extern "C" fn dsm_addrs_on_change(address: u32, here: bool) {
 }
 const _: unsafe extern "C" fn(u32, bool) = bindings::dsm_addrs_on_change;
 
+/// # Safety
+///
+/// `addresses` points to `count` addresses for the duration of the call.
 #[no_mangle]
 unsafe extern "C" fn dsm_addrs_on_change6(addresses: *const [u8; 16], count: usize) {
     let addresses = if count == 0 {

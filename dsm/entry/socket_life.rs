@@ -62,9 +62,8 @@ entries! {
     ) {
         // SAFETY: the socket has just been made and is not shown to anybody yet.
         if let Some(child) = unsafe { mediated(newsk) } {
-            // SAFETY: the request is that of the socket, and lives while the hook runs.
             let mut from = [0; 16];
-            // SAFETY: as above; there is room for 16 bytes.
+            // SAFETY: the request is the socket's and lives while the hook runs; `from` has 16 bytes.
             let len = unsafe { bindings::dsm_request_peer(newsk, req, from.as_mut_ptr()) };
             let [a, b, c, d, ..] = from;
             let from = match len {
