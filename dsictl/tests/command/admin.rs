@@ -185,7 +185,9 @@ fn a_removed_administrator_is_cut_off_and_nobody_comes_in_by_his_tokens() {
     let _other = Administrator::join(&world, "bert", "read");
     let former = bert.dsictl(&["node", "list"]).ends(5);
     assert!(
-        former.stderr.contains("does not match the key registered for administrator"),
+        former
+            .stderr
+            .contains("does not match the key registered for administrator"),
         "{former:?}"
     );
 }
@@ -195,7 +197,9 @@ fn the_last_who_can_administer_the_others_stays() {
     let world = World::start();
     let alone = world.dsictl(&["admin", "remove", "admin"]).ends(1);
     assert!(
-        alone.stderr.contains("the only administrator with the role"),
+        alone
+            .stderr
+            .contains("the only administrator with the role"),
         "{alone:?}"
     );
     world

@@ -214,7 +214,11 @@ fn nodes_with_newer_policies_than_the_server_are_passed_by_force_only_and_never_
     let run = world.dsictl(&apply).ends(1);
     assert!(run.stderr.contains("newest policy is 1"), "{run:?}");
     assert!(run.stderr.contains("colby (policy 9, 8 ahead)"), "{run:?}");
-    assert!(run.stderr.contains("from the nodes' version with policy 10"), "{run:?}");
+    assert!(
+        run.stderr
+            .contains("from the nodes' version with policy 10"),
+        "{run:?}"
+    );
     let run = world.dsictl(&[&apply[..], &["--force"]].concat()).ends(0);
     let all = "policy 10 is active on 1 of 1 connected nodes";
     assert!(run.stdout.contains(all), "{run:?}");
@@ -317,7 +321,8 @@ fn quorum_is_enough_and_names_the_others() {
     drop(munster);
     let run = apply("51%").ends(1);
     assert!(
-        run.stderr.contains("of the 2 nodes that the quorum requires")
+        run.stderr
+            .contains("of the 2 nodes that the quorum requires")
             && run.stdout.contains("after reconnecting: munster"),
         "{run:?}"
     );

@@ -90,7 +90,9 @@ fn a_refusal_is_explained_by_the_policy_of_then_and_asked_of_the_newest() {
     world.dsictl(&["policy", "apply", &example]).ends(0);
     let unknown = world.dsictl(&["explain", "2-0badcafe-7"]).ends(1);
     assert!(
-        unknown.stderr.contains("audit event `2-0badcafe-7` not found")
+        unknown
+            .stderr
+            .contains("audit event `2-0badcafe-7` not found")
             && unknown.stderr.contains("audit tail --replay"),
         "{unknown:?}"
     );
@@ -220,7 +222,10 @@ fn rules_are_learned_of_the_servers_events_and_of_files() {
     let told = world
         .dsictl(&["explain", "2-0badcafe-1", "--policy", &file("learned.xml")])
         .ends(0);
-    assert!(told.stdout.contains("would allow it: allowed by"), "{told:?}");
+    assert!(
+        told.stdout.contains("would allow it: allowed by"),
+        "{told:?}"
+    );
 
     fs::write(file("broken"), format!("{}nonsense\n", tail.stdout)).unwrap();
     let run = dsictl(&["policy", "learn", "--policy", &example, &file("broken")]).ends(2);

@@ -249,8 +249,7 @@ fn a_policy_of_several_files_is_read_from_beside_its_main_document() {
     fs::remove_file(path("ringbell.xml")).unwrap();
     let run = validate().ends(4);
     assert!(
-        run.stderr
-            .contains("included file ringbell.xml not found"),
+        run.stderr.contains("included file ringbell.xml not found"),
         "{run:?}"
     );
     let elsewhere = tempfile::tempdir().unwrap();
@@ -258,7 +257,10 @@ fn a_policy_of_several_files_is_read_from_beside_its_main_document() {
     fs::write(&other, &ringbell).unwrap();
     std::os::unix::fs::symlink(&other, path("ringbell.xml")).unwrap();
     let run = validate().ends(4);
-    assert!(run.stderr.contains("a file outside the directory"), "{run:?}");
+    assert!(
+        run.stderr.contains("a file outside the directory"),
+        "{run:?}"
+    );
     fs::remove_file(path("ringbell.xml")).unwrap();
     fs::write(path("other.xml"), &ringbell).unwrap();
     std::os::unix::fs::symlink("other.xml", path("ringbell.xml")).unwrap();

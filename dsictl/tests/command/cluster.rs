@@ -41,7 +41,8 @@ fn keys_are_changed_step_by_step_and_who_holds_it_up_is_named() {
         "{status:?}"
     );
     let run = world.poll(&["key", "rotate"], |run| {
-        run.stderr.contains("do not have the new keys yet: limerick;")
+        run.stderr
+            .contains("do not have the new keys yet: limerick;")
     });
     for word in ["in progress", "limerick", "dsictl node remove", "--force"] {
         assert!(run.stderr.contains(word), "{word}: {run:?}");
@@ -51,7 +52,9 @@ fn keys_are_changed_step_by_step_and_who_holds_it_up_is_named() {
     world.poll(&["--json", "status"], |run| {
         run.json()["key_epoch"] == 4 && run.json()["connected"] == 2
     });
-    let run = world.poll(&["key", "rotate"], |run| !run.stderr.contains("in progress"));
+    let run = world.poll(&["key", "rotate"], |run| {
+        !run.stderr.contains("in progress")
+    });
     for word in [
         "older than epoch 4",
         "limerick",

@@ -17,6 +17,7 @@ mod lockout;
 mod nodes;
 mod pkcs11;
 mod queries;
+mod released;
 mod rollback;
 mod signer;
 mod text;

@@ -96,7 +96,10 @@ fn a_node_is_numbered_before_it_joins_and_its_token_stays_private() {
 
     // Its certificate binds the number now.
     let run = world.dsictl(&["node", "set-id", "colby", "78"]).ends(1);
-    assert!(run.stderr.contains("its certificate is bound to SnID 77"), "{run:?}");
+    assert!(
+        run.stderr.contains("its certificate is bound to SnID 77"),
+        "{run:?}"
+    );
     world.dsictl(&["node", "set-id", "nowhere", "78"]).ends(1);
     drop(manager);
 }

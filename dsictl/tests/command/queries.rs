@@ -236,8 +236,7 @@ fn hosting_is_asked_before_the_permission() {
         |question: &[&str]| dsictl(&[&["policy", "can", "--policy", &file], question].concat());
     let run = ask(&["ringbell@munster", "network:send", "ringbell@9"]).ends(0);
     assert!(
-        run.stdout
-            .contains("may host ringbell by hosting \"home\""),
+        run.stdout.contains("may host ringbell by hosting \"home\""),
         "{run:?}"
     );
     let run = ask(&["ringbell@9", "network:send", "ringbell@munster"]).ends(1);
@@ -273,7 +272,10 @@ fn a_question_that_is_none_ends_with_2_and_says_where() {
     }
     for (question, fault) in [
         (&["shop", "connect"][..], "the object is missing"),
-        (&["1", "connect", "shop"], "ScID 1 is reserved for management"),
+        (
+            &["1", "connect", "shop"],
+            "ScID 1 is reserved for management",
+        ),
         (&["7", "connect", "shop"], "ScID 7 is not declared"),
         (
             &["outside", "connect", "outside"],

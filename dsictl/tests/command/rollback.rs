@@ -44,7 +44,8 @@ fn an_earlier_policy_comes_back_under_the_next_version() {
 
     let run = world.dsictl(&["policy", "rollback"]).ends(0);
     assert!(
-        run.stdout.starts_with("rolling back to version 1, applied 20"),
+        run.stdout
+            .starts_with("rolling back to version 1, applied 20"),
         "{run:?}"
     );
     for said in [
@@ -120,7 +121,10 @@ fn an_earlier_policy_comes_back_under_the_next_version() {
     );
     // Versions 5 and 4 say the same: neither is what comes before.
     let run = world.dsictl(&["policy", "rollback"]).ends(0);
-    assert!(run.stdout.starts_with("rolling back to version 3, "), "{run:?}");
+    assert!(
+        run.stdout.starts_with("rolling back to version 3, "),
+        "{run:?}"
+    );
 
     let none = world.dsictl(&["policy", "rollback", "99"]).ends(1);
     assert!(
@@ -358,7 +362,10 @@ fn a_policy_that_has_to_be_confirmed_waits_and_stays_once_it_is() {
     world.dsictl(&["policy", "confirm"]).ends(1);
     // What comes before 4 is neither 2, which says the same, nor 3, which never was in force.
     let run = world.dsictl(&["policy", "rollback"]).ends(0);
-    assert!(run.stdout.starts_with("rolling back to version 1, "), "{run:?}");
+    assert!(
+        run.stdout.starts_with("rolling back to version 1, "),
+        "{run:?}"
+    );
     assert!(
         run.stdout.contains("policy 5 is active on 1 of 1"),
         "{run:?}"
@@ -448,8 +455,7 @@ fn a_policy_that_is_not_confirmed_is_taken_back() {
         ])
         .ends(0);
     assert!(
-        run.stdout
-            .contains("policy 4 must be confirmed within 1s"),
+        run.stdout.contains("policy 4 must be confirmed within 1s"),
         "{run:?}"
     );
     world.poll(&["--json", "status"], |run| {

@@ -296,7 +296,10 @@ fn nothing_is_signed_that_the_signer_is_not_shown() {
         };
         fs::write(&file, forged.encode_to_vec()).unwrap();
         let run = bert.dsictl(&["policy", "sign", &file]).ends(1);
-        says(&run, "the rollback policy does not match the active policy, or");
+        says(
+            &run,
+            "the rollback policy does not match the active policy, or",
+        );
         assert_eq!(fs::read(&file).unwrap(), forged.encode_to_vec());
     }
 

@@ -1,7 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Released gRPC routes, fields and enum values keep their names, numbers and types.
+//!
+//! To add those of a release, run this test with `DSI_RECORD_PROTO` set to that release's `proto` directory.
 
 use std::collections::BTreeSet;
+use std::{env, fs};
 
 use protox::Compiler;
 
@@ -56,23 +59,20 @@ fn contract(directory: &str) -> BTreeSet<String> {
 
 #[test]
 fn released_routes_and_fields_are_unchanged() {
-    if let Ok(d) = std::env::var("WRITE_FROM") {
-        std::fs::write(
-            format!("{REPOSITORY}/lib/reference/released/grpc.txt"),
-            contract(&d)
-                .into_iter()
-                .map(|l| l + "\n")
-                .collect::<String>(),
-        )
-        .unwrap();
-        return;
-    } // TEMP
-    let current = contract(&format!("{REPOSITORY}/proto"));
-    let released = include_str!("../../released/grpc.txt");
-    assert!(released.contains("/dsi.v1."));
-    let missing: Vec<&str> = released
-        .lines()
-        .filter(|line| !current.contains(*line))
-        .collect();
+    let path = format!("{REPOSITORY}/lib/reference/released/grpc.txt");
+    let read = || -> BTreeSet<String> {
+        fs::read_to_string(&path)
+            .unwrap()
+            .lines()
+            .map(str::to_owned)
+            .collect()
+    };
+    if let Ok(directory) = env::var("DSI_RECORD_PROTO") {
+        let lines: Vec<String> = (&read() | &contract(&directory)).into_iter().collect();
+        fs::write(&path, lines.join("\n") + "\n").unwrap();
+    }
+    let released = read();
+    assert!(released.iter().any(|line| line.starts_with("/dsi.v1.")));
+    let missing = &released - &contract(&format!("{REPOSITORY}/proto"));
     assert!(missing.is_empty(), "changed or removed: {missing:#?}");
 }
