@@ -169,8 +169,8 @@ fn note_unmapped(address: IpAddr, peer: IpAddr) {
     let period = audit::seconds() / PERIOD;
     if UNMAPPED.swap(period, Ordering::Relaxed) != period {
         pr_notice!(
-            "{} is not in the node map, so it and the node of {} treat each other as outside: it is behind NAT, or \
-             missing from the node map\n",
+            "{} is not in the node map, so its traffic with {} is treated as outside: it is behind NAT, or \
+             its node did not register it\n",
             Text::<45>::of(&address).as_str(),
             Text::<45>::of(&peer).as_str()
         );

@@ -463,7 +463,7 @@ mod tests {
             ..Denial::default()
         };
         let explained = explain_by(POLICY, lost);
-        assert!(explained.allow.is_none() && text(&explained).contains("no refusal"));
+        assert!(explained.allow.is_none() && text(&explained).contains("not a denial"));
     }
 
     #[test]

@@ -268,7 +268,10 @@ impl Scenario {
         check!(!tail.stdout.trim().is_empty(), "{}", tail.describe());
         self.teller.seen(
             "munster's kernel denies the same fraud by the same running processes",
-            &format!("the client got: {}; audit event: {event}", client.stderr.trim()),
+            &format!(
+                "the client got: {}; audit event: {event}",
+                client.stderr.trim()
+            ),
         );
         Ok(())
     }
@@ -315,8 +318,10 @@ impl Scenario {
 
     /// (f) An earlier policy comes back, and then the later one, while everything runs.
     pub fn rollback_takes_effect(&mut self, cluster: &Cluster) -> Result<(), Failure> {
-        self.teller
-            .step("f", "Rolling back the policy, and then undoing the rollback");
+        self.teller.step(
+            "f",
+            "Rolling back the policy, and then undoing the rollback",
+        );
         self.teller.explain(
             "The first rollback restores maintenance's access to RingBell; the second removes it again.",
         );

@@ -193,7 +193,10 @@ async fn token_is_worthless_from_another_address() {
         .await;
         come(&cluster, &token, at("192.0.2.1")).await
     };
-    denied(from("192.0.2.1").await, "not allowed to connect from 127.0.0.1");
+    denied(
+        from("192.0.2.1").await,
+        "not allowed to connect from 127.0.0.1",
+    );
     alarmed(&cluster, "other-source", 1).await;
     from("127.0.0.1").await.unwrap();
 }
@@ -306,7 +309,10 @@ async fn only_the_machine_with_the_certificate_and_its_key_joins() {
     };
     let without = come(&cluster, &token, at("192.0.2.1")).await;
     assert!(matches!(without, Err(JoinError::NoCertificate)));
-    denied(by("foreign", "foreign").await, "failed verification against the CA");
+    denied(
+        by("foreign", "foreign").await,
+        "failed verification against the CA",
+    );
     denied(
         by("neighbour", "neighbour").await,
         "not for `m.rack.example`",

@@ -76,7 +76,7 @@ async fn refusals_take_a_canary_back_and_the_others_never_had_the_policy() {
     let request = v1::GetPolicyRequest { version: 3 };
     let told = cluster.admin().await.get_policy(request).await.unwrap();
     let info = told.into_inner().info.unwrap();
-    assert!(info.comment.contains("2 refusals"), "{info:?}");
+    assert!(info.comment.contains("2 denials"), "{info:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

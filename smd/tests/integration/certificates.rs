@@ -188,7 +188,7 @@ async fn node_whose_former_key_somebody_else_has_is_put_in_quarantine_if_the_pol
         (why.by.as_str(), why.reason.as_str()),
         (
             "policy 3",
-            "somebody at 127.0.0.1 has a key that the node had before"
+            "a client at 127.0.0.1 used one of the node's earlier keys"
         )
     );
     let late = come(&cluster, &second).await;

@@ -187,7 +187,11 @@ async fn delta_of_an_administrator_is_believed_in_nothing() {
     lie.signature = signature::sign_detached(&cluster.signer, &lie.image).unwrap();
     let lie = shortened(&cluster, lie, None).await.unwrap();
     let refused = cluster.request(lie).await;
-    assert_refused(refused, Code::InvalidArgument, "does not match its compiled source");
+    assert_refused(
+        refused,
+        Code::InvalidArgument,
+        "does not match its compiled source",
+    );
 
     type Spoil = fn(&mut v1::PolicyDelta);
     let spoilt: [(Spoil, &str); 5] = [

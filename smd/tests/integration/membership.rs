@@ -30,7 +30,11 @@ async fn expelled_node_is_gone_from_every_kernel_and_has_no_way_back() {
         let told = within("the others refuse it", collect(&mut progress)).await?;
         Ok(told.last().expect("there is a last message").clone())
     };
-    assert_refused(remove("cork").await, Code::NotFound, "node `cork` not found");
+    assert_refused(
+        remove("cork").await,
+        Code::NotFound,
+        "node `cork` not found",
+    );
     let done = remove("munster").await.unwrap();
     assert!(done.done);
     assert_eq!(done.node.unwrap().snid, 1);
@@ -87,7 +91,11 @@ async fn node_in_quarantine_is_gone_from_every_kernel_until_it_is_restored() {
         Ok(told.last().expect("there is a last message").clone())
     };
     let known = || -> Vec<u32> { colby.kernel.state().nodes.into_keys().collect() };
-    assert_refused(set("cork", true).await, Code::NotFound, "node `cork` not found");
+    assert_refused(
+        set("cork", true).await,
+        Code::NotFound,
+        "node `cork` not found",
+    );
     assert_eq!(known(), [1, 2]);
 
     let held = set("munster", true).await.unwrap();
@@ -100,11 +108,7 @@ async fn node_in_quarantine_is_gone_from_every_kernel_until_it_is_restored() {
     let servers = cluster.profile().cluster.servers;
     let directory = Directory::new(&cluster.node_directory("munster"));
     let greeted = greet(&servers, &directory.credentials().unwrap()).await;
-    assert_refused(
-        greeted,
-        Code::PermissionDenied,
-        "`munster` is quarantined",
-    );
+    assert_refused(greeted, Code::PermissionDenied, "`munster` is quarantined");
     let last = cluster.apply(cluster.policy(1)).await.unwrap();
     assert_eq!((last.enforcing, last.expected), (1, 1));
     assert_eq!(munster.kernel.state().policy_version, 0);

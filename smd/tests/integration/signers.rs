@@ -267,7 +267,11 @@ async fn server_from_an_old_backup_is_noticed_and_says_of_nothing_old_that_nodes
     // The node has policies of these versions, which are other ones.
     for version in [2, 3] {
         let refused = cluster.apply(cluster.policy(version)).await;
-        assert_refused(refused, Code::FailedPrecondition, "nodes already have policy 3");
+        assert_refused(
+            refused,
+            Code::FailedPrecondition,
+            "nodes already have policy 3",
+        );
     }
     let told = cluster.apply(cluster.policy(4)).await.unwrap();
     assert_eq!((told.enforcing, told.expected), (1, 1));

@@ -328,7 +328,7 @@ impl NodeCertificates {
     fn holding(&self, name: &str, caller: &CallingNode, policy: u64) -> Command {
         let (unix_ms, by) = (self.context.clock.unix_ms(), format!("policy {policy}"));
         let reason = format!(
-            "somebody at {} has a key that the node had before",
+            "a client at {} used one of the node's earlier keys",
             caller.from
         );
         let act = Act {

@@ -94,11 +94,10 @@ pub(super) fn status_of_rejection(rejection: &Rejection) -> Status {
 }
 
 pub(super) fn status_of_refusal(refusal: &PolicyError) -> Status {
-    use dsi_bundle::policy::PolicyError as PolicyFault;
     let message = refusal.to_string();
     match refusal {
         PolicyError::Fault(fault) if fault.is_untrusted() => Status::permission_denied(message),
-        PolicyError::Fault(PolicyFault::ForeignCluster { .. })
+        PolicyError::Fault(dsi_bundle::policy::PolicyError::ForeignCluster { .. })
         | PolicyError::CutsOff(_)
         | PolicyError::LeavesOut { .. }
         | PolicyError::Passed { .. } => Status::failed_precondition(message),

@@ -46,12 +46,14 @@ fn too_many_refusals(context: &Context, pending: &Pending) -> Option<String> {
     let most = canary.abandon_after;
     // Asked also if no number is too many: from then on they are counted.
     let refusals = context.audit.refusals(pending.version, &canary.nodes);
-    (most > 0 && refusals >= most).then(|| format!("{refusals} refusals"))
+    (most > 0 && refusals >= most).then(|| format!("{refusals} denials"))
 }
 
 /// Takes a policy back, since the time is out or for this reason.
 async fn take_back(context: &Context, version: u64, reason: Option<String>) {
-    let why = reason.clone().unwrap_or_else(|| "the time is out".into());
+    let why = reason
+        .clone()
+        .unwrap_or_else(|| "not confirmed in time".into());
     let now_unix_ms = context.clock.unix_ms();
     let act = Act {
         unix_ms: now_unix_ms,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use dsi_api::v1::{PolicyBundle, PolicyDelta};
 use dsi_bundle::delta;
-use dsi_bundle::policy::{self, PolicyError as PolicyFault, VerifiedPolicy};
+use dsi_bundle::policy::{self, VerifiedPolicy};
 use dsi_bundle::signers::Signers;
 use dsi_engine::image::header;
 use dsp_schema::foresight::{Compiled, CutOff, ForesightError, cut_off};
@@ -43,7 +43,7 @@ fn listed(found: &[CutOff]) -> String {
 pub enum PolicyError {
     /// It is not believed.
     #[error(transparent)]
-    Fault(#[from] PolicyFault),
+    Fault(#[from] policy::PolicyError),
     /// Nothing that is believed comes of a delta. The whole policy may be fine.
     #[error("cannot use the policy delta: {0}; send the full policy")]
     Delta(String),

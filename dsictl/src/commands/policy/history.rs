@@ -29,7 +29,7 @@ pub struct Stored {
     pub(super) rules: u32,
     pub(super) image_bytes: u64,
     pub(super) source_sha256: String,
-    /// What it is beside being a policy, and what became of it.
+    /// See [`state_of`].
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(super) state: String,
     /// So many seconds it waits for its confirmation yet.
@@ -37,7 +37,16 @@ pub struct Stored {
     pub(super) confirm_within_seconds: Option<u64>,
 }
 
-/// What a policy is beside being one, and what became of it; nothing of most.
+impl Stored {
+    /// The state for people. JSON keeps the wording that released programs match on.
+    pub(super) fn state_text(&self) -> String {
+        self.state
+            .replace("way back from", "rollback policy for")
+            .replace("taken back", "rolled back")
+    }
+}
+
+/// A version's role in confirm-or-roll-back, and its outcome. Empty for most versions.
 fn state_of(info: &v1::PolicyInfo) -> String {
     match info {
         v1::PolicyInfo {
@@ -107,10 +116,7 @@ impl Report for History {
                     policy.rules.to_string(),
                     policy.applied.clone(),
                     policy.applied_by.clone(),
-                    policy
-                        .state
-                        .replace("way back from", "rollback policy for")
-                        .replace("taken back", "rolled back"),
+                    policy.state_text(),
                     policy.version_label.clone(),
                     policy.comment.clone(),
                 ]

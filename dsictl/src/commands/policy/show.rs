@@ -72,12 +72,7 @@ impl Report for Shown {
             policy.applied, policy.applied_by
         )?;
         writeln!(out, "comment    {}", printable(&policy.comment))?;
-        match policy
-            .state
-            .replace("way back from", "rollback policy for")
-            .replace("taken back", "rolled back")
-            .as_str()
-        {
+        match policy.state_text().as_str() {
             "" => Ok(()),
             state => writeln!(out, "state      {state}"),
         }

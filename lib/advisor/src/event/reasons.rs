@@ -18,12 +18,12 @@ pub struct Meaning {
 pub const ALARMS: [(&str, &str, &str); 7] = [
     (
         "lost",
-        "no refusal: events were lost before they reached the server, and only their number is known",
+        "not a denial: events were lost before they reached the server, and only their number is known",
         "the node's own log: `dmesg | grep dsm:`; a manager keeps 16,384 events while it has no server",
     ),
     (
         "unconfined",
-        "no refusal: the process runs outside the zone that the policy selects it for",
+        "not a denial: the process runs outside the zone that the policy selects it for",
         "`dsictl status` names the unit and the fix",
     ),
     (

@@ -636,7 +636,9 @@ fn unknown_event(cluster: &mut Cluster) -> TestResult {
     let output = control(cluster)?.dsictl(cluster, &["explain", "2-00000000-1"])?;
     check!(
         output.code == Some(1)
-            && output.stderr.contains("audit event `2-00000000-1` not found")
+            && output
+                .stderr
+                .contains("audit event `2-00000000-1` not found")
             && output.stderr.contains("dsictl audit tail --replay"),
         "{}",
         output.describe()
@@ -831,7 +833,7 @@ fn canary(cluster: &mut Cluster) -> TestResult {
     control(cluster)?
         .dsictl(cluster, &["policy", "history"])?
         .ok()?
-        .says("refusals")?;
+        .says("denials")?;
     door.stop()?;
     Ok(())
 }

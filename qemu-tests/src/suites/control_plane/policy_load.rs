@@ -362,7 +362,12 @@ fn kept_policy(cluster: &mut Cluster) -> TestResult {
 fn one_of_two(cluster: &mut Cluster) -> TestResult {
     let [_, anna, bert] = signers(cluster)?;
     hand(cluster, 8, &[anna], Some("1 of 2 required signatures"))?;
-    hand(cluster, 8, &[bert, bert], Some("1 of 2 required signatures"))?;
+    hand(
+        cluster,
+        8,
+        &[bert, bert],
+        Some("1 of 2 required signatures"),
+    )?;
     has(cluster, 7, 1)
 }
 

@@ -349,7 +349,9 @@ fn not_restored(cluster: &mut Cluster) -> TestResult {
     token(colby, "munster --again", &[munster])?;
     munster.sh(JOIN)?.exits_with(1)?.says("PCRs 7,9")?;
     let restore = || colby.sh("dsictl node restore munster --timeout 170s");
-    restore()?.exits_with(1)?.says("prove its machine identity again")?;
+    restore()?
+        .exits_with(1)?
+        .says("prove its machine identity again")?;
     // Its twin: the administrator takes what it has started for sound.
     let tpm = munster.sh("smd tpm --pcrs 7,9")?.ok()?.stdout;
     token(colby, &format!("munster --again --tpm {tpm}"), &[munster])?;

@@ -219,7 +219,7 @@ fn kinds() -> impl Iterator<Item = (&'static str, usize)> {
 }
 
 /// The node says once in a while which address is no node's.
-const MESSAGE: &str = "is not in the node map, so it and the node of";
+const MESSAGE: &str = "is not in the node map, so its traffic with";
 
 fn client_denied(cluster: &mut Cluster) -> TestResult {
     enforce(cluster, &[])?;

@@ -271,7 +271,10 @@ fn relayed(cluster: &mut Cluster) -> TestResult {
     // A manager tells of its relay when it connects.
     let connections = || {
         let log = colby.run(&["journalctl", "--no-pager", "-u", "smd"])?;
-        let (_, since) = log.stdout.split_once("configuration reloaded").unwrap_or_default();
+        let (_, since) = log
+            .stdout
+            .split_once("configuration reloaded")
+            .unwrap_or_default();
         Ok(since.contains("connected to a server"))
     };
     reload(

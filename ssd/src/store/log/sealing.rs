@@ -4,7 +4,7 @@
 //! An arbiter that leads writes one blank entry of its own. It is the only entry that is accepted unencrypted.
 
 use dsi_api::peers::{self, InstallHead};
-use dsi_storage::seal::{Seal, UnsealError as Unsealed};
+use dsi_storage::seal::{self, Seal};
 use openraft::EntryPayload;
 use prost::Message as _;
 
@@ -17,7 +17,7 @@ use crate::state::servers::ServerId;
 pub enum UnsealError {
     /// It cannot be opened.
     #[error("data from the arbiter failed verification: {0}")]
-    Unsealed(#[from] Unsealed),
+    Unsealed(#[from] seal::UnsealError),
     /// It was not sealed, and says something.
     #[error("the arbiter sent entry {0}, which no server sealed")]
     Own(LogId),

@@ -593,7 +593,10 @@ async fn survivor_goes_on_alone_with_all_that_it_knows() {
     GroupStore::create_joined(&path, &cluster(), 2).unwrap();
     let refused = Stopped::open(&path).unwrap().stand_alone();
     let refused = refused.unwrap_err().to_string();
-    assert!(refused.contains("has not received the cluster state"), "{refused}");
+    assert!(
+        refused.contains("has not received the cluster state"),
+        "{refused}"
+    );
 }
 
 /// The state of a store as another server is sent it, piece by piece.
