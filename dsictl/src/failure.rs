@@ -17,12 +17,12 @@ use dsi_pki::PkiError;
 use dsi_storage::files::FileError;
 use dsi_transport::{profile::ProfileError, tls::ConnectError};
 use dsp_schema::{
-    CompileError, Faults,
-    foresight::{CutOff, ProposalError},
+    CompileError, Diagnostics,
+    analysis::{CutOff, ProposalError},
 };
 use ssd::{
-    bootstrap::InitError,
-    journal::{Fault, NoHead},
+    ops::bootstrap::InitError,
+    state::journal::{JournalError, NoHead},
 };
 
 use crate::{exit::Exit, file_label::LabelError, pkcs11::TokenError};
@@ -205,10 +205,10 @@ pub enum Failure {
     },
     /// The policy has faults.
     #[error("{0}")]
-    Faults(Box<Faults>),
+    Diagnostics(Box<Diagnostics>),
     /// A question, or a file of expectations, has faults.
     #[error("{0}")]
-    Questions(Box<Faults>),
+    Questions(Box<Diagnostics>),
     /// What is to be explained is no refusal.
     #[error("{0}")]
     NotARefusal(EventError),
@@ -230,7 +230,7 @@ pub enum Failure {
     Key(PkiError),
     /// The journal is not what it was.
     #[error("{0}")]
-    Journal(Fault),
+    Journal(JournalError),
     /// What the profile remembers of the journal is damaged.
     #[error("{}: {source}", file.display())]
     JournalHead {

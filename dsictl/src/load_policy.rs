@@ -38,6 +38,6 @@ pub fn signed(policy: VerifiedPolicy) -> Result<NamedPolicy, Failure> {
     let bundle = policy.into_bundle();
     let name = format!("policy {}", bundle.version);
     let document = dsp_schema::parse(&name, &bundle.source)
-        .map_err(|faults| Failure::Faults(Box::new(faults)))?;
+        .map_err(|faults| Failure::Diagnostics(Box::new(faults)))?;
     NamedPolicy::with_image(name, bundle.source, document, bundle.image).map_err(Failure::from)
 }

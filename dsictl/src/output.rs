@@ -48,7 +48,7 @@ struct FailureReport<'a> {
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Detail<'a> {
-    Faults(&'a dsp_schema::Faults),
+    Faults(&'a dsp_schema::Diagnostics),
     Cause { cause: String },
     Nothing {},
 }
@@ -147,7 +147,7 @@ impl Output {
     }
 
     /// Tells people of what a policy is to be warned of; machines find it in the result.
-    pub fn warnings(&self, found: &dsp_schema::Faults) {
+    pub fn warnings(&self, found: &dsp_schema::Diagnostics) {
         if !self.json {
             let _ = diagnostics(&mut io::stderr(), found);
         }
@@ -172,14 +172,16 @@ impl Output {
 
 fn json_failure(err: &mut dyn Write, failure: &Failure, exit: Exit) -> io::Result<()> {
     let (error, detail) = match failure {
-        Failure::Faults(faults) => ("the policy is invalid".to_owned(), Detail::Faults(faults)),
+        Failure::Diagnostics(faults) => {
+            ("the policy is invalid".to_owned(), Detail::Faults(faults))
+        }
         Failure::Questions(faults) => (
             "the question is not understood".to_owned(),
             Detail::Faults(faults),
         ),
         Failure::NoLongerCompiles { cause, .. } => {
             let detail = match &**cause {
-                Failure::Faults(faults) => Detail::Faults(faults),
+                Failure::Diagnostics(faults) => Detail::Faults(faults),
                 other => Detail::Cause {
                     cause: other.to_string(),
                 },
@@ -205,16 +207,16 @@ fn color() -> bool {
 
 /// Prints errors or warnings with their source lines. Colours cannot pass the filter, so a report has them only if it
 /// needs no filtering.
-fn diagnostics(err: &mut dyn Write, faults: &dsp_schema::Faults) -> io::Result<()> {
-    let plain = dsp_schema::report::render(faults, false);
+fn diagnostics(err: &mut dyn Write, faults: &dsp_schema::Diagnostics) -> io::Result<()> {
+    let plain = dsp_schema::diagnostics::render(faults, false);
     if color() && !plain.contains(is_filtered) {
-        return err.write_all(dsp_schema::report::render(faults, true).as_bytes());
+        return err.write_all(dsp_schema::diagnostics::render(faults, true).as_bytes());
     }
     Filter::new(err, false).write_all(plain.as_bytes())
 }
 
 fn text_failure(err: &mut dyn Write, failure: &Failure) -> io::Result<()> {
-    if let Failure::Faults(faults) | Failure::Questions(faults) = failure {
+    if let Failure::Diagnostics(faults) | Failure::Questions(faults) = failure {
         return diagnostics(err, faults);
     }
     if let Failure::NoLongerCompiles { cause, .. } = failure {

@@ -19,7 +19,7 @@ use dsi_transport::{
     tls::{self, ClientCredentials, OwnCredentials},
 };
 use serde::Serialize;
-use ssd::roles::Role;
+use ssd::state::roles::Role;
 use tokio::runtime::Builder;
 use uuid::Uuid;
 use zeroize::Zeroizing;

@@ -10,7 +10,7 @@ use std::{
 use clap::{Args, Subcommand};
 use dsi_transport::address::ServerAddress;
 use serde::Serialize;
-use ssd::bootstrap::{self, NewCluster};
+use ssd::ops::bootstrap::{self, NewCluster};
 
 use crate::{
     failure::Failure,

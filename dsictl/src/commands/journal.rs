@@ -12,7 +12,7 @@ use dsi_advisor::time::moment_ms;
 use dsi_api::v1;
 use dsi_storage::files;
 use serde::Serialize;
-use ssd::journal::{self, Entry, Fault, Head};
+use ssd::state::journal::{self, Entry, Head, JournalError};
 
 use crate::{
     client::session::Session,
@@ -183,7 +183,7 @@ fn verify(arguments: &JournalVerify, profile: &Path, output: &Output) -> Result<
     let chain = journal::verify(&lines).map_err(Failure::Journal)?;
     let before = chain.before();
     if arguments.file.is_none() && before > 0 && (chain.len() as u64) < journal::KEPT {
-        return Err(Failure::Journal(Fault::Missing { number: before }));
+        return Err(Failure::Journal(JournalError::Missing { number: before }));
     }
     for head in &known {
         if !chain.check(head).map_err(Failure::Journal)? {

@@ -7,7 +7,7 @@ use dsi_advisor::infer::InferError;
 use dsi_netlink::NetlinkError;
 use dsi_storage::files::FileError;
 use dsi_transport::profile::ProfileError;
-use ssd::bootstrap::InitError;
+use ssd::ops::bootstrap::InitError;
 use tonic::Code;
 
 use super::{APPLYING, Failure};
@@ -43,7 +43,7 @@ impl Failure {
             Self::RootExists { .. } => Exit::Failed,
             Self::Label(error) => error.exit(),
             Self::SomeFiles { exit, .. } => *exit,
-            Self::Faults(_)
+            Self::Diagnostics(_)
             | Self::IncludeOutside { .. }
             | Self::Compile { .. }
             | Self::Analysis(_)

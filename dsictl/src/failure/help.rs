@@ -5,8 +5,8 @@ use std::io;
 
 use dsi_netlink::NetlinkError;
 use dsi_transport::profile::ProfileError;
-use dsp_schema::foresight::ProposalError;
-use ssd::{bootstrap::InitError, journal::Fault};
+use dsp_schema::analysis::ProposalError;
+use ssd::{ops::bootstrap::InitError, state::journal::JournalError};
 use tonic::Code;
 
 use super::{APPLYING, EXPLAINING, Failure};
@@ -83,7 +83,7 @@ impl Failure {
                 "one address may have too many ports; --any-port, --ipv4-networks and --ipv6-networks produce fewer \
                  rules".to_owned()
             }
-            Self::Journal(Fault::CutShort { .. } | Fault::Rewritten { .. }) => {
+            Self::Journal(JournalError::CutShort { .. } | JournalError::Rewritten { .. }) => {
                 "if the servers were restored from a backup, the later entries are lost: remove journal.head from the \
                  profile to continue; otherwise the journal has been tampered with"
                     .to_owned()

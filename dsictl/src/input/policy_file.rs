@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use dsi_storage::files;
-use dsp_schema::{CompileInput, Dsp, MAX_SOURCE_LEN, files::File};
+use dsp_schema::{CompileInput, Dsp, MAX_SOURCE_LEN, input::files::File};
 use uuid::Uuid;
 
 use crate::{failure::Failure, input};
@@ -23,7 +23,7 @@ pub fn read(file: &Path) -> Result<Vec<u8>, Failure> {
     // One byte more than is ever parsed, so that the parser is the one to say that it is too large.
     let mut left = MAX_SOURCE_LEN as u64 + 1;
     let main = input::read(file, left)?;
-    let includes = dsp_schema::files::includes(&main);
+    let includes = dsp_schema::input::files::includes(&main);
     if includes.is_empty() {
         return Ok(main);
     }
@@ -45,7 +45,7 @@ pub fn read(file: &Path) -> Result<Vec<u8>, Failure> {
         left -= bytes.len() as u64;
         parts.push(File { name: href, bytes });
     }
-    Ok(dsp_schema::files::pack(&parts))
+    Ok(dsp_schema::input::files::pack(&parts))
 }
 
 /// Refuses a file that a symbolic link puts elsewhere than below the directory of the document that includes it.
@@ -72,7 +72,7 @@ fn within(main: &Path, path: &Path) -> Result<(), Failure> {
 /// Parses a policy's source. Errors name `file`.
 pub fn parse(file: &Path, source: &[u8]) -> Result<Dsp, Failure> {
     dsp_schema::parse(&input::name(file), source)
-        .map_err(|faults| Failure::Faults(Box::new(faults)))
+        .map_err(|faults| Failure::Diagnostics(Box::new(faults)))
 }
 
 /// Compiles a policy to the image of a version and a cluster.

@@ -9,7 +9,7 @@ use std::{
 };
 
 use dsi_pki::{Authority, Identity, Lifetime, PrivateKey};
-use ssd::credentials::renew_administrator;
+use ssd::ops::renew_administrator::renew_administrator;
 
 use crate::common::{
     Run, command, example,

@@ -86,7 +86,7 @@ fn an_arbiter_is_added_with_no_key_of_the_clusters_listed_and_taken_out() {
     let token = JoinToken::read(&made.stdout, Joining::Server).unwrap();
     let directory = tempfile::tempdir().unwrap();
     let address = "w.example".parse().unwrap();
-    let joining = ssd::join::join(directory.path(), &token, &address);
+    let joining = ssd::ops::join::join(directory.path(), &token, &address);
     world.runtime.block_on(joining).unwrap();
     assert!(!directory.path().join("ca.key").exists());
 

@@ -50,7 +50,7 @@ fn openssl_follows_the_chains_to_an_offline_root_and_not_to_the_retired_one() {
         .map(|name| profile.join(name).display().to_string());
     dsictl(&["ca", "create", &root]).ends(0);
     dsictl(&["ca", "create", &root]).ends(1);
-    fs::write(&csr, ssd::ca::request(server).unwrap()).unwrap();
+    fs::write(&csr, ssd::identity::ca::request(server).unwrap()).unwrap();
     dsictl(&["ca", "sign", &csr, "--root", &root, "--out", &issuer]).ends(0);
     world.dsictl(&["ca", "add", &issuer]).ends(1);
     // As if by mistake.
@@ -62,7 +62,7 @@ fn openssl_follows_the_chains_to_an_offline_root_and_not_to_the_retired_one() {
         .dsictl(&["ca", "retire", added["roots"][1]["id"].as_str().unwrap()])
         .ends(0);
     world.dsictl(&["ca", "add", &root_pem]).ends(0);
-    ssd::ca::install(server, &fs::read(&issuer).unwrap()).unwrap();
+    ssd::identity::ca::install(server, &fs::read(&issuer).unwrap()).unwrap();
     let listed = world
         .poll(&["--json", "ca", "ls"], |run| {
             run.json()["roots"][1]["servers"][0].is_string()

@@ -8,7 +8,7 @@ mod checks;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use dsp_schema::files::{includes, pack, File};
+use dsp_schema::input::files::{includes, pack, File};
 use dsp_schema::{compile, parse, CompileInput};
 
 /// Changed inputs that each target is shown.

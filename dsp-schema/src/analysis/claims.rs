@@ -12,15 +12,15 @@ use super::space::{
 };
 use crate::model::Whose;
 use dsi_engine::condition::CONDITIONAL;
+use dsi_engine::image::InstanceEntry;
+use dsi_engine::image::PortEntry;
+use dsi_engine::image::UnixEntry;
 use dsi_engine::image::{
     AccessEntry, HostingEntry, Image, NetworkEntry, SystemEntry, TransitionEntry,
 };
-use dsi_engine::instance::InstanceEntry;
-use dsi_engine::outside::{Address, OutsideEntry};
-use dsi_engine::policy::Tuple;
-use dsi_engine::ports::PortEntry;
-use dsi_engine::unix::UnixEntry;
+use dsi_engine::permission::Tuple;
 use dsi_engine::{Condition, Phase, ScId, SnId};
+use dsi_engine::{image::OutsideEntry, outside::Address};
 use std::collections::HashMap;
 use std::hash::Hash;
 

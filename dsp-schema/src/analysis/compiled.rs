@@ -6,7 +6,7 @@ use crate::compile::{CompileError, CompileInput, compile};
 use crate::model::names::Names;
 use crate::model::{Dsp, Rule, Whose};
 use dsi_engine::image::ImageError;
-use dsi_engine::workload::WorkloadEntry;
+use dsi_engine::image::WorkloadEntry;
 use dsi_engine::{Image, Policy, PolicyMeta, ScId};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,7 +3,7 @@
 
 use super::set::Set;
 use super::space::{ADDRESS, OWN_PORT, Point, REMOTE_PORT, SOURCE_NODE, Space, TARGET_NODE};
-use dsi_engine::policy::{CHROOT, REQUEST};
+use dsi_engine::permission::{CHROOT, REQUEST};
 use dsi_engine::{
     Condition, Decision, NetworkPermission, Peer, Phase, Policy, ProcessPermission, Remote, ScId,
     SnId, SocketPermission, SystemPermission,

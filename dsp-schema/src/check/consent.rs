@@ -8,7 +8,7 @@
 
 use crate::model::members::{Nodes, Zones};
 use crate::model::{Dsp, Ends, Permissions, Place, Rule, RuleBody, lower};
-use dsi_engine::policy::REQUEST;
+use dsi_engine::permission::REQUEST;
 use dsi_engine::{Condition, NetworkPermission, SnId};
 use std::collections::{BTreeMap, HashMap};
 

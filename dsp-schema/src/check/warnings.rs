@@ -9,7 +9,7 @@ use crate::input::{encoding, files};
 use crate::model::members::{Nodes, Zones};
 use crate::model::{Dsp, Permissions, Place, Rule, RuleBody, lower};
 use crate::text::rfc3339;
-use dsi_engine::policy::REQUEST;
+use dsi_engine::permission::REQUEST;
 use dsi_engine::{
     NetworkPermission, ProcessPermission, ScId, SnId, SocketPermission, SystemPermission,
 };

@@ -9,14 +9,14 @@ use crate::model::expand::{Merged, Placed, accesses, tuples};
 use crate::model::members::{Nodes, Zones};
 use crate::model::short_form::Selector;
 use crate::model::{Dsp, Permissions, Rule, RuleBody, Whose};
-use dsi_engine::condition::ConditionEntry;
+use dsi_engine::image::ConditionEntry;
+use dsi_engine::image::OutsideEntry;
+use dsi_engine::image::PortEntry;
 use dsi_engine::image::{
     AccessEntry, Entry, HostingEntry, NetworkEntry, SocketLabelEntry, SystemEntry, TransitionEntry,
 };
 use dsi_engine::instance::Name;
-use dsi_engine::outside::OutsideEntry;
-use dsi_engine::policy::Tuple;
-use dsi_engine::ports::PortEntry;
+use dsi_engine::permission::Tuple;
 use dsi_engine::unix::ACTIVATION;
 use dsi_engine::{Mode, ScId, SnId, SystemPermission};
 use std::cell::OnceCell;

@@ -7,7 +7,7 @@ use crate::bloom;
 use dsi_engine::condition::CONDITIONAL;
 use dsi_engine::image::NetworkEntry;
 use dsi_engine::outside::{Address, IPV4_PREFIX};
-use dsi_engine::policy::Tuple;
+use dsi_engine::permission::Tuple;
 use dsi_engine::{ScId, SnId};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

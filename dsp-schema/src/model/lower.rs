@@ -7,12 +7,12 @@
 use super::members::{Nodes, Zones};
 use super::rule::{Ends, Permissions, Place, RuleBody};
 use super::short_form::{Access, Peers, Traffic, ZONE_SOCKETS};
+use dsi_engine::image::OutsideEntry;
+use dsi_engine::image::PortEntry;
 use dsi_engine::image::{Entry, NetworkEntry};
-use dsi_engine::outside::OutsideEntry;
-use dsi_engine::policy::{CHROOT, REQUEST};
-use dsi_engine::ports::PortEntry;
-use dsi_engine::unix::{UNIX_MASK, UnixEntry};
+use dsi_engine::permission::{CHROOT, REQUEST};
 use dsi_engine::{NetworkPermission, ProcessPermission, ScId, SocketPermission};
+use dsi_engine::{image::UnixEntry, unix::UNIX_MASK};
 use std::collections::BTreeMap;
 
 const CONNECT: u16 = NetworkPermission::Connect.bit();

@@ -3,14 +3,14 @@
 
 use super::lower;
 use super::rule::RuleBody;
+use dsi_engine::image::InstanceEntry;
+use dsi_engine::image::OutsideEntry;
+use dsi_engine::image::PortEntry;
+use dsi_engine::image::UnixEntry;
+use dsi_engine::image::WorkloadEntry;
 use dsi_engine::image::{
     Entry, HostingEntry, NetworkEntry, SocketEntry, SocketLabelEntry, SystemEntry, TransitionEntry,
 };
-use dsi_engine::instance::InstanceEntry;
-use dsi_engine::outside::OutsideEntry;
-use dsi_engine::ports::PortEntry;
-use dsi_engine::unix::UnixEntry;
-use dsi_engine::workload::WorkloadEntry;
 
 impl RuleBody {
     /// The lengths of the lists that multiply in it, and the bytes of its entries. `path` is that of a lowered piece.

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use dsi_engine::Phase;
 use dsp_schema::{
     Names,
-    foresight::{Answer, Case, Finding, Obstacle, ProposalError, Question, Step, When},
+    analysis::{Answer, Case, Finding, Obstacle, ProposalError, Question, Step, When},
 };
 
 use self::report::{Decision, End, ProposedRules, Why};
@@ -350,7 +350,7 @@ mod tests {
             NamedPolicy {
                 name: "policy 3".to_owned(),
                 source: policy.as_bytes().to_vec(),
-                policy: dsp_schema::foresight::Compiled::new(document).unwrap(),
+                policy: dsp_schema::analysis::Compiled::new(document).unwrap(),
             }
         };
         let policies = Context {

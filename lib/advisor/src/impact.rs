@@ -9,7 +9,7 @@ use std::{
     io::{self, Write},
 };
 
-use dsp_schema::foresight::{Change, Compiled, Deed, Question, Verdict, What, When};
+use dsp_schema::analysis::{Change, ChangeKind, Compiled, Operation, Question, Verdict, When};
 use serde::Serialize;
 
 use crate::{
@@ -168,7 +168,7 @@ impl<'p> ImpactCounter<'p> {
                 matches!(
                     q,
                     Question::Permission {
-                        deed: Deed::Reply,
+                        deed: Operation::Reply,
                         ..
                     }
                 )
@@ -201,7 +201,7 @@ impl<'p> ImpactCounter<'p> {
 
 /// Whether a change is one of the label of a socket that a packet came to or from.
 fn is_labelled(change: &Change, refusal: &Denial) -> bool {
-    let What::SocketLabel {
+    let ChangeKind::SocketLabel {
         protocol, ports, ..
     } = &change.what
     else {
@@ -217,7 +217,7 @@ fn is_labelled(change: &Change, refusal: &Denial) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dsp_schema::foresight::difference;
+    use dsp_schema::analysis::difference;
 
     fn policy(rules: &str) -> Compiled {
         let text = format!(
@@ -296,7 +296,7 @@ mod tests {
         let of = |allowed: bool| {
             let changes = found.changes.iter().zip(&hits);
             let these = changes.filter(|(change, _)| {
-                matches!(change.what, What::Permission { after, .. } if after.is_allowed() == allowed)
+                matches!(change.what, ChangeKind::Permission { after, .. } if after.is_allowed() == allowed)
             });
             these.map(|(_, hits)| hits).sum::<u64>()
         };

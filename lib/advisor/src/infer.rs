@@ -25,7 +25,7 @@ mod units;
 use std::path::Path;
 
 use dsi_engine::ScId;
-use dsp_schema::foresight::Compiled;
+use dsp_schema::analysis::Compiled;
 
 use self::{existing::Existing, packages::Packages, root::Root};
 

@@ -3,7 +3,7 @@
 
 use dsp_schema::{
     Dsp,
-    foresight::{Compiled, ForesightError},
+    analysis::{self, Compiled},
 };
 use serde::Serialize;
 
@@ -24,7 +24,7 @@ pub struct AnalysisError {
     /// The policy's name.
     pub policy: String,
     /// The cause.
-    pub source: ForesightError,
+    pub source: analysis::AnalysisError,
 }
 
 impl NamedPolicy {
@@ -46,7 +46,7 @@ impl NamedPolicy {
     fn made(
         name: String,
         source: Vec<u8>,
-        made: Result<Compiled, ForesightError>,
+        made: Result<Compiled, analysis::AnalysisError>,
     ) -> Result<Self, AnalysisError> {
         match made {
             Ok(policy) => Ok(Self {

@@ -168,7 +168,7 @@ impl Regime {
             detail,
         };
         let policy = parse("suite", document.as_bytes())
-            .map_err(|faults| fault(dsp_schema::report::render(&faults, false)))?;
+            .map_err(|faults| fault(dsp_schema::diagnostics::render(&faults, false)))?;
         let version = {
             let mut state = self.lock();
             state.version += 1;

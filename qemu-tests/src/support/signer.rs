@@ -135,7 +135,7 @@ pub fn image_for(file: &str, version: u64, cluster_uuid: [u8; 16]) -> Result<Vec
     let path = repository().join("qemu-tests/policies").join(file);
     let source = fs::read(&path).map_err(Fault::host("read", &path))?;
     let policy = parse(file, &source)
-        .map_err(|faults| fault(file, dsp_schema::report::render(&faults, false)))?;
+        .map_err(|faults| fault(file, dsp_schema::diagnostics::render(&faults, false)))?;
     compile(
         &policy,
         &CompileInput {

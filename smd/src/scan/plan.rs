@@ -4,9 +4,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use dsi_api::v1::{UnconfinedCause, UnconfinedUnit};
 use dsi_engine::image::TransitionEntry;
-use dsi_engine::instance::{ANY_USER, Instance, InstanceEntry};
-use dsi_engine::workload::{Selected, WorkloadEntry};
 use dsi_engine::{Image, Policy, ScId};
+use dsi_engine::{
+    image::InstanceEntry,
+    instance::{ANY_USER, Instance},
+};
+use dsi_engine::{image::WorkloadEntry, workload::Selected};
 
 use super::process::{Process, Processes, ScanError};
 use crate::units::unit_of;

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use dsi_engine::image::TransitionEntry;
-use dsi_engine::instance::{ANY_USER, InstanceEntry};
-use dsi_engine::workload::WorkloadEntry;
+use dsi_engine::image::WorkloadEntry;
 use dsi_engine::{Image, ScId};
+use dsi_engine::{image::InstanceEntry, instance::ANY_USER};
 use serde::{Deserialize, Serialize};
 
 /// One way from `default` into a zone. They are stored beside the policy, so that they survive damage to it.

@@ -45,7 +45,8 @@ async fn node_joins_and_its_kernel_learns_who_it_is() {
         })
         .await;
         let sender = dsi_engine::SnId::node(node.description.snid).unwrap();
-        let derived = dsi_engine::label::pair_key::<ssd::keys::SipHash>(&secret, sender);
+        let derived =
+            dsi_engine::label::pair_key::<ssd::distribution::label_keys::SipHash>(&secret, sender);
         assert_eq!(state.nodes[&other.description.snid].keys[&1], derived);
     }
     for name in ["munster", "colby"] {

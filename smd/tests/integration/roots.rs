@@ -8,8 +8,8 @@ use dsi_storage::files;
 use dsi_transport::profile::Profile;
 use smd::identity::renewal::{RenewalError, renew, take_up};
 use smd::store::directory::Directory;
-use ssd::ca::{self, Ca, InstallError};
-use ssd::server::StartError;
+use ssd::error::StartError;
+use ssd::identity::ca::{self, Ca, InstallError};
 use tonic::{Code, Status};
 
 use crate::support::{Cluster, Node, assert_refused, collect, until};
@@ -174,7 +174,7 @@ async fn backup_makes_no_server_without_the_offline_root() {
     );
     std::fs::remove_dir_all(&directory).unwrap();
     let address = &cluster.profile().cluster.servers[0];
-    ssd::backup::restore(&directory, &backup, address, false)
+    ssd::ops::backup::restore(&directory, &backup, address, false)
         .await
         .unwrap();
     ca::request(&directory).unwrap();

@@ -11,8 +11,8 @@ use dsi_bundle::delta;
 use dsi_bundle::policy::{self, VerifiedPolicy};
 use dsi_bundle::signers::Signers;
 use dsi_engine::image::header;
-use dsp_schema::foresight::{Compiled, CutOff, ForesightError, cut_off};
-use dsp_schema::{CompileError, CompileInput, Faults, Reading};
+use dsp_schema::analysis::{AnalysisError, Compiled, CutOff, cut_off};
+use dsp_schema::{CompileError, CompileInput, Diagnostics, IncrementalParser};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
@@ -188,7 +188,7 @@ pub enum SubmittedPolicy {
 
 /// Verifies policies. It caches the last parsed document, so that only the changed parts of the next one are parsed.
 #[derive(Debug, Default)]
-pub struct PolicyChecker(Mutex<Option<Reading>>);
+pub struct PolicyChecker(Mutex<Option<IncrementalParser>>);
 
 impl PolicyChecker {
     /// Checks everything about a policy that one server can check alone. Takes a while for a large one.
@@ -207,7 +207,7 @@ impl PolicyChecker {
                 let verified = policy::verify(bundle, signers, cluster)?;
                 // The memory of one is enough.
                 drop(self.0.lock().take());
-                let reading = Reading::new(SOURCE_NAME, &verified.bundle().source);
+                let reading = IncrementalParser::new(SOURCE_NAME, &verified.bundle().source);
                 (verified, reading)
             }
             SubmittedPolicy::Delta(delta, base) => {
@@ -252,7 +252,7 @@ impl PolicyChecker {
         base: &PolicyFiles,
         edits: &[[u32; 3]],
         new: &VerifiedPolicy,
-    ) -> Result<Reading, Faults> {
+    ) -> Result<IncrementalParser, Diagnostics> {
         let (source, sha256) = (&new.bundle().source, *new.meta().source_sha256());
         // A stored image names its source.
         let of_base = base
@@ -262,13 +262,13 @@ impl PolicyChecker {
         let last = self.0.lock().take();
         match last.filter(|last| Some(&last.dsp().source_sha256) == of_base) {
             Some(last) => last.change(SOURCE_NAME, &base.source, source, edits, sha256),
-            None => Reading::new(SOURCE_NAME, source),
+            None => IncrementalParser::new(SOURCE_NAME, source),
         }
     }
 }
 
-fn invalid(faults: &Faults) -> PolicyError {
-    let mut report = dsp_schema::report::render(faults, false);
+fn invalid(faults: &Diagnostics) -> PolicyError {
+    let mut report = dsp_schema::diagnostics::render(faults, false);
     if report.len() > MAX_REPORT {
         report.truncate(
             (0..=MAX_REPORT)
@@ -292,7 +292,7 @@ pub fn hold_open(
     ports: &[u16],
     now: u64,
 ) -> Result<(), PolicyError> {
-    let unreadable = |error: ForesightError| PolicyError::Source(error.to_string());
+    let unreadable = |error: AnalysisError| PolicyError::Source(error.to_string());
     let image = &accepted.verified.bundle().image;
     // The images say whether there is anything to refuse. The documents, which take far longer to read, say it in words.
     let decides = Compiled::of_image(image.clone(), ports).map_err(unreadable)?;

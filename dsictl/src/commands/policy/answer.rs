@@ -8,8 +8,8 @@ use dsi_advisor::{
     policy::{NamedPolicy, RuleReport},
     text::printable,
 };
-use dsp_schema::foresight::{
-    Answer, Brief, Case, Finding, Question, Space, Span, Step, When, Words,
+use dsp_schema::analysis::{
+    Answer, Case, Describer, Finding, Question, SetSummary, Space, Span, Step, When,
 };
 use serde::Serialize;
 
@@ -24,17 +24,17 @@ const SHOWN_JOBS: usize = 6;
 #[derive(Serialize)]
 pub struct Where {
     #[serde(skip_serializing_if = "Option::is_none")]
-    source_nodes: Option<Brief>,
+    source_nodes: Option<SetSummary>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    target_nodes: Option<Brief>,
+    target_nodes: Option<SetSummary>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    addresses: Option<Brief>,
+    addresses: Option<SetSummary>,
     /// Ports of the end that is outside; between zones, of the source.
     #[serde(skip_serializing_if = "Option::is_none")]
-    remote_ports: Option<Brief>,
+    remote_ports: Option<SetSummary>,
     /// Ports of the end that is a zone; between zones, of the target.
     #[serde(skip_serializing_if = "Option::is_none")]
-    own_ports: Option<Brief>,
+    own_ports: Option<SetSummary>,
     /// Phases of the node's life.
     #[serde(skip_serializing_if = "Option::is_none")]
     phases: Option<Vec<&'static str>>,
@@ -44,7 +44,7 @@ pub struct Where {
 
 impl Where {
     /// A part of a whole.
-    pub fn of(words: &Words<'_>, space: &Space, whole: &Space) -> Self {
+    pub fn of(words: &Describer<'_>, space: &Space, whole: &Space) -> Self {
         Self {
             source_nodes: words.nodes(space.source_nodes(), whole.source_nodes()),
             target_nodes: words.nodes(space.target_nodes(), whole.target_nodes()),
@@ -108,7 +108,7 @@ impl AnswerReport {
             Question::Unix { permission, .. } => ("process", permission.name()),
             Question::Start { .. } => ("workload", "start"),
         };
-        let words = Words::of(asked.policy.names());
+        let words = Describer::of(asked.policy.names());
         let case = |case: &Case| CaseReport {
             allowed: case.is_allowed(),
             place: Where::of(&words, &case.space, &answer.asked),
@@ -203,7 +203,12 @@ pub fn in_short(jobs: &[String]) -> Option<String> {
 }
 
 /// Where a case is, if there are others.
-fn ends(words: &Words<'_>, question: &Question, space: &Space, answer: &Answer) -> Option<String> {
+fn ends(
+    words: &Describer<'_>,
+    question: &Question,
+    space: &Space,
+    answer: &Answer,
+) -> Option<String> {
     let (matter, _) = question.scope().filter(|_| answer.cases.len() > 1)?;
     let (source, target) = words.ends(&matter, space, &answer.asked);
     let when = words.when(space, &answer.asked);

@@ -8,7 +8,7 @@ use std::{
 
 use clap::Args;
 use dsi_advisor::text::printable;
-use dsp_schema::foresight::{Answer, Question, Verdict};
+use dsp_schema::analysis::{Answer, Question, Verdict};
 use serde::Serialize;
 
 use super::answer::{AnswerReport, note_mode};

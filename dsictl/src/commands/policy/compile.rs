@@ -10,7 +10,7 @@ use clap::Args;
 use dsi_bundle::signature;
 use dsi_storage::files;
 use dsi_transport::profile::Profile;
-use dsp_schema::Faults;
+use dsp_schema::Diagnostics;
 use serde::Serialize;
 use uuid::Uuid;
 
@@ -51,7 +51,7 @@ struct Compiled {
     bytes: usize,
     rules: usize,
     #[serde(skip_serializing_if = "Option::is_none")]
-    warnings: Option<Box<Faults>>,
+    warnings: Option<Box<Diagnostics>>,
 }
 
 impl Report for Compiled {

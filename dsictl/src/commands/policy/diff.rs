@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use dsi_advisor::impact::ImpactCounter;
-use dsp_schema::foresight::difference;
+use dsp_schema::analysis::difference;
 
 use self::{
     compare::{Pair, compare},

@@ -8,7 +8,7 @@ use std::{
 
 use clap::Args;
 use dsi_advisor::{policy::NamedPolicy, text::printable};
-use dsp_schema::{MAX_SOURCE_LEN, foresight::Verdict};
+use dsp_schema::{MAX_SOURCE_LEN, analysis::Verdict};
 use serde::Serialize;
 
 use super::answer::{AnswerReport, note_mode};

@@ -9,7 +9,7 @@ use std::{
 use clap::Args;
 use dsi_advisor::infer::{self, Left, Zone};
 use dsi_storage::files;
-use dsp_schema::encoding;
+use dsp_schema::input::encoding;
 use serde::Serialize;
 
 use crate::{
@@ -64,10 +64,10 @@ pub fn infer(arguments: &PolicyInfer, output: &Output) -> Result<(), Failure> {
             .ok()
     };
     let proposal = infer::infer(&arguments.root, policy, arguments.base, label_of)?;
-    let invalid = |faults| Failure::Faults(Box::new(faults));
+    let invalid = |faults| Failure::Diagnostics(Box::new(faults));
     // Of several files the main one is added to. The parser has accepted them, so they unpack.
     let mut parts = existing.as_ref().map_or_else(Vec::new, |asked| {
-        dsp_schema::files::unpack("", &asked.source).unwrap_or_default()
+        dsp_schema::input::files::unpack("", &asked.source).unwrap_or_default()
     });
     let text = parts
         .first()
@@ -77,7 +77,7 @@ pub fn infer(arguments: &PolicyInfer, output: &Output) -> Result<(), Failure> {
     let (bytes, whole) = match parts.first_mut() {
         Some(main) => {
             main.bytes = encoding::encode(&main.bytes, &written.text);
-            (main.bytes.clone(), dsp_schema::files::pack(&parts))
+            (main.bytes.clone(), dsp_schema::input::files::pack(&parts))
         }
         None => (written.text.clone().into(), written.text.clone().into()),
     };

@@ -11,7 +11,7 @@ use dsi_advisor::{
     time::now,
 };
 use dsi_api::v1;
-use dsp_schema::foresight::{Compiled, cut_off};
+use dsp_schema::analysis::{Compiled, cut_off};
 
 use crate::{
     client::{

@@ -10,7 +10,7 @@ use clap::Args;
 use dsi_advisor::text::printable;
 use dsi_api::v1;
 use dsi_storage::files;
-use dsp_schema::files::File;
+use dsp_schema::input::files::File;
 use serde::Serialize;
 
 use super::history::Stored;
@@ -92,14 +92,15 @@ pub fn show(arguments: &PolicyShow, profile: &Path, output: &Output) -> Result<(
         return write_image(policy.bundle(), path, output);
     }
     let source = policy.into_bundle().source;
-    let parts = dsp_schema::files::unpack(ALONE, &source).map_err(|error| Failure::Protocol {
-        detail: error.to_string(),
-    })?;
+    let parts =
+        dsp_schema::input::files::unpack(ALONE, &source).map_err(|error| Failure::Protocol {
+            detail: error.to_string(),
+        })?;
     if let Some(directory) = &arguments.out {
         return write_files(&parts, directory, output);
     }
     let text = |part: &File| {
-        let decoded = dsp_schema::encoding::decode(&part.name, &part.bytes);
+        let decoded = dsp_schema::input::encoding::decode(&part.name, &part.bytes);
         decoded
             .unwrap_or_else(|_| String::from_utf8_lossy(&part.bytes))
             .into_owned()

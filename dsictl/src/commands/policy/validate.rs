@@ -8,7 +8,7 @@ use std::{
 
 use clap::Args;
 use dsi_advisor::{text::printable, time};
-use dsp_schema::{Dsp, Faults};
+use dsp_schema::{Diagnostics, Dsp};
 use serde::Serialize;
 use uuid::Uuid;
 
@@ -39,7 +39,7 @@ struct Valid {
     nodes: usize,
     rules: usize,
     #[serde(skip_serializing_if = "Option::is_none")]
-    warnings: Option<Box<Faults>>,
+    warnings: Option<Box<Diagnostics>>,
 }
 
 impl Report for Valid {
@@ -84,7 +84,12 @@ pub fn validate(arguments: &PolicyValidate, output: &Output) -> Result<(), Failu
 }
 
 /// Tells people what a policy is to be warned of, and returns it for machines.
-pub fn warn(file: &Path, source: &[u8], document: &Dsp, output: &Output) -> Option<Box<Faults>> {
+pub fn warn(
+    file: &Path,
+    source: &[u8],
+    document: &Dsp,
+    output: &Output,
+) -> Option<Box<Diagnostics>> {
     let name = input::name(file);
     let found = dsp_schema::warnings(&name, source, document, time::now())?;
     output.warnings(&found);

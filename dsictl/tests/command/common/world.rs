@@ -20,9 +20,9 @@ use dsi_transport::{
     tls::{self, ClientCredentials, OwnCredentials},
 };
 use ssd::{
+    app::server::Server,
     clock::Clock,
     config::{Config, Overrides},
-    server::Server,
 };
 use tokio::{runtime::Runtime, sync::mpsc};
 use tokio_stream::wrappers::ReceiverStream;

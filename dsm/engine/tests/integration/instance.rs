@@ -6,7 +6,7 @@
 use dsi_engine::image::{header, Image, TransitionEntry, MAGIC};
 use dsi_engine::instance::{Instance, ANY_USER, MAX_LEVELS, MAX_NAME, MAX_PATH};
 use dsi_engine::{Reason, ScId};
-use dsp_schema::image::{Contents, Named};
+use dsp_schema::compile::image::{Contents, Named};
 
 fn named(name: &str, user: u32, new: u32, rule: u32) -> Named {
     Named {

@@ -14,7 +14,7 @@ use dsi_engine::{
     Condition, Decision, Instance, Moment, NetworkPermission, Peer, Phase, Policy, PolicyMeta,
     ProcessPermission, Reason, Remote, ScId, SnId, SocketPermission, SystemPermission,
 };
-use dsp_schema::image::{Contents, Named};
+use dsp_schema::compile::image::{Contents, Named};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::net::IpAddr;

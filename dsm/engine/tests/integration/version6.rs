@@ -10,7 +10,7 @@ use dsi_engine::unix::{ACTIVATION, UNIX_MASK};
 use dsi_engine::{
     NetworkPermission, Peer, Policy, ProcessPermission, Remote, ScId, SnId, SystemPermission,
 };
-use dsp_schema::image::{Contents, Extensions, UnixRule, Workload};
+use dsp_schema::compile::image::{Contents, Extensions, UnixRule, Workload};
 
 const APP: ScId = ScId(10);
 const DB: ScId = ScId(20);

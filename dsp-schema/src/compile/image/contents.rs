@@ -2,13 +2,13 @@
 //! The input of the image writer: settings and the entries of each table.
 
 use dsi_engine::ScId;
-use dsi_engine::condition::ConditionEntry;
+use dsi_engine::image::ConditionEntry;
+use dsi_engine::image::OutsideEntry;
+use dsi_engine::image::PortEntry;
 use dsi_engine::image::{
     HostingEntry, NetworkEntry, ProcessEntry, SocketEntry, SocketLabelEntry, SystemEntry,
     TransitionEntry,
 };
-use dsi_engine::outside::OutsideEntry;
-use dsi_engine::ports::PortEntry;
 
 /// The settings and table entries of an image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

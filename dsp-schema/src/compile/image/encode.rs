@@ -2,15 +2,15 @@
 //! The byte layout of each kind of table entry.
 
 use dsi_engine::ScId;
-use dsi_engine::condition::ConditionEntry;
+use dsi_engine::image::ConditionEntry;
+use dsi_engine::image::InstanceEntry;
+use dsi_engine::image::OutsideEntry;
+use dsi_engine::image::PortEntry;
+use dsi_engine::image::UnixEntry;
+use dsi_engine::image::WorkloadEntry;
 use dsi_engine::image::{
     AccessEntry, Entry, HostingEntry, NetworkEntry, SocketLabelEntry, SystemEntry, TransitionEntry,
 };
-use dsi_engine::instance::InstanceEntry;
-use dsi_engine::outside::OutsideEntry;
-use dsi_engine::ports::PortEntry;
-use dsi_engine::unix::UnixEntry;
-use dsi_engine::workload::WorkloadEntry;
 
 /// What is left of the bytes of an entry in an image.
 pub(super) struct Place<'i>(pub(super) &'i mut [u8]);

@@ -3,17 +3,17 @@
 
 use super::contents::{Contents, Extensions, Named};
 use super::encode::{Place, Write};
+use dsi_engine::image::PortEntry;
+use dsi_engine::image::WorkloadEntry;
 use dsi_engine::image::{
     DESCRIPTOR_LEN, Entry, HEADER_LEN, Kind, MAGIC, MAGIC_CONDITIONS, MAGIC_INSTANCES,
     MAGIC_WORKLOADS, MAX_BUCKET_BITS, MAX_BUCKET_LEN, MAX_LEN, NAMES, SECTIONS, TEXTS, Text, body,
     flags, header,
 };
-use dsi_engine::instance::{InstanceEntry, Name};
-use dsi_engine::policy::{CHROOT, REQUEST};
-use dsi_engine::ports::PortEntry;
+use dsi_engine::permission::{CHROOT, REQUEST};
 use dsi_engine::table::{self, bucket_of};
-use dsi_engine::unix::{UnixEntry, canonical};
-use dsi_engine::workload::WorkloadEntry;
+use dsi_engine::{image::InstanceEntry, instance::Name};
+use dsi_engine::{image::UnixEntry, unix::canonical};
 use std::collections::{HashMap, HashSet};
 
 /// A bucket length that nearly every seed achieves; the search for a seed ends there.

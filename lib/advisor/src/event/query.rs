@@ -8,7 +8,7 @@ use dsi_engine::{
 };
 use dsp_schema::{
     RuleBody,
-    foresight::{Compiled, Deed, End, Question, SocketPath, Verdict},
+    analysis::{Compiled, End, Operation, Question, SocketPath, Verdict},
 };
 
 use super::denial::Denial;
@@ -32,7 +32,7 @@ impl Query {
         let is_plain = matches!(
             question,
             Question::Permission {
-                deed: Deed::Datagram,
+                deed: Operation::Datagram,
                 receive: false,
                 ..
             }
@@ -101,12 +101,12 @@ fn question(refusal: &Denial, direction: Direction<'_>) -> Option<Query> {
     };
     match refusal.class.as_str() {
         "socket" => local(
-            Deed::Socket(SocketPermission::from_name(&refusal.permission)?),
+            Operation::Socket(SocketPermission::from_name(&refusal.permission)?),
             target,
         ),
         "process" => {
             let permission = ProcessPermission::from_name(&refusal.permission)?;
-            let deed = Deed::Process(permission);
+            let deed = Operation::Process(permission);
             match socket_path(refusal).filter(|_| deed.is_unix()) {
                 Some(path) => {
                     let service = match direction {
@@ -130,11 +130,11 @@ fn question(refusal: &Denial, direction: Direction<'_>) -> Option<Query> {
                 None => local(deed, target),
             }
         }
-        "system" if refusal.permission == Deed::Chroot.permission() => {
-            local(Deed::Chroot, ScId::KERNEL)
+        "system" if refusal.permission == Operation::Chroot.permission() => {
+            local(Operation::Chroot, ScId::KERNEL)
         }
         "system" => local(
-            Deed::System(SystemPermission::from_name(&refusal.permission)?),
+            Operation::System(SystemPermission::from_name(&refusal.permission)?),
             ScId::KERNEL,
         ),
         "transition" => plain(Question::Execute {
@@ -184,7 +184,7 @@ pub fn generalised(question: &Question, policy: &Compiled) -> Option<&'static st
     if policy.grant(question).is_ok_and(|grant| grant.is_short()) {
         return match question {
             Question::Permission {
-                deed: Deed::Datagram | Deed::Reply | Deed::Multicast,
+                deed: Operation::Datagram | Operation::Reply | Operation::Multicast,
                 ..
             } => Some("the rule applies on every node, and covers requests and their replies"),
             _ => Some("the rule applies on every node"),
@@ -236,7 +236,7 @@ pub fn danger(question: &Question) -> Option<&'static str> {
             )
         }
         Question::Permission {
-            deed: Deed::Process(ProcessPermission::UnixConnect),
+            deed: Operation::Process(ProcessPermission::UnixConnect),
             source,
             target,
             ..
@@ -295,7 +295,7 @@ fn datagram(
     };
     Some(Query {
         question: Question::Permission {
-            deed: Deed::Datagram,
+            deed: Operation::Datagram,
             receive,
             source,
             target,
@@ -311,7 +311,7 @@ fn multicast(refusal: &Denial, [mut source, mut target]: [End; 2]) -> Option<Que
     target.ports = Some(port(refusal.target_port)?);
     source.ports = None;
     Some(Question::Permission {
-        deed: Deed::Multicast,
+        deed: Operation::Multicast,
         receive: false,
         source,
         target,
@@ -330,7 +330,7 @@ fn connection(
             to.ports?;
         }
         Some(Question::Permission {
-            deed: Deed::Connection,
+            deed: Operation::Connection,
             receive: false,
             source: from,
             target: to,
@@ -398,7 +398,7 @@ mod tests {
         }
     }
 
-    fn ends(refusal: &Denial) -> (Deed, bool, End, End) {
+    fn ends(refusal: &Denial) -> (Operation, bool, End, End) {
         match asked(refusal, None).unwrap().question {
             Question::Permission {
                 deed,
@@ -413,13 +413,13 @@ mod tests {
     #[test]
     fn what_is_done_on_one_node_names_the_node_of_who_does_it() {
         let (deed, _, source, target) = ends(&refusal("socket", "bind"));
-        assert_eq!(deed, Deed::Socket(SocketPermission::Bind));
+        assert_eq!(deed, Operation::Socket(SocketPermission::Bind));
         assert_eq!(source, End::of(ScId(10), SnId::node(1).unwrap()));
         assert_eq!(target, End::of(ScId(20), SnId::NONE));
         let (deed, _, _, target) = ends(&refusal("system", "bpf"));
         assert_eq!(
             (deed, target.scid),
-            (Deed::System(SystemPermission::Bpf), ScId::KERNEL)
+            (Operation::System(SystemPermission::Bpf), ScId::KERNEL)
         );
         assert_eq!(
             asked(&refusal("transition", "execute"), None)
@@ -440,7 +440,7 @@ mod tests {
         let mut inside = refusal("network", "send");
         (inside.source_port, inside.target_port) = (8800, 9001);
         let (deed, receive, source, target) = ends(&inside);
-        assert_eq!((deed, receive), (Deed::Datagram, false));
+        assert_eq!((deed, receive), (Operation::Datagram, false));
         assert_eq!(
             (source.ports, target.ports),
             (Some((8800, 8800)), Some((9001, 9001)))

@@ -9,8 +9,8 @@ use dsi_engine::{
 };
 use dsp_schema::{
     Dsp, RuleBody,
-    foresight::{Compiled, Deed, End, Question},
-    short::Selector,
+    analysis::{Compiled, End, Operation, Question},
+    model::short_form::Selector,
 };
 
 use super::{
@@ -209,9 +209,9 @@ impl<'a> Existing<'a> {
     pub fn decides(&self, client: ScId, zone: ScId, port: Port) -> bool {
         let answer = self.policy.answer(&Question::Permission {
             deed: if port.is_tcp() {
-                Deed::Connection
+                Operation::Connection
             } else {
-                Deed::Datagram
+                Operation::Datagram
             },
             receive: false,
             source: End::of(client, SnId::NONE),

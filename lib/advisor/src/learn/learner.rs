@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dsi_engine::ScId;
-use dsp_schema::foresight::{
-    Addition, Compiled, Deed, End, Obstacle, ProposalError, Question, Words,
+use dsp_schema::analysis::{
+    Addition, Compiled, Describer, End, Obstacle, Operation, ProposalError, Question,
 };
 
 use super::{
@@ -180,7 +180,7 @@ impl<'p> Learner<'p> {
         if matches!(
             question,
             Question::Permission {
-                deed: Deed::Reply,
+                deed: Operation::Reply,
                 ..
             }
         ) && (is_stranger || !self.is_allowed(self.policy.narrowest(&question)))
@@ -261,7 +261,7 @@ impl<'p> Learner<'p> {
 
     /// What an event is about, in words.
     fn what(&self, refusal: &Denial) -> String {
-        let words = Words::of(self.policy.names());
+        let words = Describer::of(self.policy.names());
         let [source, target] = [refusal.sscid, refusal.tscid].map(|scid| words.zone(ScId(scid)));
         let (permission, path) = (&refusal.permission, &refusal.path);
         printable(&match refusal.class.as_str() {
@@ -362,7 +362,7 @@ fn from_any_client_port(mut question: Question) -> Question {
         target,
     } = &mut question
     {
-        let client = match *receive || *deed == Deed::Reply {
+        let client = match *receive || *deed == Operation::Reply {
             true => target,
             false => source,
         };

@@ -3,7 +3,7 @@
 
 use std::io::{self, Write};
 
-use dsp_schema::foresight::Proposal;
+use dsp_schema::analysis::Proposal;
 use serde::Serialize;
 
 use super::{occurrences::Occurrences, widening::Widening};

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use dsi_engine::Reason;
-use dsp_schema::foresight::{Compiled, End, Question, Verdict};
+use dsp_schema::analysis::{Compiled, End, Question, Verdict};
 use proptest::prelude::*;
 
 use super::{

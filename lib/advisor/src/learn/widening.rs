@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use dsp_schema::foresight::{Compiled, End, Question};
+use dsp_schema::analysis::{Compiled, End, Question};
 
 /// How much wider than the events the rules may be.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use std::{
 
 use dsi_api::v1;
 use dsi_engine::{Phase, ScId, SnId, SystemPermission, instance::Instance};
-use dsp_schema::foresight::{Compiled, Deed, End, Question, Set, When};
+use dsp_schema::analysis::{Compiled, End, Operation, Question, Set, When};
 
 use super::Warning;
 use crate::{
@@ -38,7 +38,7 @@ struct Protocol {
     clients: &'static [&'static str],
     server_port: u16,
     /// What a client has to send, and where to.
-    requests: &'static [(Deed, Network)],
+    requests: &'static [(Operation, Network)],
     /// The port on which a client receives, and from where. DHCP clients do not receive on the socket that they send
     /// from, so answers need a rule of their own. `None` if answers are ordinary replies.
     answers: Option<(u16, Network)>,
@@ -50,7 +50,10 @@ const PROTOCOLS: [Protocol; 3] = [
         name: "DHCP renewal",
         clients: &DHCP_CLIENTS,
         server_port: 67,
-        requests: &[(Deed::Datagram, IPV4), (Deed::Multicast, BROADCAST)],
+        requests: &[
+            (Operation::Datagram, IPV4),
+            (Operation::Multicast, BROADCAST),
+        ],
         answers: Some((68, IPV4)),
     },
     Protocol {
@@ -58,7 +61,7 @@ const PROTOCOLS: [Protocol; 3] = [
         name: "DHCPv6 renewal",
         clients: &DHCP_CLIENTS,
         server_port: 547,
-        requests: &[(Deed::Multicast, DHCPV6_SERVERS)],
+        requests: &[(Operation::Multicast, DHCPV6_SERVERS)],
         answers: Some((546, IPV6)),
     },
     Protocol {
@@ -66,13 +69,13 @@ const PROTOCOLS: [Protocol; 3] = [
         name: "NTP",
         clients: &NTP_CLIENTS,
         server_port: 123,
-        requests: &[(Deed::Datagram, None)],
+        requests: &[(Operation::Datagram, None)],
         answers: None,
     },
 ];
 
 /// The nodes on which some datagram between a zone and `outside` passes, now and in the usual phase.
-fn allowed(policy: &Compiled, deed: Deed, source: End, target: End) -> Set {
+fn allowed(policy: &Compiled, deed: Operation, source: End, target: End) -> Set {
     let question = Question::Permission {
         deed,
         receive: false,
@@ -130,12 +133,12 @@ impl Protocol {
             nodes = nodes.intersection(&allowed(policy, *deed, client, server(*network)));
         }
         let answered = match self.answers {
-            None => allowed(policy, Deed::Reply, server(None), client),
+            None => allowed(policy, Operation::Reply, server(None), client),
             Some((port, network)) => {
                 let ports = Some((port, port));
                 allowed(
                     policy,
-                    Deed::Datagram,
+                    Operation::Datagram,
                     server(network),
                     End { ports, ..client },
                 )
@@ -210,7 +213,7 @@ fn clock(new: &NamedPolicy) -> impl Iterator<Item = Warning> {
     let policy = &new.policy;
     let is_denied = |zone: &ScId| {
         let question = Question::Permission {
-            deed: Deed::System(SystemPermission::SetTime),
+            deed: Operation::System(SystemPermission::SetTime),
             receive: false,
             source: End::of(*zone, SnId::NONE),
             target: End::of(ScId::KERNEL, SnId::NONE),

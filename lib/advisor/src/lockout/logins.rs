@@ -3,7 +3,7 @@
 //! administrators would lose `default` and could not repair the node.
 
 use dsi_engine::{ScId, instance::ANY_USER};
-use dsp_schema::{RuleBody, short::Selector};
+use dsp_schema::{RuleBody, model::short_form::Selector};
 
 use crate::{
     policy::NamedPolicy,

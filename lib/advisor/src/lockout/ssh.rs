@@ -6,7 +6,7 @@ use std::{fs, net::IpAddr};
 
 use dsi_api::v1;
 use dsi_engine::{ScId, SnId};
-use dsp_schema::foresight::{Compiled, Deed, End, Question, Service, When};
+use dsp_schema::analysis::{Compiled, End, Operation, Question, Service, When};
 
 use crate::{policy::NamedPolicy, time::now};
 
@@ -168,7 +168,7 @@ impl SshSession {
                 .flatten();
             let deed = match question {
                 Question::Permission { deed, .. } => deed,
-                _ => Deed::Connection,
+                _ => Operation::Connection,
             };
             Some((
                 format!(

@@ -1,13 +1,13 @@
 //! The receiver's side: rebuilds a policy from its base and a delta.
 
 use dsi_api::v1::{PolicyBundle, PolicyDelta, SectionDelta};
-use dsi_engine::condition::{CONDITIONAL, ConditionEntry};
+use dsi_engine::image::OutsideEntry;
 use dsi_engine::image::{
     DESCRIPTOR_LEN, HEADER_LEN, HostingEntry, Kind, MAX_BUCKET_BITS, NetworkEntry, ProcessEntry,
     SocketEntry, SocketLabelEntry, SystemEntry, TransitionEntry, body, header,
 };
-use dsi_engine::outside::OutsideEntry;
 use dsi_engine::table;
+use dsi_engine::{condition::CONDITIONAL, image::ConditionEntry};
 
 use super::parts::Parts;
 use crate::limits::MAX_IMAGE;

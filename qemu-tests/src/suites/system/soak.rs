@@ -89,7 +89,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     };
     let document = document("enforcing", &rules);
     let policy = parse("suite", document.as_bytes())
-        .map_err(|faults| fault(dsp_schema::report::render(&faults, false)))?;
+        .map_err(|faults| fault(dsp_schema::diagnostics::render(&faults, false)))?;
     let signer = Signer::new(cluster.dir(), "signer")?;
     let write = |name: &str, content| munster.write(&format!("{DIR}/{name}"), content);
     write("cluster", cluster_uuid().to_vec())?;

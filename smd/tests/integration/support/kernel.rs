@@ -54,7 +54,9 @@ impl State {
         let sender = dsi_engine::SnId::node(snid).unwrap();
         self.nodes.contains_key(&snid)
             && self.secrets.get(&epoch).is_some_and(|secret| {
-                dsi_engine::label::pair_key::<ssd::keys::SipHash>(secret, sender) == key
+                dsi_engine::label::pair_key::<ssd::distribution::label_keys::SipHash>(
+                    secret, sender,
+                ) == key
             })
     }
 }

@@ -71,7 +71,7 @@ impl Author {
             version,
         };
         let parsed = dsp_schema::parse("policy.xml", source.as_bytes());
-        let parsed = parsed.map_err(|faults| dsp_schema::report::render(&faults, false))?;
+        let parsed = parsed.map_err(|faults| dsp_schema::diagnostics::render(&faults, false))?;
         let image = dsp_schema::compile(&parsed, &input)?;
         let signature = signature::sign_detached(&self.signer, &image)?;
         Ok(ApplyPolicyRequest {

@@ -4,7 +4,7 @@
 use std::io::{self, Write};
 
 use dsi_advisor::text::printable;
-use dsp_schema::Faults;
+use dsp_schema::Diagnostics;
 use serde::Serialize;
 
 use crate::{
@@ -23,7 +23,7 @@ pub enum Step {
         rules: usize,
         image_bytes: usize,
         #[serde(skip_serializing_if = "Option::is_none")]
-        warnings: Option<Box<Faults>>,
+        warnings: Option<Box<Diagnostics>>,
     },
     /// More signers have to agree first.
     NeedsSignatures {

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dsi_advisor::policy::NamedPolicy;
 use dsi_engine::ScId;
-use dsp_schema::foresight::{
-    Change, Difference, Outcome, Pairing, Pairs, Set, What, Words, difference,
+use dsp_schema::analysis::{
+    Change, ChangeKind, Describer, Difference, Outcome, Pairing, Pairs, Set, difference,
 };
 
 use super::{
@@ -24,8 +24,8 @@ pub struct Pair<'p> {
 }
 
 impl Pair<'_> {
-    fn words(&self) -> Words<'_> {
-        Words::of_both(self.before.policy.names(), self.after.policy.names())
+    fn words(&self) -> Describer<'_> {
+        Describer::of_both(self.before.policy.names(), self.after.policy.names())
     }
 
     fn end(&self, scid: ScId) -> End {
@@ -46,7 +46,7 @@ impl Pair<'_> {
 
     /// The words for the sources and the targets of a change. The name of a group comes with its members, as it may have
     /// had others before.
-    fn called(&self, words: &Words<'_>, what: &What) -> [String; 2] {
+    fn called(&self, words: &Describer<'_>, what: &ChangeKind) -> [String; 2] {
         let Some(pairs) = what.pairs() else {
             let ends = what.ends().map(|(source, target)| [source, target]);
             return ends.map_or_else(Default::default, |ends| ends.map(|scid| words.zone(scid)));
@@ -65,7 +65,7 @@ impl Pair<'_> {
     }
 
     /// A change, for machines.
-    fn report(&self, words: &Words<'_>, change: &Change, flows: Option<u64>) -> ChangeReport {
+    fn report(&self, words: &Describer<'_>, change: &Change, flows: Option<u64>) -> ChangeReport {
         let rules = |asked: &NamedPolicy, ids: &BTreeSet<u32>| {
             ids.iter().filter_map(|id| asked.rule(*id)).collect()
         };
@@ -85,10 +85,10 @@ impl Pair<'_> {
         }
     }
 
-    fn about(&self, words: &Words<'_>, what: &What) -> About {
+    fn about(&self, words: &Describer<'_>, what: &ChangeKind) -> About {
         match what {
-            What::Group { what, .. } => self.about(words, what),
-            What::Workload {
+            ChangeKind::Group { what, .. } => self.about(words, what),
+            ChangeKind::Workload {
                 path,
                 jobs,
                 before,
@@ -99,13 +99,13 @@ impl Pair<'_> {
                 was: before.map(|scid| self.end(scid)),
                 now: after.map(|scid| self.end(scid)),
             },
-            What::Permission {
+            ChangeKind::Permission {
                 matter,
                 space,
                 before,
                 after,
             }
-            | What::Unix {
+            | ChangeKind::Unix {
                 matter,
                 space,
                 before,
@@ -121,7 +121,7 @@ impl Pair<'_> {
                 was: before.name(),
                 now: after.name(),
             },
-            What::Transition {
+            ChangeKind::Transition {
                 parent,
                 binary,
                 before,
@@ -134,7 +134,7 @@ impl Pair<'_> {
                 now: after.map(|scid| self.end(scid)),
                 jobs: jobs.clone(),
             },
-            What::SocketLabel {
+            ChangeKind::SocketLabel {
                 protocol,
                 ports,
                 before,
@@ -145,7 +145,7 @@ impl Pair<'_> {
                 was: before.map(|scid| self.end(scid)),
                 now: after.map(|scid| self.end(scid)),
             },
-            What::Hosting {
+            ChangeKind::Hosting {
                 scid,
                 nodes,
                 allowed,
@@ -158,7 +158,7 @@ impl Pair<'_> {
     }
 
     /// The changes for people: what may be done by the same to the same in one line.
-    fn lines(&self, words: &Words<'_>, changes: &[Change]) -> Vec<Line> {
+    fn lines(&self, words: &Describer<'_>, changes: &[Change]) -> Vec<Line> {
         type Rules = (BTreeSet<u32>, BTreeSet<u32>, Option<u64>);
         let mut lines: Vec<(Sentence, Rules)> = Vec::new();
         type Alike<'c> = (&'static str, [Outcome; 2], [String; 3], Option<&'c Pairs>);
@@ -167,13 +167,13 @@ impl Pair<'_> {
             let flows = self.hits.get(n).copied();
             let rules = (change.before.clone(), change.after.clone(), flows);
             let called = self.called(words, &change.what);
-            let (What::Permission {
+            let (ChangeKind::Permission {
                 matter,
                 space,
                 before,
                 after,
             }
-            | What::Unix {
+            | ChangeKind::Unix {
                 matter,
                 space,
                 before,

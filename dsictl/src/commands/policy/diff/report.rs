@@ -4,7 +4,7 @@
 use std::io::{self, Write};
 
 use dsi_advisor::{impact::Impact, policy::RuleReport, text::printable};
-use dsp_schema::foresight::{Pairing, Setting};
+use dsp_schema::analysis::{Pairing, Setting};
 use serde::Serialize;
 
 use crate::{commands::policy::answer::Where, output::Report};
@@ -78,7 +78,7 @@ pub enum About {
     Hosting {
         zone: End,
         #[serde(skip_serializing_if = "Option::is_none")]
-        nodes: Option<dsp_schema::foresight::Brief>,
+        nodes: Option<dsp_schema::analysis::SetSummary>,
         now: &'static str,
     },
     Workload {

@@ -2,7 +2,7 @@
 //! Puts a changed decision into a sentence.
 
 use dsi_engine::ScId;
-use dsp_schema::foresight::{Deed, Outcome, What, Words};
+use dsp_schema::analysis::{ChangeKind, Describer, Operation, Outcome};
 
 use crate::commands::policy::answer::in_short;
 
@@ -52,16 +52,16 @@ impl Sentence {
     }
 }
 
-pub fn paths(what: &What) -> &[String] {
+pub fn paths(what: &ChangeKind) -> &[String] {
     match what {
-        What::Unix { paths, .. } => paths,
+        ChangeKind::Unix { paths, .. } => paths,
         _ => &[],
     }
 }
 
-pub fn verb(deed: Deed) -> &'static str {
+pub fn verb(deed: Operation) -> &'static str {
     match deed {
-        Deed::Datagram => "send datagrams",
+        Operation::Datagram => "send datagrams",
         deed => deed.permission(),
     }
 }
@@ -75,9 +75,9 @@ pub const fn protocol_name(protocol: u8) -> &'static str {
 }
 
 /// A change that is none of a permission.
-pub fn other(words: &Words<'_>, what: &What, [source, target]: [String; 2]) -> String {
+pub fn other(words: &Describer<'_>, what: &ChangeKind, [source, target]: [String; 2]) -> String {
     match what.first() {
-        What::Workload {
+        ChangeKind::Workload {
             path,
             jobs,
             before,
@@ -94,7 +94,7 @@ pub fn other(words: &Words<'_>, what: &What, [source, target]: [String; 2]) -> S
                 zone(before)
             )
         }
-        What::Transition {
+        ChangeKind::Transition {
             parent,
             before,
             after,
@@ -126,7 +126,7 @@ pub fn other(words: &Words<'_>, what: &What, [source, target]: [String; 2]) -> S
                 ),
             }
         }
-        What::SocketLabel {
+        ChangeKind::SocketLabel {
             protocol,
             ports,
             before,
@@ -146,7 +146,7 @@ pub fn other(words: &Words<'_>, what: &What, [source, target]: [String; 2]) -> S
                 whose(before)
             )
         }
-        What::Hosting { nodes, allowed, .. } => {
+        ChangeKind::Hosting { nodes, allowed, .. } => {
             let nodes = words
                 .all_nodes(nodes)
                 .map_or_else(|| "any node".to_owned(), |nodes| format!("node {nodes}"));
@@ -157,6 +157,8 @@ pub fn other(words: &Words<'_>, what: &What, [source, target]: [String; 2]) -> S
             format!("{sign} {nodes} {may} send as {source} (hosting)")
         }
         // Told with others of its kind.
-        What::Permission { .. } | What::Unix { .. } | What::Group { .. } => String::new(),
+        ChangeKind::Permission { .. } | ChangeKind::Unix { .. } | ChangeKind::Group { .. } => {
+            String::new()
+        }
     }
 }
