@@ -38,7 +38,7 @@ const SESSION: &[(i32, &str)] = &[
     (0, "policy rollback 1"),
     (0, "policy show"),
     (0, "policy history"),
-    (0, "policy can 10@1 connect 10@2 --port 9000"),
+    (0, "policy can 10@1 network:send 10@2"),
     (
         1,
         "policy diff EXAMPLES/two-operators.xml EXAMPLES/two-operators-changed.xml",

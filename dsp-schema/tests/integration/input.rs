@@ -170,7 +170,7 @@ fn ambiguous_input_gets_an_error_that_names_the_cause() {
         ),
         (cut, "invalid UTF-16LE at byte"),
         (with("00:00:00Z", "00:00:00"), "has no time zone"),
-        (with("00:00:00Z", "00:00:00.5Z"), "in whole seconds"),
+        (with("00:00:00Z", "00:00:00.5Z"), "use whole seconds"),
         (
             with("/24", "/0.0.0.255"),
             "if it is a wildcard mask, write /24",

@@ -264,7 +264,7 @@ async fn attested_node_is_restored_only_when_it_is_attested_again() {
     own.run("pcrreset 16");
     come(&cluster, &again, own.applicant()).await.unwrap();
     assert!(cluster.nodes().await[0].quarantine.is_some());
-    for left in ["2 more", "1 more"] {
+    for left in ["still needed: 2", "still needed: 1"] {
         assert_refused(hold(&cluster, false).await, Code::FailedPrecondition, left);
         let rotating = cluster
             .admin()

@@ -367,7 +367,7 @@ async fn node_that_has_lost_everything_is_let_in_again_as_it_was_and_its_former_
         (1, vec!["192.0.2.1".parse().unwrap()])
     );
     let ended = within("the former stream ends", collect(&mut old)).await;
-    assert_refused(ended.map(|_| ()), Code::Unavailable, "ended");
+    assert_refused(ended.map(|_| ()), Code::Unavailable, "session was closed");
     let refused = come(&cluster, &former).await;
     assert_refused(refused, Code::Unauthenticated, "a newer one has been used");
     let new = Directory::new(&cluster.node_directory("new disk"));

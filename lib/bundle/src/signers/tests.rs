@@ -216,7 +216,7 @@ fn certificates_that_a_kernel_may_refuse_are_refused() {
             "{words}: {fault}"
         );
     };
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let params = |change: &dyn Fn(&mut CertificateParams)| {
         let mut params = CertificateParams::default();
         params.not_before = rcgen::date_time_ymd(2020, 1, 1);
