@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Lockout checks: whether a policy would cut administrators or nodes off.
 //!
-//! The check of fail-safe ports is [`dsp_schema::foresight::cut_off`], because the server runs it too.
+//! The check of fail-safe ports is [`dsp_schema::analysis::cut_off`], because the server runs it too.
 
 pub mod addresses;
 pub mod dhcp_ntp;
