@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use dsi_daemon::config::{self, Sources};
+use dsi_daemon::config::{self, MetricsSetting, Sources};
 use dsi_storage::files::FileError;
 use dsi_transport::address::ServerAddress;
 use serde::Deserialize;
@@ -42,7 +42,7 @@ pub enum ConfigError {
         /// What is wrong, with the line.
         source: toml::de::Error,
     },
-    /// Metrics are switched on without an address.
+    /// Not returned: `metrics = true` is a [`Self::Syntax`] error. Kept for released programs.
     #[error("configuration {}: `metrics` must be an address and port, or false", .0.display())]
     Metrics(PathBuf),
 }
@@ -79,14 +79,6 @@ struct File {
     relay: Option<Upstream>,
 }
 
-/// `metrics = "address:port"` or `metrics = false`.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(untagged, expecting = "an address and port, or false")]
-enum MetricsSetting {
-    At(SocketAddr),
-    Switch(bool),
-}
-
 /// A manager's configuration.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -114,12 +106,10 @@ impl Config {
         file: Option<&Path>,
         metrics: Option<SocketAddr>,
     ) -> Result<Self, ConfigError> {
-        let (settings, path): (File, _) = SOURCES.read(directory, file)?;
+        let settings: File = SOURCES.read(directory, file)?;
         let configured = match settings.metrics {
             None => Some(SocketAddr::from(DEFAULT_METRICS)),
-            Some(MetricsSetting::At(address)) => Some(address),
-            Some(MetricsSetting::Switch(false)) => None,
-            Some(MetricsSetting::Switch(true)) => return Err(ConfigError::Metrics(path)),
+            Some(setting) => setting.address(),
         };
         Ok(Self {
             directory: directory.to_owned(),

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 pub use dsi_daemon::config::ConfigError;
-use dsi_daemon::config::Sources;
+use dsi_daemon::config::{MetricsSetting, Off, Sources};
 use serde::Deserialize;
 
 use crate::audit::AuditLimits;
@@ -163,40 +163,6 @@ fn no_time(text: &str, example: &str, error: &humantime::DurationError) -> Strin
     )
 }
 
-/// `metrics = "address:port"` or `metrics = false`.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(untagged, expecting = "expected an address and port, or false")]
-enum MetricsSetting {
-    At(SocketAddr),
-    Off(Off),
-}
-
-/// The value `false`.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(try_from = "bool")]
-struct Off;
-
-impl TryFrom<bool> for Off {
-    type Error = &'static str;
-
-    fn try_from(on: bool) -> Result<Self, Self::Error> {
-        if on {
-            Err("expected a value or false, not true")
-        } else {
-            Ok(Self)
-        }
-    }
-}
-
-impl MetricsSetting {
-    fn address(&self) -> Option<SocketAddr> {
-        match self {
-            Self::At(address) => Some(*address),
-            Self::Off(Off) => None,
-        }
-    }
-}
-
 /// The `[audit]` table of `ssd.toml`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -311,7 +277,7 @@ impl Config {
         file: Option<&Path>,
         overrides: &Overrides,
     ) -> Result<Self, ConfigError> {
-        let (settings, _): (File, _) = SOURCES.read(directory, file)?;
+        let settings: File = SOURCES.read(directory, file)?;
         Ok(Self {
             directory: directory.to_owned(),
             listen: overrides.listen.unwrap_or(settings.listen),

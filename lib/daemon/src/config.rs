@@ -1,8 +1,10 @@
 //! Finds and merges a daemon's configuration files.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use dsi_storage::files::{self, FileError};
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use toml::{Table, Value};
 
@@ -28,6 +30,43 @@ pub enum ConfigError {
     },
 }
 
+/// `metrics = "address:port"` or `metrics = false`.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(untagged, expecting = "expected an address and port, or false")]
+pub enum MetricsSetting {
+    /// Serve metrics here.
+    At(SocketAddr),
+    /// Serve none.
+    Off(Off),
+}
+
+/// The value `false`.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(try_from = "bool")]
+pub struct Off;
+
+impl TryFrom<bool> for Off {
+    type Error = &'static str;
+
+    fn try_from(on: bool) -> Result<Self, Self::Error> {
+        if on {
+            Err("expected a value or false, not true")
+        } else {
+            Ok(Self)
+        }
+    }
+}
+
+impl MetricsSetting {
+    /// The address, unless metrics are off.
+    pub fn address(&self) -> Option<SocketAddr> {
+        match self {
+            Self::At(address) => Some(*address),
+            Self::Off(Off) => None,
+        }
+    }
+}
+
 /// The places of a daemon's configuration.
 #[derive(Clone, Copy, Debug)]
 pub struct Sources<'a> {
@@ -49,15 +88,13 @@ impl<'a> Sources<'a> {
     /// Reads `file`, which must exist. Without one, reads the optional files in `directory` and in `/etc/dsi`, whose keys
     /// take precedence. `/etc/dsi` configures the machine's own daemon, so it is read only for the default directory.
     ///
-    /// Returns the settings, and the last file that was read.
-    ///
     /// # Errors
     /// A file is unreadable or invalid. The message names the file and the line.
     pub fn read<T: DeserializeOwned>(
         &self,
         directory: &Path,
         file: Option<&Path>,
-    ) -> Result<(T, PathBuf), ConfigError> {
+    ) -> Result<T, ConfigError> {
         let mut last = file.map_or_else(|| directory.join(self.name), Path::to_owned);
         let is_system = file.is_none() && directory == Path::new(self.default_directory);
         let system = is_system.then(|| Path::new(self.system_directory).join(self.name));
@@ -74,10 +111,9 @@ impl<'a> Sources<'a> {
             }
             last = path;
         }
-        match merged.try_into() {
-            Ok(settings) => Ok((settings, last)),
-            Err(source) => Err(ConfigError::Syntax { path: last, source }),
-        }
+        merged
+            .try_into()
+            .map_err(|source| ConfigError::Syntax { path: last, source })
     }
 }
 
@@ -103,8 +139,7 @@ mod tests {
             system_directory: system.path().to_str().unwrap(),
             ..Sources::new("d.toml", data.path().to_str().unwrap())
         };
-        let read =
-            |directory: &Path, file| sources.read::<Table>(directory, file).map(|read| read.0);
+        let read = |directory: &Path, file| sources.read::<Table>(directory, file);
         let table = |text: &str| text.parse::<Table>().unwrap();
         let (old, new) = (data.path().join("d.toml"), system.path().join("d.toml"));
         assert_eq!(read(data.path(), None).unwrap(), Table::new());
