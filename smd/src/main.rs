@@ -192,7 +192,7 @@ fn run_certify(arguments: &Certify) -> Result<(), Failure> {
 
 fn run_seal(directory: &Path) -> Result<(), Failure> {
     let by = secrets::make_seal(directory)?;
-    tracing::info!("the manager's keys will be sealed by {by} from its next start");
+    tracing::info!("from its next start, the manager seals its keys with {by}");
     Ok(())
 }
 

@@ -165,7 +165,7 @@ fn tail(arguments: &AuditTail, profile: &Path, output: &Output) -> Result<(), Fa
             alarms: arguments.alarms,
             scid: arguments.scid,
         };
-        let following = "following the audit";
+        let following = "following the audit log";
         let mut events = client
             .tail_audit(request)
             .await

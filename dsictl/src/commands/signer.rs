@@ -46,7 +46,7 @@ pub enum SignerCommand {
     Add(SignerAdd),
     /// Revoke a signer: kernels no longer accept policies with their signature
     ///
-    /// The active policy stays in force, regardless of who signed it.
+    /// The active policy remains active, regardless of who signed it.
     #[command(
         after_help = "Examples:\n  dsictl signer revoke bert\n  dsictl signer revoke bert --signatures 1"
     )]

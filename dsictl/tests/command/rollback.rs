@@ -428,7 +428,7 @@ fn a_policy_that_is_not_confirmed_is_taken_back() {
         .ends(0);
     for said in [
         "policy 2 -> policy 3: 2 allowed, 0 denied",
-        "policy 2 is rolled back by policy 3\n",
+        "policy 2 was rolled back by policy 3\n",
         "policy 3 is active on 1 of 1",
     ] {
         assert!(run.stdout.contains(said), "{said}: {run:?}");
@@ -438,9 +438,7 @@ fn a_policy_that_is_not_confirmed_is_taken_back() {
     assert_eq!(states(&world)[1], (2, "taken back by 3".to_owned()));
     let history = world.dsictl(&["policy", "history"]).ends(0);
     assert!(
-        history
-            .stdout
-            .contains("the way back from 2 to 1: ticket 4712"),
+        history.stdout.contains("rollback from 2 to 1: ticket 4712"),
         "{history:?}"
     );
     // By the time, from a rollback that has to be confirmed itself.
@@ -467,7 +465,7 @@ fn a_policy_that_is_not_confirmed_is_taken_back() {
     assert!(
         history
             .stdout
-            .contains("the way back from 4 to 3, which was not confirmed in time"),
+            .contains("rollback from 4 to 3, which was not confirmed in time"),
         "{history:?}"
     );
     // And the next version is one that nobody has had.

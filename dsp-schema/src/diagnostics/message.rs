@@ -142,7 +142,7 @@ impl DiagnosticKind {
             Self::UnusedGroup { name } => format!("the group {name} is unused"),
             Self::Shadowed { permissions } => {
                 format!(
-                    "the grant of {} has no effect: it is denied",
+                    "the grant of {} has no effect: a deny overrides it",
                     permissions.join(", ")
                 )
             }

@@ -25,7 +25,7 @@ pub enum PkiError {
     #[error("the certificate is not valid DER: {0}")]
     Certificate(String),
     /// The certificate says nothing about a role in a cluster, or says it wrongly.
-    #[error("the certificate has no valid DSI identity: {0}")]
+    #[error("the certificate's identity is not accepted: {0}")]
     Identity(&'static str),
     /// The certificate signing request is not one, or was not signed by its own key.
     #[error("the certificate signing request is not valid: {0}")]

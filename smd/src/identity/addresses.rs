@@ -140,7 +140,7 @@ pub fn warning(node: &NodeDescription, directory: &Path, left_out: &[IpAddr]) ->
 /// The addresses by which this node reaches the first server that it can find a way to: one of IPv4 and one of IPv6 if
 /// both lead there. One that is good on one link only is none. No packet is sent.
 pub(super) async fn own_addresses(token: &JoinToken) -> io::Result<Vec<IpAddr>> {
-    let mut last = io::Error::other("the token names no server");
+    let mut last = io::Error::other("the join token lists no server");
     for server in &token.servers {
         let targets = match tokio::net::lookup_host((server.host(), server.port())).await {
             Ok(targets) => targets,

@@ -82,7 +82,7 @@ pub fn join_token(arguments: &JoinToken, profile: &Path, output: &Output) -> Res
     if demands && !answer.takes_demands {
         return Err(Failure::Protocol {
             detail:
-                "its release cannot bind a token to an address or a machine; upgrade the server"
+                "this version cannot bind a token to an address or a machine; upgrade the server"
                     .to_owned(),
         });
     }

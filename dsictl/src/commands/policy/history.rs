@@ -118,7 +118,10 @@ impl Report for History {
                     policy.applied_by.clone(),
                     policy.state_text(),
                     policy.version_label.clone(),
-                    policy.comment.clone(),
+                    // The servers' state machine writes this comment, so its stored text cannot change.
+                    policy
+                        .comment
+                        .replacen("the way back from", "rollback from", 1),
                 ]
             })
             .collect();

@@ -37,7 +37,7 @@ fn of_server(
     profile: &Path,
     take: &mut dyn FnMut(&Denial),
 ) -> Result<(), Failure> {
-    let reading = "reading the audit";
+    let reading = "reading the audit log";
     Session::open(profile)?.talk(async |mut client| {
         let node_snid = match node {
             Some(name) => NameCache::fetch(client.clone())

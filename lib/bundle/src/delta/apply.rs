@@ -29,7 +29,9 @@ pub enum DeltaError {
         before: u32,
     },
     /// Too much would come of it.
-    #[error("the delta produces an image larger than {MAX_IMAGE} bytes or than its declared size")]
+    #[error(
+        "the delta produces an image that exceeds its declared size or the limit of {MAX_IMAGE} bytes"
+    )]
     TooLarge,
 }
 

@@ -193,7 +193,7 @@ impl AdminService {
         let under = [&list[at].servers[..], &list[at].nodes].concat();
         if !under.is_empty() && !force {
             return Err(Status::failed_precondition(format!(
-                "retiring the root would cut off {} servers and nodes, including {}; see `dsictl ca ls`, or use \
+                "retiring the root would cut off servers or nodes ({} in total): {}; see `dsictl ca ls`, or use \
                  --force to continue without them",
                 under.len(),
                 under[..under.len().min(NAMED)].join(", ")

@@ -122,7 +122,7 @@ impl Report for Step {
                 left_in_words(left_seconds * 1000)
             ),
             Self::TakenBack { version, way_back } => {
-                writeln!(out, "policy {version} is rolled back by policy {way_back}")
+                writeln!(out, "policy {version} was rolled back by policy {way_back}")
             }
             Self::Node {
                 node,
