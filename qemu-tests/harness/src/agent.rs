@@ -397,6 +397,7 @@ fn wait_line(
 
 fn poll(command: &Command, text: &str, timeout: Duration) -> io::Result<Answer> {
     let deadline = Instant::now() + timeout;
+    let mut pause = Duration::from_millis(100);
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
         let ended = exec(command, left)?;
@@ -414,7 +415,9 @@ fn poll(command: &Command, text: &str, timeout: Duration) -> io::Result<Answer> 
                 ),
             });
         }
-        thread::sleep(Duration::from_millis(100));
+        thread::sleep(pause);
+        // A long wait must leave the host's processors to other guests.
+        pause = Duration::from_secs(2).min(pause * 3 / 2);
     }
 }
 

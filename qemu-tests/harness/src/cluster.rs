@@ -29,6 +29,16 @@ const INSTALLED_ARGS: &[&str] = &[
     "systemd.wants=dsi-agent.service",
     // There is nobody to log in.
     "systemd.mask=getty.target",
+    // systemd's progress would mix with the kernel's log.
+    "systemd.show_status=0",
+    "systemd.log_target=journal",
+    // Each of these costs an emulated machine seconds at every boot, and no service needs them.
+    "systemd.mask=ldconfig.service",
+    "systemd.mask=systemd-journal-catalog-update.service",
+    "systemd.mask=modprobe@.service",
+    "systemd.mask=dev-hugepages.mount",
+    "systemd.mask=sys-kernel-debug.mount",
+    "systemd.mask=sys-fs-fuse-connections.mount",
 ];
 
 /// How often guests are booted until their clocks run right.

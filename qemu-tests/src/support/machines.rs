@@ -27,17 +27,8 @@ pub const SETTLE: &str = "systemctl is-system-running --wait || true";
 
 const KERNEL_ARGS: &[&str] = &[
     "net.ifnames=0",
-    // systemd's progress would mix with the kernel's log.
-    "systemd.show_status=0",
-    "systemd.log_target=journal",
-    // Each of these costs an emulated machine seconds at every boot, and no service needs them.
+    // It takes seconds at every boot, and no service needs it.
     "systemd.mask=systemd-udev-trigger.service",
-    "systemd.mask=ldconfig.service",
-    "systemd.mask=systemd-journal-catalog-update.service",
-    "systemd.mask=modprobe@.service",
-    "systemd.mask=dev-hugepages.mount",
-    "systemd.mask=sys-kernel-debug.mount",
-    "systemd.mask=sys-fs-fuse-connections.mount",
 ];
 
 const fn machine(name: &'static str) -> NodeSpec {
