@@ -26,15 +26,15 @@ check: setup ## run the standard checks: formatting, lints, host tests, module b
 	@scripts/check
 
 # Continues after a failure. check-faults, soak and check-kernels take hours each, so they are not included.
-check-all: setup ## run check and the long suites: services, tutorial, programs, failover, upgrade, selftests
-	@failed=; for target in check check-services check-tutorial check-programs 'check-qemu FILTER=failover/' check-upgrade check-selftests; do \
+check-all: setup ## run check, its slow tests, and the long suites: services, tutorial, programs, failover, upgrade, selftests
+	@failed=; for target in check-host check-qemu check-services check-tutorial check-programs 'check-qemu FILTER=failover/' check-upgrade check-selftests; do \
 	  $(MAKE) --no-print-directory $$target || failed="$$failed '$$target'"; \
 	done; [ -z "$$failed" ] || { echo "FAILED:$$failed"; exit 1; }
 
 check-host: setup ## run only the checks that need no QEMU: formatting, lints, host tests
 	@scripts/check host
 
-check-qemu: setup ## run only the QEMU suites (FILTER=<part of a name> selects tests)
+check-qemu: setup ## run only the QEMU suites, with their slow tests (FILTER=<part of a name> selects tests)
 	@scripts/check qemu
 
 check-attack: setup ## send a million forged packets (PACKETS=<number>) to a test node

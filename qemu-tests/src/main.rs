@@ -6,11 +6,11 @@ use std::time::Duration;
 use dsi_harness::Need;
 use dsi_harness::runner::{Options, run};
 use dsi_harness::shell;
-use dsi_qemu_tests::suites::choice;
+use dsi_qemu_tests::suites::{SLOW, choice};
 
 const USAGE: &str =
     "usage: dsi-qemu-tests [--list] [--filter TEXT] [--kernel RELEASE] [--jobs N] [--bound SECONDS]
-                      [--no-build]
+                      [--no-build] [--quick]
 Boots nodes in QEMU and runs the suites on them. Logs go to target/qemu/SUITE/NODE/.
 --list            list the tests
 --filter TEXT     run only tests whose 'suite/test' contains TEXT, or one of TEXT,TEXT,...; the suites 'failover',
@@ -20,6 +20,7 @@ Boots nodes in QEMU and runs the suites on them. Logs go to target/qemu/SUITE/NO
 --jobs N          the number of suites to run in parallel (default: 1)
 --bound SECONDS   the time limit of a test; exceeding it stops the guests and the suite (default: 900)
 --no-build        use the programs that are already built
+--quick           leave out the slow tests that repeat what others show
 --shell NODES     boot the nodes (a,b,...) and read commands from standard input: 'NODE COMMAND',
                   'put NODE FILE PATH' and 'reboot NODE'
 --shell SUITE/    the same with the nodes of a suite; also accepts 'test NAME' (run 'test setup' first)
@@ -72,6 +73,7 @@ fn options(mut args: impl Iterator<Item = String>) -> Result<Do, String> {
     let mut options = Options {
         kernel: "newest".into(),
         filter: None,
+        exclude: &[],
         list: false,
         no_build: false,
         jobs: 1,
@@ -83,6 +85,7 @@ fn options(mut args: impl Iterator<Item = String>) -> Result<Do, String> {
         match arg.as_str() {
             "--help" | "-h" => return Ok(Do::Help),
             "--list" => options.list = true,
+            "--quick" => options.exclude = SLOW,
             "--no-build" => options.no_build = true,
             "--filter" => options.filter = Some(value()?),
             "--kernel" => options.kernel = value()?,

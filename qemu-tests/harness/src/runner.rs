@@ -48,6 +48,8 @@ pub struct Options {
     pub kernel: String,
     /// Only tests whose whole name contains this, or one of these between commas.
     pub filter: Option<String>,
+    /// Whole names of tests to leave out.
+    pub exclude: &'static [&'static str],
     /// Only tell the tests' names.
     pub list: bool,
     /// Do not build programs: they are there.
@@ -120,7 +122,18 @@ fn select(suites: &[Suite], filter: Option<&str>) -> Vec<(Suite, Vec<Test>)> {
 
 /// Runs the suites as asked and prints what came of them; returns the process' exit code.
 pub fn run(suites: &[Suite], options: &Options) -> u8 {
-    let selected = select(suites, options.filter.as_deref());
+    let mut selected = select(suites, options.filter.as_deref());
+    selected.retain_mut(|(suite, tests)| {
+        tests.retain(|test| {
+            let name = whole_name(suite, test);
+            let is_excluded = options.exclude.contains(&name.as_str());
+            if is_excluded {
+                println!("---- left to the full run: {name}");
+            }
+            !is_excluded
+        });
+        !tests.is_empty()
+    });
     if options.list {
         for (suite, tests) in &selected {
             println!("{}: {}", suite.name, suite.proves);

@@ -1,7 +1,7 @@
 //! docs/enforcement.md cites tests as evidence. This checks that each cited QEMU test exists, and that each row which says
 //! what is refused cites a test of the refusal and one of its allowed twin.
 
-use super::{ALL, LONG};
+use super::{ALL, LONG, SLOW};
 use std::path::Path;
 
 /// The only page that cites tests.
@@ -122,6 +122,14 @@ fn each_row_names_a_refusal_and_its_twin() {
     }
     assert!(rows > 50, "{rows} rows");
     assert!(faults.is_empty(), "{faults:#?}");
+}
+
+#[test]
+fn slow_tests_exist() {
+    let tests = tests();
+    for name in SLOW {
+        assert!(tests.iter().any(|test| test == name), "no test {name}");
+    }
 }
 
 #[test]

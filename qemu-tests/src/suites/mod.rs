@@ -19,8 +19,8 @@ pub use system::*;
 /// at the end.
 pub const ALL: &[Suite] = &[
     harness::SUITE,
-    administration::SUITE,
     installed::SUITE,
+    administration::SUITE,
     trust::SUITE,
     sockets::SUITE,
     revoke::SUITE,
@@ -44,6 +44,16 @@ pub const ALL: &[Suite] = &[
     attack::SUITE,
     policy_load::SUITE,
     label::SUITE,
+];
+
+/// Slow tests of [`ALL`], which `make check` leaves to `make check-all`. Their features have quicker tests too.
+pub const SLOW: &[&str] = &[
+    "installed/upgrade-loses-no-request-ok",
+    "installed/node-whose-policy-is-damaged-starts-no-zone-until-a-server-gives-it-anew-ok",
+    "installed/node-without-its-manager-enforces-denied",
+    "memory/keys-wiped-by-unloading-ok",
+    "memory/keys-of-a-retired-epoch-wiped-those-in-use-found-ok",
+    "module/ten-rounds-under-load-lose-nothing-ok",
 ];
 
 /// Suites that take long: they run only if the filter begins with their name.
