@@ -58,7 +58,7 @@ const SESSION: &[(i32, &str)] = &[
     (0, "server add second"),
     (0, "server ls"),
     (0, "server backup backup.bin"),
-    (0, "admin add alice --role auditor"),
+    (0, "admin add alice --role read"),
     (0, "admin ls"),
     (0, "ca ls"),
     (0, "signer list"),
