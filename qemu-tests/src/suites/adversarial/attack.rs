@@ -448,7 +448,10 @@ fn claims_by_events(cluster: &mut Cluster) -> TestResult {
     let listener = munster.spawn("events", &["python3", "-c", LISTENER])?;
     listener.wait_line("listening")?;
     let before = Counters::of(munster)?;
+    // A running listener would slow the flood down to the limit. Its socket buffers the events meanwhile.
+    munster.run(&["pkill", "-STOP", "python3"])?.ok()?;
     send(cluster, "colby", plan, &kept.text, ["claimant", "ipv4"])?;
+    munster.run(&["pkill", "-CONT", "python3"])?.ok()?;
     munster.sh(&format!(
         "dsi-attack say {RIGHTFUL} munster {} forged",
         ZONE_PORTS[0]
@@ -479,7 +482,7 @@ fn claims_by_events(cluster: &mut Cluster) -> TestResult {
         .iter()
         .filter_map(|line| line.strip_prefix("event 2 ")?.parse().ok())
         .collect();
-    let is_flood = held > times.len() as u64;
+    let is_flood = held > 0;
     let is_slow = !is_flood && cluster.images.is_debug();
     if is_slow {
         println!(
