@@ -1,5 +1,5 @@
 //! Floods sockets with forged packets, half IPv4 and half IPv6, aimed at the same sockets. `DSI_ATTACK_PACKETS` sets
-//! the total: 100,000 by default, a million in `make check-attack`.
+//! the total: 100,000 by default, 20,000 in `make check`, a million in `make check-attack`.
 //!
 //! Only copies of correctly labelled packets may be delivered. Each packet must be counted once, under the reason or by
 //! the layer that should have dropped it. Afterwards the legitimate sender must still get through, by datagram and on
