@@ -26,11 +26,11 @@ pub fn fetch(
     })
 }
 
-/// When a policy is believed.
+/// Verifies a policy against a set of signers.
 type Check = fn(v1::PolicyBundle, &Signers, Uuid) -> Result<VerifiedPolicy, PolicyError>;
 
-/// The same in a conversation that goes on, for what is in force or is to be signed again: only the signers of today are
-/// believed, and what their set has kept.
+/// Fetches a policy over an open session, to use it or sign it again. Trusts only the current signers, and the policy that
+/// their set has kept.
 pub async fn fetch_from(
     session: &Session,
     client: &mut Client,
@@ -39,7 +39,7 @@ pub async fn fetch_from(
     fetch_as(session, client, version, policy::verify).await
 }
 
-/// The same for what is shown before anything comes of it: it may be by somebody who is no signer any more.
+/// Fetches a policy for display only, so a former signer may have signed it.
 pub async fn fetch_former(
     session: &Session,
     client: &mut Client,

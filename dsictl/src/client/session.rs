@@ -40,7 +40,7 @@ pub struct Session {
     place: Place,
     runtime: Runtime,
     signers: OnceCell<Signers>,
-    /// Whether it was tried in this run to renew his certificate.
+    /// Whether this run has tried to renew the administrator's certificate.
     renewed: Cell<bool>,
 }
 
@@ -145,8 +145,8 @@ impl Session {
             .is_some_and(|own| roots.outdate(&own.certificate_der))
     }
 
-    /// Renews the administrator's certificate if half of its life is over, or for another root. What he has come for does not
-    /// depend on it.
+    /// Renews the administrator's certificate after half of its lifetime, or for a new root. A failure does not stop the
+    /// command.
     async fn renew(&self, channel: Channel) {
         if self.renewed.replace(true) {
             return;

@@ -36,7 +36,7 @@ pub struct Explain {
     pub policy: Option<PathBuf>,
 }
 
-/// Most policies that are kept at a time; events that somebody made up may name any number of them.
+/// The size limit of the policy cache. Forged events can name any number of policies.
 const MAX_POLICIES: usize = 8;
 
 impl Report for Explanation {
