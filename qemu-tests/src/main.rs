@@ -20,7 +20,7 @@ Boots nodes in QEMU and runs the suites on them. Logs go to target/qemu/SUITE/NO
 --jobs N          the number of suites to run in parallel (default: 1)
 --bound SECONDS   the time limit of a test; exceeding it stops the guests and the suite (default: 900)
 --no-build        use the programs that are already built
---quick           leave out the slow tests that repeat what others show
+--quick           leave out the tests that are listed as slow
 --shell NODES     boot the nodes (a,b,...) and read commands from standard input: 'NODE COMMAND',
                   'put NODE FILE PATH' and 'reboot NODE'
 --shell SUITE/    the same with the nodes of a suite; also accepts 'test NAME' (run 'test setup' first)

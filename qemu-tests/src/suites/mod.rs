@@ -46,7 +46,7 @@ pub const ALL: &[Suite] = &[
     policy_load::SUITE,
 ];
 
-/// Slow tests of [`ALL`], which `make check` leaves to `make check-all`. Their features have quicker tests too.
+/// Slow tests of [`ALL`], which `make check` leaves to `make check-all`.
 pub const SLOW: &[&str] = &[
     "installed/upgrade-loses-no-request-ok",
     "installed/node-whose-policy-is-damaged-starts-no-zone-until-a-server-gives-it-anew-ok",
