@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-const FILES: [&str; 5] = [
+const FILES: [&str; 6] = [
+    "dsi/v1/network.proto",
     "dsi/v1/types.proto",
     "dsi/v1/enrolment.proto",
     "dsi/v1/manager.proto",

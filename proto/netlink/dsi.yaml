@@ -43,6 +43,7 @@ definitions:
       - source-route
       - staged-deny
       - staged-grant
+      - plaintext
   -
     type: enum
     name: phase
@@ -102,6 +103,19 @@ attribute-sets:
       - {name: key-epoch, type: u32}
       - {name: tx-key, type: binary, checks: {exact-len: 16}, doc: "Pair key from this node to snid, for key-epoch"}
   -
+    name: networks
+    attributes:
+      - {name: snid, type: u32, doc: "A node of the map; absent means this node's private networks"}
+      - {name: networks, type: binary, doc: "17 bytes each: an IPv6 or IPv4-mapped address, and the length of the prefix within its 128 bits"}
+      - {name: unlisted, type: binary, doc: "In the same format: addresses that the node reports and the server has not accepted"}
+  -
+    name: transport
+    attributes:
+      - {name: label-option, type: u32, doc: "IPv4 option number of outgoing labels; incoming labels may have this number or 158"}
+      - {name: probing, type: u32, doc: "1: unless the policy is enforcing, label only packets to verified nodes; 0: label all"}
+      - {name: verified, type: binary, sub-type: u16, doc: "SnIDs of nodes that labelled packets reach"}
+      - {name: unverified, type: binary, sub-type: u16, doc: "SnIDs of nodes that they may not reach"}
+  -
     name: key
     attributes:
       - {name: epoch, type: u32}
@@ -160,6 +174,8 @@ operations:
     - {name: denial, doc: "An access was denied, or would have been", attribute-set: event, event: {attributes: [id, time-ns, enforced, reason, class, permission, sscid, ssnid, tscid, tsnid, protocol, saddr, daddr, sport, dport, pid, comm, rule, policy-version, suppressed, hook, instance, phase, path]}, mcgrp: audit}
     - {name: policy-changed, doc: "A policy was installed", attribute-set: event, event: {attributes: [id, time-ns, mode, policy-version]}, mcgrp: audit}
     - {name: signers-set, doc: "Change the policy signers (docs/signers.md); data is the next set, signed by both the current and the new signers", attribute-set: policy, do: {request: {attributes: [data, signature]}}}
+    - {name: networks-set, doc: "Replace the networks and unlisted addresses of a node; a network that another node has moves to this one", attribute-set: networks, do: {request: {attributes: [snid, networks, unlisted]}}}
+    - {name: transport-set, doc: "Set the label's option number, or which nodes get labels while no policy is enforced", attribute-set: transport, do: {request: {attributes: [label-option, probing, verified, unverified]}}}
 
 mcast-groups:
   list:

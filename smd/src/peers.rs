@@ -340,6 +340,7 @@ mod tests {
             version: 3,
             nodes,
             self_snid: 1,
+            network: None,
         }
     }
 

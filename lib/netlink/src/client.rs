@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use dsi_engine::Phase;
+use ipnet::IpNet;
 use netlink_packet_core::{DecodeError, NLM_F_DUMP};
 use netlink_packet_generic::GenlMessage;
 use rustix::io::Errno;
@@ -13,8 +14,25 @@ use crate::{
     error::NetlinkError,
     message::{Attributes, Payload},
     reply::{NodeEntry, Status, TaskEntry, read_node, read_status, read_task, required},
-    spec::{config, key, node, operation, operation_name, policy, status, task},
+    spec::{
+        config, key, networks, node, operation, operation_name, policy, status, task, transport,
+    },
 };
+
+/// Encodes networks for `networks-set`.
+fn encode_networks(networks: &[IpNet]) -> Result<Vec<u8>, NetlinkError> {
+    let mut bytes = Vec::with_capacity(17 * networks.len());
+    for network in networks {
+        let address = match network.network() {
+            IpAddr::V4(address) => address.to_ipv6_mapped(),
+            IpAddr::V6(address) => address,
+        };
+        bytes.extend(address.octets());
+        bytes.push(128 - network.max_prefix_len() + network.prefix_len());
+    }
+    fits(operation::NETWORKS_SET, "list of networks", &bytes)?;
+    Ok(bytes)
+}
 
 /// Newest policy image version of a module, manager or server that does not report one.
 pub const UNREPORTED_IMAGE_FORMAT: u32 = 5;
@@ -183,6 +201,62 @@ impl Netlink {
                 .bytes(node::TX_KEY, key.key);
         }
         self.order(request)
+    }
+
+    /// Replaces a node's networks, which include the addresses that its entry has no room for, and its unlisted
+    /// addresses. A network that another node has moves to this one.
+    ///
+    /// # Errors
+    /// Refused if the node is not in the map, a limit of [`dsi_engine::network`] is exceeded, or the module is too old.
+    pub fn networks_set(
+        &mut self,
+        snid: u32,
+        networks: &[IpNet],
+        unlisted: &[IpAddr],
+    ) -> Result<(), NetlinkError> {
+        let unlisted: Vec<IpNet> = unlisted.iter().copied().map(IpNet::from).collect();
+        let request = Payload::new(operation::NETWORKS_SET)
+            .u32(networks::SNID, snid)
+            .bytes(networks::NETWORKS, &encode_networks(networks)?)
+            .bytes(networks::UNLISTED, &encode_networks(&unlisted)?);
+        self.order(request)
+    }
+
+    /// Replaces this node's private networks: those that exist only inside it, such as its containers'.
+    ///
+    /// # Errors
+    /// Refused if there are too many, or the module is too old.
+    pub fn private_networks_set(&mut self, networks: &[IpNet]) -> Result<(), NetlinkError> {
+        let request = Payload::new(operation::NETWORKS_SET);
+        self.order(request.bytes(networks::NETWORKS, &encode_networks(networks)?))
+    }
+
+    /// Sets the IPv4 option number of outgoing labels. With `probing`, only [verified](Self::paths_set) nodes get
+    /// labels unless the policy is enforcing.
+    ///
+    /// # Errors
+    /// Refused if labels cannot use the number, or the module is too old.
+    pub fn transport_set(&mut self, label_option: u8, probing: bool) -> Result<(), NetlinkError> {
+        let request = Payload::new(operation::TRANSPORT_SET)
+            .u32(transport::LABEL_OPTION, label_option.into())
+            .u32(transport::PROBING, probing.into());
+        self.order(request)
+    }
+
+    /// Records whether labelled packets reach these nodes, directly or through the tunnel.
+    ///
+    /// # Errors
+    /// Refused if the module is too old.
+    pub fn paths_set(&mut self, snids: &[u16], verified: bool) -> Result<(), NetlinkError> {
+        let attribute = if verified {
+            transport::VERIFIED
+        } else {
+            transport::UNVERIFIED
+        };
+        snids.chunks(8192).try_for_each(|snids| {
+            let bytes: Vec<u8> = snids.iter().flat_map(|snid| snid.to_ne_bytes()).collect();
+            self.order(Payload::new(operation::TRANSPORT_SET).bytes(attribute, &bytes))
+        })
     }
 
     /// Takes a node and its keys out of the map.

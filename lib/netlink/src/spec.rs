@@ -113,6 +113,8 @@ enumeration! {
         StagedDeny = 17 "staged-deny",
         /// It went ahead by a staged rule alone.
         StagedGrant = 18 "staged-grant",
+        /// The policy requires encryption, and the packet is outside the tunnel.
+        Plaintext = 19 "plaintext",
     }
 }
 
@@ -150,6 +152,8 @@ numbers! {
         DENIAL = 13 "denial",
         POLICY_CHANGED = 14 "policy-changed",
         SIGNERS_SET = 15 "signers-set",
+        NETWORKS_SET = 16 "networks-set",
+        TRANSPORT_SET = 17 "transport-set",
     }
 }
 
@@ -207,6 +211,23 @@ numbers! {
         ADDRESS = 2 "address",
         KEY_EPOCH = 3 "key-epoch",
         TX_KEY = 4 "tx-key",
+    }
+}
+
+numbers! {
+    networks: u16 {
+        SNID = 1 "snid",
+        NETWORKS = 2 "networks",
+        UNLISTED = 3 "unlisted",
+    }
+}
+
+numbers! {
+    transport: u16 {
+        LABEL_OPTION = 1 "label-option",
+        PROBING = 2 "probing",
+        VERIFIED = 3 "verified",
+        UNVERIFIED = 4 "unverified",
     }
 }
 
@@ -350,6 +371,8 @@ mod tests {
             ("config", config::TABLE),
             ("policy", policy::TABLE),
             ("node", node::TABLE),
+            ("networks", networks::TABLE),
+            ("transport", transport::TABLE),
             ("key", key::TABLE),
             ("task", task::TABLE),
             ("event", event::TABLE),

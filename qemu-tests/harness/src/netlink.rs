@@ -8,6 +8,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use dsi_netlink::{Netlink, NetlinkError, NodeEntry, Phase, Status, TaskEntry, TxKey};
+use ipnet::IpNet;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -144,6 +145,26 @@ struct Key {
     active: u8,
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Networks {
+    snid: Option<u32>,
+    networks: Vec<IpNet>,
+    #[serde(default)]
+    unlisted: Vec<IpAddr>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+struct Transport {
+    label_option: u8,
+    probing: u8,
+    #[serde(default)]
+    verified: Vec<u16>,
+    #[serde(default)]
+    unverified: Vec<u16>,
+}
+
 /// The process is always named: the caller may be the agent.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
@@ -196,6 +217,20 @@ fn answer(module: &mut Netlink, request: &Value) -> Result<Value, Error> {
                 _ => return Err(Error::Request("a key without its epoch, or none".into())),
             };
             module.node_set(node.snid, node.address.as_deref(), key)?;
+        }
+        // Unlike `ynl-do`, this takes networks and addresses as text.
+        ("networks-set", None) => {
+            let list: Networks = read(attributes)?;
+            match list.snid {
+                Some(snid) => module.networks_set(snid, &list.networks, &list.unlisted)?,
+                None => module.private_networks_set(&list.networks)?,
+            }
+        }
+        ("transport-set", None) => {
+            let transport: Transport = read(attributes)?;
+            module.paths_set(&transport.verified, true)?;
+            module.paths_set(&transport.unverified, false)?;
+            module.transport_set(transport.label_option, transport.probing != 0)?;
         }
         ("node-del", None) => {
             let node: Node = read(attributes)?;

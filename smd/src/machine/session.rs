@@ -142,6 +142,7 @@ impl Machine {
                 to_manager::Body::Lease(_)
                 | to_manager::Body::Roots(_)
                 | to_manager::Body::Heartbeat(_)
+                | to_manager::Body::PathCheck(_)
                 | to_manager::Body::Servers(_),
             )
             | None => {}

@@ -58,6 +58,7 @@ fn map(version: u64, nodes: &[u32]) -> ToManager {
         version,
         nodes: nodes.collect(),
         self_snid: 1,
+        network: None,
     };
     ToManager {
         body: Some(to_manager::Body::Nodes(map)),

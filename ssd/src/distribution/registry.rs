@@ -312,6 +312,7 @@ impl ManagerRegistry {
                 .map_or(0, |it| it.overdue().saturating_mul(1000)),
             image_format: live.image_format,
             scan: live.session.and(live.scan),
+            ..v1::Node::default()
         }
     }
 

@@ -10,7 +10,7 @@ use super::instance::{Instance, Name};
 use super::outside::Remote;
 use super::permission::{
     NetworkPermission, ProcessPermission, SocketPermission, SystemPermission, Tuple, CHROOT,
-    REQUEST,
+    ENCRYPT, REQUEST,
 };
 use super::policy::{Finding, Policy};
 use super::reason::{Mode, Reason};
@@ -464,6 +464,12 @@ impl Policy<'_> {
             return Self::younger(finding, self.settle(administers, implied));
         }
         self.settle(finding, implied)
+    }
+
+    /// Whether a zone's traffic with other nodes must use the tunnel.
+    pub fn must_encrypt(&self, zone: ScId) -> bool {
+        self.meta().encrypts_all()
+            || self.meta().encrypts() && self.find_system(zone, SnId::NONE, ENCRYPT).grant != 0
     }
 
     /// A permission that is younger than policies in which another one says who may: that one's `decision` holds where no

@@ -19,6 +19,7 @@ pub mod ids;
 pub mod image;
 pub mod instance;
 pub mod label;
+pub mod network;
 pub mod outside;
 pub mod permission;
 pub mod policy;

@@ -119,6 +119,8 @@ permissions! {
 pub const REQUEST: u16 = 1 << 4;
 /// A bit beside those of [`SystemPermission`], from image version 6 on: `chroot` without `sys_admin`.
 pub const CHROOT: u16 = 1 << 9;
+/// A bit beside those of [`SystemPermission`], from image version 7 on: the zone's traffic between nodes must use the tunnel.
+pub const ENCRYPT: u16 = 1 << 10;
 
 /// What a network permission is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -92,6 +92,8 @@ named_enum! {
         StagedDeny = "staged-deny",
         /// It goes ahead by a rule that is only told of, and no other grants it.
         StagedGrant = "staged-grant",
+        /// The policy requires encryption, and the packet is outside the tunnel.
+        Plaintext = "plaintext",
     }
 }
 

@@ -181,6 +181,10 @@ pub fn meaning(refusal: &Denial) -> Meaning {
             "the packet has a source route, so its destination address is not its final one",
             Some("remove IP_OPTIONS or the routing header from the program"),
         ),
+        Reason::Plaintext => (
+            "the policy requires encryption, and the packet is outside the tunnel",
+            Some("run `dsictl net check`, and check that smd is running on both nodes"),
+        ),
         Reason::StagedDeny => (
             "it was allowed, and a staged deny would deny it",
             Some(

@@ -61,6 +61,7 @@ pub(super) async fn receive(
                     missed.send_replace(version);
                 }
                 from_manager::Body::Heartbeat(_) => context.hub.count_heartbeat(),
+                from_manager::Body::Addresses(_) | from_manager::Body::Transport(_) => {}
                 from_manager::Body::Hello(_) => {
                     return Err((
                         "protocol",

@@ -48,6 +48,10 @@ pub mod flags {
     pub const EVERY_PACKET: u32 = 1 << 8;
     /// The kernel's own sockets count as the default zone's; from version 6 on.
     pub const KERNEL_AS_DEFAULT: u32 = 1 << 9;
+    /// All traffic between nodes must use the tunnel; from version 7 on.
+    pub const ENCRYPT_ALL: u32 = 1 << 10;
+    /// There are system permissions with the bit `ENCRYPT`; from version 7 on.
+    pub const ENCRYPT_ZONES: u32 = 1 << 11;
     /// All bits that are known.
     pub const KNOWN: u32 = (1 << 10) - 1;
 }

@@ -33,6 +33,8 @@ pub struct PolicyMeta {
     pub(in super::super) format: u8,
     /// Whether some entry has the bit [`REQUEST`](super::super::permission::REQUEST).
     pub(in super::super) requests: bool,
+    /// Whether a rule denies traffic between two zones.
+    pub(in super::super) zone_denies: bool,
     pub(in super::super) outside_prefixes: Prefixes,
     pub(in super::super) version: u64,
     pub(in super::super) cluster: [u8; 16],
@@ -63,6 +65,7 @@ pub(crate) static REFUSE_ALL: PolicyMeta = PolicyMeta {
     texts: 0,
     format: 3,
     requests: false,
+    zone_denies: false,
     outside_prefixes: Prefixes::NONE,
     version: 0,
     cluster: [0; 16],
@@ -150,6 +153,26 @@ impl PolicyMeta {
     /// Whether the kernel's own sockets count as the default zone's; otherwise they are exempt.
     pub const fn kernel_as_default(&self) -> bool {
         self.flags & flags::KERNEL_AS_DEFAULT != 0
+    }
+
+    /// Whether a rule denies traffic between two zones.
+    pub const fn has_zone_denies(&self) -> bool {
+        self.zone_denies
+    }
+
+    /// Whether a network permission names the node of its source or of its target.
+    pub const fn has_node_rules(&self) -> bool {
+        self.flags & (flags::SOURCE_NODES | flags::TARGET_NODES) != 0
+    }
+
+    /// Whether all traffic between nodes must use the tunnel.
+    pub const fn encrypts_all(&self) -> bool {
+        self.flags & flags::ENCRYPT_ALL != 0
+    }
+
+    /// Whether any traffic between nodes must use the tunnel.
+    pub const fn encrypts(&self) -> bool {
+        self.flags & (flags::ENCRYPT_ALL | flags::ENCRYPT_ZONES) != 0
     }
 
     /// Rules of the document.

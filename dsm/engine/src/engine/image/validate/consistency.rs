@@ -3,7 +3,7 @@
 
 use super::super::super::bytes::u64_at;
 use super::super::super::condition::CONDITIONAL;
-use super::super::super::ids::SnId;
+use super::super::super::ids::{ScId, SnId};
 use super::super::super::outside::Prefixes;
 use super::super::super::permission::{CHROOT, REQUEST};
 use super::super::entries::{
@@ -26,6 +26,8 @@ pub(super) struct Summary {
     pub(super) outside_prefixes: Prefixes,
     /// Whether an entry has the bit [`REQUEST`].
     pub(super) requests: bool,
+    /// Whether an entry denies traffic between two zones.
+    pub(super) zone_denies: bool,
     /// Whether an entry has the bit [`CHROOT`].
     chroots: bool,
     /// Whether a rule for addresses outside has several port ranges.
@@ -40,6 +42,7 @@ impl Summary {
             port_prefixes: 0,
             outside_prefixes: Prefixes::NONE,
             requests: false,
+            zone_denies: false,
             chroots: false,
             port_lists: false,
         };
@@ -66,12 +69,14 @@ impl Summary {
     fn add_networks(&mut self, bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageError> {
         each(bytes, &meta.networks, |at, e: NetworkEntry| {
             self.flags |= network_flags([e.source_node, e.target_node], e.deny);
+            self.zone_denies |= e.deny != 0 && ![e.source, e.target].contains(&ScId::OUTSIDE);
             self.requests |=
                 has_version_6_bit(meta, REQUEST, at.wrapping_add(12), [e.allow, e.deny])?;
             Ok(())
         })?;
         each(bytes, &meta.ports, |_, e: PortEntry| {
             self.flags |= network_flags([e.source_node, e.target_node], e.deny);
+            self.zone_denies |= e.deny != 0;
             self.requests |= (e.allow | e.deny) & REQUEST != 0;
             Ok(())
         })

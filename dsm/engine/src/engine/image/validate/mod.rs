@@ -26,6 +26,7 @@ pub(super) fn validate(bytes: &[u8]) -> Result<PolicyMeta, ImageError> {
     }
 
     meta.requests = summary.requests;
+    meta.zone_denies = summary.zone_denies;
     meta.outside_prefixes = summary.outside_prefixes;
     Ok(meta)
 }

@@ -1,0 +1,24 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Limits and names of the node map and the transport, which the server, the manager and the module share.
+
+/// Addresses in a node's entry of the module's map. Its further addresses are passed as networks.
+pub const ENTRY_ADDRESSES: usize = 8;
+/// Addresses and routed networks of one node, in total.
+pub const MAX_NETWORKS: usize = 64;
+/// Addresses of one node that it reports and the server has not accepted.
+pub const MAX_UNLISTED: usize = 64;
+/// Private networks of one node, such as those of its containers.
+pub const MAX_PRIVATE: usize = 1024;
+
+/// A WireGuard device of the initial network namespace is DSI's tunnel if its name starts with this.
+pub const TUNNEL_PREFIX: &str = "dsi";
+/// Packet mark of traffic that is routed outside the tunnel.
+pub const MARK_DIRECT: u32 = 0x1051;
+/// Packet mark of a manager's probe. The module labels such a datagram, unlike other management traffic.
+pub const MARK_PROBE: u32 = 0x1053;
+
+/// Whether labels can use this IPv4 option number. It must be copied into fragments, and be above the options that Linux
+/// or routers interpret.
+pub const fn is_label_option(number: u32) -> bool {
+    matches!(number, 153..=255)
+}
