@@ -23,6 +23,7 @@ pub mod machine;
 pub mod metrics;
 pub mod peers;
 pub mod scan;
+pub mod service_link;
 pub mod store;
 pub mod supervisor;
 pub mod time;

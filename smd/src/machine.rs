@@ -64,6 +64,7 @@ struct Faults {
     signers: String,
     policy: String,
     peers: String,
+    services: Vec<String>,
 }
 
 /// The manager's state, and all of its decisions.
@@ -95,6 +96,8 @@ pub struct Machine {
     lease: Lease,
     /// The server of the last connection has told of the nodes.
     informed: bool,
+    /// The server of the last connection has sent network settings, so it accepts reports.
+    accepts_reports: bool,
     poll_wanted: bool,
     taken: Taken,
     refused_policy_version: u64,
@@ -139,6 +142,7 @@ impl Machine {
             peers_wanted: false,
             lease: Lease::default(),
             informed: false,
+            accepts_reports: false,
             poll_wanted: false,
             taken: Taken::default(),
             refused_policy_version: 0,
@@ -173,6 +177,10 @@ impl Machine {
             Event::TrialStored(stored) => self.trial_stored(stored),
             Event::Stored(kept, result) => self.stored(kept, result, now),
             Event::Scanned(scanned) => self.scanned(scanned),
+            Event::ServiceErrors(errors) => {
+                self.faults.services = errors;
+                self.report_due = true;
+            }
             Event::Tick => {}
         }
         let length = Duration::from_secs(self.stored_peers.lease_s);
@@ -228,6 +236,16 @@ impl Machine {
     /// Whether it has also told of the nodes. Who is on the way to it may let each connection begin, and nothing more through.
     pub fn is_informed(&self) -> bool {
         self.is_connected() && self.informed
+    }
+
+    /// Whether the connected server accepts address and transport reports.
+    pub fn server_accepts_reports(&self) -> bool {
+        self.is_connected() && self.accepts_reports
+    }
+
+    /// Version of the node map that the module has.
+    pub fn loaded_version(&self) -> u64 {
+        self.status().map_or(0, |_| self.taken.node_map_version)
     }
 
     /// The nodes that are known here.

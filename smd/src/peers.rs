@@ -1,16 +1,15 @@
 //! The other nodes, as a server tells of them: checked once, here, and typed from then on.
 
+mod map;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::IpAddr;
 use std::ops::Deref;
 
 use dsi_api::v1;
-use dsi_netlink::Phase;
 use zeroize::Zeroize as _;
 
-/// Largest id of a node.
-const MAX_SNID: u32 = 65_535;
+pub use self::map::NodeMap;
 
 /// What a server says of the other nodes makes no sense.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -29,6 +28,11 @@ pub enum PeersFault {
     /// An address is none, or two nodes have it.
     #[error("the node map has an invalid or duplicate address: `{0}`")]
     Address(String),
+    /// A node has more addresses or networks than the module accepts.
+    #[error(
+        "node {0} has too many addresses and networks; remove some with `dsictl node address remove`"
+    )]
+    TooMany(u32),
     /// A key is not one.
     #[error("the key for node {0} is not 16 bytes long")]
     Key(u32),
@@ -47,57 +51,6 @@ pub enum PeersFault {
     /// This node would have something else than the server thinks.
     #[error("the server sent an update for a node map that this node does not have")]
     OtherBase,
-}
-
-/// The node map.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodeMap {
-    /// Rises with each change.
-    pub version: u64,
-    /// Each node's addresses.
-    pub nodes: BTreeMap<u32, Vec<IpAddr>>,
-    /// The phase of this node's life.
-    pub phase: Phase,
-}
-
-impl NodeMap {
-    /// Checks a server's map, which should be for the node `own`.
-    pub fn read(map: &v1::NodeMap, own: u32) -> Result<Self, PeersFault> {
-        if map.self_snid != own {
-            return Err(PeersFault::OtherNode {
-                found: map.self_snid,
-                own,
-            });
-        }
-        let mut nodes = BTreeMap::new();
-        let mut seen = BTreeSet::new();
-        let mut phase = Phase::Execution;
-        for node in &map.nodes {
-            // A server of an earlier release names none.
-            if node.snid == own && !node.phase.is_empty() {
-                let unknown = || PeersFault::Phase(node.phase.chars().take(64).collect());
-                phase = Phase::from_name(&node.phase).ok_or_else(unknown)?;
-            }
-            let mut addresses = Vec::with_capacity(node.addresses.len());
-            for text in &node.addresses {
-                let fault = || PeersFault::Address(text.chars().take(64).collect());
-                let address: IpAddr = text.parse().map_err(|_| fault())?;
-                if !seen.insert(address) {
-                    return Err(fault());
-                }
-                addresses.push(address);
-            }
-            if !(1..=MAX_SNID).contains(&node.snid) || nodes.insert(node.snid, addresses).is_some()
-            {
-                return Err(PeersFault::SnId(node.snid));
-            }
-        }
-        Ok(Self {
-            version: map.version,
-            nodes,
-            phase,
-        })
-    }
 }
 
 /// A key. Wiped when it is dropped, and in a place of its own, so that moving it leaves no copy.
@@ -248,7 +201,11 @@ impl StoredPeers {
         let different = map.nodes.iter().map(|node| node.snid);
         let different: BTreeSet<u32> = different.chain(told.gone).collect();
         let stays = |snid: u32| !is_all && !different.contains(&snid);
-        let known = self.map.take().unwrap_or_default().nodes.into_iter();
+        let known = self.map.take().unwrap_or_default();
+        if !is_all {
+            map.network = map.network.or(known.network);
+        }
+        let known = known.nodes.into_iter();
         map.nodes.extend(known.filter(|node| stays(node.snid)));
         let former = std::mem::take(&mut self.keys);
         for mut keys in told.keys {
@@ -322,6 +279,7 @@ fn wipe(mut keys: v1::Keys) {
 
 #[cfg(test)]
 mod tests {
+    use dsi_netlink::Phase;
     use prost::Message as _;
 
     use super::*;
@@ -342,44 +300,6 @@ mod tests {
             self_snid: 1,
             network: None,
         }
-    }
-
-    #[test]
-    fn sound_map_is_read() {
-        let read = NodeMap::read(
-            &map(vec![node(1, &["192.0.2.1", "2001:db8::1"]), node(2, &[])]),
-            1,
-        )
-        .unwrap();
-        assert_eq!(read.nodes[&1].len(), 2);
-        assert_eq!(read.version, 3);
-    }
-
-    #[test]
-    fn unsound_maps_are_refused() {
-        assert_eq!(
-            NodeMap::read(&map(vec![]), 2),
-            Err(PeersFault::OtherNode { found: 1, own: 2 })
-        );
-        for snid in [0, 65_536] {
-            assert_eq!(
-                NodeMap::read(&map(vec![node(snid, &[])]), 1),
-                Err(PeersFault::SnId(snid))
-            );
-        }
-        assert_eq!(
-            NodeMap::read(&map(vec![node(5, &[]), node(5, &[])]), 1),
-            Err(PeersFault::SnId(5))
-        );
-        let twice = map(vec![node(1, &["192.0.2.1"]), node(2, &["192.0.2.1"])]);
-        assert_eq!(
-            NodeMap::read(&twice, 1),
-            Err(PeersFault::Address("192.0.2.1".into()))
-        );
-        assert_eq!(
-            NodeMap::read(&map(vec![node(1, &["x"])]), 1),
-            Err(PeersFault::Address("x".into()))
-        );
     }
 
     #[test]

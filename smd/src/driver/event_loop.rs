@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
-use dsi_api::v1::{PolicyBundle, Revocations, Roots, ToManager, to_manager::Body};
+use dsi_api::v1::{FromManager, PolicyBundle, Revocations, Roots, ToManager, to_manager::Body};
 use dsi_transport::address::ServerAddress;
 use dsi_transport::resolve;
 use prometheus_client::registry::Registry;
@@ -22,6 +22,7 @@ use crate::kernel::thread::KernelThread;
 use crate::machine::{Event, Machine};
 use crate::metrics::Metrics;
 use crate::scan::Scanner;
+use crate::service_link::ServiceLinks;
 use crate::store::directory::Directory;
 use crate::supervisor::{Service, ServiceHandle};
 use crate::time::Now;
@@ -54,6 +55,7 @@ pub(super) struct Driver<F> {
     pub(super) listener: Listener,
     pub(super) notices: mpsc::Receiver<dsi_netlink::Notice>,
     pub(super) link: Option<Connection>,
+    pub(super) links: ServiceLinks,
     pub(super) ready: Option<F>,
     pub(super) metrics: Arc<Metrics>,
 }
@@ -100,11 +102,16 @@ impl<F: FnOnce()> Driver<F> {
         };
         // The server learns of a new policy together with the scan under it, so that `policy apply` can print that.
         let has_outgoing = self.machine.has_outgoing() && !self.scanner.is_pending();
+        let mut reports = self.links.reports.subscribe();
+        let has_report = !reports.borrow_and_update().is_empty();
         let link = self.link.as_mut();
         let (heard, outgoing) = match link {
             Some(Connection {
                 heard, outgoing, ..
-            }) => (Some(heard), has_outgoing.then_some(&*outgoing)),
+            }) => (
+                Some(heard),
+                (has_outgoing || has_report).then_some(&*outgoing),
+            ),
             None => (None, None),
         };
         tokio::select! {
@@ -130,6 +137,11 @@ impl<F: FnOnce()> Driver<F> {
                     self.roots.send_replace(roots);
                     return None;
                 }
+                Some(ConnectionEvent::Message(ToManager { body: Some(Body::PathCheck(check)) })) => {
+                    // Without a receiver, no service measures paths.
+                    let _ = self.links.path_checks.send(check);
+                    return None;
+                }
                 Some(ConnectionEvent::Connected) => Event::Connected,
                 Some(ConnectionEvent::Message(message)) => Event::Received(message),
                 Some(ConnectionEvent::Ended(why)) => Event::Disconnected(why),
@@ -140,12 +152,19 @@ impl<F: FnOnce()> Driver<F> {
             }),
             permit = optional(outgoing.map(mpsc::Sender::reserve)) => {
                 // A closed queue shows in `heard` as well.
-                if let Ok(permit) = permit
-                    && let Some(message) = self.machine.next_outgoing()
-                {
-                    permit.send(message);
+                if let Ok(permit) = permit {
+                    if let Some(body) = self.links.next_report() {
+                        permit.send(FromManager { body: Some(body) });
+                    } else if has_outgoing && let Some(message) = self.machine.next_outgoing() {
+                        permit.send(message);
+                    }
                 }
                 None
+            },
+            Ok(()) = reports.changed() => None,
+            Ok(()) = self.links.errors.changed() => {
+                let errors = self.links.errors.borrow_and_update();
+                Some(Event::ServiceErrors(errors.values().cloned().collect()))
             },
             scanned = self.scanner.next() => {
                 self.metrics.adopted.inc_by(scanned.adopted);

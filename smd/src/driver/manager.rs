@@ -21,6 +21,7 @@ use crate::kernel::thread::KernelThread;
 use crate::machine::Machine;
 use crate::metrics::Metrics;
 use crate::scan::Scanner;
+use crate::service_link::ServiceLinks;
 use crate::store::directory::{Directory, Identity, PersistError};
 use crate::supervisor::{Service, ServiceHandle};
 use crate::time::{Clock, Now, Timing};
@@ -190,6 +191,7 @@ impl Manager {
             listener,
             notices,
             link: None,
+            links: ServiceLinks::default(),
             ready: Some(ready),
             metrics,
         })

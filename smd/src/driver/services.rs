@@ -7,6 +7,7 @@ use crate::cluster::gossip::Gossip;
 use crate::cluster::relay::{Relay, RelayState};
 use crate::config::Config;
 use crate::machine::Event;
+use crate::service_link::NodeState;
 use crate::supervisor::{Service, ServiceHandle};
 
 impl<F: FnOnce()> Driver<F> {
@@ -83,6 +84,16 @@ impl<F: FnOnce()> Driver<F> {
 
     pub(super) fn tell_services(&self) {
         let machine = &self.machine;
+        self.links.set_connected(machine.server_accepts_reports());
+        let state = NodeState {
+            peers: machine.peers().cloned(),
+            policy: machine.policy().cloned(),
+            module: machine.status().map(|status| status.instance),
+            loaded_version: machine.loaded_version(),
+        };
+        if *self.links.state.borrow() != state {
+            self.links.state.send_replace(state);
+        }
         self.stock.send_replace(RelayState {
             policy: machine.policy().cloned(),
             peers: machine.peers().cloned(),

@@ -54,6 +54,8 @@ pub enum Event {
     TrialStored(Result<(), String>),
     /// The processes were scanned.
     Scanned(Scanned),
+    /// The errors of the services beside the state machine have changed.
+    ServiceErrors(Vec<String>),
     /// It is the time that was asked for.
     Tick,
 }

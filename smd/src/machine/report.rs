@@ -17,11 +17,13 @@ impl Machine {
             signers,
             policy,
             peers,
+            services,
         } = &self.faults;
         let storage = self.storage.faults();
         let told: Vec<&str> = [kernel, signers, policy, peers]
             .into_iter()
             .chain(&storage)
+            .chain(services)
             .map(String::as_str)
             .filter(|fault| !fault.is_empty())
             .collect();

@@ -53,6 +53,7 @@ impl Machine {
         tracing::info!("connected to a server");
         self.link = Link::Up;
         self.informed = false;
+        self.accepts_reports = false;
         self.report_due = true;
         // It is told the policy in force, and sends what is due from there.
         self.unusable = None;
@@ -104,6 +105,8 @@ impl Machine {
             Some(to_manager::Body::Trial(trial)) => self.on_trial(trial, actions),
             Some(to_manager::Body::Signers(told)) => self.told_of_signers(told.changes, actions),
             Some(to_manager::Body::Peers(peers)) => {
+                self.accepts_reports =
+                    self.accepts_reports || peers.map().is_ok_and(|map| map.network.is_some());
                 let mut told = self.stored_peers.clone();
                 match told.take(peers) {
                     Ok(()) => self.told_of_peers(told, actions),
@@ -116,6 +119,7 @@ impl Machine {
             }
             // From a server of an earlier release, as are keys by themselves.
             Some(to_manager::Body::Nodes(map)) => {
+                self.accepts_reports = map.network.is_some();
                 let mut told = self.stored_peers.clone();
                 told.map = Some(map);
                 told.tag.clear();

@@ -1,0 +1,139 @@
+//! The node map. Reading it skips bad entries, so that they do not block the rest.
+
+use std::collections::{BTreeMap, HashSet};
+use std::net::IpAddr;
+
+use dsi_api::v1;
+use dsi_engine::network::{ENTRY_ADDRESSES, MAX_NETWORKS, MAX_UNLISTED};
+use dsi_netlink::Phase;
+use ipnet::IpNet;
+
+use super::PeersFault;
+
+/// Largest id of a node.
+const MAX_SNID: u32 = 65_535;
+
+/// The node map. No address or network occurs twice, but a network may contain another node's address or network. The
+/// longest prefix then decides.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeMap {
+    /// Rises with each change.
+    pub version: u64,
+    /// Every node, with its first [`ENTRY_ADDRESSES`] addresses.
+    pub nodes: BTreeMap<u32, Vec<IpAddr>>,
+    /// This node's lifecycle phase.
+    pub phase: Phase,
+    /// The routed networks and further addresses of the nodes that have any.
+    pub networks: BTreeMap<u32, Vec<IpNet>>,
+    /// The addresses outside the accepted networks, of the nodes that report any.
+    pub unlisted: BTreeMap<u32, Vec<IpAddr>>,
+    /// The tunnel ends of the nodes that have one.
+    pub tunnels: BTreeMap<u32, v1::Tunnel>,
+    /// The cluster's network settings; none if the server is too old.
+    pub network: Option<v1::NetworkSettings>,
+    /// The entries that were skipped.
+    pub skipped: Vec<PeersFault>,
+}
+
+impl NodeMap {
+    /// Reads a server's map for the node `own`. Of two nodes with the same address, the lower SnID keeps it.
+    pub fn read(map: &v1::NodeMap, own: u32) -> Result<Self, PeersFault> {
+        if map.self_snid != own {
+            return Err(PeersFault::OtherNode {
+                found: map.self_snid,
+                own,
+            });
+        }
+        let mut read = Self {
+            version: map.version,
+            nodes: BTreeMap::new(),
+            phase: Phase::Execution,
+            networks: BTreeMap::new(),
+            unlisted: BTreeMap::new(),
+            tunnels: BTreeMap::new(),
+            network: map.network,
+            skipped: Vec::new(),
+        };
+        let mut nodes = BTreeMap::new();
+        for node in &map.nodes {
+            if (1..=MAX_SNID).contains(&node.snid) && !nodes.contains_key(&node.snid) {
+                nodes.insert(node.snid, node);
+            } else {
+                read.skipped.push(PeersFault::SnId(node.snid));
+            }
+        }
+        // A server of an earlier release sends no phase.
+        if let Some(node) = nodes.get(&own).filter(|node| !node.phase.is_empty()) {
+            let unknown = || PeersFault::Phase(excerpt(&node.phase));
+            read.phase = Phase::from_name(&node.phase).ok_or_else(unknown)?;
+        }
+        let mut seen = HashSet::new();
+        for node in nodes.values() {
+            read.add_node(node, &mut seen);
+        }
+        for node in nodes.values() {
+            read.add_unlisted(node, &mut seen);
+        }
+        Ok(read)
+    }
+
+    /// A node's addresses and routed networks.
+    pub fn prefixes(&self, snid: u32) -> impl Iterator<Item = IpNet> {
+        let addresses = self.nodes.get(&snid).into_iter().flatten();
+        let networks = self.networks.get(&snid).into_iter().flatten();
+        addresses.copied().map(IpNet::from).chain(networks.copied())
+    }
+
+    fn add_node(&mut self, node: &v1::Node, seen: &mut HashSet<IpNet>) {
+        let (mut addresses, mut networks) = (Vec::new(), Vec::new());
+        let hosts = node.addresses.iter().map(|text| (text, true));
+        for (text, is_host) in hosts.chain(node.networks.iter().map(|text| (text, false))) {
+            if addresses.len() + networks.len() == MAX_NETWORKS {
+                self.skipped.push(PeersFault::TooMany(node.snid));
+                break;
+            }
+            let prefix = match is_host {
+                true => address(text).map(IpNet::from),
+                false => text.parse().ok().as_ref().map(IpNet::trunc),
+            };
+            match prefix.filter(|prefix| seen.insert(*prefix)) {
+                Some(host) if is_host && addresses.len() < ENTRY_ADDRESSES => {
+                    addresses.push(host.addr());
+                }
+                Some(prefix) => networks.push(prefix),
+                None => self.skipped.push(PeersFault::Address(excerpt(text))),
+            }
+        }
+        self.nodes.insert(node.snid, addresses);
+        if !networks.is_empty() {
+            self.networks.insert(node.snid, networks);
+        }
+        if let Some(tunnel) = &node.tunnel {
+            self.tunnels.insert(node.snid, tunnel.clone());
+        }
+    }
+
+    /// Several nodes may report the same unlisted address, so a duplicate is no error.
+    fn add_unlisted(&mut self, node: &v1::Node, seen: &mut HashSet<IpNet>) {
+        if node.unlisted.len() > MAX_UNLISTED {
+            self.skipped.push(PeersFault::TooMany(node.snid));
+        }
+        for text in node.unlisted.iter().take(MAX_UNLISTED) {
+            match address(text) {
+                Some(address) if seen.insert(address.into()) => {
+                    self.unlisted.entry(node.snid).or_default().push(address);
+                }
+                Some(_) => {}
+                None => self.skipped.push(PeersFault::Address(excerpt(text))),
+            }
+        }
+    }
+}
+
+fn address(text: &str) -> Option<IpAddr> {
+    text.parse().ok().as_ref().map(IpAddr::to_canonical)
+}
+
+fn excerpt(text: &str) -> String {
+    text.chars().take(64).collect()
+}
