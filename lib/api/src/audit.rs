@@ -4,8 +4,11 @@ use dsi_netlink::Reason;
 
 use crate::v1::{AuditEvent, TailAuditRequest};
 
-/// The class of a server's own events, all of which are alarms.
+/// The class of a server's alarms about copied keys and tokens.
 pub const CERTIFICATE: &str = "certificate";
+
+/// The class of a server's alarms about addresses that a node reports and may not take.
+pub const ADDRESS: &str = "address";
 
 /// The reason of a manager's alarm about a process that runs outside its zone. It is not a denial.
 pub const UNCONFINED: &str = "unconfined";
@@ -21,9 +24,10 @@ const ALARMING: [Reason; 5] = [
 ];
 
 impl AuditEvent {
-    /// Whether it reports a forged label, a copied key or token, or an unconfined process.
+    /// Whether it reports a forged label, a copied key or token, a refused address, or an unconfined process.
     pub fn is_alarm(&self) -> bool {
         self.class == CERTIFICATE
+            || self.class == ADDRESS
             || self.reason == UNCONFINED
             || ALARMING
                 .iter()

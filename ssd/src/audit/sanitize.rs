@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use dsi_api::audit::CERTIFICATE;
+use dsi_api::audit::{ADDRESS, CERTIFICATE};
 use dsi_api::v1::{AuditBatch, AuditEvent};
 use dsp_schema::text::is_unprintable;
 
@@ -28,9 +28,9 @@ pub(super) fn sanitize(snid: SnId, name: &str, batch: AuditBatch) -> Vec<AuditEv
     for event in &mut events {
         event.node_snid = snid;
         event.node_name = name.to_owned();
-        // No kernel has this class: it would pass for what a server has found out.
-        if event.class == CERTIFICATE {
-            event.class = format!("claimed-{CERTIFICATE}");
+        // No kernel has these classes: it would pass for what a server has found out.
+        if [ADDRESS, CERTIFICATE].contains(&event.class.as_str()) {
+            event.class = format!("claimed-{}", event.class);
         }
         for text in [
             &mut event.id,

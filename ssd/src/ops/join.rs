@@ -95,6 +95,7 @@ pub async fn join(
         name: token.name.clone(),
         csr_der: key.signing_request(&token.name)?,
         address: address.to_string(),
+        takes_network: true,
     };
     let response = EnrolmentClient::new(leader.channel)
         .max_decoding_message_size(MAX_RESPONSE)

@@ -73,18 +73,23 @@ pub fn named(roles: &BTreeSet<Role>) -> String {
 }
 
 /// The role that each method of the administrators' service takes.
-const METHODS: [(&str, Role); 30] = [
+const METHODS: [(&str, Role); 35] = [
     ("AddRoot", Role::SecurityOfficer),
     ("ApplyPolicy", Role::Policy),
     ("ApproveNode", Role::Operate),
     ("BackUp", Role::SecurityOfficer),
+    ("ChangeAddresses", Role::Operate),
+    ("ChangeNetwork", Role::Operate),
     ("ChangeSigners", Role::SecurityOfficer),
+    ("CheckPaths", Role::Read),
     ("CreateAdministratorToken", Role::SecurityOfficer),
     ("CreateJoinToken", Role::Operate),
     ("CreateServerToken", Role::SecurityOfficer),
+    ("GetNetwork", Role::Read),
     ("GetPolicy", Role::Read),
     ("GetSigners", Role::Read),
     ("GetStatus", Role::Read),
+    ("ListAddresses", Role::Read),
     ("ListAdministrators", Role::Read),
     ("ListNodes", Role::Read),
     ("ListPolicies", Role::Read),

@@ -46,6 +46,8 @@ impl AdminService {
             next_key_epoch: state.key_epochs().next.unwrap_or(0),
             highest_policy_version: state.highest_policy(),
             pending,
+            network: None,
+            node_networks: Vec::new(),
             journal_head: state.journal().to_string(),
             fail_safe_ports: self
                 .fail_safe_ports

@@ -20,6 +20,9 @@ impl Admin for AdminService {
     type ReadAuditStream = ResponseStream<AuditEvent>;
     type BackUpStream = ResponseStream<v1::BackUpPart>;
     type ReadJournalStream = ResponseStream<v1::JournalEntry>;
+    type ChangeNetworkStream = ResponseStream<v1::NetworkProgress>;
+    type ChangeAddressesStream = ResponseStream<v1::NetworkProgress>;
+    type CheckPathsStream = ResponseStream<v1::CheckPathsProgress>;
 
     async fn get_status(
         &self,
@@ -229,5 +232,40 @@ impl Admin for AdminService {
         request: Request<v1::ReadJournalRequest>,
     ) -> Result<Response<Self::ReadJournalStream>, Status> {
         self.handle_read_journal(request)
+    }
+
+    async fn get_network(
+        &self,
+        _: Request<v1::GetNetworkRequest>,
+    ) -> Result<Response<v1::GetNetworkResponse>, Status> {
+        Err(Status::unimplemented("get_network"))
+    }
+
+    async fn change_network(
+        &self,
+        _: Request<v1::ChangeNetworkRequest>,
+    ) -> Result<Response<Self::ChangeNetworkStream>, Status> {
+        Err(Status::unimplemented("change_network"))
+    }
+
+    async fn list_addresses(
+        &self,
+        _: Request<v1::ListAddressesRequest>,
+    ) -> Result<Response<v1::ListAddressesResponse>, Status> {
+        Err(Status::unimplemented("list_addresses"))
+    }
+
+    async fn change_addresses(
+        &self,
+        _: Request<v1::ChangeAddressesRequest>,
+    ) -> Result<Response<Self::ChangeAddressesStream>, Status> {
+        Err(Status::unimplemented("change_addresses"))
+    }
+
+    async fn check_paths(
+        &self,
+        _: Request<v1::CheckPathsRequest>,
+    ) -> Result<Response<Self::CheckPathsStream>, Status> {
+        Err(Status::unimplemented("check_paths"))
     }
 }

@@ -48,6 +48,7 @@ impl EnrolmentService {
             name,
             csr_der,
             address,
+            takes_network: _,
         } = request;
         dsi_pki::check_name(&name).map_err(invalid)?;
         let address: ServerAddress = address.parse().map_err(invalid)?;

@@ -133,6 +133,7 @@ impl Peers for PeersService {
         Ok(Response::new(AppendResponse {
             outcome: Some(outcome),
             takes_deltas: true,
+            takes_network: true,
         }))
     }
 

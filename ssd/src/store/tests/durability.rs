@@ -804,6 +804,7 @@ async fn no_delta_is_kept_of_a_short_policy_nor_before_every_server_takes_them()
     let says = |takes_deltas| peers::AppendResponse {
         outcome: None,
         takes_deltas,
+        takes_network: false,
     };
     assert!(!change(&store, 1, LONG).await);
     assert!(!change(&store, 2, LONG).await, "it has said nothing");
