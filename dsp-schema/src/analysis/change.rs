@@ -92,6 +92,13 @@ pub enum ChangeKind {
         /// The zone that they get.
         after: Option<ScId>,
     },
+    /// Whether rules require the tunnel for the traffic of some zones.
+    Encryption {
+        /// The zones.
+        zones: Set,
+        /// Whether they require it now, and did not.
+        required: bool,
+    },
     /// The same change, by the same rules, for more pairs of zones than are listed one by one.
     Group {
         /// The pairs.
@@ -127,7 +134,7 @@ impl ChangeKind {
             Self::Transition { parent, binary, .. } => Some((*parent, *binary)),
             Self::Hosting { scid, .. } => Some((*scid, ScId::KERNEL)),
             Self::Group { what, .. } => what.ends(),
-            Self::SocketLabel { .. } | Self::Workload { .. } => None,
+            Self::SocketLabel { .. } | Self::Workload { .. } | Self::Encryption { .. } => None,
         }
     }
 
@@ -155,7 +162,7 @@ impl ChangeKind {
             }
             Self::Hosting { scid, .. } => *scid = source,
             Self::Group { what, .. } => return what.between(source, target),
-            Self::SocketLabel { .. } | Self::Workload { .. } => {}
+            Self::SocketLabel { .. } | Self::Workload { .. } | Self::Encryption { .. } => {}
         }
         what
     }

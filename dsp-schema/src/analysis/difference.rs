@@ -16,7 +16,9 @@ use super::set::{Ranges, Set};
 use super::space::Space;
 use super::workloads;
 use crate::model::Whose;
-use dsi_engine::image::{Image, SocketLabelEntry, port_mask};
+use dsi_engine::condition::CONDITIONAL;
+use dsi_engine::image::{Image, SocketLabelEntry, SystemEntry, port_mask};
+use dsi_engine::permission::ENCRYPT;
 use dsi_engine::{Decision, Policy, ScId};
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,6 +54,7 @@ pub fn difference(before: &Compiled, after: &Compiled) -> Difference {
     }
     changes.extend(labels(before, after));
     changes.extend(comparison.family(Family::Hosting));
+    changes.extend(encryption(before, after));
     Difference {
         settings: settings(before, after),
         changes,
@@ -81,6 +84,11 @@ fn settings(before: &Compiled, after: &Compiled) -> Vec<Setting> {
                 "kernel_sockets",
                 word(meta.kernel_as_default(), "default", "exempt"),
             ),
+            (
+                "encryption",
+                word(meta.encrypts_all(), "required", "optional"),
+            ),
+            ("perimeter", word(meta.has_perimeter(), "closed", "open")),
         ]
     };
     of(before)
@@ -478,7 +486,46 @@ fn labels(before: &Compiled, after: &Compiled) -> Vec<Change> {
     changes
 }
 
+/// The zones for which rules begin or cease to require the tunnel.
+fn encryption(before: &Compiled, after: &Compiled) -> Vec<Change> {
+    if after.meta.encrypts_all() {
+        return Vec::new();
+    }
+    let (old, new) = (before.encrypted_zones(), after.encrypted_zones());
+    let mut changes = Vec::new();
+    for (required, with, without) in [(true, &new, &old), (false, &old, &new)] {
+        let changed = with.iter().filter(|(zone, _)| !without.contains_key(zone));
+        let (zones, rules): (Ranges, BTreeSet<u32>) = changed
+            .map(|(zone, rule)| ((u128::from(zone.0), u128::from(zone.0)), *rule))
+            .unzip();
+        if !zones.is_empty() {
+            let zones = Set::of(zones);
+            let rules = match required {
+                true => (BTreeSet::new(), rules),
+                false => (rules, BTreeSet::new()),
+            };
+            changes.push(change(ChangeKind::Encryption { zones, required }, rules));
+        }
+    }
+    changes
+}
+
 impl Compiled {
+    /// The zones for which a rule requires the tunnel, each with that rule.
+    fn encrypted_zones(&self) -> BTreeMap<ScId, u32> {
+        if !self.meta.encrypts() {
+            return BTreeMap::new();
+        }
+        self.entries(|image| {
+            let entries = image
+                .entries::<SystemEntry>()
+                .filter(|e| e.allow & ENCRYPT != 0);
+            entries
+                .map(|e| (e.subject, e.rule & !CONDITIONAL))
+                .collect()
+        })
+    }
+
     fn labels(&self) -> Vec<SocketLabelEntry> {
         self.entries(|image| image.entries().collect())
     }

@@ -186,6 +186,7 @@ impl Compiled {
             ChangeKind::Transition { .. }
             | ChangeKind::SocketLabel { .. }
             | ChangeKind::Workload { .. }
+            | ChangeKind::Encryption { .. }
             | ChangeKind::Group { .. } => true,
             ChangeKind::Hosting {
                 scid,

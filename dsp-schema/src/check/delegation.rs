@@ -13,7 +13,11 @@ pub(crate) fn faults(dsp: &Dsp, faults: &mut Collector) {
     let given = Zones::of(parts.copied().collect());
     for rule in &dsp.rules {
         let Some(part) = dsp.part(rule) else { continue };
-        if let Some(kind) = beyond(&given, part, &rule.body) {
+        // It moves other zones' traffic into the tunnel too, and needs image version 7 on every node.
+        let encryption = rule.encrypted.then(|| DiagnosticKind::NotDelegated {
+            what: "a rule that requires encryption".to_owned(),
+        });
+        if let Some(kind) = encryption.or_else(|| beyond(&given, part, &rule.body)) {
             let granted = part.span.clone();
             faults.push(
                 Diagnostic::new(kind, rule.span.clone()).with(granted, "the part's delegation"),

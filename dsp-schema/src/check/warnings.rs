@@ -261,7 +261,7 @@ fn idle(dsp: &Dsp, found: &mut Collector) {
             found.push(Diagnostic::new(kind, rule.span.clone()).with(by.span.clone(), "the deny"));
         } else if let Some(first) = covers[0]
             .repeated
-            .filter(|_| by_all(|cover| cover.repeated.is_some()))
+            .filter(|_| !rule.encrypted && by_all(|cover| cover.repeated.is_some()))
         {
             let kind = DiagnosticKind::Repeated;
             found.push(

@@ -7,7 +7,7 @@ mod tables;
 pub use tables::CompileInput;
 
 use crate::model::Dsp;
-use image::WriteError;
+use image::{NetworkSettings, WriteError};
 use tables::contents;
 
 /// Why a policy cannot be compiled.
@@ -27,5 +27,9 @@ pub fn compile(dsp: &Dsp, input: &CompileInput) -> Result<Vec<u8>, CompileError>
         return Err(CompileError::VersionZero);
     }
     let (contents, extensions) = contents(dsp, input);
-    Ok(contents.write_with(&extensions)?)
+    let network = NetworkSettings {
+        encrypt_all: dsp.encrypt_all,
+        perimeter: dsp.perimeter,
+    };
+    Ok(contents.write_all(&extensions, network)?)
 }

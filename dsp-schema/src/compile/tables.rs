@@ -16,7 +16,7 @@ use dsi_engine::image::{
     AccessEntry, Entry, HostingEntry, NetworkEntry, SocketLabelEntry, SystemEntry, TransitionEntry,
 };
 use dsi_engine::instance::Name;
-use dsi_engine::permission::Tuple;
+use dsi_engine::permission::{ENCRYPT, Tuple};
 use dsi_engine::unix::ACTIVATION;
 use dsi_engine::{Mode, ScId, SnId, SystemPermission};
 use std::cell::OnceCell;
@@ -48,6 +48,9 @@ pub(super) fn contents(dsp: &Dsp, input: &CompileInput) -> (Contents, Extensions
                 .push(ConditionEntry::of(rule.id, &rule.condition));
         }
         sides.effects(dsp, rule, |piece, path| tables.add(rule, piece, path));
+        if rule.encrypted {
+            tables.add_encryption(rule);
+        }
     }
     tables.finish(dsp, input)
 }
@@ -67,6 +70,8 @@ struct Tables<'d> {
     workloads: BTreeMap<Selector, (ScId, u32)>,
     processes: Merged<(ScId, SnId, ScId)>,
     systems: Merged<(ScId, SnId)>,
+    /// The zones that have an entry with the bit [`ENCRYPT`].
+    encrypted: BTreeSet<ScId>,
     transitions: Vec<TransitionEntry>,
     /// Transitions with a unit, cgroup or user, by parent and binary.
     instances: BTreeMap<(ScId, ScId, Whose), (ScId, u32)>,
@@ -166,6 +171,26 @@ impl<'d> Tables<'d> {
         for source in source.iter() {
             for node in source_nodes.iter() {
                 self.systems.add((source, node), permissions, rule);
+            }
+        }
+    }
+
+    /// Requires the tunnel for both ends of a rule. A sender does not know the receiver's zone, so the requirement covers
+    /// whole zones.
+    fn add_encryption(&mut self, rule: &Rule) {
+        let ends = match &rule.body {
+            RuleBody::NetworkPermission { ends, .. } => [Some(&ends.source), Some(&ends.target)],
+            RuleBody::Access(access) => [access.from.zones.as_ref(), access.to.zones.as_ref()],
+            _ => [None; 2],
+        };
+        let permissions = Permissions {
+            grant: ENCRYPT,
+            deny: 0,
+        };
+        for zone in ends.into_iter().flatten().flat_map(Zones::iter) {
+            if self.encrypted.insert(zone) {
+                self.systems
+                    .add((zone, SnId::NONE), permissions, rule.number());
             }
         }
     }

@@ -83,6 +83,7 @@ impl DiagnosticKind {
             Self::EmptyWorkload => "empty-workload",
             Self::BadPath { .. } => "bad-path",
             Self::UnixOutside => "unix-outside",
+            Self::EncryptionNotAllowed { .. } => "encryption-not-allowed",
             Self::WorkloadTie => "workload-tie",
             Self::AllowAndDeny => "grant-and-deny",
             Self::TooManyPorts { .. } => "too-many-ports",

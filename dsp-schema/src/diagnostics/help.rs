@@ -211,6 +211,8 @@ impl DiagnosticKind {
             }
             Self::BadPath { .. } => "write a path like /usr/sbin/nginx: at most 512 bytes, without *, . or ..".into(),
             Self::UnixOutside => "AF_UNIX sockets are local; write a separate rule for the peers outside".into(),
+            Self::EncryptionNotAllowed { outside: true } => "the tunnel connects only nodes; write a separate rule for the peers outside".into(),
+            Self::EncryptionNotAllowed { .. } => "move the attribute to the rule that allows the traffic, or to <DSP>".into(),
             Self::WorkloadTie => "remove one of the two, or distinguish them by user or path".into(),
             Self::AllowAndDeny => "remove one of the two, or narrow the <deny> to make it an exception".into(),
             Self::TooManyPorts { .. } => {

@@ -487,6 +487,11 @@ pub enum DiagnosticKind {
     },
     /// A rule about AF_UNIX sockets that names peers outside.
     UnixOutside,
+    /// `encryption="required"` on a rule that cannot require it.
+    EncryptionNotAllowed {
+        /// Whether the rule names peers outside; otherwise it grants nothing.
+        outside: bool,
+    },
     /// Identical workloads in two zones.
     WorkloadTie,
     /// An `<allow>` and a `<deny>` of exactly the same traffic.

@@ -221,6 +221,12 @@ impl DiagnosticKind {
             Self::UnixOutside => {
                 "the rule combines unix sockets with peers outside the cluster".into()
             }
+            Self::EncryptionNotAllowed { outside: true } => {
+                "the rule requires encryption for peers outside the cluster".into()
+            }
+            Self::EncryptionNotAllowed { .. } => {
+                "the rule requires encryption but allows nothing".into()
+            }
             Self::WorkloadTie => "two zones select the same processes".into(),
             Self::AllowAndDeny => {
                 "contradictory rules: the same traffic is allowed and denied".into()

@@ -26,6 +26,10 @@ pub struct Dsp {
     pub quarantine: bool,
     /// Whether the kernel's own sockets, such as those of NFS, are checked as `default`; otherwise they are exempt.
     pub kernel_as_default: bool,
+    /// Whether all traffic between nodes must use the tunnel.
+    pub encrypt_all: bool,
+    /// Whether managers close their nodes to non-members.
+    pub perimeter: bool,
     /// Zones that it names, by `<context>` or by `<zone>`.
     pub contexts: Vec<Context>,
     /// Groups of zones.
@@ -54,6 +58,8 @@ impl Dsp {
             every_packet: false,
             quarantine: false,
             kernel_as_default: false,
+            encrypt_all: false,
+            perimeter: false,
             contexts: Vec::new(),
             groups: Vec::new(),
             nodes: Vec::new(),

@@ -28,6 +28,8 @@ pub struct Rule {
     pub span: Range<usize>,
     /// When it holds, and whether it is enforced.
     pub condition: Condition,
+    /// Whether the zones that it names must use the tunnel between nodes. Only a grant between zones can require that.
+    pub encrypted: bool,
     /// What it says.
     pub body: RuleBody,
 }

@@ -40,6 +40,7 @@ const VACANT: Rule = Rule {
     column: 0,
     span: 0..0,
     condition: Condition::NONE,
+    encrypted: false,
     body: RuleBody::SocketLabel {
         protocol: 0,
         first: 0,

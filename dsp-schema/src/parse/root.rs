@@ -131,6 +131,8 @@ impl Reader<'_> {
                 "tcp_labels",
                 "copied_key",
                 "kernel_sockets",
+                "encryption",
+                "perimeter",
             ],
         );
         let version_label = root.attribute("version_label").map(str::to_owned);
@@ -166,6 +168,9 @@ impl Reader<'_> {
             every_packet,
             quarantine,
             kernel_as_default,
+            encrypt_all: self.requires_encryption(root),
+            perimeter: self.keyword_attribute(root, "perimeter", &["open", "closed"])
+                == Some("closed"),
             contexts: Vec::new(),
             groups: Vec::new(),
             nodes: Vec::new(),

@@ -30,8 +30,20 @@ const TRANSITION_ATTRIBUTES: &[&str] = &[
 const ZONE_ATTRIBUTES: &[&str] = &["name", "ScID", "nodes", "id", "comment"];
 const WORKLOAD_ATTRIBUTES: &[&str] = &["unit", "cgroup", "user", "path", "id", "comment"];
 const ACCESS_ATTRIBUTES: &[&str] = &[
-    "from", "to", "tcp", "udp", "icmp", "unix", "id", "comment", "stage", "until", "phase",
+    "from",
+    "to",
+    "tcp",
+    "udp",
+    "icmp",
+    "unix",
+    "id",
+    "comment",
+    "stage",
+    "until",
+    "phase",
+    "encryption",
 ];
+const NETWORK_ATTRIBUTES: &[&str] = &["id", "comment", "stage", "until", "phase", "encryption"];
 /// The attributes that only permissions may have.
 const CONDITIONS: &[&str] = &["stage", "until", "phase"];
 
@@ -89,6 +101,7 @@ impl Reader<'_> {
                 "zone" => ZONE_ATTRIBUTES,
                 "workload" => WORKLOAD_ATTRIBUTES,
                 "allow" | "deny" => ACCESS_ATTRIBUTES,
+                "network_permission" => NETWORK_ATTRIBUTES,
                 _ => RULE_ATTRIBUTES,
             },
         );
@@ -111,6 +124,9 @@ impl Reader<'_> {
             "allow" | "deny" => self.access(node),
             _ => self.hosting(node),
         };
+        let encrypted = body
+            .as_ref()
+            .is_some_and(|body| self.is_encrypted(node, body));
         let span = self.tag(node);
         let Position { line, column } = self.source.position(span.start);
         Some(Rule {
@@ -122,8 +138,37 @@ impl Reader<'_> {
             column,
             span,
             condition: condition?,
+            encrypted,
             body: body?,
         })
+    }
+
+    /// Whether an element has `encryption="required"`.
+    pub(super) fn requires_encryption(&mut self, node: Node<'_, '_>) -> bool {
+        self.keyword_attribute(node, "encryption", &["optional", "required"]) == Some("required")
+    }
+
+    /// Whether a rule requires the tunnel. Reports a rule that cannot.
+    fn is_encrypted(&mut self, node: Node<'_, '_>, body: &RuleBody) -> bool {
+        let (grants, outside) = match body {
+            RuleBody::NetworkPermission {
+                ends, permissions, ..
+            } => (permissions.grant != 0, ends.has_outside()),
+            RuleBody::Access(access) => (
+                access.allow,
+                access.from.has_outside() || access.to.has_outside(),
+            ),
+            _ => return false,
+        };
+        let Some(attribute) = node.attribute_node("encryption") else {
+            return false;
+        };
+        let is_required = self.requires_encryption(node);
+        if is_required && (!grants || outside) {
+            let kind = DiagnosticKind::EncryptionNotAllowed { outside: grants };
+            self.fault(kind, self.place(attribute.range_qname()));
+        }
+        is_required
     }
 
     /// When a rule holds, and whether it is enforced.

@@ -516,12 +516,17 @@ fn documents() -> Vec<String> {
         "<deny from='a' to='a' tcp=''/>",
         "<deny from='a' to=''/>",
         "<deny from='a'/>",
+        "<allow from='a' to='default' encryption='required'/>",
+        "<allow from='a' to='default' encryption='yes'/>",
     ] {
         documents.push(document("").replace("<rules>", &format!("{short}<rules>")));
     }
     documents.extend([
         root("mode='enforcing' kernel_sockets='default'", ""),
         root("mode='enforcing' kernel_sockets='kernel'", ""),
+        root("mode='enforcing' encryption='required' perimeter='closed'", ""),
+        root("mode='enforcing' encryption='yes'", ""),
+        root("mode='enforcing' perimeter='shut'", ""),
         root("mode='enforcing'", "<includes><include href='a.xml' contexts='10' units='a.service' cgroups='/a /b' users='0 5-9'/></includes>"),
         root("mode='enforcing'", "<includes><include href='a.xml' contexts='10' units='a'/></includes>"),
         include_str!("../../examples/two-operators.xml").into(),

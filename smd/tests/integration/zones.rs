@@ -220,7 +220,7 @@ async fn selectors_are_stored_for_the_boot_guard_also_after_an_upgrade() {
 
 async fn replace_module(cluster: &Cluster, node: &Node, is_old: bool) {
     node.kernel.replace(is_old);
-    let format = if is_old { 5 } else { 6 };
+    let format = if is_old { 5 } else { dsi_engine::image::FORMAT };
     let has_it = |it: &v1::Node| it.connected && it.image_format == format && it.key_epoch > 0;
     let name = &node.description.name;
     cluster

@@ -10,7 +10,7 @@ use super::instance::{Instance, Name};
 use super::outside::Remote;
 use super::permission::{
     NetworkPermission, ProcessPermission, SocketPermission, SystemPermission, Tuple, CHROOT,
-    ENCRYPT, REQUEST,
+    REQUEST,
 };
 use super::policy::{Finding, Policy};
 use super::reason::{Mode, Reason};
@@ -466,10 +466,10 @@ impl Policy<'_> {
         self.settle(finding, implied)
     }
 
-    /// Whether a zone's traffic with other nodes must use the tunnel.
+    /// Whether a zone's traffic with other nodes must use the tunnel. The conditions of the rule that requires it do not
+    /// apply, so both ends agree whatever their clocks and phases are.
     pub fn must_encrypt(&self, zone: ScId) -> bool {
-        self.meta().encrypts_all()
-            || self.meta().encrypts() && self.find_system(zone, SnId::NONE, ENCRYPT).grant != 0
+        self.meta().encrypts_all() || self.meta().encrypts() && self.has_encrypt_bit(zone)
     }
 
     /// A permission that is younger than policies in which another one says who may: that one's `decision` holds where no

@@ -83,6 +83,15 @@ pub struct Extensions {
     pub kernel_as_default: bool,
 }
 
+/// The settings that version 7 adds to [`Contents`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct NetworkSettings {
+    /// All traffic between nodes must use the tunnel.
+    pub encrypt_all: bool,
+    /// Managers close their nodes to non-members.
+    pub perimeter: bool,
+}
+
 /// A workload selector.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Workload {

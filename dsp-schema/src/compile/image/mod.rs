@@ -6,5 +6,5 @@ mod contents;
 mod encode;
 mod write;
 
-pub use contents::{Contents, Extensions, Named, UnixRule, Workload};
+pub use contents::{Contents, Extensions, Named, NetworkSettings, UnixRule, Workload};
 pub use write::WriteError;

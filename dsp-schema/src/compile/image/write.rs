@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Lays out an image: chooses the format version and the hash seed, then writes the sections and the header.
 
-use super::contents::{Contents, Extensions, Named};
+use super::contents::{Contents, Extensions, Named, NetworkSettings};
 use super::encode::{Place, Write};
 use dsi_engine::image::PortEntry;
 use dsi_engine::image::WorkloadEntry;
 use dsi_engine::image::{
     DESCRIPTOR_LEN, Entry, HEADER_LEN, Kind, MAGIC, MAGIC_CONDITIONS, MAGIC_INSTANCES,
-    MAGIC_WORKLOADS, MAX_BUCKET_BITS, MAX_BUCKET_LEN, MAX_LEN, NAMES, SECTIONS, TEXTS, Text, body,
-    flags, header,
+    MAGIC_NETWORK, MAGIC_WORKLOADS, MAX_BUCKET_BITS, MAX_BUCKET_LEN, MAX_LEN, NAMES, SECTIONS,
+    TEXTS, Text, body, flags, header,
 };
-use dsi_engine::permission::{CHROOT, REQUEST};
+use dsi_engine::permission::{CHROOT, ENCRYPT, REQUEST};
 use dsi_engine::table::{self, bucket_of};
 use dsi_engine::{image::InstanceEntry, instance::Name};
 use dsi_engine::{image::UnixEntry, unix::canonical};
@@ -116,12 +116,25 @@ impl Contents {
     /// The image with extensions, in the oldest version of the format that can hold it. Texts, and a rule's entries for
     /// the same ends, stay in the order in which they come.
     pub fn write_with(&self, extensions: &Extensions) -> Result<Vec<u8>, WriteError> {
+        self.write_all(extensions, NetworkSettings::default())
+    }
+
+    /// The same, with the settings of version 7.
+    pub fn write_all(
+        &self,
+        extensions: &Extensions,
+        network: NetworkSettings,
+    ) -> Result<Vec<u8>, WriteError> {
         let texts = Texts::of(extensions);
-        let extended = self.needs_version_6() || *extensions != Extensions::default();
+        let flags = self.flags(extensions, network);
+        let needs_version_7 = flags & flags::VERSION_7 != 0;
+        let extended =
+            needs_version_7 || self.needs_version_6() || *extensions != Extensions::default();
         let instances: Vec<(InstanceEntry, &str)> = self.instances.iter().map(named).collect();
         let seed = self.seed(&instances, &extensions.ports, &texts)?;
         let conditional = !self.conditions.is_empty();
         let (magic, sections) = match (instances.is_empty(), conditional) {
+            _ if needs_version_7 => (MAGIC_NETWORK, TEXTS as usize),
             _ if extended => (MAGIC_WORKLOADS, TEXTS as usize),
             (false, _) => (MAGIC_INSTANCES, SECTIONS + 3),
             (true, true) => (MAGIC_CONDITIONS, SECTIONS + 1),
@@ -166,7 +179,7 @@ impl Contents {
         put(header::VERSION, &self.version.to_le_bytes());
         put(header::CLUSTER, &self.cluster);
         put(header::SOURCE, &self.source_sha256);
-        put(header::FLAGS, &self.flags(extensions).to_le_bytes());
+        put(header::FLAGS, &flags.to_le_bytes());
         put(header::SEED, &seed.to_le_bytes());
         put(header::RULES, &self.rules.to_le_bytes());
         put(header::SECTIONS, &(sections as u32).to_le_bytes());
@@ -190,13 +203,19 @@ impl Contents {
             || systems.any(|bits| bits & CHROOT != 0)
     }
 
-    fn flags(&self, extensions: &Extensions) -> u32 {
+    fn flags(&self, extensions: &Extensions, network: NetworkSettings) -> u32 {
         let ports = &extensions.ports;
         let flag = |set: bool, bit: u32| if set { bit } else { 0 };
         flag(self.enforcing, flags::ENFORCING)
             | flag(self.default_allow, flags::DEFAULT_ALLOW)
             | flag(self.reject, flags::REJECT)
             | flag(extensions.kernel_as_default, flags::KERNEL_AS_DEFAULT)
+            | flag(network.encrypt_all, flags::ENCRYPT_ALL)
+            | flag(network.perimeter, flags::PERIMETER)
+            | flag(
+                self.systems.iter().any(|e| e.allow & ENCRYPT != 0),
+                flags::ENCRYPT_ZONES,
+            )
             | flag(self.unload, flags::UNLOAD)
             | flag(self.every_packet, flags::EVERY_PACKET)
             | flag(

@@ -45,9 +45,8 @@ fn value(name: &str, text: &str) -> Option<String> {
         "comment" | "version_label" => return None,
         "cgroup" | "path" => spaced,
         "mode" | "default" | "refusal" | "unload" | "tcp_labels" | "copied_key"
-        | "kernel_sockets" | "stage" | "phase" | "icmp" | "protocol" | "grant" | "deny" => {
-            spaced.replace(',', " ").to_ascii_lowercase()
-        }
+        | "kernel_sockets" | "encryption" | "perimeter" | "stage" | "phase" | "icmp"
+        | "protocol" | "grant" | "deny" => spaced.replace(',', " ").to_ascii_lowercase(),
         "until" => {
             let seconds = OffsetDateTime::parse(spaced.trim(), &Rfc3339)
                 .unwrap()

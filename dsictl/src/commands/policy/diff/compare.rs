@@ -88,6 +88,10 @@ impl Pair<'_> {
     fn about(&self, words: &Describer<'_>, what: &ChangeKind) -> About {
         match what {
             ChangeKind::Group { what, .. } => self.about(words, what),
+            ChangeKind::Encryption { zones, required } => About::Encryption {
+                zones: self.zones(zones),
+                now: if *required { "required" } else { "optional" },
+            },
             ChangeKind::Workload {
                 path,
                 jobs,

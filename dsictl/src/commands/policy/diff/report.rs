@@ -81,6 +81,11 @@ pub enum About {
         nodes: Option<dsp_schema::analysis::SetSummary>,
         now: &'static str,
     },
+    Encryption {
+        zones: Zones,
+        /// `required` or `optional`.
+        now: &'static str,
+    },
     Workload {
         #[serde(skip_serializing_if = "Option::is_none")]
         path: Option<String>,
@@ -234,6 +239,10 @@ fn meaning(name: &str, after: &str) -> &'static str {
             ": the kernel's own sockets, such as NFS, are checked as default"
         }
         ("kernel_sockets", _) => ": the kernel's own sockets, such as NFS, are not checked",
+        ("encryption", "required") => ": all traffic between nodes must use the tunnel",
+        ("encryption", _) => ": only rules can require the tunnel",
+        ("perimeter", "closed") => ": non-members reach only what a rule for outside allows",
+        ("perimeter", _) => ": packets from non-members reach the sockets' checks",
         _ => "",
     }
 }

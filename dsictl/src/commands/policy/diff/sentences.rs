@@ -156,6 +156,15 @@ pub fn other(words: &Describer<'_>, what: &ChangeKind, [source, target]: [String
             };
             format!("{sign} {nodes} {may} send as {source} (hosting)")
         }
+        ChangeKind::Encryption { zones, required } => format!(
+            "~ traffic of {} between nodes {} the tunnel (encryption)",
+            words.zones(zones),
+            if *required {
+                "must now use"
+            } else {
+                "no longer needs"
+            }
+        ),
         // Told with others of its kind.
         ChangeKind::Permission { .. } | ChangeKind::Unix { .. } | ChangeKind::Group { .. } => {
             String::new()

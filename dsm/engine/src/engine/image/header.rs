@@ -52,6 +52,10 @@ pub mod flags {
     pub const ENCRYPT_ALL: u32 = 1 << 10;
     /// There are system permissions with the bit `ENCRYPT`; from version 7 on.
     pub const ENCRYPT_ZONES: u32 = 1 << 11;
+    /// Managers close their nodes to non-members; from version 7 on.
+    pub const PERIMETER: u32 = 1 << 12;
+    /// The bits that version 7 adds. An image has that version exactly if it has one of them.
+    pub const VERSION_7: u32 = ENCRYPT_ALL | ENCRYPT_ZONES | PERIMETER;
     /// All bits that are known.
-    pub const KNOWN: u32 = (1 << 10) - 1;
+    pub const KNOWN: u32 = (1 << 13) - 1;
 }

@@ -9,8 +9,10 @@ pub const MAGIC_CONDITIONS: [u8; 8] = *b"DSIPOL\0\x04";
 pub const MAGIC_INSTANCES: [u8; 8] = *b"DSIPOL\0\x05";
 /// The same of one that needs anything that version 6 adds.
 pub const MAGIC_WORKLOADS: [u8; 8] = *b"DSIPOL\0\x06";
+/// The same of one that requires encryption or closes the perimeter.
+pub const MAGIC_NETWORK: [u8; 8] = *b"DSIPOL\0\x07";
 /// The newest version of the format that this release reads.
-pub const FORMAT: u32 = 6;
+pub const FORMAT: u32 = 7;
 /// Bytes of the header.
 pub const HEADER_LEN: usize = 128;
 /// Bytes of one section descriptor.

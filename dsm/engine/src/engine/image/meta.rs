@@ -175,6 +175,11 @@ impl PolicyMeta {
         self.flags & (flags::ENCRYPT_ALL | flags::ENCRYPT_ZONES) != 0
     }
 
+    /// Whether managers close their nodes to non-members.
+    pub const fn has_perimeter(&self) -> bool {
+        self.flags & flags::PERIMETER != 0
+    }
+
     /// Rules of the document.
     pub const fn rules(&self) -> u32 {
         self.rules

@@ -14,7 +14,7 @@ use super::image::{
 };
 use super::instance::{Instance, Name, ANY_USER};
 use super::outside::{Remote, IPV4_PREFIX, MAX_PREFIX};
-use super::permission::{ProcessPermission, SocketPermission, Tuple};
+use super::permission::{ProcessPermission, SocketPermission, Tuple, ENCRYPT};
 
 /// What the rules say about one permission: the first rule that grants it and the first that denies it, 0 for none.
 /// Staged ones, which have the bit [`CONDITIONAL`], only if none that is enforced does.
@@ -267,6 +267,20 @@ impl<'a> Policy<'a> {
             self.probe_system(subject, node, bit, &mut finding);
         }
         finding
+    }
+
+    /// Whether a system permission of a zone has the bit [`ENCRYPT`].
+    pub(super) fn has_encrypt_bit(&self, zone: ScId) -> bool {
+        let mut found = false;
+        self.scan(
+            &self.meta.systems,
+            SystemEntry::words(zone, SnId::NONE),
+            |e: &SystemEntry| {
+                found = e.subject == zone && e.allow & ENCRYPT != 0;
+                found
+            },
+        );
+        found
     }
 
     #[inline(always)]

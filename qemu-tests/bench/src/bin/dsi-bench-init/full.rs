@@ -221,6 +221,7 @@ fn policy(bystanders: Option<u32>, version: u64) -> Result<Vec<u8>, Failure> {
             column: 0,
             span: 0..0,
             condition: dsi_engine::Condition::NONE,
+            encrypted: false,
             body: bystander(index),
         });
     }

@@ -5,7 +5,7 @@ use super::super::super::bytes::{array_at, u16_at, u32_at};
 use super::super::super::condition::CONDITIONAL;
 use super::super::super::ids::{ScId, SnId};
 use super::super::super::permission::{
-    ProcessPermission, SocketPermission, SystemPermission, CHROOT,
+    ProcessPermission, SocketPermission, SystemPermission, CHROOT, ENCRYPT,
 };
 use super::super::layout::Kind;
 use super::entry::{mask_fault, zone_fault, Entry};
@@ -159,7 +159,14 @@ impl Entry for SystemEntry {
 
     fn fault(&self) -> Option<(usize, &'static str, u64)> {
         zone_fault(0, self.subject)
-            .or_else(|| mask_fault(6, self.allow, self.deny, SystemPermission::MASK | CHROOT))
+            .or_else(|| {
+                mask_fault(
+                    6,
+                    self.allow,
+                    self.deny,
+                    SystemPermission::MASK | CHROOT | ENCRYPT,
+                )
+            })
             .or_else(|| {
                 (self.reserved != 0).then_some((10, "zero in reserved bytes", self.reserved as u64))
             })

@@ -5,7 +5,7 @@ use super::super::super::bytes::u64_at;
 use super::super::super::condition::CONDITIONAL;
 use super::super::super::ids::{ScId, SnId};
 use super::super::super::outside::Prefixes;
-use super::super::super::permission::{CHROOT, REQUEST};
+use super::super::super::permission::{CHROOT, ENCRYPT, REQUEST};
 use super::super::entries::{
     ConditionEntry, Entry, HostingEntry, NetworkEntry, OutsideEntry, PortEntry, ProcessEntry,
     SocketEntry, SocketLabelEntry, SystemEntry, UnixEntry,
@@ -97,6 +97,15 @@ impl Summary {
     fn add_systems(&mut self, bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageError> {
         each(bytes, &meta.systems, |at, e: SystemEntry| {
             self.chroots |= has_version_6_bit(meta, CHROOT, at.wrapping_add(6), [e.allow, e.deny])?;
+            if (e.allow | e.deny) & ENCRYPT != 0 {
+                check(
+                    meta.format >= 7 && e.deny & ENCRYPT == 0 && e.node.is_none(),
+                    at.wrapping_add(6),
+                    "the encrypt bit only in version 7, as a grant for any node",
+                    (e.allow | e.deny) as u64,
+                )?;
+                self.flags |= flags::ENCRYPT_ZONES;
+            }
             Ok(())
         })
     }
@@ -145,8 +154,11 @@ pub(super) fn check_needs_version_6(
 
 /// Checks the flags that follow from the rules.
 pub(super) fn check_flags(meta: &PolicyMeta, summary: &Summary) -> Result<(), ImageError> {
-    let derived =
-        flags::SOCKET_NODES | flags::SOURCE_NODES | flags::TARGET_NODES | flags::NETWORK_DENIES;
+    let derived = flags::SOCKET_NODES
+        | flags::SOURCE_NODES
+        | flags::TARGET_NODES
+        | flags::NETWORK_DENIES
+        | flags::ENCRYPT_ZONES;
     check(
         meta.flags & derived == summary.flags,
         header::FLAGS,

@@ -6,15 +6,15 @@ use super::super::super::condition::CONDITIONAL;
 use super::super::error::ImageError;
 use super::super::header::{self, flags};
 use super::super::layout::{
-    body, HEADER_LEN, MAGIC, MAGIC_CONDITIONS, MAGIC_INSTANCES, MAGIC_WORKLOADS, MAX_LEN, SECTIONS,
-    TEXTS,
+    body, HEADER_LEN, MAGIC, MAGIC_CONDITIONS, MAGIC_INSTANCES, MAGIC_NETWORK, MAGIC_WORKLOADS,
+    MAX_LEN, SECTIONS, TEXTS,
 };
 use super::check::{check, zeros};
 
 /// The checked fields of the header.
 #[derive(Clone, Copy)]
 pub(super) struct Header {
-    /// Version of the format, 3 to 6.
+    /// Version of the format, 3 to 7.
     pub(super) format: u8,
     pub(super) total_len: u32,
     /// Version of the policy.
@@ -78,9 +78,16 @@ fn check_size(bytes: &[u8]) -> Result<(), ImageError> {
 fn read_format(bytes: &[u8]) -> Result<u8, ImageError> {
     let magic = array_at::<8>(bytes, header::MAGIC);
     check(
-        [MAGIC, MAGIC_CONDITIONS, MAGIC_INSTANCES, MAGIC_WORKLOADS].contains(&magic),
+        [
+            MAGIC,
+            MAGIC_CONDITIONS,
+            MAGIC_INSTANCES,
+            MAGIC_WORKLOADS,
+            MAGIC_NETWORK,
+        ]
+        .contains(&magic),
         header::MAGIC,
-        "the magic of a DSI policy image, version 3 to 6",
+        "the magic of a DSI policy image, version 3 to 7",
         u64_at(bytes, header::MAGIC),
     )?;
     Ok(magic[7])
@@ -120,11 +127,22 @@ fn read_version(bytes: &[u8]) -> Result<u64, ImageError> {
 
 fn read_flags(bytes: &[u8], format: u8) -> Result<u32, ImageError> {
     let flags = u32_at(bytes, header::FLAGS);
+    let known = match format {
+        7.. => flags::KNOWN,
+        6 => flags::KNOWN & !flags::VERSION_7,
+        _ => flags::KNOWN & !flags::VERSION_7 & !flags::KERNEL_AS_DEFAULT,
+    };
     check(
-        flags & !flags::KNOWN == 0 && (format >= 6 || flags & flags::KERNEL_AS_DEFAULT == 0),
+        flags & !known == 0,
         header::FLAGS,
         "known flags only",
         flags as u64,
+    )?;
+    check(
+        format != 7 || flags & flags::VERSION_7 != 0,
+        header::MAGIC,
+        "version 3 to 6 for a policy without version 7 features",
+        u64_at(bytes, header::MAGIC),
     )?;
     Ok(flags)
 }
@@ -132,7 +150,7 @@ fn read_flags(bytes: &[u8], format: u8) -> Result<u32, ImageError> {
 fn read_section_count(bytes: &[u8], format: u8) -> Result<usize, ImageError> {
     let sections = u32_at(bytes, header::SECTIONS) as usize;
     let expected = match format {
-        6 => (TEXTS as usize, "15 sections in version 6"),
+        6.. => (TEXTS as usize, "15 sections from version 6 on"),
         5 => (SECTIONS.wrapping_add(3), "11 sections in version 5"),
         4 => (SECTIONS.wrapping_add(1), "9 sections in version 4"),
         _ => (SECTIONS, "8 sections in version 3"),
