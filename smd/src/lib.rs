@@ -22,6 +22,7 @@ pub mod kernel;
 pub mod machine;
 pub mod metrics;
 pub mod peers;
+mod perimeter;
 pub mod scan;
 pub mod service_link;
 pub mod store;

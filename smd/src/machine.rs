@@ -275,6 +275,11 @@ impl Machine {
         (version > 0 && version == self.scan.policy_version).then_some(&self.scan)
     }
 
+    /// The servers' fail-safe ports; none until a server has sent them.
+    pub fn fail_safe_ports(&self) -> Option<&[u32]> {
+        Some(&self.stored_peers.fail_safe.as_ref()?.ports)
+    }
+
     /// What is passed on to other managers.
     pub fn revocations(&self) -> Option<&v1::Revocations> {
         self.stored_peers.revocations.as_ref()

@@ -185,6 +185,9 @@ pub struct StoredPeers {
     /// The newest that are known here, to be passed on.
     #[prost(message, optional, tag = "5")]
     pub revocations: Option<v1::Revocations>,
+    /// The servers' fail-safe ports; none until a server has sent them.
+    #[prost(message, optional, tag = "6")]
+    pub fail_safe: Option<v1::FailSafePorts>,
 }
 
 impl StoredPeers {

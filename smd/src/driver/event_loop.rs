@@ -1,5 +1,6 @@
 //! The event loop: waits for the next event and passes it to the state machine.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -56,6 +57,8 @@ pub(super) struct Driver<F> {
     pub(super) notices: mpsc::Receiver<dsi_netlink::Notice>,
     pub(super) link: Option<Connection>,
     pub(super) links: ServiceLinks,
+    /// The TCP ports that the perimeter leaves open.
+    pub(super) open_ports: watch::Sender<BTreeSet<u16>>,
     pub(super) ready: Option<F>,
     pub(super) metrics: Arc<Metrics>,
 }

@@ -121,6 +121,7 @@ impl Manager {
         // Stopped at any moment it has done its work, or begins anew in the next life.
         let renewing = Service::announce("authentication", &driver.metrics)
             .keep(move || renewal.clone().keep());
+        let _perimeter = driver.start_perimeter();
         driver.start_metrics();
         driver.run(shutdown, reloads).await;
         drop(renewing);
@@ -192,6 +193,7 @@ impl Manager {
             notices,
             link: None,
             links: ServiceLinks::default(),
+            open_ports: watch::Sender::default(),
             ready: Some(ready),
             metrics,
         })

@@ -1,5 +1,8 @@
 //! The optional services (gossip, relay and metrics): starts them, updates their state, and replaces them on a reload.
 
+use std::collections::BTreeSet;
+
+use dsi_transport::address::ServerAddress;
 use tokio_util::sync::CancellationToken;
 
 use super::event_loop::Driver;
@@ -7,6 +10,7 @@ use crate::cluster::gossip::Gossip;
 use crate::cluster::relay::{Relay, RelayState};
 use crate::config::Config;
 use crate::machine::Event;
+use crate::perimeter::{Perimeter, SSH_PORT};
 use crate::service_link::NodeState;
 use crate::supervisor::{Service, ServiceHandle};
 
@@ -38,6 +42,36 @@ impl<F: FnOnce()> Driver<F> {
             metrics: self.metrics.clone(),
         };
         self.relaying = Service::announce("relay", &self.metrics).keep(move || relay.clone().run());
+    }
+
+    pub(super) fn start_perimeter(&self) -> ServiceHandle {
+        let perimeter = Perimeter {
+            snid: self.gossip.node.snid,
+            link: self.links.link("perimeter"),
+            tcp_ports: self.open_ports.subscribe(),
+            marker: self
+                .marker
+                .as_ref()
+                .map(|it| it.with_file_name("perimeter")),
+            poll: self.gossip.pause,
+        };
+        Service::announce("perimeter", &self.metrics).keep(move || perimeter.clone().run())
+    }
+
+    /// The management and fail-safe ports. Any node may run a server, now or later, so all open the servers' ports.
+    fn open_ports(&self) -> BTreeSet<u16> {
+        let mut ports = match self.machine.fail_safe_ports() {
+            Some(ports) => ports
+                .iter()
+                .filter_map(|port| u16::try_from(*port).ok())
+                .collect(),
+            None => BTreeSet::from([SSH_PORT]),
+        };
+        ports.extend([dsi_api::DEFAULT_PORT, self.config.revocation_port]);
+        ports.extend(self.servers.borrow().iter().map(ServerAddress::port));
+        ports.extend(self.config.relay_listen.map(|address| address.port()));
+        ports.remove(&0);
+        ports
     }
 
     pub(super) fn start_metrics(&mut self) {
@@ -84,6 +118,10 @@ impl<F: FnOnce()> Driver<F> {
 
     pub(super) fn tell_services(&self) {
         let machine = &self.machine;
+        let open_ports = self.open_ports();
+        if *self.open_ports.borrow() != open_ports {
+            self.open_ports.send_replace(open_ports);
+        }
         self.links.set_connected(machine.server_accepts_reports());
         let state = NodeState {
             peers: machine.peers().cloned(),

@@ -29,6 +29,7 @@ pub struct Stored {
 
 /// An input of the state machine.
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "events are never queued")]
 pub enum Event {
     /// The manager starts.
     Started(Stored),

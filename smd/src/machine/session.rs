@@ -135,16 +135,17 @@ impl Machine {
                 self.store(StateFile::Peers, actions);
             }
             Some(to_manager::Body::AuditTaken(taken)) => self.queue.taken(taken.sequence),
-            Some(to_manager::Body::Lease(v1::Lease { seconds }))
-                if self.stored_peers.lease_s != seconds =>
-            {
-                self.stored_peers.lease_s = seconds;
-                self.store(StateFile::Peers, actions);
+            Some(to_manager::Body::Lease(v1::Lease { seconds, fail_safe })) => {
+                let stored = &mut self.stored_peers;
+                let fail_safe = fail_safe.or_else(|| stored.fail_safe.clone());
+                if stored.lease_s != seconds || stored.fail_safe != fail_safe {
+                    (stored.lease_s, stored.fail_safe) = (seconds, fail_safe);
+                    self.store(StateFile::Peers, actions);
+                }
             }
             // It is known, is the renewal's or the link's, or a kind of message that a newer server knows.
             Some(
-                to_manager::Body::Lease(_)
-                | to_manager::Body::Roots(_)
+                to_manager::Body::Roots(_)
                 | to_manager::Body::Heartbeat(_)
                 | to_manager::Body::PathCheck(_)
                 | to_manager::Body::Servers(_),

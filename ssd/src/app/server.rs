@@ -84,6 +84,7 @@ impl Server {
             store: shared,
             hub: ManagerRegistry::new(metrics.clone()),
             key_lease: config.key_lease,
+            fail_safe_ports: config.fail_safe_ports.as_slice().into(),
             audit,
             clock,
         };

@@ -26,6 +26,8 @@ pub struct Context {
     pub hub: ManagerRegistry,
     /// How long nodes believe each other when they can reach no server; zero: for good.
     pub key_lease: Duration,
+    /// The TCP ports that the nodes' perimeters leave open.
+    pub fail_safe_ports: Arc<[u16]>,
     /// Where events go.
     pub audit: Audit,
     /// The time.

@@ -85,6 +85,7 @@ fn lease(length: Duration) -> Event {
     Event::Received(ToManager {
         body: Some(to_manager::Body::Lease(v1::Lease {
             seconds: length.as_secs(),
+            fail_safe: None,
         })),
     })
 }

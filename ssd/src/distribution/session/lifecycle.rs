@@ -54,6 +54,14 @@ pub async fn start(
     let (outgoing, to_manager) = mpsc::channel(OUT_QUEUE);
     let lease = to_manager::Body::Lease(v1::Lease {
         seconds: context.key_lease.as_secs(),
+        fail_safe: Some(v1::FailSafePorts {
+            ports: context
+                .fail_safe_ports
+                .iter()
+                .copied()
+                .map(u32::from)
+                .collect(),
+        }),
     });
     // Nobody reads it yet, and there is room.
     let _ = outgoing.try_send(Ok(Encoded::message(lease)));

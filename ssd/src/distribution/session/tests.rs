@@ -213,6 +213,7 @@ impl OnItsWay {
             deliveries: Deliveries::new(store.clone(), metrics.clone(), Duration::MAX),
             hub: ManagerRegistry::new(metrics.clone()),
             key_lease: Duration::ZERO,
+            fail_safe_ports: Arc::default(),
             audit: Audit::start(directory.path(), &limits, metrics).unwrap(),
             clock,
         };

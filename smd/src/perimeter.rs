@@ -1,0 +1,126 @@
+//! The perimeter: under `perimeter="closed"`, keeps the nftables table that closes this node to non-members
+//! (docs/perimeter.md). A node whose policy has never asked for it does not run `nft`.
+
+mod nft;
+mod openings;
+mod ruleset;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use dsi_engine::{Moment, Phase, SnId};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use self::nft::Table;
+use self::ruleset::Ruleset;
+use crate::service_link::ServiceLink;
+
+/// The fail-safe port until a server has sent its list.
+pub(crate) const SSH_PORT: u16 = 22;
+
+/// Changes within this time go into one transaction.
+const SETTLE: Duration = Duration::from_millis(100);
+
+/// The service that keeps the table.
+#[derive(Clone)]
+pub(crate) struct Perimeter {
+    /// This node.
+    pub(crate) snid: u32,
+    pub(crate) link: ServiceLink,
+    /// The management and fail-safe ports.
+    pub(crate) tcp_ports: watch::Receiver<BTreeSet<u16>>,
+    /// A file that exists while the table may, so that a restarted manager knows whether there is one to remove.
+    pub(crate) marker: Option<PathBuf>,
+    /// The interval between checks of the table.
+    pub(crate) poll: Duration,
+}
+
+/// What the policy asks for.
+enum Wanted {
+    /// There is no policy. An existing table stays, as the module's last policy does.
+    Unknown,
+    Open,
+    Closed {
+        script: String,
+        /// The next time at which a rule expires, in seconds since 1970.
+        expires: Option<u64>,
+    },
+}
+
+impl Perimeter {
+    /// Follows the policy and the node map. The table stays when this is dropped.
+    pub(crate) async fn run(mut self) {
+        let mut table = Table::new("nft", self.marker.clone());
+        let mut reported = String::new();
+        let mut wanted = self.wanted();
+        loop {
+            let result = match &wanted {
+                Wanted::Unknown => Ok(()),
+                Wanted::Open => table.remove().await,
+                Wanted::Closed { script, .. } => table.ensure(script).await,
+            };
+            let error = result.err().map_or_else(String::new, |error| match wanted {
+                Wanted::Open => format!("cannot remove the perimeter: {error}"),
+                _ => format!("cannot close the perimeter: {error}"),
+            });
+            if error != reported && !error.is_empty() {
+                tracing::error!("{error}");
+            }
+            self.link.server.set_error(&error);
+            reported = error;
+
+            let has_changed = tokio::select! {
+                Ok(()) = self.link.state.changed() => true,
+                Ok(()) = self.link.private_networks.changed() => true,
+                Ok(()) = self.tcp_ports.changed() => true,
+                () = sleep(self.poll) => false,
+            };
+            let has_expired =
+                matches!(wanted, Wanted::Closed { expires: Some(at), .. } if at <= now());
+            if has_changed || has_expired {
+                sleep(SETTLE).await;
+                wanted = self.wanted();
+            }
+        }
+    }
+
+    fn wanted(&mut self) -> Wanted {
+        let state = self.link.state.borrow_and_update().clone();
+        let private = self.link.private_networks.borrow_and_update().clone();
+        let tcp_ports = self.tcp_ports.borrow_and_update().clone();
+        let Some(policy) = state.policy else {
+            return Wanted::Unknown;
+        };
+        if !policy.meta().has_perimeter() {
+            return Wanted::Open;
+        }
+        let map = state.peers.as_ref().map(|peers| &peers.map);
+        let moment = Moment {
+            phase: map.map_or(Phase::Execution, |map| map.phase),
+            time: now(),
+        };
+        let image = policy.image();
+        let node = SnId::node(self.snid).unwrap_or(SnId::NONE);
+        let ruleset = Ruleset {
+            enforcing: policy.meta().enforcing(),
+            snid: self.snid,
+            map,
+            private: &private,
+            tcp_ports: &tcp_ports,
+            openings: &openings::of(&image, node, moment),
+        };
+        Wanted::Closed {
+            script: ruleset.to_string(),
+            expires: image.policy().next_end(moment.time),
+        }
+    }
+}
+
+fn now() -> u64 {
+    let elapsed = SystemTime::now().duration_since(UNIX_EPOCH);
+    elapsed.map_or(0, |elapsed| elapsed.as_secs())
+}

@@ -1,0 +1,135 @@
+//! Loads, checks and removes the table with the `nft` program.
+
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+use std::{fs, thread};
+
+use super::ruleset::TABLE;
+
+/// Characters of a message from `nft` that are reported.
+const MAX_MESSAGE: usize = 200;
+
+/// Why `nft` did not do its work.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum NftError {
+    #[error("cannot run nft: {0}; check that the nftables package is installed")]
+    Run(io::Error),
+    #[error("nft failed: {0}")]
+    Failed(String),
+}
+
+/// DSI's table in the kernel.
+pub(super) struct Table {
+    program: PathBuf,
+    marker: Option<PathBuf>,
+    may_exist: bool,
+    /// The definition that was loaded last, and how `nft` listed the table then.
+    loaded: Option<(String, Vec<u8>)>,
+}
+
+impl Table {
+    pub(super) fn new(program: impl Into<PathBuf>, marker: Option<PathBuf>) -> Self {
+        Self {
+            program: program.into(),
+            may_exist: marker.as_deref().is_some_and(Path::exists),
+            marker,
+            loaded: None,
+        }
+    }
+
+    /// Loads a definition, unless the kernel still has it.
+    pub(super) async fn ensure(&mut self, definition: &str) -> Result<(), NftError> {
+        if let Some((loaded, listing)) = &self.loaded
+            && loaded == definition
+        {
+            if self.list().await.is_ok_and(|now| now == *listing) {
+                return Ok(());
+            }
+            tracing::warn!("the nftables table {TABLE} was changed or removed; restoring it");
+        }
+        let is_first = self.loaded.take().is_none();
+        if !std::mem::replace(&mut self.may_exist, true)
+            && let Some(marker) = &self.marker
+            && let Err(error) = create(marker)
+        {
+            tracing::warn!(%error, file = %marker.display(), "cannot record that the perimeter is closed");
+        }
+        self.replace(definition).await?;
+        self.loaded = Some((definition.to_owned(), self.list().await?));
+        if is_first {
+            tracing::info!("loaded the perimeter into the nftables table {TABLE}");
+        }
+        Ok(())
+    }
+
+    /// Removes the table, if this or an earlier manager may have loaded it.
+    pub(super) async fn remove(&mut self) -> Result<(), NftError> {
+        if !self.may_exist {
+            return Ok(());
+        }
+        match self.replace("").await {
+            // Without the program, no table was loaded.
+            Err(NftError::Run(error))
+                if error.kind() == io::ErrorKind::NotFound && self.loaded.is_none() => {}
+            result => result?,
+        }
+        (self.may_exist, self.loaded) = (false, None);
+        if let Some(marker) = &self.marker {
+            // A marker that stays costs one needless removal at the next start.
+            let _ = fs::remove_file(marker);
+        }
+        tracing::info!("removed the perimeter");
+        Ok(())
+    }
+
+    /// Deletes the table and loads a definition, in one transaction. Only a table that exists can be deleted.
+    async fn replace(&self, definition: &str) -> Result<(), NftError> {
+        let script = format!("add table {TABLE}\ndelete table {TABLE}\n{definition}");
+        self.nft(&["--file", "-"], script).await.map(drop)
+    }
+
+    /// The table without its counters' values and its sets' elements, which may be many.
+    async fn list(&self) -> Result<Vec<u8>, NftError> {
+        let arguments = ["--stateless", "--terse", "list", "table", TABLE];
+        self.nft(&arguments, String::new()).await
+    }
+
+    async fn nft(&self, arguments: &[&str], input: String) -> Result<Vec<u8>, NftError> {
+        let mut command = Command::new(&self.program);
+        command.args(arguments);
+        let output = tokio::task::spawn_blocking(move || run(command, &input)).await;
+        let output = output
+            .map_err(io::Error::other)
+            .flatten()
+            .map_err(NftError::Run)?;
+        if output.status.success() {
+            return Ok(output.stdout);
+        }
+        Err(NftError::Failed(
+            match String::from_utf8_lossy(&output.stderr).lines().next() {
+                Some(line) => line.chars().take(MAX_MESSAGE).collect(),
+                None => output.status.to_string(),
+            },
+        ))
+    }
+}
+
+fn run(mut command: Command, input: &str) -> io::Result<Output> {
+    command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    let mut child = command.spawn()?;
+    let stdin = child.stdin.take();
+    thread::scope(|scope| {
+        // If it stops reading, its exit status says why.
+        scope.spawn(move || stdin.map(|mut stdin| stdin.write_all(input.as_bytes())));
+        child.wait_with_output()
+    })
+}
+
+fn create(marker: &Path) -> io::Result<()> {
+    marker.parent().map_or(Ok(()), fs::create_dir_all)?;
+    fs::write(marker, "")
+}

@@ -1,0 +1,93 @@
+//! Lists what a policy image's rules admit from outside.
+//!
+//! Only grants count. A packet filter does not know the zone of a socket, so denies and zones are left to the module.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv6Addr};
+
+use dsi_engine::image::{NetworkEntry, OutsideEntry};
+use dsi_engine::outside::IPV4_PREFIX;
+use dsi_engine::permission::REQUEST;
+use dsi_engine::{Image, Moment, NetworkPermission, ScId, SnId};
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+
+/// A range of ports. Port 0 stands for packets without ports.
+pub(super) type Ports = (u16, u16);
+
+pub(super) const ANY_PORT: Ports = (0, u16::MAX);
+
+/// A kind of packet that a rule admits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Traffic {
+    /// TCP to these ports.
+    Tcp(Ports),
+    /// Datagrams to these ports.
+    DatagramsTo(Ports),
+    /// Datagrams from these ports.
+    DatagramsFrom(Ports),
+    /// Multicast and broadcast to these ports.
+    Multicast(Ports),
+}
+
+/// The sources of each kind of packet.
+pub(super) type Openings = BTreeMap<Traffic, Vec<IpNet>>;
+
+/// The openings of a node at a moment.
+pub(super) fn of(image: &Image<'_>, node: SnId, moment: Moment) -> Openings {
+    let policy = image.policy();
+    let applies = |on: SnId, rule: u32| {
+        (on.is_none() || on == node) && policy.condition(rule).is_none_or(|it| it.holds(&moment))
+    };
+    let mut openings = Openings::new();
+    for e in image.entries::<NetworkEntry>() {
+        let on = match (e.source, e.target) {
+            (ScId::OUTSIDE, ScId::OUTSIDE) => continue,
+            (ScId::OUTSIDE, _) => e.target_node,
+            (_, ScId::OUTSIDE) => e.source_node,
+            _ => continue,
+        };
+        for traffic in admitted(e.source, e.allow, ANY_PORT).filter(|_| applies(on, e.rule)) {
+            let all = [IpNet::V4(Ipv4Net::default()), IpNet::V6(Ipv6Net::default())];
+            openings.entry(traffic).or_default().extend(all);
+        }
+    }
+    for e in image.entries::<OutsideEntry>() {
+        for traffic in
+            admitted(e.source, e.allow, (e.first, e.last)).filter(|_| applies(e.node, e.rule))
+        {
+            openings.entry(traffic).or_default().extend(network(&e));
+        }
+    }
+    openings
+}
+
+/// What a grant with one end outside admits. The ports are those of its target.
+fn admitted(source: ScId, grant: u16, ports: Ports) -> impl Iterator<Item = Traffic> {
+    use NetworkPermission::{Connect, Multicast, Receive, Send};
+    let (inbound, outbound) = match source {
+        ScId::OUTSIDE => (grant, 0),
+        _ => (0, grant),
+    };
+    let datagrams = inbound & (Send.bit() | REQUEST) != 0;
+    let kinds = [
+        (inbound & Connect.bit() != 0, Traffic::Tcp(ports)),
+        (datagrams, Traffic::DatagramsTo(ports)),
+        (
+            !datagrams && inbound & Multicast.bit() != 0,
+            Traffic::Multicast(ports),
+        ),
+        (outbound & Receive.bit() != 0, Traffic::DatagramsFrom(ports)),
+    ];
+    kinds
+        .into_iter()
+        .filter_map(|(is_granted, traffic)| is_granted.then_some(traffic))
+}
+
+/// Validation has checked the prefix length.
+fn network(entry: &OutsideEntry) -> Option<IpNet> {
+    let bits = u128::from(entry.address.0) << 64 | u128::from(entry.address.1);
+    match Ipv6Addr::from_bits(bits).to_canonical() {
+        address @ IpAddr::V4(_) => IpNet::new(address, entry.prefix.checked_sub(IPV4_PREFIX)?).ok(),
+        address => IpNet::new(address, entry.prefix).ok(),
+    }
+}
