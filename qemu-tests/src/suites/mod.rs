@@ -31,6 +31,7 @@ pub const ALL: &[Suite] = &[
     handshake::SUITE,
     memory::SUITE,
     two_operators::SUITE,
+    perimeter::SUITE,
     forgery::SUITE,
     ordinary::SUITE,
     conditions::SUITE,

@@ -2,6 +2,7 @@
 
 pub mod administration;
 pub mod failover;
+pub mod perimeter;
 pub mod policy_load;
 pub mod rotation;
 pub mod trust;
