@@ -77,6 +77,7 @@ pub async fn check(
         .nodes;
     let (connection, place) = (Connection::found(), session.place());
     let lifeline = connection.and_then(|it| SshSession::of(it, &nodes, place.scid, place.snid));
+    let lifeline = lifeline.map(|it| it.with_fail_safe_ports(&ports));
     let lifeline = lifeline.filter(|it| it.is_denied_by(asked));
     for warning in addresses::warnings(asked, &nodes) {
         output.warn(warning);

@@ -95,6 +95,8 @@ pub struct SshSession {
     pub node: SnId,
     /// The node that the client is on, if it is one; nothing says which zone the client has there.
     client: Option<SnId>,
+    /// Whether its port is a fail-safe port, which a perimeter leaves open.
+    is_fail_safe: bool,
 }
 
 impl SshSession {
@@ -126,6 +128,48 @@ impl SshSession {
             zone,
             node,
             client,
+            is_fail_safe: false,
+        })
+    }
+
+    /// The same session in a cluster with these fail-safe ports.
+    #[must_use]
+    pub fn with_fail_safe_ports(self, ports: &[u16]) -> Self {
+        let is_fail_safe = ports.contains(&self.connection.port);
+        Self {
+            is_fail_safe,
+            ..self
+        }
+    }
+
+    /// What it lacks at a closed perimeter, which only a rule opens. `connection` asks about its connection.
+    fn at_perimeter(
+        &self,
+        asked: &NamedPolicy,
+        connection: &Question,
+        now: &When,
+    ) -> Option<MissingAccess> {
+        if !asked.policy.policy().meta().has_perimeter()
+            || self.is_fail_safe
+            || self.client.is_some()
+        {
+            return None;
+        }
+        let cases = asked.policy.answer_at(connection, now).cases;
+        let is_closed = cases
+            .iter()
+            .any(|case| case.findings.iter().all(|finding| finding.rule == 0));
+        let Connection { client, port, .. } = self.connection;
+        is_closed.then(|| {
+            (
+                format!(
+                    "perimeter: {} closes the node, and no rule allows {client} to TCP port {port}",
+                    asked.name
+                ),
+                Some(format!(
+                    "<allow from=\"{client}\" to=\"default\" tcp=\"{port}\"/>"
+                )),
+            )
         })
     }
 
@@ -158,7 +202,9 @@ impl SshSession {
             time: Some(now()),
             ..When::default()
         };
-        self.questions(policy).map(|question| {
+        let questions = self.questions(policy);
+        let perimeter = self.at_perimeter(asked, &questions[1], &now);
+        let mut answers = questions.map(|question| {
             let answer = policy.answer_at(&question, &now);
             let refusal = answer.cases.iter().find(|case| !case.is_allowed())?;
             let finding = refusal.findings.iter().find(|f| !f.is_allowed())?;
@@ -179,7 +225,9 @@ impl SshSession {
                 ),
                 remedy,
             ))
-        })
+        });
+        answers[1] = answers[1].take().or(perimeter);
+        answers
     }
 
     /// Whether a policy denies anything that the session needs.
@@ -227,6 +275,29 @@ mod tests {
         );
         let document = dsp_schema::parse("new.xml", text.as_bytes()).unwrap();
         NamedPolicy::unsigned("new.xml", Vec::new(), document).unwrap()
+    }
+
+    #[test]
+    fn a_closed_perimeter_cuts_off_a_session_without_a_rule_or_a_fail_safe_port() {
+        let closed = |rule: &str| {
+            let text = format!(
+                "<DSP xmlns='urn:dsi:dsp:1' mode='enforcing' default='allow' perimeter='closed'>{rule}</DSP>"
+            );
+            let document = dsp_schema::parse("new.xml", text.as_bytes()).unwrap();
+            NamedPolicy::unsigned("new.xml", Vec::new(), document).unwrap()
+        };
+        let connection = Connection::read("192.0.2.9 40000 10.0.0.1 2222").unwrap();
+        let session = SshSession::of(connection, &[], None, Some(1)).unwrap();
+        let (taken, _) = session.with_fail_safe_ports(&[22]).lacks(&closed(""), None);
+        let [(_, Some(remedy))] = taken.as_slice() else {
+            panic!("{taken:?}");
+        };
+        assert!(!session.is_denied_by(&closed(remedy)));
+        assert!(
+            !session
+                .with_fail_safe_ports(&[2222])
+                .is_denied_by(&closed(""))
+        );
     }
 
     fn nodes() -> Vec<v1::Node> {
