@@ -24,6 +24,7 @@ pub mod outside;
 pub mod permission;
 pub mod policy;
 pub mod reason;
+pub mod seal;
 pub mod signers;
 pub mod told;
 pub mod unix;
