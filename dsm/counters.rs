@@ -41,6 +41,8 @@ pub(crate) enum Event {
     InStray,
     /// A packet between nodes, one end of which has an address that is no node's, counted as outside.
     Unmapped,
+    /// A label was sealed again after NAT.
+    Resealed,
     /// One for each reason: refused.
     Refused,
 }
@@ -71,6 +73,7 @@ const NAMES: [&str; REFUSED as usize] = [
     "flow-bound",
     "in-stray",
     "unmapped",
+    "resealed",
 ];
 
 /// It has happened once more.

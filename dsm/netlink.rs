@@ -8,20 +8,21 @@
 pub(crate) mod transfer;
 
 use crate::audit;
-use crate::engine::{Mode, Phase, ScId, SnId};
+use crate::engine::{network, Mode, Phase, ScId, SnId};
 use crate::hooks::{revoke, workload};
 use crate::refusal::Refusal;
 use crate::state::{
     self,
     keys::Key,
     launch,
+    networks::{Kind, List},
     nodes::{self, Map, NodeSet, Shown, MOST_ADDRESSES},
-    policy, signers, sockets, tasks,
+    policy, signers, sockets, tasks, transport,
 };
 use crate::sys::{
     addrs, cms,
     genl::{self, attribute},
-    params,
+    net, params,
     secret::Secret,
     sync::{lock, ptrmap},
     task::TaskRef,
@@ -333,6 +334,45 @@ pub(crate) fn node_del(snid: Option<u32>) -> Result<(), Refusal> {
     let snid = node_of(attribute::NODE_SNID, snid)?;
     change(|map| map.delete_node(snid))?;
     revoke::what_is_forbidden();
+    Ok(())
+}
+
+/// `networks-set`.
+pub(crate) fn networks_set(snid: Option<u32>, [networks, unlisted]: [&[u8]; 2]) -> Result<(), Refusal> {
+    let snid = match snid {
+        None if unlisted.is_empty() => SnId::NONE,
+        snid => node_of(attribute::NETWORKS_SNID, need(snid, attribute::NETWORKS_SNID, "snid")?)?,
+    };
+    let kind = if snid.is_none() { Kind::Private } else { Kind::Routed };
+    let mut list = List::new();
+    list.read(kind, networks, attribute::NETWORKS_NETWORKS)?;
+    list.read(Kind::Unlisted, unlisted, attribute::NETWORKS_UNLISTED)?;
+    if change(|map| map.set_networks(snid, list))? {
+        revoke::what_is_forbidden();
+    }
+    Ok(())
+}
+
+/// `transport-set`.
+pub(crate) fn transport_set(
+    option: Option<u32>,
+    probing: Option<u32>,
+    [verified, unverified]: [&[u8]; 2],
+) -> Result<(), Refusal> {
+    match option {
+        Some(found) if !network::is_label_option(found) => return Err(Refusal::LabelOption { found }),
+        Some(number) => net::set_label_option(number as u8),
+        None => {}
+    }
+    for (list, is_verified) in [(verified, true), (unverified, false)] {
+        for bytes in list.chunks(2).filter_map(<[u8]>::first_chunk) {
+            transport::set_verified(SnId::from_u16(u16::from_ne_bytes(*bytes)), is_verified);
+        }
+    }
+    if let Some(probing) = probing {
+        transport::set_probing(probing != 0);
+    }
+    state::changed();
     Ok(())
 }
 

@@ -83,6 +83,12 @@ pub(crate) enum Refusal {
     AddressTwice { address: IpAddr },
     /// An address of another node.
     AddressTaken { address: IpAddr, snid: u32 },
+    /// Too many networks.
+    Networks { attr: u16, found: usize, most: usize },
+    /// An entry of a list of networks is truncated, or is no network.
+    NetworkInvalid { attr: u16, index: usize },
+    /// An option number that labels cannot use.
+    LabelOption { found: u32 },
     /// A node that is not in the map.
     UnknownNode { snid: u32 },
     /// A new node must come with its addresses.
@@ -118,6 +124,7 @@ impl Refusal {
         match self {
             Self::NoMemory => ENOMEM,
             Self::Transfers { .. } | Self::Nodes { .. } | Self::Addresses { .. } => ENOSPC,
+            Self::Networks { .. } => ENOSPC,
             Self::ImageSize { .. } => EFBIG,
             Self::ClusterInForce | Self::AnchorTaken => EBUSY,
             Self::NoTransfer | Self::UnknownNode { .. } | Self::EpochUnknown { .. } => ENOENT,
@@ -143,6 +150,8 @@ impl Refusal {
         match *self {
             Self::Missing { attr, .. }
             | Self::SnidRange { attr, .. }
+            | Self::Networks { attr, .. }
+            | Self::NetworkInvalid { attr, .. }
             | Self::EpochZero { attr }
             | Self::EpochOld { attr, .. }
             | Self::EpochClash { attr, .. } => attr,
@@ -165,6 +174,7 @@ impl Refusal {
             | Self::AddressTaken { .. }
             | Self::NewNodeWithoutAddress { .. } => attribute::NODE_ADDRESS,
             Self::UnknownNode { .. } => attribute::NODE_SNID,
+            Self::LabelOption { .. } => attribute::TRANSPORT_LABEL_OPTION,
             Self::KeyWithoutEpoch => attribute::NODE_KEY_EPOCH,
             Self::EpochWithoutKey | Self::OwnKey => attribute::NODE_TX_KEY,
             Self::EpochUnknown { .. } => attribute::KEY_EPOCH,
@@ -313,6 +323,15 @@ impl fmt::Display for Refusal {
                 f,
                 "address {address} belongs to node {snid}: remove it there first"
             ),
+            Self::Networks { found, most, .. } => {
+                write!(f, "too many networks ({found}): the limit is {most}")
+            }
+            Self::NetworkInvalid { index, .. } => {
+                write!(f, "network {index} is invalid: send a prefix without host bits, and its length")
+            }
+            Self::LabelOption { found } => {
+                write!(f, "labels cannot use option {found}: choose a number from 153 to 255")
+            }
             Self::UnknownNode { snid } => {
                 write!(f, "node {snid} is not in the node map: list nodes with node-get")
             }

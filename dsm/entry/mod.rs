@@ -16,4 +16,5 @@ mod process;
 mod socket_call;
 mod socket_life;
 mod task;
+mod transit;
 mod unix;

@@ -206,6 +206,31 @@ entries! {
 
     /// # Safety
     ///
+    /// `request` and what it points at, and `fault`, are valid for the call.
+    fn dsm_nl_on_networks_set(request: *const bindings::dsm_nl_networks, fault: *mut dsm_nl_fault) -> c_int {
+        // SAFETY: as promised.
+        let (request, fault) = unsafe { (&*request, &mut *fault) };
+        // SAFETY: as promised.
+        let lists = unsafe { [bytes(&request.networks), bytes(&request.unlisted)] };
+        let result = netlink::networks_set(number(&request.snid), lists.map(Option::unwrap_or_default));
+        answer(result, "networks-set", fault)
+    }
+
+    /// # Safety
+    ///
+    /// `request` and what it points at, and `fault`, are valid for the call.
+    fn dsm_nl_on_transport_set(request: *const bindings::dsm_nl_transport, fault: *mut dsm_nl_fault) -> c_int {
+        // SAFETY: as promised.
+        let (request, fault) = unsafe { (&*request, &mut *fault) };
+        // SAFETY: as promised.
+        let lists = unsafe { [bytes(&request.verified), bytes(&request.unverified)] };
+        let (option, probing) = (number(&request.label_option), number(&request.probing));
+        let result = netlink::transport_set(option, probing, lists.map(Option::unwrap_or_default));
+        answer(result, "transport-set", fault)
+    }
+
+    /// # Safety
+    ///
     /// `node` is `genl.c`'s, valid and its alone.
     fn dsm_nl_on_node_next(after: u32, node: *mut bindings::dsm_nl_node) -> bool {
         let Some(from) = netlink::node_next(after) else {

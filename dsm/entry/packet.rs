@@ -113,6 +113,11 @@ entries! {
         let packet = unsafe { Packet::from_raw(&packet, kind == bindings::DSM_ARRIVAL_IPV4) };
         // SAFETY: the hook's arguments; RCU as above.
         let (sock, incoming) = unsafe { (SockRef::from_raw(sk), Incoming::from_raw(sk, skb)) };
+        if packet.is_raw() && arrival::is_unchecked_raw(sock, &held) {
+            // SAFETY: the hook's arguments. This may move the packet's data, and `packet` is not used again.
+            unsafe { bindings::dsm_hide_label(sk, skb) };
+            return 0;
+        }
         errno(arrival::arrival(sock, &packet, &held, &incoming), EACCES)
     }
 

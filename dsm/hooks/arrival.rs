@@ -6,17 +6,18 @@
 //! sure. Without a policy everything is delivered, on an enrolled node only what is for the
 //! management.
 
-use super::{as_unmapped, carry_out, decide, is_open, note_unmapped, refuse, reply, Object, Question, Verdict};
+use super::{carry_out, decide, is_open, plaintext, refuse, reply, seal, unmapped, Object, Question, Verdict};
 use crate::counters::{self, Event};
-use crate::engine::{
-    header6, label, Class, Decision, Label, Peer, Policy, Reason, Remote, ScId, Start,
-};
+use crate::engine::seal::Seal;
+use crate::engine::{Class, Decision, Peer, Policy, Reason, Remote, ScId, Start};
 use crate::state::recent::{self, Asked, Handshake, Shown};
 use crate::state::sockets::{self, Proof, Role, Socket, Turn};
 use crate::state::{self, nodes, policy};
 use crate::sys::net::{Ends, Incoming, LabelWords, Packet, SockRef, TCP, UDP};
 use crate::sys::prf::KernelPrf;
 use crate::sys::sync::ptrmap::Held;
+use crate::sys::transit;
+use core::net::IpAddr;
 
 const HOOK: &str = "socket_sock_rcv_skb";
 
@@ -69,7 +70,7 @@ pub(crate) fn arrival(
 ) -> Verdict {
     let generation = state::generation();
     if packet.is_raw() {
-        return raw(sock, packet, generation, held);
+        return raw(sock, packet, generation, held, incoming);
     }
     let socket = sockets::get(sock, held);
     // As of this flow: whoever begins another one meanwhile makes the verdict worthless.
@@ -104,15 +105,29 @@ fn sees_all(owner: Option<ScId>) -> bool {
     owner.is_some_and(|owner| owner.0 <= ScId::DEFAULT.0)
 }
 
+/// Whether a raw socket receives every packet, as it would without the module: unchecked, and without the label.
+pub(crate) fn is_unchecked_raw(sock: SockRef<'_>, held: &Held<'_>) -> bool {
+    sees_all(sockets::owner(sock, held))
+}
+
 /// What another one receives is judged as datagrams from the sender to the socket's owner.
 #[inline(never)]
-fn raw(sock: SockRef<'_>, packet: &Packet<'_>, generation: u64, held: &Held<'_>) -> Verdict {
-    let owner = sockets::owner(sock, held);
-    if sees_all(owner) || is_open(generation) {
+fn raw(
+    sock: SockRef<'_>,
+    packet: &Packet<'_>,
+    generation: u64,
+    held: &Held<'_>,
+    incoming: &Incoming<'_>,
+) -> Verdict {
+    if is_open(generation) {
         return Ok(());
     }
-    let shown = sender(packet, None, held, || None);
-    let (decision, target) = weigh_raw(policy::get(held).as_ref(), packet, &shown, owner);
+    let (owner, policy) = (sockets::owner(sock, held), policy::get(held));
+    let mut shown = sender(packet, None, held, || None);
+    if let (Some(policy), Some(owner)) = (&policy, owner) {
+        shown.check_path(policy, owner, incoming);
+    }
+    let (decision, target) = weigh_raw(policy.as_ref(), packet, &shown, owner);
     let (decision, source) = shown.told_as(decision);
     told(decision, packet, source, target)
 }
@@ -304,12 +319,30 @@ struct Sender {
     fault: Option<Reason>,
     /// How it has shown it.
     proof: Proof,
-    /// Who it claims to be by a label that cannot be verified, because an end of the packet has an
-    /// address that is no node's. It is outside then.
+    /// Who it claims to be, if that cannot be verified because an end of the packet has an address that is no
+    /// node's. It is outside then, and the rules that deny the claimed sender apply too.
     unmapped: Option<Peer>,
+    /// Its own port if NAT shows it under another; otherwise 0.
+    port: u16,
 }
 
 impl Sender {
+    const OUTSIDE: Self = Self {
+        peer: Peer::OUTSIDE,
+        fault: None,
+        proof: Proof::None,
+        unmapped: None,
+        port: 0,
+    };
+
+    /// Notes a fault if the packet had to use the tunnel and did not.
+    #[inline(always)]
+    fn check_path(&mut self, policy: &Policy<'_>, owner: ScId, incoming: &Incoming<'_>) {
+        if policy.meta().encrypts() && self.fault.is_none() && plaintext::arrives(policy, self.peer, owner, incoming) {
+            self.fault = Some(Reason::Plaintext);
+        }
+    }
+
     /// Whether it has proved to be a node's kernel.
     fn is_kernel(self) -> bool {
         self.peer.scid == ScId::KERNEL && self.fault.is_none()
@@ -319,7 +352,7 @@ impl Sender {
     fn told_as(self, decision: Decision) -> (Decision, Peer) {
         match self.unmapped {
             Some(claim) if decision.is_refusal() => {
-                (as_unmapped(decision, Reason::UnknownNode), claim)
+                (unmapped::with_reason(decision), claim)
             }
             _ => (decision, self.peer),
         }
@@ -334,57 +367,44 @@ fn sender(
     held: &Held<'_>,
     handshake: impl Fn() -> Option<Start>,
 ) -> Sender {
-    let label = if packet.is_ipv4() {
-        label::find(packet.options())
-    } else {
-        let (first, extensions) = packet.extensions();
-        header6::find(first, extensions, packet.protocol())
-    };
-    let (peer, proof, fault) = match label {
-        Ok(Some(label)) => {
-            let claim = Peer {
-                scid: label.scid,
-                snid: label.snid,
+    match seal::find(packet) {
+        Ok(Some(found)) => {
+            let peer = Peer {
+                scid: found.label.scid,
+                snid: found.label.snid,
             };
-            if is_unmapped(packet, held) {
-                return Sender {
-                    peer: Peer::OUTSIDE,
-                    fault: None,
-                    proof: Proof::None,
-                    unmapped: Some(claim),
-                };
-            }
-            match verify(&label, packet, socket, held, handshake) {
-                Ok(proof) => (claim, proof, None),
-                Err(reason) => (claim, Proof::None, Some(reason)),
+            match verify(&found, packet, socket, held, handshake) {
+                Ok(proof) => Sender {
+                    peer,
+                    proof,
+                    port: found.port,
+                    ..Sender::OUTSIDE
+                },
+                Err(_) if unmapped::has_unmapped_end(packet, held) => Sender {
+                    unmapped: Some(peer),
+                    ..Sender::OUTSIDE
+                },
+                Err(reason) => Sender {
+                    peer,
+                    fault: Some(reason),
+                    ..Sender::OUTSIDE
+                },
             }
         }
-        Ok(None) => match bound(packet, socket) {
-            Some(peer) => (peer, Proof::None, moved(packet, peer, held)),
-            None => (Peer::OUTSIDE, Proof::None, None),
+        Ok(None) => match bound(packet, socket).zip(socket) {
+            Some((peer, socket)) => Sender {
+                peer,
+                fault: moved(socket, packet.saddr(), peer, held),
+                port: socket.peer_port(),
+                ..Sender::OUTSIDE
+            },
+            None => Sender::OUTSIDE,
         },
-        Err(_) => (Peer::OUTSIDE, Proof::None, Some(Reason::BadLabel)),
-    };
-    Sender {
-        peer,
-        fault,
-        proof,
-        unmapped: None,
+        Err(_) => Sender {
+            fault: Some(Reason::BadLabel),
+            ..Sender::OUTSIDE
+        },
     }
-}
-
-/// Whether the label of a packet was made for other addresses, or by nobody who is known: one of its
-/// ends is no node's. No label is made for a group.
-fn is_unmapped(packet: &Packet<'_>, held: &Held<'_>) -> bool {
-    let unmapped = |own, peer| {
-        let unmapped = nodes::is_unmapped(own, held);
-        if unmapped {
-            note_unmapped(own, peer);
-        }
-        unmapped
-    };
-    let (source, destination) = (packet.saddr(), packet.daddr());
-    unmapped(source, destination) || !packet.to_group() && unmapped(destination, source)
 }
 
 /// The peer of the flow of a segment without label, if it has shown in the flow's handshake who it
@@ -397,9 +417,10 @@ fn bound(packet: &Packet<'_>, socket: Option<&Socket>) -> Option<Peer> {
 }
 
 /// Whether the address of a flow's peer is another node's by now, or nobody's.
-fn moved(packet: &Packet<'_>, peer: Peer, held: &Held<'_>) -> Option<Reason> {
-    match nodes::get(packet.saddr(), held) {
+pub(super) fn moved(socket: &Socket, address: IpAddr, peer: Peer, held: &Held<'_>) -> Option<Reason> {
+    match nodes::get(address, held) {
         Some(node) if node.snid() == peer.snid => None,
+        _ if socket.is_translated() && nodes::by_id(peer.snid, held).is_some() => None,
         Some(_) => Some(Reason::WrongSource),
         None => Some(Reason::UnknownNode),
     }
@@ -407,24 +428,21 @@ fn moved(packet: &Packet<'_>, peer: Peer, held: &Held<'_>) -> Option<Reason> {
 
 /// What a label proves of its packet.
 fn verify(
-    label: &Label,
+    found: &Seal,
     packet: &Packet<'_>,
     socket: Option<&Socket>,
     held: &Held<'_>,
     handshake: impl Fn() -> Option<Start>,
 ) -> core::result::Result<Proof, Reason> {
+    let label = &found.label;
     let start = if label.stream {
         Some(start(packet, socket)?)
     } else {
         None
     };
-    let node = nodes::get(packet.saddr(), held).ok_or(Reason::UnknownNode)?;
-    if node.snid() != label.snid {
-        return Err(Reason::WrongSource);
-    }
-    let key = node.rx(label.epoch).ok_or(Reason::UnknownEpoch)?;
+    let (key, mismatch) = seal::receive_key((label.snid, label.epoch), packet.saddr(), held)?;
     let flow = packet.flow();
-    let proves = |start| label.verify::<KernelPrf>(&flow, start, key);
+    let proves = |start| found.verify::<KernelPrf>(&flow, start, key);
     if proves(start) {
         return Ok(match start {
             None => Proof::Packet,
@@ -436,7 +454,7 @@ fn verify(
     let listening = label.stream && packet.is_listening() && !packet.is_syn();
     match listening.then(&handshake).flatten() {
         Some(start) if proves(Some(start)) => Ok(Proof::Stream),
-        _ => Err(Reason::BadMac),
+        _ => Err(mismatch),
     }
 }
 
@@ -476,10 +494,20 @@ fn judge(
     if owner.is_exempt() {
         return Ok(());
     }
-    let shown = sender(packet, socket, held, || incoming.handshake());
+    let mut shown = sender(packet, socket, held, || incoming.handshake());
     let source = shown.peer;
     let policy = policy::get(held);
     let policy = policy.as_ref();
+    if let Some(policy) = policy {
+        shown.check_path(policy, owner, incoming);
+        let is_unlabelled = source == Peer::OUTSIDE && shown.fault.is_none() && shown.unmapped.is_none();
+        if is_unlabelled && policy.meta().has_zone_denies() {
+            match unmapped::sender(packet, held, incoming) {
+                Ok(zone) => shown.unmapped = zone,
+                Err(reason) => shown.fault = Some(reason),
+            }
+        }
+    }
     let scid = match socket {
         Some(socket) => socket.scid(policy, generation, packet.protocol(), packet.dport()),
         None => sockets::scid_of_port(policy, owner, packet.protocol(), packet.dport()),
@@ -500,6 +528,8 @@ fn judge(
     };
     // What a staged rule decides is told each time, so it is not remembered.
     let by_right = decision.is_by_right();
+    // The caches do not know which way a packet has come.
+    let is_cached = by_right && (source.snid == nodes::own() || !policy.is_some_and(|policy| policy.meta().encrypts()));
     if !decision.is_refusal() {
         if source.scid == ScId::KERNEL {
             counters::add(Event::InKernel);
@@ -511,16 +541,16 @@ fn judge(
             _ => Event::InLabelled,
         });
         if packet.protocol() == TCP && packet.is_listening() && !packet.is_syn() {
-            note_opened(packet, shown, by_right.then_some(generation));
+            note_opened(packet, shown, is_cached.then_some(generation));
         }
         if let Some(socket) = socket {
             if packet.protocol() == TCP && source != Peer::OUTSIDE {
-                learn(socket, packet, shown.proof, [generation, era]);
-                if by_right && shown.proof == Proof::None && policy::handshake() {
+                learn(socket, packet, &shown, [generation, era], held);
+                if is_cached && shown.proof == Proof::None && policy::handshake() {
                     socket.believe(era);
                 }
             }
-            if by_right {
+            if is_cached {
                 remember(socket, era, packet);
             }
         }
@@ -555,7 +585,7 @@ fn unlabelled(
         return decision;
     };
     let sender = incoming.local_sender();
-    if !sender.is_some_and(|key| sockets::is_management(key, held)) {
+    if sender.is_none_or(|key| sockets::owner_at(key, held) != ScId::MANAGEMENT) {
         return decision;
     }
     let is_client = packet.protocol() == TCP && socket.is_some_and(|s| s.role() == Role::Active);
@@ -614,9 +644,14 @@ pub(super) fn remember_opened(socket: &Socket, handshake: &Handshake, shown: &Sh
 }
 
 /// Notes what the flow's peer has shown by a packet that is let in.
-fn learn(socket: &Socket, packet: &Packet<'_>, proof: Proof, [generation, era]: [u64; 2]) {
+fn learn(socket: &Socket, packet: &Packet<'_>, shown: &Sender, [generation, era]: [u64; 2], held: &Held<'_>) {
     if packet.is_listening() {
         return;
+    }
+    let proof = shown.proof;
+    if proof != Proof::None {
+        let is_foreign = || nodes::get(packet.saddr(), held).is_none_or(|node| node.snid() != shown.peer.snid);
+        socket.note_translation(transit::has_nat() && is_foreign(), shown.port);
     }
     if socket.heard(proof, packet.is_syn(), policy::handshake()) {
         counters::add(Event::FlowBound);
@@ -669,12 +704,18 @@ fn weigh(
         Some(socket) => Some(socket.role()),
         None => Some(Role::Unknown),
     };
+    // Rules name the sender's own port.
+    let ports = match shown.port {
+        0 => packet.ports(),
+        port => u32::from(port) << 16 | packet.ports() & 0xFFFF,
+    };
+    let sport = (ports >> 16) as u16;
     // Only the server's port of a connection counts, so clients share an entry of the cache.
     let ports = match role {
         _ if !policy.is_some_and(|policy| policy.meta().has_port_rules()) => 0,
-        Some(Role::Passive) => packet.ports() & 0xFFFF,
-        Some(Role::Active) => packet.ports() & !0xFFFF,
-        _ => packet.ports(),
+        Some(Role::Passive) => ports & 0xFFFF,
+        Some(Role::Active) => ports & !0xFFFF,
+        _ => ports,
     };
     let asked = Asked::of_packet(source, targets, role, ports);
     let mut as_reply = false;
@@ -683,11 +724,23 @@ fn weigh(
         Decision::PERMIT
     } else {
         let ends = packet.flow();
-        let remote = Remote::sender_of(&ends);
-        let decision = reach(policy, source, targets, |policy, target| match role {
-            None => datagram(policy, packet, source, target, &remote),
-            Some(role) => flow(policy, role, source, target, &remote),
-        });
+        let remote = Remote {
+            port: sport,
+            ..Remote::sender_of(&ends)
+        };
+        let ask = |source| {
+            reach(policy, source, targets, |policy, target| match role {
+                None => datagram(policy, packet, source, target, &remote),
+                Some(role) => flow(policy, role, source, target, &remote),
+            })
+        };
+        if let Some(claim) = shown.unmapped.filter(|_| !reply::arrives(policy, socket, &ends)) {
+            let decision = ask(claim);
+            if decision.reason == Reason::DeniedByRule {
+                return decision;
+            }
+        }
+        let decision = ask(source);
         if source != Peer::OUTSIDE && decision.is_by_right() {
             asked.grant(generation);
         }

@@ -5,17 +5,17 @@
 //! Process context for most datagrams, softirq for most of TCP; RCU is held, may not sleep. A
 //! policy has no say: labels tell who sends, from the first key on.
 
-use super::socket::{egress, may_leave, told_egress, Way};
-use super::{as_unmapped, carry_out, decide, is_open, note_unmapped, refuse, Object, Question};
+use super::socket::{egress, may_leave, peer, told_egress, Way};
+use super::{carry_out, decide, is_open, refuse, seal, Object, Question};
 use crate::counters::{self, Event};
+use crate::engine::seal::Seal;
 use crate::engine::{header6, Class, Label, Peer, Reason, ScId, SocketPermission, Start};
 use crate::state::sockets::{self, Socket, Turn};
-use crate::state::{self, nodes, policy, recent, tasks};
-use crate::sys::net::{
-    summed_words_of, words_of6, Departure, Ends, LabelWords, Packet, SockRef, SockView, TCP, UDP,
-};
+use crate::state::{self, nodes, policy, recent, tasks, transport};
+use crate::sys::net::{Departure, Ends, LabelWords, Packet, SockRef, SockView, TCP, UDP};
 use crate::sys::prf::KernelPrf;
 use crate::sys::sync::ptrmap::Held;
+use crate::sys::transit;
 
 const HOOK: &str = "local_out";
 
@@ -38,9 +38,11 @@ pub(crate) fn departure(
         None => ScId::KERNEL,
         Some(sock) => {
             let owner = sockets::owner_of(socket);
-            // The kernel's datagrams are mostly those of tunnels, whose inner packets have the labels.
-            if owner.is_exempt() || packet.protocol() == UDP && socket.is_some_and(Socket::is_kernel) {
-                return Departure::Bare;
+            if is_unlabelled(sock, socket, packet) {
+                return match owner {
+                    ScId::MANAGEMENT if packet.is_probe() => probe(packet, held),
+                    _ => Departure::Bare,
+                };
             }
             if socket.is_none() && sock.is_lost() {
                 if let Some(drop) = refused(Reason::NoMemory, owner, packet, generation) {
@@ -68,10 +70,6 @@ pub(crate) fn departure(
     };
     let make = || {
         let start = start(socket, packet, || sock.and_then(peer_start))?;
-        // Between two addresses that are no nodes', it goes outside as from one that is a node's.
-        if nodes::is_unmapped(packet.saddr(), held) && !nodes::is_unmapped(packet.daddr(), held) {
-            return Err(Unlabelled::Unmapped);
-        }
         make(packet, scid, start, held)
     };
     // The label of a SYN is good for that one.
@@ -113,6 +111,21 @@ pub(crate) fn departure(
         socket.departed.set([era, addrs, ports_scid, x, y, z]);
     }
     Departure::Label([x, y, z])
+}
+
+/// Whether a socket's packets go without labels, whatever the policy.
+#[inline(always)]
+pub(super) fn is_unlabelled(sock: SockRef<'_>, socket: Option<&Socket>, packet: &Packet<'_>) -> bool {
+    // The kernel's datagrams are mostly those of tunnels, whose inner packets have the labels. A tunnel may be older
+    // than the module.
+    sockets::owner_of(socket).is_exempt()
+        || packet.protocol() == UDP && socket.map_or_else(|| sock.is_kernels(), Socket::is_kernel)
+}
+
+/// A manager tests whether labels reach a node.
+#[cold]
+fn probe(packet: &Packet<'_>, held: &Held<'_>) -> Departure {
+    make(packet, ScId::MANAGEMENT, None, held).map_or(Departure::Bare, Departure::Label)
 }
 
 /// The label of a process' datagram over IPv4 without options, if it is its socket's last one and no other
@@ -353,8 +366,6 @@ enum Unlabelled {
     /// It is no part of the connection that its socket is opening. A label over addresses and ports alone
     /// could be copied onto the opening of another one.
     NoStart,
-    /// It goes to a node, and its own address is no node's, as behind NAT: the node could not verify the label.
-    Unmapped,
 }
 
 /// A label for the packet.
@@ -369,20 +380,25 @@ fn make(
         return Err(Unlabelled::NoKey);
     }
     let node = nodes::get(packet.daddr(), held).ok_or(Unlabelled::NoKey)?;
+    if !transport::carries_labels(node.snid()) && scid != ScId::MANAGEMENT {
+        return Err(Unlabelled::NoKey);
+    }
     let Some((epoch, key)) = node.tx() else {
         counters::add(Event::OutNoKey);
         return Err(Unlabelled::NoKey);
     };
-    let label = Label::sealed::<KernelPrf>(epoch, own, scid, &packet.flow(), start, key);
-    Ok(if packet.is_ipv4() {
-        summed_words_of(&label.encode())
-    } else {
-        words_of6(&header6::encode(&label, packet.protocol()))
-    })
+    let label = Label {
+        stream: false,
+        epoch,
+        snid: own,
+        scid,
+        mac: 0,
+    };
+    let made = Seal::new::<KernelPrf>(label, packet.hidden_port(), &packet.flow(), start, key);
+    Ok(seal::words(&made, packet))
 }
 
-/// What becomes of a packet that gets no label. One from behind NAT comes from outside, for the node
-/// that it goes to, so what opens a flow is asked what is asked of what goes outside.
+/// What becomes of a packet that gets no label. If it goes outside and its call was not checked for that, it is now.
 #[inline(always)]
 fn unlabelled(
     why: Unlabelled,
@@ -392,14 +408,17 @@ fn unlabelled(
     generation: u64,
     held: &Held<'_>,
 ) -> Departure {
-    match (why, socket) {
-        (Unlabelled::NoKey, Some(socket))
-            if packet.is_sent() && !is_asked(socket, packet, scid, generation) =>
-        {
-            overtaken(socket, packet, scid, generation, held)
-        }
-        (Unlabelled::NoKey | Unlabelled::NoStart, _) => Departure::Bare,
-        (Unlabelled::Unmapped, _) => unmapped(socket, packet, scid, generation),
+    let (Unlabelled::NoKey, Some(socket)) = (why, socket) else {
+        return Departure::Bare;
+    };
+    let is_unchecked = match transit::has_nat() {
+        true => packet.is_sent() || packet.is_first(),
+        false => packet.is_sent() && !is_asked(socket, packet, scid, generation),
+    };
+    if is_unchecked {
+        check_egress(socket, packet, scid, generation, held)
+    } else {
+        Departure::Bare
     }
 }
 
@@ -422,62 +441,37 @@ fn is_asked(socket: &Socket, packet: &Packet<'_>, scid: ScId, generation: u64) -
     }
 }
 
-/// A datagram to outside that nobody may have asked about under this policy: one call may send a thousand
-/// (sendmmsg), of which the kernel asks about the first, and a datagram that was begun before (UDP_CORK)
-/// goes out without a call to send. Or its socket has sent elsewhere meanwhile.
-#[cold]
-fn overtaken(
+/// Checks a datagram or SYN that may go outside.
+///
+/// On a node with NAT, only the packet shows where a call leads. Elsewhere, a datagram may have escaped the check of
+/// its call: one call may send a thousand (sendmmsg), of which the kernel checks the first, and a corked datagram
+/// leaves without a call.
+#[inline(never)]
+fn check_egress(
     socket: &Socket,
     packet: &Packet<'_>,
     scid: ScId,
     generation: u64,
     held: &Held<'_>,
 ) -> Departure {
-    if scid.is_exempt() || is_open(generation) {
+    if scid.is_exempt() || is_open(generation) || nodes::get(packet.daddr(), held).is_some() {
         return Departure::Bare;
     }
     let flow = packet.asked();
-    if nodes::get(flow.daddr, held).is_some() {
-        return Departure::Bare;
-    }
-    let way = if packet.leaves_to_group() {
-        Way::Group
-    } else {
-        Way::Datagram
+    let way = match packet.protocol() {
+        TCP => Way::Connection,
+        _ if packet.leaves_to_group() => Way::Group,
+        _ => Way::Datagram,
     };
     let verdict = policy::with(|policy, _| {
         let way = way.or_reply(policy, Some(socket), &flow);
         let decision = may_leave(policy, scid, way, &flow);
-        // Nothing is remembered of what is tolerated, which was told when it was asked about.
-        if decision.permit {
+        // Unless the check was left to this hook, the call has logged what is only tolerated.
+        if decision.permit && (way == Way::Group || !transit::has_nat()) {
             Ok(())
         } else {
-            told_egress(decision, scid, way, &flow, HOOK).map(drop)
+            told_egress(decision, peer(scid), way, &flow, HOOK).map(drop)
         }
-    });
-    if verdict.is_ok() {
-        return Departure::Bare;
-    }
-    counters::add(Event::OutRefused);
-    Departure::Refuse
-}
-
-#[cold]
-fn unmapped(socket: Option<&Socket>, packet: &Packet<'_>, scid: ScId, generation: u64) -> Departure {
-    if scid.is_exempt() || is_open(generation) {
-        return Departure::Bare;
-    }
-    note_unmapped(packet.saddr(), packet.daddr());
-    let way = match packet.protocol() {
-        TCP if packet.is_first() => Way::Connection,
-        TCP => return Departure::Bare,
-        _ => Way::Datagram,
-    };
-    let flow = packet.flow();
-    let verdict = policy::with(|policy, _| {
-        let way = way.or_reply(policy, socket, &flow);
-        let decision = as_unmapped(may_leave(policy, scid, way, &flow), Reason::UnknownNode);
-        told_egress(decision, scid, way, &flow, HOOK)
     });
     if verdict.is_ok() {
         return Departure::Bare;

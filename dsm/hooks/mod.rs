@@ -10,23 +10,25 @@ pub(crate) mod cred;
 pub(crate) mod departure;
 pub(crate) mod exec;
 pub(crate) mod machine;
+pub(crate) mod nat;
 pub(crate) mod option;
+pub(crate) mod plaintext;
 pub(crate) mod process;
 mod reply;
 pub(crate) mod revoke;
+mod seal;
 pub(crate) mod socket;
 pub(crate) mod unix;
+mod unmapped;
 pub(crate) mod workload;
 
 use crate::audit::{self, Comm, Denial};
-use crate::counters::{self, Event};
+use crate::counters;
 use crate::engine::{decide, Class, Decision, Flow, Mode, Peer, Policy, Reason, ScId, Told};
 use crate::state::{self, policy};
 use crate::sys::{params, task};
-use crate::text::Text;
 use core::net::{IpAddr, Ipv4Addr};
 use core::sync::atomic::{AtomicU64, Ordering};
-use kernel::prelude::*;
 
 /// It does not go ahead.
 pub(crate) struct Refused;
@@ -156,33 +158,6 @@ fn unless_told<const SLOTS: usize>(
         }
     }
     decision
-}
-
-/// The period in which it was last told that an address is no node's.
-static UNMAPPED: AtomicU64 = AtomicU64::new(u64::MAX);
-
-/// An end of a packet between nodes has an address that is no node's: counted each time, told once in
-/// a while. Any context.
-#[cold]
-fn note_unmapped(address: IpAddr, peer: IpAddr) {
-    counters::add(Event::Unmapped);
-    let period = audit::seconds() / PERIOD;
-    if UNMAPPED.swap(period, Ordering::Relaxed) != period {
-        pr_notice!(
-            "{} is not in the node map, so its traffic with {} is treated as outside: it is behind NAT, or \
-             its node did not register it\n",
-            Text::<45>::of(&address).as_str(),
-            Text::<45>::of(&peer).as_str()
-        );
-    }
-}
-
-/// A refusal of what counts as outside for its address alone says so.
-fn as_unmapped(decision: Decision, reason: Reason) -> Decision {
-    match decision.reason {
-        Reason::NoPermission | Reason::NoLabel => Decision { reason, ..decision },
-        _ => decision,
-    }
 }
 
 /// Has the policy decide; without one, all goes ahead, or on an enrolled node nothing but the

@@ -8,7 +8,7 @@
 //!
 //! Process context, no locks held; sleeps. In permissive mode every connection goes on.
 
-use super::arrival::{flow, reach};
+use super::arrival::{flow, moved, reach};
 use super::{decide, refuse, workload};
 use crate::engine::outside::Address;
 use crate::engine::{Peer, Policy, Reason, Remote, ScId, SocketPermission};
@@ -152,9 +152,9 @@ fn peer_may(
     targets: [ScId; 2],
     held: &Held<'_>,
 ) -> bool {
-    let node = nodes::get(at.remote, held).map(|node| node.snid());
+    let node = nodes::get(at.remote, held);
     let source = match (socket.peer(), node) {
-        (Some(peer), Some(snid)) if snid == peer.snid => peer,
+        (Some(peer), _) if moved(socket, at.remote, peer, held).is_none() => peer,
         // The node is expelled, or has another address.
         (Some(_), _) => return refuse(policy, Reason::UnknownNode).permit,
         // From behind NAT a node is outside.
@@ -166,7 +166,10 @@ fn peer_may(
     let role = socket.role();
     let remote = Remote {
         address: Address::of(at.remote),
-        port: at.remote_port,
+        port: match socket.peer_port() {
+            0 => at.remote_port,
+            port => port,
+        },
         own_port: at.port,
     };
     reach(policy, source, targets, |policy, target| {

@@ -15,7 +15,7 @@ use crate::state::sockets::{self, Role, Socket, Turn};
 use crate::state::{self, launch, nodes, policy, tasks};
 use crate::sys::net::{Cloned, Destination, Family, Sleeper, SockRef, SockView, TCP, UDP};
 use crate::sys::sync::ptrmap::{self, Context, Held};
-use crate::sys::task::TaskRef;
+use crate::sys::{task::TaskRef, transit};
 use core::net::IpAddr;
 use core::sync::atomic::{fence, Ordering};
 use kernel::prelude::*;
@@ -34,7 +34,8 @@ const IPPROTO_MPTCP: i32 = 262;
 
 type Answer = core::result::Result<Grant, Refused>;
 
-fn peer(scid: ScId) -> Peer {
+/// A zone on this node.
+pub(super) fn peer(scid: ScId) -> Peer {
     Peer {
         scid,
         snid: nodes::own(),
@@ -130,7 +131,7 @@ pub(super) fn may_leave(
 /// Carries out the decision on that.
 pub(super) fn told_egress(
     decision: Decision,
-    subject: ScId,
+    source: Peer,
     way: Way,
     flow: &Flow,
     hook: &'static str,
@@ -145,7 +146,7 @@ pub(super) fn told_egress(
                 Way::Group => "multicast",
             },
             hook,
-            source: peer(subject),
+            source,
             target: Peer::OUTSIDE,
             object: Object::Flow(flow),
         },
@@ -162,7 +163,7 @@ pub(super) fn egress(
 ) -> Answer {
     told_egress(
         may_leave(policy, subject, way, flow),
-        subject,
+        peer(subject),
         way,
         flow,
         hook,
@@ -345,6 +346,8 @@ pub(crate) fn connection(
         let [theirs, ours] = of.starts;
         socket.complete(reserved, [ours, theirs], handshake);
         if let Some(shown) = of.shown() {
+            let is_foreign = |from| nodes::get(from, held).is_none_or(|node| node.snid() != shown.peer.snid);
+            socket.note_translation(transit::has_nat() && from.is_some_and(is_foreign), 0);
             if socket.bind_peer(shown.peer) && socket.heard(shown.proof, false, handshake) {
                 counters::add(Event::FlowBound);
                 remember_opened(socket, of, &shown);
@@ -412,14 +415,15 @@ fn make_room(view: &SockView<'_>) {
     };
     let family = Family::of(address);
     let each = view.is_stream() && !policy::handshake();
-    if view.is_stream() && !each && is_bare(view) {
+    if view.is_strict() || view.is_stream() && !each && is_bare(view) {
         give_back(view);
         return;
     }
-    if (each || view.is_large())
-        && !view.reserved(family)
-        && ptrmap::read(|held| is_labelling(view.destination(), held))
-    {
+    let is_labelled = |held: &Held<'_>| {
+        is_labelling(view.destination(), held)
+            || sockets::get(view.sock(), held).is_some_and(Socket::is_translated)
+    };
+    if (each || view.is_large()) && !view.reserved(family) && ptrmap::read(is_labelled) {
         reserve(view, family);
     }
 }
@@ -531,6 +535,14 @@ impl Call<'_> {
         };
         if !egress_too || goes_outside(view.destination(), self.held) != Some(true) {
             return Ok(on_socket);
+        }
+        match self.socket.filter(|_| transit::has_nat() && !view.to_group()) {
+            // The address may be a service's, which NAT turns into a node's. The packet is checked instead.
+            Some(socket) if view.protocol() == UDP || socket.is_bound() => return Ok(on_socket),
+            Some(socket) if self.subject == socket.owner() && (view.is_closed() || socket.starts().is_none()) => {
+                return Ok(Grant::Tolerated);
+            }
+            _ => {}
         }
         let flow = view.flow();
         let way = Way::of(view).or_reply(policy, self.socket, &flow);
@@ -734,7 +746,8 @@ pub(crate) fn may_send(view: &SockView<'_>, held: &Held<'_>) -> bool {
                 SockView::LARGE,
             ),
         };
-        known && !view.opening() && !(view.has_room() && view.is_stream() && socket.is_bare())
+        let gives_back = || view.is_strict() || view.is_stream() && socket.is_bare();
+        known && !view.opening() && !(view.has_room() && gives_back())
     })
 }
 

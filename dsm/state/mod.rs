@@ -6,6 +6,7 @@
 
 pub(crate) mod keys;
 pub(crate) mod launch;
+pub(crate) mod networks;
 pub(crate) mod nodes;
 pub(crate) mod owners;
 pub(crate) mod policy;
@@ -14,6 +15,7 @@ pub(crate) mod replies;
 pub(crate) mod signers;
 pub(crate) mod sockets;
 pub(crate) mod tasks;
+pub(crate) mod transport;
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 

@@ -7,6 +7,7 @@
 use crate::engine::{label, SnId};
 use crate::refusal::Refusal;
 use crate::state::keys::{Key, Keys, Ring};
+use crate::state::networks::{self, Kind, List, Networks};
 use crate::sys::sync::lock::{self, Guarded};
 use crate::sys::sync::{ptrmap::Held, rcu::{Prepared, RcuMap, Writer}};
 use crate::sys::{genl::attribute, prf::KernelPrf, secret::Secret};
@@ -27,6 +28,7 @@ pub(crate) static MAP: Guarded<lock::NODES, Option<Map>> = Guarded::new(&lock::N
 pub(crate) const MOST_NODES: usize = SnId::MAX as usize;
 /// Most addresses of a node.
 pub(crate) const MOST_ADDRESSES: usize = crate::sys::genl::MOST_ADDRESSES;
+const _: () = assert!(MOST_ADDRESSES == crate::engine::network::ENTRY_ADDRESSES);
 
 /// All of 127.0.0.0/8 stands under this one.
 const LOOPBACK: u32 = 0x7F00_0001;
@@ -35,6 +37,8 @@ const LOOPBACK: u32 = 0x7F00_0001;
 static BY_V4: RcuMap<u32, Arc<Node>> = RcuMap::empty();
 /// IPv6 addresses to nodes.
 static BY_V6: RcuMap<[u64; 2], Arc<Node>> = RcuMap::empty();
+/// SnIDs to nodes.
+static BY_ID: RcuMap<u32, Arc<Node>> = RcuMap::empty();
 /// This node's SnID, 0 before enrolment.
 static OWN: AtomicU32 = AtomicU32::new(0);
 
@@ -46,6 +50,8 @@ struct PairKey {
 /// A node as the packet path sees it.
 pub(crate) struct Node {
     snid: SnId,
+    // Whether the other nodes know the addresses of this entry too.
+    listed: bool,
     tx: Option<PairKey>,
     rx: [Option<PairKey>; 2],
 }
@@ -89,14 +95,38 @@ fn key6_of(address: Ipv6Addr) -> [u64; 2] {
     [(bits >> 64) as u64, bits as u64]
 }
 
-/// The node of an address. This node's own addresses and loopback belong to itself. Any context.
-#[inline]
-pub(crate) fn get<'a>(address: IpAddr, held: &'a Held<'_>) -> Option<&'a Node> {
+#[inline(always)]
+fn exact<'a>(address: IpAddr, held: &'a Held<'_>) -> Option<&'a Node> {
     match address {
         IpAddr::V4(address) => BY_V4.get(key_of(address.to_bits()), held),
         IpAddr::V6(address) => BY_V6.get(key6_of(address), held),
     }
     .map(|node| &**node)
+}
+
+/// The node of an address. This node's own addresses, its private networks and loopback belong to itself. Any context.
+#[inline]
+pub(crate) fn get<'a>(address: IpAddr, held: &'a Held<'_>) -> Option<&'a Node> {
+    exact(address, held).or_else(|| by_network(address, held))
+}
+
+#[inline(never)]
+fn by_network<'a>(address: IpAddr, held: &'a Held<'_>) -> Option<&'a Node> {
+    let routed = networks::owner(Kind::Routed, address, held);
+    let private = || networks::owner(Kind::Private, address, held).map(|_| own());
+    by_id(routed.or_else(private)?, held)
+}
+
+/// A node of the map, or this one. Any context.
+#[inline]
+pub(crate) fn by_id<'a>(snid: SnId, held: &'a Held<'_>) -> Option<&'a Node> {
+    BY_ID.get(snid.get(), held).map(|node| &**node)
+}
+
+/// Whether every node knows an address, and so labels its packets to it. Any context.
+pub(crate) fn is_listed(address: IpAddr, held: &Held<'_>) -> bool {
+    exact(address, held).is_some_and(|node| node.listed)
+        || networks::owner(Kind::Routed, address, held).is_some()
 }
 
 /// Whether an address is no node's. Any context.
@@ -109,6 +139,7 @@ pub(crate) fn is_unmapped(address: IpAddr, held: &Held<'_>) -> bool {
 enum Entry {
     V4(Prepared<u32, Arc<Node>>),
     V6(Prepared<[u64; 2], Arc<Node>>),
+    Id(Prepared<u32, Arc<Node>>),
 }
 
 impl Entry {
@@ -124,6 +155,7 @@ impl Entry {
 struct Table {
     v4: Writer<u32, Arc<Node>>,
     v6: Writer<[u64; 2], Arc<Node>>,
+    ids: Writer<u32, Arc<Node>>,
 }
 
 impl Table {
@@ -138,6 +170,7 @@ impl Table {
         match entry {
             Entry::V4(entry) => self.v4.put(entry),
             Entry::V6(entry) => self.v6.put(entry),
+            Entry::Id(entry) => self.ids.put(entry),
         }
     }
 
@@ -186,6 +219,7 @@ pub(crate) struct Shown {
 /// Node map, identity and keys: all that commands change. Lives in `sys::lock`.
 pub(crate) struct Map {
     table: Table,
+    networks: Networks,
     nodes: RBTree<u16, Record>,
     count: usize,
     /// Addresses of this node's interfaces, and loopback, each once.
@@ -207,7 +241,8 @@ fn pair(epoch: u32, secret: &Secret, sender: SnId) -> PairKey {
     }
 }
 
-/// A node's entry: the key to it out of `keys`, those from it derived from our own secrets.
+/// A node's entry: the key to it out of `keys`, those from it derived from our own secrets. Without `keys`, it is the
+/// entry for this node's addresses that are not in the map.
 fn build(own: SnId, ring: &Ring, snid: SnId, keys: Option<&Keys>) -> Node {
     let mut secrets = ring.secrets.iter();
     let mut rx = || secrets.next().map(|key| pair(key.epoch, &key.secret, snid));
@@ -226,6 +261,7 @@ fn build(own: SnId, ring: &Ring, snid: SnId, keys: Option<&Keys>) -> Node {
     };
     Node {
         snid,
+        listed: keys.is_some(),
         tx,
         rx: [rx(), rx()],
     }
@@ -234,6 +270,9 @@ fn build(own: SnId, ring: &Ring, snid: SnId, keys: Option<&Keys>) -> Node {
 /// Entries for some addresses of one node, allocated and not visible yet.
 fn prepare(addresses: &[IpAddr], node: Node, into: &mut KVVec<Entry>) -> Result<(), Refusal> {
     let node = Arc::new(node, GFP_KERNEL)?;
+    if !node.snid.is_none() {
+        into.push(Entry::Id(Prepared::new(node.snid.get(), node.clone())?), GFP_KERNEL)?;
+    }
     for address in addresses {
         into.push(Entry::new(*address, node.clone())?, GFP_KERNEL)?;
     }
@@ -265,7 +304,9 @@ impl Map {
             table: Table {
                 v4: Writer::new(&BY_V4)?,
                 v6: Writer::new(&BY_V6)?,
+                ids: Writer::new(&BY_ID)?,
             },
+            networks: Networks::new()?,
             nodes: RBTree::new(),
             count: 0,
             local: KVec::new(),
@@ -356,11 +397,14 @@ impl Map {
             build(snid, &Ring::none(), snid, None),
             &mut entries,
         )?;
-        for record in self.nodes.values() {
+        for (id, record) in self.nodes.iter() {
             for address in record.addresses.iter() {
                 self.table.remove(*address);
             }
+            self.table.ids.remove(u32::from(*id));
+            self.networks.remove(SnId::from_u16(*id));
         }
+        self.table.ids.remove(self.snid.get());
         self.nodes = RBTree::new();
         self.count = 0;
         self.ring = Ring::none();
@@ -441,6 +485,14 @@ impl Map {
         Ok(lost)
     }
 
+    /// Replaces the networks of a node, or without one the private networks. Returns whether any node has lost one.
+    pub(crate) fn set_networks(&mut self, snid: SnId, list: List) -> Result<bool, Refusal> {
+        if !snid.is_none() && self.nodes.get(&number(snid)).is_none() {
+            return Err(Refusal::UnknownNode { snid: snid.get() });
+        }
+        self.networks.set(snid, list)
+    }
+
     /// The addresses that a node loses; those that are an interface's of ours become our own.
     fn gone(
         &self,
@@ -480,6 +532,10 @@ impl Map {
         }
         self.nodes.remove(&number(snid));
         self.count -= 1;
+        self.networks.remove(snid);
+        if snid != self.snid {
+            self.table.ids.remove(snid.get());
+        }
         for address in gone {
             self.table.remove(address);
         }

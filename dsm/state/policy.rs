@@ -8,7 +8,7 @@ use crate::engine::{Image, Mode, Moment, Phase, Policy, PolicyMeta};
 use crate::refusal::Refusal;
 use crate::sys::sync::lock::{self, Guarded};
 use crate::sys::sync::{ptrmap::Held, rcu::RcuCell};
-use crate::sys::{clock, params, revoke::Stay};
+use crate::sys::{clock, params, revoke::Stay, transit};
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use kernel::{alloc::KVVec, prelude::*};
 
@@ -186,6 +186,9 @@ pub(crate) fn install(image: KVVec<u8>, signature: &[u8]) -> Result<u64, Refusal
             in_force,
         });
     }
+    if meta.encrypts() {
+        transit::prepare_encryption().map_err(|_| Refusal::NoMemory)?;
+    }
     let stays = !meta.unload() && !params::unload();
     if stays && stay.is_none() {
         // None if the module is on its way out already: nothing keeps it then.
@@ -199,6 +202,7 @@ pub(crate) fn install(image: KVVec<u8>, signature: &[u8]) -> Result<u64, Refusal
     IN_FORCE.replace(Some(next));
     EPOCH.store(epoch, Ordering::Release);
     HANDSHAKE.store(!meta.every_packet(), Ordering::Relaxed);
+    transit::set_encrypting(meta.encrypts());
     KERNEL_AS_DEFAULT.store(meta.kernel_as_default(), Ordering::Relaxed);
     super::changed();
     watch(now);

@@ -115,6 +115,10 @@ mod stream {
     pub(super) const LENIENT: u32 = 1 << 6;
     /// Where the peer's start by its own account: TCP may see it otherwise yet.
     pub(super) const CLAIMED: u32 = 1 << 7;
+    /// NAT on this node shows the peer under an address that is not its node's.
+    pub(super) const TRANSLATED: u32 = 1 << 8;
+    /// The upper half holds the peer's own port, if NAT shows it under another.
+    pub(super) const PORT_SHIFT: u32 = 16;
 }
 
 static SOCKETS: PtrMap<Socket, { live::BUCKETS }> = PtrMap::new();
@@ -334,9 +338,9 @@ pub(crate) fn owner_now(sock: SockRef<'_>) -> Option<ScId> {
     ptrmap::read(|held| owner(sock, held))
 }
 
-/// Whether the TCP or UDP socket at this address is the management's.
-pub(crate) fn is_management(key: usize, held: &Held<'_>) -> bool {
-    owner_of(SOCKETS.get(key, held)) == ScId::MANAGEMENT
+/// Whose the TCP or UDP socket at this address is.
+pub(crate) fn owner_at(key: usize, held: &Held<'_>) -> ScId {
+    owner_of(SOCKETS.get(key, held))
 }
 
 /// Gives a socket without a connection to a zone. The caller then invalidates the cached verdicts. Does not sleep.
@@ -766,11 +770,30 @@ impl Socket {
         false
     }
 
+    /// Records what NAT hides of the flow's peer: its address, or its port, which is otherwise 0.
+    #[inline(always)]
+    pub(crate) fn note_translation(&self, address: bool, port: u16) {
+        let bits = u32::from(port) << stream::PORT_SHIFT | if address { stream::TRANSLATED } else { 0 };
+        if bits != 0 && self.stream.load(Ordering::Relaxed) < stream::TRANSLATED {
+            self.stream.fetch_or(bits, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether NAT on this node shows the flow's peer under an address that is not its node's.
+    pub(crate) fn is_translated(&self) -> bool {
+        self.stream.load(Ordering::Relaxed) & stream::TRANSLATED != 0
+    }
+
+    /// The own port of the flow's peer if NAT shows it under another; otherwise 0.
+    pub(crate) fn peer_port(&self) -> u16 {
+        (self.stream.load(Ordering::Relaxed) >> stream::PORT_SHIFT) as u16
+    }
+
     /// What was learned of a flow that was over by then.
     #[cold]
     pub(crate) fn unlearn(&self) {
         self.stream.fetch_and(
-            !(stream::WHOLE | stream::BARE | stream::LENIENT | stream::CLAIMED),
+            !(stream::WHOLE | stream::BARE | stream::LENIENT | stream::CLAIMED) & (stream::TRANSLATED - 1),
             Ordering::Relaxed,
         );
         self.peer.store(0, Ordering::Relaxed);

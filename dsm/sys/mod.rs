@@ -31,3 +31,4 @@ pub(crate) mod sockets;
 pub(crate) mod sync;
 pub(crate) mod system;
 pub(crate) mod task;
+pub(crate) mod transit;

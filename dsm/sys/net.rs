@@ -4,9 +4,10 @@
 
 use super::bindings;
 use super::sync::ptrmap::Held;
-use crate::engine::{Flow, Start};
+use crate::engine::{label, network, Flow, Start};
 use core::marker::PhantomData;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use core::sync::atomic::{AtomicU8, Ordering};
 use kernel::error::to_result;
 use kernel::prelude::*;
 
@@ -18,6 +19,21 @@ const UDP_LITE: u8 = 136;
 
 const SYN: u8 = 2;
 const ACK: u8 = 16;
+
+/// Read by `net.c` too.
+#[export_name = "dsm_label_option"]
+static LABEL_OPTION: AtomicU8 = AtomicU8::new(label::OPTION_TYPE);
+
+/// The IPv4 option number of labels.
+#[inline(always)]
+pub(crate) fn label_option() -> u8 {
+    LABEL_OPTION.load(Ordering::Relaxed)
+}
+
+/// Sets it. The caller then invalidates the cached labels.
+pub(crate) fn set_label_option(number: u8) {
+    LABEL_OPTION.store(number, Ordering::Relaxed);
+}
 
 /// An IPv4 address in host order as an address of either family.
 #[inline(always)]
@@ -370,6 +386,12 @@ impl<'a> SockView<'a> {
         self.raw.large
     }
 
+    /// Whether the message is a large datagram that the kernel does not fragment, so that no room may be reserved.
+    #[inline(always)]
+    pub(crate) fn is_strict(&self) -> bool {
+        self.raw.strict
+    }
+
     /// Whether it is one TCP connection's, or a listener.
     #[inline(always)]
     pub(crate) fn is_stream(&self) -> bool {
@@ -593,6 +615,20 @@ impl<'a> Packet<'a> {
         self.raw.again
     }
 
+    /// On the way out, whether it is marked as a manager's probe.
+    pub(crate) fn is_probe(&self) -> bool {
+        self.raw.mark == network::MARK_PROBE && self.raw.protocol == UDP
+    }
+
+    /// On the way out, the port of its socket if IPVS has replaced that; otherwise 0.
+    #[inline(always)]
+    pub(crate) fn hidden_port(&self) -> u16 {
+        match self.raw.own_port {
+            port if u32::from(port) == self.raw.ports >> 16 => 0,
+            port => port,
+        }
+    }
+
     /// A segment's sequence number.
     pub(crate) fn seq(&self) -> u32 {
         self.raw.seq
@@ -678,7 +714,7 @@ impl<'a> Packet<'a> {
     /// Whether it is, on its way out, a datagram as its socket's sender made it, and not what a tunnel makes
     /// of another packet.
     pub(crate) fn is_sent(&self) -> bool {
-        !self.raw.skb.is_null()
+        self.raw.sent
     }
 
     /// What a call to send it over IPv4 is remembered by, as [`SockView::word`].
@@ -779,6 +815,12 @@ impl Incoming<'_> {
         // SAFETY: by the promise of `from_raw`; only TCP and UDP sockets are asked about this.
         let key = unsafe { bindings::dsm_local_sender(self.sk, self.skb) };
         (key != 0).then_some(key)
+    }
+
+    /// Whether it has entered the node outside the tunnel.
+    pub(crate) fn is_plaintext(&self) -> bool {
+        // SAFETY: by the promise of `from_raw`.
+        unsafe { bindings::dsm_is_plaintext(self.sk, self.skb) }
     }
 
     /// Answers it with 'administratively prohibited'.

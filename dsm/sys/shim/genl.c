@@ -390,6 +390,44 @@ static int do_node_del(struct sk_buff *skb, struct genl_info *info)
 	return answer(info, dsm_nl_on_node_del(&snid, &fault), &fault);
 }
 
+static const struct nla_policy networks_policy[] = {
+	[DSI_A_NETWORKS_SNID] = { .type = NLA_U32 },
+	[DSI_A_NETWORKS_NETWORKS] = { .type = NLA_BINARY },
+	[DSI_A_NETWORKS_UNLISTED] = { .type = NLA_BINARY },
+};
+
+static int do_networks_set(struct sk_buff *skb, struct genl_info *info)
+{
+	struct dsm_nl_fault fault = {};
+	struct dsm_nl_networks request = {
+		.snid = get_u32(info, DSI_A_NETWORKS_SNID),
+		.networks = blob_of(info->attrs[DSI_A_NETWORKS_NETWORKS]),
+		.unlisted = blob_of(info->attrs[DSI_A_NETWORKS_UNLISTED]),
+	};
+
+	return answer(info, dsm_nl_on_networks_set(&request, &fault), &fault);
+}
+
+static const struct nla_policy transport_policy[] = {
+	[DSI_A_TRANSPORT_LABEL_OPTION] = { .type = NLA_U32 },
+	[DSI_A_TRANSPORT_PROBING] = NLA_POLICY_MAX(NLA_U32, 1),
+	[DSI_A_TRANSPORT_VERIFIED] = { .type = NLA_BINARY },
+	[DSI_A_TRANSPORT_UNVERIFIED] = { .type = NLA_BINARY },
+};
+
+static int do_transport_set(struct sk_buff *skb, struct genl_info *info)
+{
+	struct dsm_nl_fault fault = {};
+	struct dsm_nl_transport request = {
+		.label_option = get_u32(info, DSI_A_TRANSPORT_LABEL_OPTION),
+		.probing = get_u32(info, DSI_A_TRANSPORT_PROBING),
+		.verified = blob_of(info->attrs[DSI_A_TRANSPORT_VERIFIED]),
+		.unverified = blob_of(info->attrs[DSI_A_TRANSPORT_UNVERIFIED]),
+	};
+
+	return answer(info, dsm_nl_on_transport_set(&request, &fault), &fault);
+}
+
 static int put_node(struct sk_buff *skb, const struct netlink_callback *cb,
 		    const struct dsm_nl_node *node)
 {
@@ -755,6 +793,8 @@ static const struct genl_split_ops ops[] = {
 	},
 	ADMIN_DO(DSI_CMD_TASK_SET, do_task_set, task_policy),
 	ADMIN_DO(DSI_CMD_SIGNERS_SET, do_signers_set, policy_policy),
+	ADMIN_DO(DSI_CMD_NETWORKS_SET, do_networks_set, networks_policy),
+	ADMIN_DO(DSI_CMD_TRANSPORT_SET, do_transport_set, transport_policy),
 };
 
 static const struct genl_multicast_group groups[] = {

@@ -32,6 +32,8 @@ enum { /* dsi_cmd */
 	DSI_CMD_DENIAL,
 	DSI_CMD_POLICY_CHANGED,
 	DSI_CMD_SIGNERS_SET,
+	DSI_CMD_NETWORKS_SET,
+	DSI_CMD_TRANSPORT_SET,
 };
 
 enum { /* dsi_a_status */
@@ -79,6 +81,19 @@ enum { /* dsi_a_node */
 	DSI_A_NODE_ADDRESS,
 	DSI_A_NODE_KEY_EPOCH,
 	DSI_A_NODE_TX_KEY,
+};
+
+enum { /* dsi_a_networks */
+	DSI_A_NETWORKS_SNID = 1,
+	DSI_A_NETWORKS_NETWORKS,
+	DSI_A_NETWORKS_UNLISTED,
+};
+
+enum { /* dsi_a_transport */
+	DSI_A_TRANSPORT_LABEL_OPTION = 1,
+	DSI_A_TRANSPORT_PROBING,
+	DSI_A_TRANSPORT_VERIFIED,
+	DSI_A_TRANSPORT_UNVERIFIED,
 };
 
 enum { /* dsi_a_key */
@@ -205,6 +220,19 @@ struct dsm_nl_node {
 	u32 key_epoch;
 };
 
+struct dsm_nl_networks {
+	struct dsm_nl_u32 snid;
+	struct dsm_nl_blob networks;
+	struct dsm_nl_blob unlisted;
+};
+
+struct dsm_nl_transport {
+	struct dsm_nl_u32 label_option;
+	struct dsm_nl_u32 probing;
+	struct dsm_nl_blob verified;
+	struct dsm_nl_blob unverified;
+};
+
 struct dsm_nl_key {
 	struct dsm_nl_u32 epoch;
 	struct dsm_nl_blob secret;
@@ -292,6 +320,8 @@ void dsm_nl_on_release(const struct dsm_nl_port *port);
 int dsm_nl_on_node_set(const struct dsm_nl_node_set *request, struct dsm_nl_fault *fault);
 int dsm_nl_on_node_del(const struct dsm_nl_u32 *snid, struct dsm_nl_fault *fault);
 bool dsm_nl_on_node_next(u32 after, struct dsm_nl_node *node);
+int dsm_nl_on_networks_set(const struct dsm_nl_networks *request, struct dsm_nl_fault *fault);
+int dsm_nl_on_transport_set(const struct dsm_nl_transport *request, struct dsm_nl_fault *fault);
 int dsm_nl_on_key_set(const struct dsm_nl_key *request, struct dsm_nl_fault *fault);
 /* May be called under rcu_read_lock. */
 u32 dsm_nl_on_task_get(const struct task_struct *task);

@@ -231,9 +231,19 @@ u32 dsm_arrival(const struct sock *sk, const struct sk_buff *skb, struct dsm_pac
 	return DSM_ARRIVAL_IPV4;
 }
 
+/* In dsm/sys/net.rs. */
+extern u8 dsm_label_option;
+
+/* Whether the first of some options is a label, or the room for one. */
 static bool is_placeholder(const u8 *option, unsigned int len)
 {
-	return len >= DSM_LABEL_LEN && option[0] == OPTION_TYPE && option[1] == DSM_LABEL_LEN;
+	return len >= DSM_LABEL_LEN && option[1] == DSM_LABEL_LEN &&
+	       (option[0] == OPTION_TYPE || option[0] == READ_ONCE(dsm_label_option));
+}
+
+bool dsm_is_label(const u8 *option, unsigned int len)
+{
+	return is_placeholder(option, len);
 }
 
 /*
@@ -285,6 +295,30 @@ static bool call_to_group(const struct sock *sk, const struct dsm_sock *view)
 }
 
 /*
+ * Whether the kernel refuses a datagram that exceeds the MTU, instead of fragmenting it. Its sender knows nothing of the
+ * label, so reserved room would make the kernel refuse datagrams of the size that IP_MTU allows.
+ */
+static bool is_strict(const struct sock *sk, const struct msghdr *msg)
+{
+	struct cmsghdr *cmsg;
+
+	if (READ_ONCE(inet_sk(sk)->pmtudisc) >= IP_PMTUDISC_DO || READ_ONCE(udp_sk(sk)->gso_size))
+		return true;
+	if (sk->sk_family == AF_INET6 &&
+	    (READ_ONCE(inet6_sk(sk)->pmtudisc) >= IPV6_PMTUDISC_DO || inet6_test_bit(DONTFRAG, sk)))
+		return true;
+	if (likely(!msg->msg_controllen) || msg->msg_control_is_user)
+		return false;
+	for_each_cmsghdr(cmsg, (struct msghdr *)msg) {
+		if (!CMSG_OK(msg, cmsg))
+			break;
+		if (cmsg->cmsg_level == SOL_UDP || (cmsg->cmsg_level == SOL_IPV6 && cmsg->cmsg_type == IPV6_DONTFRAG))
+			return true;
+	}
+	return false;
+}
+
+/*
  * The socket, and where a message or connection of it goes: to the message's or the given
  * address, otherwise to the peer. False if the socket is none that the module mediates. Under
  * rcu_read_lock.
@@ -324,6 +358,9 @@ bool dsm_sock_of(const struct socket *socket, const struct msghdr *msg, int size
 		      (size > DSM_SMALL ||
 		       (msg && ((msg->msg_flags & MSG_MORE) ||
 				(!view->stream && udp_test_bit(CORK, sk)))));
+	view->strict = view->large && msg && !view->stream && is_strict(sk, msg);
+	if (view->strict)
+		view->large = false;
 	if (msg && msg->msg_name) {
 		address = msg->msg_name;
 		addrlen = msg->msg_namelen;
@@ -608,8 +645,10 @@ static bool speaker(const struct nf_hook_state *state, const struct sk_buff *skb
 		th = (const struct tcphdr *)((const u8 *)iph + iph->ihl * 4);
 		if (!th->syn || !th->ack)
 			return true;
-		*out = inet_lookup_listener(state->net, NULL, 0, iph->daddr, th->dest,
-					    iph->saddr, th->source, 0, 0);
+		/* The listener may be bound to the device, or to its VRF. */
+		*out = inet_lookup_listener(state->net, NULL, 0, iph->daddr, th->dest, iph->saddr, th->source,
+					    l3mdev_master_ifindex_rcu(state->out) ?: state->out->ifindex,
+					    l3mdev_master_ifindex_rcu(state->out) ? state->out->ifindex : 0);
 		return true;
 	}
 	switch (sk->sk_state) {
@@ -767,7 +806,7 @@ static bool insert(struct sk_buff *skb, const u64 *label)
 }
 
 /* The packet without its placeholder. */
-static void close_gap(struct sk_buff *skb)
+void dsm_close_gap(struct sk_buff *skb)
 {
 	struct iphdr *iph = ip_hdr(skb);
 
@@ -782,6 +821,53 @@ static void close_gap(struct sk_buff *skb)
 		IPCB(skb)->opt.optlen -= DSM_LABEL_LEN;
 		options_moved(skb, -DSM_LABEL_LEN);
 	}
+}
+
+/* Shows a raw socket a packet as it was sent, without its label. The socket has its own clone. */
+void dsm_hide_label(const struct sock *sk, struct sk_buff *skb)
+{
+	const struct iphdr *iph = ip_hdr(skb);
+
+	if (!raw(sk) || !is_placeholder((const u8 *)(iph + 1), iph->ihl * 4 - sizeof(*iph)) ||
+	    skb_unclone(skb, GFP_ATOMIC))
+		return;
+	dsm_close_gap(skb);
+	ip_send_check(ip_hdr(skb));
+}
+
+/* Lets a packet that only its inserted label makes too large leave in fragments. */
+static void allow_fragments(const struct nf_hook_state *state, struct sk_buff *skb)
+{
+	struct iphdr *iph = ip_hdr(skb);
+	unsigned int mtu;
+
+	if (iph->protocol == IPPROTO_TCP) {
+		skb->ignore_df = 1;
+		return;
+	}
+	if (skb->len <= DSM_SMALL)
+		return;
+	mtu = ip_skb_dst_mtu(state->sk, skb);
+	if (skb->len <= mtu || (!skb_is_gso(skb) && skb->len - DSM_LABEL_LEN > mtu))
+		return;
+	skb->ignore_df = 1;
+	/* The kernel gives no ID to a datagram that it does not expect to fragment. */
+	if (!iph->id) {
+		__ip_select_ident(state->net, iph, skb_shinfo(skb)->gso_segs ?: 1);
+		ip_send_check(iph);
+	}
+}
+
+/*
+ * Finds the socket of a packet that passes LOCAL_OUT without one, as IPVS and ipvlan make it do. False: the packet is
+ * not this namespace's own, and keeps the label that it has.
+ */
+bool dsm_resend(const struct sk_buff *skb, struct nf_hook_state *state)
+{
+	if (!dsm_by_ipvs(skb))
+		return !skb->sk;
+	state->sk = skb->sk;
+	return !skb->skb_iif;
 }
 
 /* Whether there is a source route among the options; whoever made them may have made them wrong. */
@@ -841,6 +927,7 @@ void dsm_segment_out(const struct nf_hook_state *state, const struct sk_buff *sk
 static noinline unsigned int departs(struct sk_buff *skb, const struct nf_hook_state *state)
 {
 	struct iphdr *iph = ip_hdr(skb);
+	struct nf_hook_state resent;
 	const struct sock *sk;
 	struct dsm_packet packet;
 	bool reserved, ours;
@@ -851,6 +938,16 @@ static noinline unsigned int departs(struct sk_buff *skb, const struct nf_hook_s
 	if (unlikely(iph->ihl < 5 || !pskb_may_pull(skb, iph->ihl * 4)))
 		return NF_DROP;
 	iph = ip_hdr(skb);
+	/* IPsec has encrypted a packet that was labelled before. */
+	if (IPCB(skb)->flags & IPSKB_XFRM_TRANSFORMED)
+		return NF_ACCEPT;
+	if (unlikely(!state->sk)) {
+		resent = *state;
+		state = &resent;
+		/* Without a socket, only a packet from another namespace has a label already. */
+		if (!dsm_resend(skb, &resent) || (!resent.sk && dsm_is_label((u8 *)(iph + 1), iph->ihl * 4 - sizeof(*iph))))
+			return NF_ACCEPT;
+	}
 	ours = state->sk && sk_fullsock(state->sk) && dsm_is_raw(state->sk);
 	if (!ours) {
 		if (iph->protocol == IPPROTO_ICMP) {
@@ -888,7 +985,9 @@ static noinline unsigned int departs(struct sk_buff *skb, const struct nf_hook_s
 	packet.routed = packet.options_len && source_routed(packet.options, packet.options_len);
 	reserved = is_placeholder(packet.options, packet.options_len);
 
-	packet.skb = !ours && iph->protocol == IPPROTO_UDP && dsm_is_sent(sk, skb) ? skb : NULL;
+	dsm_mark_out(sk, skb, &packet);
+	packet.skb = skb;
+	packet.sent = !ours && iph->protocol == IPPROTO_UDP && dsm_is_sent(sk);
 	switch (dsm_departure(sk, &packet, label)) {
 	case DSM_OUT_LABEL:
 		if (!reserved) {
@@ -900,9 +999,7 @@ static noinline unsigned int departs(struct sk_buff *skb, const struct nf_hook_s
 				dsm_count_one(DSM_COUNT_OUT_NO_ROOM);
 				return NF_DROP;
 			}
-			/* A segment that its socket has made too large for it goes in parts. */
-			if (packet.protocol == IPPROTO_TCP)
-				skb->ignore_df = 1;
+			allow_fragments(state, skb);
 			break;
 		}
 		if (skb_cow_head(skb, 0))
@@ -917,7 +1014,7 @@ static noinline unsigned int departs(struct sk_buff *skb, const struct nf_hook_s
 			break;
 		if (skb_cow_head(skb, 0))
 			return NF_DROP;
-		close_gap(skb);
+		dsm_close_gap(skb);
 		ip_send_check(ip_hdr(skb));
 		break;
 	case DSM_OUT_DROP:
@@ -934,6 +1031,7 @@ static noinline unsigned int datagram_departs(struct sk_buff *skb, const struct 
 	struct iphdr *iph = ip_hdr(skb);
 	u64 label[3] __uninitialized;
 
+	/* ESP in UDP never has the ports of its sender's datagram, so no cached label fits it. */
 	if (ip_is_fragment(iph) || !is_movable(skb))
 		return departs(skb, state);
 	/* Whatever else sends in a socket's name (a tunnel for a socket of TCP) has no datagram's label there. */
@@ -958,19 +1056,10 @@ static noinline unsigned int segment_departs(struct sk_buff *skb, const struct n
 	return NF_ACCEPT;
 }
 
-/*
- * Whether a UDP packet is what its socket's sender made. What a tunnel makes of another packet has that one's
- * socket, and was asked about as that one was.
- */
-bool dsm_is_sent(const struct sock *sk, const struct sk_buff *skb)
+/* Whether a UDP packet is what its socket's sender made, and not what a tunnel makes of another socket's. */
+bool dsm_is_sent(const struct sock *sk)
 {
-	if (!sk || !sk_fullsock(sk) || !dsm_is_udp(sk))
-		return false;
-#if IS_ENABLED(CONFIG_IPV6)
-	if (skb->protocol == htons(ETH_P_IPV6))
-		return !(IP6CB(skb)->flags & IP6SKB_XFRM_TRANSFORMED);
-#endif
-	return !(IPCB(skb)->flags & IPSKB_XFRM_TRANSFORMED);
+	return sk && sk_fullsock(sk) && dsm_is_udp(sk);
 }
 
 /* Whether a packet on its way out goes to many. */
@@ -1010,7 +1099,7 @@ u32 dsm_before_nat(const struct sk_buff *skb, u8 *address, u16 *port)
 	return 0;
 }
 
-/* LOCAL_OUT, last in line: no other hook changes what the label covers. */
+/* LOCAL_OUT, last in line. Only source NAT follows, and transit.c seals the label again after it. */
 static unsigned int on_local_out(void *priv, struct sk_buff *skb,
 				 const struct nf_hook_state *state)
 {
@@ -1061,13 +1150,18 @@ int dsm_out_register(void)
 {
 	int ret = register_pernet_subsys(&out_net_ops);
 
-	if (!ret)
-		synchronize_net();
+	if (ret)
+		return ret;
+	ret = dsm_transit_watch();
+	if (ret)
+		unregister_pernet_subsys(&out_net_ops);
+	synchronize_net();
 	return ret;
 }
 
 void dsm_out_unregister(void)
 {
+	dsm_transit_unwatch();
 	unregister_pernet_subsys(&out_net_ops);
 	synchronize_net();
 }

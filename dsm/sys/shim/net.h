@@ -40,6 +40,8 @@ struct dsm_packet {
 	bool fragment;
 	bool routed;		/* with a source route: the destination is a way station */
 	u8 icmp_type;
+	u32 mark;		/* on the way out */
+	u16 own_port;		/* on the way out: the socket's port if IPVS may have replaced it, otherwise 0 */
 	/* TCP only, but on a raw socket: */
 	bool again;		/* on the way out: it is sent again after a time-out */
 	bool answer;		/* on the way out: it answers a SYN in a listener's name */
@@ -52,7 +54,8 @@ struct dsm_packet {
 	 */
 	u16 options_len;
 	const u8 *options;
-	const struct sk_buff *skb;	/* on the way out: itself, if it is a datagram as it was sent */
+	const struct sk_buff *skb;	/* in LOCAL_OUT: itself */
+	bool sent;			/* in LOCAL_OUT: it is a datagram as its socket sent it */
 };
 
 /* What becomes of a packet on its way out. */
@@ -106,6 +109,7 @@ struct dsm_sock {
 	u8 destination;		/* enum dsm_destination */
 	u8 reserved;		/* holds a placeholder for: enum dsm_family */
 	bool large;		/* the message needs one: it may fill a packet */
+	bool strict;		/* it is such a datagram, but must not have one: the kernel would refuse it */
 	bool stream;		/* it is TCP, and not a whole of TCP connections */
 	bool closed;		/* neither connected nor listening */
 	bool opening;		/* this message opens the connection (Fast Open) */
@@ -131,6 +135,7 @@ int dsm_reserve_locked(struct sock *sk);
 void dsm_unreserve(struct sock *sk);
 void dsm_request_prepare(struct request_sock *req);
 bool dsm_reserve_child(const struct request_sock *req);
+void dsm_hide_label(const struct sock *sk, struct sk_buff *skb);
 void dsm_reject(struct sk_buff *skb);	/* reject.c */
 bool dsm_is_part(const struct sock *child);
 u32 dsm_request_peer(const struct sock *child, const struct request_sock *req, u8 *address);

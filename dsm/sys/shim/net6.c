@@ -40,6 +40,11 @@ static bool is_placeholder(const u8 *header)
 	       header[4] == OPTION_TYPE && header[5] == OPTION_DATA;
 }
 
+bool dsm_is_label6(const u8 *header)
+{
+	return is_placeholder(header);
+}
+
 static bool holds_placeholder(const struct ipv6_txoptions *opt)
 {
 	return opt && opt->dst1opt && opt->opt_flen == DSM_HEADER_LEN && !opt->opt_nflen &&
@@ -241,7 +246,7 @@ static bool open_gap(struct sk_buff *skb, unsigned int at)
 }
 
 /* The packet without its placeholder. */
-static void close_gap(struct sk_buff *skb, u8 protocol)
+void dsm_close_gap6(struct sk_buff *skb, u8 protocol)
 {
 	u8 *iph = skb_network_header(skb);
 
@@ -252,11 +257,12 @@ static void close_gap(struct sk_buff *skb, u8 protocol)
 	set_payload_len(skb);
 }
 
-/* LOCAL_OUT, last in line: no other hook changes what the label covers. */
+/* LOCAL_OUT, last in line, as in net.c. */
 unsigned int dsm_on_local_out6(void *priv, struct sk_buff *skb,
 			       const struct nf_hook_state *state)
 {
 	const struct ipv6hdr *iph = ipv6_hdr(skb);
+	struct nf_hook_state resent;
 	const struct sock *sk;
 	struct dsm_packet packet;
 	const __be16 *ports;
@@ -281,6 +287,15 @@ unsigned int dsm_on_local_out6(void *priv, struct sk_buff *skb,
 			at += DSM_HEADER_LEN;
 		}
 	}
+	/* As in net.c. */
+	if (IP6CB(skb)->flags & IP6SKB_XFRM_TRANSFORMED)
+		return NF_ACCEPT;
+	if (unlikely(!state->sk)) {
+		resent = *state;
+		state = &resent;
+		if (!dsm_resend(skb, &resent) || (!resent.sk && reserved))
+			return NF_ACCEPT;
+	}
 	if (!reserved && protocol != IPPROTO_TCP && protocol != IPPROTO_UDP) {
 		__be16 fragment = 0;
 
@@ -301,8 +316,10 @@ unsigned int dsm_on_local_out6(void *priv, struct sk_buff *skb,
 	packet.addrs = 0;
 	packet.ports = be16_to_cpu(ports[0]) << 16 | be16_to_cpu(ports[1]);
 	packet.protocol = protocol;
-	packet.skb = protocol == IPPROTO_UDP && dsm_is_sent(sk, skb) ? skb : NULL;
+	packet.skb = skb;
+	packet.sent = protocol == IPPROTO_UDP && dsm_is_sent(sk);
 	packet.tcp_flags = 0;
+	dsm_mark_out(sk, skb, &packet);
 	if (protocol == IPPROTO_TCP)
 		dsm_segment_out(state, skb, (const struct tcphdr *)ports, sk, &packet);
 	packet.options_len = reserved ? sizeof(*iph) : at;
@@ -320,9 +337,8 @@ unsigned int dsm_on_local_out6(void *priv, struct sk_buff *skb,
 			return NF_DROP;
 		} else {
 			dsm_count_one(DSM_COUNT_OUT_INSERTED);
-			/* As in net.c. */
-			if (protocol == IPPROTO_TCP)
-				skb->ignore_df = 1;
+			/* It fitted without the label, and may now need fragments. */
+			skb->ignore_df = 1;
 		}
 		memcpy(skb_network_header(skb) + at, header, DSM_HEADER_LEN);
 		dsm_count_one(DSM_COUNT_OUT_LABELLED);
@@ -332,7 +348,7 @@ unsigned int dsm_on_local_out6(void *priv, struct sk_buff *skb,
 			break;
 		if (skb_cow_head(skb, 0))
 			return NF_DROP;
-		close_gap(skb, protocol);
+		dsm_close_gap6(skb, protocol);
 		break;
 	case DSM_OUT_DROP:
 		dsm_count_one(DSM_COUNT_OUT_DECEIVING);

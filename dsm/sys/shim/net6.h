@@ -1,11 +1,14 @@
 /* SPDX-License-Identifier: GPL-2.0 */
-/* What net.c and net6.c have of each other. Not for Rust. */
+/* What net.c, net6.c and transit.c share. Not for Rust. */
 #ifndef DSM_SYS_NET6_H
 #define DSM_SYS_NET6_H
 
 #include <linux/in6.h>
 #include <linux/netfilter.h>
 #include <linux/types.h>
+#include <net/sock.h>
+
+#include "net.h"
 
 struct nf_hook_state;
 struct request_sock;
@@ -17,6 +20,10 @@ struct tcphdr;
 
 /* net.c */
 bool dsm_is_mediated(const struct sock *sk);
+bool dsm_is_sent(const struct sock *sk);
+bool dsm_is_label(const u8 *option, unsigned int len);
+void dsm_close_gap(struct sk_buff *skb);
+bool dsm_resend(const struct sk_buff *skb, struct nf_hook_state *state);
 bool dsm_speaks(const struct sock *sk, u8 protocol);
 void dsm_segment_out(const struct nf_hook_state *state, const struct sk_buff *skb,
 		     const struct tcphdr *th, const struct sock *sk, struct dsm_packet *packet);
@@ -42,7 +49,21 @@ static inline unsigned int dsm_refusal(u8 protocol)
 	return protocol == IPPROTO_TCP ? NF_DROP_ERR(-ECONNREFUSED) : NF_DROP_ERR(-EACCES);
 }
 
-bool dsm_is_sent(const struct sock *sk, const struct sk_buff *skb);	/* net.c */
+static inline bool dsm_by_ipvs(const struct sk_buff *skb)
+{
+#if IS_ENABLED(CONFIG_IP_VS)
+	return skb->ipvs_property;
+#else
+	return false;
+#endif
+}
+
+/* What a label depends on beside the headers. IPVS translates the source of a local server's reply before it is labelled. */
+static inline void dsm_mark_out(const struct sock *sk, const struct sk_buff *skb, struct dsm_packet *packet)
+{
+	packet->mark = skb->mark;
+	packet->own_port = unlikely(dsm_by_ipvs(skb)) && sk ? sk->sk_num : 0;
+}
 
 /* An address as two numbers in host order. */
 static inline void dsm_words6(const struct in6_addr *address, u64 *words)
@@ -62,7 +83,11 @@ void dsm_unreserve6(struct sock *sk);		/* the socket is locked */
 bool dsm_reserve_child6(const struct request_sock *req);
 unsigned int dsm_on_local_out6(void *priv, struct sk_buff *skb,
 			       const struct nf_hook_state *state);
+bool dsm_is_label6(const u8 *header);
+void dsm_close_gap6(struct sk_buff *skb, u8 protocol);
 #else
+static inline bool dsm_is_label6(const u8 *header) { return false; }
+static inline void dsm_close_gap6(struct sk_buff *skb, u8 protocol) { }
 static inline bool dsm_reserved6(const struct sock *sk) { return false; }
 static inline int dsm_reserve6(struct sock *sk) { return 0; }
 static inline int dsm_reserve_locked6(struct sock *sk) { return 0; }

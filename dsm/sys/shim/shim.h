@@ -16,6 +16,7 @@
 #include "net.h"
 #include "queue.h"
 #include "revoke.h"
+#include "transit.h"
 
 /* params.c: the module's parameters, fixed from insmod on. */
 extern bool dsm_param_hooks_only;

@@ -95,6 +95,15 @@ impl Key for [u64; 2] {
     }
 }
 
+impl Key for [u64; 3] {
+    #[inline(always)]
+    fn hash(self) -> u32 {
+        let [a, b, c] = self;
+        // The low bits of a prefix are zero, and a product moves bits only upwards.
+        [a ^ a >> 32, b ^ b >> 32 ^ c].hash()
+    }
+}
+
 #[repr(C)]
 struct Entry<K, V> {
     // First, so that the callback's pointer is the entry's.

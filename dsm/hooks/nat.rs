@@ -1,0 +1,152 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Seals a label again after this node has translated the packet's addresses or ports.
+//!
+//! The MAC covers both, so that a label cannot be replayed to another port. The label is therefore verified against the
+//! packet as it was, and only then sealed for the packet as it is. Any context; RCU is held.
+
+use super::socket::{told_egress, Way};
+use super::{carry_out, decide, is_open, refuse, seal, Object, Question};
+use crate::counters::{self, Event};
+use crate::engine::seal::Seal;
+use crate::engine::{Class, Flow, Label, Peer, Reason, Remote, ScId, Start};
+use crate::state::{self, nodes, policy, transport};
+use crate::sys::net::{Packet, TCP};
+use crate::sys::prf::KernelPrf;
+use crate::sys::sync::ptrmap::Held;
+use crate::sys::transit::{Fate, Transit};
+
+const HOOK: &str = "nat";
+
+/// Decides what becomes of the label of a translated packet.
+pub(crate) fn translated(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<'_>) -> Fate {
+    let Ok(Some(found)) = seal::find(packet) else {
+        return Fate::Keep;
+    };
+    let (before, after) = (transit.before(), packet.flow());
+    let start = found.label.stream.then(|| handshake_start(packet));
+    let verifies = |flow: &Flow| {
+        key_of(&found.label, flow, transit, held)
+            .is_some_and(|key| found.verify::<KernelPrf>(flow, start, key))
+    };
+    let own = nodes::own();
+    let receiver = match transit.is_delivered() {
+        true => nodes::by_id(own, held),
+        false => nodes::get(after.daddr, held),
+    };
+    let Some(receiver) = receiver else {
+        let is_checked = !transit.is_reply() && (packet.protocol() != TCP || packet.is_first());
+        return match transit.is_delivered() {
+            true => Fate::Keep,
+            false if is_checked && verifies(&before) => leaves_cluster(&found.label, &before),
+            false => Fate::Remove,
+        };
+    };
+    if !verifies(&before) {
+        // Past the handshake, a segment does not show the sequence numbers that its label covers. Its receiver has
+        // verified the handshake, or does not accept the segment without a label.
+        let is_later = found.label.stream && !packet.is_syn() && !verifies(&after);
+        return if is_later { Fate::Blank } else { Fate::Keep };
+    }
+    let Some((epoch, mut key)) = receiver.tx() else {
+        return Fate::Keep;
+    };
+    let mut label = Label {
+        epoch,
+        ..found.label
+    };
+    if receiver.snid() == own {
+        match seal::receive_key((label.snid, epoch), after.saddr, held) {
+            Ok((local, _)) => key = local,
+            Err(_) => return Fate::Keep,
+        }
+    } else if !transport::carries_labels(receiver.snid()) {
+        return Fate::Remove;
+    } else if label.snid != own {
+        if !may_relay(&label, &after, held) {
+            return Fate::Drop;
+        }
+        label.snid = own;
+    }
+    let port = match found.port {
+        0 if transit.is_reply() && before.sport != after.sport => before.sport,
+        port => port,
+    };
+    counters::add(Event::Resealed);
+    Fate::Seal(seal::words(&Seal::new::<KernelPrf>(label, port, &after, start, key), packet))
+}
+
+/// The initial sequence numbers, if this segment is part of the handshake or directly follows it.
+fn handshake_start(packet: &Packet<'_>) -> Start {
+    Start {
+        sender: packet.seq().wrapping_sub(u32::from(!packet.is_syn())),
+        receiver: (!packet.is_first()).then(|| packet.ack().wrapping_sub(1)),
+    }
+}
+
+/// The key under which a genuine label was made for a flow.
+fn key_of<'a>(
+    label: &Label,
+    flow: &Flow,
+    transit: &Transit<'_>,
+    held: &'a Held<'_>,
+) -> Option<&'a [u8; 16]> {
+    let own = nodes::own();
+    match nodes::get(flow.daddr, held) {
+        // That node has this key too, so it must not be able to pass a packet off as one of this node's.
+        Some(node) if node.snid() != own => {
+            let (epoch, key) = node.tx()?;
+            (label.snid == own && label.epoch == epoch && transit.is_from_inside()).then_some(key)
+        }
+        _ => Some(seal::receive_key((label.snid, label.epoch), flow.saddr, held).ok()?.0),
+    }
+}
+
+fn sender(label: &Label) -> Peer {
+    Peer {
+        scid: label.scid,
+        snid: label.snid,
+    }
+}
+
+/// Checks a packet that was sent to a node's address and now goes outside. The rule names the address that the program used.
+#[cold]
+fn leaves_cluster(label: &Label, flow: &Flow) -> Fate {
+    if label.scid.is_exempt() || is_open(state::generation()) {
+        return Fate::Remove;
+    }
+    let (source, remote) = (sender(label), Remote::receiver_of(flow));
+    let way = if flow.protocol == TCP { Way::Connection } else { Way::Datagram };
+    let decision = policy::with(|policy, _| {
+        decide(policy, label.scid, |policy| match way {
+            Way::Connection => policy.network_connect(source, Peer::OUTSIDE, &remote),
+            _ => policy.network_datagram(source, Peer::OUTSIDE, &remote),
+        })
+    });
+    told_egress(decision, source, way, flow, HOOK).map_or(Fate::Drop, |_| Fate::Remove)
+}
+
+/// Whether this node may pass another node's packet on to a third, under its own SnID: it can speak for no other.
+/// The receiver then cannot apply rules that name the first node, so a policy with such rules forbids it.
+#[cold]
+fn may_relay(label: &Label, flow: &Flow, held: &Held<'_>) -> bool {
+    let policy = policy::get(held);
+    let is_own = nodes::get(flow.saddr, held).is_some_and(|node| node.snid() == nodes::own());
+    let decision = if !is_own || policy.as_ref().is_some_and(|policy| policy.meta().has_node_rules()) {
+        refuse(policy.as_ref(), Reason::WrongSource)
+    } else {
+        decide(policy.as_ref(), label.scid, |policy| policy.hosting(label.snid, label.scid))
+    };
+    let question = Question {
+        class: Class::Network,
+        permission: if flow.protocol == TCP { "connect" } else { "send" },
+        hook: HOOK,
+        source: sender(label),
+        target: Peer {
+            scid: ScId::DEFAULT,
+            snid: nodes::own(),
+        },
+        object: Object::Flow(flow),
+    };
+    carry_out(decision, &question).is_ok()
+}

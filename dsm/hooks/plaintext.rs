@@ -1,0 +1,80 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Denies traffic between nodes outside the tunnel, if the policy requires encryption. The manager's routes put it into the
+//! tunnel; this check holds when they are missing. Any context; RCU is held.
+
+use super::{carry_out, seal, Object, Question};
+use crate::engine::{Class, Peer, Policy, Reason, ScId};
+use crate::state::sockets::{self, Socket};
+use crate::state::{nodes, policy};
+use crate::sys::net::{Incoming, Packet, SockRef, TCP, UDP};
+use crate::sys::sync::ptrmap::Held;
+use crate::sys::transit::{Fate, Transit};
+
+/// Whether a packet from `source` to a socket of `owner` needed the tunnel and came another way.
+#[cold]
+pub(super) fn arrives(policy: &Policy<'_>, source: Peer, owner: ScId, incoming: &Incoming<'_>) -> bool {
+    source != Peer::OUTSIDE
+        && source.snid != nodes::own()
+        && source.scid != ScId::KERNEL
+        && (policy.must_encrypt(source.scid) || policy.must_encrypt(owner))
+        && incoming.is_plaintext()
+}
+
+/// Checks a packet that this node sends or forwards, and that enters or leaves it outside the tunnel.
+pub(crate) fn passes(
+    sock: Option<SockRef<'_>>,
+    packet: &Packet<'_>,
+    transit: &Transit<'_>,
+    held: &Held<'_>,
+) -> Fate {
+    let Some(policy) = policy::get(held) else {
+        return Fate::Keep;
+    };
+    let own = nodes::own();
+    let node = |address| nodes::get(address, held).map(|node| node.snid());
+    let (from, to) = (node(transit.before().saddr), node(packet.daddr()));
+    let label = seal::find(packet).ok().flatten().map(|found| found.label);
+    // Unlabelled traffic between two others that is only routed here may be their tunnel.
+    let is_here = |end| label.is_some() || end == Some(own);
+    let is_peer = |end| end != Some(own) && Option::is_some(&end);
+    let leaves = transit.leaves_in_plaintext() && is_peer(to) && (!transit.is_forwarded() || is_here(from));
+    let enters = transit.entered_in_plaintext() && is_peer(from) && is_here(to);
+    if !leaves && !enters {
+        return Fate::Keep;
+    }
+    let zone = match (label, sock) {
+        (Some(label), _) => Some(label.scid),
+        _ if !matches!(packet.protocol(), TCP | UDP) => return Fate::Keep,
+        // A container's connection after its handshake: the zone is not known here.
+        _ if transit.is_forwarded() => None,
+        (None, Some(sock)) => match sockets::get(sock, held) {
+            socket if super::departure::is_unlabelled(sock, socket, packet) => return Fate::Keep,
+            socket => Some(socket.map_or(ScId::DEFAULT, Socket::owner)),
+        },
+        (None, None) => return Fate::Keep,
+    };
+    match zone {
+        Some(ScId::MANAGEMENT) => return Fate::Keep,
+        // A reset has no payload, and may belong to a management connection.
+        Some(ScId::KERNEL) if packet.protocol() == TCP => return Fate::Remove,
+        Some(zone) if zone != ScId::KERNEL && !policy.must_encrypt(zone) => return Fate::Keep,
+        _ => {}
+    }
+    let flow = packet.flow();
+    let question = Question {
+        class: Class::Network,
+        permission: if packet.protocol() == TCP { "connect" } else { "send" },
+        hook: "post_routing",
+        source: Peer {
+            scid: zone.unwrap_or(ScId::DEFAULT),
+            snid: from.unwrap_or(own),
+        },
+        target: Peer {
+            scid: ScId::DEFAULT,
+            snid: to.unwrap_or(own),
+        },
+        object: Object::Flow(&flow),
+    };
+    carry_out(policy.refuse(Reason::Plaintext), &question).map_or(Fate::Drop, |_| Fate::Keep)
+}

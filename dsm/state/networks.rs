@@ -1,0 +1,158 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! The networks of the node map. A lookup probes one hash table once for each prefix length in use.
+
+use crate::engine::network::{MAX_NETWORKS, MAX_PRIVATE, MAX_UNLISTED};
+use crate::engine::outside::{Address, IPV4_PREFIX, MAX_PREFIX};
+use crate::engine::SnId;
+use crate::refusal::Refusal;
+use crate::sys::sync::ptrmap::Held;
+use crate::sys::sync::rcu::{Prepared, RcuMap, Writer};
+use core::net::IpAddr;
+use core::sync::atomic::{AtomicU64, Ordering};
+use kernel::{alloc::KVVec, prelude::*, rbtree::RBTree};
+
+/// What a network is to its node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// It belongs to the node, on every node.
+    Routed,
+    /// It exists only inside this node, as its containers' network does.
+    Private,
+    /// The node reports it, and the server has not accepted it.
+    Unlisted,
+}
+
+/// The address, and the kind with the prefix length.
+type Key = [u64; 3];
+
+/// The owner of each network; none for a private one.
+static OWNERS: RcuMap<Key, SnId> = RcuMap::empty();
+
+/// The prefix lengths that have been used, for each kind and family. Bit n stands for the length n + 1.
+static LENGTHS: [[AtomicU64; 2]; 6] = [const { [const { AtomicU64::new(0) }; 2] }; 6];
+
+fn lengths(kind: Kind, address: Address) -> Option<&'static [AtomicU64; 2]> {
+    LENGTHS.get(2 * kind as usize + usize::from(address.is_ipv4()))
+}
+
+fn key(kind: Kind, address: Address, bits: u8) -> Key {
+    let Address(high, low) = address.first(bits);
+    [high, low, (kind as u64) << 8 | u64::from(bits)]
+}
+
+/// The owner of the longest prefix of this kind that contains an address. Any context.
+pub(crate) fn owner(kind: Kind, address: IpAddr, held: &Held<'_>) -> Option<SnId> {
+    let address = Address::of(address);
+    let [low, high] = lengths(kind, address)?.each_ref().map(|word| word.load(Ordering::Relaxed));
+    let mut left = u128::from(high) << 64 | u128::from(low);
+    while left != 0 {
+        let bits = MAX_PREFIX - left.leading_zeros() as u8;
+        if let Some(snid) = OWNERS.get(key(kind, address, bits), held) {
+            return Some(*snid);
+        }
+        left &= !(1 << (bits - 1));
+    }
+    None
+}
+
+/// Networks as `networks-set` passes them, checked.
+pub(crate) struct List(KVVec<(Kind, Address, u8)>);
+
+impl List {
+    /// An empty one.
+    pub(crate) const fn new() -> Self {
+        Self(KVVec::new())
+    }
+
+    /// Adds the entries of the attribute `attr`.
+    pub(crate) fn read(&mut self, kind: Kind, bytes: &[u8], attr: u16) -> Result<(), Refusal> {
+        let most = match kind {
+            Kind::Routed => MAX_NETWORKS,
+            Kind::Private => MAX_PRIVATE,
+            Kind::Unlisted => MAX_UNLISTED,
+        };
+        let entries = bytes.chunks(17);
+        if entries.len() > most {
+            let found = entries.len();
+            return Err(Refusal::Networks { attr, found, most });
+        }
+        for (index, entry) in entries.enumerate() {
+            let invalid = Refusal::NetworkInvalid { attr, index };
+            let Some((&octets, &[bits])) = entry.split_first_chunk::<16>() else {
+                return Err(invalid);
+            };
+            let address = Address::of(IpAddr::from(octets));
+            let all = if address.is_ipv4() { IPV4_PREFIX } else { 0 };
+            if bits <= all || bits > MAX_PREFIX || address.first(bits) != address {
+                return Err(invalid);
+            }
+            self.0.push((kind, address, bits), GFP_KERNEL)?;
+        }
+        Ok(())
+    }
+
+    fn keys(&self) -> impl Iterator<Item = Key> + '_ {
+        self.0.iter().map(|&(kind, address, bits)| key(kind, address, bits))
+    }
+}
+
+/// What commands change.
+pub(super) struct Networks {
+    owners: Writer<Key, SnId>,
+    lists: RBTree<u32, List>,
+}
+
+impl Networks {
+    pub(super) fn new() -> Result<Self> {
+        Ok(Self {
+            owners: Writer::new(&OWNERS)?,
+            lists: RBTree::new(),
+        })
+    }
+
+    /// Replaces the networks of a node, or the private ones. Returns whether any node has lost one.
+    pub(super) fn set(&mut self, snid: SnId, list: List) -> Result<bool, Refusal> {
+        let mut entries = KVVec::with_capacity(list.0.len(), GFP_KERNEL)?;
+        let mut lost = false;
+        for key in list.keys() {
+            lost |= self.owners.get(key).is_some_and(|owner| *owner != snid);
+            entries.push(Prepared::new(key, snid)?, GFP_KERNEL)?;
+        }
+        if self.lists.get(&snid.get()).is_none() {
+            let slot = self.lists.try_create_and_insert(snid.get(), List::new(), GFP_KERNEL);
+            slot.map_err(|_| Refusal::NoMemory)?;
+        }
+        for &(kind, address, bits) in list.0.iter() {
+            let bit = usize::from(bits - 1);
+            if let Some(word) = lengths(kind, address).and_then(|words| words.get(bit / 64)) {
+                word.fetch_or(1 << (bit % 64), Ordering::Relaxed);
+            }
+        }
+        for entry in entries {
+            self.owners.put(entry);
+        }
+        Ok(self.replace(snid, list) || lost)
+    }
+
+    /// Removes the networks of a node.
+    pub(super) fn remove(&mut self, snid: SnId) {
+        self.replace(snid, List::new());
+        self.lists.remove(&snid.get());
+    }
+
+    /// Removes the entries that are not in the new list, unless another node has taken them. Returns whether there were any.
+    fn replace(&mut self, snid: SnId, new: List) -> bool {
+        let Some(list) = self.lists.get_mut(&snid.get()) else {
+            return false;
+        };
+        let mut lost = false;
+        for key in list.keys() {
+            if self.owners.get(key) == Some(&snid) && !new.keys().any(|kept| kept == key) {
+                lost |= self.owners.remove(key);
+            }
+        }
+        *list = new;
+        lost
+    }
+}

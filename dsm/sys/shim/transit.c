@@ -1,0 +1,379 @@
+// SPDX-License-Identifier: GPL-2.0
+/*
+ * The hooks that see a packet after NAT and routing: they seal its label again, and keep it from leaving in plaintext.
+ * Every hook costs each packet a call, so they are registered only once NAT or IPVS is loaded, or a policy requires
+ * encryption. They then stay until the module is unloaded.
+ */
+#include <linux/module.h>
+#include <linux/netdevice.h>
+#include <linux/netfilter.h>
+#include <linux/netfilter_bridge.h>
+#include <linux/netfilter_ipv4.h>
+#include <linux/skbuff.h>
+#include <net/inet_sock.h>
+#include <net/ip.h>
+#include <net/ipv6.h>
+#include <net/net_namespace.h>
+#include <net/netfilter/nf_conntrack.h>
+#include <net/rtnetlink.h>
+#include <net/tcp.h>
+
+#include "net6.h"
+#include "shim.h"
+
+/* In dsm/sys/transit.rs. */
+extern bool dsm_nat_loaded, dsm_encrypting;
+
+static bool is_kind(const struct net_device *dev, const char *kind)
+{
+	return dev->rtnl_link_ops && !strcmp(dev->rtnl_link_ops->kind, kind);
+}
+
+static bool is_pipe(const struct net_device *dev)
+{
+	return is_kind(dev, "veth") || is_kind(dev, "netkit");
+}
+
+/* Whether a device may carry plaintext between nodes. For a container's veth, the host's namespace checks that. */
+static bool is_plain(const struct net_device *dev)
+{
+	if (!dev)
+		return true;
+	if (dev->flags & IFF_LOOPBACK)
+		return false;
+	if (!net_eq(dev_net(dev), &init_net))
+		return !is_pipe(dev);
+	return !str_has_prefix(dev->name, DSM_TUNNEL_PREFIX) || !is_kind(dev, "wireguard");
+}
+
+/* Whether a packet has reached a socket outside the tunnel. Under rcu_read_lock. */
+bool dsm_is_plaintext(const struct sock *sk, const struct sk_buff *skb)
+{
+	return is_plain(dev_get_by_index_rcu(sock_net(sk), skb->skb_iif));
+}
+
+/* Describes a packet whose data starts at its IP header. Returns the length of its IP headers; 0 if it is malformed. */
+static unsigned int describe(struct sk_buff *skb, bool ipv4, struct dsm_packet *packet, struct dsm_tuple *tuple)
+{
+	union {
+		struct tcphdr tcp;
+		__be16 ports[2];
+	} buffer;
+	const struct tcphdr *th;
+	const __be16 *ports;
+	__be16 fragment = 0;
+	int at;
+
+	if (ipv4) {
+		at = ip_hdrlen(skb);
+		packet->protocol = ip_hdr(skb)->protocol;
+		fragment = ip_hdr(skb)->frag_off & htons(IP_MF | IP_OFFSET);
+	} else {
+		packet->protocol = ipv6_hdr(skb)->nexthdr;
+		at = ipv6_skip_exthdr(skb, sizeof(struct ipv6hdr), &packet->protocol, &fragment);
+	}
+	if (at < (int)sizeof(struct iphdr) || at > U16_MAX || !pskb_may_pull(skb, at))
+		return 0;
+	packet->fragment = fragment;
+	if (ipv4) {
+		const struct iphdr *iph = ip_hdr(skb);
+
+		packet->addrs = (u64)be32_to_cpu(iph->saddr) << 32 | be32_to_cpu(iph->daddr);
+		packet->options = (const u8 *)(iph + 1);
+		packet->options_len = at - sizeof(*iph);
+		memcpy(tuple->saddr, &iph->saddr, 4);
+		memcpy(tuple->daddr, &iph->daddr, 4);
+	} else {
+		packet->options = skb_network_header(skb);
+		packet->options_len = at;
+		memcpy(tuple->saddr, &ipv6_hdr(skb)->saddr, 16);
+		memcpy(tuple->daddr, &ipv6_hdr(skb)->daddr, 16);
+	}
+	if (fragment || (packet->protocol != IPPROTO_TCP && packet->protocol != IPPROTO_UDP))
+		return at;
+	ports = skb_header_pointer(skb, at, packet->protocol == IPPROTO_TCP ? sizeof(*th) : sizeof(buffer.ports),
+				   &buffer);
+	if (!ports)
+		return 0;
+	tuple->sport = (__force u16)ports[0];
+	tuple->dport = (__force u16)ports[1];
+	packet->ports = be16_to_cpu(ports[0]) << 16 | be16_to_cpu(ports[1]);
+	if (packet->protocol == IPPROTO_TCP) {
+		th = (const struct tcphdr *)ports;
+		packet->tcp_flags = tcp_flag_byte(th);
+		packet->seq = be32_to_cpu(th->seq);
+		packet->ack = be32_to_cpu(th->ack_seq);
+	}
+	return at;
+}
+
+/*
+ * IPVS keeps no record of what it has translated, unless it uses conntrack. It translates an arriving packet and passes
+ * it on within one softirq, so the packet's tuple is kept for that time. A label is verified against it, so a stale one
+ * can only lose the packet.
+ */
+static DEFINE_PER_CPU(struct {
+	const struct sk_buff *skb;
+	struct dsm_tuple tuple;
+}, arrived);
+
+static unsigned int before_ipvs(void *priv, struct sk_buff *skb, const struct nf_hook_state *state)
+{
+	const bool ipv4 = state->pf == NFPROTO_IPV4;
+	struct dsm_packet packet = {};
+	struct dsm_tuple tuple = {};
+
+	if (ipv4 ? ip_hdr(skb)->ihl == 5 : ipv6_hdr(skb)->nexthdr != NEXTHDR_DEST)
+		return NF_ACCEPT;
+	if (describe(skb, ipv4, &packet, &tuple)) {
+		get_cpu_ptr(&arrived)->skb = skb;
+		this_cpu_ptr(&arrived)->tuple = tuple;
+		put_cpu_ptr(&arrived);
+	}
+	return NF_ACCEPT;
+}
+
+/* The connection of a packet that NAT or IPVS may have translated. */
+static const struct nf_conn *translating(const struct sk_buff *skb, enum ip_conntrack_info *info)
+{
+#if IS_ENABLED(CONFIG_NF_CONNTRACK)
+	const struct nf_conn *ct = nf_ct_get(skb, info);
+
+	if (ct && (READ_ONCE(ct->status) & IPS_NAT_MASK || dsm_by_ipvs(skb)))
+		return ct;
+#endif
+	return NULL;
+}
+
+/* Turns the present tuple in `transit` into the one for which the label was made. Returns whether they differ. */
+static bool undo_nat(const struct sk_buff *skb, u8 protocol, struct dsm_transit *transit)
+{
+	struct dsm_tuple *before = &transit->before;
+	const struct dsm_tuple now = *before;
+	enum ip_conntrack_info info;
+	const struct nf_conn *ct = translating(skb, &info);
+
+	if (ct) {
+		const struct nf_conntrack_tuple *tuple = &ct->tuplehash[CTINFO2DIR(info)].tuple;
+		const bool ports = protocol == IPPROTO_TCP || protocol == IPPROTO_UDP;
+
+		transit->reply = CTINFO2DIR(info) == IP_CT_DIR_REPLY;
+		memcpy(before->saddr, &tuple->src.u3, 16);
+		before->sport = ports ? (__force u16)tuple->src.u.all : 0;
+		/* A packet that was sent here got its label after the translation of its destination. */
+		if (transit->forwarded) {
+			memcpy(before->daddr, &tuple->dst.u3, 16);
+			before->dport = ports ? (__force u16)tuple->dst.u.all : 0;
+		}
+	} else if (dsm_by_ipvs(skb) && transit->forwarded) {
+		if (get_cpu_ptr(&arrived)->skb == skb)
+			*before = this_cpu_ptr(&arrived)->tuple;
+		this_cpu_ptr(&arrived)->skb = NULL;
+		put_cpu_ptr(&arrived);
+		transit->reply = before->dport == now.dport && !memcmp(before->daddr, now.daddr, 16);
+	}
+	return memcmp(before, &now, sizeof(now));
+}
+
+/* Changes the label of a packet whose IP headers have `len` bytes. It is where a sender puts it. */
+static bool change(struct sk_buff *skb, bool ipv4, unsigned int len, u32 fate, const u64 *label)
+{
+	u8 *at;
+
+	if (skb_ensure_writable(skb, len))
+		return false;
+	if (skb->ip_summed == CHECKSUM_COMPLETE)
+		skb->ip_summed = CHECKSUM_NONE;
+	at = skb_network_header(skb) + (ipv4 ? sizeof(struct iphdr) : len - DSM_HEADER_LEN);
+	if (fate == DSM_FATE_REMOVE && (ipv4 || len == sizeof(struct ipv6hdr) + DSM_HEADER_LEN)) {
+		if (ipv4)
+			dsm_close_gap(skb);
+		else
+			dsm_close_gap6(skb, at[0]);
+		/* A bridge sends the link's header that precedes the packet. */
+		if (nf_bridge_info_exists(skb))
+			skb_mac_header_rebuild(skb);
+	} else if (fate == DSM_FATE_SEAL) {
+		if (ipv4)
+			memcpy(at, label, DSM_LABEL_LEN);
+		else
+			memcpy(at, label, DSM_HEADER_LEN);
+	} else if (ipv4) {
+		memset(at, IPOPT_NOOP, DSM_LABEL_LEN);
+	} else {
+		/* Linux refuses so much padding, but skips this experimental option (RFC 4727). */
+		at[4] = 0x3e;
+		memset(at + 6, 0, DSM_HEADER_LEN - 6);
+	}
+	if (ipv4)
+		ip_send_check(ip_hdr(skb));
+	return true;
+}
+
+static noinline unsigned int passes(struct sk_buff *skb, const struct nf_hook_state *state, bool encrypting)
+{
+	struct dsm_transit transit = {
+		.ipv4 = state->pf == NFPROTO_IPV4,
+		.delivered = state->hook == NF_INET_LOCAL_IN,
+		.forwarded = skb->skb_iif,
+	};
+	struct dsm_packet packet = {};
+	const struct net_device *in;
+	struct sock *sk = NULL;
+	u32 fate = DSM_FATE_KEEP;
+	bool labelled, translated;
+	unsigned int len;
+	u64 label[3];
+
+	len = describe(skb, transit.ipv4, &packet, &transit.before);
+	if (!len)
+		return NF_ACCEPT;
+	if (transit.ipv4)
+		labelled = dsm_is_label(packet.options, packet.options_len);
+	else
+		labelled = len >= sizeof(struct ipv6hdr) + DSM_HEADER_LEN &&
+			   dsm_is_label6(packet.options + len - DSM_HEADER_LEN);
+	translated = undo_nat(skb, packet.protocol, &transit);
+	in = transit.forwarded ? dev_get_by_index_rcu(state->net, skb->skb_iif) : NULL;
+	if (encrypting) {
+		transit.plain_in = transit.forwarded && is_plain(in);
+		/* A VRF passes the packet here again, with the real device. */
+		transit.plain_out = is_plain(state->out) && !netif_is_l3_master(state->out);
+		if (!transit.forwarded)
+			sk = sk_to_full_sk(state->sk ?: skb->sk);
+		if (transit.plain_in || transit.plain_out)
+			fate = dsm_on_plaintext(sk, &packet, &transit);
+	}
+	if (fate == DSM_FATE_KEEP && labelled && translated && !packet.fragment) {
+		transit.from_inside = !transit.forwarded || (in && (netif_is_bridge_master(in) || is_pipe(in)));
+		fate = dsm_on_translated(&packet, &transit, label);
+	}
+	if (fate == DSM_FATE_DROP)
+		return dsm_refusal(packet.protocol);
+	if (fate == DSM_FATE_KEEP || !labelled)
+		return NF_ACCEPT;
+	return change(skb, transit.ipv4, len, fate, label) ? NF_ACCEPT : NF_DROP;
+}
+
+/* Whether a packet may have a label that NAT has invalidated. */
+static __always_inline bool may_reseal(const struct sk_buff *skb, const struct nf_hook_state *state)
+{
+	enum ip_conntrack_info info;
+
+	if (state->pf == NFPROTO_IPV4 ? ip_hdr(skb)->ihl == 5 : !ipv6_ext_hdr(ipv6_hdr(skb)->nexthdr))
+		return false;
+	return translating(skb, &info) || dsm_by_ipvs(skb);
+}
+
+static unsigned int on_local_in(void *priv, struct sk_buff *skb, const struct nf_hook_state *state)
+{
+	/* Over loopback, it was sealed on its way out. */
+	if (skb->skb_iif == LOOPBACK_IFINDEX || !may_reseal(skb, state))
+		return NF_ACCEPT;
+	return passes(skb, state, false);
+}
+
+static unsigned int on_post_routing(void *priv, struct sk_buff *skb, const struct nf_hook_state *state)
+{
+	const bool encrypting = READ_ONCE(dsm_encrypting);
+
+	return encrypting || may_reseal(skb, state) ? passes(skb, state, encrypting) : NF_ACCEPT;
+}
+
+#define BOTH_FAMILIES(_hook, _hooknum, _priority)						\
+	{ .hook = (_hook), .pf = NFPROTO_IPV4, .hooknum = (_hooknum), .priority = (_priority) },	\
+	{ .hook = (_hook), .pf = NFPROTO_IPV6, .hooknum = (_hooknum), .priority = (_priority) }
+
+/* Hooks in every network namespace. */
+#define HOOK_SET(name, ...)								\
+	static const struct nf_hook_ops name##_ops[] = { __VA_ARGS__ };			\
+	static int name##_init(struct net *net)						\
+	{										\
+		return nf_register_net_hooks(net, name##_ops, ARRAY_SIZE(name##_ops));	\
+	}										\
+	static void name##_exit(struct net *net)					\
+	{										\
+		nf_unregister_net_hooks(net, name##_ops, ARRAY_SIZE(name##_ops));	\
+	}										\
+	static struct hook_set name = { .ops = { .init = name##_init, .exit = name##_exit } }
+
+struct hook_set {
+	struct pernet_operations ops;
+	bool registered;
+};
+
+HOOK_SET(late_hooks, BOTH_FAMILIES(on_local_in, NF_INET_LOCAL_IN, NF_IP_PRI_LAST),
+	 BOTH_FAMILIES(on_post_routing, NF_INET_POST_ROUTING, NF_IP_PRI_LAST));
+HOOK_SET(ipvs_hooks, BOTH_FAMILIES(before_ipvs, NF_INET_LOCAL_IN, NF_IP_PRI_FIRST),
+	 BOTH_FAMILIES(before_ipvs, NF_INET_FORWARD, NF_IP_PRI_FIRST));
+
+static DEFINE_MUTEX(sets_lock);
+
+static int enable(struct hook_set *set)
+{
+	int ret = 0;
+
+	guard(mutex)(&sets_lock);
+	if (!set->registered) {
+		ret = register_pernet_subsys(&set->ops);
+		set->registered = !ret;
+	}
+	return ret;
+}
+
+/* Sleeps. */
+int dsm_transit_enable(void)
+{
+	return enable(&late_hooks);
+}
+
+/* Registers the hooks that the loaded modules need. Sleeps. */
+static int follow_modules(void)
+{
+	bool ipvs = false;
+	int ret;
+
+#if IS_ENABLED(CONFIG_IP_VS)
+	ipvs = READ_ONCE(init_net.ipvs);
+#endif
+	if (!ipvs && !rcu_access_pointer(nf_nat_hook))
+		return 0;
+	ret = enable(&late_hooks) ?: ipvs ? enable(&ipvs_hooks) : 0;
+	if (ret)
+		pr_err("dsm: cannot register the NAT hooks (error %d): translated packets are denied\n", ret);
+	else
+		WRITE_ONCE(dsm_nat_loaded, true);
+	return ret;
+}
+
+/* This runs before a module's loading returns, and so before its first rule. */
+static int on_module(struct notifier_block *block, unsigned long state, void *module)
+{
+	if (state == MODULE_STATE_LIVE)
+		follow_modules();
+	return NOTIFY_DONE;
+}
+
+static struct notifier_block module_block = { .notifier_call = on_module };
+
+int dsm_transit_watch(void)
+{
+	int ret = register_module_notifier(&module_block);
+
+	if (ret)
+		return ret;
+	ret = follow_modules();
+	if (ret)
+		dsm_transit_unwatch();
+	return ret;
+}
+
+/* No command may run any more. */
+void dsm_transit_unwatch(void)
+{
+	unregister_module_notifier(&module_block);
+	if (ipvs_hooks.registered)
+		unregister_pernet_subsys(&ipvs_hooks.ops);
+	if (late_hooks.registered)
+		unregister_pernet_subsys(&late_hooks.ops);
+}
