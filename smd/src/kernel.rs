@@ -1,7 +1,9 @@
 //! The manager's interface to the kernel module.
 
 mod access;
+mod node_map;
 pub mod operations;
 pub(crate) mod thread;
 
+pub(crate) use self::access::is_unsupported;
 pub use self::access::{Events, Kernel, KernelAccess, RunningKernel};

@@ -7,6 +7,8 @@ use dsi_daemon::label::MANAGEMENT;
 use dsi_netlink::{
     AuditSubscription, Netlink, NetlinkError, NodeEntry, Notice, Phase, Status, TxKey,
 };
+use ipnet::IpNet;
+use rustix::io::Errno;
 
 use crate::scan::{ProcFs, Processes};
 
@@ -42,6 +44,23 @@ pub trait Kernel: Send {
         addresses: Option<&[IpAddr]>,
         key: Option<TxKey<'_>>,
     ) -> Result<(), NetlinkError>;
+    /// Replaces a node's networks and unlisted addresses.
+    fn set_networks(
+        &mut self,
+        _snid: u32,
+        _networks: &[IpNet],
+        _unlisted: &[IpAddr],
+    ) -> Result<(), NetlinkError> {
+        Err(unsupported("networks-set"))
+    }
+    /// Replaces this node's private networks.
+    fn set_private_networks(&mut self, _networks: &[IpNet]) -> Result<(), NetlinkError> {
+        Err(unsupported("networks-set"))
+    }
+    /// Sets the option number of labels, and whether only verified nodes get labels while no policy is enforced.
+    fn set_transport(&mut self, _label_option: u8, _probing: bool) -> Result<(), NetlinkError> {
+        Err(unsupported("transport-set"))
+    }
     /// Takes a node out of the map.
     fn delete_node(&mut self, snid: u32) -> Result<(), NetlinkError>;
     /// Sets this node's receive secret of an epoch.
@@ -51,6 +70,19 @@ pub trait Kernel: Send {
         secret: Option<&[u8; 16]>,
         active: bool,
     ) -> Result<(), NetlinkError>;
+}
+
+fn unsupported(operation: &'static str) -> NetlinkError {
+    NetlinkError::Refused {
+        operation,
+        errno: Errno::OPNOTSUPP.raw_os_error(),
+        message: None,
+    }
+}
+
+/// Whether the module is too old for the request.
+pub(crate) fn is_unsupported(error: &NetlinkError) -> bool {
+    error.errno() == Some(Errno::OPNOTSUPP.raw_os_error())
 }
 
 /// A membership in the module's audit group. Calls block for at most the time given.
@@ -69,6 +101,10 @@ pub trait KernelAccess: Send + Sync + 'static {
     fn processes(&self) -> Result<Option<Box<dyn Processes>>, NetlinkError> {
         Ok(None)
     }
+    /// Whether it is in the kernel that this process runs on, so that this machine's interfaces are the node's.
+    fn is_local(&self) -> bool {
+        false
+    }
 }
 
 /// The module of the running kernel.
@@ -86,6 +122,10 @@ impl KernelAccess for RunningKernel {
 
     fn processes(&self) -> Result<Option<Box<dyn Processes>>, NetlinkError> {
         Ok(Some(Box::new(ProcFs(Netlink::open()?))))
+    }
+
+    fn is_local(&self) -> bool {
+        true
     }
 }
 
@@ -139,6 +179,23 @@ impl Kernel for Netlink {
         key: Option<TxKey<'_>>,
     ) -> Result<(), NetlinkError> {
         self.node_set(snid, addresses, key)
+    }
+
+    fn set_networks(
+        &mut self,
+        snid: u32,
+        networks: &[IpNet],
+        unlisted: &[IpAddr],
+    ) -> Result<(), NetlinkError> {
+        self.networks_set(snid, networks, unlisted)
+    }
+
+    fn set_private_networks(&mut self, networks: &[IpNet]) -> Result<(), NetlinkError> {
+        self.private_networks_set(networks)
+    }
+
+    fn set_transport(&mut self, label_option: u8, probing: bool) -> Result<(), NetlinkError> {
+        self.transport_set(label_option, probing)
     }
 
     fn delete_node(&mut self, snid: u32) -> Result<(), NetlinkError> {

@@ -1,7 +1,5 @@
 //! Kernel operations. Each combines several of the module's commands and has one outcome.
 
-use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -9,10 +7,12 @@ use dsi_api::v1::SignerChange;
 use dsi_bundle::policy::VerifiedPolicy;
 use dsi_bundle::signers::Signers;
 use dsi_engine::image::FORMAT;
-use dsi_netlink::{NetlinkError, Phase, Status, TxKey};
+use dsi_netlink::{NetlinkError, Status};
 
 use super::access::{Kernel, KernelAccess};
+use super::node_map::LoadedMap;
 use crate::peers::{Peers, Taken};
+use crate::service_link::ServerLink;
 use crate::store::directory::Identity;
 
 /// An operation.
@@ -99,6 +99,9 @@ pub struct Executor {
     kernel: Option<Box<dyn Kernel>>,
     identity: Identity,
     image_format: Arc<AtomicU32>,
+    map: LoadedMap,
+    /// Where the skipped entries of the node map are reported.
+    server: Option<ServerLink>,
 }
 
 impl Executor {
@@ -109,7 +112,15 @@ impl Executor {
             kernel: None,
             identity,
             image_format: Arc::new(FORMAT.into()),
+            map: LoadedMap::default(),
+            server: None,
         }
+    }
+
+    /// Makes it report the entries of the node map that it skips as the node's error.
+    pub(crate) fn reporting_to(self, server: ServerLink) -> Self {
+        let server = Some(server);
+        Self { server, ..self }
     }
 
     /// The newest policy image version that both this manager and the module that it brought up last can read.
@@ -140,10 +151,12 @@ impl Executor {
                 signers,
                 peers,
                 policy,
-            } => Outcome::BroughtUp(self.bring_up(&signers, peers.as_deref(), policy.as_deref())),
+            } => Outcome::BroughtUp(self.bring_up(&signers, peers.as_ref(), policy.as_deref())),
             Operation::SetPeers(peers) => {
                 let own = self.identity.node.snid;
-                let result = self.with(|kernel| set_peers(kernel, own, &peers));
+                let mut map = std::mem::take(&mut self.map);
+                let result = self.with(|kernel| map.load(kernel, own, &peers));
+                self.map = map;
                 Outcome::PeersSet(peers, result)
             }
             Operation::SetSigners(signers) => Outcome::SignersSet(self.with(|kernel| {
@@ -160,6 +173,9 @@ impl Executor {
             }
             Operation::Poll => Outcome::Polled(self.with(|kernel| kernel.status())),
         };
+        if let Some(server) = &self.server {
+            server.set_error(self.map.problems());
+        }
         if outcome.is_gone() {
             self.kernel = None;
         }
@@ -180,7 +196,7 @@ impl Executor {
     fn bring_up(
         &mut self,
         signers: &Signers,
-        peers: Option<&Peers>,
+        peers: Option<&Arc<Peers>>,
         policy: Option<&VerifiedPolicy>,
     ) -> Result<BroughtUp, OperationError> {
         let kernel = self.kernel.insert(self.access.open()?);
@@ -205,7 +221,8 @@ impl Executor {
             usize::try_from(then.saturating_sub(known)).map_or(0, |count| count.min(changes.len())),
         );
         let signers_set = change_signers(kernel.as_mut(), before);
-        let peers_set = peers.map(|peers| set_peers(kernel.as_mut(), node.snid, peers));
+        self.map = LoadedMap::default();
+        let peers_set = peers.map(|peers| self.map.load(kernel.as_mut(), node.snid, peers));
         let taken = match (&peers_set, peers) {
             (Some(Ok(())), Some(peers)) => Some(peers.taken()),
             _ => None,
@@ -264,64 +281,4 @@ fn change_signers(kernel: &mut dyn Kernel, changes: &[SignerChange]) -> Result<(
     changes
         .iter()
         .try_for_each(|change| kernel.change_signers(&change.set, &change.signature))
-}
-
-/// Brings the module's node map and keys to what is wanted. Nodes that go, or whose addresses others want, go first.
-/// The module keeps two epochs and gives the older one up for a third; the active one goes first, so that it stays. To
-/// a node whose key of that epoch it does not have, it goes on sending with the key that it has. A node that the module
-/// refuses costs no other its place: it is told of when all is done.
-fn set_peers(kernel: &mut dyn Kernel, own: u32, wanted: &Peers) -> Result<(), NetlinkError> {
-    // A module that knows of no phases is asked for one only if it is to be another than all are in by default.
-    let phase = kernel.status()?.phase.unwrap_or(Phase::Execution);
-    // One that refuses it is told of the nodes all the same: some may have been expelled.
-    let mut refused = match wanted.map.phase {
-        wanted if wanted != phase => kernel.set_phase(wanted),
-        _ => Ok(()),
-    };
-    if !matches!(refused, Ok(()) | Err(NetlinkError::Refused { .. })) {
-        return refused;
-    }
-    let labelled = &wanted.map.nodes;
-    let owners: BTreeMap<IpAddr, u32> = labelled
-        .iter()
-        .flat_map(|(snid, addresses)| addresses.iter().map(|address| (*address, *snid)))
-        .collect();
-    for node in kernel.nodes()? {
-        let in_the_way = node
-            .addresses
-            .iter()
-            .any(|address| owners.get(address).is_some_and(|owner| *owner != node.snid));
-        if in_the_way || !labelled.contains_key(&node.snid) {
-            kernel.delete_node(node.snid)?;
-        }
-    }
-    let mut epochs: Vec<_> = wanted.keys.iter().collect();
-    epochs.sort_by_key(|keys| !keys.active);
-    for keys in &epochs {
-        kernel.set_key(keys.epoch, Some(&keys.secret), keys.active)?;
-    }
-    for (snid, addresses) in labelled {
-        // The module derives the key to itself from its own secret.
-        let send = epochs.iter().filter(|_| *snid != own).filter_map(|keys| {
-            keys.send.get(snid).map(|key| TxKey {
-                epoch: keys.epoch,
-                key,
-            })
-        });
-        let mut keys: Vec<_> = send.map(Some).collect();
-        if keys.is_empty() {
-            keys.push(None);
-        }
-        for key in keys {
-            match kernel.set_node(*snid, Some(addresses), key) {
-                Err(error @ NetlinkError::Refused { .. }) => {
-                    tracing::error!(snid, %error, "the kernel module rejected a node");
-                    refused = refused.and(Err(error));
-                    break;
-                }
-                other => other?,
-            }
-        }
-    }
-    refused
 }

@@ -1,0 +1,367 @@
+//! Loads the node map and the keys into the module. It sends only what differs from the last load.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use dsi_api::v1::Transport;
+use dsi_engine::label::OPTION_TYPE;
+use dsi_engine::network::is_label_option;
+use dsi_netlink::{NetlinkError, Phase, TxKey};
+use ipnet::IpNet;
+
+use super::access::{Kernel, is_unsupported};
+use crate::peers::{Keys, NodeMap, Peers};
+
+/// Problems that the node's error names. The log has all.
+const SHOWN: usize = 3;
+
+/// An element of a node's `networks-set`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Extra {
+    Network(IpNet),
+    Unlisted(IpAddr),
+}
+
+/// What the module has.
+#[derive(Default)]
+pub(super) struct LoadedMap {
+    /// The module and the peers of the last complete load; none if the module's state has to be read again.
+    last: Option<(u64, Arc<Peers>)>,
+    addresses: BTreeMap<u32, Vec<IpAddr>>,
+    /// A node that is missing here may have any.
+    extras: BTreeMap<u32, Vec<Extra>>,
+    /// The nodes that the module refused something of, and why. The next load tries them again.
+    refused: BTreeMap<u32, String>,
+    lacks_networks: bool,
+    transport: Option<(u8, bool)>,
+    problems: Vec<String>,
+}
+
+impl LoadedMap {
+    /// Brings the module's phase, transport, node map and keys to what is wanted. An entry that the module refuses is
+    /// left out, and shows in [`Self::problems`].
+    pub fn load(
+        &mut self,
+        kernel: &mut dyn Kernel,
+        own: u32,
+        wanted: &Arc<Peers>,
+    ) -> Result<(), NetlinkError> {
+        let status = kernel.status()?;
+        // A module without phases is asked only for one other than the default.
+        let phase_set = match wanted.map.phase {
+            phase if phase != status.phase.unwrap_or(Phase::Execution) => kernel.set_phase(phase),
+            _ => Ok(()),
+        };
+        // One that refuses the phase still gets the map, because a node may have been removed.
+        let phase_refused = refusal(phase_set)?;
+        let is_intact = status.nodes as usize == self.addresses.len();
+        let last = self.last.take();
+        let last = last.filter(|(instance, _)| *instance == status.instance && is_intact);
+        let last = last.map(|(_, peers)| peers);
+        if last.is_none() {
+            let nodes = kernel.nodes()?.into_iter();
+            *self = Self {
+                addresses: nodes.map(|node| (node.snid, node.addresses)).collect(),
+                ..Self::default()
+            };
+        }
+        let mut problems: Vec<_> = wanted.map.skipped.iter().map(ToString::to_string).collect();
+        problems.extend(self.set_transport(kernel, &wanted.map)?);
+        self.set_nodes(kernel, own, last.as_deref(), wanted)?;
+        let refused = self.refused.iter();
+        problems.extend(refused.map(|(snid, why)| format!("node {snid}: {why}")));
+        if self.lacks_networks
+            && !(wanted.map.networks.is_empty() && wanted.map.unlisted.is_empty())
+        {
+            problems.push("the kernel module is too old for routed networks, unlisted addresses and more than 8 \
+                           addresses of a node; upgrade dsm.ko".to_owned());
+        }
+        if problems != self.problems {
+            for problem in &problems {
+                tracing::error!(problem, "part of the node map is not loaded");
+            }
+            self.problems = problems;
+        }
+        self.last = Some((status.instance, wanted.clone()));
+        phase_refused.map_or(Ok(()), Err)
+    }
+
+    /// What the last load left out; empty if nothing.
+    pub fn problems(&self) -> String {
+        let (shown, rest) = self.problems.split_at(self.problems.len().min(SHOWN));
+        match rest.len() {
+            0 => shown.join("; "),
+            more => format!("{}; {more} more in smd's log", shown.join("; ")),
+        }
+    }
+
+    /// Must precede the first key, so that a module that probes never labels packets on an unverified path.
+    fn set_transport(
+        &mut self,
+        kernel: &mut dyn Kernel,
+        map: &NodeMap,
+    ) -> Result<Option<String>, NetlinkError> {
+        let settings = map.network.unwrap_or_default();
+        let number = settings.label_option;
+        let option = u8::try_from(number)
+            .ok()
+            .filter(|_| is_label_option(number));
+        let probing = settings.transport != Transport::Direct as i32;
+        let wanted = (option.unwrap_or(OPTION_TYPE), probing);
+        if self.transport != Some(wanted) {
+            match refusal(kernel.set_transport(wanted.0, probing))? {
+                Some(error) if !is_unsupported(&error) => return Ok(Some(error.to_string())),
+                Some(_) if wanted != (OPTION_TYPE, false) => {
+                    let text =
+                        "the kernel module is too old for the cluster's transport; upgrade dsm.ko";
+                    return Ok(Some(text.to_owned()));
+                }
+                _ => self.transport = Some(wanted),
+            }
+        }
+        let is_invalid = option.is_none() && number != 0;
+        Ok(
+            is_invalid
+                .then(|| format!("labels cannot use IP option {number}; using {OPTION_TYPE}")),
+        )
+    }
+
+    /// Nodes that leave go first, and then addresses that move. The module keeps two epochs and drops the older one for a
+    /// third, so the active one goes first. Without a node's key of that epoch, it sends with the key that it has.
+    fn set_nodes(
+        &mut self,
+        kernel: &mut dyn Kernel,
+        own: u32,
+        last: Option<&Peers>,
+        wanted: &Peers,
+    ) -> Result<(), NetlinkError> {
+        let map = &wanted.map;
+        let gone = self.addresses.keys().copied();
+        for snid in gone
+            .filter(|it| !map.nodes.contains_key(it))
+            .collect::<Vec<_>>()
+        {
+            self.delete(kernel, snid)?;
+        }
+        let mut epochs: Vec<_> = wanted.keys.iter().collect();
+        epochs.sort_by_key(|keys| !keys.active);
+        let last = last.filter(|last| same_epochs(&last.keys, &wanted.keys));
+        if last.is_none() {
+            for keys in &epochs {
+                kernel.set_key(keys.epoch, Some(&keys.secret), keys.active)?;
+            }
+        }
+        let retried = std::mem::take(&mut self.refused);
+        self.release_addresses(kernel, map)?;
+        for (&snid, addresses) in &map.nodes {
+            let is_new = !self.addresses.contains_key(&snid);
+            self.set_addresses(kernel, snid, addresses)?;
+            let differ = |(old, new): (&Keys, &Keys)| old.send.get(&snid) != new.send.get(&snid);
+            let has_new_keys = last.is_none_or(|it| it.keys.iter().zip(&wanted.keys).any(differ));
+            if addresses.is_empty() && !extras(map, snid).is_empty() {
+                let why = "it has no accepted address; see `dsictl node address ls`";
+                self.refused.insert(snid, why.to_owned());
+            }
+            // The module derives the key to itself from its own secret.
+            if snid != own && (is_new || has_new_keys || retried.contains_key(&snid)) {
+                self.set_keys(kernel, snid, &epochs)?;
+            }
+        }
+        // A network moves to the node that gains it, so it has no gap if that node goes first.
+        let mut changed: Vec<_> = (self.addresses.keys())
+            .map(|&snid| (snid, extras(map, snid)))
+            .filter(|(snid, wanted)| self.extras.get(snid) != Some(wanted))
+            .collect();
+        changed.sort_by_cached_key(|(snid, wanted)| {
+            let loaded = self.extras.get(snid);
+            let loses = loaded.is_none_or(|all| all.iter().any(|it| !wanted.contains(it)));
+            (loses, wanted.is_empty())
+        });
+        (changed.iter()).try_for_each(|(snid, wanted)| self.set_extras(kernel, *snid, wanted))
+    }
+
+    /// Takes each address that stays in the map out of the entry that loses it, because the module refuses an address
+    /// that another entry has. Until its new place is loaded, the address is a network of its former node.
+    fn release_addresses(
+        &mut self,
+        kernel: &mut dyn Kernel,
+        map: &NodeMap,
+    ) -> Result<(), NetlinkError> {
+        let losers = self.addresses.iter().map(|(&snid, loaded)| {
+            let wanted = map.nodes.get(&snid).map_or(&[][..], Vec::as_slice);
+            let (kept, lost): (Vec<IpAddr>, Vec<IpAddr>) =
+                loaded.iter().partition(|it| wanted.contains(it));
+            (snid, kept, lost)
+        });
+        let losers: Vec<_> = losers.filter(|(_, _, lost)| !lost.is_empty()).collect();
+        if losers.is_empty() {
+            return Ok(());
+        }
+        let staying: HashSet<IpNet> = map
+            .nodes
+            .keys()
+            .flat_map(|snid| map.prefixes(*snid))
+            .collect();
+        for (snid, mut kept, mut lost) in losers {
+            lost.retain(|address| staying.contains(&IpNet::from(*address)));
+            if lost.is_empty() {
+                continue;
+            }
+            let mut parked = self
+                .extras
+                .remove(&snid)
+                .unwrap_or_else(|| extras(map, snid));
+            parked.extend(lost.into_iter().map(|it| Extra::Network(it.into())));
+            refusal(send_extras(kernel, snid, &parked))?;
+            if kept.is_empty() {
+                // An entry cannot be empty, so it takes those of its new addresses that are free.
+                let taken: BTreeSet<&IpAddr> = self.addresses.values().flatten().collect();
+                let wanted = map.nodes.get(&snid).into_iter().flatten();
+                kept.extend(wanted.filter(|it| !taken.contains(it)));
+            }
+            if !kept.is_empty() && refusal(kernel.set_node(snid, Some(&kept), None))?.is_none() {
+                self.addresses.insert(snid, kept);
+            } else {
+                self.delete(kernel, snid)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn delete(&mut self, kernel: &mut dyn Kernel, snid: u32) -> Result<(), NetlinkError> {
+        self.extras.remove(&snid);
+        match self.addresses.remove(&snid) {
+            Some(_) => kernel.delete_node(snid),
+            None => Ok(()),
+        }
+    }
+
+    fn set_addresses(
+        &mut self,
+        kernel: &mut dyn Kernel,
+        snid: u32,
+        wanted: &[IpAddr],
+    ) -> Result<(), NetlinkError> {
+        let loaded = self.addresses.get(&snid).map_or(&[][..], Vec::as_slice);
+        if loaded == wanted {
+            return Ok(());
+        }
+        let (accepted, refused) = set_acceptable(loaded, wanted, |addresses| match addresses {
+            [] => Ok(()),
+            _ => kernel.set_node(snid, Some(addresses), None),
+        })?;
+        self.note(snid, refused);
+        if accepted.is_empty() {
+            return self.delete(kernel, snid);
+        }
+        self.addresses.insert(snid, accepted);
+        Ok(())
+    }
+
+    fn set_keys(
+        &mut self,
+        kernel: &mut dyn Kernel,
+        snid: u32,
+        epochs: &[&Keys],
+    ) -> Result<(), NetlinkError> {
+        for Keys { epoch, send, .. } in epochs {
+            if let Some(key) = send
+                .get(&snid)
+                .filter(|_| self.addresses.contains_key(&snid))
+            {
+                let key = TxKey { epoch: *epoch, key };
+                let refused = refusal(kernel.set_node(snid, None, Some(key)))?;
+                self.note(snid, refused);
+            }
+        }
+        Ok(())
+    }
+
+    fn set_extras(
+        &mut self,
+        kernel: &mut dyn Kernel,
+        snid: u32,
+        wanted: &[Extra],
+    ) -> Result<(), NetlinkError> {
+        let loaded = self.extras.remove(&snid).unwrap_or_default();
+        let (accepted, refused) = set_acceptable(&loaded, wanted, |extras| {
+            if self.lacks_networks {
+                return Ok(());
+            }
+            let result = send_extras(kernel, snid, extras);
+            self.lacks_networks = result.as_ref().is_err_and(is_unsupported);
+            if self.lacks_networks { Ok(()) } else { result }
+        })?;
+        self.note(snid, refused);
+        self.extras.insert(snid, accepted);
+        Ok(())
+    }
+
+    fn note(&mut self, snid: u32, refused: Option<NetlinkError>) {
+        if let Some(error) = refused {
+            self.refused.entry(snid).or_insert(error.to_string());
+        }
+    }
+}
+
+fn same_epochs(old: &[Keys], new: &[Keys]) -> bool {
+    let same =
+        |(a, b): (&Keys, &Keys)| (a.epoch, a.active) == (b.epoch, b.active) && a.secret == b.secret;
+    old.len() == new.len() && old.iter().zip(new).all(same)
+}
+
+fn extras(map: &NodeMap, snid: u32) -> Vec<Extra> {
+    let networks = map.networks.get(&snid).into_iter().flatten().copied();
+    let unlisted = map.unlisted.get(&snid).into_iter().flatten().copied();
+    networks
+        .map(Extra::Network)
+        .chain(unlisted.map(Extra::Unlisted))
+        .collect()
+}
+
+fn send_extras(kernel: &mut dyn Kernel, snid: u32, extras: &[Extra]) -> Result<(), NetlinkError> {
+    let (mut networks, mut unlisted) = (Vec::new(), Vec::new());
+    for extra in extras {
+        match *extra {
+            Extra::Network(network) => networks.push(network),
+            Extra::Unlisted(address) => unlisted.push(address),
+        }
+    }
+    kernel.set_networks(snid, &networks, &unlisted)
+}
+
+/// Replaces the list `loaded` with `wanted`. If the module refuses that, adds the new elements one at a time. Returns the
+/// list that the module has, and its first refusal.
+fn set_acceptable<T: Copy + PartialEq>(
+    loaded: &[T],
+    wanted: &[T],
+    mut set: impl FnMut(&[T]) -> Result<(), NetlinkError>,
+) -> Result<(Vec<T>, Option<NetlinkError>), NetlinkError> {
+    let Some(error) = refusal(set(wanted))? else {
+        return Ok((wanted.to_vec(), None));
+    };
+    let (mut accepted, new): (Vec<T>, Vec<T>) = wanted.iter().partition(|it| loaded.contains(it));
+    if refusal(set(&accepted))?.is_some() {
+        return Ok((loaded.to_vec(), Some(error)));
+    }
+    for element in new {
+        accepted.push(element);
+        if refusal(set(&accepted))?.is_some() {
+            accepted.pop();
+        }
+    }
+    let error = Some(error).filter(|_| accepted.len() < wanted.len());
+    Ok((accepted, error))
+}
+
+/// Separates the module's refusal of one request from an error that ends the load.
+fn refusal(result: Result<(), NetlinkError>) -> Result<Option<NetlinkError>, NetlinkError> {
+    match result {
+        Err(error @ NetlinkError::Refused { .. }) => Ok(Some(error)),
+        other => other.map(|()| None),
+    }
+}
+
+#[cfg(test)]
+mod tests;
