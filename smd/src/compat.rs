@@ -14,6 +14,17 @@ pub use crate::store::directory as persist;
 pub mod addresses {
     pub use crate::identity::addresses::LocalAddress as Own;
     pub use crate::identity::addresses::*;
+
+    pub fn warning(
+        node: &crate::store::directory::NodeDescription,
+        _directory: &std::path::Path,
+        left_out: &[std::net::IpAddr],
+    ) -> Option<String> {
+        let (name, address) = (&node.name, left_out.first()?);
+        Some(format!(
+            "this node joined without its address {address}; add it with `dsictl node address add {name} {address}`"
+        ))
+    }
 }
 
 pub mod guard {

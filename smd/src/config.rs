@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use dsi_daemon::config::{self, MetricsSetting, Sources};
 use dsi_storage::files::FileError;
 use dsi_transport::address::ServerAddress;
+use ipnet::IpNet;
 use serde::Deserialize;
 
 use crate::cluster::relay::Upstream;
@@ -77,6 +78,75 @@ struct File {
     /// The relay from which this manager fetches full policies, such as `{ snid = 5, address = "192.0.2.5:7434" }`. If
     /// the relay fails, the server sends the policy. Default: unset, so all policies come from the server.
     relay: Option<Upstream>,
+    /// Networks that exist only inside this node, such as `["10.96.0.0/12"]` for a Kubernetes service range. They are
+    /// added to those of container bridges and veths, and addresses in them are not reported. Default: `[]`.
+    private_networks: Vec<Network>,
+    /// Networks that are routed to this node, such as `["10.244.1.0/24"]` for its pods. They enter the node map if they
+    /// are within the accepted networks. Default: `[]`.
+    routed_networks: Vec<Network>,
+    /// Interfaces whose addresses are not reported, such as `["eth2", "tailscale*"]`. A final `*` matches any ending.
+    /// Default: `[]`.
+    exclude_interfaces: Vec<InterfacePattern>,
+}
+
+/// A network in CIDR notation, without host bits.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(try_from = "String")]
+struct Network(IpNet);
+
+impl TryFrom<String> for Network {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        match text.parse::<IpNet>() {
+            Err(_) => Err(format!("`{text}` is not a network such as 10.96.0.0/12")),
+            Ok(it) if it.prefix_len() == 0 => Err(format!(
+                "`{text}` includes all addresses; use a longer prefix"
+            )),
+            Ok(it) if it != it.trunc() => {
+                Err(format!("`{text}` has host bits set; use {}", it.trunc()))
+            }
+            Ok(network) => Ok(Self(network)),
+        }
+    }
+}
+
+/// An interface name, or the start of one followed by `*`.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(try_from = "String")]
+struct InterfacePattern(String);
+
+impl TryFrom<String> for InterfacePattern {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        match text.strip_suffix('*').unwrap_or(&text).contains('*') {
+            true => Err(format!("`{text}`: `*` is allowed only at the end")),
+            false => Ok(Self(text)),
+        }
+    }
+}
+
+/// The settings that decide which addresses and networks a node reports.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AddressSettings {
+    /// Networks that exist only inside this node, besides the detected ones.
+    pub private_networks: Vec<IpNet>,
+    /// Networks that are routed to this node.
+    pub routed_networks: Vec<IpNet>,
+    /// Names of interfaces whose addresses are not reported. A final `*` matches any ending.
+    pub exclude_interfaces: Vec<String>,
+}
+
+impl AddressSettings {
+    /// Whether the addresses of this interface are not reported.
+    pub fn excludes(&self, interface: &str) -> bool {
+        let matches = |pattern: &String| match pattern.strip_suffix('*') {
+            Some(start) => interface.starts_with(start),
+            None => interface == pattern,
+        };
+        self.exclude_interfaces.iter().any(matches)
+    }
 }
 
 /// A manager's configuration.
@@ -94,6 +164,8 @@ pub struct Config {
     pub relay_listen: Option<SocketAddr>,
     /// The relay from which this manager fetches full policies.
     pub relay: Option<Upstream>,
+    /// Which addresses and networks this node reports.
+    pub addresses: AddressSettings,
 }
 
 impl Config {
@@ -111,12 +183,19 @@ impl Config {
             None => Some(SocketAddr::from(DEFAULT_METRICS)),
             Some(setting) => setting.address(),
         };
+        let networks = |all: Vec<Network>| all.into_iter().map(|it| it.0).collect();
+        let excluded = settings.exclude_interfaces.into_iter();
         Ok(Self {
             directory: directory.to_owned(),
             metrics: metrics.or(configured),
             servers: settings.servers,
             relay_listen: settings.relay_listen,
             relay: settings.relay,
+            addresses: AddressSettings {
+                private_networks: networks(settings.private_networks),
+                routed_networks: networks(settings.routed_networks),
+                exclude_interfaces: excluded.map(|it| it.0).collect(),
+            },
             revocation_port: settings.revocation_port.unwrap_or(DEFAULT_REVOCATION_PORT),
         })
     }
@@ -152,6 +231,10 @@ mod tests {
             "servers = [\"a b\"]",
             "metrics = true",
             "metrics = \"x\"",
+            "private_networks = [\"10.96.0.1/12\"]",
+            "private_networks = [\"::/0\"]",
+            "routed_networks = [\"10.244.1.0\"]",
+            "exclude_interfaces = [\"*0\"]",
         ] {
             let error = load(bad).unwrap_err().to_string();
             assert!(error.contains("smd.toml"), "{error}");

@@ -177,6 +177,9 @@ impl Machine {
             Event::TrialStored(stored) => self.trial_stored(stored),
             Event::Stored(kept, result) => self.stored(kept, result, now),
             Event::Scanned(scanned) => self.scanned(scanned),
+            Event::AddressesChanged { broke_connection } => {
+                self.addresses_changed(broke_connection, &mut actions);
+            }
             Event::ServiceErrors(errors) => {
                 self.faults.services = errors;
                 self.report_due = true;

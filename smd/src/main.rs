@@ -18,7 +18,7 @@ use smd::boot_guard;
 use smd::config::{Config, DEFAULT_DIRECTORY};
 use smd::driver::Manager;
 use smd::identity::join::{JoinOptions, join};
-use smd::identity::{addresses, secondary, tpm};
+use smd::identity::{secondary, tpm};
 use smd::kernel::RunningKernel;
 use smd::store::directory::Directory;
 use smd::time::Timing;
@@ -110,8 +110,8 @@ struct Join {
     /// Directory for the node's credentials and state
     #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
     dir: PathBuf,
-    /// An IPv4 or IPv6 address of this node; can be repeated. Traffic on other addresses is treated as `outside`.
-    /// Default: the addresses from which the node reaches the server, which are of one family only if the server's are
+    /// An IPv4 or IPv6 address of this node; can be repeated. The manager reports further addresses when it runs.
+    /// Default: the address from which the node reaches the server, and those of the other family on the same interface
     #[arg(long, value_name = "ADDRESS")]
     address: Vec<IpAddr>,
     /// The TPM, in the TCTI syntax of tpm2-tools, if the token requires one
@@ -222,17 +222,6 @@ fn run_join(arguments: &Join) -> Result<(), Failure> {
         directory = %arguments.dir.display(),
         "this node joined the cluster; start its manager with `systemctl restart smd` or `smd run`"
     );
-    match addresses::here() {
-        Ok(own) => {
-            let left_out = addresses::left_out(&own, &node.addresses);
-            if let Some(text) = addresses::warning(&node, directory.path(), &left_out) {
-                tracing::warn!("{text}");
-            }
-        }
-        Err(error) => {
-            tracing::warn!(%error, "cannot check for addresses that this node did not register")
-        }
-    }
     Ok(())
 }
 

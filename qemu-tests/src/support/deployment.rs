@@ -26,7 +26,7 @@ pub struct Control {
 /// By what addresses nodes join.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Families {
-    /// Those that `smd join` finds by itself: IPv4, as the server's.
+    /// Those that `smd join` finds by itself.
     Found,
     /// IPv4 and IPv6, given by name.
     Both,
@@ -82,12 +82,7 @@ impl Control {
         if self.families == Families::Both {
             argv.extend(["--address", &v4, "--address", &v6]);
         }
-        let joined = node.run(&argv)?.ok()?;
-        // Who joins by one family is told what becomes of the other one, and what to type.
-        match self.families {
-            Families::Found => joined.says(&format!("--address {v4} --address {v6}"))?,
-            Families::Both => joined.says_not("--address")?,
-        };
+        node.run(&argv)?.ok()?.says(&format!("{v4}, {v6}"))?;
         let smd = start_smd(node)?;
         self.smd.push((name.into(), smd));
         self.wait_connected(cluster, name)

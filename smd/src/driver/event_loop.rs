@@ -18,7 +18,8 @@ use crate::audit::Listener;
 use crate::cluster::connection::{Connection, ConnectionEvent};
 use crate::cluster::gossip::{Gossip, GossipState};
 use crate::cluster::relay::RelayState;
-use crate::config::Config;
+use crate::config::{AddressSettings, Config};
+use crate::interfaces::AddressChange;
 use crate::kernel::thread::KernelThread;
 use crate::machine::{Event, Machine};
 use crate::metrics::Metrics;
@@ -57,6 +58,9 @@ pub(super) struct Driver<F> {
     pub(super) notices: mpsc::Receiver<dsi_netlink::Notice>,
     pub(super) link: Option<Connection>,
     pub(super) links: ServiceLinks,
+    pub(super) address_settings: watch::Sender<AddressSettings>,
+    pub(super) address_changes: mpsc::Receiver<AddressChange>,
+    pub(super) _watching: ServiceHandle,
     /// The TCP ports that the perimeter leaves open.
     pub(super) open_ports: watch::Sender<BTreeSet<u16>>,
     pub(super) ready: Option<F>,
@@ -165,6 +169,9 @@ impl<F: FnOnce()> Driver<F> {
                 None
             },
             Ok(()) = reports.changed() => None,
+            Some(AddressChange { broke_connection }) = self.address_changes.recv() => {
+                Some(Event::AddressesChanged { broke_connection })
+            },
             Ok(()) = self.links.errors.changed() => {
                 let errors = self.links.errors.borrow_and_update();
                 Some(Event::ServiceErrors(errors.values().cloned().collect()))

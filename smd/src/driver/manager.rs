@@ -15,6 +15,7 @@ use crate::audit::Listener;
 use crate::cluster::gossip::Gossip;
 use crate::config::Config;
 use crate::identity::renewal::Renewal;
+use crate::interfaces::Watcher;
 use crate::kernel::KernelAccess;
 use crate::kernel::operations::Executor;
 use crate::kernel::thread::KernelThread;
@@ -139,7 +140,9 @@ impl Manager {
         let access = self.access.clone();
         let open = Box::new(move || access.processes());
         let scanner = Scanner::start(open, snid, timing.poll, announce("process-scan"))?;
-        let operator = Executor::new(self.access.clone(), identity.clone());
+        let links = ServiceLinks::default();
+        let operator = Executor::new(self.access.clone(), identity.clone())
+            .reporting_to(links.link("access-control").server);
         let image_format = operator.image_format();
         let kernel = KernelThread::start(operator, announce("access-control"))?;
         // Of two lives of a manager no server may take one for the other.
@@ -160,6 +163,20 @@ impl Manager {
             pause: timing.poll,
             known: known.subscribe(),
             heard,
+        };
+        let address_settings = watch::Sender::new(config.addresses.clone());
+        let (changes, address_changes) = mpsc::channel(1);
+        let watcher = Watcher {
+            node: identity.node.clone(),
+            settings: address_settings.subscribe(),
+            access: self.access.clone(),
+            link: links.link("addresses"),
+            private_networks: links.private_networks.clone(),
+            changes,
+        };
+        let watching = match self.access.is_local() {
+            true => announce("addresses").keep(move || watcher.clone().run()),
+            false => ServiceHandle::default(),
         };
         let machine = Machine::new(
             identity.clone(),
@@ -192,7 +209,10 @@ impl Manager {
             listener,
             notices,
             link: None,
-            links: ServiceLinks::default(),
+            links,
+            address_settings,
+            address_changes,
+            _watching: watching,
             open_ports: watch::Sender::default(),
             ready: Some(ready),
             metrics,

@@ -102,6 +102,7 @@ impl<F: FnOnce()> Driver<F> {
         if new.metrics != old.metrics {
             self.start_metrics();
         }
+        self.address_settings.send_replace(new.addresses);
         let anew = new.servers != old.servers || new.relay.is_some() != old.relay.is_some();
         if new.servers != old.servers {
             // Without the setting, those that a start would go by.

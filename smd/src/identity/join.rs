@@ -18,7 +18,7 @@ use tonic::{Code, Status};
 use uuid::Uuid;
 use zeroize::Zeroizing;
 
-use crate::identity::addresses::own_addresses;
+use crate::identity::addresses::{own_addresses, with_both_families};
 use crate::identity::tpm::{self, TpmError};
 use crate::store::directory::{Directory, Identity, NodeDescription, PersistError};
 
@@ -88,7 +88,7 @@ pub enum JoinError {
 /// The addresses and the proof of identity with which a node joins.
 #[derive(Clone, Debug, Default)]
 pub struct JoinOptions {
-    /// Its addresses; none: those by which it reaches the server.
+    /// Its addresses; none: those from which it reaches the server, and the other family's on the same interfaces.
     pub addresses: Vec<IpAddr>,
     /// Its TPM, as tpm2-tools name it; none: [`tpm::DEVICE`].
     pub tpm: Option<String>,
@@ -158,9 +158,13 @@ pub async fn join(
         own: None,
     };
     let mut leader = servers::connect(&token.servers, &strangers).await?;
-    let addresses = match applicant.addresses.as_slice() {
-        [] => own_addresses(token).await.map_err(JoinError::Address)?,
-        given => given.to_vec(),
+    let (mut addresses, required) = match applicant.addresses.as_slice() {
+        [] => {
+            let found = own_addresses(token).await.map_err(JoinError::Address)?;
+            let both = with_both_families(&found).map_err(JoinError::Address)?;
+            (both, found.len())
+        }
+        given => (given.to_vec(), given.len()),
     };
     let mut request = JoinRequest {
         token: token.secret.to_text().to_string(),
@@ -172,7 +176,19 @@ pub async fn join(
         evidence: None,
         resumes,
     };
-    let mut response = ask(&leader, request.clone()).await?;
+    let mut response = match ask(&leader, request.clone()).await {
+        // The token may allow only some addresses.
+        Err(JoinError::Refused(status)) if names_any(&status, &addresses[required..]) => {
+            tracing::info!(
+                "retrying without the other address family: {}",
+                status.message()
+            );
+            addresses.truncate(required);
+            request.addresses.truncate(required);
+            ask(&leader, request.clone()).await?
+        }
+        answer => answer?,
+    };
     if let Some(wanted) = &response.wanted {
         let challenge = Challenge::new(&token.secret, &request.csr_der);
         request.evidence = Some(applicant.evidence(wanted, &challenge)?);
@@ -225,6 +241,13 @@ async fn await_approval(
             answer => return answer,
         }
     }
+}
+
+/// Whether the server objects to one of these addresses.
+fn names_any(status: &Status, addresses: &[IpAddr]) -> bool {
+    addresses
+        .iter()
+        .any(|it| status.message().contains(&it.to_string()))
 }
 
 /// Whether no server has answered.

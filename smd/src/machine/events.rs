@@ -55,6 +55,11 @@ pub enum Event {
     TrialStored(Result<(), String>),
     /// The processes were scanned.
     Scanned(Scanned),
+    /// This node has gained an address, or lost one that a connection was using.
+    AddressesChanged {
+        /// Whether it has lost one that a connection was using.
+        broke_connection: bool,
+    },
     /// The errors of the services beside the state machine have changed.
     ServiceErrors(Vec<String>),
     /// It is the time that was asked for.

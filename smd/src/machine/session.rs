@@ -69,6 +69,19 @@ impl Machine {
         self.link = Link::Down { retry: now + pause };
     }
 
+    /// Replaces a connection from a removed address without waiting for its timeout. A new address ends the backoff.
+    pub(super) fn addresses_changed(&mut self, broke_connection: bool, actions: &mut Vec<Action>) {
+        self.attempts = 0;
+        if !matches!(self.link, Link::Down { .. }) {
+            if !broke_connection {
+                return;
+            }
+            tracing::info!("the connection's address was removed; reconnecting to the server");
+            actions.push(Action::Disconnect);
+        }
+        self.link = Link::Down { retry: self.now.at };
+    }
+
     /// How long to wait after so many attempts in vain.
     pub(super) fn pause(&mut self, attempts: u32) -> Duration {
         let pause = self

@@ -342,6 +342,7 @@ impl Cluster {
                 revocation_port: 0,
                 relay_listen: None,
                 relay: None,
+                addresses: smd::config::AddressSettings::default(),
             }),
             manager: None,
         };

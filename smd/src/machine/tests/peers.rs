@@ -29,10 +29,14 @@ fn broken_peers_are_told_and_those_known_stay() {
     let mut world = World::started();
     world.tell(Event::Received(map(1, &[1, 2])));
     world.settle();
-    world.tell(Event::Received(map(2, &[1, 1])));
+    let mut other = map(2, &[1, 2]);
+    if let Some(to_manager::Body::Nodes(map)) = &mut other.body {
+        map.self_snid = 2;
+    }
+    world.tell(Event::Received(other));
     world.settle();
     let report = world.last_report().unwrap();
-    assert!(report.error.contains("192.0.2.1"), "{}", report.error);
+    assert!(report.error.contains("map of node 2"), "{}", report.error);
     assert_eq!((report.node_map_version, world.disk_peers), (1, 1));
 }
 
@@ -79,6 +83,43 @@ fn server_is_told_what_this_node_knows_of_the_others_and_changes_only_that() {
         world.connects.last().unwrap().peers.as_deref(),
         Some(&[][..])
     );
+}
+
+#[test]
+fn connection_is_replaced_at_once_only_if_its_address_was_removed() {
+    let mut world = World::started();
+    for (broke_connection, counts) in [(false, (0, 1)), (true, (1, 2))] {
+        world.tell(Event::AddressesChanged { broke_connection });
+        assert_eq!((world.disconnects, world.connects.len()), counts);
+    }
+}
+
+#[test]
+fn settings_survive_updates_and_only_a_server_that_sends_them_gets_reports() {
+    let mut world = World::started();
+    let network = Some(v1::NetworkSettings {
+        tunnel_port: 7435,
+        ..Default::default()
+    });
+    let map = v1::NodeMap {
+        network,
+        ..Default::default()
+    };
+    let first = v1::Peers {
+        tag: "first".into(),
+        nodes: map.encode_to_vec().into(),
+        self_snid: 1,
+        ..Default::default()
+    };
+    world.tell(Event::Received(ToManager {
+        body: Some(to_manager::Body::Peers(first)),
+    }));
+    assert!(world.machine.server_accepts_reports());
+    world.restart();
+    world.tell(Event::Connected);
+    world.tell(peers("first", "second", 2, &[1]));
+    assert_eq!(world.machine.peers().unwrap().map.network, network);
+    assert!(!world.machine.server_accepts_reports());
 }
 
 fn lease(length: Duration) -> Event {

@@ -1,0 +1,159 @@
+use super::*;
+
+/// A host under construction. It has `eth0` with 10.0.0.5/24.
+struct Host {
+    links: Vec<Link>,
+    addresses: Vec<Address>,
+    routes: Vec<Route>,
+    known: Vec<IpAddr>,
+    settings: AddressSettings,
+}
+
+impl Host {
+    fn new() -> Self {
+        let mut host = Self {
+            links: Vec::new(),
+            addresses: Vec::new(),
+            routes: Vec::new(),
+            known: vec![[10, 0, 0, 5].into()],
+            settings: AddressSettings::default(),
+        };
+        host.device("eth0", "", &["10.0.0.5/24"]);
+        host
+    }
+
+    /// Adds a device with these addresses and their connected routes.
+    fn device(&mut self, name: &str, kind: &str, addresses: &[&str]) -> &mut Link {
+        let index = self.links.len() as u32 + 1;
+        self.links.push(Link {
+            index,
+            name: name.into(),
+            kind: kind.into(),
+            is_up: true,
+            controller: None,
+            leaves_namespace: kind == "veth",
+        });
+        for text in addresses {
+            self.addresses.push(Address {
+                interface: index,
+                address: text.parse().unwrap(),
+                flags: AddressHeaderFlags::empty(),
+                is_host_scope: false,
+            });
+            self.route(index, text, false);
+        }
+        self.links.last_mut().unwrap()
+    }
+
+    fn bridge(&mut self, address: &str, ports: &[&str]) -> u32 {
+        let index = self.device("br", "bridge", &[address]).index;
+        for kind in ports {
+            self.device("port", kind, &[]).controller = Some(index);
+        }
+        index
+    }
+
+    fn route(&mut self, interface: u32, destination: &str, has_gateway: bool) {
+        self.routes.push(Route {
+            interface,
+            destination: destination.parse::<IpNet>().unwrap().trunc(),
+            has_gateway,
+            is_main_table: true,
+        });
+    }
+
+    /// Checks what it reports besides eth0's address, and its private networks.
+    #[track_caller]
+    fn has(&self, reported: &[&str], private: &[&str]) {
+        let inventory = Inventory::new(self.links.clone(), self.addresses.clone(), &self.known);
+        let devices = inventory.routed_devices();
+        let mut routes = self.routes.clone();
+        routes.retain(|route| devices.contains(&route.interface));
+        let (report, found) = inventory.classify(&routes, &self.settings);
+        assert_eq!(report.addresses, [&["10.0.0.5/24"], reported].concat());
+        assert_eq!(report.interfaces.len(), report.addresses.len());
+        let found: Vec<_> = found.iter().map(ToString::to_string).collect();
+        assert_eq!(found, private);
+    }
+}
+
+#[test]
+fn devices_that_other_machines_reach_are_reported() {
+    let kinds = "vlan bond vrf ipvlan macvlan vxlan wireguard dummy tun";
+    for kind in kinds.split(' ') {
+        let mut host = Host::new();
+        host.device("x0", kind, &["10.1.0.1/32", "fd01::1/64"]);
+        host.has(&["10.1.0.1/32", "fd01::1/64"], &[]);
+    }
+}
+
+#[test]
+fn ports_decide_a_bridge_s_role() {
+    let has = |ports: &[&str], reported: &[&str], private: &[&str]| {
+        let mut host = Host::new();
+        host.bridge("172.17.0.1/16", ports);
+        host.has(reported, private);
+    };
+    has(&[], &[], &["172.17.0.0/16"]);
+    has(&["veth", "veth"], &[], &["172.17.0.0/16"]);
+    has(&["tun"], &[], &[]);
+    has(&["tun", "veth"], &[], &[]);
+    has(&["veth", "tun", ""], &["172.17.0.1/16"], &[]);
+}
+
+#[test]
+fn device_routes_to_containers_are_private_and_gateway_routes_are_not() {
+    let mut host = Host::new();
+    let veth = host.device("cali1", "veth", &[]).index;
+    host.route(veth, "10.244.1.7/32", false);
+    host.route(veth, "fe80::/64", false);
+    host.route(veth, "128.0.0.0/1", false);
+    host.route(veth, "192.168.0.0/16", true);
+    host.has(&[], &["10.244.1.7/32"]);
+}
+
+#[test]
+fn join_address_or_default_route_makes_a_device_reported() {
+    let mut host = Host::new();
+    let veth = host.device("eth1", "veth", &["10.2.0.2/24"]).index;
+    host.has(&[], &["10.2.0.0/24"]);
+    host.known.push([10, 2, 0, 2].into());
+    host.has(&["10.2.0.2/24"], &[]);
+    host.known.pop();
+    host.route(veth, "0.0.0.0/0", true);
+    host.has(&["10.2.0.2/24"], &[]);
+}
+
+#[test]
+fn service_addresses_are_private_except_the_node_s_own() {
+    let mut host = Host::new();
+    let addresses = ["10.96.0.1/32", "10.0.0.5/32"];
+    host.device("kube-ipvs0", "dummy", &addresses).is_up = false;
+    host.has(&[], &["10.96.0.1/32"]);
+    host.settings.private_networks = vec!["10.96.0.0/12".parse().unwrap()];
+    host.device("lo", "", &["10.96.0.9/32"]);
+    host.has(&[], &["10.96.0.0/12"]);
+}
+
+#[test]
+fn excluded_and_down_devices_and_the_tunnel_are_not_reported() {
+    let mut host = Host::new();
+    host.device("tailscale0", "tun", &["100.64.0.1/32"]);
+    host.device("eth1", "", &["10.1.0.1/24"]).is_up = false;
+    host.device("dsi0", "wireguard", &["10.2.0.1/32"]);
+    host.has(&["100.64.0.1/32"], &[]);
+    host.settings.exclude_interfaces = vec!["tailscale".into()];
+    host.has(&["100.64.0.1/32"], &[]);
+    host.settings.exclude_interfaces = vec!["tail*".into()];
+    host.has(&[], &[]);
+}
+
+#[test]
+fn temporary_addresses_come_last() {
+    let mut host = Host::new();
+    host.device("eth1", "", &["fd01::1/64", "fd01::2/64", "fd01::3/64"]);
+    host.addresses[1].flags = AddressHeaderFlags::Secondary | AddressHeaderFlags::Deprecated;
+    host.addresses[2].flags = AddressHeaderFlags::Secondary;
+    host.addresses[3].flags = AddressHeaderFlags::Deprecated;
+    host.has(&["fd01::3/64", "fd01::2/64", "fd01::1/64"], &[]);
+}
