@@ -31,6 +31,13 @@ impl Form {
     pub const WHOLE: Self = Self { form: "whole" };
 }
 
+/// The state of a path between two nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct PathState {
+    /// `direct`, `tunnelled`, `failed` or `pending`.
+    pub state: &'static str,
+}
+
 /// A server's counters.
 #[derive(Debug, Default)]
 pub struct Metrics {
@@ -76,6 +83,12 @@ pub struct Metrics {
     pub audit_dropped_by_managers: Counter,
     /// Attempts to write audit events that failed; each is made again until it succeeds.
     pub audit_write_failures: Counter,
+    /// Addresses and routed networks that nodes report and are refused.
+    pub addresses_refused: Gauge,
+    /// Paths from the connected nodes to their peers, by state.
+    pub paths: Family<PathState, Gauge>,
+    /// Connected nodes that cannot set up their tunnel.
+    pub tunnel_errors: Gauge,
 }
 
 impl Metrics {
@@ -188,6 +201,21 @@ impl Metrics {
             "audit_write_failures",
             "Failed writes of audit events; each is retried until it succeeds",
             metrics.audit_write_failures.clone(),
+        );
+        registry.register(
+            "addresses_refused",
+            "Addresses and routed networks that nodes report and may not take",
+            metrics.addresses_refused.clone(),
+        );
+        registry.register(
+            "paths",
+            "Paths from the connected nodes to their peers, by `state`: direct, tunnelled, failed or pending",
+            metrics.paths.clone(),
+        );
+        registry.register(
+            "tunnel_errors",
+            "Connected nodes that cannot set up their tunnel",
+            metrics.tunnel_errors.clone(),
         );
         (metrics, registry)
     }

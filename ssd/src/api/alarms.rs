@@ -1,18 +1,23 @@
-//! Alarms that the server raises itself, when a client has a node's token or key but is not that node.
+//! Alarms that the server raises itself, when a client has a node's token or key but is not that node, and when a
+//! node reports an address that it may not take.
 //!
 //! Only a client that has presented one of them causes an alarm, and each kind is rate-limited, so an unauthenticated
 //! peer cannot fill the audit log.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use dsi_api::v1::AuditEvent;
+use ipnet::IpNet;
 use parking_lot::Mutex;
 
+use super::addresses;
 use crate::audit::Audit;
 use crate::clock::Clock;
 use crate::distribution::context::Context;
-use crate::state::SnId;
+use crate::state::network::{Refusal, text};
+use crate::state::{SnId, State};
 
 /// The same is told of one node so often.
 const PAUSE: Duration = Duration::from_secs(10 * 60);
@@ -36,6 +41,39 @@ impl Alarms {
             clock: context.clock.clone(),
             lately: Mutex::default(),
         }
+    }
+
+    /// Reports that a node has tried to take an address or network. Reports are rate-limited, so these need no limit.
+    pub fn refuse_address(&self, state: &State, snid: SnId, net: IpNet, refusal: Refusal) {
+        static SERIAL: AtomicU32 = AtomicU32::new(0);
+        let Some(node) = state.nodes().get(&snid) else {
+            return;
+        };
+        let address = text(net);
+        let why = addresses::reason(state, node, net, refusal);
+        tracing::error!(node = node.name, snid, address, "refused an address: {why}");
+        let (reason, tsnid) = match refusal {
+            Refusal::Taken(owner) => ("address-taken", owner),
+            Refusal::Named(_) => ("address-in-rule", 0),
+            Refusal::NotAccepted | Refusal::Bound => ("address-not-accepted", 0),
+            Refusal::TooMany => ("address-limit", 0),
+        };
+        let time_unix_ns = self.clock.unix_ms().saturating_mul(1_000_000);
+        let serial = SERIAL.fetch_add(1, Ordering::Relaxed);
+        self.audit.note(AuditEvent {
+            id: format!("{snid}-address-{time_unix_ns:016x}-{serial}"),
+            node_snid: snid,
+            node_name: node.name.clone(),
+            time_unix_ns,
+            enforced: true,
+            reason: reason.to_owned(),
+            class: dsi_api::audit::ADDRESS.to_owned(),
+            permission: "claim".to_owned(),
+            ssnid: snid,
+            tsnid,
+            source_address: address,
+            ..AuditEvent::default()
+        });
     }
 
     /// Tells that somebody at `from` was refused who has come as this node.

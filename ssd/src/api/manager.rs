@@ -50,7 +50,7 @@ impl Manager for ManagerService {
         let outgoing = session::start(
             self.context.clone(),
             self.notices.clone(),
-            caller.snid,
+            (caller.snid, caller.from.parse().ok()),
             incoming,
         )
         .await?;

@@ -1,5 +1,6 @@
 //! The gRPC services. They translate requests into commands and queries, and are the only layer that knows both.
 
+mod addresses;
 pub mod admin;
 pub mod alarms;
 pub mod authz;

@@ -7,6 +7,7 @@ use crate::distribution::policy_check::PolicyError;
 use crate::error::StoreError;
 use crate::state::Rejection;
 use crate::state::administrators::AdministratorsRejection;
+use crate::state::network::NetworkRejection;
 use crate::state::servers::ServersRejection;
 use crate::store::ProposeError;
 
@@ -71,6 +72,23 @@ pub(super) fn status_of_rejection(rejection: &Rejection) -> Status {
             | AdministratorsRejection::TokenExpired { .. } => Status::unauthenticated(message),
             AdministratorsRejection::NoSuchAdministrator { .. } => Status::not_found(message),
             AdministratorsRejection::LastOfficer { .. } => Status::failed_precondition(message),
+        },
+        Rejection::Network(rejection) => match rejection {
+            NetworkRejection::Syntax(_)
+            | NetworkRejection::HostBits(_)
+            | NetworkRejection::Unusable(_)
+            | NetworkRejection::NotAnAddress(_)
+            | NetworkRejection::LabelOption(_)
+            | NetworkRejection::Ports { .. }
+            | NetworkRejection::TooManyForOldServers => Status::invalid_argument(message),
+            NetworkRejection::NotAccepted(_)
+            | NetworkRejection::NotFloating(_)
+            | NetworkRejection::NotOnNode { .. } => Status::not_found(message),
+            NetworkRejection::Taken { .. } => Status::already_exists(message),
+            NetworkRejection::NotEnabled
+            | NetworkRejection::StillReported { .. }
+            | NetworkRejection::LastAddress(_)
+            | NetworkRejection::TooMany(_) => Status::failed_precondition(message),
         },
         Rejection::NotAllowed(_)
         | Rejection::NotApproved { .. }

@@ -80,6 +80,7 @@ impl Server {
         let context = Context {
             changes: Arc::default(),
             turns: Arc::default(),
+            reports: Arc::default(),
             deliveries: Deliveries::new(shared.clone(), metrics.clone(), PATIENCE),
             store: shared,
             hub: ManagerRegistry::new(metrics.clone()),

@@ -6,8 +6,9 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::components::Components;
+use crate::api::alarms::Alarms;
 use crate::api::node_certificates;
-use crate::controllers::{key_rotation, leadership, rollback, server_certificate};
+use crate::controllers::{key_rotation, leadership, network, rollback, server_certificate};
 use crate::distribution::notices;
 use crate::metrics::Metrics;
 use crate::store::Store;
@@ -47,6 +48,18 @@ impl Components {
             let trials = || rollback::drive(driven.clone());
             leadership::while_leading(standing, trials).await;
         });
+        let driven = context.clone();
+        tasks.spawn(async move {
+            let alarms = Alarms::new(&driven);
+            let reports = || {
+                network::drive(driven.clone(), |state, snid, net, refusal| {
+                    alarms.refuse_address(state, snid, net, refusal);
+                })
+            };
+            leadership::while_leading(driven.store.standing(), reports).await;
+        });
+        let (shown, showing) = (context.clone(), metrics.clone());
+        tasks.spawn(async move { network::show(&shown, &showing).await });
         tasks.spawn(leadership::send_on(context.clone()));
         let (shown, showing) = (context.store.clone(), metrics.clone());
         tasks.spawn(async move { showing.show_policy(&*shown).await });

@@ -2,5 +2,6 @@
 
 pub mod key_rotation;
 pub mod leadership;
+pub mod network;
 pub mod rollback;
 pub mod server_certificate;

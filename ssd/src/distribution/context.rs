@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::delivery::Deliveries;
 use super::limits::ConcurrencyLimits;
+use super::network_reports::NetworkReports;
 use super::node_map::NodeMapHistory;
 use super::registry::ManagerRegistry;
 use crate::audit::Audit;
@@ -24,6 +25,8 @@ pub struct Context {
     pub deliveries: Deliveries,
     /// Who is connected.
     pub hub: ManagerRegistry,
+    /// What they report of their addresses and paths.
+    pub reports: Arc<NetworkReports>,
     /// How long nodes believe each other when they can reach no server; zero: for good.
     pub key_lease: Duration,
     /// The TCP ports that the nodes' perimeters leave open.

@@ -11,6 +11,9 @@ use crate::state::Node;
 /// Nodes that are named in one refusal. It travels in an HTTP/2 header.
 const MAX_NAMED: usize = 32;
 
+/// Where the nodes' image versions are shown.
+const FORMATS: &str = "image_format in `dsictl node list --json`";
+
 /// Why a policy's image version is refused.
 #[derive(Debug, PartialEq, Eq)]
 pub struct TooNew {
@@ -31,7 +34,7 @@ impl fmt::Display for TooNew {
                 f,
                 "; these nodes cannot enforce it: {}; upgrade their dsi and dsi-module packages and reboot them, or \
                  quarantine them with `dsictl node quarantine`",
-                listed(&self.old)
+                listed(&self.old, FORMATS)
             )?;
         }
         if !self.offline.is_empty() {
@@ -39,20 +42,19 @@ impl fmt::Display for TooNew {
                 f,
                 "; these nodes are offline and not known to support it: {}; wait for them, or use --force (a node that \
                  returns with an old module then keeps its current policy until it is upgraded)",
-                listed(&self.offline)
+                listed(&self.offline, FORMATS)
             )?;
         }
         Ok(())
     }
 }
 
-fn listed(names: &[String]) -> String {
+/// The first few names, and where to `see` the others.
+pub fn listed(names: &[String], see: &str) -> String {
     match names.split_at_checked(MAX_NAMED) {
-        Some((first, rest)) if !rest.is_empty() => format!(
-            "{} and {} more (see image_format in `dsictl node list --json`)",
-            first.join(", "),
-            rest.len()
-        ),
+        Some((first, rest)) if !rest.is_empty() => {
+            format!("{} and {} more (see {see})", first.join(", "), rest.len())
+        }
         _ => names.join(", "),
     }
 }

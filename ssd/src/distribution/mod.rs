@@ -7,6 +7,7 @@ pub(crate) mod format_check;
 mod heartbeats;
 pub mod label_keys;
 pub mod limits;
+pub(crate) mod network_reports;
 pub(crate) mod node_map;
 pub(crate) mod notices;
 pub mod policy_check;

@@ -7,6 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use dsi_api::v1;
+use dsi_engine::network::ENTRY_ADDRESSES;
+use ipnet::IpNet;
 use parking_lot::Mutex;
 use prost::Message as _;
 use prost::bytes::Bytes;
@@ -102,10 +104,11 @@ impl Known {
         let epochs = state.key_epochs();
         let nodes: BTreeMap<_, _> = state
             .admitted()
-            .map(|node| (node.snid, hash(node, epochs.active)))
+            .map(|node| (node.snid, hash(state, node, epochs.active)))
             .collect();
         let mut whole = Sha256::new();
         whole.update(epochs.active.to_le_bytes());
+        whole.update(settings(state).unwrap_or_default().encode_to_vec());
         for (snid, hash) in &nodes {
             whole.update(snid.to_le_bytes());
             whole.update(hash);
@@ -145,39 +148,60 @@ impl Known {
     }
 }
 
-/// What everybody is told of these nodes.
-fn encode<'a>(state: &State, nodes: impl Iterator<Item = &'a Node>) -> Bytes {
-    let nodes = nodes.map(|node| v1::Node {
+fn settings(state: &State) -> Option<v1::NetworkSettings> {
+    state.network().map(|network| network.settings.into())
+}
+
+/// A node's entry in the map.
+fn entry(state: &State, node: &Node) -> v1::Node {
+    let record = state.node_network(node);
+    // Older managers and modules reject an entry with more addresses.
+    let (first, rest) = node
+        .addresses
+        .split_at(node.addresses.len().min(ENTRY_ADDRESSES));
+    let networks = rest.iter().copied().map(IpNet::from);
+    let networks = networks.chain(record.routed.iter().copied());
+    let seen_from = record.seen_from(&node.addresses);
+    v1::Node {
         snid: node.snid,
         name: node.name.clone(),
-        addresses: node.addresses.iter().map(ToString::to_string).collect(),
+        addresses: first.iter().map(ToString::to_string).collect(),
+        networks: networks.map(|net| net.to_string()).collect(),
+        unlisted: record.unlisted.iter().map(ToString::to_string).collect(),
+        tunnel: record.tunnel.map(|tunnel| v1::Tunnel {
+            public_key: tunnel.public_key.to_vec(),
+            generation: tunnel.generation,
+            seen_from: seen_from.map(|from| from.to_string()).unwrap_or_default(),
+        }),
         ..v1::Node::default()
-    });
+    }
+}
+
+/// The map that every manager gets of these nodes.
+fn encode<'a>(state: &State, nodes: impl Iterator<Item = &'a Node>) -> Bytes {
     let map = v1::NodeMap {
         version: state.node_map_version(),
-        nodes: nodes.collect(),
+        nodes: nodes.map(|node| entry(state, node)).collect(),
+        network: settings(state),
         ..v1::NodeMap::default()
     };
     map.encode_to_vec().into()
 }
 
 /// Over all that anybody is told of a node, and of nothing else.
-fn hash(node: &Node, active: u32) -> [u8; 32] {
+fn hash(state: &State, node: &Node, active: u32) -> [u8; 32] {
     let mut hash = Sha256::new();
     let mut add = |bytes: &[u8]| {
         hash.update((bytes.len() as u64).to_le_bytes());
         hash.update(bytes);
     };
-    add(node.name.as_bytes());
+    add(&entry(state, node).encode_to_vec());
     add(node.phase.name().as_bytes());
     for (epoch, secret) in &node.secrets {
         add(&epoch.to_le_bytes());
         add(secret.as_bytes());
     }
     add(&[node.takes(active).into()]);
-    for address in &node.addresses {
-        add(address.to_string().as_bytes());
-    }
     hash.finalize().into()
 }
 

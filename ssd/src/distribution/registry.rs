@@ -290,10 +290,13 @@ impl ManagerRegistry {
             .chain(Some(live.report.error).filter(|error| !error.is_empty()))
             .collect();
         let certificate = node.certificate.as_ref();
+        let network = state.node_network(node);
         v1::Node {
             snid: node.snid,
             name: node.name.clone(),
             addresses: node.addresses.iter().map(ToString::to_string).collect(),
+            networks: network.routed.iter().map(ToString::to_string).collect(),
+            unlisted: network.unlisted.iter().map(ToString::to_string).collect(),
             connected: live.session.is_some(),
             policy_version: live.report.policy_version,
             mode: live.report.mode,
@@ -387,21 +390,23 @@ impl Drop for Session {
 
 /// A manager's process scan, within its bounds and with one printable line in each text.
 fn bounded(scan: &v1::ProcessScan) -> v1::ProcessScan {
-    let line = |text: &str, longest| -> String {
-        let tamed = tame(text).replace('\n', "\u{fffd}");
-        tamed.chars().take(longest).collect()
-    };
     let units = scan.units.iter().take(MAX_UNCONFINED_UNITS);
     let units = units.map(|unit| v1::UnconfinedUnit {
-        unit: line(&unit.unit, MAX_UNIT),
-        comm: line(&unit.comm, MAX_COMM),
+        unit: one_line(&unit.unit, MAX_UNIT),
+        comm: one_line(&unit.comm, MAX_COMM),
         ..*unit
     });
     v1::ProcessScan {
         units: units.collect(),
-        error: line(&scan.error, MAX_TEXT),
+        error: one_line(&scan.error, MAX_TEXT),
         ..*scan
     }
+}
+
+/// A manager's text as one printable line of at most this many characters.
+pub(super) fn one_line(text: &str, longest: usize) -> String {
+    let tamed = tame(text).replace('\n', "\u{fffd}");
+    tamed.chars().take(longest).collect()
 }
 
 /// Bounds a manager's text and takes out what could steer a terminal; line breaks stay.

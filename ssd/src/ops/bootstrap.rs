@@ -19,6 +19,7 @@ use uuid::Uuid;
 use crate::config;
 use crate::error::StoreError;
 use crate::state::Cluster;
+use crate::state::network::{Network, Transport};
 use crate::state::servers::Server;
 use crate::store::GroupStore;
 
@@ -98,6 +99,26 @@ pub fn init(
     new: &NewCluster<'_>,
     now: SystemTime,
 ) -> Result<ClusterFiles, InitError> {
+    init_with_transport(
+        server_directory,
+        profile_directory,
+        new,
+        Transport::Auto,
+        now,
+    )
+}
+
+/// Like [`init`], with a transport other than `auto`.
+///
+/// # Errors
+/// See [`InitError`].
+pub fn init_with_transport(
+    server_directory: &Path,
+    profile_directory: &Path,
+    new: &NewCluster<'_>,
+    transport: Transport,
+    now: SystemTime,
+) -> Result<ClusterFiles, InitError> {
     dsi_pki::check_name(new.name)?;
     dsi_pki::check_name(new.administrator)?;
     let first = new.servers.first().ok_or(InitError::NoServer)?;
@@ -137,7 +158,7 @@ pub fn init(
         address: first.clone(),
         arbiter: false,
     };
-    GroupStore::create(&store, &cluster, &founder)?;
+    GroupStore::create_with_network(&store, &cluster, &founder, &Network::new(transport))?;
 
     let profile = Profile {
         cluster: Description {

@@ -4,6 +4,7 @@ use dsi_bundle::signers::Signers;
 
 use super::administrators::Administrators;
 use super::journal::Line;
+use super::network::{Network, NodeNetwork};
 use super::servers::Servers;
 use super::{KeyEpochs, Node, Pending, PolicyRecord, SnId, State, Token};
 
@@ -52,6 +53,15 @@ pub enum Change {
     Roots(Vec<u8>),
     /// The journal has another entry.
     Journal(Line),
+    /// The network settings, accepted networks and floating addresses.
+    Network(Network),
+    /// A node's claims, networks and tunnel.
+    NodeNetwork {
+        /// The node.
+        snid: SnId,
+        /// None deletes the record.
+        record: Option<Box<NodeNetwork>>,
+    },
 }
 
 impl Change {
@@ -71,7 +81,9 @@ impl Change {
             | Self::DropNode { .. }
             | Self::KeyEpochs(_)
             | Self::Administrators(_)
-            | Self::Journal(_) => false,
+            | Self::Journal(_)
+            | Self::Network(_)
+            | Self::NodeNetwork { .. } => false,
         }
     }
 }
@@ -109,6 +121,13 @@ impl State {
             Change::Administrators(administrators) => self.administrators = administrators,
             Change::Roots(roots) => self.roots = roots,
             Change::Journal(line) => self.journal = line.head(),
+            Change::Network(network) => self.network = Some(network),
+            Change::NodeNetwork { snid, record } => {
+                match record {
+                    Some(record) => self.node_networks.insert(snid, *record),
+                    None => self.node_networks.remove(&snid),
+                };
+            }
         }
     }
 
@@ -116,7 +135,10 @@ impl State {
         if let Some(old) = self.nodes.remove(&snid) {
             self.names.remove(&old.name);
             for address in &old.addresses {
-                self.addresses.remove(address);
+                // It may have moved to another node earlier in the same command.
+                if self.addresses.get(address) == Some(&snid) {
+                    self.addresses.remove(address);
+                }
             }
         }
     }

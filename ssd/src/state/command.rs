@@ -7,6 +7,7 @@ use std::net::IpAddr;
 
 use dsi_api::v1::SignerChange;
 use dsi_engine::Phase;
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -15,6 +16,7 @@ use super::approval::Newcomer;
 use super::certificates::Certificate;
 use super::demands::Demands;
 use super::journal::{Act, shortened};
+use super::network::{NetworkCommand, Refusal};
 use super::nodes::phase;
 use super::quarantine::Quarantine;
 use super::roles::Role;
@@ -203,6 +205,8 @@ pub enum Command {
         /// Why he may not.
         why: String,
     },
+    /// Changes the network settings, or nodes' addresses and tunnel keys.
+    Network(NetworkCommand),
 }
 
 /// The result of an accepted command.
@@ -267,6 +271,13 @@ pub enum Outcome {
     PolicyTakenBack {
         /// Its version.
         way_back: u64,
+    },
+    /// The network state is changed.
+    NetworkChanged {
+        /// The first node map that has the change.
+        node_map_version: u64,
+        /// The claims that are refused now and were not before.
+        refused: Vec<(SnId, IpNet, Refusal)>,
     },
 }
 

@@ -53,15 +53,17 @@ impl State {
             } => {
                 let secrets = [secret, next_secret];
                 let known = (*snid, *certificate);
-                self.join(name, hash, known, addresses, secrets, *now_unix_ms)
+                let joined = self.join(name, hash, known, addresses, secrets, *now_unix_ms)?;
+                Ok(self.with_network_changes(joined))
             }
             Command::UseCertificate { snid, certificate } => {
                 self.use_certificate(*snid, certificate)
             }
             Command::SetTokenSnId { name, snid } => self.set_token_snid(name, *snid),
-            Command::RemoveNode { name } => self.remove_node(name),
+            Command::RemoveNode { name } => Ok(self.with_network_changes(self.remove_node(name)?)),
             Command::SetQuarantine { name, quarantine } => {
-                self.set_quarantine(name, quarantine.as_ref())
+                let set = self.set_quarantine(name, quarantine.as_ref())?;
+                Ok(self.with_network_changes(set))
             }
             Command::SetPhase { phase, names } => self.set_phase(*phase, names),
             Command::RotateKeys { secrets, force } => self.rotate_keys(secrets, *force),
@@ -115,6 +117,7 @@ impl State {
                 changes.push(Change::Journal(self.journal.next(act, None)));
                 Ok((outcome, changes))
             }
+            Command::Network(command) => self.decide_network(command),
             Command::Nothing => Ok((Outcome::Noted, Vec::new())),
             Command::Refused { act, why } => {
                 let line = self.journal.next(act, Some(why));

@@ -14,6 +14,7 @@ mod decide;
 pub mod demands;
 pub mod journal;
 mod keys;
+pub mod network;
 mod nodes;
 mod policies;
 pub mod quarantine;
@@ -44,6 +45,7 @@ use uuid::Uuid;
 
 use administrators::Administrators;
 use journal::Head;
+use network::{Network, NodeNetwork};
 use servers::Servers;
 
 /// The identity of the cluster.
@@ -61,7 +63,8 @@ pub struct Cluster {
 ///
 /// # Invariants
 ///
-/// Every node's and token's id is in `used_snids`; no two nodes share an id, a name or an address; versions in
+/// Every node's and token's id is in `used_snids`; no two nodes share an id, a name or an address, or overlap in
+/// a routed network; versions in
 /// `policies` are of this cluster; a policy that waits for its confirmation is in `policies`, its way back is the highest
 /// version there, and nothing is between the two.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,6 +84,8 @@ pub struct State {
     roots: Vec<u8>,
     journal: Head,
     node_map_version: u64,
+    network: Option<Network>,
+    node_networks: BTreeMap<SnId, NodeNetwork>,
 }
 
 impl State {
@@ -102,6 +107,8 @@ impl State {
             roots: Vec::new(),
             journal: Head::default(),
             node_map_version: 0,
+            network: None,
+            node_networks: BTreeMap::new(),
         }
     }
 

@@ -8,11 +8,15 @@ use serde::{Deserialize, Serialize};
 
 use super::certificates::Certificate;
 use super::demands::Demands;
+use super::network::{NetworkRejection, is_usable};
 use super::quarantine::Quarantine;
 use super::{Change, NodeSecret, Outcome, Rejection, SnId, State};
 
 /// Addresses that one node may have.
-pub const MAX_ADDRESSES: usize = 16;
+pub const MAX_ADDRESSES: usize = dsi_engine::network::MAX_NETWORKS;
+
+/// The same until every server supports the network state. Older servers reject a join with more.
+pub(super) const MAX_ADDRESSES_OF_OLD_SERVERS: usize = 16;
 
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -232,24 +236,14 @@ impl State {
                 count: unique.len(),
             });
         }
+        if self.network.is_none() && unique.len() > MAX_ADDRESSES_OF_OLD_SERVERS {
+            return Err(NetworkRejection::TooManyForOldServers.into());
+        }
         for &address in &unique {
-            // A link-local address may be another node's on another link.
-            let no_host = match address {
-                IpAddr::V4(v4) => v4.octets()[0] == 0 || v4.octets()[0] >= 224,
-                IpAddr::V6(v6) => v6.is_unicast_link_local(),
-            };
-            if address.is_unspecified()
-                || address.is_multicast()
-                || address.is_loopback()
-                || no_host
-            {
+            if !is_usable(address.into()) {
                 return Err(Rejection::AddressUnusable { address });
             }
-            if let Some(owner) = self
-                .addresses
-                .get(&address)
-                .and_then(|snid| self.nodes.get(snid))
-            {
+            if let Some(owner) = self.owners(address.into()).next() {
                 return Err(Rejection::AddressTaken {
                     address,
                     owner: owner.name.clone(),

@@ -6,6 +6,7 @@ use dsi_bundle::signers::SignersError;
 use uuid::Uuid;
 
 use super::administrators::{AdministratorsRejection, NotAllowed};
+use super::network::NetworkRejection;
 use super::servers::ServersRejection;
 use super::{MAX_ADDRESSES, MAX_SNID, SnId};
 
@@ -293,6 +294,9 @@ pub enum Rejection {
     /// What is wished of the administrators cannot be.
     #[error(transparent)]
     Administrators(AdministratorsRejection),
+    /// The network cannot be changed like this.
+    #[error(transparent)]
+    Network(#[from] NetworkRejection),
     /// Who wishes it may not.
     #[error(transparent)]
     NotAllowed(NotAllowed),

@@ -170,6 +170,11 @@ pub trait Store: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Whether every server supports [`Command::Network`]. Only the leader knows.
+    fn all_take_network(&self) -> bool {
+        true
+    }
+
     /// The whole state as it is now, in pieces, for a backup.
     fn copy(&self) -> mpsc::Receiver<Result<Vec<u8>, StoreError>> {
         mpsc::channel(1).1

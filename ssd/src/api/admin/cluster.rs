@@ -46,8 +46,8 @@ impl AdminService {
             next_key_epoch: state.key_epochs().next.unwrap_or(0),
             highest_policy_version: state.highest_policy(),
             pending,
-            network: None,
-            node_networks: Vec::new(),
+            network: state.network().map(|network| network.settings.into()),
+            node_networks: self.node_networks(&state),
             journal_head: state.journal().to_string(),
             fail_safe_ports: self
                 .fail_safe_ports

@@ -29,13 +29,26 @@ impl AdminService {
         T: Send + 'static,
         F: Future<Output = ()> + Send + 'static,
     {
+        self.stream(format!("{what} has been stored"), report)
+    }
+
+    /// Streams what `report` sends. If the server stops first, the client gets `advice` with the error.
+    pub(super) fn stream<T, F>(
+        &self,
+        advice: String,
+        report: impl FnOnce(Context, mpsc::Sender<Result<T, Status>>) -> F,
+    ) -> Response<ResponseStream<T>>
+    where
+        T: Send + 'static,
+        F: Future<Output = ()> + Send + 'static,
+    {
         let (answers, answered) = mpsc::channel(16);
         let shutdown = self.shutdown.clone();
         let reported = report(self.context.clone(), answers.clone());
         tokio::spawn(async move {
             tokio::select! {
                 () = shutdown.cancelled() => {
-                    let stops = format!("the server is shutting down; {what} has been stored");
+                    let stops = format!("the server is shutting down; {advice}");
                     // Whoever waits may be gone already.
                     let _ = answers.send(Err(Status::unavailable(stops))).await;
                 }

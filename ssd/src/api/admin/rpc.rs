@@ -238,34 +238,34 @@ impl Admin for AdminService {
         &self,
         _: Request<v1::GetNetworkRequest>,
     ) -> Result<Response<v1::GetNetworkResponse>, Status> {
-        Err(Status::unimplemented("get_network"))
+        self.handle_get_network()
     }
 
     async fn change_network(
         &self,
-        _: Request<v1::ChangeNetworkRequest>,
+        request: Request<v1::ChangeNetworkRequest>,
     ) -> Result<Response<Self::ChangeNetworkStream>, Status> {
-        Err(Status::unimplemented("change_network"))
+        self.handle_change_network(request).await
     }
 
     async fn list_addresses(
         &self,
-        _: Request<v1::ListAddressesRequest>,
+        request: Request<v1::ListAddressesRequest>,
     ) -> Result<Response<v1::ListAddressesResponse>, Status> {
-        Err(Status::unimplemented("list_addresses"))
+        self.handle_list_addresses(request.get_ref())
     }
 
     async fn change_addresses(
         &self,
-        _: Request<v1::ChangeAddressesRequest>,
+        request: Request<v1::ChangeAddressesRequest>,
     ) -> Result<Response<Self::ChangeAddressesStream>, Status> {
-        Err(Status::unimplemented("change_addresses"))
+        self.handle_change_addresses(request).await
     }
 
     async fn check_paths(
         &self,
-        _: Request<v1::CheckPathsRequest>,
+        request: Request<v1::CheckPathsRequest>,
     ) -> Result<Response<Self::CheckPathsStream>, Status> {
-        Err(Status::unimplemented("check_paths"))
+        self.handle_check_paths(request.get_ref())
     }
 }

@@ -48,7 +48,7 @@ impl EnrolmentService {
             name,
             csr_der,
             address,
-            takes_network: _,
+            takes_network,
         } = request;
         dsi_pki::check_name(&name).map_err(invalid)?;
         let address: ServerAddress = address.parse().map_err(invalid)?;
@@ -63,6 +63,12 @@ impl EnrolmentService {
             let arbiter = state.servers().check_token(&name, &hash, now_unix_ms);
             (arbiter.map_err(refused)?, state.cluster().clone())
         };
+        if !arbiter && !takes_network && self.store.state().network().is_some() {
+            return Err(Status::failed_precondition(
+                "this server's release cannot read the cluster's network settings; upgrade its dsi package and join \
+                 again with the same token",
+            ));
+        }
         let name_in_role = name.clone();
         let identity = Identity {
             cluster: cluster.uuid,

@@ -1,4 +1,4 @@
-//! Handles a manager's messages: its status, its audit events, and deltas that it could not use.
+//! Handles a manager's messages: its status, its audit events, its network reports, and deltas that it could not use.
 
 use dsi_api::v1::{self, FromManager, from_manager, to_manager};
 use dsi_api::{AUDIT_BATCH, AUDIT_WINDOW};
@@ -7,13 +7,14 @@ use tonic::{Code, Status, Streaming};
 
 use crate::distribution::context::Context;
 use crate::distribution::encode::Encoded;
+use crate::distribution::network_reports::Reporter;
 use crate::distribution::registry::Session;
 use crate::state::{Command, SnId};
 
 /// Until the stream ends, or the manager breaks the protocol: then the word under which that is counted, and what it is told.
 pub(super) async fn receive(
     context: &Context,
-    session: &Session,
+    (session, reporter): (&Session, &Reporter),
     snid: SnId,
     name: &str,
     incoming: &mut Streaming<FromManager>,
@@ -61,7 +62,21 @@ pub(super) async fn receive(
                     missed.send_replace(version);
                 }
                 from_manager::Body::Heartbeat(_) => context.hub.count_heartbeat(),
-                from_manager::Body::Addresses(_) | from_manager::Body::Transport(_) => {}
+                from_manager::Body::Addresses(report) => {
+                    if !reporter.addresses(&report) {
+                        context.hub.count_bad_input("address-report");
+                        tracing::warn!(
+                            node = name,
+                            snid,
+                            "ignored malformed or excess entries of an address report"
+                        );
+                    }
+                }
+                from_manager::Body::Transport(report) => {
+                    if !reporter.transport(report) {
+                        context.hub.count_bad_input("tunnel-key");
+                    }
+                }
                 from_manager::Body::Hello(_) => {
                     return Err((
                         "protocol",

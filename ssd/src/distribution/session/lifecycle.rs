@@ -1,5 +1,6 @@
 //! Opens a manager's session, runs its tasks, and ends it.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use dsi_api::AUDIT_WINDOW;
@@ -8,14 +9,14 @@ use tokio::sync::{mpsc, watch};
 use tonic::{Status, Streaming};
 
 use super::inbound::{audited, receive};
-use super::outbound::send;
+use super::outbound::{send, send_checks};
 use super::progress::SentState;
 use crate::distribution::context::Context;
 use crate::distribution::encode::Encoded;
 use crate::distribution::heartbeats;
 use crate::distribution::notices::{self, Notices};
 use crate::distribution::registry::ManagerReport;
-use crate::state::{MAX_ADDRESSES, Node, SnId};
+use crate::state::{Node, SnId};
 
 /// How long a manager may take for its first message.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,12 +31,11 @@ const PROTOCOLS: std::ops::RangeInclusive<u32> = 2..=dsi_api::PROTOCOL;
 pub async fn start(
     context: Context,
     notices: Notices,
-    snid: SnId,
+    (snid, from): (SnId, Option<IpAddr>),
     mut incoming: Streaming<FromManager>,
 ) -> Result<mpsc::Receiver<Result<Encoded, Status>>, Status> {
     let name = member(&context, snid)?;
     let hello = read_hello(&context, &mut incoming).await?;
-    tell_of_other_addresses(&context, snid, &hello);
     let session = context.hub.connect(snid, &hello, context.clock.unix_ms());
     // It may have been expelled since; whoever expels it from here on ends the session.
     member(&context, snid)?;
@@ -68,6 +68,7 @@ pub async fn start(
     let sent = SentState::from_hello(&hello);
     let answers_heartbeats = hello.answers_heartbeats;
     let (missed, misses) = watch::channel(0);
+    let (reporter, checks) = context.reports.connect(snid, from);
     let (audit, batches) = mpsc::channel(AUDIT_WINDOW);
     tokio::spawn(async move {
         tokio::select! {
@@ -77,7 +78,7 @@ pub async fn start(
                 // The manager is told, if it still reads.
                 let _ = outgoing.try_send(Err(farewell(&context, snid)));
             }
-            received = receive(&context, &session, snid, &name, &mut incoming, audit, missed) => {
+            received = receive(&context, (&session, &reporter), snid, &name, &mut incoming, audit, missed) => {
                 if let Err((cause, status)) = received {
                     context.hub.count_bad_input(cause);
                     tracing::warn!(node = name, snid, why = status.message(), "closing the manager's stream");
@@ -86,6 +87,7 @@ pub async fn start(
             }
             () = audited(&context, snid, &name, batches, &outgoing) => {}
             () = send(&context, snid, sent, misses, &outgoing) => {}
+            () = send_checks(checks, &outgoing) => {}
             () = notices::send(notices, &outgoing) => {}
             () = heartbeats::send(context.turns.began, snid, &outgoing), if answers_heartbeats => {}
         }
@@ -138,22 +140,6 @@ pub fn member(context: &Context, snid: SnId) -> Result<String, Status> {
         None => format!("node {snid} is not a member of this cluster"),
     };
     Err(Status::permission_denied(denied))
-}
-
-/// An address is what others know a node by; a node cannot change it by saying so.
-fn tell_of_other_addresses(context: &Context, snid: SnId, hello: &v1::Hello) {
-    let state = context.store.state();
-    if let Some(node) = state.nodes().get(&snid) {
-        let told: Vec<_> = hello
-            .addresses
-            .iter()
-            .filter_map(|text| text.parse().ok())
-            .collect();
-        let other = |address: &&std::net::IpAddr| !node.addresses.contains(address);
-        for address in told.iter().filter(other).take(MAX_ADDRESSES) {
-            tracing::warn!(node = node.name, snid, %address, "node reported an address that it did not join with");
-        }
-    }
 }
 
 /// What a manager is told whose stream the server ends.

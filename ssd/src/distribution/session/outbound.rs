@@ -80,6 +80,21 @@ pub(super) async fn send(
     }
 }
 
+/// Sends the path checks that administrators request.
+pub(super) async fn send_checks(
+    mut checks: mpsc::Receiver<v1::PathCheck>,
+    outgoing: &mpsc::Sender<Result<Encoded, Status>>,
+) {
+    while let Some(check) = checks.recv().await {
+        let message = Encoded::message(to_manager::Body::PathCheck(check));
+        if outgoing.send(Ok(message)).await.is_err() {
+            return;
+        }
+    }
+    // A newer session has replaced this one, which ends with its farewell.
+    std::future::pending().await
+}
+
 /// Returns when something else is due to the manager than this policy, or when there is no delta for it from what the manager
 /// was sent last.
 async fn overtaken(

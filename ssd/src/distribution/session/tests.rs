@@ -209,6 +209,7 @@ impl OnItsWay {
         let context = Context {
             changes: Arc::default(),
             turns: Arc::default(),
+            reports: Arc::default(),
             store: store.clone(),
             deliveries: Deliveries::new(store.clone(), metrics.clone(), Duration::MAX),
             hub: ManagerRegistry::new(metrics.clone()),

@@ -13,6 +13,7 @@ use crate::state::journal::{self, Line};
 use crate::state::servers::Server;
 use crate::state::{Change, Command};
 use crate::store::log::types::{Answer, Entry, Proposal};
+use crate::store::schema::network::{CLUSTER_ROW, put_row};
 use crate::store::schema::records::{
     ADMINISTRATORS, KEY_EPOCHS, NODE_MAP_VERSION, PENDING, ROOTS, SERVERS, SIGNERS, record,
 };
@@ -214,6 +215,10 @@ pub(super) fn persist(
         Change::Roots(roots) => meta(ROOTS, json(roots))?,
         Change::Servers(servers) => meta(SERVERS, json(servers))?,
         Change::Administrators(administrators) => meta(ADMINISTRATORS, json(administrators))?,
+        Change::Network(network) => put_row(transaction, CLUSTER_ROW, Some(&json(network)))?,
+        Change::NodeNetwork { snid, record } => {
+            put_row(transaction, *snid, record.as_ref().map(json).as_deref())?;
+        }
         Change::Journal(Line { number, text }) => {
             let mut journal = transaction.open_table(JOURNAL)?;
             journal.insert(number, text.as_bytes())?;

@@ -11,6 +11,7 @@ use super::log::{lead_alone, put};
 use super::policies::PolicyPayload;
 use super::{Disk, begin, folder};
 use crate::error::StoreError;
+use crate::state::network::Network;
 use crate::state::servers::{FIRST_SERVER, Server, ServerId, Servers};
 use crate::state::{Change, Cluster};
 use crate::store::schema::records::{CLUSTER, NODE_MAP_VERSION, SERVERS};
@@ -23,6 +24,8 @@ use crate::store::snapshot::format::Received;
 pub enum InitialState<'a> {
     /// With the first server of a new cluster.
     Founder(&'a Server),
+    /// The same, and with network settings from the start.
+    FounderWithNetwork(&'a Server, &'a Network),
     /// With a server of this id, which the others will tell everything.
     Joined(ServerId),
     /// With an arbiter of this id.
@@ -75,6 +78,11 @@ impl Disk {
             transaction.open_table(LOG)?;
             match beginning {
                 InitialState::Founder(server) => found_group(&transaction, server)?,
+                InitialState::FounderWithNetwork(server, network) => {
+                    found_group(&transaction, server)?;
+                    let network = Change::Network((*network).clone());
+                    persist(&transaction, &network, &PolicyPayload::default())?;
+                }
                 InitialState::Joined(id) => put(&transaction, OWN, &id.to_le_bytes())?,
                 InitialState::Arbiter(id) => {
                     put(&transaction, OWN, &id.to_le_bytes())?;

@@ -7,6 +7,7 @@ use redb::{ReadTransaction, ReadableTable as _, TableDefinition};
 use crate::error::StoreError;
 use crate::state::State;
 use crate::state::journal::Line;
+use crate::store::schema::network;
 use crate::store::schema::records::{Damage, Records, record};
 use crate::store::schema::tables::{FORMAT, GROUP, JOURNAL, META, NODES, POLICIES, SNIDS, TOKENS};
 
@@ -43,6 +44,12 @@ impl<'a> Reader<'a> {
             for row in transaction.open_table(POLICIES)?.iter()? {
                 let (key, value) = row?;
                 records.policies.insert(key.value(), value.value().to_vec());
+            }
+            if let Some(table) = network::table(transaction)? {
+                for row in table.iter()? {
+                    let (key, value) = row?;
+                    records.network.insert(key.value(), value.value().to_vec());
+                }
             }
             if let Some((number, text)) = transaction.open_table(JOURNAL)?.last()? {
                 records.journal = Some(Line::kept(number.value(), text.value()));

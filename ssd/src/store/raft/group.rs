@@ -24,6 +24,7 @@ use super::storage::RaftStorage;
 use crate::config::HEARTBEAT;
 use crate::error::StoreError;
 use crate::state::journal::Line;
+use crate::state::network;
 use crate::state::servers::{Server, ServerId};
 use crate::state::{Cluster, Command, Outcome, State};
 use crate::store::disk::Disk;
@@ -97,6 +98,20 @@ impl GroupStore {
     /// Makes the store of a new cluster, which `first` leads alone. Its file is private and must not exist.
     pub fn create(path: &Path, cluster: &Cluster, first: &Server) -> Result<(), StoreError> {
         Disk::create(path, cluster, &InitialState::Founder(first))
+    }
+
+    /// Like [`Self::create`], with network settings. Without them, a cluster gets those of an upgraded one.
+    pub fn create_with_network(
+        path: &Path,
+        cluster: &Cluster,
+        first: &Server,
+        network: &network::Network,
+    ) -> Result<(), StoreError> {
+        Disk::create(
+            path,
+            cluster,
+            &InitialState::FounderWithNetwork(first, network),
+        )
     }
 
     /// Makes the store of a server that has joined. The others will tell it everything.
@@ -370,6 +385,20 @@ impl Store for GroupStore {
 
     fn servers(&self) -> Vec<ServerStatus> {
         self.server_status()
+    }
+
+    fn all_take_network(&self) -> bool {
+        // A removed server gets the log until it has left the Raft membership.
+        let group = self.raft.metrics().borrow().membership_config.clone();
+        let servers = self.servers();
+        let is_listed = |id: &ServerId| servers.iter().any(|it| it.id == *id);
+        // An arbiter cannot read entries. A server that is offline may return with another release.
+        let is_ready = |it: &ServerStatus| {
+            it.id == self.disk.own()
+                || it.server.arbiter
+                || !it.away && self.network.takes_network(it.id)
+        };
+        group.nodes().all(|(id, _)| is_listed(id)) && servers.iter().all(is_ready)
     }
 
     fn copy(&self) -> mpsc::Receiver<Result<Vec<u8>, StoreError>> {

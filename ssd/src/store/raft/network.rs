@@ -76,6 +76,8 @@ struct Contact {
     wants_state: bool,
     /// Its release can be sent policies as deltas, by its last answer.
     takes_deltas: bool,
+    /// Its release supports the network state, by its last answer.
+    takes_network: bool,
 }
 
 impl Network {
@@ -108,6 +110,12 @@ impl Network {
     pub fn takes_deltas(&self, id: ServerId) -> bool {
         let contacts = self.0.lock();
         contacts.servers.get(&id).is_some_and(|it| it.takes_deltas)
+    }
+
+    /// Whether a server has said that it supports the network state.
+    pub fn takes_network(&self, id: ServerId) -> bool {
+        let contacts = self.0.lock();
+        contacts.servers.get(&id).is_some_and(|it| it.takes_network)
     }
 
     /// An arbiter that has said that it wants the state, since this was asked last.
@@ -150,6 +158,7 @@ impl Network {
         let mut contacts = self.0.lock();
         let contact = contacts.servers.entry(id).or_default();
         contact.takes_deltas = answer.takes_deltas;
+        contact.takes_network = answer.takes_network;
         if let Some(append_response::Outcome::Done(done)) = answer.outcome {
             contact.wants_state = done.wants_state;
         }

@@ -13,7 +13,7 @@ pub(crate) fn put_delta(
     delta: &[u8],
 ) -> Result<(), redb::Error> {
     to.open_table(DELTAS)?.insert(version, delta)?;
-    tables::put_format(to, FORMAT_WITH_DELTAS)
+    tables::raise_format(to, FORMAT_WITH_DELTAS)
 }
 
 /// Whether any policy was ever stored as a delta.

@@ -7,6 +7,7 @@ use dsi_api::v1::SignerChange;
 use dsi_bundle::signers::Signers;
 use serde::de::DeserializeOwned;
 
+use super::network::CLUSTER_ROW;
 use crate::state::administrators::Administrators;
 use crate::state::journal::Line;
 use crate::state::servers::Servers;
@@ -42,6 +43,8 @@ pub struct Records {
     pub snids: BTreeSet<u32>,
     /// By version.
     pub policies: BTreeMap<u64, Vec<u8>>,
+    /// The cluster's, and the nodes' by SnID.
+    pub network: BTreeMap<u32, Vec<u8>>,
     /// Last entry.
     pub journal: Option<Line>,
 }
@@ -120,6 +123,15 @@ impl Records {
                 ));
             }
             changes.push(Change::PutPolicy(policy));
+        }
+        for (&snid, bytes) in &self.network {
+            changes.push(match snid {
+                CLUSTER_ROW => Change::Network(record("network", snid, bytes)?),
+                _ => Change::NodeNetwork {
+                    snid,
+                    record: Some(record("network", snid, bytes)?),
+                },
+            });
         }
         changes.extend(self.journal.clone().map(Change::Journal));
         changes.into_iter().for_each(|change| state.absorb(change));

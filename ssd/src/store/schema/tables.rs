@@ -1,6 +1,6 @@
 //! The database's tables, the keys of this server's own rows, and the format version.
 
-use redb::{TableDefinition, WriteTransaction};
+use redb::{ReadableTable as _, TableDefinition, WriteTransaction};
 use serde::Serialize;
 
 /// What there is one of: [`FORMAT`], and what [`crate::store::schema::records`] names.
@@ -21,6 +21,8 @@ pub const SOURCES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("polic
 pub const SIGNATURES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("policy-signatures");
 /// Beside these three or instead of them: what changes an earlier policy into it. The table is made with its first row.
 pub const DELTAS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("policy-deltas");
+/// The cluster's network under key 0, and the nodes' by SnID. The table is created with its first row.
+pub const NETWORK: TableDefinition<'_, u32, &[u8]> = TableDefinition::new("network");
 /// The beginning of what a command brings that has not come yet.
 pub const PARTS: TableDefinition<'_, u32, &[u8]> = TableDefinition::new("file-parts");
 /// What administrators did, by number: [`crate::state::journal`].
@@ -52,6 +54,9 @@ pub(crate) const FORMAT_VERSION: u32 = 2;
 /// The same with [`DELTAS`].
 pub(crate) const FORMAT_WITH_DELTAS: u32 = 3;
 
+/// The same with [`NETWORK`].
+pub(crate) const FORMAT_WITH_NETWORK: u32 = 4;
+
 pub(crate) fn open_state_tables(transaction: &WriteTransaction) -> Result<(), redb::Error> {
     transaction.open_table(META)?;
     transaction.open_table(NODES)?;
@@ -76,6 +81,7 @@ pub(crate) fn clear_state_tables(transaction: &WriteTransaction) -> Result<(), r
     transaction.delete_table(SOURCES)?;
     transaction.delete_table(SIGNATURES)?;
     transaction.delete_table(DELTAS)?;
+    transaction.delete_table(NETWORK)?;
     transaction.delete_table(PARTS)?;
     transaction.delete_table(JOURNAL)?;
     open_state_tables(transaction)
@@ -85,6 +91,19 @@ pub(crate) fn put_format(transaction: &WriteTransaction, format: u32) -> Result<
     let mut meta = transaction.open_table(META)?;
     meta.insert(FORMAT, json(&format).as_slice())?;
     Ok(())
+}
+
+/// Sets the format, unless the file has a newer one.
+pub(crate) fn raise_format(transaction: &WriteTransaction, format: u32) -> Result<(), redb::Error> {
+    let meta = transaction.open_table(META)?;
+    let current: Option<u32> = meta
+        .get(FORMAT)?
+        .and_then(|bytes| serde_json::from_slice(bytes.value()).ok());
+    drop(meta);
+    match current < Some(format) {
+        true => put_format(transaction, format),
+        false => Ok(()),
+    }
 }
 
 /// As records are kept.

@@ -11,12 +11,12 @@ use uuid::Uuid;
 use super::sealed::SealedSnapshot;
 use crate::state::State;
 use crate::state::journal::Line;
-use crate::store::schema::deltas;
 use crate::store::schema::records::{Damage, Records};
 use crate::store::schema::tables::{
-    DELTAS, FORMAT, IMAGES, JOURNAL, META, NODES, PARTS, POLICIES, SIGNATURES, SNIDS, SOURCES,
-    TOKENS,
+    DELTAS, FORMAT, IMAGES, JOURNAL, META, NETWORK, NODES, PARTS, POLICIES, SIGNATURES, SNIDS,
+    SOURCES, TOKENS,
 };
+use crate::store::schema::{deltas, network};
 
 /// Bytes that are sent to another server at once, but for a frame: openraft gives each message the time until the next sign of
 /// life, which is a second. So a line of 1 Mbit/s will do, however much there is to be sent.
@@ -121,6 +121,9 @@ impl StateSnapshot {
         if deltas::has_deltas(transaction)? {
             table!(11, DELTAS, long, same);
         }
+        if network::table(transaction)?.is_some() {
+            table!(12, NETWORK, short, same);
+        }
         write(&[&[0]])?;
         pieces.flush().map_err(redb::Error::Io)
     }
@@ -165,6 +168,7 @@ impl Received {
                     let delta = delta.ok_or(ImageError::Policy(version))?;
                     bases.insert(version, delta.base_version);
                 }
+                Row::Network(key, value) => drop(records.network.insert(key, value)),
                 Row::Part(..) => {}
                 // In their order, as they were sent: the last one stays.
                 Row::Entry(number, text) => records.journal = Some(Line::kept(number, &text)),
@@ -228,6 +232,7 @@ enum Row {
     Part(u32, Vec<u8>),
     Entry(u64, Vec<u8>),
     Delta(u64, Vec<u8>),
+    Network(u32, Vec<u8>),
 }
 
 impl<'a> Rows<'a> {
@@ -266,6 +271,7 @@ impl<'a> Rows<'a> {
             (9, _, Some(key), _) => Row::Part(key, value),
             (10, _, _, Ok(key)) => Row::Entry(key, value),
             (11, _, _, Ok(key)) => Row::Delta(key, value),
+            (12, _, Some(key), _) => Row::Network(key, value),
             _ => return Err(ImageError::Row(table)),
         };
         Ok(Some(row))
@@ -314,6 +320,7 @@ impl Row {
             Self::Part(key, value) => drop(to.open_table(PARTS)?.insert(key, &value[..])?),
             Self::Entry(key, value) => drop(to.open_table(JOURNAL)?.insert(key, &value[..])?),
             Self::Delta(key, value) => deltas::put_delta(to, *key, value)?,
+            Self::Network(key, value) => network::put_row(to, *key, Some(value))?,
         }
         Ok(())
     }

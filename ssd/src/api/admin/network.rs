@@ -1,0 +1,276 @@
+//! Shows and changes the network settings and the nodes' addresses.
+
+use std::net::IpAddr;
+
+use dsi_api::v1;
+use ipnet::IpNet;
+use tonic::{Request, Response, Status};
+
+use super::progress::{ResponseStream, having, report};
+use super::service::AdminService;
+use crate::api::addresses;
+use crate::api::authz::AdminAction;
+use crate::api::status::{invalid, status_of, status_of_rejection};
+use crate::distribution::format_check::listed;
+use crate::state::network::{
+    self, Network, NetworkCommand, NetworkEdit, NetworkRejection, Settings, SettingsEdit, Transport,
+};
+use crate::state::{Command, Node, Outcome, Rejection, State};
+
+/// Managers and modules that read this policy image version also support transports and other label options.
+const FORMAT_WITH_TRANSPORTS: u32 = 7;
+
+/// Entries in one list of a request.
+const MAX_ENTRIES: usize = 1024;
+
+/// Refused addresses of one node in the status.
+const MAX_REFUSED: usize = 8;
+
+fn rejected(rejection: NetworkRejection) -> Status {
+    status_of_rejection(&rejection.into())
+}
+
+/// The cluster's network, once every server supports it.
+pub(super) fn enabled(state: &State) -> Result<&Network, Status> {
+    let network = state.network();
+    network.ok_or_else(|| rejected(NetworkRejection::NotEnabled))
+}
+
+/// The member of this name.
+pub(super) fn member<'a>(state: &'a State, name: &str) -> Result<&'a Node, Status> {
+    state.node_named(name).ok_or_else(|| {
+        let name = name.to_owned();
+        status_of_rejection(&Rejection::NoSuchNode { name })
+    })
+}
+
+fn parse(texts: &[String]) -> Result<Vec<IpNet>, Status> {
+    if texts.len() > MAX_ENTRIES {
+        return Err(invalid(format!(
+            "more than {MAX_ENTRIES} addresses or networks; use several commands"
+        )));
+    }
+    let nets = texts.iter().map(|text| network::parse(text));
+    nets.collect::<Result<_, _>>().map_err(rejected)
+}
+
+impl AdminService {
+    pub(super) fn handle_get_network(&self) -> Result<Response<v1::GetNetworkResponse>, Status> {
+        let state = self.context.store.state();
+        let network = enabled(&state)?;
+        let floating = |address: &IpAddr| {
+            let owner = state.owners((*address).into()).next();
+            v1::FloatingAddress {
+                address: address.to_string(),
+                node: owner.map(|node| node.name.clone()).unwrap_or_default(),
+            }
+        };
+        Ok(Response::new(v1::GetNetworkResponse {
+            settings: Some(network.settings.into()),
+            accepted: network.accepted.iter().map(ToString::to_string).collect(),
+            floating: network.floating.iter().map(floating).collect(),
+        }))
+    }
+
+    pub(super) async fn handle_change_network(
+        &self,
+        request: Request<v1::ChangeNetworkRequest>,
+    ) -> Result<Response<ResponseStream<v1::NetworkProgress>>, Status> {
+        let (_, act) = AdminAction::of(&request)?;
+        let request = request.into_inner();
+        let transport = request.transport.map(v1::Transport::try_from).transpose();
+        let transport =
+            transport.map_err(|_| invalid("this server does not know the transport"))?;
+        let transport = transport.map(Transport::from);
+        let act = act
+            .saying(
+                "transport",
+                transport.map(|it| it.to_string()).unwrap_or_default(),
+            )
+            .saying("label_option", request.label_option())
+            .saying("tunnel_port", request.tunnel_port())
+            .saying("probe_port", request.probe_port())
+            .saying("force", request.force)
+            .saying("accept", request.accept.join(", "))
+            .saying("unaccept", request.unaccept.join(", "))
+            .saying("float", request.add_floating.join(", "))
+            .saying("unfloat", request.remove_floating.join(", "));
+        let edit = NetworkEdit {
+            settings: SettingsEdit {
+                transport,
+                label_option: request.label_option,
+                tunnel_port: request.tunnel_port,
+                probe_port: request.probe_port,
+            },
+            accept: parse(&request.accept)?,
+            unaccept: parse(&request.unaccept)?,
+            float: parse(&request.add_floating)?,
+            unfloat: parse(&request.remove_floating)?,
+        };
+        self.check_support(&edit.settings, request.force)?;
+        self.change_network_state(act, NetworkCommand::Edit(edit))
+            .await
+    }
+
+    pub(super) fn handle_list_addresses(
+        &self,
+        request: &v1::ListAddressesRequest,
+    ) -> Result<Response<v1::ListAddressesResponse>, Status> {
+        let state = self.context.store.state();
+        enabled(&state)?;
+        let addresses = addresses::all(&state, member(&state, &request.name)?);
+        Ok(Response::new(v1::ListAddressesResponse { addresses }))
+    }
+
+    pub(super) async fn handle_change_addresses(
+        &self,
+        request: Request<v1::ChangeAddressesRequest>,
+    ) -> Result<Response<ResponseStream<v1::NetworkProgress>>, Status> {
+        let (_, act) = AdminAction::of(&request)?;
+        let v1::ChangeAddressesRequest { name, add, remove } = request.into_inner();
+        let act = act
+            .saying("name", &name)
+            .saying("add", add.join(", "))
+            .saying("remove", remove.join(", "));
+        let snid = member(&self.context.store.state(), &name)?.snid;
+        let command = NetworkCommand::EditNode {
+            name,
+            add: parse(&add)?,
+            remove: parse(&remove)?,
+            offline: !self.context.hub.is_connected(snid),
+        };
+        self.change_network_state(act, command).await
+    }
+
+    async fn change_network_state(
+        &self,
+        act: AdminAction,
+        command: NetworkCommand,
+    ) -> Result<Response<ResponseStream<v1::NetworkProgress>>, Status> {
+        // An older server must not find the command in its log.
+        enabled(&self.context.store.state())?;
+        // From before it is stored, or a fast node's answer would be missed.
+        let changes = self.context.hub.changes();
+        let command = act.command(Command::Network(command));
+        let outcome = self.context.store.propose(command, None).await;
+        let outcome = outcome.map_err(|error| status_of(&error))?;
+        let Outcome::NetworkChanged {
+            node_map_version, ..
+        } = outcome
+        else {
+            return Err(Status::internal(format!(
+                "unexpected result from the store: {outcome:?}"
+            )));
+        };
+        tracing::info!(node_map_version, "network settings or addresses changed");
+        Ok(self.follow("the change", |context, answers| {
+            let how_far = move || {
+                let [done, waiting, away] = having(&context, node_map_version, |_| true);
+                v1::NetworkProgress {
+                    finished: waiting.is_empty(),
+                    done,
+                    waiting,
+                    away,
+                }
+            };
+            report(how_far, |progress| progress.finished, changes, answers)
+        }))
+    }
+
+    fn is_too_old(&self, node: &Node) -> bool {
+        let hub = &self.context.hub;
+        hub.is_connected(node.snid) && hub.image_format(node.snid) < Some(FORMAT_WITH_TRANSPORTS)
+    }
+
+    /// Refuses settings that would cut a node off, or leave its traffic outside the tunnel.
+    fn check_support(&self, edit: &SettingsEdit, force: bool) -> Result<(), Status> {
+        let transports = self.context.reports.transports();
+        let state = self.context.store.state();
+        let old = enabled(&state)?.settings;
+        let new = old.edited(edit).map_err(rejected)?;
+        let new_option = ![old.label_option, Settings::LABEL_OPTION].contains(&new.label_option);
+        let new_tunnel = new.transport == Transport::Wireguard && new.transport != old.transport;
+        let mut problems = Vec::new();
+        let mut check = |is_affected: &dyn Fn(&Node) -> bool, problem: &str, fix: &str| {
+            let nodes = state.admitted().filter(|node| is_affected(node));
+            let names: Vec<String> = nodes.map(|node| node.name.clone()).collect();
+            if !names.is_empty() {
+                let names = listed(&names, "`dsictl status`");
+                problems.push(format!("{problem}: {names}; {fix}"));
+            }
+        };
+        if new_option || new_tunnel && !force {
+            check(
+                &|node| self.is_too_old(node),
+                "these nodes are too old for the new settings",
+                "upgrade their dsi and dsi-module packages and reboot them, or quarantine them",
+            );
+        }
+        if new_tunnel && !force {
+            check(
+                &|node| {
+                    transports
+                        .get(&node.snid)
+                        .is_some_and(|it| !it.error.is_empty())
+                },
+                "these nodes cannot set up the tunnel",
+                "`dsictl status` shows why, and --force continues without them",
+            );
+        }
+        if (new_option || new_tunnel) && !force {
+            check(
+                &|node| !self.context.hub.is_connected(node.snid),
+                "these nodes are offline",
+                "wait for them, or use --force, which may cut them off until they reconnect",
+            );
+        }
+        match problems.is_empty() {
+            true => Ok(()),
+            false => Err(Status::failed_precondition(problems.join("; "))),
+        }
+    }
+
+    /// The nodes whose addresses, tunnel or paths need an administrator's attention.
+    pub(super) fn node_networks(&self, state: &State) -> Vec<v1::NodeNetworkStatus> {
+        let Some(Network { settings, .. }) = state.network() else {
+            return Vec::new();
+        };
+        let needs_new_nodes = settings.transport == Transport::Wireguard
+            || settings.label_option != Settings::LABEL_OPTION;
+        let mut transports = self.context.reports.transports();
+        let status = |node: &Node| {
+            let mut transport = transports.remove(&node.snid);
+            if let Some(report) = &mut transport
+                && let Some(error) = key_error(state, node, report.tunnel.take())
+            {
+                report.error = error;
+            }
+            if needs_new_nodes && self.is_too_old(node) {
+                "the node is too old for the cluster's transport or label option; upgrade its dsi and dsi-module \
+                 packages and reboot it"
+                    .clone_into(&mut transport.get_or_insert_default().error);
+            }
+            let is_notable = transport.as_ref().is_some_and(|report| {
+                report.failed > 0 || !report.paths.is_empty() || !report.error.is_empty()
+            });
+            let mut refused = addresses::refused(state, node);
+            refused.truncate(MAX_REFUSED);
+            (is_notable || !refused.is_empty()).then_some(v1::NodeNetworkStatus {
+                snid: node.snid,
+                refused,
+                transport,
+            })
+        };
+        state.admitted().filter_map(status).collect()
+    }
+}
+
+/// Why the tunnel key that a node reports is not in the node map.
+fn key_error(state: &State, node: &Node, reported: Option<v1::Tunnel>) -> Option<String> {
+    let key: [u8; 32] = reported?.public_key.try_into().ok()?;
+    let stored = state.node_network(node).tunnel;
+    if stored.is_some_and(|stored| stored.public_key == key) {
+        return None;
+    }
+    Some(state.key_refusal(node.snid, &key)?.to_string())
+}

@@ -1,0 +1,228 @@
+//! Stores the managers' address and tunnel reports, in batches. It also enables the network state of an upgraded cluster,
+//! and evaluates refused addresses again when the policy changes.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv6Addr};
+use std::time::Duration;
+
+use dsi_engine::image::{Image, ImageError, OutsideEntry};
+use dsi_engine::outside::{Address, MAX_PREFIX};
+use ipnet::IpNet;
+use tokio::time::sleep;
+
+use crate::distribution::context::Context;
+use crate::error::StoreError;
+use crate::metrics::{Metrics, PathState};
+use crate::state::network::{NetworkCommand, NodeReport, PrefixMap, Refusal};
+use crate::state::{Command, Outcome, SnId, State};
+use crate::store::ProposeError;
+
+/// Reports in one command. Each command can produce a new node map for every manager.
+const BATCH: usize = 256;
+
+/// The pause between two commands, in which reports accumulate.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// How often to try again what has to wait.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// Why reports were not stored.
+#[derive(Debug, thiserror::Error)]
+enum ReportError {
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("cannot read the active policy: {0}")]
+    Image(ImageError),
+}
+
+/// The networks that a policy names for `outside`.
+#[derive(Default)]
+struct OutsideRules {
+    version: u64,
+    networks: PrefixMap<()>,
+}
+
+impl OutsideRules {
+    /// Loads those of the active policy, unless they are loaded.
+    async fn refresh(&mut self, context: &Context) -> Result<(), ReportError> {
+        let version = context.store.state().newest_policy();
+        if version == self.version {
+            return Ok(());
+        }
+        let files = context.store.policy_files(version).await?;
+        let read = tokio::task::spawn_blocking(move || match files {
+            Some(files) => Ok(networks_of(&Image::validate(&files.image)?)),
+            None => Ok(PrefixMap::default()),
+        });
+        let networks = read.await.map_err(|_| StoreError::Stopped)?;
+        let networks = networks.map_err(ReportError::Image)?;
+        *self = Self { version, networks };
+        Ok(())
+    }
+
+    /// The narrowest network that overlaps each claim.
+    fn naming(&self, claims: impl Iterator<Item = IpNet>) -> BTreeMap<IpNet, IpNet> {
+        let narrowest = |claim| {
+            let rules = self.networks.overlapping(claim).map(|(rule, ())| rule);
+            Some((claim, rules.max_by_key(IpNet::prefix_len)?))
+        };
+        claims.filter_map(narrowest).collect()
+    }
+}
+
+fn networks_of(image: &Image<'_>) -> PrefixMap<()> {
+    let network = |entry: OutsideEntry| {
+        let Address(high, low) = entry.address;
+        let address = Ipv6Addr::from_bits(u128::from(high) << 64 | u128::from(low));
+        let address: IpAddr = address.to_canonical();
+        let unused = MAX_PREFIX - IpNet::from(address).max_prefix_len();
+        let net = IpNet::new(address, entry.prefix.checked_sub(unused)?).ok()?;
+        (net.prefix_len() > 0).then_some(net)
+    };
+    image.entries().filter_map(network).collect()
+}
+
+/// Runs as long as this server leads. `alarm` is called once for each refused attempt to take an address.
+pub async fn drive(context: Context, alarm: impl Fn(&State, SnId, IpNet, Refusal)) {
+    enable(&context).await;
+    let mut revisions = context.store.revisions();
+    let mut rules = OutsideRules::default();
+    loop {
+        revisions.mark_unchanged();
+        match store_reports(&context, &mut rules).await {
+            Ok(refused) => {
+                for (snid, net, refusal) in refused {
+                    alarm(&context.store.state(), snid, net, refusal);
+                }
+            }
+            Err(error) => {
+                tracing::error!(%error, "failed to store the nodes' addresses and tunnel keys; retrying");
+                sleep(RETRY).await;
+                continue;
+            }
+        }
+        sleep(PAUSE).await;
+        tokio::select! {
+            changed = revisions.changed() => if changed.is_err() { return },
+            () = context.reports.arrival() => {}
+            () = sleep(PAUSE), if context.reports.has_unstored() => {}
+        }
+    }
+}
+
+/// Returns when the network state exists. It is created once no server could receive what it cannot apply.
+async fn enable(context: &Context) {
+    while context.store.state().network().is_none() {
+        if context.store.all_take_network() {
+            let command = Command::Network(NetworkCommand::Enable);
+            match context.store.propose(command, None).await {
+                Ok(_) => {
+                    return tracing::info!("all servers support address reports and transports");
+                }
+                Err(error) => tracing::error!(%error, "failed to enable the network settings"),
+            }
+        }
+        sleep(RETRY).await;
+    }
+}
+
+/// Stores one batch, unless it changes nothing. Returns the new refusals.
+async fn store_reports(
+    context: &Context,
+    rules: &mut OutsideRules,
+) -> Result<Vec<(SnId, IpNet, Refusal)>, ReportError> {
+    let (serials, mut reports): (Vec<u64>, Vec<_>) = context.reports.due(BATCH).into_iter().unzip();
+    let serials: BTreeMap<SnId, u64> = reports.iter().map(|it| it.snid).zip(serials).collect();
+    let mut waiting = waiting_claims(&context.store.state());
+    if reports.is_empty() && waiting.is_empty() {
+        return Ok(Vec::new());
+    }
+    rules.refresh(context).await?;
+    for report in &mut reports {
+        let stored = waiting.remove(&report.snid).unwrap_or_default();
+        report.named = match &report.addresses {
+            Some(addresses) => rules.naming(addresses.iter().map(|it| it.net)),
+            None => rules.naming(stored.into_iter()),
+        };
+    }
+    let command = {
+        let state = context.store.state();
+        let outdated = waiting.into_iter().filter_map(|(snid, claims)| {
+            let named = rules.naming(claims.into_iter());
+            (state.node_networks().get(&snid)?.named != named).then(|| NodeReport {
+                snid,
+                named,
+                ..NodeReport::default()
+            })
+        });
+        reports.extend(outdated.take(BATCH));
+        if reports.is_empty() {
+            return Ok(Vec::new());
+        }
+        let command = Command::Network(NetworkCommand::Report {
+            reports,
+            now_unix_ms: context.clock.unix_ms(),
+        });
+        let (_, changes) = state.decide(&command).map_err(ProposeError::from)?;
+        (!changes.is_empty()).then_some(command)
+    };
+    let outcome = match command {
+        Some(command) => context.store.propose(command, None).await?,
+        None => Outcome::Noted,
+    };
+    for (snid, serial) in serials {
+        context.reports.stored(snid, serial);
+    }
+    Ok(match outcome {
+        Outcome::NetworkChanged { refused, .. } => refused,
+        _ => Vec::new(),
+    })
+}
+
+/// What nodes claim and do not have. Only this depends on the policy.
+fn waiting_claims(state: &State) -> BTreeMap<SnId, Vec<IpNet>> {
+    let waiting = state.admitted().filter_map(|node| {
+        let record = state.node_networks().get(&node.snid)?;
+        let claims = record.claims.iter().map(|claim| claim.net);
+        let claims: Vec<_> = claims
+            .filter(|net| !record.has(&node.addresses, *net))
+            .collect();
+        (!claims.is_empty()).then_some((node.snid, claims))
+    });
+    waiting.collect()
+}
+
+/// Keeps the gauges of addresses and paths current, as long as the server runs.
+pub async fn show(context: &Context, metrics: &Metrics) {
+    loop {
+        let refused = {
+            let state = context.store.state();
+            let records = state.node_networks().values();
+            records.map(|record| record.refused.len() as i64).sum()
+        };
+        metrics.addresses_refused.set(refused);
+        let (mut paths, mut errors) = ([0; 4], 0);
+        for report in context.reports.transports().values() {
+            let counts = [
+                report.direct,
+                report.tunnelled,
+                report.failed,
+                report.pending,
+            ];
+            for (sum, count) in paths.iter_mut().zip(counts) {
+                *sum += i64::from(count);
+            }
+            errors += i64::from(!report.error.is_empty());
+        }
+        for (state, count) in ["direct", "tunnelled", "failed", "pending"]
+            .into_iter()
+            .zip(paths)
+        {
+            metrics.paths.get_or_create(&PathState { state }).set(count);
+        }
+        metrics.tunnel_errors.set(errors);
+        sleep(5 * RETRY).await;
+    }
+}

@@ -1,0 +1,201 @@
+//! Decides which node gets each claimed address and network.
+//!
+//! All claims are evaluated again after every change, so a refused one succeeds as soon as its obstacle is gone. Every
+//! server must reach the same result: different rules need a new command.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use dsi_engine::network::{MAX_NETWORKS, MAX_UNLISTED};
+use ipnet::IpNet;
+
+use super::draft::{Draft, Member};
+use super::{Claim, Network, PrefixMap, Refusal, is_host};
+use crate::state::SnId;
+
+/// The order in which claims are served.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Held,
+    Floating(Reverse<u64>),
+    FloatingInQuarantine,
+    New(u64),
+}
+
+/// Who gets what.
+#[derive(Default)]
+struct Grants {
+    owners: PrefixMap<SnId>,
+    by_node: BTreeMap<SnId, Vec<IpNet>>,
+}
+
+impl Grants {
+    fn of(&self, snid: SnId) -> &[IpNet] {
+        self.by_node.get(&snid).map_or(&[], Vec::as_slice)
+    }
+
+    fn grant(&mut self, snid: SnId, net: IpNet) {
+        if !self.of(snid).contains(&net) {
+            self.owners.insert(net, snid);
+            self.by_node.entry(snid).or_default().push(net);
+        }
+    }
+
+    /// What another node has of `net`.
+    fn rival(&self, snid: SnId, net: IpNet) -> Option<(IpNet, SnId)> {
+        let mut overlapping = self.owners.overlapping(net);
+        overlapping.find(|(_, owner)| *owner != snid)
+    }
+}
+
+struct Rules<'a> {
+    network: &'a Network,
+    accepted: PrefixMap<()>,
+}
+
+impl Rules<'_> {
+    /// Why a node may not have a claim, whatever the other nodes have.
+    fn refusal(&self, member: &Member<'_>, claim: &Claim) -> Option<Refusal> {
+        if !claim.reported {
+            return None;
+        }
+        let accepted = self.accepted.covering(claim.net).next();
+        if let Some(&rule) = member.record.named.get(&claim.net)
+            && !member.has(claim.net)
+        {
+            // A rule for a whole accepted network does not single out the address, and must not block renumbering.
+            let is_general = match accepted {
+                Some((accepted, ())) => rule.contains(&accepted),
+                None => self.accepted.within(rule).next().is_some(),
+            };
+            if is_host(rule) || !is_general {
+                return Some(Refusal::Named(rule));
+            }
+        }
+        if member.record.bound {
+            return Some(Refusal::Bound);
+        }
+        accepted.is_none().then_some(Refusal::NotAccepted)
+    }
+
+    /// None if the claim is not served.
+    fn rank(&self, member: &Member<'_>, claim: &Claim) -> Option<Rank> {
+        let is_floating = self.network.is_floating(claim.net);
+        match (is_floating, member.has(claim.net), member.is_quarantined()) {
+            (_, false, true) => None,
+            (true, true, true) => Some(Rank::FloatingInQuarantine),
+            (true, _, false) => Some(Rank::Floating(Reverse(claim.serial))),
+            (false, true, _) => Some(Rank::Held),
+            (false, false, false) => Some(Rank::New(claim.serial)),
+        }
+    }
+
+    /// Serves all claims. The nodes in `keeping` keep their addresses, claimed or not.
+    fn grants(&self, members: &BTreeMap<SnId, Member<'_>>, keeping: &BTreeSet<SnId>) -> Grants {
+        let mut grants = Grants::default();
+        let mut queue = Vec::new();
+        for (&snid, member) in members {
+            for &net in &member.record.pinned {
+                grants.grant(snid, net);
+            }
+            if keeping.contains(&snid) {
+                let is_fixed = |address: &IpAddr| !self.network.floating.contains(address);
+                let has_fixed = member.addresses.iter().any(is_fixed);
+                let kept = member.addresses.iter();
+                for &address in kept.filter(|address| is_fixed(address) || !has_fixed) {
+                    grants.grant(snid, address.into());
+                }
+            }
+            for claim in member.open_claims() {
+                if self.refusal(member, claim).is_none() {
+                    queue.extend(self.rank(member, claim).map(|rank| (rank, snid, claim.net)));
+                }
+            }
+        }
+        // Stable, so that the claims of one report stay in its order.
+        queue.sort_by(|(one, ..), (other, ..)| one.cmp(other));
+        for (_, snid, net) in queue {
+            if grants.rival(snid, net).is_none() && grants.of(snid).len() < MAX_NETWORKS {
+                grants.grant(snid, net);
+            }
+        }
+        grants
+    }
+
+    /// Why a node does not get the rest of its claims.
+    fn refusals(&self, member: &Member<'_>, grants: &Grants) -> BTreeMap<IpNet, Refusal> {
+        let snid = member.node.snid;
+        let claims = member.open_claims();
+        let rest = claims.filter(|claim| !grants.of(snid).contains(&claim.net));
+        let refusal = |claim: &Claim| {
+            let own = self.refusal(member, claim);
+            match grants.rival(snid, claim.net) {
+                Some((net, _)) if net == claim.net && self.network.is_floating(net) => {
+                    own.filter(|refusal| matches!(refusal, Refusal::Named(_) | Refusal::Bound))
+                }
+                Some((_, owner)) => Some(Refusal::Taken(owner)),
+                None if member.is_quarantined() => own,
+                None => own.or(Some(Refusal::TooMany)),
+            }
+        };
+        rest.filter_map(|claim| Some((claim.net, refusal(claim)?)))
+            .collect()
+    }
+}
+
+impl Draft<'_> {
+    /// Gives every node what it may have of its claims, and records why it does not get the rest.
+    pub(super) fn assign(&mut self) {
+        let rules = Rules {
+            network: &self.network,
+            accepted: self.network.accepted.iter().copied().collect(),
+        };
+        let mut keeping = BTreeSet::new();
+        let grants = loop {
+            // A node never loses its last address.
+            let grants = rules.grants(&self.members, &keeping);
+            let is_bare = |snid: &SnId| !grants.of(*snid).iter().copied().any(is_host);
+            let before = keeping.len();
+            keeping.extend(self.members.keys().copied().filter(is_bare));
+            if keeping.len() == before {
+                break grants;
+            }
+        };
+        // The module's map has each address once.
+        let mut listed = BTreeSet::new();
+        for (&snid, member) in &mut self.members {
+            let refused = rules.refusals(member, &grants);
+            let unlisted = refused.iter().filter(|&(&net, refusal)| {
+                is_host(net)
+                    && !matches!(refusal, Refusal::Taken(_) | Refusal::Named(_))
+                    && grants.rival(snid, net).is_none()
+                    && !member.is_quarantined()
+                    && listed.insert(net)
+            });
+            let unlisted = unlisted.take(MAX_UNLISTED).map(|(net, _)| net.addr());
+            member.record.unlisted = unlisted.collect();
+            member.record.refused = refused;
+            take(member, grants.of(snid), rules.network);
+        }
+    }
+}
+
+/// Gives a node these addresses and networks. Its oldest addresses come first and its floating ones last, because old
+/// managers read only the first few.
+fn take(member: &mut Member<'_>, granted: &[IpNet], network: &Network) {
+    let (hosts, mut routed): (Vec<IpNet>, _) = granted.iter().partition(|net| is_host(**net));
+    let mut addresses: Vec<IpAddr> = hosts.iter().map(IpNet::addr).collect();
+    addresses.sort_by_key(|address| {
+        let place = member.addresses.iter().position(|old| old == address);
+        let is_floating = network.floating.contains(address);
+        (is_floating, place.unwrap_or(usize::MAX))
+    });
+    routed.sort_unstable();
+    member.addresses = addresses;
+    let record = &mut member.record;
+    record.routed = routed;
+    let is_claimed = |net: &IpNet| record.claims.iter().any(|claim| claim.net == *net);
+    let waits = |net: &IpNet| is_claimed(net) && !granted.contains(net);
+    record.named.retain(|net, _| waits(net));
+}

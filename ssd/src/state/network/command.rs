@@ -1,0 +1,262 @@
+//! The commands that change the network state, and why they are rejected.
+
+use dsi_engine::network::MAX_NETWORKS;
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use super::draft::{Draft, Member};
+use super::{Network, NodeReport, Transport, is_host, is_usable, text};
+use crate::state::nodes::MAX_ADDRESSES_OF_OLD_SERVERS;
+use crate::state::{Change, Outcome, Rejection, State};
+
+/// A request to change the network state.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NetworkCommand {
+    /// Creates the network state of an upgraded cluster, which keeps the direct transport. The leader proposes it only
+    /// when every server supports it.
+    Enable,
+    /// Records what managers have reported.
+    Report {
+        /// At most one for each node.
+        reports: Vec<NodeReport>,
+        /// Now.
+        now_unix_ms: i64,
+    },
+    /// Changes what applies to all nodes.
+    Edit(NetworkEdit),
+    /// Changes a node's addresses and routed networks.
+    EditNode {
+        /// Its name.
+        name: String,
+        /// What it gets regardless of its reports.
+        add: Vec<IpNet>,
+        /// What it loses.
+        remove: Vec<IpNet>,
+        /// Whether it is offline, so that its last report can be edited.
+        offline: bool,
+    },
+}
+
+/// New settings; none: unchanged.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SettingsEdit {
+    /// How labelled packets travel.
+    pub transport: Option<Transport>,
+    /// The IPv4 option number of labels.
+    pub label_option: Option<u32>,
+    /// The first of the tunnel's ports.
+    pub tunnel_port: Option<u32>,
+    /// The port for probes.
+    pub probe_port: Option<u32>,
+}
+
+/// An administrator's change of the [`Network`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NetworkEdit {
+    /// The settings.
+    pub settings: SettingsEdit,
+    /// Networks to accept.
+    pub accept: Vec<IpNet>,
+    /// Accepted networks to remove.
+    pub unaccept: Vec<IpNet>,
+    /// Addresses to declare floating.
+    pub float: Vec<IpNet>,
+    /// Addresses that no longer float.
+    pub unfloat: Vec<IpNet>,
+}
+
+/// Why a [`NetworkCommand`] is rejected.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NetworkRejection {
+    /// The network state does not exist yet.
+    #[error(
+        "network settings are not available until every server has been upgraded and is reachable; see `dsictl \
+         server list`"
+    )]
+    NotEnabled,
+    /// The servers would disagree about the join.
+    #[error(
+        "a node can have at most {MAX_ADDRESSES_OF_OLD_SERVERS} addresses until every server has been upgraded"
+    )]
+    TooManyForOldServers,
+    /// The text is not an address or network.
+    #[error("invalid address or network `{}`; write 192.0.2.7 or 192.0.2.0/24", .0.escape_debug())]
+    Syntax(String),
+    /// The text could mean the address or its network.
+    #[error("{0} has host bits set; write {address} for the address, or {network} for the network", address = .0.addr(), network = .0.trunc())]
+    HostBits(IpNet),
+    /// No node can have it.
+    #[error("a node cannot have {}: it must be unicast, and neither loopback, link-local nor wider than /8", text(*.0))]
+    Unusable(IpNet),
+    /// Only addresses float.
+    #[error("{0} is a network; only single addresses can float")]
+    NotAnAddress(IpNet),
+    /// Labels cannot use the option number.
+    #[error("invalid label option {0}: must be 153 to 255")]
+    LabelOption(u32),
+    /// The ports are out of range or overlap.
+    #[error(
+        "invalid tunnel port {tunnel_port} or probe port {probe_port}: the tunnel also uses the next port, and all \
+         three must differ and be 1 to 65535"
+    )]
+    Ports {
+        /// The tunnel's first port.
+        tunnel_port: u32,
+        /// The port for probes.
+        probe_port: u32,
+    },
+    /// It is not in the list of accepted networks.
+    #[error("{0} is not an accepted network; see `dsictl net show`")]
+    NotAccepted(IpNet),
+    /// It is not in the list of floating addresses.
+    #[error("{} is not a floating address; see `dsictl net show`", text(*.0))]
+    NotFloating(IpNet),
+    /// The node neither has nor claims it.
+    #[error("node `{name}` does not have {}; see `dsictl node address ls {name}`", text(*.net))]
+    NotOnNode {
+        /// The node.
+        name: String,
+        /// The address or network.
+        net: IpNet,
+    },
+    /// Another node has it.
+    #[error("{} overlaps an address or network of node `{owner}`; see `dsictl node address ls {owner}`", text(*.net))]
+    Taken {
+        /// The address or network.
+        net: IpNet,
+        /// The other node.
+        owner: String,
+    },
+    /// The node's next report would bring it back.
+    #[error(
+        "node `{name}` still reports {}; remove it on the node, or remove its network with `dsictl net unaccept`",
+        text(*.net)
+    )]
+    StillReported {
+        /// The node.
+        name: String,
+        /// The address or network.
+        net: IpNet,
+    },
+    /// The node would have no address.
+    #[error("node `{0}` would have no address left; add another one first")]
+    LastAddress(String),
+    /// The node would have too many.
+    #[error(
+        "node `{0}` would have more than {MAX_NETWORKS} addresses and networks; combine some into a network"
+    )]
+    TooMany(String),
+}
+
+impl State {
+    pub(in crate::state) fn decide_network(
+        &self,
+        command: &NetworkCommand,
+    ) -> Result<(Outcome, Vec<Change>), Rejection> {
+        let Some(mut draft) = Draft::of(self) else {
+            if *command != NetworkCommand::Enable {
+                return Err(NetworkRejection::NotEnabled.into());
+            }
+            let changes = vec![
+                Change::Network(Network::new(Transport::Direct)),
+                Change::NodeMapVersion(self.node_map_version + 1),
+            ];
+            return Ok((Outcome::Noted, changes));
+        };
+        match command {
+            NetworkCommand::Enable => return Ok((Outcome::Noted, Vec::new())),
+            NetworkCommand::Report {
+                reports,
+                now_unix_ms,
+            } => draft.record(reports, *now_unix_ms),
+            NetworkCommand::Edit(edit) => draft.network.edit(edit)?,
+            NetworkCommand::EditNode {
+                name,
+                add,
+                remove,
+                offline,
+            } => {
+                let snid = self.names.get(name);
+                let member = snid.and_then(|snid| draft.members.get_mut(snid));
+                let member = member.ok_or_else(|| Rejection::NoSuchNode { name: name.clone() })?;
+                for &net in remove {
+                    member.remove(net, *offline)?;
+                }
+                for &net in add {
+                    member.add(self, net)?;
+                }
+            }
+        }
+        draft.assign();
+        match draft.members.values().find(|it| it.addresses.is_empty()) {
+            Some(bare) => Err(NetworkRejection::LastAddress(bare.node.name.clone()).into()),
+            None => Ok(draft.finish()),
+        }
+    }
+}
+
+impl Network {
+    fn edit(&mut self, edit: &NetworkEdit) -> Result<(), NetworkRejection> {
+        self.settings = self.settings.edited(&edit.settings)?;
+        let unknown = edit.unaccept.iter().find(|it| !self.accepted.contains(it));
+        if let Some(&net) = unknown {
+            return Err(NetworkRejection::NotAccepted(net));
+        }
+        self.accepted.retain(|net| !edit.unaccept.contains(net));
+        self.accepted.extend(edit.accept.iter().map(IpNet::trunc));
+        if let Some(&net) = edit.unfloat.iter().find(|net| !self.is_floating(**net)) {
+            return Err(NetworkRejection::NotFloating(net));
+        }
+        for net in &edit.unfloat {
+            self.floating.remove(&net.addr());
+        }
+        for &net in &edit.float {
+            if !is_host(net) {
+                return Err(NetworkRejection::NotAnAddress(net));
+            }
+            if !is_usable(net) {
+                return Err(NetworkRejection::Unusable(net));
+            }
+            self.floating.insert(net.addr());
+        }
+        Ok(())
+    }
+}
+
+impl Member<'_> {
+    fn add(&mut self, state: &State, net: IpNet) -> Result<(), NetworkRejection> {
+        if !is_usable(net) || net != net.trunc() {
+            return Err(NetworkRejection::Unusable(net));
+        }
+        if let Some(owner) = state.owners(net).find(|it| it.snid != self.node.snid) {
+            let owner = owner.name.clone();
+            return Err(NetworkRejection::Taken { net, owner });
+        }
+        self.record.pinned.insert(net);
+        let held = self.addresses.iter().copied().map(IpNet::from);
+        let held = held.chain(self.record.routed.iter().copied());
+        let others = held.filter(|net| !self.record.pinned.contains(net));
+        match others.count() + self.record.pinned.len() > MAX_NETWORKS {
+            true => Err(NetworkRejection::TooMany(self.node.name.clone())),
+            false => Ok(()),
+        }
+    }
+
+    fn remove(&mut self, net: IpNet, offline: bool) -> Result<(), NetworkRejection> {
+        let name = self.node.name.clone();
+        let claim = self.record.claims.iter().find(|claim| claim.net == net);
+        let is_known = claim.is_some() || self.has(net);
+        let is_reported = claim.is_some_and(|claim| claim.reported) && !offline;
+        match (self.record.pinned.remove(&net), is_reported) {
+            // It follows the node's reports again.
+            (true, true) => return Ok(()),
+            (false, true) => return Err(NetworkRejection::StillReported { name, net }),
+            (false, false) if !is_known => return Err(NetworkRejection::NotOnNode { name, net }),
+            (_, false) => {}
+        }
+        self.record.claims.retain(|claim| claim.net != net);
+        self.record.routed.retain(|routed| *routed != net);
+        self.addresses.retain(|it| IpNet::from(*it) != net);
+        Ok(())
+    }
+}

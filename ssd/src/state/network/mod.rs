@@ -1,0 +1,205 @@
+//! The cluster's network settings, and each node's addresses and tunnel key.
+//!
+//! This state exists only once every server supports it ([`NetworkCommand::Enable`]). Until then all commands behave as
+//! in releases without it.
+
+mod assign;
+mod command;
+mod draft;
+mod prefixes;
+mod report;
+mod settings;
+
+pub use command::{NetworkCommand, NetworkEdit, NetworkRejection, SettingsEdit};
+pub use prefixes::{PrefixMap, is_host, is_usable, parse, text};
+pub use report::{NodeReport, Reported, TunnelReport};
+pub use settings::{Settings, Transport};
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use super::{Node, SnId, State};
+
+/// What applies to all nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Network {
+    /// The settings that managers get.
+    pub settings: Settings,
+    /// The networks in which nodes may take addresses.
+    pub accepted: BTreeSet<IpNet>,
+    /// The addresses that move to the node that reported them last.
+    pub floating: BTreeSet<IpAddr>,
+}
+
+impl Network {
+    /// The default settings with this transport, and no networks.
+    pub fn new(transport: Transport) -> Self {
+        Self {
+            settings: Settings::new(transport),
+            accepted: BTreeSet::new(),
+            floating: BTreeSet::new(),
+        }
+    }
+
+    /// Whether this is a floating address.
+    pub fn is_floating(&self, net: IpNet) -> bool {
+        is_host(net) && self.floating.contains(&net.addr())
+    }
+}
+
+/// An address or routed network that a node reports, or joined with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claim {
+    /// An address has the longest prefix.
+    pub net: IpNet,
+    /// Orders all claims by age. 0: the node joined with it.
+    pub serial: u64,
+    /// False until the node first reports an address that it joined with. Such an address stays, because the node may be
+    /// reached through it by NAT.
+    pub reported: bool,
+}
+
+/// Why a node does not get what it claims.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Refusal {
+    /// It overlaps what this node has.
+    Taken(SnId),
+    /// A rule for `outside` names this network, which overlaps it.
+    Named(IpNet),
+    /// It is outside the accepted networks.
+    NotAccepted,
+    /// The node's join token fixed its addresses.
+    Bound,
+    /// The node has as many as it can have.
+    TooMany,
+}
+
+/// A node's end of the tunnel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tunnel {
+    /// Its WireGuard public key.
+    pub public_key: [u8; 32],
+    /// The number that its manager gave the key.
+    pub generation: u32,
+    /// The source address of its manager's connection.
+    pub from: Option<IpAddr>,
+}
+
+/// What one node claims, and what it has besides [`Node::addresses`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeNetwork {
+    /// Whether its join token fixed its addresses, so that it may claim no others.
+    pub bound: bool,
+    /// What it has regardless of its reports: from its join token, or added by an administrator.
+    pub pinned: BTreeSet<IpNet>,
+    /// Its last report, and the addresses that it joined with and has never reported.
+    pub claims: Vec<Claim>,
+    /// For each claim that it does not have, the narrowest overlapping network of a rule for `outside`.
+    pub named: BTreeMap<IpNet, IpNet>,
+    /// Until when its subnets of the family that it did not join with become accepted networks, in ms since 1970. Unset
+    /// before it reports an address that it joined with.
+    pub learns_until_unix_ms: Option<i64>,
+    /// The networks that are routed to it.
+    pub routed: Vec<IpNet>,
+    /// The claims that it does not get. A floating address that is on another node is not among them.
+    pub refused: BTreeMap<IpNet, Refusal>,
+    /// The refused addresses that the node map lists, so that they cannot bypass a deny.
+    pub unlisted: Vec<IpAddr>,
+    /// Its end of the tunnel.
+    pub tunnel: Option<Tunnel>,
+    /// The tunnel key that it had when it was last quarantined.
+    pub revoked_key: Option<[u8; 32]>,
+}
+
+impl NodeNetwork {
+    /// The record of a node that has reported nothing yet.
+    fn joined(node: &Node) -> Self {
+        let nets = node.addresses.iter().copied().map(IpNet::from);
+        if !node.demands.addresses.is_empty() {
+            return Self {
+                bound: true,
+                pinned: nets.collect(),
+                ..Self::default()
+            };
+        }
+        let claim = |net| Claim {
+            net,
+            serial: 0,
+            reported: false,
+        };
+        Self {
+            claims: nets.map(claim).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Whether the node, whose addresses these are, has exactly this address or network.
+    pub fn has(&self, addresses: &[IpAddr], net: IpNet) -> bool {
+        match is_host(net) {
+            true => addresses.contains(&net.addr()),
+            false => self.routed.contains(&net),
+        }
+    }
+
+    /// The source address of the manager's connection, unless the node knows it as its own.
+    pub fn seen_from(&self, addresses: &[IpAddr]) -> Option<IpAddr> {
+        let from = self.tunnel?.from?;
+        let is_claimed = self.claims.iter().any(|claim| claim.net == from.into());
+        (!is_claimed && !addresses.contains(&from)).then_some(from)
+    }
+}
+
+/// Why a node's tunnel key is not stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum KeyRefusal {
+    /// It was in use at a quarantine.
+    #[error("its tunnel key was revoked by a quarantine; replace it with `dsictl key rotate`")]
+    Revoked,
+    /// Another node has it.
+    #[error(
+        "its tunnel key is that of the node with SnID {0}; if one is a clone of the other, remove it and join it again"
+    )]
+    Taken(SnId),
+}
+
+impl State {
+    /// The cluster's network; none until every server supports it.
+    pub fn network(&self) -> Option<&Network> {
+        self.network.as_ref()
+    }
+
+    /// The stored records of nodes. A node that has reported nothing may have none.
+    pub fn node_networks(&self) -> &BTreeMap<SnId, NodeNetwork> {
+        &self.node_networks
+    }
+
+    /// A member's record.
+    pub fn node_network(&self, node: &Node) -> Cow<'_, NodeNetwork> {
+        match self.node_networks.get(&node.snid) {
+            Some(record) => Cow::Borrowed(record),
+            None => Cow::Owned(NodeNetwork::joined(node)),
+        }
+    }
+
+    /// The members that have an address or network that overlaps this one.
+    pub fn owners(&self, net: IpNet) -> impl Iterator<Item = &Node> {
+        let by_address = self.addresses.range(net.network()..=net.broadcast());
+        let overlaps = move |other: &IpNet| other.contains(&net) || net.contains(other);
+        let records = self.node_networks.iter();
+        let by_network = records.filter(move |(_, record)| record.routed.iter().any(overlaps));
+        let snids = by_address.map(|(_, snid)| snid);
+        let snids = snids.chain(by_network.map(|(snid, _)| snid));
+        snids.filter_map(|snid| self.nodes.get(snid))
+    }
+
+    /// Why a node cannot have this tunnel key.
+    pub fn key_refusal(&self, snid: SnId, key: &[u8; 32]) -> Option<KeyRefusal> {
+        let records = self.node_networks.iter();
+        report::key_refusal(records.map(|(snid, record)| (*snid, record)), snid, key)
+    }
+}

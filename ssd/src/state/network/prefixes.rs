@@ -1,0 +1,101 @@
+//! Addresses and networks as prefixes: their text, which ones a node can have, and lookups by overlap.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+use super::NetworkRejection;
+
+/// Whether a prefix is a single address.
+pub fn is_host(net: IpNet) -> bool {
+    net.prefix_len() == net.max_prefix_len()
+}
+
+/// An address without a prefix length, or a network with one.
+pub fn text(net: IpNet) -> String {
+    match is_host(net) {
+        true => net.addr().to_string(),
+        false => net.to_string(),
+    }
+}
+
+/// Reads an address, or a network whose host bits are zero.
+///
+/// # Errors
+/// The text is neither.
+pub fn parse(text: &str) -> Result<IpNet, NetworkRejection> {
+    if let Ok(address) = text.parse::<IpAddr>() {
+        return Ok(address.to_canonical().into());
+    }
+    match text.parse::<IpNet>() {
+        Ok(net) if net == net.trunc() => Ok(net),
+        Ok(net) => Err(NetworkRejection::HostBits(net)),
+        Err(_) => Err(NetworkRejection::Syntax(text.chars().take(64).collect())),
+    }
+}
+
+/// Whether other nodes can reach a node at this address, or in this network.
+pub fn is_usable(net: IpNet) -> bool {
+    let is_unicast = |address: IpAddr| match address {
+        IpAddr::V4(v4) => !v4.is_loopback() && (1..224).contains(&v4.octets()[0]),
+        // A link-local address may be another node's on another link.
+        IpAddr::V6(v6) => {
+            let is_special = v6.is_unspecified() || v6.is_loopback() || v6.is_multicast();
+            !is_special && !v6.is_unicast_link_local() && v6.to_ipv4_mapped().is_none()
+        }
+    };
+    net.prefix_len() >= 8 && is_unicast(net.network()) && is_unicast(net.broadcast())
+}
+
+/// Values by network. The networks' host bits must be zero.
+#[derive(Debug)]
+pub struct PrefixMap<T> {
+    values: BTreeMap<IpNet, T>,
+    lengths: BTreeSet<u8>,
+}
+
+impl<T> Default for PrefixMap<T> {
+    fn default() -> Self {
+        Self {
+            values: BTreeMap::new(),
+            lengths: BTreeSet::new(),
+        }
+    }
+}
+
+impl FromIterator<IpNet> for PrefixMap<()> {
+    fn from_iter<I: IntoIterator<Item = IpNet>>(nets: I) -> Self {
+        let mut map = Self::default();
+        nets.into_iter().for_each(|net| map.insert(net, ()));
+        map
+    }
+}
+
+impl<T: Copy> PrefixMap<T> {
+    /// Sets the value of a network.
+    pub fn insert(&mut self, net: IpNet, value: T) {
+        self.lengths.insert(net.prefix_len());
+        self.values.insert(net, value);
+    }
+
+    /// The entries that contain `net` or equal it, the narrowest first.
+    pub fn covering(&self, net: IpNet) -> impl Iterator<Item = (IpNet, T)> {
+        let lengths = self.lengths.range(..=net.prefix_len()).rev();
+        lengths.filter_map(move |length| {
+            let wider = IpNet::new(net.addr(), *length).ok()?.trunc();
+            Some((wider, *self.values.get(&wider)?))
+        })
+    }
+
+    /// The entries that `net` contains or equals.
+    pub fn within(&self, net: IpNet) -> impl Iterator<Item = (IpNet, T)> {
+        let entries = self.values.range(net..=IpNet::from(net.broadcast()));
+        entries.map(|(net, value)| (*net, *value))
+    }
+
+    /// The entries that share an address with `net`.
+    pub fn overlapping(&self, net: IpNet) -> impl Iterator<Item = (IpNet, T)> {
+        self.covering(net).chain(self.within(net))
+    }
+}
