@@ -15,6 +15,7 @@ use crate::{
         journal::{self, JournalCommand},
         key::{self, KeyCommand},
         label::{self, LabelCommand},
+        net::{self, NetCommand},
         node::{self, NodeCommand},
         phase::{self, PhaseCommand},
         policy::{self, PolicyCommand},
@@ -83,9 +84,12 @@ pub enum Command {
     /// Create a cluster
     #[command(subcommand)]
     Cluster(ClusterCommand),
-    /// Enrol, list, quarantine and remove nodes
+    /// Enrol, list, quarantine and remove nodes, and edit their addresses
     #[command(subcommand)]
     Node(NodeCommand),
+    /// Set and check the transport between nodes, and control which addresses nodes may take
+    #[command(subcommand)]
+    Net(NetCommand),
     /// Add, list, back up and remove security servers
     #[command(subcommand)]
     Server(ServerCommand),
@@ -156,6 +160,7 @@ impl Cli {
             Command::Policy(command) => return policy::run(command, profile, output),
             Command::Cluster(command) => cluster::run(command, profile, output)?,
             Command::Node(command) => node::run(command, profile, output)?,
+            Command::Net(command) => net::run(command, profile, output)?,
             Command::Server(command) => server::run(command, profile, output)?,
             Command::Ca(command) => ca::run(command, profile, output)?,
             Command::Admin(command) => admin::run(command, profile, output)?,

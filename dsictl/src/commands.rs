@@ -11,6 +11,7 @@ pub mod explain;
 pub mod journal;
 pub mod key;
 pub mod label;
+pub mod net;
 pub mod node;
 pub mod phase;
 pub mod policy;

@@ -406,6 +406,24 @@ pub enum Failure {
         /// The nodes.
         nodes: Vec<String>,
     },
+    /// Nodes have not confirmed a change of addresses or network settings.
+    #[error("the change is stored, but not yet applied on {}", .nodes.join(", "))]
+    NotAppliedYet {
+        /// The nodes.
+        nodes: Vec<String>,
+    },
+    /// Labelled packets do not arrive on some paths.
+    #[error("labelled packets do not arrive on {count} of the paths")]
+    PathsFailed {
+        /// How many.
+        count: usize,
+    },
+    /// Connected nodes have not measured their paths in time.
+    #[error("no measurements from {}", .nodes.join(", "))]
+    PathsUnanswered {
+        /// The nodes.
+        nodes: Vec<String>,
+    },
     /// The change of keys has not come to its end.
     #[error("the new keys are not yet in use on {}", .nodes.join(", "))]
     KeysNotInUse {

@@ -10,7 +10,10 @@ use std::{
 use clap::{Args, Subcommand};
 use dsi_transport::address::ServerAddress;
 use serde::Serialize;
-use ssd::ops::bootstrap::{self, NewCluster};
+use ssd::{
+    ops::bootstrap::{self, NewCluster},
+    state::network::Transport,
+};
 
 use crate::{
     failure::Failure,
@@ -41,6 +44,9 @@ pub struct ClusterInit {
     /// Name of the first administrator
     #[arg(long, default_value = "admin")]
     pub admin: String,
+    /// How labelled packets travel between nodes; `dsictl net set` changes it later
+    #[arg(long, default_value = "auto")]
+    pub transport: Transport,
 }
 
 /// Runs a `dsictl cluster` command.
@@ -83,7 +89,9 @@ fn init(arguments: &ClusterInit, profile: &Path, output: &Output) -> Result<(), 
         servers: &arguments.servers,
         administrator: &arguments.admin,
     };
-    let made = bootstrap::init(&arguments.data_dir, profile, &new, SystemTime::now())?;
+    let (directory, transport) = (&arguments.data_dir, arguments.transport);
+    let made =
+        bootstrap::init_with_transport(directory, profile, &new, transport, SystemTime::now())?;
     output.report(&Made {
         cluster: arguments.name.clone(),
         uuid: made.uuid.to_string(),

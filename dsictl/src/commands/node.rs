@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! `dsictl node`: its subcommands and their dispatch.
 
+mod address;
 mod enrolment;
 mod isolation;
 mod list;
@@ -10,6 +11,7 @@ use std::path::Path;
 use clap::Subcommand;
 
 use self::{
+    address::AddressCommand,
     enrolment::{Approve, JoinToken, SetId},
     isolation::{Quarantine, RemoveNode, Restore},
 };
@@ -35,6 +37,9 @@ pub enum NodeCommand {
     )]
     #[command(visible_alias = "ls")]
     List,
+    /// List and edit a node's addresses and routed networks
+    #[command(subcommand)]
+    Address(AddressCommand),
     /// Change the SnID of a node that has not joined yet (SetNodeID)
     #[command(after_help = "Examples:\n  dsictl node set-id munster 12")]
     SetId(SetId),
@@ -69,6 +74,7 @@ pub fn run(command: NodeCommand, profile: &Path, output: &Output) -> Result<(), 
         NodeCommand::JoinToken(arguments) => enrolment::join_token(&arguments, profile, output),
         NodeCommand::Approve(arguments) => enrolment::approve(&arguments, profile, output),
         NodeCommand::List => list::list(profile, output),
+        NodeCommand::Address(command) => address::run(command, profile, output),
         NodeCommand::SetId(arguments) => enrolment::set_id(&arguments, profile, output),
         NodeCommand::Remove(arguments) => isolation::remove(&arguments, profile, output),
         NodeCommand::Quarantine(arguments) => isolation::quarantine(&arguments, profile, output),

@@ -2,5 +2,6 @@
 //! What several commands have in common.
 
 pub mod join_token;
+pub mod network;
 pub mod nodes;
 pub mod unconfined;

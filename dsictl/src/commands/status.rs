@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The command line: what can be written, with examples. Nothing is done here.
 
+mod network;
+
 use std::{
     io::{self, Write},
     path::Path,
@@ -13,7 +15,9 @@ use dsi_netlink::Netlink;
 use serde::Serialize;
 use uuid::Uuid;
 
+use self::network::NodeNetwork;
 use super::shared::{
+    network::Settings,
     nodes::{NodeReport, node_table},
     unconfined::Unconfined,
 };
@@ -51,12 +55,18 @@ struct ClusterStatus {
     /// Number and hash of the journal's last entry; a server of an earlier release has none.
     #[serde(skip_serializing_if = "String::is_empty")]
     journal: String,
+    /// Absent until every server supports it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    network: Option<Settings>,
     connected: usize,
     lagging: usize,
     nodes: Vec<NodeReport>,
     /// By node, the processes that run outside their zones.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unconfined: Vec<Unconfined>,
+    /// By node, refused addresses, tunnel errors, and paths that are tunnelled under `auto` or have failed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    node_networks: Vec<NodeNetwork>,
 }
 
 #[derive(Serialize)]
@@ -130,6 +140,9 @@ impl Report for ClusterStatus {
             None => writeln!(out)?,
             Some(next) => writeln!(out, ", distributing epoch {next}")?,
         }
+        if let Some(network) = &self.network {
+            writeln!(out, "network  {network}")?;
+        }
         if !self.journal.is_empty() {
             writeln!(out, "journal  {}", self.journal)?;
         }
@@ -148,9 +161,12 @@ impl Report for ClusterStatus {
         }
         writeln!(out)?;
         node_table(out, &self.nodes)?;
-        if !self.unconfined.is_empty() {
+        if !self.unconfined.is_empty() || !self.node_networks.is_empty() {
             writeln!(out)?;
         }
+        self.node_networks
+            .iter()
+            .try_for_each(|node| node.text(out))?;
         self.unconfined.iter().try_for_each(|node| node.text(out))
     }
 }
@@ -165,6 +181,7 @@ pub fn cluster(profile: &Path, output: &Output) -> Result<(), Failure> {
         let unconfined = Unconfined::of(&client, status.nodes.iter()).await?;
         Ok((status, unconfined))
     })?;
+    let node_networks = NodeNetwork::of(status.node_networks, &status.nodes);
     let newest = status.policy_version;
     // A canary is to have another policy than the others.
     let canary = status.pending.as_ref().filter(|p| !p.canary.is_empty());
@@ -212,6 +229,8 @@ pub fn cluster(profile: &Path, output: &Output) -> Result<(), Failure> {
         lagging: nodes.iter().filter(|node| node.lags()).count(),
         nodes,
         unconfined,
+        network: status.network.map(Settings::from),
+        node_networks,
     })
 }
 

@@ -98,6 +98,9 @@ impl Failure {
             | Self::NoQuorum { .. }
             | Self::NotToldYet { .. }
             | Self::NotInPhaseYet { .. }
+            | Self::NotAppliedYet { .. }
+            | Self::PathsFailed { .. }
+            | Self::PathsUnanswered { .. }
             | Self::KeysNotInUse { .. }
             | Self::Proposal { .. }
             | Self::UnknownNode { .. }

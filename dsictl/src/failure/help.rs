@@ -151,9 +151,15 @@ impl Failure {
             Self::NotInForce { .. } | Self::NoQuorum { .. } => {
                 "`dsictl status` shows each node's state; an offline node gets the policy when it reconnects".to_owned()
             }
-            Self::NotToldYet { .. } | Self::NotInPhaseYet { .. } => {
+            Self::NotToldYet { .. } | Self::NotInPhaseYet { .. } | Self::NotAppliedYet { .. } => {
                 "the server keeps trying; `dsictl node list` shows each node's last error".to_owned()
             }
+            Self::PathsFailed { .. } => {
+                "check that the peer's smd is running, and that firewalls pass the UDP ports of `dsictl net show`; if \
+                 the network drops IP options, use `dsictl net set --transport auto`"
+                    .to_owned()
+            }
+            Self::PathsUnanswered { .. } => "allow more time with --timeout, or see the log of smd on these nodes".to_owned(),
             Self::KeysNotInUse { .. } => {
                 "the server continues the rotation; if a node does not respond, remove it with `dsictl node remove`, \
                  or skip it with `dsictl key rotate --force`"

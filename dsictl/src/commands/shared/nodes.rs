@@ -15,6 +15,12 @@ pub struct NodeReport {
     name: String,
     snid: u32,
     addresses: Vec<String>,
+    /// Routed to it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    networks: Vec<String>,
+    /// Addresses that it reports outside the accepted networks.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unlisted: Vec<String>,
     connected: bool,
     policy_version: u64,
     mode: String,
@@ -92,6 +98,8 @@ impl NodeReport {
             name: node.name,
             snid: node.snid,
             addresses: node.addresses,
+            networks: node.networks,
+            unlisted: node.unlisted,
             connected: node.connected,
             policy_version: node.policy_version,
             mode: node.mode,
@@ -146,7 +154,7 @@ pub fn node_table(out: &mut dyn Write, nodes: &[NodeReport]) -> io::Result<()> {
                 node.phase.clone(),
                 or_dash(&node.module_version),
                 node.last_seen.clone(),
-                or_dash(&node.addresses.join(",")),
+                or_dash(&[&node.addresses[..], &node.networks].concat().join(",")),
                 held.unwrap_or_else(|| faults.join("; ")),
             ]
         })
