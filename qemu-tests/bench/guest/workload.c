@@ -17,6 +17,8 @@
 // operations more: there and back through sockets that are older than those N.
 // With dsi_bench_veth in its environment it measures the network's operations once more, as veth_NAME: from the device
 // "near" to the device "far" of the name space FAR.
+// With dsi_bench_path=nat or =wireguard in its environment it measures three network operations and nothing else: as
+// service_NAME and masq_NAME, or as wg_NAME. dsi-bench-init's path.rs sets up these networks.
 // With dsi_bench_only=NAME in its environment it measures that operation alone.
 
 #define _GNU_SOURCE
@@ -50,6 +52,7 @@ static const char *self;
 static const char *only; // name of the one operation to measure; NULL: all
 
 #define FAR "/run/netns/far"
+#define CONTAINER "/run/netns/container"
 
 // The way between clients and servers: what its operations' names begin with, the two addresses, and the two name spaces.
 static struct way {
@@ -233,10 +236,11 @@ static void tcp_bulk(void)
 }
 
 static int listener;
+static struct sockaddr_in listener_address;
 
 static void tcp_open_close(void)
 {
-	struct sockaddr_in to = local(PORT_TCP);
+	struct sockaddr_in to = listener_address;
 	int c = must(socket(AF_INET, SOCK_STREAM, 0)), s;
 
 	must(connect(c, (struct sockaddr *)&to, sizeof(to)));
@@ -389,10 +393,64 @@ static void cut_and_merge(int on)
 	offload(b, "far", ETHTOOL_SGRO, on);
 }
 
+// Opens the listener, which clients reach at `host`, and a connection between a and b.
+static void tcp_connect(in_addr_t host)
+{
+	int one = 1;
+
+	listener = bound(SOCK_STREAM, PORT_TCP);
+	must(listen(listener, 16));
+	listener_address = address(host, PORT_TCP);
+	a = must(socket(AF_INET, SOCK_STREAM, 0));
+	must(connect(a, (struct sockaddr *)&listener_address, sizeof(listener_address)));
+	b = must(accept(listener, NULL, NULL));
+	must(setsockopt(a, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one)));
+	must(setsockopt(b, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one)));
+}
+
+// Round trips and connections through NAT or a tunnel. Clients reach the servers at `host`.
+static void measure_path(const char *prefix, const char *host)
+{
+	socklen_t len = sizeof(addr_a);
+
+	way.prefix = prefix;
+	b = bound(SOCK_DGRAM, PORT_B);
+	addr_b = address(inet_network(host), PORT_B);
+	a = must(socket(AF_INET, SOCK_DGRAM, 0));
+	must(connect(a, (struct sockaddr *)&addr_b, sizeof(addr_b)));
+	// Only a datagram shows the client's translated address.
+	exactly(send(a, buffer, PAYLOAD, 0), PAYLOAD);
+	exactly(recvfrom(b, buffer, PAYLOAD, 0, (struct sockaddr *)&addr_a, &len), PAYLOAD);
+	must(connect(b, (struct sockaddr *)&addr_a, len));
+	measure("udp_conn", 200, 1, udp_connected);
+	close(a);
+	close(b);
+
+	tcp_connect(inet_network(host));
+	measure("tcp_pp", 200, 1, tcp_there_and_back);
+	close(a);
+	close(b);
+	measure("tcp_crc", 100, 1, tcp_open_close);
+	close(listener);
+}
+
+static void measure_paths(const char *path)
+{
+	way.far = inet_network("10.9.0.2");
+	if (strcmp(path, "wireguard") == 0) {
+		measure_path("wg_", "10.9.0.2");
+		return;
+	}
+	way.near_net = must(open("/proc/self/ns/net", O_RDONLY));
+	way.far_net = must(open(FAR, O_RDONLY));
+	measure_path("service_", "10.96.0.1");
+	way.near_net = must(open(CONTAINER, O_RDONLY));
+	measure_path("masq_", "10.9.0.2");
+}
+
 static void measure_network(void)
 {
-	struct sockaddr_in to;
-	int one = 1, first;
+	int first;
 
 	addr_a = address(way.near, PORT_A);
 	a = first = bound_at(SOCK_DGRAM, addr_a);
@@ -413,14 +471,7 @@ static void measure_network(void)
 	close(a);
 	close(b);
 
-	listener = bound(SOCK_STREAM, PORT_TCP);
-	must(listen(listener, 16));
-	to = local(PORT_TCP);
-	a = must(socket(AF_INET, SOCK_STREAM, 0));
-	must(connect(a, (struct sockaddr *)&to, sizeof(to)));
-	b = must(accept(listener, NULL, NULL));
-	must(setsockopt(a, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one)));
-	must(setsockopt(b, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one)));
+	tcp_connect(way.far);
 	measure("tcp_pp", 1000, 1, tcp_there_and_back);
 	if (way.far_net < 0) {
 		measure("tcp_bulk_kib", 200, BULK / 1024, tcp_bulk);
@@ -439,9 +490,13 @@ static void measure_network(void)
 static void measure_all(void)
 {
 	int old_udp[2], old_tcp[2];
-	const char *sockets = getenv("dsi_bench_sockets");
+	const char *sockets = getenv("dsi_bench_sockets"), *path = getenv("dsi_bench_path");
 
 	check_clock();
+	if (path) {
+		measure_paths(path);
+		return;
+	}
 	if (sockets) {
 		pairs(PORT_OLD, old_udp, old_tcp);
 		start_holder(sockets);

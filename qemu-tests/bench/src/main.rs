@@ -18,11 +18,11 @@ use outcome::{Config, Fault, Outcome};
 
 const USAGE: &str = "usage: dsi-bench --kernel VMLINUZ --module DSM.KO --init PROGRAM --workload PROGRAM \
 --peers DIRECTORY --out DIRECTORY --release RELEASE --revision REVISION \
-[--config bare,hooks,dsm,ports,nft_map,bpf_lsm,cipso,scale,memory] \
+[--config bare,hooks,dsm,ports,nft_map,bpf_lsm,cipso,nat,wireguard,scale,memory] \
 [--profile OPERATION --plugin SHARED-OBJECT --marks BEGIN,END]";
 
 /// What is measured where nothing is asked for.
-const EVERYTHING: &str = "bare,hooks,dsm,ports,nft_map,bpf_lsm,cipso,scale,memory";
+const EVERYTHING: &str = "bare,hooks,dsm,ports,nft_map,bpf_lsm,cipso,nat,wireguard,scale,memory";
 
 /// What the command line asks for.
 struct Arguments {
@@ -124,7 +124,10 @@ fn arguments() -> Result<Arguments, Fault> {
 }
 
 fn known(operation: String) -> Result<String, Fault> {
-    let names: Vec<_> = outcome::operations().map(|(name, _)| name).collect();
+    let names: Vec<_> = outcome::operations()
+        .chain(outcome::group_operations())
+        .map(|(name, _)| name)
+        .collect();
     if names.contains(&operation.as_str()) {
         Ok(operation)
     } else {

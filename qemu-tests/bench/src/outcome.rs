@@ -30,6 +30,55 @@ pub enum Config {
     Memory,
     /// The same without the module.
     BareMemory,
+    /// As [`Config::Dsm`], through a translated service address and from a masqueraded container.
+    Nat,
+    /// The same without the module.
+    BareNat,
+    /// As [`Config::Dsm`], through a WireGuard tunnel.
+    WireGuard,
+    /// The same under a policy that requires encryption.
+    Encrypted,
+    /// The same without the module.
+    BareWireGuard,
+}
+
+/// Configurations that share a network and its operations, and so a table.
+pub struct Group {
+    /// The first is without the module, and is the base of the ratios.
+    pub configs: &'static [Config],
+    /// The operations' names and descriptions.
+    pub operations: &'static [(&'static str, &'static str)],
+}
+
+/// Through NAT.
+pub const NAT: Group = Group {
+    configs: &[Config::BareNat, Config::Nat],
+    operations: &[
+        ("service_udp_conn", "service address: UDP round trip"),
+        ("service_tcp_pp", "service address: TCP round trip"),
+        ("service_tcp_crc", "service address: TCP open and close"),
+        ("masq_udp_conn", "masqueraded: UDP round trip"),
+        ("masq_tcp_pp", "masqueraded: TCP round trip"),
+        ("masq_tcp_crc", "masqueraded: TCP open and close"),
+    ],
+};
+
+/// Through a tunnel.
+pub const WIREGUARD: Group = Group {
+    configs: &[Config::BareWireGuard, Config::WireGuard, Config::Encrypted],
+    operations: &[
+        ("wg_udp_conn", "WireGuard: UDP round trip"),
+        ("wg_tcp_pp", "WireGuard: TCP round trip"),
+        ("wg_tcp_crc", "WireGuard: TCP open and close"),
+    ],
+};
+
+/// All groups, in the order of the tables.
+pub const GROUPS: [Group; 2] = [NAT, WIREGUARD];
+
+/// The operations of all groups.
+pub fn group_operations() -> impl Iterator<Item = (&'static str, &'static str)> {
+    GROUPS.into_iter().flat_map(|g| g.operations).copied()
 }
 
 /// What memory is measured of, and what each is; the last three without the module would be nothing.
@@ -77,19 +126,15 @@ impl Config {
     /// The kernel's security modules: those that the configuration is about and no other.
     pub fn lsm(self) -> &'static str {
         match self {
-            Self::Bare
-            | Self::Hooks
-            | Self::Dsm
-            | Self::Ports
-            | Self::NftMap
-            | Self::Rules(_)
-            | Self::Sockets(_)
-            | Self::BareSockets(_)
-            | Self::Memory
-            | Self::BareMemory => "capability",
             Self::BpfLsm => "capability,bpf",
             Self::Cipso => "capability,selinux",
+            _ => "capability",
         }
+    }
+
+    /// Its group, if it has a network of its own.
+    pub fn group(self) -> Option<Group> {
+        GROUPS.into_iter().find(|g| g.configs.contains(&self))
     }
 
     /// The configuration's name in the table and in the JSON.
@@ -107,6 +152,11 @@ impl Config {
             Self::BareSockets(n) => format!("bare_sockets_{n}"),
             Self::Memory => "memory".into(),
             Self::BareMemory => "bare_memory".into(),
+            Self::Nat => "dsm_nat".into(),
+            Self::BareNat => "bare_nat".into(),
+            Self::WireGuard => "dsm_wg".into(),
+            Self::Encrypted => "encrypted".into(),
+            Self::BareWireGuard => "bare_wg".into(),
         }
     }
 
@@ -118,6 +168,11 @@ impl Config {
             Self::Sockets(n) => format!("dsi_bench=dsm dsi_bench_sockets={n}"),
             Self::BareSockets(n) => format!("dsi_bench=bare dsi_bench_sockets={n}"),
             Self::Memory | Self::BareMemory => format!("dsi_bench={}", self.name()),
+            Self::Nat => "dsi_bench=dsm dsi_bench_path=nat".into(),
+            Self::BareNat => "dsi_bench=bare dsi_bench_path=nat".into(),
+            Self::WireGuard => "dsi_bench=dsm dsi_bench_path=wireguard".into(),
+            Self::Encrypted => Self::WireGuard.order() + " dsi_bench_encryption=1",
+            Self::BareWireGuard => "dsi_bench=bare dsi_bench_path=wireguard".into(),
             _ => format!("dsi_bench={} dsi_bench_veth=1", self.name()),
         }
     }
@@ -133,34 +188,33 @@ impl Config {
 
     /// The guest's memory in MiB: the same for all that are compared with each other.
     pub fn memory(self) -> u32 {
-        match self {
-            Self::Bare
-            | Self::Hooks
-            | Self::Dsm
-            | Self::Ports
-            | Self::NftMap
-            | Self::BpfLsm
-            | Self::Cipso => 512,
-            _ => 2048,
+        if Self::ALL.contains(&self) || self.group().is_some() {
+            512
+        } else {
+            2048
         }
     }
 }
 
-/// The configurations of a name: one, with `scale` all of [`SCALES`], with `memory` also the one without the module.
+/// The configurations of a name: one, with `scale` all of [`SCALES`], with `memory` also the one without the module,
+/// with `nat` or `wireguard` that group.
 pub fn configs(text: &str) -> Result<Vec<Config>, Fault> {
     let scales = || SCALES.into_iter().flatten().copied();
     match text {
         "scale" => return Ok(scales().collect()),
         "memory" => return Ok(vec![Config::BareMemory, Config::Memory]),
+        "nat" => return Ok(NAT.configs.to_vec()),
+        "wireguard" => return Ok(WIREGUARD.configs.to_vec()),
         _ => {}
     }
-    let all = || Config::ALL.into_iter().chain(scales());
+    let grouped = || GROUPS.into_iter().flat_map(|g| g.configs).copied();
+    let all = || Config::ALL.into_iter().chain(grouped()).chain(scales());
     let one = all().find(|config| config.name() == text);
     one.map(|config| vec![config]).ok_or_else(|| {
         let names: Vec<_> = all().map(Config::name).collect();
         let names = names.join(", ");
         Fault::Usage(format!(
-            "configuration '{text}' is none of {names}, scale, memory"
+            "configuration '{text}' is none of {names}, nat, wireguard, scale, memory"
         ))
     })
 }
@@ -335,8 +389,15 @@ impl Outcome {
         if !kinds.is_empty() {
             return Ok(outcome);
         }
-        let veth = Config::ALL.contains(&config).then_some(VETH_OPERATIONS);
-        for (name, _) in OPERATIONS.into_iter().chain(veth.into_iter().flatten()) {
+        let expected = match config.group() {
+            Some(group) => group.operations.to_vec(),
+            None if Config::ALL.contains(&config) => operations().collect(),
+            None => OPERATIONS.to_vec(),
+        };
+        if let Some(only) = only.filter(|only| expected.iter().all(|(name, _)| name != only)) {
+            return Err(format!("this configuration does not measure {only}"));
+        }
+        for (name, _) in expected {
             if only.is_none_or(|o| o == name) && !outcome.costs.contains_key(name) {
                 return Err(format!("the guest measured no {name}"));
             }

@@ -5,43 +5,42 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value, json};
 
 use crate::outcome::{
-    Config, Growth, MEMORY, OLD_OPERATIONS, OPERATIONS, Outcome, SCALES, operations,
+    Config, GROUPS, Growth, MEMORY, OLD_OPERATIONS, OPERATIONS, Outcome, SCALES, group_operations,
+    operations,
 };
 
-/// All outcomes of one run, with the bare kernel as their base.
+/// All outcomes of one run.
 pub struct Table<'a> {
     outcomes: &'a [Outcome],
-    bare: Option<&'a Outcome>,
 }
 
 impl<'a> Table<'a> {
-    /// Takes the outcomes of one run. Without a bare one among them there are no ratios.
+    /// Takes the outcomes of one run.
     pub fn new(outcomes: &'a [Outcome]) -> Self {
-        let bare = outcomes.iter().find(|o| o.config == Config::Bare);
-        Self { outcomes, bare }
+        Self { outcomes }
     }
 
+    /// The ratio to the same network without the module, if the run has measured that.
     fn ratio(&self, outcome: &Outcome, operation: &str) -> Option<f64> {
-        let bare = self.bare?.costs.get(operation)?.median;
-        Some(outcome.costs.get(operation)?.median / bare)
+        let base = outcome
+            .config
+            .group()
+            .map_or(Config::Bare, |g| g.configs[0]);
+        let base = self.outcomes.iter().find(|o| o.config == base)?;
+        Some(outcome.costs.get(operation)?.median / base.costs.get(operation)?.median)
     }
 
-    /// The table as it is shown on a terminal.
-    pub fn text(&self, release: &str, revision: &str) -> String {
-        let mut text = format!(
-            "Instructions per operation on loopback and over veth, and ratio to the bare kernel\n\
-             kernel {release}, revision {revision}\n\n{:<44}",
-            ""
-        );
-        let columns = || {
-            self.outcomes
-                .iter()
-                .filter(|o| Config::ALL.contains(&o.config))
-        };
+    /// One column for each of `configs` that was run; nothing if none was.
+    fn columns(&self, configs: &[Config], operations: &[(&str, &str)]) -> String {
+        let columns = || self.outcomes.iter().filter(|o| configs.contains(&o.config));
+        if columns().next().is_none() {
+            return String::new();
+        }
+        let mut text = format!("{:<44}", "");
         for outcome in columns() {
             text += &format!("{:>18}", outcome.config.name());
         }
-        for (name, meaning) in operations() {
+        for &(name, meaning) in operations {
             text += &format!("\n{meaning:<44}");
             for outcome in columns() {
                 let instructions = outcome.costs[name].median;
@@ -51,7 +50,19 @@ impl<'a> Table<'a> {
                 };
             }
         }
-        text += "\n\n";
+        text + "\n\n"
+    }
+
+    /// The table as it is shown on a terminal.
+    pub fn text(&self, release: &str, revision: &str) -> String {
+        let mut text = format!(
+            "Instructions per operation, and ratio to the bare kernel on the same network\n\
+             kernel {release}, revision {revision}\n\n"
+        );
+        text += &self.columns(&Config::ALL, &operations().collect::<Vec<_>>());
+        for group in GROUPS {
+            text += &self.columns(group.configs, group.operations);
+        }
         text += &self.scales();
         text += &self.memory();
         for outcome in self.outcomes {
@@ -149,7 +160,7 @@ impl<'a> Table<'a> {
     /// The table as `target/bench/kernel.json` holds it.
     pub fn json(&self, release: &str, revision: &str) -> String {
         let mut ops = Map::new();
-        for (name, _) in operations().chain(OLD_OPERATIONS) {
+        for (name, _) in operations().chain(OLD_OPERATIONS).chain(group_operations()) {
             let mut configs = Map::new();
             for outcome in self.outcomes {
                 let Some(cost) = outcome.costs.get(name) else {
@@ -196,11 +207,15 @@ impl<'a> Table<'a> {
 #[cfg(test)]
 mod tests {
     use super::Table;
-    use crate::outcome::{Config, MEMORY, Outcome, operations};
+    use crate::outcome::{Config, MEMORY, Outcome, group_operations, operations};
 
     fn counted(config: Config, instructions: u32) -> Outcome {
         let line = |(name, _)| format!("op {name} {instructions} 1 9 7\n");
-        let answer = operations().map(line).collect::<String>() + "done\n";
+        let answer = operations()
+            .chain(group_operations())
+            .map(line)
+            .collect::<String>()
+            + "done\n";
         Outcome::parse(config, None, &answer).unwrap()
     }
 
@@ -208,6 +223,22 @@ mod tests {
         let line = |(kind, _)| format!("mem {kind} 10 kmalloc-64 {bytes}\n");
         let answer: String = MEMORY.map(line).concat() + "done\n";
         Outcome::parse(config, None, &answer).unwrap()
+    }
+
+    #[test]
+    fn a_ratio_is_to_the_same_network_without_the_module() {
+        let outcomes = [
+            counted(Config::Bare, 100),
+            counted(Config::BareNat, 200),
+            counted(Config::Nat, 220),
+            counted(Config::Encrypted, 400),
+        ];
+        let json = Table::new(&outcomes).json("7", "abc");
+        let json: serde_json::Value = serde_json::from_str(&json).unwrap();
+        assert_eq!(json["ops"]["masq_tcp_pp"]["dsm_nat"]["ratio"], 1.1);
+        let encrypted = &json["ops"]["wg_tcp_pp"]["encrypted"];
+        assert_eq!(encrypted["instructions"], 400.0);
+        assert!(encrypted["ratio"].is_null());
     }
 
     #[test]

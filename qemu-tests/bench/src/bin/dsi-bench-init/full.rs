@@ -14,6 +14,7 @@ use dsp_schema::model::{Ends, Permissions, Rule, RuleBody, Whose};
 use dsp_schema::{CompileInput, Dsp, Nodes, Zones};
 use rustix::fs::{XattrFlags, setxattr};
 
+use crate::path;
 use crate::twin::{Companion, Failure, PERMITTED, expect, reach};
 
 /// ScID of the workload, of its ports and of its binary.
@@ -125,6 +126,11 @@ impl Full {
         Ok(image.len())
     }
 
+    /// Declares a network private to this node, as the manager does for containers.
+    pub fn set_private(&mut self, network: &str) -> Result<(), Failure> {
+        Ok(self.netlink.private_networks_set(&[network.parse()?])?)
+    }
+
     /// How many the module knows of a kind of what has state in it.
     pub fn known(&mut self, kind: &str) -> Result<u64, Failure> {
         let status = self.netlink.status()?;
@@ -156,17 +162,24 @@ impl Full {
     /// Whether each datagram and each handshake of the workload was labelled and verified, the flows bound by
     /// it, their data bare on both sides, and nothing refused; and whether, as things
     /// stand, a packet of the other zone is refused where one of the workload's own is delivered.
-    pub fn prove(&mut self, answer: &mut File) -> Result<(), Failure> {
+    pub fn prove(&mut self, answer: &mut File, path: Option<path::Path>) -> Result<(), Failure> {
         let after = self.netlink.status()?;
         let moved =
             |name: &str| Ok::<u64, Failure>(value(&after, name)? - value(&self.before, name)?);
-        for (name, least) in [
-            ("out-labelled", PACKETS + FLOWS / 2 * 3),
+        let (datagrams, segments) = match path {
+            None => (PACKETS, SEGMENTS),
+            Some(_) => (path::PACKETS, path::PACKETS),
+        };
+        // A service's replies, and the container's datagrams both ways.
+        let resealed = (path == Some(path::Path::Nat)).then_some(("resealed", datagrams / 2 * 3));
+        let expected = [
+            ("out-labelled", datagrams + FLOWS / 2 * 3),
             ("in-labelled", FLOWS),
             ("flow-bound", FLOWS),
-            ("out-bare", SEGMENTS),
-            ("in-bare", SEGMENTS),
-        ] {
+            ("out-bare", segments),
+            ("in-bare", segments),
+        ];
+        for (name, least) in expected.into_iter().chain(resealed) {
             let moved = moved(name)?;
             writeln!(answer, "fact {name} {moved}")?;
             expect(moved >= least, || {
@@ -312,8 +325,12 @@ fn document(bystanders: u32) -> Result<Dsp, Failure> {
     } else {
         rules += &network_permission(OURS, OURS, "send receive connect");
     }
+    let encryption = match std::env::var_os("dsi_bench_encryption") {
+        Some(_) => r#" encryption="required""#,
+        None => "",
+    };
     let document = format!(
-        "<DSP xmlns=\"{}\" mode=\"enforcing\" default=\"deny\" unload=\"permit\"><contexts>{contexts}</contexts><rules>{rules}</rules>{by_ports}</DSP>",
+        "<DSP xmlns=\"{}\" mode=\"enforcing\" default=\"deny\" unload=\"permit\"{encryption}><contexts>{contexts}</contexts><rules>{rules}</rules>{by_ports}</DSP>",
         dsp_schema::NAMESPACE
     );
     Ok(dsp_schema::parse("dsi-bench", document.as_bytes())?)

@@ -10,6 +10,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use full::Full;
+use path::Path;
 use peers::Peer;
 use rustix::mount::{MountFlags, mount};
 use rustix::process::{Resource, Rlimit, setrlimit};
@@ -18,6 +19,7 @@ use twin::Failure;
 
 mod full;
 mod memory;
+mod path;
 mod peers;
 mod twin;
 mod veth;
@@ -63,6 +65,7 @@ fn run(answer: &mut File) -> Result<(), Failure> {
     if std::env::var_os("dsi_bench_veth").is_some() {
         veth::make()?;
     }
+    let path = Path::make()?;
     match config.as_str() {
         "bare" => {}
         "bare_memory" => return memory::measure(answer, None),
@@ -75,7 +78,10 @@ fn run(answer: &mut File) -> Result<(), Failure> {
         "hooks" => load_module(answer, "hooks_only=1")?,
         "dsm" => {
             load_module(answer, "")?;
-            full = Some(Full::establish(answer, number("dsi_bench_rules")?)?);
+            let full = full.insert(Full::establish(answer, number("dsi_bench_rules")?)?);
+            if path == Some(Path::Nat) {
+                full.set_private(path::CONTAINERS)?;
+            }
         }
         "nft_map" => peer = Some(Peer::nft_map()?),
         "bpf_lsm" => peer = Some(Peer::bpf_lsm()?),
@@ -85,9 +91,13 @@ fn run(answer: &mut File) -> Result<(), Failure> {
     std::thread::sleep(SETTLE);
     measure(answer)?;
     if std::env::var_os("dsi_bench_only").is_some() {
-        tell_symbols(answer)?;
-    } else if let Some(full) = &mut full {
-        full.prove(answer)?;
+        return tell_symbols(answer);
+    }
+    if let Some(path) = path {
+        path.prove(answer)?;
+    }
+    if let Some(full) = &mut full {
+        full.prove(answer, path)?;
     } else if let Some(peer) = &peer {
         peer.prove(answer)?;
     }

@@ -16,15 +16,20 @@ pub fn make() -> Result<(), Failure> {
     load("veth")?;
     std::fs::create_dir_all("/run")?;
     let [near, far] = ADDRESSES;
-    [
+    ip(&[
         "netns add far",
         "link add near up type veth peer name far netns far",
         &format!("address add {near}/24 dev near"),
         &format!("-n far address add {far}/24 dev far"),
         "-n far link set far up",
-    ]
-    .iter()
-    .try_for_each(|line| tool("ip", &line.split(' ').collect::<Vec<_>>()))
+    ])
+}
+
+/// Runs `ip` once for each line of arguments.
+pub fn ip(lines: &[&str]) -> Result<(), Failure> {
+    lines
+        .iter()
+        .try_for_each(|line| tool("ip", &line.split(' ').collect::<Vec<_>>()))
 }
 
 /// As [`tool`], in the servers' name space.
