@@ -21,6 +21,7 @@ pub mod identity;
 mod interfaces;
 pub mod kernel;
 pub mod machine;
+mod mesh;
 pub mod metrics;
 pub mod peers;
 mod perimeter;

@@ -260,7 +260,7 @@ fn run_manager(arguments: &Run) -> Result<(), Failure> {
         let shutdown = service::shutdown_signals()?;
         let mut hangups = signal(SignalKind::hangup())?;
         let manager = Manager::build(&config, Arc::new(RunningKernel), Timing::default()).await?;
-        let manager = manager.with_marker(Path::new(boot_guard::MARKER));
+        let manager = manager.with_marker(Path::new(boot_guard::MARKER)).with_mesh();
         let node = manager.identity().node.clone();
         tracing::info!(node = node.name, snid = node.snid, cluster = %node.cluster, metrics = ?config.metrics, "starting smd");
         tokio::spawn(service::watchdog(shutdown.clone()));

@@ -8,6 +8,8 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
+use crate::mesh::MeshMetrics;
+
 /// The label of the metrics of an internal service.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct ServiceLabel {
@@ -50,6 +52,7 @@ pub struct Metrics {
     pub services: Family<ServiceLabel, Gauge>,
     /// How often each has died.
     pub service_deaths: Family<ServiceLabel, Counter>,
+    pub(crate) mesh: MeshMetrics,
     pub(crate) counters: Family<KernelCounter, Gauge>,
 }
 
@@ -158,6 +161,7 @@ impl Metrics {
             "Restarts of an internal service after a crash, by `service`",
             metrics.service_deaths.clone(),
         );
+        metrics.mesh.register(&mut registry);
         (metrics, registry)
     }
 }

@@ -47,6 +47,7 @@ pub struct Manager {
     timing: Timing,
     clock: Clock,
     marker: Option<PathBuf>,
+    mesh: bool,
 }
 
 impl Manager {
@@ -74,6 +75,7 @@ impl Manager {
             timing,
             clock: Arc::new(SystemTime::now),
             marker: None,
+            mesh: false,
         })
     }
 
@@ -86,6 +88,12 @@ impl Manager {
     pub fn with_marker(self, marker: &Path) -> Self {
         let marker = Some(marker.to_owned());
         Self { marker, ..self }
+    }
+
+    /// Makes it probe the paths to other nodes and maintain the tunnel. This needs the real module, and changes the
+    /// machine's devices and routes.
+    pub fn with_mesh(self) -> Self {
+        Self { mesh: true, ..self }
     }
 
     /// By which it is given another configuration while it runs: the services that this concerns are replaced.
@@ -123,6 +131,9 @@ impl Manager {
         let renewing = Service::announce("authentication", &driver.metrics)
             .keep(move || renewal.clone().keep());
         let _perimeter = driver.start_perimeter();
+        let _mesh = self
+            .mesh
+            .then(|| driver.start_mesh(self.config.subscribe()));
         driver.start_metrics();
         driver.run(shutdown, reloads).await;
         drop(renewing);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use dsi_transport::address::ServerAddress;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::event_loop::Driver;
@@ -10,6 +11,7 @@ use crate::cluster::gossip::Gossip;
 use crate::cluster::relay::{Relay, RelayState};
 use crate::config::Config;
 use crate::machine::Event;
+use crate::mesh::Mesh;
 use crate::perimeter::{Perimeter, SSH_PORT};
 use crate::service_link::NodeState;
 use crate::supervisor::{Service, ServiceHandle};
@@ -56,6 +58,21 @@ impl<F: FnOnce()> Driver<F> {
             poll: self.gossip.pause,
         };
         Service::announce("perimeter", &self.metrics).keep(move || perimeter.clone().run())
+    }
+
+    pub(super) fn start_mesh(&self, config: watch::Receiver<Config>) -> ServiceHandle {
+        let Ok(snid) = self.gossip.node.snid.try_into() else {
+            return ServiceHandle::default();
+        };
+        let mesh = Mesh {
+            snid,
+            directory: self.directory.path().to_owned(),
+            link: self.links.link("mesh"),
+            servers: self.servers.subscribe(),
+            config,
+            metrics: self.metrics.clone(),
+        };
+        Service::announce("mesh", &self.metrics).keep(move || mesh.clone().run())
     }
 
     /// The management and fail-safe ports. Any node may run a server, now or later, so all open the servers' ports.

@@ -42,6 +42,7 @@ const PEERS: &str = "peers.bin";
 const AUDIT: &str = "audit.bin";
 const TRIAL: &str = "trial.bin";
 const SIGNERS: &str = "signers.bin";
+pub(crate) const TUNNEL_KEY: &str = "tunnel.key";
 
 /// Largest credential or description.
 const MAX_SMALL: u64 = 64 << 10;
@@ -131,7 +132,11 @@ impl Directory {
 
     /// Seals the keys that were written before the directory had a seal.
     pub fn seal_up(&self) -> Result<(), FileError> {
-        secrets::seal_up(&self.0, &[KEY, PEERS, SECONDARY, JOINING], MAX_PEERS)
+        secrets::seal_up(
+            &self.0,
+            &[KEY, PEERS, SECONDARY, JOINING, TUNNEL_KEY],
+            MAX_PEERS,
+        )
     }
 
     /// Whether the node has joined.

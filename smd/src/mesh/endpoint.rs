@@ -1,0 +1,79 @@
+//! Chooses the address to which WireGuard sends a peer's packets. No I/O.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+/// How long each candidate is tried. WireGuard repeats a handshake every 5 s.
+const TRIAL: Duration = Duration::from_secs(6);
+
+/// The endpoint of one node. It outlives the node's keys and the device.
+#[derive(Debug, Default)]
+pub(super) struct Endpoint {
+    candidates: Vec<SocketAddr>,
+    /// The last one that WireGuard had, which it may have learned from the peer's packets.
+    last: Option<SocketAddr>,
+    next: usize,
+    changed: Option<Instant>,
+}
+
+impl Endpoint {
+    /// Returns the endpoint to configure; none keeps `current`. A learned one is kept unless the tunnel is `dead`.
+    pub(super) fn choose(
+        &mut self,
+        candidates: Vec<SocketAddr>,
+        current: Option<SocketAddr>,
+        dead: bool,
+        now: Instant,
+    ) -> Option<SocketAddr> {
+        self.last = current.or(self.last);
+        let withdrawn = |it: &SocketAddr| self.candidates.contains(it) && !candidates.contains(it);
+        let tried = self.changed.is_none_or(|at| at + TRIAL <= now);
+        let invalid = self.last.as_ref().is_none_or(withdrawn);
+        if invalid || dead && tried {
+            self.next = if invalid {
+                0
+            } else {
+                self.next.wrapping_add(1)
+            };
+            let index = self.next.checked_rem(candidates.len());
+            self.last = index.map(|index| candidates[index]);
+            self.changed = Some(now);
+        }
+        self.candidates = candidates;
+        self.last.filter(|last| Some(*last) != current)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn addresses() -> [SocketAddr; 3] {
+        ["10.0.0.1:1", "10.0.0.2:1", "192.0.2.1:40000"].map(|it| it.parse().unwrap())
+    }
+
+    #[test]
+    fn learned_endpoint_is_kept_and_passed_to_the_next_key() {
+        let ([a, b, learned], now) = (addresses(), Instant::now());
+        let mut endpoint = Endpoint::default();
+        assert_eq!(endpoint.choose(vec![a], None, false, now), Some(a));
+        assert_eq!(endpoint.choose(vec![b], Some(learned), false, now), None);
+        assert_eq!(endpoint.choose(vec![b], None, false, now), Some(learned));
+    }
+
+    #[test]
+    fn dead_or_withdrawn_endpoint_is_replaced() {
+        let ([a, b, _], now) = (addresses(), Instant::now());
+        let mut endpoint = Endpoint::default();
+        assert_eq!(endpoint.choose(vec![a, b], None, false, now), Some(a));
+        assert_eq!(endpoint.choose(vec![a, b], Some(a), true, now), None);
+        assert_eq!(
+            endpoint.choose(vec![a, b], Some(a), true, now + TRIAL),
+            Some(b)
+        );
+        assert_eq!(
+            endpoint.choose(vec![a], Some(b), false, now + TRIAL),
+            Some(a)
+        );
+    }
+}

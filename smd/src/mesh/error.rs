@@ -1,0 +1,24 @@
+//! Why the tunnel or the probes cannot be set up. `dsictl status` shows these.
+
+use std::io;
+
+use dsi_netlink::NetlinkError;
+use dsi_storage::files::FileError;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum MeshError {
+    #[error("cannot create a WireGuard device: {0}; check that `modprobe wireguard` works")]
+    Device(io::Error),
+    #[error("cannot configure the tunnel device: {0}")]
+    Configure(io::Error),
+    #[error("cannot use UDP port {0}: {1}; free it, or choose another with `dsictl net set`")]
+    Port(u16, io::Error),
+    #[error("cannot set the tunnel's routes and rules: {0}")]
+    Routing(io::Error),
+    #[error("cannot generate a tunnel key: {0}")]
+    Random(getrandom::Error),
+    #[error("cannot store the tunnel key: {0}")]
+    Key(#[from] FileError),
+    #[error("cannot pass the verified paths to the module: {0}")]
+    Module(#[from] NetlinkError),
+}

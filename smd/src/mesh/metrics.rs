@@ -1,0 +1,56 @@
+//! The mesh's Prometheus metrics.
+
+use dsi_api::v1::TransportReport;
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct StateLabel {
+    state: &'static str,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct MeshMetrics {
+    paths: Family<StateLabel, Gauge>,
+    error: Gauge,
+    key_generation: Gauge,
+}
+
+impl MeshMetrics {
+    pub(crate) fn register(&self, registry: &mut Registry) {
+        self.show(&TransportReport::default());
+        registry.register(
+            "paths",
+            "Paths to other nodes, by `state`: `direct`, `tunnelled`, `failed` or `pending`",
+            self.paths.clone(),
+        );
+        registry.register(
+            "tunnel_error",
+            "1 while the tunnel or the probes cannot be set up",
+            self.error.clone(),
+        );
+        registry.register(
+            "tunnel_key_generation",
+            "Generation of the node's newest tunnel key, 0 without one",
+            self.key_generation.clone(),
+        );
+    }
+
+    pub(super) fn show(&self, report: &TransportReport) {
+        for (state, count) in [
+            ("direct", report.direct),
+            ("tunnelled", report.tunnelled),
+            ("failed", report.failed),
+            ("pending", report.pending),
+        ] {
+            self.paths
+                .get_or_create(&StateLabel { state })
+                .set(count.into());
+        }
+        self.error.set((!report.error.is_empty()).into());
+        let generation = report.tunnel.as_ref().map_or(0, |it| it.generation);
+        self.key_generation.set(generation.into());
+    }
+}

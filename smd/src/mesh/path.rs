@@ -1,0 +1,274 @@
+//! The decisions for the path to one peer. No I/O.
+//!
+//! Silence changes neither routes nor labels, because the peer's kernel keeps working while its manager is stopped.
+
+use std::time::{Duration, Instant};
+
+use dsi_api::v1::PathState;
+
+use super::message::Reason;
+
+/// Consecutive failed rounds after which a direct path counts as failed.
+const BAD_ROUNDS: u8 = 3;
+/// Consecutive good rounds after which a tunnelled path becomes direct again.
+const GOOD_ROUNDS: u8 = 6;
+/// Consecutive unanswered probes after which the tunnel counts as failed. WireGuard retries a handshake after 5 s.
+const TUNNEL_MISSES: u8 = 12;
+/// How long a WireGuard peer stays configured for a node that may need it.
+const STANDBY: Duration = Duration::from_secs(60);
+
+/// What the transport and the policy require of all paths.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// No probes and no tunnel, because the server or the module is too old.
+    Off,
+    /// No tunnel. Probes only report.
+    Direct,
+    /// The tunnel where labelled probes fail.
+    Auto,
+    /// The tunnel wherever it works.
+    Preferred,
+    /// The tunnel, whether it works or not.
+    Pinned,
+}
+
+impl Mode {
+    pub(super) fn has_tunnel(self) -> bool {
+        matches!(self, Self::Auto | Self::Preferred | Self::Pinned)
+    }
+
+    /// Whether labelled probes and answers may be sent outside the tunnel.
+    pub(super) fn probes_labels(self) -> bool {
+        matches!(self, Self::Direct | Self::Auto)
+    }
+}
+
+/// The result of a round of probes outside the tunnel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Silent,
+    /// An unlabelled probe was answered, and no labelled one was sent.
+    Reachable,
+    Good,
+    Bad(Reason),
+}
+
+/// What the kernel must have for a path.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Setup {
+    /// The node is a WireGuard peer.
+    pub(super) peer: bool,
+    /// Its addresses are routed into the tunnel.
+    pub(super) routed: bool,
+    /// This end must keep a NAT mapping open.
+    pub(super) keepalive: bool,
+    /// The tunnel does not answer, so another endpoint may be tried.
+    pub(super) failing: bool,
+    /// Whether labelled packets arrive; none: unknown.
+    pub(super) verified: Option<bool>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Path {
+    mode: Mode,
+    /// The peer has a tunnel key.
+    has_key: bool,
+    /// The peer reaches its server through NAT.
+    behind_nat: bool,
+    /// Why this end needs the tunnel, and why the other end does.
+    need: Option<Reason>,
+    peer_need: Option<Reason>,
+    direct_works: Option<bool>,
+    tunnel_works: bool,
+    standby_until: Option<Instant>,
+    /// Consecutive rounds with each result.
+    good: u8,
+    bad: u8,
+    silent: u8,
+    tunnel_misses: u8,
+}
+
+impl Path {
+    /// A path that has not been probed. `routed`: the kernel already routes it into the tunnel.
+    pub(super) fn new(routed: bool) -> Self {
+        Self {
+            mode: Mode::Off,
+            has_key: false,
+            behind_nat: false,
+            need: None,
+            peer_need: None,
+            direct_works: None,
+            tunnel_works: routed,
+            standby_until: None,
+            good: 0,
+            bad: 0,
+            silent: 0,
+            tunnel_misses: 0,
+        }
+    }
+
+    /// Follows the node map and the policy. Returns whether anything changed.
+    pub(super) fn configure(&mut self, mode: Mode, has_key: bool, behind_nat: bool) -> bool {
+        if (self.mode, self.has_key, self.behind_nat) == (mode, has_key, behind_nat) {
+            return false;
+        }
+        if self.tunnel_works && !(has_key && mode.has_tunnel()) {
+            self.give_up_tunnel();
+        }
+        if mode != self.mode {
+            let routed = self.tunnel_works && mode == Mode::Auto;
+            self.need = routed.then_some(Reason::Earlier);
+            (self.peer_need, self.standby_until) = (None, None);
+            (self.good, self.bad, self.silent) = (0, 0, 0);
+        }
+        (self.mode, self.has_key, self.behind_nat) = (mode, has_key, behind_nat);
+        self.tunnel_misses = 0;
+        true
+    }
+
+    pub(super) fn need(&self) -> Option<Reason> {
+        self.need.filter(|_| self.mode == Mode::Auto)
+    }
+
+    fn reason(&self) -> Option<Reason> {
+        let measured = self.need.filter(|need| need.is_measured());
+        measured.or(self.peer_need).or(self.need)
+    }
+
+    fn wants_tunnel(&self) -> bool {
+        let needed = self.mode != Mode::Auto || self.reason().is_some();
+        self.has_key && self.mode.has_tunnel() && needed
+    }
+
+    pub(super) fn setup(&self) -> Setup {
+        let routed = self.wants_tunnel() && (self.tunnel_works || self.mode == Mode::Pinned);
+        let peer = self.wants_tunnel() || self.has_key && self.standby_until.is_some();
+        Setup {
+            peer,
+            routed,
+            keepalive: peer && self.need == Some(Reason::Translated),
+            failing: peer && self.tunnel_misses >= BAD_ROUNDS,
+            verified: routed.then_some(true).or(self.direct_works),
+        }
+    }
+
+    /// Whether the next round includes unlabelled probes outside the tunnel.
+    pub(super) fn probes_plain(&self) -> bool {
+        self.mode.probes_labels() || self.mode == Mode::Preferred && self.tunnel_misses > 0
+    }
+
+    /// Records a finished round. Returns whether the next one should follow at once.
+    pub(super) fn end_round(&mut self, direct: Verdict, tunnel_missed: bool, now: Instant) -> bool {
+        let before = self.need;
+        self.standby_until.take_if(|until| *until <= now);
+        if self.mode.probes_labels() {
+            self.record_direct(direct, now);
+        }
+        if tunnel_missed {
+            self.tunnel_misses = self.tunnel_misses.saturating_add(1);
+            if self.tunnel_misses >= TUNNEL_MISSES && direct != Verdict::Silent {
+                self.give_up_tunnel();
+            }
+        }
+        if !self.setup().peer {
+            (self.tunnel_works, self.tunnel_misses) = (false, 0);
+        }
+        let tunnel_undecided = self.wants_tunnel()
+            && self.tunnel_misses < TUNNEL_MISSES
+            && (tunnel_missed || !self.tunnel_works);
+        let direct_undecided = (1..BAD_ROUNDS).contains(&self.bad.max(self.silent));
+        self.need != before || tunnel_undecided || direct_undecided
+    }
+
+    fn record_direct(&mut self, verdict: Verdict, now: Instant) {
+        let count = |rounds: u8, again: bool| if again { rounds.saturating_add(1) } else { 0 };
+        self.good = count(self.good, verdict == Verdict::Good);
+        self.bad = count(self.bad, matches!(verdict, Verdict::Bad(_)));
+        self.silent = count(self.silent, verdict == Verdict::Silent);
+        let routed = self.setup().routed;
+        let may_be_hidden =
+            self.mode == Mode::Auto && self.behind_nat && self.direct_works != Some(true);
+        match verdict {
+            Verdict::Good => {
+                let moved = routed && self.need.is_some_and(Reason::is_measured);
+                if !moved || self.good >= GOOD_ROUNDS {
+                    (self.need, self.direct_works) = (None, Some(true));
+                    if routed {
+                        self.standby_until = Some(now + STANDBY);
+                    }
+                }
+            }
+            Verdict::Bad(reason) if self.bad >= BAD_ROUNDS => {
+                (self.need, self.direct_works) = (Some(reason), Some(false));
+            }
+            Verdict::Silent if self.silent >= BAD_ROUNDS && may_be_hidden => {
+                self.need.get_or_insert(Reason::BehindNat);
+            }
+            _ => {}
+        }
+    }
+
+    fn give_up_tunnel(&mut self) {
+        (self.tunnel_works, self.peer_need) = (false, None);
+        // Labels stop unless the last round shows that they arrive outside the tunnel.
+        self.direct_works = Some(self.good > 0);
+    }
+
+    /// Records a message through the tunnel. It proves a handshake, and so both directions.
+    pub(super) fn heard_in_tunnel(&mut self, peer_need: Option<Reason>, now: Instant) {
+        if self.mode == Mode::Auto {
+            if self.peer_need.is_some() && peer_need.is_none() {
+                self.standby_until = Some(now + STANDBY);
+            }
+            self.peer_need = peer_need;
+        }
+        (self.tunnel_works, self.tunnel_misses) = (true, 0);
+    }
+
+    /// Records an unauthenticated probe. It can prepare the tunnel, but cannot route anything into it. Returns whether a
+    /// round should start at once.
+    pub(super) fn heard_outside(&mut self, needs_tunnel: bool, known: bool, now: Instant) -> bool {
+        let unsure = self.silent > 0 || self.direct_works.is_none();
+        let asked = needs_tunnel && self.mode == Mode::Auto && (known || unsure);
+        let prepares = asked && self.standby_until.replace(now + STANDBY).is_none();
+        prepares || known && unsure && self.mode.probes_labels()
+    }
+
+    /// Records that WireGuard has new keys or a new endpoint for the peer.
+    pub(super) fn tunnel_reset(&mut self) {
+        self.tunnel_misses = 0;
+    }
+
+    /// Records that WireGuard has no session with the peer, so its silence is not just a stopped manager.
+    pub(super) fn no_session(&mut self) {
+        if self.tunnel_misses >= TUNNEL_MISSES {
+            self.give_up_tunnel();
+        }
+    }
+
+    /// The state, and the reason if there is one to report.
+    pub(super) fn state(&self) -> (PathState, String) {
+        let reason = self.reason().map(|it| it.to_string()).unwrap_or_default();
+        let failed = |what: &str| match reason.as_str() {
+            "" => (PathState::Failed, what.to_owned()),
+            _ => (PathState::Failed, format!("{reason}, and {what}")),
+        };
+        if self.wants_tunnel() {
+            return match (self.tunnel_misses >= TUNNEL_MISSES, self.tunnel_works) {
+                (true, _) => failed("the tunnel does not answer"),
+                (false, true) => (PathState::Tunnelled, reason),
+                (false, false) => (PathState::Pending, String::new()),
+            };
+        }
+        let silent = self.silent >= BAD_ROUNDS;
+        match (self.mode, self.direct_works) {
+            (Mode::Preferred | Mode::Pinned, _) => failed("the peer has no tunnel key"),
+            (Mode::Auto, _) if self.need.is_some() => failed("the peer has no tunnel key"),
+            (Mode::Direct, _) if self.need.is_some() => (PathState::Failed, reason),
+            // A manager without a key may be too old to answer.
+            (Mode::Auto, _) if silent && self.has_key => failed("probes are not answered"),
+            (Mode::Direct | Mode::Auto, Some(true)) if !silent => (PathState::Direct, reason),
+            _ => (PathState::Pending, String::new()),
+        }
+    }
+}

@@ -1,0 +1,575 @@
+//! Schedules the probes of all paths at a bounded rate, and evaluates the answers. No I/O.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use dsi_api::v1::{self, PathState};
+use ipnet::IpNet;
+
+use super::measurement::Measurement;
+use super::message::{Datagram, Message, Reason, Seen, Via};
+use super::path::{Mode, Path, Setup, Verdict};
+use super::settings::Settings;
+use crate::peers::Peers;
+
+/// How long a round or a measuring step waits for answers, and the shortest time between two rounds of a path.
+const ROUND: Duration = Duration::from_secs(1);
+/// At most this many rounds and measurements start in one [`BURST`].
+const ROUNDS_PER_BURST: usize = 20;
+const MEASUREMENTS_PER_BURST: usize = 8;
+const BURST: Duration = Duration::from_millis(100);
+/// Time between the rounds of a settled path. It grows by [`PER_PEER`] in a large cluster.
+const WATCH: Duration = Duration::from_secs(10);
+const WATCH_DIRECT: Duration = Duration::from_secs(30);
+const PER_PEER: Duration = Duration::from_millis(20);
+/// Paths in a report or a check.
+const MAX_PATHS: usize = 256;
+const MAX_CHECKS: usize = 8;
+/// How many state changes in a burst are logged.
+const LOGGED_PER_BURST: usize = 5;
+
+/// The probes that test a path once. Their index is their position.
+struct Round {
+    nonce: u64,
+    started: Instant,
+    probes: Vec<(Via, IpAddr, Option<Verdict>)>,
+}
+
+impl Round {
+    /// Evaluates each family that answers. A silent family is broken for all traffic, or not in use.
+    fn verdict(&self) -> Verdict {
+        let of_family = |v4: bool| {
+            let find = |via| {
+                let mut probes = self.probes.iter();
+                let found = probes.find(|it| it.0 == via && it.1.is_ipv4() == v4);
+                found.map(|it| it.2)
+            };
+            match (find(Via::Labelled), find(Via::Plain).flatten()) {
+                (None, Some(_)) => Verdict::Reachable,
+                (Some(Some(verdict)), _) | (_, Some(verdict @ Verdict::Bad(_))) => verdict,
+                (_, Some(_)) if v4 => Verdict::Bad(Reason::DroppedV4),
+                (_, Some(_)) => Verdict::Bad(Reason::DroppedV6),
+                (_, None) => Verdict::Silent,
+            }
+        };
+        match (of_family(true), of_family(false)) {
+            (Verdict::Silent, v6) | (Verdict::Good, v6 @ Verdict::Bad(_)) => v6,
+            (v4, _) => v4,
+        }
+    }
+}
+
+struct Entry {
+    path: Path,
+    round: Option<Round>,
+    last_round: Option<Instant>,
+    /// The start of its next round, as in [`Paths::queue`].
+    due: Option<Instant>,
+    /// Selects one of the peer's addresses. It advances after each unanswered round.
+    address: usize,
+    /// The last setup and state that were published.
+    setup: Setup,
+    state: (PathState, String),
+}
+
+/// A path that is being measured.
+struct Measuring {
+    check: u64,
+    snid: u16,
+    nonce: u64,
+    /// The end of the current step; none before the first.
+    until: Option<Instant>,
+    finished: bool,
+    measurement: Measurement,
+}
+
+/// The paths from this node to all others.
+pub(super) struct Paths {
+    own: u16,
+    peers: Arc<Peers>,
+    settings: Settings,
+    random: fn() -> u64,
+    entries: BTreeMap<u16, Entry>,
+    queue: BTreeSet<(Instant, u16)>,
+    /// The deadlines of open rounds, oldest first.
+    open: VecDeque<(Instant, u16)>,
+    next_burst: Instant,
+    logged: usize,
+    checks: Vec<u64>,
+    measuring: Vec<Measuring>,
+    /// Set when a [`Setup`] or a state changes. The caller clears them.
+    pub(super) setup_changed: bool,
+    pub(super) state_changed: bool,
+}
+
+impl Paths {
+    /// `routed` has the prefixes that the kernel already routes into the tunnel.
+    pub(super) fn new(
+        own: u16,
+        (peers, settings): (Arc<Peers>, Settings),
+        routed: &HashSet<IpNet>,
+        random: fn() -> u64,
+        now: Instant,
+    ) -> Self {
+        let mut paths = Self {
+            own,
+            peers: peers.clone(),
+            settings,
+            random,
+            entries: BTreeMap::new(),
+            queue: BTreeSet::new(),
+            open: VecDeque::new(),
+            next_burst: now,
+            logged: 0,
+            checks: Vec::new(),
+            measuring: Vec::new(),
+            setup_changed: true,
+            state_changed: true,
+        };
+        paths.follow(peers, settings, routed, now);
+        paths
+    }
+
+    /// Follows a new node map or new settings.
+    pub(super) fn update(&mut self, (peers, settings): (Arc<Peers>, Settings), now: Instant) {
+        self.follow(peers, settings, &HashSet::new(), now);
+    }
+
+    fn follow(
+        &mut self,
+        new: Arc<Peers>,
+        settings: Settings,
+        routed: &HashSet<IpNet>,
+        now: Instant,
+    ) {
+        let old = std::mem::replace(&mut self.peers, new.clone());
+        let moved = |snid: u16| old.map.nodes.get(&snid.into()) != new.map.nodes.get(&snid.into());
+        let all_changed =
+            std::mem::replace(&mut self.settings, settings) != settings || moved(self.own);
+        let count = self.entries.len();
+        let stays = |snid: &u16| new.map.nodes.contains_key(&u32::from(*snid));
+        self.entries.retain(|snid, _| stays(snid));
+        self.queue.retain(|(_, snid)| stays(snid));
+        self.state_changed |= self.entries.len() != count;
+        let snids = new
+            .map
+            .nodes
+            .keys()
+            .filter_map(|snid| u16::try_from(*snid).ok());
+        for snid in snids {
+            if snid == self.own {
+                continue;
+            }
+            let entry = self.entries.entry(snid).or_insert_with(|| Entry {
+                path: Path::new(new.map.prefixes(snid.into()).any(|it| routed.contains(&it))),
+                round: None,
+                last_round: None,
+                due: None,
+                address: 0,
+                setup: Setup::default(),
+                state: (PathState::Pending, String::new()),
+            });
+            let tunnel = new.map.tunnels.get(&snid.into());
+            let behind_nat = tunnel.is_some_and(|it| !it.seen_from.is_empty());
+            let changed = entry
+                .path
+                .configure(settings.mode, tunnel.is_some(), behind_nat);
+            if changed || all_changed || moved(snid) {
+                // The open round tests what no longer applies.
+                entry.round = None;
+                self.state_changed = true;
+                self.probe_soon(snid, now);
+                self.publish(snid);
+            }
+        }
+    }
+
+    pub(super) fn peers(&self) -> &Arc<Peers> {
+        &self.peers
+    }
+
+    pub(super) fn settings(&self) -> Settings {
+        self.settings
+    }
+
+    pub(super) fn setups(&self) -> impl Iterator<Item = (u16, Setup)> {
+        self.entries.iter().map(|(snid, it)| (*snid, it.setup))
+    }
+
+    /// Records that WireGuard has new keys for a peer, and starts a handshake by probing it.
+    pub(super) fn tunnel_reset(&mut self, snid: u16, now: Instant) {
+        if let Some(entry) = self.entries.get_mut(&snid) {
+            entry.path.tunnel_reset();
+            entry.round = None;
+            self.schedule(snid, now);
+        }
+    }
+
+    /// Records that WireGuard has no session with a peer.
+    pub(super) fn no_session(&mut self, snid: u16) {
+        if let Some(entry) = self.entries.get_mut(&snid) {
+            entry.path.no_session();
+            self.publish(snid);
+        }
+    }
+
+    /// When [`Self::tick`] has work next.
+    pub(super) fn next_tick(&self) -> Option<Instant> {
+        let running = self.measuring.iter().filter(|it| !it.finished);
+        let steps = running.map(|it| it.until.unwrap_or(self.next_burst));
+        let rounds = self.queue.first().into_iter().chain(self.open.front());
+        let earliest = rounds.map(|it| it.0).chain(steps).min();
+        earliest.map(|at| at.max(self.next_burst))
+    }
+
+    /// Ends the rounds that have timed out, and returns the probes that are due.
+    pub(super) fn tick(&mut self, now: Instant) -> Vec<Datagram> {
+        let mut probes = Vec::new();
+        if now < self.next_burst {
+            return probes;
+        }
+        self.logged = 0;
+        while let Some(&(deadline, snid)) = self.open.front().filter(|it| it.0 <= now) {
+            self.open.pop_front();
+            let round = self.entries.get(&snid).and_then(|it| it.round.as_ref());
+            if round.is_some_and(|round| round.started + ROUND == deadline) {
+                self.end_round(snid, now);
+            }
+        }
+        for _ in 0..ROUNDS_PER_BURST {
+            let Some(&(_, snid)) = self.queue.first().filter(|it| it.0 <= now) else {
+                break;
+            };
+            self.queue.pop_first();
+            probes.extend(self.start_round(snid, now));
+        }
+        self.step_measurements(now, &mut probes);
+        self.next_burst = now + BURST;
+        probes
+    }
+
+    fn schedule(&mut self, snid: u16, at: Instant) {
+        let Some(entry) = self.entries.get_mut(&snid) else {
+            return;
+        };
+        if entry.round.is_none() && entry.due.is_none_or(|due| at < due) {
+            if let Some(due) = entry.due.replace(at) {
+                self.queue.remove(&(due, snid));
+            }
+            self.queue.insert((at, snid));
+        }
+    }
+
+    fn probe_soon(&mut self, snid: u16, now: Instant) {
+        let last = self.entries.get(&snid).and_then(|it| it.last_round);
+        self.schedule(snid, last.map_or(now, |last| now.max(last + ROUND)));
+    }
+
+    /// One address of the peer for each family that both nodes have.
+    fn addresses(&self, snid: u16) -> Vec<IpAddr> {
+        let choice = self.entries.get(&snid).map_or(0, |it| it.address);
+        let of = |snid: u16, v4: bool| {
+            let all = self.peers.map.nodes.get(&snid.into()).into_iter().flatten();
+            all.filter(move |address| address.is_ipv4() == v4)
+        };
+        let one = |v4| {
+            of(self.own, v4).next()?;
+            let count = of(snid, v4).count();
+            of(snid, v4).nth(choice.checked_rem(count)?).copied()
+        };
+        [true, false].into_iter().filter_map(one).collect()
+    }
+
+    fn probe(&self, snid: u16, nonce: u64, index: usize, via: Via, to: IpAddr) -> Datagram {
+        Datagram {
+            via,
+            peer: SocketAddr::new(to, self.settings.port(via)),
+            message: Message {
+                from: self.own,
+                to: snid,
+                nonce,
+                index: index as u8,
+                need: self.entries.get(&snid).and_then(|it| it.path.need()),
+                seen: None,
+            },
+            size: 0,
+        }
+    }
+
+    fn start_round(&mut self, snid: u16, now: Instant) -> Vec<Datagram> {
+        let (addresses, nonce) = (self.addresses(snid), (self.random)());
+        let Some(entry) = self.entries.get_mut(&snid) else {
+            return Vec::new();
+        };
+        let routes = [
+            (Via::Labelled, self.settings.mode.probes_labels()),
+            (Via::Plain, entry.path.probes_plain()),
+            (Via::Tunnel, entry.setup.peer),
+        ];
+        let probes: Vec<_> = (routes.into_iter().filter(|it| it.1))
+            .flat_map(|(via, _)| addresses.iter().map(move |to| (via, *to, None)))
+            .collect();
+        entry.due = None;
+        if probes.is_empty() {
+            // Only a new map or new settings can change that.
+            return Vec::new();
+        }
+        entry.last_round = Some(now);
+        entry.round = Some(Round {
+            nonce,
+            started: now,
+            probes: probes.clone(),
+        });
+        self.open.push_back((now + ROUND, snid));
+        let probes = probes.into_iter().enumerate();
+        let probes = probes.map(|(index, (via, to, _))| self.probe(snid, nonce, index, via, to));
+        probes.collect()
+    }
+
+    fn end_round(&mut self, snid: u16, now: Instant) {
+        let watch = match self.settings.mode {
+            Mode::Direct => WATCH_DIRECT,
+            _ => WATCH,
+        };
+        let watch = watch.max(PER_PEER * self.entries.len() as u32);
+        let Some(entry) = self.entries.get_mut(&snid) else {
+            return;
+        };
+        let Some(round) = entry.round.take() else {
+            return;
+        };
+        let tunnel = || round.probes.iter().filter(|it| it.0 == Via::Tunnel);
+        let missed = tunnel().count() > 0 && tunnel().all(|it| it.2.is_none());
+        if round.probes.iter().all(|it| it.2.is_none()) {
+            entry.address = entry.address.wrapping_add(1);
+        }
+        let again = entry.path.end_round(round.verdict(), missed, now);
+        self.schedule(snid, round.started + if again { ROUND } else { watch });
+        self.publish(snid);
+    }
+
+    fn owns(&self, snid: u16, address: IpAddr) -> bool {
+        let mut prefixes = self.peers.map.prefixes(snid.into());
+        prefixes.any(|prefix| prefix.contains(&address))
+    }
+
+    /// Handles a datagram, and returns the answer if it is a probe.
+    pub(super) fn receive(&mut self, datagram: Datagram, now: Instant) -> Option<Datagram> {
+        let Datagram {
+            via, peer, message, ..
+        } = datagram;
+        let (snid, mode) = (message.from, self.settings.mode);
+        let known = self.owns(snid, peer.ip());
+        if message.to != self.own || mode == Mode::Off || via == Via::Tunnel && !known {
+            return None;
+        }
+        let path = &mut self.entries.get_mut(&snid)?.path;
+        if via == Via::Tunnel {
+            path.heard_in_tunnel(message.need, now);
+        }
+        let need = path.need();
+        match message.seen {
+            Some(seen) => self.answered(datagram, seen, now),
+            None if via == Via::Tunnel => {}
+            None if path.heard_outside(message.need.is_some(), known, now) => {
+                self.probe_soon(snid, now)
+            }
+            None => {}
+        }
+        self.publish(snid);
+        let label = via == Via::Labelled;
+        message.seen.is_none().then_some(Datagram {
+            via: if label && !mode.probes_labels() {
+                Via::Plain
+            } else {
+                via
+            },
+            message: Message {
+                from: self.own,
+                to: snid,
+                need,
+                seen: Some(Seen {
+                    source: peer,
+                    label,
+                }),
+                ..message
+            },
+            ..datagram
+        })
+    }
+
+    fn answered(&mut self, answer: Datagram, seen: Seen, now: Instant) {
+        let Message {
+            from: snid,
+            nonce,
+            index,
+            ..
+        } = answer.message;
+        let is_at = |snid, at: SocketAddr| {
+            self.owns(snid, at.ip()) && at.port() == self.settings.probe_port
+        };
+        let verdict = match answer.via {
+            Via::Tunnel => Verdict::Good,
+            _ if !is_at(self.own, seen.source) || !is_at(snid, answer.peer) => {
+                Verdict::Bad(Reason::Translated)
+            }
+            Via::Labelled if seen.label => Verdict::Good,
+            _ => Verdict::Reachable,
+        };
+        let mut measuring = self.measuring.iter_mut();
+        if let Some(it) = measuring.find(|it| (it.snid, it.nonce) == (snid, nonce)) {
+            let intact = verdict == Verdict::Good || !self.settings.mode.probes_labels();
+            it.measurement.answered(index, intact);
+        }
+        let round = self.entries.get_mut(&snid).and_then(|it| it.round.as_mut());
+        let Some(round) = round.filter(|round| round.nonce == nonce) else {
+            return;
+        };
+        if let Some((via, _, result)) = round.probes.get_mut(usize::from(index))
+            && (*via == Via::Tunnel) == (answer.via == Via::Tunnel)
+        {
+            *result = Some(match (*via, verdict) {
+                (Via::Labelled, Verdict::Reachable) => Verdict::Bad(Reason::Stripped),
+                _ => verdict,
+            });
+        }
+        if round.probes.iter().all(|it| it.2.is_some()) {
+            self.end_round(snid, now);
+        }
+    }
+
+    /// Notes and logs what has changed on a path.
+    fn publish(&mut self, snid: u16) {
+        let Some(entry) = self.entries.get_mut(&snid) else {
+            return;
+        };
+        let (setup, state) = (entry.path.setup(), entry.path.state());
+        self.setup_changed |= std::mem::replace(&mut entry.setup, setup) != setup;
+        if entry.state == state {
+            return;
+        }
+        let (_, earlier_reason) = std::mem::replace(&mut entry.state, state);
+        self.state_changed = true;
+        let (state, reason) = &entry.state;
+        if reason.is_empty() && earlier_reason.is_empty() || self.logged == LOGGED_PER_BURST {
+            return;
+        }
+        self.logged += 1;
+        match state {
+            PathState::Failed => tracing::warn!(snid, reason, "the path to a node has failed"),
+            PathState::Tunnelled => {
+                tracing::info!(snid, reason, "the path to a node uses the tunnel")
+            }
+            PathState::Direct => tracing::info!(snid, "the path to a node is direct again"),
+            PathState::Pending => {}
+        }
+    }
+
+    /// Starts measuring. With too many checks running, the server gets no answer to this one.
+    pub(super) fn check(&mut self, check: &v1::PathCheck, now: Instant) {
+        if self.checks.len() == MAX_CHECKS || self.checks.contains(&check.check) {
+            return;
+        }
+        self.checks.push(check.check);
+        let snids = check.snids.iter().take(MAX_PATHS);
+        for snid in snids.filter_map(|snid| u16::try_from(*snid).ok()) {
+            self.probe_soon(snid, now);
+            self.measuring.push(Measuring {
+                check: check.check,
+                snid,
+                nonce: 0,
+                until: None,
+                finished: false,
+                measurement: Measurement::default(),
+            });
+        }
+    }
+
+    fn step_measurements(&mut self, now: Instant, probes: &mut Vec<Datagram>) {
+        let mut all = std::mem::take(&mut self.measuring);
+        let is_due =
+            |it: &&mut Measuring| !it.finished && it.until.is_none_or(|until| until <= now);
+        for it in all.iter_mut().filter(is_due).take(MEASUREMENTS_PER_BURST) {
+            let (via, addresses) = match (self.entries.get(&it.snid), self.settings.mode) {
+                (Some(entry), _) if entry.setup.routed => (Via::Tunnel, self.addresses(it.snid)),
+                (None, _) | (_, Mode::Off | Mode::Pinned) => (Via::Plain, Vec::new()),
+                (_, Mode::Preferred) => (Via::Plain, self.addresses(it.snid)),
+                _ => (Via::Labelled, self.addresses(it.snid)),
+            };
+            let attempts = it.measurement.next_step(via, &addresses);
+            // Slightly longer than a round, so that the path's state settles during the measurement.
+            (it.nonce, it.until) = ((self.random)(), Some(now + ROUND + 2 * BURST));
+            it.finished = attempts.is_empty();
+            for (index, (via, to, size)) in attempts.into_iter().enumerate() {
+                let probe = self.probe(it.snid, it.nonce, index, via, to);
+                probes.push(Datagram { size, ..probe });
+            }
+        }
+        self.measuring = all;
+    }
+
+    /// Removes a check whose measurements have all finished, and returns its report.
+    pub(super) fn finished_check(&mut self) -> Option<v1::TransportReport> {
+        let running = |check| {
+            self.measuring
+                .iter()
+                .any(|it| it.check == check && !it.finished)
+        };
+        let position = self.checks.iter().position(|check| !running(*check))?;
+        let check = self.checks.remove(position);
+        let measured: Vec<_> = self
+            .measuring
+            .extract_if(.., |it| it.check == check)
+            .collect();
+        let paths = measured.iter().map(|it| v1::Path {
+            mtu: it.measurement.mtu.into(),
+            sent: it.measurement.sent,
+            lost: it.measurement.lost,
+            ..self.describe(it.snid)
+        });
+        Some(self.report_of(check, paths))
+    }
+
+    /// The number of paths in each state, and the worst of those that have a reason.
+    pub(super) fn report(&self) -> v1::TransportReport {
+        let notable = self.entries.iter().filter(|(_, it)| !it.state.1.is_empty());
+        self.report_of(0, notable.map(|(snid, _)| self.describe(*snid)))
+    }
+
+    fn describe(&self, snid: u16) -> v1::Path {
+        let state = self.entries.get(&snid).map(|it| it.state.clone());
+        let (state, reason) = state.unwrap_or_default();
+        v1::Path {
+            snid: snid.into(),
+            state: state.into(),
+            reason,
+            ..v1::Path::default()
+        }
+    }
+
+    fn report_of(&self, check: u64, paths: impl Iterator<Item = v1::Path>) -> v1::TransportReport {
+        let count = |state| {
+            self.entries
+                .values()
+                .filter(|it| it.state.0 == state)
+                .count() as u32
+        };
+        let mut paths: Vec<_> = paths.collect();
+        paths.sort_by_key(|path| (path.state() != PathState::Failed, path.reason.is_empty()));
+        paths.truncate(MAX_PATHS);
+        v1::TransportReport {
+            check,
+            direct: count(PathState::Direct),
+            tunnelled: count(PathState::Tunnelled),
+            failed: count(PathState::Failed),
+            pending: count(PathState::Pending),
+            paths,
+            ..v1::TransportReport::default()
+        }
+    }
+}

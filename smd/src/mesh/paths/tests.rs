@@ -1,0 +1,329 @@
+//! Two managers' state machines on a simulated network.
+
+use dsi_api::v1::PathState::{Direct, Failed, Pending, Tunnelled};
+
+use super::*;
+use crate::peers::NodeMap;
+
+const NAT: &str = "192.0.2.1:40000";
+
+fn inputs(own: u16, nodes: u16, mode: Mode) -> (Arc<Peers>, Settings) {
+    let node = |snid: u16| v1::Node {
+        snid: snid.into(),
+        addresses: [true, false].map(|v4| address(snid, v4).to_string()).into(),
+        tunnel: mode.has_tunnel().then(v1::Tunnel::default),
+        ..v1::Node::default()
+    };
+    let map = v1::NodeMap {
+        nodes: (1..=nodes).map(node).collect(),
+        self_snid: own.into(),
+        ..v1::NodeMap::default()
+    };
+    let map = NodeMap::read(&map, own.into()).unwrap();
+    let settings = Settings {
+        mode,
+        tunnel_port: 7434,
+        probe_port: 7436,
+    };
+    (
+        Arc::new(Peers {
+            map,
+            keys: Vec::new(),
+        }),
+        settings,
+    )
+}
+
+fn address(snid: u16, v4: bool) -> IpAddr {
+    match v4 {
+        true => [10, 0, (snid >> 8) as u8, snid as u8].into(),
+        false => [0xfd00, 0, 0, 0, 0, 0, 0, snid].into(),
+    }
+}
+
+fn start(own: u16, nodes: u16, mode: Mode, routed: &[IpAddr], now: Instant) -> Paths {
+    let routed = routed.iter().copied().map(IpNet::from).collect();
+    Paths::new(
+        own,
+        inputs(own, nodes, mode),
+        &routed,
+        || fastrand::u64(..),
+        now,
+    )
+}
+
+/// What the network does to a datagram from a node. Its `peer` is already the source.
+type Network = fn(u16, Datagram) -> Option<Datagram>;
+
+const CLEAN: Network = |_, it| Some(it);
+const SILENT: Network = |_, _| None;
+const DROPS_LABELS: Network = |_, it| (it.via != Via::Labelled).then_some(it);
+const ONLY_PLAIN: Network = |_, it| (it.via == Via::Plain).then_some(it);
+
+struct Pair {
+    nodes: [Paths; 2],
+    now: Instant,
+    sent: Vec<Datagram>,
+}
+
+impl Pair {
+    fn new(mode: Mode) -> Self {
+        let now = Instant::now();
+        let nodes = [1, 2].map(|own| start(own, 2, mode, &[], now));
+        Self {
+            nodes,
+            now,
+            sent: Vec::new(),
+        }
+    }
+
+    fn run(&mut self, seconds: u64, network: Network) -> &mut Self {
+        for _ in 0..seconds * 10 {
+            self.now += BURST;
+            let due = self
+                .nodes
+                .iter_mut()
+                .filter(|it| it.next_tick().is_some_and(|at| at <= self.now));
+            let mut flying: Vec<_> = due.flat_map(|node| node.tick(self.now)).collect();
+            while let Some(datagram) = flying.pop() {
+                self.sent.push(datagram);
+                let Message { from, to, .. } = datagram.message;
+                let port = self.nodes[0].settings.port(datagram.via);
+                let peer = SocketAddr::new(address(from, datagram.peer.is_ipv4()), port);
+                let usable = datagram.via != Via::Tunnel || self.setups().iter().all(|it| it.peer);
+                let arrived = network(from, Datagram { peer, ..datagram }).filter(|_| usable);
+                let node = &mut self.nodes[usize::from(to) - 1];
+                flying.extend(arrived.and_then(|it| node.receive(it, self.now)));
+            }
+        }
+        self
+    }
+
+    fn setups(&self) -> [Setup; 2] {
+        self.nodes
+            .each_ref()
+            .map(|it| it.setups().next().unwrap().1)
+    }
+
+    /// Checks that both ends agree.
+    #[track_caller]
+    fn is(&self, state: PathState, routed: bool, verified: Option<bool>) {
+        for (node, setup) in self.nodes.iter().zip(self.setups()) {
+            let found = (
+                node.describe(3 - node.own).state(),
+                setup.routed,
+                setup.verified,
+            );
+            assert_eq!(found, (state, routed, verified), "node {}", node.own);
+        }
+    }
+
+    fn reasons(&self) -> [String; 2] {
+        self.nodes
+            .each_ref()
+            .map(|it| it.describe(3 - it.own).reason)
+    }
+}
+
+#[test]
+fn clean_path_is_verified_at_once_and_never_gets_a_tunnel() {
+    let mut pair = Pair::new(Mode::Auto);
+    pair.is(Pending, false, None);
+    pair.run(1, CLEAN).is(Direct, false, Some(true));
+    pair.run(100, CLEAN);
+    assert!(pair.sent.iter().all(|it| it.via != Via::Tunnel));
+    assert!(pair.nodes[0].report().paths.is_empty());
+}
+
+#[test]
+fn each_fault_moves_both_ends_into_the_tunnel_with_its_reason() {
+    let strips: Network = |from, it| match (from, it.via) {
+        (2, Via::Labelled) => Some(Datagram {
+            via: Via::Plain,
+            ..it
+        }),
+        _ => Some(it),
+    };
+    let drops_v6: Network = |_, it| (it.via != Via::Labelled || it.peer.is_ipv4()).then_some(it);
+    let nat: Network = |from, it| match (from, it.via) {
+        (_, Via::Tunnel) => Some(it),
+        (1, _) => Some(Datagram {
+            peer: NAT.parse().unwrap(),
+            ..it
+        })
+        .filter(|_| it.peer.is_ipv4()),
+        _ => it.message.seen.map(|_| it),
+    };
+    for (network, reason) in [
+        (DROPS_LABELS, Reason::DroppedV4),
+        (drops_v6, Reason::DroppedV6),
+        (strips, Reason::Stripped),
+        (nat, Reason::Translated),
+    ] {
+        let mut pair = Pair::new(Mode::Auto);
+        pair.run(8, network).is(Tunnelled, true, Some(true));
+        pair.run(300, network).is(Tunnelled, true, Some(true));
+        assert_eq!(pair.reasons(), [reason; 2].map(|it| it.to_string()));
+        let keepalive = pair.setups().map(|it| it.keepalive);
+        assert_eq!(keepalive, [reason == Reason::Translated, false]);
+    }
+}
+
+#[test]
+fn family_without_any_connectivity_is_ignored() {
+    let ipv4_only: Network = |_, it| it.peer.is_ipv4().then_some(it);
+    Pair::new(Mode::Auto)
+        .run(30, ipv4_only)
+        .is(Direct, false, Some(true));
+}
+
+#[test]
+fn path_returns_only_after_a_minute_and_then_drops_its_peer() {
+    let mut pair = Pair::new(Mode::Auto);
+    pair.run(5, CLEAN)
+        .run(20, DROPS_LABELS)
+        .is(Tunnelled, true, Some(true));
+    pair.run(40, CLEAN).run(11, DROPS_LABELS).run(40, CLEAN);
+    pair.is(Tunnelled, true, Some(true));
+    pair.run(30, CLEAN).is(Direct, false, Some(true));
+    assert_eq!(pair.run(80, CLEAN).setups().map(|it| it.peer), [false; 2]);
+}
+
+#[test]
+fn path_that_works_neither_way_gets_no_route_and_no_labels() {
+    for mode in [Mode::Auto, Mode::Preferred] {
+        Pair::new(mode)
+            .run(30, ONLY_PLAIN)
+            .is(Failed, false, Some(false));
+        let mut pair = Pair::new(mode);
+        pair.run(10, DROPS_LABELS).is(Tunnelled, true, Some(true));
+        pair.run(30, ONLY_PLAIN).is(Failed, false, Some(false));
+        pair.run(15, DROPS_LABELS).is(Tunnelled, true, Some(true));
+    }
+}
+
+#[test]
+fn stopped_manager_changes_nothing_until_wireguard_has_no_session() {
+    let mut pair = Pair::new(Mode::Auto);
+    pair.run(5, CLEAN)
+        .run(60, SILENT)
+        .is(Failed, false, Some(true));
+    assert_eq!(pair.setups().map(|it| it.peer), [false; 2]);
+    pair.run(30, DROPS_LABELS)
+        .run(60, SILENT)
+        .is(Failed, true, Some(true));
+    pair.nodes
+        .iter_mut()
+        .for_each(|it| it.no_session(3 - it.own));
+    pair.is(Failed, false, Some(false));
+}
+
+#[test]
+fn restarted_manager_keeps_the_route() {
+    let mut pair = Pair::new(Mode::Auto);
+    pair.run(10, DROPS_LABELS);
+    pair.nodes[0] = start(1, 2, Mode::Auto, &[address(2, true)], pair.now);
+    for _ in 0..30 {
+        pair.is(Tunnelled, true, Some(true));
+        pair.run(1, DROPS_LABELS);
+    }
+}
+
+#[test]
+fn pinned_path_is_routed_at_once_and_sends_nothing_outside() {
+    let mut pair = Pair::new(Mode::Pinned);
+    pair.is(Pending, true, Some(true));
+    pair.run(30, ONLY_PLAIN).is(Failed, true, Some(true));
+    pair.run(15, CLEAN).is(Tunnelled, true, Some(true));
+    assert!(pair.sent.iter().all(|it| it.via == Via::Tunnel));
+    for node in &mut pair.nodes {
+        node.update(inputs(node.own, 2, Mode::Auto), pair.now);
+    }
+    pair.run(5, CLEAN).is(Direct, false, Some(true));
+}
+
+#[test]
+fn direct_transport_only_reports() {
+    let mut pair = Pair::new(Mode::Direct);
+    pair.run(10, DROPS_LABELS).is(Failed, false, Some(false));
+    assert_eq!(pair.setups().map(|it| it.peer), [false; 2]);
+    assert_eq!(
+        pair.nodes[0].report().paths[0].reason,
+        Reason::DroppedV4.to_string()
+    );
+    Pair::new(Mode::Direct)
+        .run(10, SILENT)
+        .is(Pending, false, None);
+}
+
+#[test]
+fn answers_without_the_nonce_and_probes_from_elsewhere_move_nothing() {
+    let wrong_nonce: Network = |_, mut it| {
+        it.message.nonce ^= u64::from(it.message.seen.is_some());
+        Some(it)
+    };
+    Pair::new(Mode::Auto)
+        .run(10, wrong_nonce)
+        .is(Failed, false, None);
+
+    let mut pair = Pair::new(Mode::Auto);
+    let mut probe = *pair
+        .run(5, CLEAN)
+        .sent
+        .iter()
+        .find(|it| it.message.to == 1)
+        .unwrap();
+    (probe.peer, probe.message.need, probe.message.seen) =
+        (NAT.parse().unwrap(), Some(Reason::Stripped), None);
+    for via in [Via::Plain, Via::Tunnel] {
+        let answer = pair.nodes[0].receive(Datagram { via, ..probe }, pair.now);
+        assert_eq!(
+            answer.map(|it| (it.via, it.size)),
+            (via == Via::Plain).then_some((via, 0))
+        );
+    }
+    assert!(!pair.setups()[0].peer);
+    pair.run(5, CLEAN).is(Direct, false, Some(true));
+}
+
+#[test]
+fn check_finds_the_exact_mtu_and_the_loss() {
+    let narrow: Network = |_, it| {
+        let lost = it.via == Via::Labelled && it.message.index == 2;
+        (it.size <= 1397 && !lost).then_some(it)
+    };
+    let mut pair = Pair::new(Mode::Auto);
+    let check = v1::PathCheck {
+        check: 7,
+        snids: vec![2, 99],
+    };
+    pair.nodes[0].check(&check, pair.now);
+    assert_eq!(pair.nodes[0].finished_check(), None);
+    let report = pair.run(5, narrow).nodes[0].finished_check().unwrap();
+    let paths = report
+        .paths
+        .iter()
+        .map(|it| (it.snid, it.state(), it.mtu, it.sent, it.lost));
+    assert_eq!(
+        paths.collect::<Vec<_>>(),
+        [(2, Direct, 1397, 24, 3), (99, Pending, 0, 0, 0)]
+    );
+    assert_eq!(report.check, 7);
+}
+
+#[test]
+fn large_cluster_is_probed_at_a_bounded_rate_and_removed_nodes_are_forgotten() {
+    let mut now = Instant::now();
+    let mut paths = start(1, 2001, Mode::Auto, &[], now);
+    let mut probed = BTreeSet::new();
+    for _ in 0..100 {
+        let probes = paths.tick(now);
+        assert!(probes.len() <= 4 * ROUNDS_PER_BURST && paths.tick(now).is_empty());
+        probed.extend(probes.iter().map(|it| it.message.to));
+        now += BURST;
+    }
+    assert_eq!(probed.len(), 2000);
+    paths.update(inputs(1, 2, Mode::Auto), now);
+    assert_eq!(paths.setups().count(), 1);
+    assert!(paths.queue.len() <= 1);
+}

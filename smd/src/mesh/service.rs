@@ -1,0 +1,341 @@
+//! The mesh's event loop. It connects the state machine to the sockets, the kernel and the server.
+
+use std::collections::BTreeSet;
+use std::future::pending;
+use std::num::NonZeroU32;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use dsi_api::DEFAULT_PORT;
+use dsi_api::v1::{self, from_manager};
+use dsi_transport::address::ServerAddress;
+use tokio::sync::watch;
+use tokio::task::{JoinError, JoinSet, spawn_blocking};
+
+use super::error::MeshError;
+use super::message::{Datagram, Via};
+use super::path::Mode;
+use super::paths::Paths;
+use super::settings::Settings;
+use super::sockets::Sockets;
+use super::tunnel::{Outcome, Plan, Tunnel};
+use crate::config::Config;
+use crate::metrics::Metrics;
+use crate::peers::Peers;
+use crate::service_link::{LinkEvent, NodeState, ServiceLink};
+
+/// How often the tunnel is compared with the kernel. A pass that takes long is repeated [`REPAIR_RATIO`] times as late.
+const REPAIR: Duration = Duration::from_secs(2);
+const REPAIR_RATIO: u32 = 50;
+/// The shortest time between two reports of changed paths.
+const REPORT: Duration = Duration::from_secs(1);
+
+/// The service that probes the paths to other nodes and maintains the tunnel.
+#[derive(Clone)]
+pub(crate) struct Mesh {
+    pub(crate) snid: u16,
+    pub(crate) directory: PathBuf,
+    pub(crate) link: ServiceLink,
+    pub(crate) servers: watch::Receiver<Vec<ServerAddress>>,
+    pub(crate) config: watch::Receiver<Config>,
+    pub(crate) metrics: Arc<Metrics>,
+}
+
+impl Mesh {
+    /// Runs until it is dropped, which leaves the tunnel as it is. It starts over when the module is reloaded, because
+    /// management sockets must be opened after that.
+    pub(crate) async fn run(mut self) {
+        let is_loaded = |state: &NodeState| {
+            let has_keys = state.peers.as_ref().is_some_and(|it| !it.keys.is_empty());
+            state.module.is_some() && state.loaded_version > 0 && has_keys
+        };
+        while self.link.state.wait_for(is_loaded).await.is_ok() {
+            if let Err(error) = self.serve().await {
+                self.link.server.set_error(error.to_string());
+                tokio::time::sleep(REPAIR).await;
+            }
+        }
+    }
+
+    async fn serve(&mut self) -> Result<(), MeshError> {
+        let module = self.link.state.borrow().module;
+        let (snid, directory) = (self.snid, self.directory.clone());
+        let (tunnel, routed) =
+            joined(spawn_blocking(move || Tunnel::open(snid, &directory)).await).await?;
+        self.link.server.set_error("");
+        let (labels_probes, now) = (tunnel.labels_probes, Instant::now());
+        let Some(inputs) = self.inputs(module, labels_probes) else {
+            return Ok(());
+        };
+        let nonce = || getrandom::u64().unwrap_or_else(|_| fastrand::u64(..));
+        let mut session = Session {
+            paths: Paths::new(snid, inputs, &routed, nonce, now),
+            mesh: self,
+            module,
+            labels_probes,
+            outside: Sockets::default(),
+            inside: Sockets::default(),
+            idle: Some(tunnel),
+            pass: JoinSet::new(),
+            pass_due: Some(now),
+            rested: now,
+            device: None,
+            announced: None,
+            error: String::new(),
+            must_report: true,
+            reported: None,
+            report_after: now,
+        };
+        drop(routed);
+        session.run().await;
+        Ok(())
+    }
+
+    /// The node map and the settings; none if the module is no longer this one.
+    fn inputs(
+        &mut self,
+        module: Option<u64>,
+        labels_probes: bool,
+    ) -> Option<(Arc<Peers>, Settings)> {
+        let state = self.link.state.borrow_and_update();
+        let peers = state
+            .peers
+            .clone()
+            .filter(|_| module.is_some() && state.module == module)?;
+        let policy = state.policy.as_ref().map(|policy| policy.meta());
+        let settings = Settings::new(peers.map.network, policy, labels_probes);
+        Some((peers, settings))
+    }
+
+    fn management_ports(&self) -> Vec<u16> {
+        let config = self.config.borrow();
+        let relays = [
+            config.relay_listen,
+            config.relay.as_ref().map(|it| it.address),
+        ];
+        let mut ports = BTreeSet::from([DEFAULT_PORT, config.revocation_port]);
+        ports.extend(self.servers.borrow().iter().map(ServerAddress::port));
+        ports.extend(relays.iter().flatten().map(|address| address.port()));
+        // A rule cannot select the ports 0 and 65535.
+        ports
+            .into_iter()
+            .filter(|port| (1..u16::MAX).contains(port))
+            .collect()
+    }
+}
+
+/// The mesh's state while one instance of the module is loaded.
+struct Session<'a> {
+    mesh: &'a mut Mesh,
+    module: Option<u64>,
+    labels_probes: bool,
+    paths: Paths,
+    outside: Sockets,
+    inside: Sockets,
+    /// The tunnel is here or in `pass`, which runs on another thread so that probes are answered meanwhile.
+    idle: Option<Tunnel>,
+    pass: JoinSet<(Tunnel, Outcome, Duration)>,
+    pass_due: Option<Instant>,
+    /// Changed paths wait until then, so that passes take at most half of a core.
+    rested: Instant,
+    device: Option<NonZeroU32>,
+    announced: Option<v1::Tunnel>,
+    error: String,
+    /// The server needs a report, which must follow a pass with the current map: an earlier one may have a revoked key.
+    must_report: bool,
+    reported: Option<v1::TransportReport>,
+    report_after: Instant,
+}
+
+impl Session<'_> {
+    async fn run(&mut self) {
+        self.bind();
+        loop {
+            let now = Instant::now();
+            for probe in self.paths.tick(now) {
+                self.send(&probe);
+            }
+            self.start_pass(now);
+            self.report(now);
+            let pass = self.pass_due.filter(|_| self.idle.is_some());
+            let report =
+                (self.paths.state_changed && self.report_after > now).then_some(self.report_after);
+            let wake = [self.paths.next_tick(), pass, report]
+                .into_iter()
+                .flatten()
+                .min();
+            let link = &mut self.mesh.link;
+            tokio::select! {
+                datagram = self.outside.receive() => self.receive(datagram),
+                datagram = self.inside.receive() => self.receive(datagram),
+                Some(done) = self.pass.join_next() => self.end_pass(joined(done).await),
+                Ok(()) = link.state.changed() => if !self.follow() { break },
+                Ok(()) = link.private_networks.changed() => self.request_pass(now),
+                event = link.server.next() => match event {
+                    LinkEvent::PathCheck(check) => self.paths.check(&check, Instant::now()),
+                    LinkEvent::Connected => {
+                        (self.must_report, self.reported) = (true, None);
+                        if !self.follow() { break }
+                    }
+                },
+                () = sleep_until(wake) => {}
+            }
+        }
+        self.pass.join_next().await;
+    }
+
+    /// Follows the node's state. Returns whether the module is still the same.
+    fn follow(&mut self) -> bool {
+        let Some(inputs) = self.mesh.inputs(self.module, self.labels_probes) else {
+            return false;
+        };
+        let now = Instant::now();
+        self.paths.update(inputs, now);
+        self.request_pass(now);
+        true
+    }
+
+    fn send(&self, datagram: &Datagram) {
+        match datagram.via {
+            Via::Tunnel => self.inside.send(datagram),
+            Via::Labelled | Via::Plain => self.outside.send(datagram),
+        }
+    }
+
+    fn receive(&mut self, datagram: Option<Datagram>) {
+        if let Some(answer) = datagram.and_then(|it| self.paths.receive(it, Instant::now())) {
+            self.send(&answer);
+        }
+    }
+
+    /// Opens and closes the sockets as needed.
+    fn bind(&mut self) -> Option<MeshError> {
+        let settings = self.paths.settings();
+        let (outer, inner) = (settings.probe_port, settings.port(Via::Tunnel));
+        let outside = self
+            .outside
+            .bind((settings.mode != Mode::Off).then_some((outer, None)));
+        let inside = self
+            .inside
+            .bind(self.device.map(|device| (inner, Some(device))));
+        let outside = outside.map_err(|error| MeshError::Port(outer, error));
+        outside
+            .and(inside.map_err(|error| MeshError::Port(inner, error)))
+            .err()
+    }
+
+    fn request_pass(&mut self, at: Instant) {
+        self.pass_due = Some(self.pass_due.map_or(at, |due| due.min(at)));
+    }
+
+    fn start_pass(&mut self, now: Instant) {
+        if self.idle.is_some() && std::mem::take(&mut self.paths.setup_changed) {
+            self.request_pass(self.rested);
+        }
+        let is_due = self.pass_due.is_some_and(|due| due <= now);
+        let Some(mut tunnel) = self.idle.take_if(|_| is_due) else {
+            return;
+        };
+        (self.pass_due, self.must_report) = (None, false);
+        let plan = Plan {
+            peers: self.paths.peers().clone(),
+            settings: self.paths.settings(),
+            setups: self.paths.setups().collect(),
+            management_ports: self.mesh.management_ports(),
+            private_networks: self.mesh.link.private_networks.borrow().clone(),
+        };
+        self.pass.spawn_blocking(move || {
+            let outcome = tunnel.apply(&plan);
+            let (took, reset) = (now.elapsed(), outcome.reset.len());
+            if reset > 0 {
+                tracing::info!(
+                    peers = reset,
+                    ms = took.as_millis(),
+                    "configured tunnel peers"
+                );
+            }
+            (tunnel, outcome, took)
+        });
+    }
+
+    fn end_pass(&mut self, (tunnel, outcome, took): (Tunnel, Outcome, Duration)) {
+        let now = Instant::now();
+        (self.idle, self.device, self.rested) = (Some(tunnel), outcome.device, now + took);
+        let unbound = self.bind();
+        let error = outcome
+            .error
+            .or(unbound)
+            .map(|it| it.to_string())
+            .unwrap_or_default();
+        if self.device.is_some() || !error.is_empty() {
+            self.request_pass(now + REPAIR.max(took * REPAIR_RATIO));
+        }
+        if error != self.error && !error.is_empty() {
+            tracing::error!("{error}");
+        }
+        outcome
+            .reset
+            .into_iter()
+            .for_each(|snid| self.paths.tunnel_reset(snid, now));
+        outcome
+            .dead
+            .into_iter()
+            .for_each(|snid| self.paths.no_session(snid));
+        let changed = (&self.announced, &self.error) != (&outcome.announced, &error);
+        (self.announced, self.error) = (outcome.announced, error);
+        if !self.must_report && (changed || self.reported.is_none()) {
+            self.send_state(now);
+        }
+    }
+
+    fn report(&mut self, now: Instant) {
+        if self.reported.is_none() {
+            return;
+        }
+        while let Some(report) = self.paths.finished_check() {
+            let report = from_manager::Body::Transport(self.complete(report));
+            self.mesh.link.server.send(report);
+        }
+        if self.paths.state_changed && self.report_after <= now {
+            self.send_state(now);
+        }
+    }
+
+    fn send_state(&mut self, now: Instant) {
+        let report = self.complete(self.paths.report());
+        (self.paths.state_changed, self.report_after) = (false, now + REPORT);
+        self.mesh.metrics.mesh.show(&report);
+        if self.reported.replace(report.clone()).as_ref() != Some(&report) {
+            self.mesh
+                .link
+                .server
+                .send(from_manager::Body::Transport(report));
+        }
+    }
+
+    fn complete(&self, report: v1::TransportReport) -> v1::TransportReport {
+        v1::TransportReport {
+            tunnel: self.announced.clone(),
+            error: self.error.clone(),
+            ..report
+        }
+    }
+}
+
+/// The result of a blocking task. Its panic becomes the service's, which the supervisor restarts.
+async fn joined<T>(result: Result<T, JoinError>) -> T {
+    match result.map_err(JoinError::try_into_panic) {
+        Ok(value) => value,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The runtime is shutting down.
+        Err(Err(_)) => pending().await,
+    }
+}
+
+async fn sleep_until(at: Option<Instant>) {
+    match at {
+        Some(at) => tokio::time::sleep_until(at.into()).await,
+        None => pending().await,
+    }
+}

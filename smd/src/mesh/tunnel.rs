@@ -1,0 +1,333 @@
+//! Brings the kernel to a plan: keys, device, peers, routes, rules and verified paths. Calls block.
+//!
+//! Each pass reads what the kernel has and changes only the difference, so the same code sets up, updates and repairs.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroU32;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use dsi_api::v1;
+use dsi_engine::network::MARK_DIRECT;
+use dsi_netlink::Netlink;
+use ipnet::IpNet;
+use netlink_sys::protocols::NETLINK_ROUTE;
+
+use super::endpoint::Endpoint;
+use super::error::MeshError;
+use super::keys::Keys;
+use super::netlink::Channel;
+use super::path::Setup;
+use super::routing::{self, PROBE_TABLE, Route, Routes, TABLE};
+use super::settings::Settings;
+use super::sockets::{is_local, underlay};
+use super::wireguard::{self, DEVICE, Device, Key, Peer, Wireguard};
+use crate::kernel::is_unsupported;
+use crate::peers::{NodeMap, Peers};
+
+/// WireGuard's overhead over IPv6. Over IPv4 it is less, but an endpoint may change its family.
+const OVERHEAD: u32 = 80;
+const DEFAULT_MTU: u32 = 1500;
+const IPV6_MIN_MTU: u32 = 1280;
+const KEEPALIVE_SECONDS: u16 = 25;
+/// WireGuard discards a session this long after its handshake.
+const SESSION: Duration = Duration::from_secs(180);
+
+/// What the kernel should have.
+pub(super) struct Plan {
+    pub(super) peers: Arc<Peers>,
+    pub(super) settings: Settings,
+    pub(super) setups: Vec<(u16, Setup)>,
+    /// TCP ports that stay outside the tunnel.
+    pub(super) management_ports: Vec<u16>,
+    pub(super) private_networks: Vec<IpNet>,
+}
+
+/// The result of a pass.
+#[derive(Default)]
+pub(super) struct Outcome {
+    pub(super) device: Option<NonZeroU32>,
+    pub(super) announced: Option<v1::Tunnel>,
+    /// Peers that need a new handshake.
+    pub(super) reset: Vec<u16>,
+    /// Peers that neither answer nor have a session.
+    pub(super) dead: Vec<u16>,
+    pub(super) error: Option<MeshError>,
+}
+
+/// A WireGuard peer, with what the routes outside the tunnel say about it.
+struct Link {
+    snid: u16,
+    setup: Setup,
+    key: Key,
+    /// Its addresses that have a route, each with that route's source address and MTU.
+    underlay: Vec<(IpAddr, IpAddr, u32)>,
+    /// The public address of its NAT.
+    seen_from: Option<IpAddr>,
+}
+
+impl Link {
+    fn new(map: &NodeMap, snid: u16, setup: Setup, port: u16) -> Option<Self> {
+        let tunnel = map.tunnels.get(&snid.into())?;
+        let route = |to: &IpAddr| {
+            let (source, mtu) = underlay((*to, port).into()).ok()?;
+            Some((*to, source, mtu))
+        };
+        let mut underlay: Vec<_> = map
+            .nodes
+            .get(&snid.into())?
+            .iter()
+            .filter_map(route)
+            .collect();
+        // An address in another tunnel has a smaller MTU, and using it could cause a loop.
+        underlay.sort_by_key(|it| std::cmp::Reverse(it.2));
+        Some(Self {
+            snid,
+            setup,
+            key: tunnel.public_key.as_slice().try_into().ok()?,
+            underlay,
+            seen_from: tunnel.seen_from.parse().ok(),
+        })
+    }
+
+    fn endpoints(&self, port: u16) -> Vec<SocketAddr> {
+        let addresses = self.underlay.iter().map(|it| it.0).chain(self.seen_from);
+        addresses.map(|it| SocketAddr::new(it, port)).collect()
+    }
+}
+
+pub(super) struct Tunnel {
+    own: u16,
+    module: Netlink,
+    routing: Channel,
+    keys: Keys,
+    endpoints: HashMap<u16, Endpoint>,
+    /// What the module was last sent for each node.
+    verified: HashMap<u16, bool>,
+    /// The kernel is known to have no device, routes or rules.
+    removed: bool,
+    /// Whether the module labels probes and accepts verified paths.
+    pub(super) labels_probes: bool,
+}
+
+impl Tunnel {
+    /// Also returns the prefixes that are routed into the tunnel already.
+    pub(super) fn open(own: u16, directory: &Path) -> Result<(Self, HashSet<IpNet>), MeshError> {
+        let mut module = Netlink::open()?;
+        let labels_probes = !module
+            .paths_set(&[own], true)
+            .is_err_and(|it| is_unsupported(&it));
+        let mut routing = Channel::open(NETLINK_ROUTE).map_err(MeshError::Routing)?;
+        let mut routes = routing::routes(&mut routing, TABLE).map_err(MeshError::Routing)?;
+        routes.retain(|_, route| *route != Route::Throw);
+        let tunnel = Self {
+            own,
+            module,
+            routing,
+            keys: Keys::load(directory),
+            endpoints: HashMap::new(),
+            verified: HashMap::new(),
+            removed: false,
+            labels_probes,
+        };
+        Ok((tunnel, routes.into_keys().collect()))
+    }
+
+    pub(super) fn apply(&mut self, plan: &Plan) -> Outcome {
+        let mut outcome = Outcome::default();
+        // Labels stop before a route is removed, and start after it is added.
+        let unverified = self.set_verified(plan, false);
+        let keys = self.follow_keys(plan);
+        let tunnel = self.set_tunnel(plan, &mut outcome);
+        let verified = self.set_verified(plan, true);
+        outcome.error = keys.and(tunnel).and(unverified).and(verified).err();
+        outcome.announced = self.keys.announced();
+        outcome
+    }
+
+    fn set_verified(&mut self, plan: &Plan, verified: bool) -> Result<(), MeshError> {
+        let nodes = &plan.peers.map.nodes;
+        self.verified
+            .retain(|snid, _| nodes.contains_key(&u32::from(*snid)));
+        let setups = plan.setups.iter().filter(|(snid, setup)| {
+            setup.verified == Some(verified) && self.verified.get(snid) != Some(&verified)
+        });
+        let snids: Vec<u16> = setups.map(|it| it.0).collect();
+        if self.labels_probes {
+            self.module.paths_set(&snids, verified)?;
+        }
+        self.verified
+            .extend(snids.into_iter().map(|snid| (snid, verified)));
+        Ok(())
+    }
+
+    fn follow_keys(&mut self, plan: &Plan) -> Result<(), MeshError> {
+        if !plan.settings.mode.has_tunnel() {
+            return self.keys.clear();
+        }
+        let listed = plan.peers.map.tunnels.get(&self.own.into());
+        let active = plan.peers.keys.iter().find(|keys| keys.active);
+        let derive = |private: &Key| wireguard::public_key(&mut self.routing, private);
+        self.keys
+            .follow(listed, active.map_or(0, |keys| keys.epoch), derive)
+    }
+
+    fn set_tunnel(&mut self, plan: &Plan, outcome: &mut Outcome) -> Result<(), MeshError> {
+        let (map, port) = (&plan.peers.map, plan.settings.tunnel_port);
+        let wanted = plan.setups.iter().filter(|(_, setup)| setup.peer);
+        let links: Vec<_> = wanted
+            .filter_map(|(snid, setup)| Link::new(map, *snid, *setup, port))
+            .collect();
+        let key = self.keys.current().filter(|_| !links.is_empty()).cloned();
+        let Some((key, private)) = key.as_ref().and_then(|key| Some((key, key.private()?))) else {
+            return self.remove();
+        };
+        self.removed = false;
+        wireguard::create(&mut self.routing, DEVICE).map_err(MeshError::Device)?;
+        let mut wireguard = Wireguard::open(DEVICE).map_err(MeshError::Configure)?;
+        let device = wireguard.read().map_err(MeshError::Configure)?;
+        let port_error = |error: std::io::Error| match error.kind() {
+            std::io::ErrorKind::AddrInUse => MeshError::Port(port, error),
+            _ => MeshError::Configure(error),
+        };
+        let changes = self.peer_changes(plan, &links, &device, outcome);
+        let peers = wireguard
+            .change_peers(&changes)
+            .map_err(MeshError::Configure);
+        if (&device.public_key[..], device.port, device.mark)
+            != (&key.public[..], port, MARK_DIRECT)
+        {
+            wireguard.configure(private, port).map_err(port_error)?;
+            outcome.reset = links.iter().map(|link| link.snid).collect();
+        }
+        let mtus = links
+            .iter()
+            .filter_map(|link| link.underlay.first().map(|it| it.2));
+        let mtu = mtus.min().unwrap_or(DEFAULT_MTU).saturating_sub(OVERHEAD);
+        wireguard::bring_up(&mut self.routing, device.index, mtu.max(IPV6_MIN_MTU))
+            .map_err(port_error)?;
+        outcome.device = NonZeroU32::new(device.index);
+        peers.and(
+            self.set_routing(plan, &links, device.index)
+                .map_err(MeshError::Routing),
+        )
+    }
+
+    /// The peers to remove, then those to add or change.
+    fn peer_changes(
+        &mut self,
+        plan: &Plan,
+        links: &[Link],
+        device: &Device,
+        outcome: &mut Outcome,
+    ) -> Vec<(Key, Option<Peer>)> {
+        let (map, now) = (&plan.peers.map, Instant::now());
+        let own = map.tunnels.get(&self.own.into());
+        let translated = own.is_some_and(|own| !own.seen_from.is_empty());
+        // By address, so that a peer's endpoint is found under its previous key too.
+        let peers = device.peers.values();
+        let learned: HashMap<_, _> = peers
+            .filter_map(|it| Some((it.prefixes.first()?, it.endpoint?)))
+            .collect();
+        let mut earlier = std::mem::take(&mut self.endpoints);
+        let mut wanted = BTreeMap::new();
+        for link in links {
+            // The kernel ignores this node's own key. Of two nodes with one key, the first keeps it.
+            if wanted.contains_key(&link.key) || own.is_some_and(|own| own.public_key == link.key) {
+                continue;
+            }
+            let present = device.peers.get(&link.key);
+            let handshake = present.and_then(|peer| peer.last_handshake);
+            let expired = handshake.is_none_or(|at| at.elapsed().is_ok_and(|age| age > SESSION));
+            let dead = present.is_some() && expired && link.setup.failing;
+            outcome.dead.extend(dead.then_some(link.snid));
+            outcome.reset.extend(present.is_none().then_some(link.snid));
+            let mut peer = Peer {
+                prefixes: map.prefixes(link.snid.into()).collect(),
+                keepalive: u16::from(translated || link.setup.keepalive) * KEEPALIVE_SECONDS,
+                ..Peer::default()
+            };
+            let previous = peer
+                .prefixes
+                .first()
+                .and_then(|first| learned.get(first).copied());
+            let current = present.map_or(previous, |peer| peer.endpoint);
+            let mut endpoint = earlier.remove(&link.snid).unwrap_or_default();
+            let chosen = endpoint.choose(
+                link.endpoints(plan.settings.tunnel_port),
+                current,
+                dead,
+                now,
+            );
+            peer.endpoint = chosen.or(current.filter(|_| present.is_none()));
+            self.endpoints.insert(link.snid, endpoint);
+            let same = |it: &Peer| (&it.prefixes, it.keepalive) == (&peer.prefixes, peer.keepalive);
+            let changed = peer.endpoint.is_some() || !present.is_some_and(same);
+            wanted.insert(link.key, changed.then_some(peer));
+        }
+        let removed = device.peers.keys().filter(|key| !wanted.contains_key(*key));
+        let mut changes: Vec<_> = removed.map(|key| (*key, None)).collect();
+        changes.extend(wanted.into_iter().filter(|(_, peer)| peer.is_some()));
+        changes
+    }
+
+    fn set_routing(&mut self, plan: &Plan, links: &[Link], device: u32) -> std::io::Result<()> {
+        let map = &plan.peers.map;
+        let own: Vec<IpNet> = map.prefixes(self.own.into()).collect();
+        let local = |ipv4: bool| {
+            let mut addresses = own.iter().map(IpNet::addr);
+            addresses.find(|it| it.is_ipv4() == ipv4 && is_local(*it))
+        };
+        let (local4, local6) = (local(true), local(false));
+        let mut routes = Routes::new();
+        for link in links.iter().filter(|link| link.setup.routed) {
+            for prefix in map.prefixes(link.snid.into()) {
+                // The source that the peer would see without the tunnel, if WireGuard accepts it there.
+                let ipv4 = prefix.addr().is_ipv4();
+                let exact = link.underlay.iter().filter(|it| it.0 == prefix.addr());
+                let mut sources = exact.chain(&link.underlay).map(|it| it.1);
+                let source = sources
+                    .find(|it| it.is_ipv4() == ipv4 && own.iter().any(|own| own.contains(it)));
+                // Without an address of this family in the map, the peer would drop this node's packets.
+                if let Some(source) = source.or(if ipv4 { local4 } else { local6 }) {
+                    routes.insert(prefix, Route::Device(device, Some(source)));
+                }
+            }
+        }
+        let all = map.nodes.keys().flat_map(|snid| map.prefixes(*snid));
+        routing::exclude(
+            &mut routes,
+            all.chain(plan.private_networks.iter().copied()),
+        );
+
+        let (mut probe_routes, mut rules) = (Routes::new(), Vec::new());
+        let strict = routing::is_rp_filter_strict();
+        for source in [local4, local6].into_iter().flatten() {
+            let default = IpNet::new_assert(routing::any(source.is_ipv4()), 0);
+            probe_routes.insert(default, Route::Device(device, Some(source)));
+            rules.extend(routing::rules(
+                source.is_ipv4(),
+                plan.settings,
+                &plan.management_ports,
+                strict,
+            ));
+        }
+        routing::set_rules(&mut self.routing, &rules)?;
+        let probes = routing::set_routes(&mut self.routing, PROBE_TABLE, &probe_routes);
+        routing::set_routes(&mut self.routing, TABLE, &routes).and(probes)
+    }
+
+    fn remove(&mut self) -> Result<(), MeshError> {
+        if !self.removed {
+            routing::set_rules(&mut self.routing, &[]).map_err(MeshError::Routing)?;
+            wireguard::delete(&mut self.routing, DEVICE).map_err(MeshError::Configure)?;
+            routing::set_routes(&mut self.routing, TABLE, &Routes::new())
+                .map_err(MeshError::Routing)?;
+            self.endpoints.clear();
+        }
+        self.removed = true;
+        Ok(())
+    }
+}

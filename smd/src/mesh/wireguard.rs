@@ -1,0 +1,271 @@
+//! Creates, reads and configures WireGuard devices over netlink.
+
+use std::collections::{BTreeSet, HashMap};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::{Duration, SystemTime};
+
+use dsi_engine::network::MARK_DIRECT;
+use ipnet::IpNet;
+use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL};
+use netlink_packet_generic::GenlMessage;
+use netlink_packet_generic::ctrl::nlas::GenlCtrlAttrs;
+use netlink_packet_generic::ctrl::{GenlCtrl, GenlCtrlCmd};
+use netlink_packet_route::address::{AddressAttribute, AddressMessage, AddressScope};
+use netlink_packet_route::link::{
+    AfSpecInet, AfSpecUnspec, InetDevConf, InfoKind, LinkAttribute, LinkFlags, LinkInfo,
+    LinkMessage,
+};
+use netlink_packet_route::{AddressFamily, RouteNetlinkMessage as Rtnl};
+use netlink_packet_wireguard::{
+    WireguardAddressFamily, WireguardAllowedIp, WireguardAllowedIpAttr as IpAttribute,
+    WireguardAttribute as Attribute, WireguardCmd, WireguardMessage, WireguardPeer,
+    WireguardPeerAttribute as PeerAttribute, WireguardPeerFlags,
+};
+use netlink_sys::protocols::NETLINK_GENERIC;
+use rustix::io::Errno;
+use zeroize::Zeroize as _;
+
+use super::netlink::{Channel, ignore};
+use super::routing::rp_filter;
+
+pub(super) const DEVICE: &str = "dsi0";
+/// A device that exists only while the kernel derives a public key.
+const KEY_DEVICE: &str = "dsikey";
+/// The reverse path filter is strict on a device without an IPv4 address. This one is never chosen as a source.
+const PLACEHOLDER: Ipv4Addr = Ipv4Addr::new(127, 10, 51, 1);
+const LOOSE: u8 = 2;
+/// Peers in one request. With the most networks each, they stay below the 64 KiB of an attribute.
+const BATCH: usize = 16;
+
+pub(super) type Key = [u8; 32];
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Peer {
+    pub(super) prefixes: BTreeSet<IpNet>,
+    /// In a change, none keeps the current one.
+    pub(super) endpoint: Option<SocketAddr>,
+    /// In seconds; 0: none.
+    pub(super) keepalive: u16,
+    pub(super) last_handshake: Option<SystemTime>,
+}
+
+/// A device as the kernel has it.
+#[derive(Debug, Default)]
+pub(super) struct Device {
+    pub(super) index: u32,
+    pub(super) public_key: Key,
+    pub(super) port: u16,
+    pub(super) mark: u32,
+    pub(super) peers: HashMap<Key, Peer>,
+}
+
+fn link(name: &str) -> LinkMessage {
+    let mut message = LinkMessage::default();
+    message
+        .attributes
+        .push(LinkAttribute::IfName(name.to_owned()));
+    message
+}
+
+/// Creates a device unless it exists. This loads the kernel's WireGuard module.
+pub(super) fn create(routing: &mut Channel, name: &str) -> io::Result<()> {
+    let mut message = link(name);
+    let kind = vec![LinkInfo::Kind(InfoKind::Wireguard)];
+    message.attributes.push(LinkAttribute::LinkInfo(kind));
+    ignore(
+        Errno::EXIST,
+        routing.change(Rtnl::NewLink(message), NLM_F_CREATE | NLM_F_EXCL),
+    )
+}
+
+/// Deletes a device with its routes, if it exists.
+pub(super) fn delete(routing: &mut Channel, name: &str) -> io::Result<()> {
+    ignore(Errno::NODEV, routing.change(Rtnl::DelLink(link(name)), 0))
+}
+
+/// Brings the tunnel device up, and lets it accept a peer's packets before that peer is routed into it.
+pub(super) fn bring_up(routing: &mut Channel, index: u32, mtu: u32) -> io::Result<()> {
+    let mut message = link(DEVICE);
+    (message.header.flags, message.header.change_mask) = (LinkFlags::Up, LinkFlags::Up);
+    message.attributes.push(LinkAttribute::Mtu(mtu));
+    // udev applies the system's settings to a new device, so once is not enough.
+    if rp_filter(DEVICE) != Some(LOOSE) {
+        let mut settings = InetDevConf::default();
+        settings.rp_filter = LOOSE.into();
+        let settings = AfSpecUnspec::Inet(vec![AfSpecInet::DevConfRequest(settings)]);
+        message
+            .attributes
+            .push(LinkAttribute::AfSpecUnspec(vec![settings]));
+    }
+    routing.change(Rtnl::SetLink(message), 0)?;
+    let mut message = AddressMessage::default();
+    (message.header.family, message.header.index) = (AddressFamily::Inet, index);
+    (message.header.prefix_len, message.header.scope) = (32, AddressScope::Host);
+    message
+        .attributes
+        .push(AddressAttribute::Local(PLACEHOLDER.into()));
+    ignore(
+        Errno::EXIST,
+        routing.change(Rtnl::NewAddress(message), NLM_F_CREATE | NLM_F_EXCL),
+    )
+}
+
+/// Makes the kernel derive a public key.
+pub(super) fn public_key(routing: &mut Channel, private: &Key) -> io::Result<Key> {
+    create(routing, KEY_DEVICE)?;
+    let derived = Wireguard::open(KEY_DEVICE).and_then(|mut wireguard| {
+        wireguard.set(vec![Attribute::PrivateKey(*private)])?;
+        wireguard.read()
+    });
+    delete(routing, KEY_DEVICE)?;
+    Ok(derived?.public_key)
+}
+
+/// A connection to one device.
+pub(super) struct Wireguard {
+    channel: Channel,
+    family: u16,
+    name: &'static str,
+}
+
+impl Wireguard {
+    pub(super) fn open(name: &'static str) -> io::Result<Self> {
+        let (mut channel, mut family) = (Channel::open(NETLINK_GENERIC)?, 0);
+        let request = GenlMessage::from_payload(GenlCtrl {
+            cmd: GenlCtrlCmd::GetFamily,
+            nlas: vec![GenlCtrlAttrs::FamilyName("wireguard".to_owned())],
+        });
+        channel.request(request, NLM_F_ACK, |reply| {
+            for attribute in reply.payload.nlas {
+                if let GenlCtrlAttrs::FamilyId(id) = attribute {
+                    family = id;
+                }
+            }
+        })?;
+        Ok(Self {
+            channel,
+            family,
+            name,
+        })
+    }
+
+    fn message(
+        &self,
+        cmd: WireguardCmd,
+        mut attributes: Vec<Attribute>,
+    ) -> GenlMessage<WireguardMessage> {
+        attributes.push(Attribute::IfName(self.name.to_owned()));
+        let mut message = GenlMessage::from_payload(WireguardMessage { cmd, attributes });
+        message.set_resolved_family_id(self.family);
+        message
+    }
+
+    fn set(&mut self, attributes: Vec<Attribute>) -> io::Result<()> {
+        let request = self.message(WireguardCmd::SetDevice, attributes);
+        self.channel.change(request, 0)
+    }
+
+    pub(super) fn read(&mut self) -> io::Result<Device> {
+        let mut device = Device::default();
+        let request = self.message(WireguardCmd::GetDevice, Vec::new());
+        self.channel.dump(request, |mut reply| {
+            for attribute in &mut reply.payload.attributes {
+                match attribute {
+                    Attribute::IfIndex(index) => device.index = *index,
+                    Attribute::PrivateKey(key) => key.zeroize(),
+                    Attribute::PublicKey(key) => device.public_key = *key,
+                    Attribute::ListenPort(port) => device.port = *port,
+                    Attribute::Fwmark(mark) => device.mark = *mark,
+                    Attribute::Peers(peers) => {
+                        peers
+                            .iter()
+                            .for_each(|peer| read_peer(peer, &mut device.peers));
+                    }
+                    _ => {}
+                }
+            }
+        })?;
+        Ok(device)
+    }
+
+    /// Sets the key, the port and the mark. A new key ends all sessions.
+    pub(super) fn configure(&mut self, private: &Key, port: u16) -> io::Result<()> {
+        self.set(vec![
+            Attribute::PrivateKey(*private),
+            Attribute::ListenPort(port),
+            Attribute::Fwmark(MARK_DIRECT),
+        ])
+    }
+
+    /// Adds or changes peers, and removes those given as none.
+    pub(super) fn change_peers(&mut self, changes: &[(Key, Option<Peer>)]) -> io::Result<()> {
+        let mut result = Ok(());
+        for batch in changes.chunks(BATCH) {
+            let peers = batch
+                .iter()
+                .map(|(key, peer)| write_peer(key, peer.as_ref()));
+            result = result.and(self.set(vec![Attribute::Peers(peers.collect())]));
+        }
+        result
+    }
+}
+
+/// A peer with many prefixes continues in the next message.
+fn read_peer(part: &WireguardPeer, peers: &mut HashMap<Key, Peer>) {
+    let Some(PeerAttribute::PublicKey(key)) = part.0.first() else {
+        return;
+    };
+    let peer = peers.entry(*key).or_default();
+    for attribute in &part.0 {
+        match attribute {
+            PeerAttribute::Endpoint(endpoint) => peer.endpoint = Some(*endpoint),
+            PeerAttribute::PersistentKeepalive(seconds) => peer.keepalive = *seconds,
+            PeerAttribute::LastHandshake(time) if time.seconds > 0 => {
+                let since_epoch = Duration::from_secs(time.seconds.unsigned_abs());
+                peer.last_handshake = SystemTime::UNIX_EPOCH.checked_add(since_epoch);
+            }
+            PeerAttribute::AllowedIps(all) => {
+                peer.prefixes.extend(all.iter().filter_map(read_prefix))
+            }
+            _ => {}
+        }
+    }
+}
+
+fn read_prefix(prefix: &WireguardAllowedIp) -> Option<IpNet> {
+    let (mut address, mut length) = (None, None);
+    for attribute in &prefix.0 {
+        match attribute {
+            IpAttribute::IpAddr(it) => address = Some(*it),
+            IpAttribute::Cidr(it) => length = Some(*it),
+            _ => {}
+        }
+    }
+    IpNet::new(address?, length?).ok()
+}
+
+fn write_peer(key: &Key, peer: Option<&Peer>) -> WireguardPeer {
+    let mut attributes = vec![PeerAttribute::PublicKey(*key)];
+    let Some(peer) = peer else {
+        attributes.push(PeerAttribute::Flags(WireguardPeerFlags::RemoveMe));
+        return WireguardPeer(attributes);
+    };
+    let prefixes = peer.prefixes.iter().map(|prefix| {
+        WireguardAllowedIp(vec![
+            IpAttribute::Family(match prefix.addr() {
+                IpAddr::V4(_) => WireguardAddressFamily::Ipv4,
+                IpAddr::V6(_) => WireguardAddressFamily::Ipv6,
+            }),
+            IpAttribute::IpAddr(prefix.addr()),
+            IpAttribute::Cidr(prefix.prefix_len()),
+        ])
+    });
+    attributes.extend(peer.endpoint.map(PeerAttribute::Endpoint));
+    attributes.extend([
+        PeerAttribute::Flags(WireguardPeerFlags::ReplaceAllowedIps),
+        PeerAttribute::PersistentKeepalive(peer.keepalive),
+        PeerAttribute::AllowedIps(prefixes.collect()),
+    ]);
+    WireguardPeer(attributes)
+}
