@@ -30,7 +30,9 @@ fn encode_networks(networks: &[IpNet]) -> Result<Vec<u8>, NetlinkError> {
         bytes.extend(address.octets());
         bytes.push(128 - network.max_prefix_len() + network.prefix_len());
     }
-    fits(operation::NETWORKS_SET, "list of networks", &bytes)?;
+    if !bytes.is_empty() {
+        fits(operation::NETWORKS_SET, "list of networks", &bytes)?;
+    }
     Ok(bytes)
 }
 
