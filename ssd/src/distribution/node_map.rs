@@ -210,6 +210,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
+    use crate::state::network::{Network, NodeNetwork, Transport, Tunnel};
     use crate::state::quarantine::Quarantine;
     use crate::state::{Change, Cluster, NodeSecret};
 
@@ -326,6 +327,40 @@ mod tests {
         assert_eq!(away, there);
         // The server is another one.
         assert_eq!(there.look(&NodeMapHistory::default(), &state), 0);
+    }
+
+    #[test]
+    fn update_has_the_settings_and_a_tunnel_that_is_seen_behind_nat() {
+        let (changes, mut state) = (NodeMapHistory::default(), members(2));
+        let mut base = Tag::default();
+        let mut next = |state: &State| {
+            let peers = changes.since(state, 1, &base).unwrap().peers;
+            assert_ne!(peers.tag, base);
+            base = tag(&peers.tag);
+            peers.map().unwrap()
+        };
+        assert_eq!(next(&state).network, None);
+        for transport in [Transport::Direct, Transport::Auto] {
+            let network = Network::new(transport);
+            let expected = Some(network.settings.into());
+            change(&mut state, Change::Network(network));
+            let map = next(&state);
+            assert_eq!((map.nodes.len(), map.network), (0, expected));
+        }
+        for (from, expected) in [("192.0.2.2", ""), ("203.0.113.9", "203.0.113.9")] {
+            let tunnel = Some(Tunnel {
+                public_key: [7; 32],
+                generation: 1,
+                from: from.parse().ok(),
+            });
+            let record = Some(Box::new(NodeNetwork {
+                tunnel,
+                ..NodeNetwork::default()
+            }));
+            change(&mut state, Change::NodeNetwork { snid: 2, record });
+            let tunnel = next(&state).nodes.remove(0).tunnel.unwrap();
+            assert_eq!(tunnel.seen_from, expected);
+        }
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 mod invariants;
 mod keys;
+mod network;
 mod nodes;
 mod policies;
 

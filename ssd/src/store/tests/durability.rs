@@ -13,6 +13,7 @@ use uuid::Uuid;
 
 use crate::error::StoreError;
 use crate::state::journal::{Act, Head};
+use crate::state::network::NetworkCommand;
 use crate::state::servers::{FIRST_SERVER, NewToken, Server, ServersCommand};
 use crate::state::{
     Cluster, Command, Deadline, KeyEpochs, Node, NodeSecret, Outcome, PolicyRecord, Rejection,
@@ -771,17 +772,8 @@ async fn policies_that_are_kept_as_deltas_come_back_whole_here_and_on_another_se
     }
 }
 
-#[tokio::test]
-async fn no_delta_is_kept_of_a_short_policy_nor_before_every_server_takes_them() {
-    let directory = tempfile::tempdir().unwrap();
-    let path = |name: &str| directory.path().join(name);
-    create(&path("short.redb")).unwrap();
-    let store = open(&path("short.redb")).await.unwrap();
-    assert!(!change(&store, 1, LONG / 2).await && !change(&store, 2, LONG / 2).await);
-    assert_eq!(format_of(&store), b"2");
-
-    create(&path("long.redb")).unwrap();
-    let store = open(&path("long.redb")).await.unwrap();
+/// Makes `b` a server, with ID 2. It never runs.
+async fn add_server(store: &GroupStore) {
     let token = ServersCommand::CreateToken(NewToken {
         name: "b".into(),
         hash: [7; 32],
@@ -801,6 +793,20 @@ async fn no_delta_is_kept_of_a_short_policy_nor_before_every_server_takes_them()
             .await
             .unwrap();
     }
+}
+
+#[tokio::test]
+async fn no_delta_is_kept_of_a_short_policy_nor_before_every_server_takes_them() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
+    create(&path("short.redb")).unwrap();
+    let store = open(&path("short.redb")).await.unwrap();
+    assert!(!change(&store, 1, LONG / 2).await && !change(&store, 2, LONG / 2).await);
+    assert_eq!(format_of(&store), b"2");
+
+    create(&path("long.redb")).unwrap();
+    let store = open(&path("long.redb")).await.unwrap();
+    add_server(&store).await;
     let says = |takes_deltas| peers::AppendResponse {
         outcome: None,
         takes_deltas,
@@ -836,6 +842,40 @@ async fn no_delta_is_kept_of_a_short_policy_nor_before_every_server_takes_them()
         change(&store, 6, LONG).await,
         "it is away, and has to be of this release"
     );
+}
+
+#[tokio::test]
+async fn network_state_waits_for_every_server_and_is_in_a_table_that_old_releases_refuse() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
+    create(&path("a.redb")).unwrap();
+    let store = open(&path("a.redb")).await.unwrap();
+    assert!(store.all_take_network());
+    add_server(&store).await;
+    for takes_network in [false, true] {
+        assert!(!store.all_take_network());
+        let answer = peers::AppendResponse {
+            takes_network,
+            ..peers::AppendResponse::default()
+        };
+        store.network.note(2, &answer);
+        store.network.heard(2);
+    }
+    assert!(store.all_take_network());
+    assert_eq!(format_of(&store), b"2");
+
+    let enable = Command::Network(NetworkCommand::Enable);
+    store.propose(enable, None).await.unwrap();
+    let store = reopen(store, &path("a.redb")).await;
+    let (meta, pieces) = sent(&store);
+    GroupStore::create_joined(&path("b.redb"), &cluster(), 2).unwrap();
+    let other = open(&path("b.redb")).await.unwrap();
+    let image = received(&other, &pieces.concat()).unwrap();
+    other.disk.import(&meta, image).unwrap();
+    for store in [&store, &other] {
+        assert!(store.state().network().is_some());
+        assert_eq!(format_of(store), b"4");
+    }
 }
 
 #[tokio::test]
