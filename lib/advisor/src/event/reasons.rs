@@ -15,7 +15,7 @@ pub struct Meaning {
 }
 
 /// The reasons of events that no kernel reports: name, meaning, and what to check.
-pub const ALARMS: [(&str, &str, &str); 7] = [
+pub const ALARMS: [(&str, &str, &str); 11] = [
     (
         "lost",
         "not a denial: events were lost before they reached the server, and only their number is known",
@@ -51,6 +51,26 @@ pub const ALARMS: [(&str, &str, &str); 7] = [
         "a client presented a certificate that the node has since replaced",
         "if the node was restored from a snapshot or backup, enrol it again with `dsictl node join-token NODE \
          --again`; otherwise its key was copied, so treat the node as compromised",
+    ),
+    (
+        "address-taken",
+        "the node reported an address or network that another node has",
+        "`dsictl node address ls NODE` names the other node; if the address moves between nodes, run `dsictl net float`",
+    ),
+    (
+        "address-in-rule",
+        "the node reported an address or network that a rule for `outside` names",
+        "if it is the node's, change the rule or run `dsictl node address add`; otherwise investigate the node",
+    ),
+    (
+        "address-not-accepted",
+        "the node reported an address or network outside the accepted networks, or one that its token does not allow",
+        "if it is the node's, run `dsictl net accept` or `dsictl node address add`",
+    ),
+    (
+        "address-limit",
+        "the node reported more addresses and networks than it can have",
+        "add a network that covers them with `dsictl node address add`",
     ),
 ];
 

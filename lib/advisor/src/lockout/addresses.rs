@@ -26,33 +26,52 @@ fn networks(rule: &RuleBody) -> Vec<Network> {
     }
 }
 
+fn contains((first, bits): Network, address: IpAddr) -> bool {
+    let prefix = if first.is_ipv4() {
+        IPV4_PREFIX.saturating_add(bits)
+    } else {
+        bits
+    };
+    address.is_ipv4() == first.is_ipv4() && Address::of(address).first(prefix) == Address::of(first)
+}
+
+/// The first node whose routed network overlaps a network, in words.
+fn overlapped(network: Network, routed: &[(Network, &str)]) -> Option<String> {
+    let overlaps = |own: Network| contains(own, network.0) || contains(network, own.0);
+    let ((first, bits), name) = routed.iter().find(|(own, _)| overlaps(*own))?;
+    Some(format!("node {name} ({first}/{bits})"))
+}
+
 /// The first node in a network, in words. `nodes` is sorted.
 fn covered((first, bits): Network, nodes: &[(IpAddr, &str)]) -> Option<String> {
     if first.is_loopback() {
         return Some("the loopback address of every node".to_owned());
     }
     let (address, name) = nodes.get(nodes.partition_point(|(address, _)| *address < first))?;
-    let prefix = if first.is_ipv4() {
-        IPV4_PREFIX + bits
-    } else {
-        bits
-    };
-    let is_within = address.is_ipv4() == first.is_ipv4()
-        && Address::of(*address).first(prefix) == Address::of(first);
-    is_within.then(|| format!("node {name} ({address})"))
+    contains((first, bits), *address).then(|| format!("node {name} ({address})"))
 }
 
 /// A warning for each rule with an address that covers a node.
 pub fn warnings(asked: &NamedPolicy, nodes: &[v1::Node]) -> Vec<Warning> {
-    let mut addresses = Vec::new();
+    let (mut addresses, mut routed) = (Vec::new(), Vec::new());
     for node in nodes {
         let own = node.addresses.iter().filter_map(|text| text.parse().ok());
         addresses.extend(own.map(|address: IpAddr| (address, node.name.as_str())));
+        routed.extend(node.networks.iter().filter_map(|text| {
+            let (first, bits) = text.split_once('/')?;
+            Some((
+                (first.parse().ok()?, bits.parse().ok()?),
+                node.name.as_str(),
+            ))
+        }));
     }
     addresses.sort_unstable();
     let mut found = asked.policy.document().rules.iter().filter_map(|rule| {
         let mut networks = networks(&rule.body).into_iter();
-        networks.find_map(|network| Some((rule.id, network, covered(network, &addresses)?)))
+        networks.find_map(|network| {
+            let node = covered(network, &addresses).or_else(|| overlapped(network, &routed))?;
+            Some((rule.id, network, node))
+        })
     });
     let warning = |message| {
         Warning {
