@@ -22,7 +22,14 @@ impl Reader<'_> {
         let name = self.required_attribute(node, "name");
         let name = name.and_then(|name| self.name(name));
         let span = number.as_ref().map(|number| number.span.clone());
-        let context = self.context(node, name, number)?;
+        let is_range = number
+            .as_ref()
+            .is_some_and(|it| range_of(&it.text).is_some());
+        let Some(context) = self.context(node, name, number) else {
+            // Fixing what else is wrong with a range would not make it valid here.
+            let span = span.filter(|_| is_range)?;
+            return self.none(DiagnosticKind::BadZone { range: true }, span);
+        };
         if context.scid != context.last || context.scid == ScId::DEFAULT {
             let range = context.scid != context.last;
             self.fault(DiagnosticKind::BadZone { range }, span?);
