@@ -147,6 +147,24 @@ fn answers_name_the_zone_that_implies_a_grant_and_each_case_that_is_left_open() 
 }
 
 #[test]
+fn a_difference_lists_encryption_and_the_perimeter() {
+    let files = Files::new();
+    let before = files.policy("before.xml", "<allow from='web' to='db'/>");
+    let text = fs::read_to_string(&before).unwrap();
+    let text = text
+        .replace("to='db'", "to='db' encryption='required'")
+        .replace("mode=", "perimeter='closed' mode=");
+    let after = files.write("after.xml", text);
+    shows(
+        &dsictl(&["policy", "diff", &before, &after]).ends(1),
+        &[
+            "! perimeter is closed, was open",
+            "~ traffic of web, db between nodes must now use the tunnel (encryption)\n",
+        ],
+    );
+}
+
+#[test]
 fn a_difference_lists_ports_replies_paths_workloads_and_kernel_sockets() {
     let files = Files::new();
     let sends = "<rules><network_permission><source_ScID>web</source_ScID><target_ScID>db</target_ScID>\

@@ -10,6 +10,7 @@ mod groups;
 mod incremental;
 mod input;
 mod lockout;
+mod network;
 mod parts;
 mod properties;
 mod short_form;

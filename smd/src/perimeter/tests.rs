@@ -108,6 +108,7 @@ fn receive_opens_a_source_port_and_multicast_opens_no_unicast() {
 
 #[test]
 fn a_rule_opens_only_on_its_node_in_its_phase_and_until_it_expires() {
+    const END: u64 = 1_893_456_000;
     for port in ["", "<port>80</port>"] {
         let on = |node| {
             long_form(
@@ -118,7 +119,7 @@ fn a_rule_opens_only_on_its_node_in_its_phase_and_until_it_expires() {
         };
         assert_eq!([opened(&on(1)).len(), opened(&on(2)).len()], [2, 0]);
     }
-    let rule = "<allow from='192.0.2.1' to='web' tcp='80' phase='execution' until='1970-01-01T00:01:40Z'/>";
+    let rule = "<allow from='192.0.2.1' to='web' tcp='80' phase='execution' until='2030-01-01T00:00:00Z'/>";
     let count = |phase, time| opened_at(rule, Moment { phase, time }).len();
     let other = *Phase::ALL
         .iter()
@@ -126,9 +127,9 @@ fn a_rule_opens_only_on_its_node_in_its_phase_and_until_it_expires() {
         .unwrap();
     assert_eq!(
         [
-            count(Phase::Execution, 99),
-            count(Phase::Execution, 100),
-            count(other, 99)
+            count(Phase::Execution, END - 1),
+            count(Phase::Execution, END),
+            count(other, END - 1)
         ],
         [1, 0, 0]
     );
