@@ -73,8 +73,10 @@ fn what_a_role_allows_is_refused_to_the_others() {
         }
         let node = format!("node-{has}");
         let server = format!("server-{has}");
-        let commands: [(&str, &[&str]); 5] = [
+        let commands: [(&str, &[&str]); 7] = [
             ("read", &["node", "list"]),
+            ("read", &["net", "check"]),
+            ("operate", &["net", "accept", "192.0.2.0/24"]),
             ("operate", &["node", "join-token", &node]),
             ("policy", &["policy", "apply", &policy, "--no-wait"]),
             ("security-officer", &["server", "add", &server]),
@@ -99,7 +101,7 @@ fn what_a_role_allows_is_refused_to_the_others() {
     let refused = journal
         .lines()
         .filter(|line| line.contains("refused: this requires"));
-    assert_eq!(refused.count(), 12, "{journal}");
+    assert_eq!(refused.count(), 15, "{journal}");
     assert!(
         journal.contains("policy  JoinAdministrator roles=policy"),
         "{journal}"

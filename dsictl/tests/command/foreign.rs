@@ -188,7 +188,7 @@ fn a_client_made_by_protoc_administers_with_a_certificate_and_not_without() {
     let arguments = [
         "-c",
         "exec protoc --plugin=protoc-gen-grpc_python=\"$(command -v grpc_python_plugin)\" --python_out=. \
-         --grpc_python_out=. -I \"$1\" dsi/v1/types.proto dsi/v1/admin.proto",
+         --grpc_python_out=. -I \"$1\" dsi/v1/network.proto dsi/v1/types.proto dsi/v1/admin.proto",
         "sh",
         &protocol,
     ];

@@ -14,6 +14,7 @@ mod hostile;
 mod infer;
 mod journal;
 mod lockout;
+mod net;
 mod nodes;
 mod pkcs11;
 mod queries;

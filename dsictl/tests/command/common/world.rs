@@ -4,7 +4,10 @@
 use std::{
     fs,
     net::SocketAddr,
-    sync::atomic::{AtomicU8, AtomicU64, Ordering},
+    sync::{
+        Mutex,
+        atomic::{AtomicU8, AtomicU64, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -24,7 +27,10 @@ use ssd::{
     clock::Clock,
     config::{Config, Overrides},
 };
-use tokio::{runtime::Runtime, sync::mpsc};
+use tokio::{
+    runtime::Runtime,
+    sync::{mpsc, watch},
+};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
@@ -136,6 +142,18 @@ impl World {
         manager
     }
 
+    /// Admits a node with these addresses, and connects its manager, which reads this policy image version.
+    pub fn join_at(&self, name: &str, addresses: &[&str], image_format: u32) -> Manager {
+        let made = self.dsictl(&["node", "join-token", name]).ends(0);
+        let token = JoinToken::read(&made.stdout, Joining::Node).unwrap();
+        let key = PrivateKey::generate().unwrap();
+        let addresses = addresses.iter().map(|&text| text.to_owned()).collect();
+        self.runtime.block_on(async {
+            let joined = join_with(&token, &key, addresses).await;
+            Manager::open(token, (joined, key), Temper::Willing, image_format).await
+        })
+    }
+
     /// Runs `dsictl` until it says what is awaited.
     pub fn poll(&self, arguments: &[&str], awaited: impl Fn(&Run) -> bool) -> Run {
         let deadline = Instant::now() + PATIENCE;
@@ -171,6 +189,8 @@ pub struct Manager {
     pub out: mpsc::Sender<FromManager>,
     stop: CancellationToken,
     batches: AtomicU64,
+    map: watch::Receiver<v1::NodeMap>,
+    checks: Mutex<std::sync::mpsc::Receiver<v1::PathCheck>>,
 }
 
 impl Drop for Manager {
@@ -188,6 +208,15 @@ pub async fn join(token: &JoinToken) -> (v1::JoinResponse, PrivateKey) {
 pub async fn join_as(token: &JoinToken, key: &PrivateKey) -> v1::JoinResponse {
     /// Each node has an address of its own.
     static HOST: AtomicU8 = AtomicU8::new(1);
+    let address = format!("10.0.0.{}", HOST.fetch_add(1, Ordering::Relaxed));
+    join_with(token, key, vec![address]).await
+}
+
+async fn join_with(
+    token: &JoinToken,
+    key: &PrivateKey,
+    addresses: Vec<String>,
+) -> v1::JoinResponse {
     let stranger = ClientCredentials {
         ca_der: token.ca_der.clone(),
         own: None,
@@ -199,7 +228,7 @@ pub async fn join_as(token: &JoinToken, key: &PrivateKey) -> v1::JoinResponse {
         token: token.secret.to_text().to_string(),
         name: token.name.clone(),
         csr_der: key.signing_request(&token.name).unwrap(),
-        addresses: vec![format!("10.0.0.{}", HOST.fetch_add(1, Ordering::Relaxed))],
+        addresses,
         snid: 0,
         wait: false,
     };
@@ -212,7 +241,16 @@ pub async fn join_as(token: &JoinToken, key: &PrivateKey) -> v1::JoinResponse {
 
 impl Manager {
     pub async fn connect(token: JoinToken, temper: Temper) -> Self {
-        let (joined, key) = join(&token).await;
+        let joined = join(&token).await;
+        Self::open(token, joined, temper, dsi_engine::image::FORMAT).await
+    }
+
+    async fn open(
+        token: JoinToken,
+        (joined, key): (v1::JoinResponse, PrivateKey),
+        temper: Temper,
+        image_format: u32,
+    ) -> Self {
         let own = Some(OwnCredentials {
             certificate_der: joined.certificate_der,
             key,
@@ -225,7 +263,7 @@ impl Manager {
         let (out, queue) = mpsc::channel(16);
         let hello = v1::Hello {
             protocol: dsi_api::PROTOCOL,
-            image_format: dsi_engine::image::FORMAT,
+            image_format,
             ..v1::Hello::default()
         };
         out.send(FromManager {
@@ -241,6 +279,8 @@ impl Manager {
             .into_inner();
         let stop = CancellationToken::new();
         let (answers, stopped) = (out.clone(), stop.clone());
+        let (mapped, map) = watch::channel(v1::NodeMap::default());
+        let (checked, checks) = std::sync::mpsc::channel();
         tokio::spawn(async move {
             let mut state = v1::State::default();
             loop {
@@ -251,6 +291,11 @@ impl Manager {
                 let Ok(Some(ToManager { body: Some(order) })) = order else {
                     return;
                 };
+                match &order {
+                    to_manager::Body::Nodes(map) => drop(mapped.send_replace(map.clone())),
+                    to_manager::Body::PathCheck(check) => drop(checked.send(check.clone())),
+                    _ => {}
+                }
                 if temper.takes(order, &mut state) {
                     let state = Body::State(state.clone());
                     let _ = answers.send(FromManager { body: Some(state) }).await;
@@ -261,7 +306,33 @@ impl Manager {
             out,
             stop,
             batches: AtomicU64::new(0),
+            map,
+            checks: Mutex::new(checks),
         }
+    }
+
+    /// Sends a message to the server.
+    pub fn send(&self, world: &World, body: Body) {
+        let sent = self.out.send(FromManager { body: Some(body) });
+        world.runtime.block_on(sent).unwrap();
+    }
+
+    /// Waits until its node map is as expected.
+    #[track_caller]
+    pub fn await_map(&self, world: &World, is_expected: impl FnMut(&v1::NodeMap) -> bool) {
+        let mut map = self.map.clone();
+        let found = world.runtime.block_on(async {
+            matches!(
+                tokio::time::timeout(PATIENCE, map.wait_for(is_expected)).await,
+                Ok(Ok(_))
+            )
+        });
+        assert!(found, "{:?}", *self.map.borrow());
+    }
+
+    /// Waits for the next path check.
+    pub fn await_check(&self) -> v1::PathCheck {
+        self.checks.lock().unwrap().recv_timeout(PATIENCE).unwrap()
     }
 
     /// Says that its kernel has a policy, whoever gave it.
