@@ -31,6 +31,11 @@ entries! {
         number(&fate)
     }
 
+    fn dsm_is_exempt_datagram(sk: *const bindings::sock) -> bool {
+        // SAFETY: the socket is the packet's and lives while the hook runs, under the RCU read lock.
+        unsafe { plaintext::is_exempt_datagram(SockRef::from_raw(sk), &Held::assume()) }
+    }
+
     fn dsm_on_plaintext(sk: *const bindings::sock, packet: *const dsm_packet, transit: *const dsm_transit) -> u32 {
         // SAFETY: as above.
         let (packet, transit, held) = unsafe { (Packet::from_raw(&*packet, (*transit).ipv4), &*transit, Held::assume()) };

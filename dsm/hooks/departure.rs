@@ -38,7 +38,7 @@ pub(crate) fn departure(
         None => ScId::KERNEL,
         Some(sock) => {
             let owner = sockets::owner_of(socket);
-            if is_unlabelled(sock, socket, packet) {
+            if is_unlabelled(sock, socket, packet.protocol()) {
                 return match owner {
                     ScId::MANAGEMENT if packet.is_probe() => probe(packet, held),
                     _ => Departure::Bare,
@@ -115,11 +115,11 @@ pub(crate) fn departure(
 
 /// Whether a socket's packets go without labels, whatever the policy.
 #[inline(always)]
-pub(super) fn is_unlabelled(sock: SockRef<'_>, socket: Option<&Socket>, packet: &Packet<'_>) -> bool {
+pub(super) fn is_unlabelled(sock: SockRef<'_>, socket: Option<&Socket>, protocol: u8) -> bool {
     // The kernel's datagrams are mostly those of tunnels, whose inner packets have the labels. A tunnel may be older
     // than the module.
     sockets::owner_of(socket).is_exempt()
-        || packet.protocol() == UDP && socket.map_or_else(|| sock.is_kernels(), Socket::is_kernel)
+        || protocol == UDP && socket.map_or_else(|| sock.is_kernels(), Socket::is_kernel)
 }
 
 /// A manager tests whether labels reach a node.

@@ -10,8 +10,9 @@ use super::{carry_out, decide, is_open, refuse, seal, Object, Question};
 use crate::counters::{self, Event};
 use crate::engine::seal::Seal;
 use crate::engine::{Class, Flow, Label, Peer, Reason, Remote, ScId, Start};
+use crate::state::recent::Translation;
 use crate::state::{self, nodes, policy, transport};
-use crate::sys::net::{Packet, TCP};
+use crate::sys::net::{Packet, TCP, UDP};
 use crate::sys::prf::KernelPrf;
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit::{Fate, Transit};
@@ -19,7 +20,40 @@ use crate::sys::transit::{Fate, Transit};
 const HOOK: &str = "nat";
 
 /// Decides what becomes of the label of a translated packet.
+#[inline(always)]
 pub(crate) fn translated(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<'_>) -> Fate {
+    let translation = translation(packet, transit);
+    match translation.as_ref().and_then(Translation::label) {
+        Some(words) => {
+            counters::add(Event::Resealed);
+            Fate::Seal(words)
+        }
+        None => evaluate(packet, transit, translation.as_ref(), held),
+    }
+}
+
+/// The cache key of a datagram that has a label and no other option. A segment's label is good for one handshake only.
+#[inline(always)]
+fn translation(packet: &Packet<'_>, transit: &Transit<'_>) -> Option<Translation> {
+    if packet.protocol() != UDP {
+        return None;
+    }
+    let ([a, b, c], [s0, s1, d0, d1], header) = match packet.is_ipv4() {
+        true => (packet.label_words()?, [packet.addrs(), 0, 0, 0], 1 << 8),
+        false => (packet.header_words()?, packet.addrs6(), u64::from(packet.extensions().0)),
+    };
+    let way = header << 3
+        | u64::from(transit.is_delivered()) << 2
+        | u64::from(transit.is_reply()) << 1
+        | u64::from(transit.is_from_inside());
+    let (ports, [w, x, y, z]) = transit.before_words();
+    let ports = u64::from(ports) << 32 | u64::from(packet.ports());
+    Some(Translation([a, b, c, state::generation(), way, ports, w, x, y, z, s0, s1, d0, d1]))
+}
+
+/// Decides without the cache, and notes a new label there under `cache`.
+#[inline(never)]
+fn evaluate(packet: &Packet<'_>, transit: &Transit<'_>, mut cache: Option<&Translation>, held: &Held<'_>) -> Fate {
     let Ok(Some(found)) = seal::find(packet) else {
         return Fate::Keep;
     };
@@ -67,13 +101,19 @@ pub(crate) fn translated(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held
             return Fate::Drop;
         }
         label.snid = own;
+        // That check may have to log each packet.
+        cache = None;
     }
     let port = match found.port {
         0 if transit.is_reply() && before.sport != after.sport => before.sport,
         port => port,
     };
     counters::add(Event::Resealed);
-    Fate::Seal(seal::words(&Seal::new::<KernelPrf>(label, port, &after, start, key), packet))
+    let words = seal::words(&Seal::new::<KernelPrf>(label, port, &after, start, key), packet);
+    if let Some(translation) = cache {
+        translation.note(words);
+    }
+    Fate::Seal(words)
 }
 
 /// The initial sequence numbers, if this segment is part of the handshake or directly follows it.

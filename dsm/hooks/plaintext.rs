@@ -21,6 +21,12 @@ pub(super) fn arrives(policy: &Policy<'_>, source: Peer, owner: ScId, incoming: 
         && incoming.is_plaintext()
 }
 
+/// The fast path of [`passes`] for a datagram without a label that this node sends, such as the tunnel's own.
+#[inline(always)]
+pub(crate) fn is_exempt_datagram(sock: SockRef<'_>, held: &Held<'_>) -> bool {
+    super::departure::is_unlabelled(sock, sockets::get(sock, held), UDP)
+}
+
 /// Checks a packet that this node sends or forwards, and that enters or leaves it outside the tunnel.
 pub(crate) fn passes(
     sock: Option<SockRef<'_>>,
@@ -49,7 +55,7 @@ pub(crate) fn passes(
         // A container's connection after its handshake: the zone is not known here.
         _ if transit.is_forwarded() => None,
         (None, Some(sock)) => match sockets::get(sock, held) {
-            socket if super::departure::is_unlabelled(sock, socket, packet) => return Fate::Keep,
+            socket if super::departure::is_unlabelled(sock, socket, packet.protocol()) => return Fate::Keep,
             socket => Some(socket.map_or(ScId::DEFAULT, Socket::owner)),
         },
         (None, None) => return Fate::Keep,

@@ -78,6 +78,37 @@ pub(crate) fn note_label(ports: u32, [g, a, p]: [u64; 3], [x, y, z]: [u64; 3]) {
     line(&DEPARTED, ports, a).set([g, a, p, x, y, z]);
 }
 
+/// Labels that were sealed again after NAT, by a [`Translation`].
+static RESEALED: [SeqCell<17>; 1 << BITS] = [const { SeqCell::new() }; 1 << BITS];
+
+/// All that a translated datagram's new label depends on: its old label, the generation, its way through the node, and its
+/// ports and addresses before and after.
+pub(crate) struct Translation(pub(crate) [u64; 14]);
+
+impl Translation {
+    #[inline(always)]
+    fn line(&self) -> &'static SeqCell<17> {
+        // The old label's MAC differs between flows.
+        let [a, b, c, ..] = self.0;
+        line(&RESEALED, c as u32, a ^ b ^ c)
+    }
+
+    /// The new label, if it is cached.
+    #[inline(always)]
+    pub(crate) fn label(&self) -> Option<LabelWords> {
+        self.line().behind(&self.0)
+    }
+
+    /// Caches the new label. The old one has been verified.
+    pub(crate) fn note(&self, label: LabelWords) {
+        let mut words = [0; 17];
+        for (word, value) in words.iter_mut().zip(self.0.into_iter().chain(label)) {
+            *word = value;
+        }
+        self.line().set(words);
+    }
+}
+
 /// What the policy grants without a word to the audit, by generation, zones, node, what is asked, and ports.
 static GRANTED: [SeqCell<4>; 1 << BITS] = [const { SeqCell::new() }; 1 << BITS];
 

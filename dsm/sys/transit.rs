@@ -77,6 +77,15 @@ impl<'a> Transit<'a> {
         }
     }
 
+    /// The same as words for comparison: the ports, then the addresses.
+    #[inline(always)]
+    pub(crate) fn before_words(&self) -> (u32, [u64; 4]) {
+        let before = &self.raw.before;
+        let [s, d] = [before.saddr, before.daddr].map(u128::from_ne_bytes);
+        let ports = u32::from(before.sport) << 16 | u32::from(before.dport);
+        (ports, [s as u64, (s >> 64) as u64, d as u64, (d >> 64) as u64])
+    }
+
     /// Whether it is about to be delivered in this network namespace.
     pub(crate) fn is_delivered(&self) -> bool {
         self.raw.delivered

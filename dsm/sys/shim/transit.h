@@ -47,6 +47,9 @@ void dsm_transit_unwatch(void);
 int dsm_transit_enable(void);
 bool dsm_is_plaintext(const struct sock *sk, const struct sk_buff *skb);
 
+/* In dsm/entry/. */
+bool dsm_is_exempt_datagram(const struct sock *sk);
+
 /* In dsm/entry/; each returns an enum dsm_fate. */
 u32 dsm_on_translated(const struct dsm_packet *packet, const struct dsm_transit *transit, u64 *label);
 u32 dsm_on_plaintext(const struct sock *sk, const struct dsm_packet *packet,
