@@ -10,7 +10,7 @@ import socket
 import sys
 import time
 
-PAUSE = 0.02
+PAUSE = 0.1
 
 marker, port, stop, addresses = sys.argv[1].encode(), int(sys.argv[2]), sys.argv[3], sys.argv[4:]
 datagrams, streams = [], []

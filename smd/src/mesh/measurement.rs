@@ -34,16 +34,20 @@ impl Measurement {
             return Vec::new();
         };
         self.step += 1;
-        let small = addresses.iter().flat_map(|to| [(via, *to, 0); SMALL]);
-        let mut attempts: Vec<Attempt> = small.collect();
-        self.sent += attempts.len() as u32;
         // A label would add to the size.
-        let via = if via == Via::Tunnel { via } else { Via::Plain };
+        let large = if via == Via::Tunnel { via } else { Via::Plain };
         let (base, stride) = (self.mtu.max(SMALLEST), SIZES.pow(STEPS - self.step));
         let sizes = (1..=SIZES).map(|i| (base + i * stride).min(LARGEST));
-        attempts.extend(sizes.map(|size| (via, *first, size)));
+        let mut attempts: Vec<Attempt> = sizes.map(|size| (large, *first, size)).collect();
+        attempts.extend(addresses.iter().flat_map(|to| [(via, *to, 0); SMALL]));
+        self.sent += (addresses.len() * SMALL) as u32;
         self.unanswered = attempts.iter().map(|attempt| Some(attempt.2)).collect();
         attempts
+    }
+
+    /// Whether the step's small probes are answered. They are sent last, so no larger one is still on its way.
+    pub(super) fn is_step_complete(&self) -> bool {
+        !self.unanswered.contains(&Some(0))
     }
 
     /// Records the answer to a probe of this step. `intact`: its labels arrived, if it had any.

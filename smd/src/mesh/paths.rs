@@ -17,8 +17,11 @@ use super::path::{Mode, Path, Setup, Verdict};
 use super::settings::Settings;
 use crate::peers::Peers;
 
-/// How long a round or a measuring step waits for answers, and the shortest time between two rounds of a path.
+/// How long a round waits for answers, and the shortest time between two rounds of a path.
 const ROUND: Duration = Duration::from_secs(1);
+/// How long a measuring step waits for answers. After the last one it waits [`STEP_GRACE`] for reordered ones.
+const STEP: Duration = Duration::from_secs(4);
+const STEP_GRACE: Duration = Duration::from_millis(400);
 /// At most this many rounds and measurements start in one [`BURST`].
 const ROUNDS_PER_BURST: usize = 20;
 const MEASUREMENTS_PER_BURST: usize = 8;
@@ -230,7 +233,7 @@ impl Paths {
     /// Ends the rounds that have timed out, and returns the probes that are due.
     pub(super) fn tick(&mut self, now: Instant) -> Vec<Datagram> {
         let mut probes = Vec::new();
-        if now < self.next_burst {
+        if self.next_tick().is_none_or(|at| now < at) {
             return probes;
         }
         self.logged = 0;
@@ -425,6 +428,9 @@ impl Paths {
         if let Some(it) = measuring.find(|it| (it.snid, it.nonce) == (snid, nonce)) {
             let intact = verdict == Verdict::Good || !self.settings.mode.probes_labels();
             it.measurement.answered(index, intact);
+            if it.measurement.is_step_complete() {
+                it.until = it.until.min(Some(now + STEP_GRACE));
+            }
         }
         let round = self.entries.get_mut(&snid).and_then(|it| it.round.as_mut());
         let Some(round) = round.filter(|round| round.nonce == nonce) else {
@@ -502,8 +508,7 @@ impl Paths {
                 _ => (Via::Labelled, self.addresses(it.snid)),
             };
             let attempts = it.measurement.next_step(via, &addresses);
-            // Slightly longer than a round, so that the path's state settles during the measurement.
-            (it.nonce, it.until) = ((self.random)(), Some(now + ROUND + 2 * BURST));
+            (it.nonce, it.until) = ((self.random)(), Some(now + STEP));
             it.finished = attempts.is_empty();
             for (index, (via, to, size)) in attempts.into_iter().enumerate() {
                 let probe = self.probe(it.snid, it.nonce, index, via, to);

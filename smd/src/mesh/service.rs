@@ -25,9 +25,9 @@ use crate::metrics::Metrics;
 use crate::peers::Peers;
 use crate::service_link::{LinkEvent, NodeState, ServiceLink};
 
-/// How often the tunnel is compared with the kernel. A pass that takes long is repeated [`REPAIR_RATIO`] times as late.
+/// How often the tunnel is compared with the kernel. With many peers, [`REPAIR_PER_PEER`] applies instead.
 const REPAIR: Duration = Duration::from_secs(2);
-const REPAIR_RATIO: u32 = 50;
+const REPAIR_PER_PEER: Duration = Duration::from_millis(2);
 /// The shortest time between two reports of changed paths.
 const REPORT: Duration = Duration::from_secs(1);
 
@@ -137,7 +137,7 @@ struct Session<'a> {
     idle: Option<Tunnel>,
     pass: JoinSet<(Tunnel, Outcome, Duration)>,
     pass_due: Option<Instant>,
-    /// Changed paths wait until then, so that passes take at most half of a core.
+    /// Changed paths wait until then, so that long passes do not follow each other without a pause.
     rested: Instant,
     device: Option<NonZeroU32>,
     announced: Option<v1::Tunnel>,
@@ -261,7 +261,8 @@ impl Session<'_> {
 
     fn end_pass(&mut self, (tunnel, outcome, took): (Tunnel, Outcome, Duration)) {
         let now = Instant::now();
-        (self.idle, self.device, self.rested) = (Some(tunnel), outcome.device, now + took);
+        (self.idle, self.device, self.rested) =
+            (Some(tunnel), outcome.device, now + took.min(REPAIR));
         let unbound = self.bind();
         let error = outcome
             .error
@@ -269,7 +270,8 @@ impl Session<'_> {
             .map(|it| it.to_string())
             .unwrap_or_default();
         if self.device.is_some() || !error.is_empty() {
-            self.request_pass(now + REPAIR.max(took * REPAIR_RATIO));
+            let peers = self.paths.setups().filter(|(_, setup)| setup.peer).count();
+            self.request_pass(now + REPAIR.max(REPAIR_PER_PEER * peers as u32));
         }
         if error != self.error && !error.is_empty() {
             tracing::error!("{error}");

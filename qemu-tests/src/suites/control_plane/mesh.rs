@@ -262,6 +262,7 @@ fn behind_nat(cluster: &mut Cluster) -> TestResult {
     let join = format!("smd join --token-file /root/join.token --address {v4} --address {v6}");
     limerick.sh(&join)?.ok()?;
     start_manager(cluster, "limerick")?;
+    routes_via(limerick, COLBY, "dsi0")?;
     reaches(limerick, COLBY)?;
     status_says(
         cluster,
@@ -286,6 +287,7 @@ fn behind_nat(cluster: &mut Cluster) -> TestResult {
 fn dropping_link(cluster: &mut Cluster) -> TestResult {
     detour(cluster, "add")?;
     let munster = cluster.node("munster")?;
+    routes_via(munster, COLBY, "dsi0")?;
     status_says(
         cluster,
         "munster: the path to colby is tunnelled: the network drops packets with",

@@ -289,7 +289,7 @@ fn answers_without_the_nonce_and_probes_from_elsewhere_move_nothing() {
 #[test]
 fn check_finds_the_exact_mtu_and_the_loss() {
     let narrow: Network = |_, it| {
-        let lost = it.via == Via::Labelled && it.message.index == 2;
+        let lost = it.via == Via::Labelled && it.message.index == 22;
         (it.size <= 1397 && !lost).then_some(it)
     };
     let mut pair = Pair::new(Mode::Auto);
@@ -299,7 +299,7 @@ fn check_finds_the_exact_mtu_and_the_loss() {
     };
     pair.nodes[0].check(&check, pair.now);
     assert_eq!(pair.nodes[0].finished_check(), None);
-    let report = pair.run(5, narrow).nodes[0].finished_check().unwrap();
+    let report = pair.run(15, narrow).nodes[0].finished_check().unwrap();
     let paths = report
         .paths
         .iter()

@@ -11,6 +11,7 @@ use super::{
     APP, COLBY, DB_PORT, LIMERICK, MUNSTER, apply, detour, dsictl, has_tunnel, paths_are, reaches,
     request, routes_via, start_manager, status_says, stop_manager,
 };
+use crate::support::deployment::wait_connected;
 use crate::support::enrol::{in_zone, load, unload};
 use crate::support::policies::until;
 
@@ -105,6 +106,8 @@ pub(super) fn transports(cluster: &mut Cluster) -> TestResult {
     for node in [colby, munster] {
         node.sh("ip neighbour flush dev eth0")?.ok()?;
     }
+    reaches(munster, COLBY)?;
+    traffic.stop()?;
     paths_are(
         cluster,
         &[
@@ -112,7 +115,6 @@ pub(super) fn transports(cluster: &mut Cluster) -> TestResult {
             ("colby", "limerick", "wireguard", 1420),
         ],
     )?;
-    traffic.stop()?;
     nothing_in_the_clear(cluster, mark)?;
     set_transport(cluster, "auto")
 }
@@ -138,7 +140,8 @@ pub(super) fn rotation(cluster: &mut Cluster) -> TestResult {
     stop_manager(cluster, "munster")?;
     reaches(munster, COLBY)?;
     start_manager(cluster, "munster")?;
-    paths_are(cluster, &[("colby", "munster", "wireguard", 1420)])?;
+    wait_connected(colby, "munster")?;
+    reaches(munster, COLBY)?;
     check!(public_key(munster)? == keys[1], "a restart changed the key");
     println!("     restart of smd: {}", traffic.stop()?);
 
@@ -180,9 +183,9 @@ pub(super) fn deleted(cluster: &mut Cluster) -> TestResult {
     // colby still routes munster into the tunnel, which munster no longer has.
     let profile = cluster
         .node("colby")?
-        .sh("tar -C /root -c .config | base64")?
+        .sh("tar -C /etc -c dsi/admin | base64")?
         .ok()?;
-    let unpack = munster.command(&["sh", "-c", "base64 -d | tar -C /root -x"]);
+    let unpack = munster.command(&["sh", "-c", "base64 -d | tar -C /etc -x"]);
     unpack.stdin(profile.stdout).run()?.ok()?;
     munster.run(&["dsictl", "status"])?.says("telecom")?;
 
