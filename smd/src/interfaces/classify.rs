@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use dsi_api::v1::AddressReport;
-use dsi_engine::network::TUNNEL_PREFIX;
+use dsi_engine::network::{MAX_NETWORKS, MAX_UNLISTED, TUNNEL_PREFIX};
 use ipnet::IpNet;
 use netlink_packet_route::address::AddressHeaderFlags;
 
@@ -129,6 +129,9 @@ impl Inventory {
         });
         let mut seen = BTreeSet::new();
         reported.retain(|it| seen.insert(it.address.addr()));
+        // The server reads no more, and those beyond its limit for one node raise an alarm.
+        let room = (MAX_NETWORKS + MAX_UNLISTED).saturating_sub(settings.routed_networks.len());
+        reported.truncate(room);
         reported
     }
 }

@@ -43,6 +43,9 @@ const IFLA_INFO_KIND: u16 = 1;
 /// Up to this many devices, the kernel filters the routes of each. Each request walks all tables, so more devices share one.
 const FILTERED_DEVICES: usize = 16;
 
+/// More notifications than a socket's queue holds.
+const MAX_QUEUED: usize = 10_000;
+
 /// A network device.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Link {
@@ -165,8 +168,11 @@ impl Changes {
             match self.0.async_io(interest, receive).await {
                 Ok(datagram) if messages(&datagram).any(matters) => return Ok(()),
                 Ok(_) => {}
-                // Notifications were lost. The caller reads everything again.
-                Err(error) if Errno::from_io_error(&error) == Some(Errno::NOBUFS) => return Ok(()),
+                Err(error) if Errno::from_io_error(&error) == Some(Errno::NOBUFS) => {
+                    // The kernel drops notifications silently until the queue is empty, so that must precede the rescan.
+                    (0..MAX_QUEUED).find(|_| receive(self.0.get_ref()).is_err());
+                    return Ok(());
+                }
                 Err(error) => return Err(error),
             }
         }

@@ -114,6 +114,7 @@ impl Watcher {
                     }
                     if module.is_none() || last.is_none() {
                         self.link.server.set_error("");
+                        loaded = None;
                     }
                     if module.is_some() && loaded != module {
                         match self.load_private(&scan.private).await? {
