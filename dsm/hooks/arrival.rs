@@ -501,7 +501,7 @@ fn judge(
     if let Some(policy) = policy {
         shown.check_path(policy, owner, incoming);
         let is_unlabelled = source == Peer::OUTSIDE && shown.fault.is_none() && shown.unmapped.is_none();
-        if is_unlabelled && policy.meta().has_zone_denies() {
+        if is_unlabelled && policy.meta().has_zone_denies() && !reply::arrives(Some(policy), socket, &packet.flow()) {
             match unmapped::sender(packet, held, incoming) {
                 Ok(zone) => shown.unmapped = zone,
                 Err(reason) => shown.fault = Some(reason),

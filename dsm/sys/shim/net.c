@@ -751,6 +751,8 @@ static __always_inline void move(struct sk_buff *skb, struct iphdr *iph)
 	skb->transport_header += DSM_LABEL_LEN;
 	if (skb->ip_summed == CHECKSUM_PARTIAL)
 		skb->csum_start += DSM_LABEL_LEN;
+	else
+		dsm_follow_segments(skb);
 }
 
 /* Writes a label behind the header, where room has been made for it. */
@@ -798,6 +800,7 @@ static bool insert(struct sk_buff *skb, const u64 *label)
 		iph = (struct iphdr *)skb->data;
 		memmove(iph, skb->data + DSM_LABEL_LEN, sizeof(*iph));
 		skb_reset_network_header(skb);
+		dsm_follow_segments(skb);
 	}
 	if (unlikely(IPCB(skb)->opt.optlen))
 		options_moved(skb, DSM_LABEL_LEN);
@@ -1004,6 +1007,7 @@ static noinline unsigned int departs(struct sk_buff *skb, const struct nf_hook_s
 		}
 		if (skb_cow_head(skb, 0))
 			return NF_DROP;
+		dsm_allow_padding(skb);
 		iph = ip_hdr(skb);
 		sum = sum_of_other((u8 *)(iph + 1));
 		adjust_check(iph, sum + write_label((u8 *)(iph + 1), label));

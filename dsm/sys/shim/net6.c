@@ -240,6 +240,7 @@ static bool open_gap(struct sk_buff *skb, unsigned int at)
 		memmove(skb->data, skb->data + DSM_HEADER_LEN, at);
 		skb_reset_network_header(skb);
 	}
+	dsm_follow_segments(skb);
 	*next_header(skb, at) = NEXTHDR_DEST;
 	set_payload_len(skb);
 	return true;
@@ -331,6 +332,7 @@ unsigned int dsm_on_local_out6(void *priv, struct sk_buff *skb,
 		if (reserved) {
 			if (skb_cow_head(skb, 0))
 				return NF_DROP;
+			dsm_allow_padding(skb);
 			at = sizeof(*iph);
 		} else if (!open_gap(skb, at)) {
 			dsm_count_one(DSM_COUNT_OUT_NO_ROOM);

@@ -49,6 +49,23 @@ static inline unsigned int dsm_refusal(u8 protocol)
 	return protocol == IPPROTO_TCP ? NF_DROP_ERR(-ECONNREFUSED) : NF_DROP_ERR(-EACCES);
 }
 
+/*
+ * After the transport header has moved. UDP_SEGMENT needs csum_start even without checksum offload, and then nothing
+ * else updates it.
+ */
+static inline void dsm_follow_segments(struct sk_buff *skb)
+{
+	if (skb->ip_summed != CHECKSUM_PARTIAL && skb_shinfo(skb)->gso_type & SKB_GSO_UDP_L4 && !skb->encapsulation)
+		skb->csum_start = skb->transport_header;
+}
+
+/* IPsec's MTU assumes no options. In transport mode a label changes the padding, so a full packet may need fragments. */
+static inline void dsm_allow_padding(struct sk_buff *skb)
+{
+	if (unlikely(dst_xfrm(skb_dst(skb))))
+		skb->ignore_df = 1;
+}
+
 static inline bool dsm_by_ipvs(const struct sk_buff *skb)
 {
 #if IS_ENABLED(CONFIG_IP_VS)

@@ -71,19 +71,25 @@ bool dsm_handshake_starts(const struct sock *sk, const struct sk_buff *skb, u32 
  * Whether a segment for a listener belongs to no connection and to no handshake, nor can be the end
  * of one that only a cookie knows: TCP answers it by a reset, and nothing else comes of it. A segment
  * that brings a request along ends a handshake that BPF has made (skb_steal_sock leaves no other there).
+ *
+ * Or it belongs to a connection that already has its socket. The kernel looks up all segments of a batch before it
+ * delivers the first, so those behind the end of a handshake find the request. TCP then passes them to the connection's
+ * socket, where they are checked.
  */
 bool dsm_segment_stray(const struct sock *sk, const struct sk_buff *skb)
 {
 	const struct tcphdr *th = tcp_hdr(skb);
 	struct sock *found;
+	bool connected;
 
 	if (!th->ack || th->rst || th->syn || skb->sk || !tcp_synq_no_recent_overflow(sk))
 		return false;
 	found = known(sk, skb);
 	if (!found)
 		return true;
+	connected = sk_fullsock(found);
 	sock_gen_put(found);
-	return false;
+	return connected;
 }
 
 /*

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 /*
  * The hooks that see a packet after NAT and routing: they seal its label again, and keep it from leaving in plaintext.
- * Every hook costs each packet a call, so they are registered only once NAT or IPVS is loaded, or a policy requires
+ * Every hook costs each packet a call, so they are registered only once conntrack, NAT or IPVS is loaded, or a policy requires
  * encryption. They then stay until the module is unloaded.
  */
 #include <linux/module.h>
@@ -273,11 +273,39 @@ static unsigned int on_local_in(void *priv, struct sk_buff *skb, const struct nf
 	return passes(skb, state, false);
 }
 
+/* Whether a packet may be forbidden plaintext. What this node sends into the tunnel is not, nor are the tunnel's datagrams. */
+static noinline bool may_be_plaintext(const struct sk_buff *skb, const struct nf_hook_state *state)
+{
+	const struct sock *sk = sk_to_full_sk(state->sk ?: skb->sk);
+	bool bare_datagram;
+
+	if (skb->skb_iif)
+		return true;
+	if (!is_plain(state->out))
+		return false;
+	if (state->pf == NFPROTO_IPV4)
+		bare_datagram = ip_hdr(skb)->ihl == 5 && ip_hdr(skb)->protocol == IPPROTO_UDP;
+	else
+		bare_datagram = ipv6_hdr(skb)->nexthdr == IPPROTO_UDP;
+	return !bare_datagram || !sk || !dsm_is_exempt_datagram(sk);
+}
+
 static unsigned int on_post_routing(void *priv, struct sk_buff *skb, const struct nf_hook_state *state)
 {
-	const bool encrypting = READ_ONCE(dsm_encrypting);
+	const bool encrypting = READ_ONCE(dsm_encrypting) && may_be_plaintext(skb, state);
 
 	return encrypting || may_reseal(skb, state) ? passes(skb, state, encrypting) : NF_ACCEPT;
+}
+
+/*
+ * In IPv6 fragments, the label's header precedes the fragment header. Conntrack's reassembly then leaves the transport
+ * offset behind that header, where IPv6 would look for the header itself, and drop the packet.
+ */
+static unsigned int after_reassembly(void *priv, struct sk_buff *skb, const struct nf_hook_state *state)
+{
+	if (IP6CB(skb)->flags & IP6SKB_FRAGMENTED && ipv6_hdr(skb)->nexthdr == NEXTHDR_DEST)
+		skb_set_transport_header(skb, sizeof(struct ipv6hdr));
+	return NF_ACCEPT;
 }
 
 #define BOTH_FAMILIES(_hook, _hooknum, _priority)						\
@@ -307,6 +335,9 @@ HOOK_SET(late_hooks, BOTH_FAMILIES(on_local_in, NF_INET_LOCAL_IN, NF_IP_PRI_LAST
 HOOK_SET(ipvs_hooks, BOTH_FAMILIES(before_ipvs, NF_INET_LOCAL_IN, NF_IP_PRI_FIRST),
 	 BOTH_FAMILIES(before_ipvs, NF_INET_FORWARD, NF_IP_PRI_FIRST));
 
+HOOK_SET(defrag_hooks,
+	 { .hook = after_reassembly, .pf = NFPROTO_IPV6, .hooknum = NF_INET_LOCAL_IN, .priority = NF_IP_PRI_LAST });
+
 static DEFINE_MUTEX(sets_lock);
 
 static int enable(struct hook_set *set)
@@ -330,18 +361,22 @@ int dsm_transit_enable(void)
 /* Registers the hooks that the loaded modules need. Sleeps. */
 static int follow_modules(void)
 {
-	bool ipvs = false;
-	int ret;
+	bool ipvs = false, nat;
+	int ret = 0;
 
 #if IS_ENABLED(CONFIG_IP_VS)
 	ipvs = READ_ONCE(init_net.ipvs);
 #endif
-	if (!ipvs && !rcu_access_pointer(nf_nat_hook))
-		return 0;
-	ret = enable(&late_hooks) ?: ipvs ? enable(&ipvs_hooks) : 0;
+	nat = ipvs || rcu_access_pointer(nf_nat_hook);
+	if (rcu_access_pointer(nf_defrag_v6_hook))
+		ret = enable(&defrag_hooks);
+	if (!ret && nat)
+		ret = enable(&late_hooks);
+	if (!ret && ipvs)
+		ret = enable(&ipvs_hooks);
 	if (ret)
 		pr_err("dsm: cannot register the NAT hooks (error %d): translated packets are denied\n", ret);
-	else
+	else if (nat)
 		WRITE_ONCE(dsm_nat_loaded, true);
 	return ret;
 }
@@ -372,6 +407,8 @@ int dsm_transit_watch(void)
 void dsm_transit_unwatch(void)
 {
 	unregister_module_notifier(&module_block);
+	if (defrag_hooks.registered)
+		unregister_pernet_subsys(&defrag_hooks.ops);
 	if (ipvs_hooks.registered)
 		unregister_pernet_subsys(&ipvs_hooks.ops);
 	if (late_hooks.registered)
