@@ -4,6 +4,7 @@
 
 use dsi_engine::header6::{self, HEADER_LEN};
 use dsi_engine::label::{self, MacWords, Start, OPTION_LEN, PLACEHOLDER};
+use dsi_engine::seal::Seal;
 use dsi_engine::{Flow, Label, LabelError, Prf, ScId, SnId};
 use proptest::prelude::*;
 use siphasher::sip::SipHasher24;
@@ -547,5 +548,31 @@ proptest! {
     fn what_is_encoded_for_ipv6_is_read_back(epoch: u8, snid in 1_u32..=65535, scid in 0_u32..u32::MAX, mac: u64) {
         let label = Label { stream: mac & 1 != 0, epoch, snid: node(snid), scid: ScId(scid), mac };
         prop_assert_eq!(header6::find(DEST, &header6::encode(&label, 6), 6), Ok(Some(label)));
+    }
+}
+
+proptest! {
+    #[test]
+    fn a_translated_port_is_encoded_and_covered_by_the_mac(port: u16, other: u16, key: [u8; 16], number in 153_u8..) {
+        let flow = Flow {
+            protocol: 17,
+            saddr: Ipv4Addr::new(10, 0, 0, 1).into(),
+            daddr: Ipv4Addr::new(10, 0, 0, 2).into(),
+            sport: 81,
+            dport: 40000,
+        };
+        let plain = Label::sealed::<Sip>(5, SnId::from_u16(1), ScId(10), &flow, None, &key);
+        let seal = Seal::new::<Sip>(plain, port, &flow, None, &key);
+        prop_assert_eq!(Seal::find(&seal.option(number), number), Ok(Some(seal)));
+        prop_assert_eq!(Seal::find(&seal.option(label::OPTION_TYPE), number), Ok(Some(seal)));
+        prop_assert_eq!(Seal::find6(60, &seal.header(17), 17), Ok(Some(seal)));
+        prop_assert!(seal.verify::<Sip>(&flow, None, &key));
+        for other in [0, other] {
+            let changed = Seal { port: other, ..seal };
+            prop_assert_eq!(changed.verify::<Sip>(&flow, None, &key), other == port);
+        }
+        // Without a port it is the label of earlier releases.
+        let unchanged = Seal::new::<Sip>(plain, 0, &flow, None, &key);
+        prop_assert_eq!(unchanged.option(label::OPTION_TYPE), plain.encode());
     }
 }
