@@ -6,7 +6,7 @@ use dsi_api::v1;
 use dsi_bundle::signature;
 use dsi_enrolment::token::TokenSecret;
 use dsi_pki::Authority;
-use smd::identity::join::JoinError;
+use smd::identity::join::{JoinError, JoinOptions, join};
 use smd::store::directory::Directory;
 use tonic::Code;
 use uuid::Uuid;
@@ -80,6 +80,24 @@ async fn nodes_of_both_families_are_in_the_map() {
             })
             .await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn twelve_addresses_reach_a_probing_module_as_an_entry_and_networks() {
+    let cluster = Cluster::start().await;
+    let munster = cluster.node("munster", "192.0.2.1").await;
+    let addresses: Vec<_> = (11..23).map(|n| [192, 0, 2, n].into()).collect();
+    let options = JoinOptions::at(&addresses);
+    let directory = Directory::new(&cluster.node_directory("colby"));
+    let token = cluster.token("colby").await;
+    let colby = join(&directory, &token, &options).await;
+    let snid = colby.unwrap().snid;
+    until("the kernel has all addresses", async || {
+        let state = munster.kernel.state();
+        let node = state.nodes.get(&snid)?;
+        (state.probing && (node.addresses.len(), node.networks.len()) == (8, 4)).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

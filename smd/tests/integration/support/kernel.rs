@@ -10,6 +10,7 @@ use dsi_bundle::signers::Signers;
 use dsi_engine::image::FORMAT;
 use dsi_engine::{Image, ScId};
 use dsi_netlink::{Event, Mode, NetlinkError, NodeEntry, Notice, Phase, Status, TxKey};
+use ipnet::IpNet;
 use parking_lot::{Condvar, Mutex};
 use smd::kernel::{Events, Kernel, KernelAccess};
 use smd::scan::{Process, Processes, ScanError};
@@ -18,6 +19,7 @@ use uuid::Uuid;
 #[derive(Clone, Default)]
 pub struct NodeState {
     pub addresses: Vec<IpAddr>,
+    pub networks: Vec<IpNet>,
     pub keys: BTreeMap<u32, [u8; 16]>,
 }
 
@@ -36,6 +38,7 @@ pub struct State {
     pub scid: u32,
     pub installs: u32,
     pub instance: u64,
+    pub probing: bool,
     /// None is that of a module that was just loaded.
     pub phase: Option<Phase>,
 }
@@ -475,6 +478,27 @@ impl Kernel for Handle {
             if let Some(key) = key {
                 keep(&mut node.keys, key.epoch, *key.key, active)?;
             }
+            Ok(())
+        })
+    }
+
+    fn set_networks(
+        &mut self,
+        snid: u32,
+        networks: &[IpNet],
+        _unlisted: &[IpAddr],
+    ) -> Result<(), NetlinkError> {
+        self.with(|state| {
+            let node = state.nodes.get_mut(&snid);
+            let node = node.ok_or_else(|| refused("networks-set", 2, "there is no such node"))?;
+            node.networks = networks.to_vec();
+            Ok(())
+        })
+    }
+
+    fn set_transport(&mut self, _label_option: u8, probing: bool) -> Result<(), NetlinkError> {
+        self.with(|state| {
+            state.probing = probing;
             Ok(())
         })
     }
