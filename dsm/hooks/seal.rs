@@ -7,6 +7,7 @@ use crate::engine::{LabelError, Reason, SnId};
 use crate::state::nodes;
 use crate::sys::net::{label_option, summed_words_of, words_of6, LabelWords, Packet};
 use crate::sys::sync::ptrmap::Held;
+use crate::sys::transit;
 use core::net::IpAddr;
 
 /// The label of a packet, not verified.
@@ -47,7 +48,8 @@ pub(super) fn receive_key<'a>(
         }
         other => {
             let reason = other.map_or(Reason::UnknownNode, |_| Reason::WrongSource);
-            let own = nodes::by_id(snid, held).and(nodes::by_id(nodes::own(), held));
+            let is_possible = transit::has_nat() && nodes::by_id(snid, held).is_some();
+            let own = nodes::by_id(nodes::own(), held).filter(|_| is_possible);
             Ok((own.and_then(|own| own.rx(epoch)).ok_or(reason)?, reason))
         }
     }
