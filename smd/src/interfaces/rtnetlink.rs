@@ -16,7 +16,7 @@ use netlink_packet_route::link::{
     LinkAttribute, LinkExtentMask, LinkFlags, LinkHeader, LinkMessage,
 };
 use netlink_packet_route::route::{
-    RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteType,
+    RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteType,
 };
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use netlink_sys::protocols::NETLINK_ROUTE;
@@ -298,8 +298,22 @@ pub(super) fn is_global(address: IpAddr) -> bool {
     !(is_link_local || address.is_loopback() || address.is_multicast() || address.is_unspecified())
 }
 
+/// Whether a routing daemon has learned it from another machine, and it is no default route. There may be a million of
+/// these, and none leads to a private network.
+fn is_learned(header: &RouteHeader) -> bool {
+    use RouteProtocol::{Babel, Bgp, Bird, Isis, Ospf, Rip, Zebra};
+    header.destination_prefix_length > 0
+        && matches!(
+            header.protocol,
+            Babel | Bgp | Bird | Isis | Ospf | Rip | Zebra
+        )
+}
+
 /// The route's next hops over `devices`. A route that cannot be parsed has an exotic encapsulation, and has none.
 fn parse_route(payload: &[u8], devices: &BTreeSet<u32>) -> Vec<Route> {
+    if RouteHeader::parse(payload).is_ok_and(|header| is_learned(&header)) {
+        return Vec::new();
+    }
     let Ok(RouteMessage {
         header, attributes, ..
     }) = RouteMessage::parse(payload)
