@@ -194,7 +194,7 @@ impl Tunnel {
         };
         let changes = self.peer_changes(plan, &links, &device, outcome);
         let peers = wireguard
-            .change_peers(&changes)
+            .change_peers(&changes, links.len())
             .map_err(MeshError::Configure);
         if (&device.public_key[..], device.port, device.mark)
             != (&key.public[..], port, MARK_DIRECT)

@@ -1,9 +1,9 @@
 //! Creates, reads and configures WireGuard devices over netlink.
 
 use std::collections::{BTreeSet, HashMap};
-use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::{Duration, SystemTime};
+use std::{fs, io};
 
 use dsi_engine::network::MARK_DIRECT;
 use ipnet::IpNet;
@@ -37,6 +37,8 @@ const PLACEHOLDER: Ipv4Addr = Ipv4Addr::new(127, 10, 51, 1);
 const LOOSE: u8 = 2;
 /// Peers in one request. With the most networks each, they stay below the 64 KiB of an attribute.
 const BATCH: usize = 16;
+/// The most peers that each get a kernel thread.
+const THREADED_PEERS: usize = 128;
 
 pub(super) type Key = [u8; 32];
 
@@ -198,10 +200,27 @@ impl Wireguard {
         ])
     }
 
-    /// Adds or changes peers, and removes those given as none.
-    pub(super) fn change_peers(&mut self, changes: &[(Key, Option<Peer>)]) -> io::Result<()> {
+    /// Makes the device receive in softirqs. Recent kernels otherwise start a thread for each peer, and thousands of
+    /// them exhaust the machine's limit. The setting exists only while the device has a peer.
+    fn disable_threads(&self) -> io::Result<()> {
+        let path = format!("/sys/class/net/{}/threaded", self.name);
+        match fs::read_to_string(&path) {
+            Ok(setting) if setting.trim() != "0" => ignore(Errno::OPNOTSUPP, fs::write(path, "0")),
+            _ => Ok(()),
+        }
+    }
+
+    /// Adds or changes peers, and removes those given as none. The device then has `total` peers.
+    pub(super) fn change_peers(
+        &mut self,
+        changes: &[(Key, Option<Peer>)],
+        total: usize,
+    ) -> io::Result<()> {
         let mut result = Ok(());
         for batch in changes.chunks(BATCH) {
+            if total > THREADED_PEERS {
+                self.disable_threads()?;
+            }
             let peers = batch
                 .iter()
                 .map(|(key, peer)| write_peer(key, peer.as_ref()));

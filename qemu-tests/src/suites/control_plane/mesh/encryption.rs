@@ -202,7 +202,11 @@ pub(super) fn start(cluster: &mut Cluster) -> TestResult {
     let key = public_key(munster)?;
     stop_manager(cluster, "munster")?;
     unload(munster)?;
-    munster.sh("ip link delete dsi0")?.ok()?;
+    let postrm = include_str!("../../../../../scripts/debian/dsi.postrm");
+    munster
+        .run(&["sh", "-c", postrm, "postrm", "purge"])?
+        .ok()?;
+    check!(!has_tunnel(munster)?, "purging left the device or a rule");
     let mark = cluster.switch.mark();
     load(munster, &["enrolled=1"])?;
     let [v4, v6] = COLBY;

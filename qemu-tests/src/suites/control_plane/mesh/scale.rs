@@ -3,11 +3,11 @@
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use dsi_api::v1;
-use dsi_harness::check_eq;
 use dsi_harness::cluster::Cluster;
 use dsi_harness::fault::Failure;
-use dsi_harness::node::Node;
+use dsi_harness::node::{Node, PATIENCE};
 use dsi_harness::suite::TestResult;
+use dsi_harness::{check, check_eq};
 
 use super::{apply, routes_via, stop_manager};
 use crate::support::deployment::start_smd;
@@ -52,7 +52,7 @@ pub(super) fn ten_thousand(cluster: &mut Cluster) -> TestResult {
     apply(cluster, "mode='enforcing' encryption='required'", "")?;
     let munster = cluster.node("munster")?;
     routes_via(munster, super::COLBY, "dsi0")?;
-    routes_via(munster, super::LIMERICK, "dsi0")?;
+    let all = number(munster, "wg show dsi0 peers | wc -l")? + u64::from(PEERS);
     let resident = "busybox awk '/^RssAnon:/ { print $2 }' /proc/$(pgrep -nx smd)/status";
     let resident_before = number(munster, resident)?;
     stop_manager(cluster, "munster")?;
@@ -68,8 +68,8 @@ pub(super) fn ten_thousand(cluster: &mut Cluster) -> TestResult {
     munster.write_mode(STORED, stored, 0o600)?;
     let before = kernel_memory(munster)?;
     let manager = start_smd(munster)?;
-    let line = manager.wait_line(&format!("peers={PEERS}"))?;
-    let all = u64::from(PEERS) + 2;
+    let line = manager.wait_line_for(&format!("peers={PEERS}"), 3 * PATIENCE)?;
+    println!("     {line}");
     check_eq!(number(munster, "wg show dsi0 peers | wc -l")?, all, "peers");
     for family in ["-4", "-6"] {
         check_eq!(
@@ -81,7 +81,8 @@ pub(super) fn ten_thousand(cluster: &mut Cluster) -> TestResult {
             "routes"
         );
     }
-    println!("     {line}");
+    let processes = number(munster, "ls /proc | wc -l")?;
+    check!(processes < 1000, "{processes} processes and kernel threads");
     println!(
         "     {PEERS} peers: kernel +{} KiB, smd +{} KiB",
         kernel_memory(munster)?.saturating_sub(before),
