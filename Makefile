@@ -13,7 +13,7 @@ LONG = QEMU_LIMIT=43200 TEST_LIMIT=43200
 export DSI_CACHE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo check check-all check-host check-qemu check-attack check-faults check-programs check-schedules check-selftests check-services check-tutorial check-upgrade check-kernels check-debug soak fuzz build package module guest bench-kernel bench-policy bench-scale bench-wire kernels reference fmt clean
+.PHONY: help setup demo check check-all check-host check-qemu check-attack check-docker check-faults check-programs check-schedules check-selftests check-services check-tutorial check-upgrade check-kernels check-debug soak fuzz build package module guest bench-kernel bench-policy bench-scale bench-wire kernels reference fmt clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -26,8 +26,8 @@ check: setup ## run the standard checks: formatting, lints, host tests, module b
 	@scripts/check
 
 # Continues after a failure. check-faults, soak and check-kernels take hours each, so they are not included.
-check-all: setup ## run check, its slow tests, and the long suites: services, tutorial, programs, failover, upgrade, selftests
-	@failed=; for target in check-host check-qemu check-services check-tutorial check-programs 'check-qemu FILTER=failover/' check-upgrade check-selftests; do \
+check-all: setup ## run check, its slow tests, and the long suites: services, docker, tutorial, programs, failover, upgrade, selftests
+	@failed=; for target in check-host check-qemu check-services check-docker check-tutorial check-programs 'check-qemu FILTER=failover/' check-upgrade check-selftests; do \
 	  $(MAKE) --no-print-directory $$target || failed="$$failed '$$target'"; \
 	done; [ -z "$$failed" ] || { echo "FAILED:$$failed"; exit 1; }
 
@@ -57,6 +57,9 @@ check-selftests: setup ## run the kernel's network selftests with and without th
 
 check-services: setup ## run Debian's services with their stock units on full machines, confined by one short policy
 	@$(LONG) FILTER=services/ scripts/check qemu
+
+check-docker: setup ## run Docker on full machines: its DNS, NAT and published ports, with the tunnel, the perimeter and firewalld
+	@$(LONG) FILTER=docker/ scripts/check qemu
 
 check-tutorial: setup ## build the release packages, check them with lintian, and run the tutorial with them
 	@scripts/package --lint

@@ -1,5 +1,6 @@
 //! Suites for whole machines: packages, real services, loading the module, endurance and cost.
 
+pub mod docker;
 pub mod harness;
 pub mod installed;
 pub mod module;
