@@ -324,7 +324,8 @@ pub(crate) fn is_bare(sock: SockRef<'_>, held: &Held<'_>) -> bool {
 /// it: the receiver may have lost what it knew.
 #[inline(always)]
 fn is_told(socket: &Socket, packet: &Packet<'_>) -> bool {
-    packet.protocol() == TCP && socket.is_bare() && policy::handshake() && !packet.is_again()
+    // A racing disconnect can leave the state of the socket's previous connection behind.
+    packet.protocol() == TCP && socket.is_bare() && policy::handshake() && !packet.is_again() && !packet.is_first()
 }
 
 /// What the label of a segment covers beside addresses and ports; `None` for one that covers no

@@ -24,9 +24,9 @@ pub(crate) mod workload;
 
 use crate::audit::{self, Comm, Denial};
 use crate::counters;
-use crate::engine::{decide, Class, Decision, Flow, Mode, Peer, Policy, Reason, ScId, Told};
+use crate::engine::{decide, Class, Decision, Flow, Mode, Peer, Policy, Reason, ScId, SnId, Told};
 use crate::state::{self, policy};
-use crate::sys::{params, task};
+use crate::sys::{net::TCP, params, task, transit::Fate};
 use core::net::{IpAddr, Ipv4Addr};
 use core::sync::atomic::{AtomicU64, Ordering};
 
@@ -86,6 +86,23 @@ fn carry_out_to(
         (true, false) => Ok(Grant::Tolerated),
         (false, _) => Err(Refused),
     }
+}
+
+/// Carries out a decision on a packet that is on its way to a node. Its receiving zone is not known, and is logged as `default`.
+#[cold]
+fn in_transit(decision: Decision, source: Peer, receiver: SnId, flow: &Flow) -> Fate {
+    let question = Question {
+        class: Class::Network,
+        permission: if flow.protocol == TCP { "connect" } else { "send" },
+        hook: "transit",
+        source,
+        target: Peer {
+            scid: ScId::DEFAULT,
+            snid: receiver,
+        },
+        object: Object::Flow(flow),
+    };
+    carry_out(decision, &question).map_or(Fate::Drop, |_| Fate::Keep)
 }
 
 /// No address.

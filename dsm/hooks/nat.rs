@@ -6,10 +6,10 @@
 //! packet as it was, and only then sealed for the packet as it is. Any context; RCU is held.
 
 use super::socket::{told_egress, Way};
-use super::{carry_out, decide, is_open, refuse, seal, Object, Question};
+use super::{decide, in_transit, is_open, refuse, seal, unmapped};
 use crate::counters::{self, Event};
 use crate::engine::seal::Seal;
-use crate::engine::{Class, Flow, Label, Peer, Reason, Remote, ScId, Start};
+use crate::engine::{Flow, Label, Peer, Reason, Remote, Start};
 use crate::state::recent::Translation;
 use crate::state::{self, nodes, policy, transport};
 use crate::sys::net::{Packet, TCP, UDP};
@@ -17,11 +17,14 @@ use crate::sys::prf::KernelPrf;
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit::{Fate, Transit};
 
-const HOOK: &str = "nat";
+const HOOK: &str = "transit";
 
 /// Decides what becomes of the label of a translated packet.
 #[inline(always)]
 pub(crate) fn translated(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<'_>) -> Fate {
+    if transit.opens_unlabelled() {
+        return unmapped::forwarded(packet, transit, held);
+    }
     let translation = translation(packet, transit);
     match translation.as_ref().and_then(Translation::label) {
         Some(words) => {
@@ -177,16 +180,5 @@ fn may_relay(label: &Label, flow: &Flow, held: &Held<'_>) -> bool {
     } else {
         decide(policy.as_ref(), label.scid, |policy| policy.hosting(label.snid, label.scid))
     };
-    let question = Question {
-        class: Class::Network,
-        permission: if flow.protocol == TCP { "connect" } else { "send" },
-        hook: HOOK,
-        source: sender(label),
-        target: Peer {
-            scid: ScId::DEFAULT,
-            snid: nodes::own(),
-        },
-        object: Object::Flow(flow),
-    };
-    carry_out(decision, &question).is_ok()
+    matches!(in_transit(decision, sender(label), nodes::own(), flow), Fate::Keep)
 }

@@ -3,8 +3,8 @@
 //! Denies traffic between nodes outside the tunnel, if the policy requires encryption. The manager's routes put it into the
 //! tunnel; this check holds when they are missing. Any context; RCU is held.
 
-use super::{carry_out, seal, Object, Question};
-use crate::engine::{Class, Peer, Policy, Reason, ScId};
+use super::{in_transit, seal};
+use crate::engine::{Peer, Policy, Reason, ScId};
 use crate::state::sockets::{self, Socket};
 use crate::state::{nodes, policy};
 use crate::sys::net::{Incoming, Packet, SockRef, TCP, UDP};
@@ -61,26 +61,19 @@ pub(crate) fn passes(
         (None, None) => return Fate::Keep,
     };
     match zone {
+        // The label is not verified yet, and the zone of the container that it goes to is not known here.
+        _ if enters && label.is_some_and(|label| label.scid != ScId::KERNEL || label.stream) => {}
+        // Its receiver accepts nothing with it but a reset or an ICMP reply.
+        Some(ScId::KERNEL) if enters && !leaves => return Fate::Keep,
         Some(ScId::MANAGEMENT) => return Fate::Keep,
         // A reset has no payload, and may belong to a management connection.
-        Some(ScId::KERNEL) if packet.protocol() == TCP => return Fate::Remove,
+        Some(ScId::KERNEL) if packet.protocol() == TCP && !enters => return Fate::Remove,
         Some(zone) if zone != ScId::KERNEL && !policy.must_encrypt(zone) => return Fate::Keep,
         _ => {}
     }
-    let flow = packet.flow();
-    let question = Question {
-        class: Class::Network,
-        permission: if packet.protocol() == TCP { "connect" } else { "send" },
-        hook: "post_routing",
-        source: Peer {
-            scid: zone.unwrap_or(ScId::DEFAULT),
-            snid: from.unwrap_or(own),
-        },
-        target: Peer {
-            scid: ScId::DEFAULT,
-            snid: to.unwrap_or(own),
-        },
-        object: Object::Flow(&flow),
+    let source = Peer {
+        scid: zone.unwrap_or(ScId::DEFAULT),
+        snid: from.unwrap_or(own),
     };
-    carry_out(policy.refuse(Reason::Plaintext), &question).map_or(Fate::Drop, |_| Fate::Keep)
+    in_transit(policy.refuse(Reason::Plaintext), source, to.unwrap_or(own), &packet.flow())
 }

@@ -4,14 +4,15 @@
 //! that denies their sender. Any context; RCU is held.
 
 use super::socket::peer;
-use super::PERIOD;
+use super::{in_transit, PERIOD};
 use crate::audit;
 use crate::counters::{self, Event};
 use crate::engine::{Decision, Peer, Reason};
 use crate::state::networks::{self, Kind};
-use crate::state::{nodes, sockets};
-use crate::sys::net::{Incoming, Packet};
+use crate::state::{nodes, policy, sockets};
+use crate::sys::net::{Incoming, Packet, TCP, UDP};
 use crate::sys::sync::ptrmap::Held;
+use crate::sys::transit::{self, Fate, Transit};
 use crate::text::Text;
 use core::net::IpAddr;
 use core::sync::atomic::{AtomicU64, Ordering};
@@ -75,14 +76,44 @@ pub(super) fn sender(
         return Ok((!zone.is_exempt()).then(|| peer(zone)));
     }
     let (source, destination) = (packet.saddr(), packet.daddr());
-    let is_unknown = match nodes::get(source, held) {
-        Some(node) if node.snid() == nodes::own() => nodes::is_unmapped(destination, held),
-        Some(_) => !nodes::is_listed(destination, held),
-        None => networks::owner(Kind::Unlisted, source, held).is_some() && !nodes::is_listed(destination, held),
+    // The address that the sender used may have been translated into a container's. `forwarded` has checked that one.
+    let is_checked = || {
+        transit::has_nat()
+            && !incoming.is_in_host_namespace()
+            && networks::owner(Kind::Private, destination, held).is_some()
     };
-    if is_unknown {
+    if hides_zone(source, destination, held) && !is_checked() {
         note(destination, source);
         return Err(Reason::UnknownNode);
     }
     Ok(None)
+}
+
+/// Whether a zone's packet would have no label, because a node has sent it to an address that its map lacks.
+fn hides_zone(source: IpAddr, destination: IpAddr, held: &Held<'_>) -> bool {
+    match nodes::get(source, held) {
+        Some(node) if node.snid() == nodes::own() => nodes::is_unmapped(destination, held),
+        Some(_) => !nodes::is_listed(destination, held),
+        None => networks::owner(Kind::Unlisted, source, held).is_some() && !nodes::is_listed(destination, held),
+    }
+}
+
+/// Checks an unlabelled packet that opens a flow, and that this node forwards or translates. Its receiver does not see
+/// the address that the sender used.
+#[inline(never)]
+pub(super) fn forwarded(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<'_>) -> Fate {
+    let Some(policy) = policy::get(held).filter(|policy| policy.meta().has_zone_denies()) else {
+        return Fate::Keep;
+    };
+    let (flow, own) = (transit.before(), nodes::own());
+    let is_translated = (flow.daddr, flow.dport) != (packet.daddr(), packet.dport());
+    let is_ours = match nodes::get(packet.daddr(), held) {
+        Some(node) => is_translated || node.snid() == own && !transit.is_delivered(),
+        None => false,
+    };
+    if !is_ours || !matches!(flow.protocol, TCP | UDP) || !hides_zone(flow.saddr, flow.daddr, held) {
+        return Fate::Keep;
+    }
+    note(flow.daddr, flow.saddr);
+    in_transit(policy.refuse(Reason::UnknownNode), Peer::OUTSIDE, own, &flow)
 }

@@ -817,6 +817,12 @@ impl Incoming<'_> {
         (key != 0).then_some(key)
     }
 
+    /// Whether its socket is in the initial network namespace.
+    pub(crate) fn is_in_host_namespace(&self) -> bool {
+        // SAFETY: by the promise of `from_raw`.
+        unsafe { bindings::dsm_in_host_namespace(self.sk) }
+    }
+
     /// Whether it has entered the node outside the tunnel.
     pub(crate) fn is_plaintext(&self) -> bool {
         // SAFETY: by the promise of `from_raw`.

@@ -96,6 +96,11 @@ impl<'a> Transit<'a> {
         self.raw.forwarded
     }
 
+    /// Whether it has no label, has arrived on a device, and belongs to a flow that has had no reply yet.
+    pub(crate) fn opens_unlabelled(&self) -> bool {
+        self.raw.opens_unlabelled
+    }
+
     /// Whether it goes from the server of a translated flow to the client.
     pub(crate) fn is_reply(&self) -> bool {
         self.raw.reply

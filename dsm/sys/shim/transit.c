@@ -52,6 +52,11 @@ bool dsm_is_plaintext(const struct sock *sk, const struct sk_buff *skb)
 	return is_plain(dev_get_by_index_rcu(sock_net(sk), skb->skb_iif));
 }
 
+bool dsm_in_host_namespace(const struct sock *sk)
+{
+	return net_eq(sock_net(sk), &init_net);
+}
+
 /* Describes a packet whose data starts at its IP header. Returns the length of its IP headers; 0 if it is malformed. */
 static unsigned int describe(struct sk_buff *skb, bool ipv4, struct dsm_packet *packet, struct dsm_tuple *tuple)
 {
@@ -143,6 +148,14 @@ static const struct nf_conn *translating(const struct sk_buff *skb, enum ip_conn
 		return ct;
 #endif
 	return NULL;
+}
+
+/* Whether a packet has arrived on a device, and belongs to a tracked flow that has had no reply yet. */
+static bool opens(const struct sk_buff *skb)
+{
+	enum ip_conntrack_info info;
+
+	return skb->skb_iif && nf_ct_get(skb, &info) && info == IP_CT_NEW;
 }
 
 /* Turns the present tuple in `transit` into the one for which the label was made. Returns whether they differ. */
@@ -244,7 +257,8 @@ static noinline unsigned int passes(struct sk_buff *skb, const struct nf_hook_st
 		if (transit.plain_in || transit.plain_out)
 			fate = dsm_on_plaintext(sk, &packet, &transit);
 	}
-	if (fate == DSM_FATE_KEEP && labelled && translated && !packet.fragment) {
+	transit.opens_unlabelled = !labelled && opens(skb);
+	if (fate == DSM_FATE_KEEP && !packet.fragment && (labelled ? translated : transit.opens_unlabelled)) {
 		transit.from_inside = !transit.forwarded || (in && (netif_is_bridge_master(in) || is_pipe(in)));
 		fate = dsm_on_translated(&packet, &transit, label);
 	}
@@ -255,13 +269,13 @@ static noinline unsigned int passes(struct sk_buff *skb, const struct nf_hook_st
 	return change(skb, transit.ipv4, len, fate, label) ? NF_ACCEPT : NF_DROP;
 }
 
-/* Whether a packet may have a label that NAT has invalidated. */
+/* Whether a packet may have a label that NAT has invalidated, or may lack one because of an address that NAT hides. */
 static __always_inline bool may_reseal(const struct sk_buff *skb, const struct nf_hook_state *state)
 {
 	enum ip_conntrack_info info;
 
 	if (state->pf == NFPROTO_IPV4 ? ip_hdr(skb)->ihl == 5 : !ipv6_ext_hdr(ipv6_hdr(skb)->nexthdr))
-		return false;
+		return opens(skb);
 	return translating(skb, &info) || dsm_by_ipvs(skb);
 }
 

@@ -26,6 +26,7 @@ struct dsm_transit {
 	bool ipv4;
 	bool delivered;
 	bool forwarded;
+	bool opens_unlabelled;
 	bool reply;
 	bool from_inside;
 	bool plain_in;
@@ -45,6 +46,7 @@ enum dsm_fate {
 int dsm_transit_watch(void);
 void dsm_transit_unwatch(void);
 int dsm_transit_enable(void);
+bool dsm_in_host_namespace(const struct sock *sk);
 bool dsm_is_plaintext(const struct sock *sk, const struct sk_buff *skb);
 
 /* In dsm/entry/. */
