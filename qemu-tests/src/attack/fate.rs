@@ -19,6 +19,8 @@ pub const TCP: u8 = 6;
 const OPTION: u8 = 158;
 /// Version and flags of a label whose code covers where a connection's sequence numbers start.
 const OF_HANDSHAKE: u8 = 0x11;
+/// Flag of a label that has its sender's port before NAT.
+const TRANSLATED_PORT: u8 = 2;
 
 /// The sum that a header or a segment with its checksum in place has as 0.
 pub fn checksum(bytes: &[u8]) -> u16 {
@@ -157,7 +159,13 @@ pub enum Claim {
 
 impl Claim {
     /// Of a label before this protocol, as IPv4 has it. Only TCP's may be that of a handshake.
-    pub fn of(label: [u8; 20], protocol: u8) -> Self {
+    pub fn of(mut label: [u8; 20], protocol: u8) -> Self {
+        if label[2] & TRANSLATED_PORT != 0 && half(&label, 4) != 0 {
+            // It is well formed, but no attacker here makes the MAC of such a label.
+            label[2] &= !TRANSLATED_PORT;
+            label[4..6].fill(0);
+            label[12..].fill(0);
+        }
         let (node, zone) = (word(&label, 4), word(&label, 8));
         let known = label[2] == 0x10 || (protocol == TCP && label[2] == OF_HANDSHAKE);
         if !known || node == 0 || node > 0xffff || zone == u32::MAX {

@@ -13,13 +13,14 @@ use std::time::Duration;
 
 use dsi_qemu_tests::attack::{
     COPIED, ECHO_PORT, FLOW_PORT, Family, Flood, Plan, RECEIVER, REPORT, Running, Sender, Tally,
+    ZONE_PORTS,
 };
 use rustix::net::{MMsgHdr, SendAncillaryBuffer, SendFlags, sendmmsg};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
 const USAGE: &str =
-    "usage: dsi-attack send member|claimant|stranger ipv4|ipv6 SEED FRAMES MAC PORT NEXT ACKNOWLEDGED <SOCKET
+    "usage: dsi-attack send[-summed] member|claimant|stranger ipv4|ipv6 SEED FRAMES MAC PORT NEXT ACKNOWLEDGED <SOCKET
        dsi-attack receive UDP-PORT...
        dsi-attack hold ADDRESS FILE NAME
        dsi-attack say FROM-PORT ADDRESS PORT TEXT";
@@ -33,7 +34,9 @@ fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = args.iter().map(String::as_str).collect();
     let done = match words.as_slice() {
-        ["send", sender, family, rest @ ..] => plan(sender, family, rest).and_then(send),
+        [verb @ ("send" | "send-summed"), sender, family, rest @ ..] => {
+            plan(sender, family, rest).and_then(|plan| send(plan, *verb == "send-summed"))
+        }
         ["receive", ports @ ..] => receive(ports),
         ["hold", address, file, name] => hold(address, file, name),
         ["say", from, address, port, text] => say(from, address, port, text),
@@ -107,12 +110,17 @@ impl Pace {
     }
 }
 
-fn send(plan: Plan) -> Result<(), Error> {
+/// With `summed`, it leaves out copies that only their UDP checksum makes invalid: WireGuard does not verify it.
+fn send(plan: Plan, summed: bool) -> Result<(), Error> {
     let socket = std::io::stdin();
     let mut pace = Pace::new()?;
     pace.wait()?;
     let (mut tally, mut batch, mut sent) = (Tally::default(), Vec::new(), 0);
     for attack in Flood::new(plan) {
+        let is_damaged = |name: &&str| name.starts_with("Udp") && name.ends_with("InCsumErrors");
+        if summed && attack.counts.iter().any(is_damaged) {
+            continue;
+        }
         tally.add(&attack);
         batch.extend(attack.frames);
         if batch.len() >= BATCH {
@@ -192,7 +200,7 @@ fn receive(ports: &[&str]) -> Result<(), Error> {
             }
         }));
     }
-    if ports.len() > 1 {
+    if ports.len() > 1 && ports[0].parse() == Ok(ZONE_PORTS[0]) {
         // The zone's listener, too.
         let listener = TcpListener::bind((Ipv6Addr::UNSPECIFIED, FLOW_PORT))?;
         threads.push(std::thread::spawn(move || {

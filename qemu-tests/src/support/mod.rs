@@ -9,3 +9,4 @@ pub mod policies;
 pub mod probe;
 pub mod signer;
 pub mod traffic;
+pub mod verdicts;

@@ -5,6 +5,8 @@
 //! the layer that should have dropped it. Afterwards the legitimate sender must still get through, by datagram and on
 //! the attacked connection. No servers run.
 
+mod paths;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -71,6 +73,14 @@ pub const SUITE: Suite = Suite {
             name: "attacked-connections-ok",
             run: connections,
         },
+        Test {
+            name: "flood-through-a-tunnel-denied-copies-ok",
+            run: paths::through_a_tunnel,
+        },
+        Test {
+            name: "flood-through-nat-denied-copies-ok",
+            run: paths::through_nat,
+        },
     ],
 };
 
@@ -84,9 +94,9 @@ const FLOWS: [&str; 2] = ["ipv4-flow", "ipv6-flow"];
 /// The file that ends a connection's pause, but for the connection's name.
 const OVER: &str = "/tmp/over";
 
-/// Opens a packet socket as standard input of a program.
+/// Opens a packet socket on a device as standard input of a program.
 const WITH_SOCKET: &str = "import os, socket, sys; s = socket.socket(socket.AF_PACKET, socket.SOCK_RAW); \
-                           s.bind(('eth0', 0)); os.dup2(s.fileno(), 0); os.execvp(sys.argv[1], sys.argv[1:])";
+                           s.bind((sys.argv[1], 0)); os.dup2(s.fileno(), 0); os.execvp(sys.argv[2], sys.argv[2:])";
 
 struct Kept {
     zone: Process,
@@ -304,7 +314,7 @@ fn frames() -> u64 {
 /// Has a node send what a plan makes.
 fn send(
     cluster: &Cluster,
-    node: &str,
+    (node, device): (&str, &str),
     plan: Plan,
     mac: &str,
     names: [&str; 2],
@@ -318,7 +328,12 @@ fn send(
         u64::from(running.acknowledged),
     ];
     let [seed, frames, port, next, acknowledged] = words.map(|word| word.to_string());
-    let mut argv = vec!["python3", "-c", WITH_SOCKET, "dsi-attack", "send"];
+    let verb = if device == "eth0" {
+        "send"
+    } else {
+        "send-summed"
+    };
+    let mut argv = vec!["python3", "-c", WITH_SOCKET, device, "dsi-attack", verb];
     argv.extend(names);
     argv.extend([&seed, &frames, mac, &port, &next, &acknowledged]);
     cluster
@@ -349,7 +364,13 @@ fn claims(cluster: &mut Cluster) -> TestResult {
     let (before, mark) = (Counters::of(munster)?, munster.kernel_mark());
     let flood = |frames| {
         let plan = Plan { frames, ..plan };
-        send(cluster, "colby", plan, &kept.text, ["claimant", "ipv4"])
+        send(
+            cluster,
+            ("colby", "eth0"),
+            plan,
+            &kept.text,
+            ["claimant", "ipv4"],
+        )
     };
     // The floods before this one may have used up colby's part, and all of this one pass before there is a new one.
     until("the log to have room for colby's refusals", || {
@@ -450,7 +471,13 @@ fn claims_by_events(cluster: &mut Cluster) -> TestResult {
     let before = Counters::of(munster)?;
     // A running listener would slow the flood down to the limit. Its socket buffers the events meanwhile.
     munster.run(&["pkill", "-STOP", "python3"])?.ok()?;
-    send(cluster, "colby", plan, &kept.text, ["claimant", "ipv4"])?;
+    send(
+        cluster,
+        ("colby", "eth0"),
+        plan,
+        &kept.text,
+        ["claimant", "ipv4"],
+    )?;
     munster.run(&["pkill", "-CONT", "python3"])?.ok()?;
     munster.sh(&format!(
         "dsi-attack say {RIGHTFUL} munster {} forged",
@@ -536,7 +563,7 @@ fn flood(cluster: &mut Cluster, node: &str, sender: Sender, family: Family) -> T
     let (before, kernel_before) = (Counters::of(munster)?, kernel_counters(munster)?);
     let dropped = cluster.switch.dropped();
     let begin = std::time::Instant::now();
-    send(cluster, node, plan, &kept.text, [name, over])?
+    send(cluster, (node, "eth0"), plan, &kept.text, [name, over])?
         .says(&format!("sent {0} of {0}", wanted.frames))?;
     println!(
         "     {name} {over}: {} packets in {:.0} s",

@@ -1,8 +1,10 @@
 //! Suites for policies, keys and certificates on their way from `dsictl` through `ssd` and `smd` to the kernel.
 
+pub mod addresses;
 pub mod administration;
 pub mod failover;
 pub mod perimeter;
+pub mod mesh;
 pub mod policy_load;
 pub mod rotation;
 pub mod trust;

@@ -2,6 +2,7 @@
 
 pub mod calls;
 pub mod conditions;
+pub mod devices;
 pub mod handshake;
 pub mod ipv6;
 pub mod label;

@@ -1,470 +1,382 @@
-//! Checks that a peer behind NAT is treated as `outside`. Its address belongs to no node, so no node can verify its
-//! labels and it cannot verify the labels it receives.
+//! Checks that NAT on a node changes no verdict, with nftables, iptables and IPVS.
 //!
-//! Each node has a container: a network namespace whose address is not in the node map. munster's container connects
-//! out under munster's address, and colby's is reached through ports on colby. munster also reaches colby through a
-//! service address that munster itself translates.
-//!
-//! Denials are immediate and come with a message that gives the reason. Each has a twin that a rule for `outside`
-//! allows. The tests cover UDP and TCP over IPv4 and IPv6. They also check that a packet keeps its sender's zone when
-//! the node's packet filter passes it through an administrator's process (NFQUEUE). No servers run.
+//! Each node has two containers on a bridge, in the same private network, as with Docker. `stranger` is outside the
+//! cluster. Ports differ before and after translation, and the policy names only the database's own.
 
-use crate::support::enrol::{enrol, load};
-use crate::support::policies::{self, Counters, Denial, Regime, WITHIN_10, ZONES, document};
+mod queue;
+mod unmapped;
+
+use serde_json::json;
+
+use crate::support::enrol::tell;
+use crate::support::policies::{Counters, Regime, kept, until};
+use crate::support::verdicts::{
+    self, APP, Addresses, COLBY, DB, IPVS_PORT, NODES, OTHER, PORT, Place, RULE, Route, Servers,
+    at, denials, enforce,
+};
 use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Failure;
-use dsi_harness::node::{Node, Output, Process};
-use dsi_harness::suite::{Need, Suite, Test, TestResult};
-
-use dsi_harness::{check, check_eq, tests};
+use dsi_harness::pcap::Frame;
+use dsi_harness::suite::{Need, Suite, TestResult};
+use dsi_harness::{check, tests};
 
 /// The suite.
 pub const SUITE: Suite = Suite {
     name: "nat",
-    proves: "a peer behind NAT is logged and treated as outside, and only a rule for outside admits it",
-    nodes: &[NodeSpec::new("munster"), NodeSpec::new("colby")],
-    needs: &[Need::Module, Need::Servers],
+    proves: "NAT on a node changes no verdict, and an address that is not in the node map bypasses no deny",
+    nodes: &[
+        NodeSpec::new("munster"),
+        NodeSpec::new("colby"),
+        NodeSpec::new("stranger"),
+    ],
+    needs: &[Need::Module],
     setup,
-    tests: TESTS,
+    tests: tests! {
+        "redirect-other-denied-app-ok" => |c| translated(c, "colby", REDIRECT, HOST, route(MUNSTER, COLBY, 81)),
+        "iptables-redirect-other-denied-app-ok" => |c| translated(c, "colby", IPTABLES_REDIRECT, HOST, route(MUNSTER, COLBY, 81)),
+        "service-address-other-denied-app-ok" => |c| translated(c, "munster", SERVICE_RULES, HOST, route(MUNSTER, SERVICE, 80)),
+        "iptables-service-with-random-ports-other-denied-app-ok" => |c| translated(c, "munster", IPTABLES_SERVICE, HOST, route(MUNSTER, SERVICE, 80)),
+        "masqueraded-container-other-denied-app-ok" => |c| translated(c, "munster", MASQUERADE, HOST, route(container("munster"), COLBY, PORT)),
+        "published-port-other-denied-app-ok" => |c| translated(c, "colby", PUBLISH, CONTAINED, route(MUNSTER, COLBY, 81)),
+        "hairpin-other-denied-app-ok" => |c| translated(c, "colby", PUBLISH, CONTAINED, route(container("colby"), COLBY, 81)),
+        "between-containers-other-denied-app-ok" => |c| translated(c, "colby", "true", CONTAINED, route(container("colby"), TWO, PORT)),
+        "service-of-a-container-other-denied-app-ok" => service_of_a_container,
+        "resolver-on-loopback-other-denied-app-ok" => resolver,
+        "every-packet-through-nat-other-denied-app-ok" => every_packet,
+        "ipvs-at-the-client-other-denied-app-ok" => |c| translated(c, "munster", &ipvs(SERVICE, COLBY), HOST, route(MUNSTER, SERVICE, IPVS_PORT)),
+        "ipvs-at-the-server-other-denied-app-ok" => |c| translated(c, "colby", &ipvs(COLBY, COLBY), HOST, route(MUNSTER, COLBY, IPVS_PORT)),
+        "ipvs-to-a-container-other-denied-app-ok" => |c| translated(c, "colby", &ipvs(COLBY, TWO), CONTAINED, route(MUNSTER, COLBY, IPVS_PORT)),
+        "ipvs-as-kube-proxy-other-denied-app-ok" => kube_proxy,
+        "node-port-with-rules-for-nodes-denied-without-ok" => node_port,
+        "outside-through-nat-denied-by-rule-ok" => outside,
+        "replay-to-a-translated-port-denied-its-own-ok" => replay,
+        "connection-to-a-service-aborted-when-its-rule-goes-its-twin-ok" => revoked,
+        "filter-in-user-space-other-denied-app-ok" => queue::filter,
+        "unmapped-source-other-denied-app-ok" => unmapped::source,
+        "unmapped-destination-denied-once-mapped-ok" => unmapped::destination,
+        "unmapped-behind-a-published-port-denied-a-mapped-one-ok" => unmapped::published,
+        "unmapped-on-loopback-other-denied-app-ok" => unmapped::loopback,
+    },
 };
 
-const TESTS: &[Test] = tests! {
-    "client-behind-nat-denied" => client_denied,
-    "client-behind-nat-with-a-rule-at-its-own-end-only-denied" => client_denied_by_receiver,
-    "client-behind-nat-by-rule-for-outside-ok" => client_allowed,
-    "server-behind-nat-denied" => server_denied,
-    "server-behind-nat-by-rule-for-outside-ok" => server_allowed,
-    "service-address-denied" => service_denied,
-    "service-address-to-another-zone-denied" => service_of_another_zone,
-    "service-address-by-rule-for-outside-ok" => service_allowed,
-    "stream-from-behind-nat-aborted-when-its-rule-goes-its-twin-ok" => stream,
-    "through-a-filter-in-user-space-within-a-zone-ok" => queued_allowed,
-    "through-a-filter-in-user-space-to-another-zone-denied" => queued_denied,
+const MUNSTER: Place<'static> = Place::host("munster");
+const HOST: Place<'static> = Place::host("colby");
+/// The database's container, and its addresses.
+const CONTAINED: Place<'static> = Place {
+    node: "colby",
+    prefix: "ip netns exec two",
 };
+const TWO: Addresses<'static> = ["172.17.0.3", "fd17::3"];
+const SERVICE: Addresses<'static> = ["10.99.0.1", "fd99::1"];
+const PRIVATE: [&str; 2] = ["172.17.0.0/24", "fd17::/64"];
 
-const NAMES: [&str; 2] = ["munster", "colby"];
-const PROBE: &str = "/opt/dsi/bin/dsi-sock-probe";
-const TRAFFIC: &str = "/opt/dsi/bin/dsi-traffic";
-const GO: &str = "/tmp/go";
-const EACCES: i32 = 13;
-const ECONNABORTED: i32 = 103;
-const ECONNREFUSED: i32 = 111;
-/// What is denied without an answer stays so, however long.
-const DENIED_MS: &str = "1500";
-const ALLOWED_MS: &str = "170000";
-
-/// On colby; in colby's container; of colby, for the one in the container.
-const PORT: u16 = 7010;
-const INSIDE: u16 = 7011;
-const SHOWN: u16 = 7015;
-
-/// An address of each family.
-type Addresses = [&'static str; 2];
-const MUNSTER: Addresses = ["10.77.0.1", "fd77::1"];
-const COLBY: Addresses = ["10.77.0.2", "fd77::2"];
-const CLIENT: Addresses = ["10.78.0.2", "fd78::2"];
-const SERVER: Addresses = ["10.79.0.2", "fd79::2"];
-const SERVICE: Addresses = ["10.99.0.1", "fd99::1"];
-const PROTOCOLS: [&str; 2] = ["udp", "tcp"];
-
-/// A container whose network is `$1`, by way of its node.
-const CONTAINER: &str = "modprobe -a veth nf_tables nft_chain_nat nft_masq nft_nat && ip netns add box && \
-     ip link add host type veth peer name inner netns box && \
-     ip addr add 10.$1.0.1/24 dev host && ip -6 addr add fd$1::1/64 dev host nodad && ip link set host up && \
-     ip -n box addr add 10.$1.0.2/24 dev inner && ip -n box -6 addr add fd$1::2/64 dev inner nodad && \
-     ip -n box link set inner up && ip -n box link set lo up && \
-     ip -n box route add default via 10.$1.0.1 && ip -n box -6 route add default via fd$1::1 && \
-     sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1";
-/// On munster: the container goes out under the node's address, and the service is colby.
-const OUTWARDS: &str = "ip route add 10.99.0.0/24 via 10.77.0.2 src 10.77.0.1 && ip -6 route add fd99::/64 via fd77::2 src fd77::1 && nft -f - <<'E'
-table ip t {
-  chain post { type nat hook postrouting priority 100; ip saddr 10.78.0.0/24 oif eth0 snat to 10.77.0.1; }
-  chain out { type nat hook output priority -100; ip daddr 10.99.0.1 dnat to 10.77.0.2; }
+const fn container(node: &str) -> Place<'_> {
+    Place {
+        node,
+        prefix: "ip netns exec one",
+    }
 }
-table ip6 t {
-  chain post { type nat hook postrouting priority 100; ip6 saddr fd78::/64 oif eth0 snat to fd77::1; }
-  chain out { type nat hook output priority -100; ip6 daddr fd99::1 dnat to fd77::2; }
-}
-E";
-/// On colby: a port of the node's is the container's.
-const INWARDS: &str = "nft -f - <<'E'
-table ip t {
-  chain pre { type nat hook prerouting priority -100; iif eth0 meta l4proto { tcp, udp } th dport 7015 dnat to 10.79.0.2:7011; }
-}
-table ip6 t {
-  chain pre { type nat hook prerouting priority -100; iif eth0 meta l4proto { tcp, udp } th dport 7015 dnat to [fd79::2]:7011; }
-}
-E";
 
+const fn route<'a>(from: Place<'a>, to: Addresses<'a>, port: u16) -> Route<'a> {
+    Route { from, to, port }
+}
+
+const CONTAINERS: &str = "set -e; modprobe -a veth br_netfilter
+sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1 net.ipv6.conf.default.accept_dad=0
+ip netns add one; ip netns add two
+ip -batch - <<E
+link add box up type bridge
+addr add 172.17.0.1/24 dev box
+addr add fd17::1/64 dev box nodad
+link add one master box up type veth peer name eth0 netns one
+link add two master box up type veth peer name eth0 netns two
+route add 10.99.0.0/24 via 10.77.0.3
+route add fd99::/64 via fd77::3
+E
+for box in one:2 two:3; do
+ip netns exec ${box%:*} sysctl -qw net.ipv6.conf.eth0.accept_dad=0
+ip -n ${box%:*} -batch - <<E
+link set lo up
+link set eth0 up
+addr add 172.17.0.${box#*:}/24 dev eth0
+addr add fd17::${box#*:}/64 dev eth0 nodad
+route add 0.0.0.0/0 via 172.17.0.1
+route add ::/0 via fd17::1
+E
+done";
+
+/// Defines `nat CHAIN RULE...`, which adds rules to an nftables chain.
+const NAT: &str = r#"set -e
+nat() { chain=$1; shift; priority=-100; [ $chain != postrouting ] || priority=100
+  { echo "add table inet t; add chain inet t $chain { type nat hook $chain priority $priority; }"
+    printf "add rule inet t $chain meta l4proto { tcp, udp } %s\n" "$@"; } | $inside nft -f -; }"#;
+
+const REDIRECT: &str = "nat prerouting 'th dport 81 redirect to :5432'";
+const IPTABLES_REDIRECT: &str = "for tables in iptables ip6tables; do for protocol in tcp udp; do
+  $tables -t nat -A PREROUTING -p $protocol --dport 81 -j REDIRECT --to-ports 5432; done; done";
+const SERVICE_RULES: &str = "for chain in output prerouting; do
+  nat $chain 'ip daddr 10.99.0.1 dnat ip to 10.77.0.2:5432' 'ip6 daddr fd99::1 dnat ip6 to [fd77::2]:5432'; done";
+const IPTABLES_SERVICE: &str = "for protocol in tcp udp; do
+  iptables -t nat -A OUTPUT -p $protocol -d 10.99.0.1 -j DNAT --to-destination 10.77.0.2:5432
+  ip6tables -t nat -A OUTPUT -p $protocol -d fd99::1 -j DNAT --to-destination [fd77::2]:5432; done
+for tables in iptables ip6tables; do $tables -t nat -A POSTROUTING -o eth0 -j MASQUERADE --random-fully; done";
+const MASQUERADE: &str = "nat postrouting 'oifname eth0 masquerade'";
+const PUBLISH: &str = "nat prerouting 'th dport 81 dnat ip to 172.17.0.3:5432' 'th dport 81 dnat ip6 to [fd17::3]:5432'
+nat postrouting 'ip saddr 172.17.0.0/24 ct status dnat masquerade' 'ip6 saddr fd17::/64 ct status dnat masquerade'";
+
+/// An IPVS service for the database.
+fn ipvs(service: Addresses<'_>, real: Addresses<'_>) -> String {
+    let lines = service.into_iter().zip(real).flat_map(|(service, real)| {
+        let (service, real) = (at(service, IPVS_PORT), at(real, PORT));
+        ["-t", "-u"]
+            .map(|kind| format!("-A {kind} {service} -s rr\n-a {kind} {service} -r {real} -m\n"))
+    });
+    format!("ipvsadm --restore <<E\n{}E", lines.collect::<String>())
+}
+
+fn set_private(cluster: &Cluster, name: &str, networks: &[&str]) -> TestResult {
+    let request = json!(["networks-set", {"networks": networks}]);
+    tell(cluster.node(name)?, &[request])?.ok().map(drop)
+}
+
+/// NAT and IPVS are loaded after the module, by their first rules.
 fn setup(cluster: &mut Cluster) -> TestResult {
-    for (name, network, rules) in [("munster", "78", OUTWARDS), ("colby", "79", INWARDS)] {
-        let node = cluster.node(name)?;
-        node.run(&["bash", "-c", CONTAINER, "container", network])?
-            .ok()?;
-        node.sh(rules)?.ok()?;
-        load(node, &[])?;
-        for (program, zone) in [(PROBE, "10"), (PROBE, "20"), (TRAFFIC, "10")] {
-            let copy = of_zone(program, zone);
-            node.run(&["install", "-D", program, &copy])?.ok()?;
-            node.run(&["setfattr", "-n", "security.dsi", "-v", zone, &copy])?
-                .ok()?;
-        }
-    }
-    enrol(cluster, &NAMES, 1)?;
-    let regime = Regime::establish(cluster, &NAMES)?;
-    for name in NAMES {
-        regime.enforce(cluster.node(name)?, &document("enforcing", &NO_RULE))?;
-    }
-    let colby = cluster.node("colby")?;
-    let mut servers = Vec::new();
-    for protocol in PROTOCOLS {
-        servers.push(serve(colby, &[], protocol, PORT)?);
-        servers.push(serve(colby, &IN_CONTAINER, protocol, INSIDE)?);
-    }
-    cluster.kept = Some(Box::new(Kept {
-        regime,
-        _servers: servers,
-    }));
-    Ok(())
-}
-
-struct Kept {
-    regime: Regime,
-    _servers: Vec<Process>,
-}
-
-const NO_RULE: [&str; 2] = [ZONES, WITHIN_10];
-const IN_CONTAINER: [&str; 4] = ["ip", "netns", "exec", "box"];
-
-fn of_zone(program: &str, zone: &str) -> String {
-    let name = program.rsplit('/').next().unwrap_or(program);
-    format!("/srv/zone{zone}/{name}")
-}
-
-/// A server of zone 10 that sends back what it gets, over both families.
-fn serve(node: &Node, place: &[&str], protocol: &str, port: u16) -> Result<Process, Failure> {
-    let (mode, bind) = (format!("{protocol}-server"), format!("[::]:{port}"));
-    let program = of_zone(TRAFFIC, "10");
-    let argv = [place, &[&program, &mode, "--bind", &bind]].concat();
-    let server = node.spawn(&format!("{mode}-{port}"), &argv)?;
-    server.wait_line("serving")?;
-    Ok(server)
-}
-
-/// Has both nodes obey these rules beside those within the zones.
-fn enforce(cluster: &Cluster, rules: &[String]) -> TestResult {
-    let kept: &Kept = policies::kept(cluster)?;
-    let rules: Vec<&str> = NO_RULE
-        .into_iter()
-        .chain(rules.iter().map(String::as_str))
-        .collect();
-    let policy = document("enforcing", &rules);
-    NAMES
-        .iter()
-        .try_for_each(|name| kept.regime.enforce(cluster.node(name)?, &policy))
-}
-
-/// A zone may ask outside, at an address of either family.
-fn asks(zone: &str, at: Addresses) -> String {
-    at.map(|address| rule(zone, "outside", address)).concat()
-}
-
-/// Zone 10 may be asked from outside.
-fn is_asked(by: Addresses) -> String {
-    by.map(|address| rule("outside", "10", address)).concat()
-}
-
-fn rule(source: &str, target: &str, address: &str) -> String {
-    format!(
-        "<network_permission><source_ScID>{source}</source_ScID><target_ScID>{target}</target_ScID>\
-         <address>{address}</address><grant>send receive connect</grant></network_permission>"
-    )
-}
-
-fn at(address: &str, port: u16) -> String {
-    if address.contains(':') {
-        format!("[{address}]:{port}")
-    } else {
-        format!("{address}:{port}")
-    }
-}
-
-/// A program and its steps: a question and its answer.
-fn question(zone: &str, protocol: &str, to: &str, port: u16, ms: &str) -> Vec<String> {
-    let family = if to.contains(':') { 10 } else { 2 };
-    let kind = if protocol == "tcp" { 1 } else { 2 };
-    let steps = format!(
-        "{} socket,s,{family},{kind},0 timeout,s,{ms} connect,s,{} send,s,question recv,s",
-        of_zone(PROBE, zone),
-        at(to, port)
-    );
-    steps.split(' ').map(str::to_owned).collect()
-}
-
-/// A process on munster asks, there or in its container.
-fn ask(cluster: &Cluster, place: &[&str], question: &[String]) -> Result<Output, Failure> {
-    let argv: Vec<&str> = place
-        .iter()
-        .copied()
-        .chain(question.iter().map(String::as_str))
-        .collect();
-    Ok(cluster.node("munster")?.run(&argv)?)
-}
-
-/// Each protocol over each family: its name, and which of the addresses.
-fn kinds() -> impl Iterator<Item = (&'static str, usize)> {
-    PROTOCOLS
-        .into_iter()
-        .flat_map(|protocol| [(protocol, 0), (protocol, 1)])
-}
-
-/// The node says once in a while which address is no node's.
-const MESSAGE: &str = "is not in the node map, so its traffic with";
-
-fn client_denied(cluster: &mut Cluster) -> TestResult {
-    enforce(cluster, &[])?;
-    let munster = cluster.node("munster")?;
-    let first = munster.kernel_mark();
-    for (protocol, family) in kinds() {
-        let (mark, before) = (munster.kernel_mark(), Counters::of(munster)?);
-        let (step, errno) = if protocol == "tcp" {
-            ("connect", ECONNREFUSED)
-        } else {
-            ("send", EACCES)
-        };
-        let question = question("10", protocol, COLBY[family], PORT, ALLOWED_MS);
-        ask(cluster, &IN_CONTAINER, &question)?
-            .exits_with(12)?
-            .says(&format!("{step} errno={errno}\n"))?;
-        let head = format!("denied sscid=10 ssnid=1 tscid=outside tsnid=0 {protocol}");
-        let denial = Denial::wait(munster, mark, &head)?;
-        denial.says("reason", "unknown-node")?;
-        let (source, destination) = denial.ends()?;
-        check!(source.contains(CLIENT[family]), "source of {denial:?}");
-        check_eq!(destination, at(COLBY[family], PORT), "destination");
-        let after = Counters::of(munster)?;
-        check!(after.rise(&before, "unmapped")? > 0, "not counted");
-    }
-    munster.wait_kernel_line(first, MESSAGE)?;
-    Ok(())
-}
-
-fn client_denied_by_receiver(cluster: &mut Cluster) -> TestResult {
-    enforce(cluster, &[asks("10", COLBY)])?;
-    let colby = cluster.node("colby")?;
-    for (protocol, family) in kinds() {
-        let mark = colby.kernel_mark();
-        let question = question("10", protocol, COLBY[family], PORT, DENIED_MS);
-        ask(cluster, &IN_CONTAINER, &question)?.exits_with(12)?;
-        let head = format!("denied sscid=outside ssnid=0 tscid=10 tsnid=2 {protocol}");
-        let denial = Denial::wait(colby, mark, &head)?;
-        denial.says("reason", "no-label")?;
-        check!(
-            denial.ends()?.0.contains(MUNSTER[family]),
-            "source of {denial:?}"
-        );
+    verdicts::setup(cluster)?;
+    for name in NODES {
+        cluster.node(name)?.sh(CONTAINERS)?.ok()?;
+        set_private(cluster, name, &PRIVATE)?;
     }
     Ok(())
 }
 
-/// A question of zone 10 is answered over each protocol and family, and nothing is refused.
-fn answered(cluster: &Cluster, place: &[&str], to: Addresses, port: u16) -> TestResult {
-    for (protocol, family) in kinds() {
-        let before = NAMES.map(|name| cluster.node(name).map(Counters::of));
-        let mut question = question("10", protocol, to[family], port, ALLOWED_MS);
-        if protocol == "tcp" {
-            // Nothing of it is under way when the next policy comes.
-            question.push("end,s".to_owned());
-        }
-        ask(cluster, place, &question)?
-            .ok()?
-            .says("recv ok question")?;
-        for (name, before) in NAMES.into_iter().zip(before) {
-            let refusals = Counters::of(cluster.node(name)?)?.refusals(&before??)?;
-            check!(refusals.is_empty(), "{protocol}: {name}: {refusals:?}");
-        }
-    }
-    Ok(())
-}
-
-fn client_allowed(cluster: &mut Cluster) -> TestResult {
-    enforce(cluster, &[asks("10", COLBY), is_asked(MUNSTER)])?;
-    answered(cluster, &IN_CONTAINER, COLBY, PORT)
-}
-
-fn server_denied(cluster: &mut Cluster) -> TestResult {
-    enforce(cluster, &[])?;
-    let colby = cluster.node("colby")?;
-    let first = colby.kernel_mark();
-    for (protocol, family) in kinds() {
-        let mark = colby.kernel_mark();
-        let question = question("10", protocol, COLBY[family], SHOWN, DENIED_MS);
-        ask(cluster, &[], &question)?.exits_with(12)?;
-        let head = format!("denied sscid=10 ssnid=1 tscid=10 tsnid=2 {protocol}");
-        let denial = Denial::wait(colby, mark, &head)?;
-        denial.says("reason", "unknown-node")?;
-        check_eq!(denial.ends()?.1, at(SERVER[family], INSIDE), "destination");
-    }
-    colby.wait_kernel_line(first, MESSAGE)?;
-    Ok(())
-}
-
-fn server_allowed(cluster: &mut Cluster) -> TestResult {
-    let both = [
-        asks("10", COLBY),
-        is_asked(MUNSTER),
-        // Its answers to datagrams are datagrams of its own.
-        asks("10", MUNSTER),
-    ];
-    enforce(cluster, &both)?;
-    answered(cluster, &[], COLBY, SHOWN)
-}
-
-fn service_denied(cluster: &mut Cluster) -> TestResult {
-    enforce(cluster, &[])?;
-    let munster = cluster.node("munster")?;
-    for (protocol, family) in kinds() {
-        let mark = munster.kernel_mark();
-        let question = question("10", protocol, SERVICE[family], PORT, ALLOWED_MS);
-        ask(cluster, &[], &question)?
-            .exits_with(12)?
-            .says(&format!("connect errno={EACCES}\n"))?;
-        let head = format!("denied sscid=10 ssnid=1 tscid=outside tsnid=0 {protocol}");
-        Denial::wait(munster, mark, &head)?.says("reason", "no-permission")?;
-    }
-    Ok(())
-}
-
-/// The label goes to the node that serves the address, which judges it.
-fn service_of_another_zone(cluster: &mut Cluster) -> TestResult {
-    enforce(cluster, &[asks("20", SERVICE)])?;
-    let colby = cluster.node("colby")?;
-    for (protocol, family) in kinds() {
-        let mark = colby.kernel_mark();
-        let question = question("20", protocol, SERVICE[family], PORT, DENIED_MS);
-        ask(cluster, &[], &question)?.exits_with(12)?;
-        let head = format!("denied sscid=20 ssnid=1 tscid=10 tsnid=2 {protocol}");
-        Denial::wait(colby, mark, &head)?.says("reason", "no-permission")?;
-    }
-    Ok(())
-}
-
-fn service_allowed(cluster: &mut Cluster) -> TestResult {
-    enforce(cluster, &[asks("10", SERVICE)])?;
-    answered(cluster, &[], SERVICE, PORT)
-}
-
-fn stream(cluster: &mut Cluster) -> TestResult {
-    let rules = [asks("10", COLBY), is_asked(MUNSTER)];
-    let kept: &Kept = policies::kept(cluster)?;
-    let munster = cluster.node("munster")?;
-    for stays in [true, false] {
-        enforce(cluster, &rules)?;
-        for (family, number) in [(0, 2), (1, 10)] {
-            munster.remove(GO)?;
-            let steps = format!(
-                "{} socket,s,{number},1,0 connect,s,{} send,s,question recv,s say,ready until,{GO} send,s,another recv,s",
-                of_zone(PROBE, "10"),
-                at(COLBY[family], PORT)
-            );
-            let argv: Vec<&str> = IN_CONTAINER.into_iter().chain(steps.split(' ')).collect();
-            let client = munster.spawn(&format!("stream-{stays}-{family}"), &argv)?;
-            client.wait_line("say ok ready")?;
-            // Another policy at the client's end alone: with its rule, or without.
-            let rules = [WITHIN_10, ZONES, if stays { &rules[0] } else { "" }];
-            kept.regime
-                .enforce(munster, &document("enforcing", &rules))?;
-            munster.write(GO, "")?;
-            let code = client.join()?;
-            let said = client.output()?;
-            if stays {
-                check_eq!(code, Some(0), "{said}");
-                check!(said.contains("recv ok another"), "{said}");
-            } else {
-                check_eq!(code, Some(12), "{said}");
-                check!(
-                    said.contains(&format!("send errno={ECONNABORTED}")),
-                    "{said}"
-                );
-            }
-            enforce(cluster, &[asks("10", COLBY), is_asked(MUNSTER)])?;
-        }
-    }
-    Ok(())
-}
-
-/// What leaves for the servers' port goes by way of a process.
-const QUEUE: &str = "modprobe -a nfnetlink_queue nft_queue && nft -f - <<'E'
-table inet q {
-  chain out { type filter hook output priority 0; oif eth0 meta l4proto { tcp, udp } th dport 7010 queue num 7; }
-}
-E";
-
-/// Lets every packet of queue 7 go on, and says so (linux/netfilter/nfnetlink_queue.h).
-const FILTER: &str = "
-import socket, struct
-QUEUE, PACKET, VERDICT, CONFIG = 7, 3 << 8, 3 << 8 | 1, 3 << 8 | 2
-netlink = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, 12)
-netlink.bind((0, 0))
-def send(kind, attribute, data):
-    head = struct.pack('=BB', 0, 0) + struct.pack('!H', QUEUE)
-    body = head + struct.pack('=HH', 4 + len(data), attribute) + data + bytes(-len(data) % 4)
-    netlink.send(struct.pack('=IHHII', 16 + len(body), kind, 1, 0, 0) + body)
-send(CONFIG, 1, struct.pack('!BBH', 1, 0, 0))
-send(CONFIG, 2, struct.pack('!IB', 0, 1))
-print('filtering', flush=True)
-while True:
-    message = netlink.recv(65536)
-    length, kind = struct.unpack_from('=IH', message)
-    at = 20
-    while kind == PACKET and at < length:
-        size, attribute = struct.unpack_from('=HH', message, at)
-        if attribute == 1:
-            number, = struct.unpack_from('!I', message, at + 4)
-            send(VERDICT, 2, struct.pack('!II', 1, number))
-            print('passed', flush=True)
-        at += size + 3 & ~3
-    if kind == 2:
-        print('error', struct.unpack_from('=i', message, 16), flush=True)
-";
-
-/// Munster's packets go through the filter while `f` runs. It is the default zone's.
-fn queued(cluster: &Cluster, f: impl FnOnce(&Process) -> TestResult) -> TestResult {
-    let munster = cluster.node("munster")?;
-    let filter = munster.spawn("filter", &["python3", "-c", FILTER])?;
-    filter.wait_line("filtering")?;
-    munster.sh(QUEUE)?.ok()?;
-    let result = f(&filter);
-    munster
-        .run(&["nft", "delete", "table", "inet", "q"])?
+/// Runs a check while a node has these rules.
+fn with_rules(
+    cluster: &Cluster,
+    name: &str,
+    rules: &str,
+    check: impl FnOnce() -> TestResult,
+) -> TestResult {
+    let node = cluster.node(name)?;
+    node.sh(&format!("{NAT}\n{rules}"))?.ok()?;
+    let result = check();
+    node.sh("nft flush ruleset && { test ! -e /proc/net/ip_vs || ipvsadm --clear; }")?
         .ok()?;
-    check!(filter.is_running()?, "it ended: {}", filter.output()?);
-    filter.stop()?;
     result
 }
 
-fn queued_allowed(cluster: &mut Cluster) -> TestResult {
-    enforce(cluster, &[])?;
-    queued(cluster, |filter| {
-        answered(cluster, &[], COLBY, PORT)?;
-        filter.wait_line("passed").map(drop)
+fn translated(
+    cluster: &Cluster,
+    name: &str,
+    rules: &str,
+    server: Place<'_>,
+    route: Route<'_>,
+) -> TestResult {
+    enforce(cluster, "", RULE)?;
+    let _servers = Servers::start(cluster, server)?;
+    with_rules(cluster, name, rules, || route.gives_both_verdicts(cluster))
+}
+
+/// The node translates a service address for its containers, as kube-proxy does with iptables.
+fn service_of_a_container(cluster: &mut Cluster) -> TestResult {
+    set_private(
+        cluster,
+        "munster",
+        &[&PRIVATE[..], &["10.99.0.0/24", "fd99::/64"]].concat(),
+    )?;
+    let rules = format!("{SERVICE_RULES}\n{MASQUERADE}");
+    let result = translated(
+        cluster,
+        "munster",
+        &rules,
+        HOST,
+        route(container("munster"), SERVICE, 80),
+    );
+    set_private(cluster, "munster", &PRIVATE)?;
+    result
+}
+
+/// Docker's resolver listens on loopback in the container, behind a translated port.
+fn resolver(cluster: &mut Cluster) -> TestResult {
+    let rules = "inside='ip netns exec two'
+        nat output 'ip daddr 127.0.0.11 dnat ip to 127.0.0.1:5432' 'ip6 daddr ::1 th dport 53 dnat ip6 to [::1]:5432'";
+    translated(
+        cluster,
+        "colby",
+        rules,
+        CONTAINED,
+        route(CONTAINED, ["127.0.0.11", "::1"], 53),
+    )
+}
+
+/// Both nodes translate each packet.
+fn every_packet(cluster: &mut Cluster) -> TestResult {
+    enforce(cluster, r#"tcp_labels="every-packet""#, RULE)?;
+    let _servers = Servers::start(cluster, CONTAINED)?;
+    let route = route(container("munster"), COLBY, 81);
+    let check = || {
+        with_rules(cluster, "colby", PUBLISH, || {
+            route.gives_both_verdicts(cluster)
+        })
+    };
+    with_rules(cluster, "munster", MASQUERADE, check)
+}
+
+/// The service address is local, and IPVS uses conntrack so that the node can masquerade.
+fn kube_proxy(cluster: &mut Cluster) -> TestResult {
+    let service = ["10.98.0.1", "fd98::1"];
+    let rules = format!(
+        "{}\n{MASQUERADE}\nsysctl -qw net.ipv4.vs.conntrack=1
+         ip link add kube-ipvs0 up type dummy; ip addr add 10.98.0.1 dev kube-ipvs0; ip addr add fd98::1 dev kube-ipvs0 nodad",
+        ipvs(service, COLBY)
+    );
+    enforce(cluster, "", RULE)?;
+    let _servers = Servers::start(cluster, HOST)?;
+    with_rules(cluster, "munster", &rules, || {
+        route(MUNSTER, service, IPVS_PORT).gives_both_verdicts(cluster)?;
+        route(container("munster"), service, IPVS_PORT).gives_both_verdicts(cluster)
     })
 }
 
-/// The filter's zone might.
-fn queued_denied(cluster: &mut Cluster) -> TestResult {
-    let filters = "<network_permission><source_ScID>2</source_ScID><target_ScID>10</target_ScID>\
-         <grant>send receive connect</grant></network_permission>";
-    enforce(cluster, &[filters.to_owned()])?;
-    let colby = cluster.node("colby")?;
-    queued(cluster, |filter| {
-        for (protocol, family) in kinds() {
-            let mark = colby.kernel_mark();
-            let question = question("20", protocol, COLBY[family], PORT, DENIED_MS);
-            ask(cluster, &[], &question)?.exits_with(12)?;
-            filter.wait_line("passed")?;
-            let head = format!("denied sscid=20 ssnid=1 tscid=10 tsnid=2 {protocol}");
-            Denial::wait(colby, mark, &head)?.says("reason", "no-permission")?;
+/// munster passes another node's packets on, under its own address and SnID.
+fn node_port(cluster: &mut Cluster) -> TestResult {
+    let rules = format!(
+        "nat prerouting 'th dport 81 dnat ip to 10.77.0.2:5432' 'th dport 81 dnat ip6 to [fd77::2]:5432'\n{MASQUERADE}"
+    );
+    let route = route(HOST, ["10.77.0.1", "fd77::1"], 81);
+    let [munster, colby] = [cluster.node("munster")?, cluster.node("colby")?];
+    enforce(cluster, "", RULE)?;
+    let _servers = Servers::start(cluster, HOST)?;
+    with_rules(cluster, "munster", &rules, || {
+        route.allows(cluster, APP)?;
+        let head = format!("denied sscid={OTHER} ssnid=1 tscid={DB} tsnid=2");
+        route.denies(cluster, OTHER, colby, &head, "no-permission")?;
+        let from_munster = "<rules><network_permission><source_ScID>other</source_ScID><source_SnID>1</source_SnID>\
+             <target_ScID>db</target_ScID><grant>send connect</grant></network_permission>";
+        verdicts::install(
+            cluster,
+            &verdicts::policy("", RULE).replace("<rules>", from_munster),
+        )?;
+        let head = format!("denied sscid={OTHER} ssnid=2 tscid=2 tsnid=1");
+        route
+            .denies(cluster, OTHER, munster, &head, "wrong-source")
+            .map(drop)
+    })
+}
+
+/// A container, and a node's port that leads outside. The rule names the address that the program uses.
+fn outside(cluster: &mut Cluster) -> TestResult {
+    let [munster, stranger] = [cluster.node("munster")?, cluster.node("stranger")?];
+    stranger
+        .sh(&format!("install -D -t /srv/{DB} /opt/dsi/bin/dsi-traffic"))?
+        .ok()?;
+    let _servers = Servers::start(cluster, Place::host("stranger"))?;
+    let allowed = r#"<allow from="app" to="outside" tcp="81 5432" udp="81 5432"/>"#;
+    enforce(cluster, "", allowed)?;
+    let rules = format!(
+        "nat prerouting 'th dport 81 dnat ip to 10.77.0.3:5432' 'th dport 81 dnat ip6 to [fd77::3]:5432'\n{MASQUERADE}"
+    );
+    with_rules(cluster, "munster", &rules, || {
+        let direct = route(container("munster"), ["10.77.0.3", "fd77::3"], PORT);
+        let forwarded = route(container("munster"), ["10.77.0.1", "fd77::1"], 81);
+        let (wire, mark) = (cluster.switch.mark(), munster.kernel_mark());
+        let head = format!("denied sscid={OTHER} ssnid=1 tscid=outside tsnid=0");
+        direct.allows(cluster, APP)?;
+        direct.clients(cluster, OTHER, "", verdicts::FAILS_AT_ONCE)?;
+        denials(munster, mark, &head, "no-permission")?;
+        forwarded.allows(cluster, APP)?;
+        forwarded.denies(cluster, OTHER, munster, &head, "no-permission")?;
+        let frames = cluster.switch.frames_since(wire)?;
+        let packets: Vec<_> = frames.iter().filter_map(Frame::ipv4).collect();
+        check!(!packets.is_empty(), "nothing was captured");
+        check!(
+            packets.iter().all(|packet| packet.options.is_empty()),
+            "a label left the cluster"
+        );
+        Ok(())
+    })
+}
+
+/// A label for one port opens no other, even if both lead to the same server.
+fn replay(cluster: &mut Cluster) -> TestResult {
+    let [colby, stranger] = [cluster.node("colby")?, cluster.node("stranger")?];
+    enforce(cluster, "", RULE)?;
+    let _servers = Servers::start(cluster, HOST)?;
+    let rules = "nat prerouting 'th dport { 81, 82 } redirect to :5432'";
+    with_rules(cluster, "colby", rules, || {
+        let wire = cluster.switch.mark();
+        let client =
+            format!("/srv/{APP}/dsi-traffic udp-client --to 10.77.0.2:81 --timeout-ms 40000");
+        cluster.node("munster")?.sh(&client)?.ok()?;
+        let frames = cluster.switch.frames_since(wire)?;
+        let is_request = |frame: &&Frame| {
+            frame
+                .ipv4()
+                .and_then(|packet| packet.ports())
+                .is_some_and(|(_, to)| to == 81)
+        };
+        let request = frames
+            .iter()
+            .find(is_request)
+            .ok_or_else(|| Failure::new("the request was not captured"))?;
+        // The offsets of the destination port and of the UDP checksum, behind a header with a label.
+        let (port, checksum) = (14 + 40 + 2, 14 + 40 + 6);
+        for (to, is_genuine) in [(81_u16, true), (82, false), (PORT, false)] {
+            let mut frame = request.0.clone();
+            frame[6..12].copy_from_slice(&stranger.mac()?);
+            frame[port..port + 2].copy_from_slice(&to.to_be_bytes());
+            frame[checksum..checksum + 2].fill(0);
+            let before = Counters::of(colby)?;
+            stranger
+                .command(&["socat", "-u", "-", "INTERFACE:eth0"])
+                .stdin(frame)
+                .run()?
+                .ok()?;
+            let counter = if is_genuine {
+                "in-labelled"
+            } else {
+                "refused-bad-mac"
+            };
+            until(counter, || {
+                Ok(Counters::of(colby)?.rise(&before, counter)? > 0)
+            })?;
+            let delivered = Counters::of(colby)?.rise(&before, "in-labelled")?;
+            check!(
+                is_genuine || delivered == 0,
+                "a replay to port {to} was delivered"
+            );
+        }
+        Ok(())
+    })
+}
+
+/// The client's socket sees only the service's address and port, and must still follow the rule for the database.
+fn revoked(cluster: &mut Cluster) -> TestResult {
+    const GO: &str = "/tmp/go";
+    const ECONNABORTED: i32 = 103;
+    let munster = cluster.node("munster")?;
+    let regime: &Regime = kept(cluster)?;
+    let _servers = Servers::start(cluster, HOST)?;
+    with_rules(cluster, "munster", SERVICE_RULES, || {
+        for (rule, expected) in [
+            (RULE, "recv ok another".to_owned()),
+            ("", format!("send errno={ECONNABORTED}")),
+        ] {
+            for (address, family) in SERVICE.into_iter().zip([2, 10]) {
+                enforce(cluster, "", RULE)?;
+                munster.remove(GO)?;
+                let steps = format!(
+                    "/srv/{APP}/dsi-sock-probe socket,s,{family},1,0 connect,s,{} send,s,question recv,s say,ready \
+                     until,{GO} send,s,another recv,s",
+                    at(address, 80)
+                );
+                let client = munster.spawn("stream", &steps.split(' ').collect::<Vec<_>>())?;
+                client.wait_line("say ok ready")?;
+                regime.enforce(munster, &verdicts::policy(r#"version_label="next""#, rule))?;
+                munster.write(GO, "")?;
+                client.join()?;
+                let output = client.output()?;
+                check!(output.contains(&expected), "{output}");
+            }
         }
         Ok(())
     })

@@ -410,8 +410,8 @@ while len(seen) < len(data):
 assert seen == data, seen
 ";
 
-/// Sends a datagram that records its route, and that its label makes too large. The kernel's error repeats that option, as long as
-/// it finds it said where it expects it.
+/// Sends a datagram that records its route, and that its label makes too large, to a closed port. It arrives in fragments, and
+/// the "port unreachable" repeats that option.
 const MOVED: &str = r"
 import contextlib, socket
 errors = socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_ICMP)
@@ -423,7 +423,7 @@ with contextlib.suppress(OSError):
     sender.sendmsg([bytes(1500 - 28 - len(route))], [(socket.SOL_IP, socket.IP_RETOPTS, route)], 0, ('10.77.0.1', 9))
 error = errors.recv(1500)
 end = error[0] % 16 * 4
-assert error[end:end + 2] == bytes([3, 4]) and error[end - len(route):].startswith(route[:2]), error[:end + 2].hex()
+assert error[end:end + 2] == bytes([3, 3]) and error[end - len(route):].startswith(route[:2]), error[:end + 2].hex()
 ";
 
 /// Has ipvlan bring what a packet socket wrote to LOCAL_OUT: a header that says it has no bytes, then a good one.

@@ -38,6 +38,7 @@ macro_rules! programs {
             Test { name: "udpgso-v6-same-but-hop-by-hop-options-denied", run: but_hop_by_hop_options },
             Test { name: "udpgro-v6-without-labels-same", run: |c| without_labels(c, MERGED) },
             Test { name: "udpgro-v6-segments-without-labels-same", run: |c| without_labels(c, MERGED_SEGMENTS) },
+            Test { name: "rxtimestamp-in-default-same", run: |c| same_in(c, None, "./rxtimestamp.sh") },
             $(Test { name: concat!($name, "-same"), run: |cluster| same(cluster, $command) },)+
         ]
     };
@@ -153,6 +154,10 @@ fn verdicts(output: &Output) -> Vec<&str> {
 }
 
 fn same(cluster: &mut Cluster, command: &str) -> TestResult {
+    same_in(cluster, Some(10), command)
+}
+
+fn same_in(cluster: &Cluster, zone: Option<u32>, command: &str) -> TestResult {
     let bare = run(cluster.node("bare")?, None, command)?;
     // A program that cannot run here, or wants a tool that is not there, proves nothing about the module.
     check_eq!(
@@ -161,7 +166,7 @@ fn same(cluster: &mut Cluster, command: &str) -> TestResult {
         "exit code of {command} without the module: {}",
         bare.describe()
     );
-    let full = run(cluster.node("munster")?, Some(10), command)?;
+    let full = run(cluster.node("munster")?, zone, command)?;
     check_eq!(
         full.code,
         bare.code,

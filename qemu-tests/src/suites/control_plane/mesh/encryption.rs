@@ -77,8 +77,10 @@ fn public_key(node: &Node) -> Result<String, Failure> {
 }
 
 fn set_transport(cluster: &Cluster, transport: &str) -> TestResult {
-    let set = dsictl(cluster, &["net", "set", "--transport", transport])?;
-    set.ok().map(drop)
+    let mut set = vec!["net", "set", "--transport", transport];
+    // It cuts limerick off.
+    set.extend((transport == "direct").then_some("--force"));
+    dsictl(cluster, &set)?.ok().map(drop)
 }
 
 pub(super) fn transports(cluster: &mut Cluster) -> TestResult {
@@ -204,9 +206,12 @@ pub(super) fn start(cluster: &mut Cluster) -> TestResult {
     unload(munster)?;
     let postrm = include_str!("../../../../../scripts/debian/dsi.postrm");
     munster
-        .run(&["sh", "-c", postrm, "postrm", "purge"])?
+        .run(&["sh", "-c", postrm, "postrm", "remove"])?
         .ok()?;
-    check!(!has_tunnel(munster)?, "purging left the device or a rule");
+    check!(
+        !has_tunnel(munster)?,
+        "removing the package left the device or a rule"
+    );
     let mark = cluster.switch.mark();
     load(munster, &["enrolled=1"])?;
     let [v4, v6] = COLBY;

@@ -1,0 +1,186 @@
+//! Programs do not notice the label's size or bytes, and a node sends it only as the transport allows.
+
+use serde_json::json;
+
+use super::DIRECT;
+use crate::support::enrol::tell;
+use crate::support::policies::Denial;
+use crate::support::verdicts::{
+    APP, COLBY, DB, NODES, OTHER, PORT, Place, RULE, Servers, enforce, install, policy,
+};
+use dsi_harness::cluster::Cluster;
+use dsi_harness::fault::Failure;
+use dsi_harness::pcap::Frame;
+use dsi_harness::suite::TestResult;
+use dsi_harness::{check, check_eq};
+
+/// Sends the largest datagrams that the kernel's MTU allows, with DF set, and waits for the echo of each.
+const LARGEST: &str = "
+import errno, socket, struct, sys
+DO, PROBE, UDP_SEGMENT = 2, 3, 103
+for address, family, level, discover, mtu, headers in [
+        (sys.argv[1], socket.AF_INET, 0, 10, 14, 28), (sys.argv[2], socket.AF_INET6, 41, 23, 24, 48)]:
+    for mode, segments, by_option in [(DO, 1, False), (PROBE, 1, False), (DO, 4, False), (DO, 4, True)]:
+        s = socket.socket(family, socket.SOCK_DGRAM)
+        s.settimeout(40)
+        s.connect((address, 5432))
+        # A large datagram that may be fragmented makes the module reserve room.
+        s.send(bytes(3000))
+        assert len(s.recv(65536)) == 3000
+        s.setsockopt(level, discover, mode)
+        try:
+            s.send(bytes(1501 - headers))
+            sys.exit('a datagram above the MTU was sent')
+        except OSError as error:
+            assert error.errno == errno.EMSGSIZE, error
+        size = s.getsockopt(level, mtu) - headers
+        if by_option:
+            s.setsockopt(socket.SOL_UDP, UDP_SEGMENT, size)
+        control = [(socket.SOL_UDP, UDP_SEGMENT, struct.pack('H', size))] if segments > 1 and not by_option else []
+        s.sendmsg([bytes(size * segments)], control)
+        assert [len(s.recv(65536)) for _ in range(segments)] == [size] * segments
+    print(size + headers, end=' ')
+";
+
+pub(super) fn mtu(cluster: &mut Cluster) -> TestResult {
+    enforce(cluster, "", RULE)?;
+    let _servers = Servers::start(cluster, Place::host("colby"))?;
+    let munster = cluster.node("munster")?;
+    let env = format!("/srv/{APP}/env");
+    let largest = || {
+        munster
+            .run(&[&env, "python3", "-c", LARGEST, COLBY[0], COLBY[1]])?
+            .ok()
+    };
+    check_eq!(largest()?.stdout, "1500 1500 ", "the link's MTU");
+    // As after a router has reported a smaller MTU.
+    munster
+        .sh("ip route add 10.77.0.2 dev eth0 mtu 1400 && ip route add fd77::2 dev eth0 mtu 1400")?
+        .ok()?;
+    let result = largest();
+    munster
+        .sh("ip route del 10.77.0.2 && ip route del fd77::2")?
+        .ok()?;
+    check_eq!(result?.stdout, "1400 1400 ", "the path's MTU");
+    Ok(())
+}
+
+/// ngtcp2 sets DF, probes the path's MTU and uses `UDP_SEGMENT`.
+pub(super) fn quic(cluster: &mut Cluster) -> TestResult {
+    enforce(cluster, "", RULE)?;
+    let [munster, colby] = [cluster.node("munster")?, cluster.node("colby")?];
+    let prepare = "mkdir /srv/www && cd /srv && seq 100000 >www/numbers &&
+        openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=colby -keyout key -out certificate";
+    colby.sh(prepare)?.ok()?;
+    COLBY.iter().try_for_each(|address| {
+        let server = format!("exec /srv/{DB}/env gtlsserver --quiet --htdocs /srv/www {address} {PORT} /srv/key /srv/certificate");
+        let server = colby.spawn("quic", &["sh", "-c", &server])?;
+        colby.poll(&["ss", "-Hlun"], ":5432")?;
+        let fetch = |zone: u32, timeout: &str| {
+            munster.sh(&format!(
+                "rm -f /tmp/numbers; /srv/{zone}/env gtlsclient --quiet --handshake-timeout {timeout} --download /tmp \
+                 --exit-on-all-streams-close {address} {PORT} https://colby/numbers; seq 100000 | cmp - /tmp/numbers"
+            ))
+        };
+        let mark = colby.kernel_mark();
+        let (allowed, denied) = (fetch(APP, "40s")?, fetch(OTHER, "1s")?);
+        server.stop()?;
+        allowed.ok()?;
+        check!(denied.code != Some(0), "another zone got the file");
+        Denial::wait(colby, mark, &format!("denied sscid={OTHER} ssnid=1 tscid={DB}")).map(drop)
+    })
+}
+
+/// Prints the header length of what raw sockets receive: of a protocol of their own, and of a node's reply to a ping.
+const RAW: &str = "
+import socket
+for protocol, address, message in [(8, '127.0.0.1', b'payload!'), (1, '10.77.0.2', bytes([8, 0, 0xF7, 0xFF, 0, 0, 0, 0]))]:
+    s = socket.socket(socket.AF_INET, socket.SOCK_RAW, protocol)
+    s.settimeout(40)
+    s.sendto(message, (address, 0))
+    packet = s.recv(100)
+    total = sum(int.from_bytes(packet[at:at + 2]) for at in range(0, 20, 2))
+    print(packet[0] % 16 * 4, len(packet), int.from_bytes(packet[2:4]), total % 0xFFFF, end=', ')
+";
+
+pub(super) fn raw(cluster: &mut Cluster) -> TestResult {
+    enforce(cluster, "", RULE)?;
+    let munster = cluster.node("munster")?;
+    let output = munster.run(&["python3", "-c", RAW])?.ok()?;
+    check_eq!(
+        output.stdout,
+        "20 28 28 0, 20 28 28 0, ",
+        "header, packet, total length, checksum"
+    );
+    munster
+        .sh("ping -c 1 -W 40 -M do -s 1472 10.77.0.2")?
+        .ok()
+        .map(drop)
+}
+
+fn set_transport(cluster: &Cluster, attributes: &serde_json::Value) -> TestResult {
+    let request = [json!(["transport-set", attributes])];
+    (NODES.iter()).try_for_each(|name| tell(cluster.node(name)?, &request)?.ok().map(drop))
+}
+
+/// The first option byte of each IPv4 request of `app` to the database; `None` for one without options.
+fn options_sent(cluster: &Cluster) -> Result<Vec<Option<u8>>, Failure> {
+    let wire = cluster.switch.mark();
+    let client =
+        format!("/srv/{APP}/dsi-traffic udp-client --to 10.77.0.2:{PORT} --timeout-ms 40000");
+    cluster.node("munster")?.sh(&client)?.ok()?;
+    let frames = cluster.switch.frames_since(wire)?;
+    let packets = frames.iter().filter_map(Frame::ipv4);
+    let requests = packets
+        .filter(|packet| packet.protocol == 17 && packet.ports().is_some_and(|(_, to)| to == PORT));
+    Ok(requests
+        .map(|packet| packet.options.first().copied())
+        .collect())
+}
+
+pub(super) fn option_number(cluster: &mut Cluster) -> TestResult {
+    enforce(cluster, "", RULE)?;
+    let _servers = Servers::start(cluster, Place::host("colby"))?;
+    let record_route = [json!(["transport-set", {"label-option": 7, "probing": 0}])];
+    tell(cluster.node("munster")?, &record_route)?
+        .exits_with(1)?
+        .says("cannot use option 7")?;
+    set_transport(cluster, &json!({"label-option": 222, "probing": 0}))?;
+    let result = DIRECT
+        .gives_both_verdicts(cluster)
+        .and_then(|()| options_sent(cluster));
+    set_transport(cluster, &json!({"label-option": 158, "probing": 0}))?;
+    check_eq!(result?, [Some(222)], "options");
+    Ok(())
+}
+
+pub(super) fn unverified(cluster: &mut Cluster) -> TestResult {
+    let _servers = Servers::start(cluster, Place::host("colby"))?;
+    install(
+        cluster,
+        &policy("", RULE).replace("enforcing", "permissive"),
+    )?;
+    set_transport(cluster, &json!({"label-option": 158, "probing": 1}))?;
+    check_eq!(
+        options_sent(cluster)?,
+        [None::<u8>],
+        "before the path is verified"
+    );
+    set_transport(
+        cluster,
+        &json!({"label-option": 158, "probing": 1, "verified": [1, 2]}),
+    )?;
+    check_eq!(options_sent(cluster)?, [Some(158)], "once it is");
+    set_transport(
+        cluster,
+        &json!({"label-option": 158, "probing": 1, "unverified": [1, 2]}),
+    )?;
+    check_eq!(options_sent(cluster)?, [None::<u8>], "after it has failed");
+    enforce(cluster, "", RULE)?;
+    check_eq!(
+        options_sent(cluster)?,
+        [Some(158)],
+        "under an enforcing policy"
+    );
+    set_transport(cluster, &json!({"label-option": 158, "probing": 0}))
+}
