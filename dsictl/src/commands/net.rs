@@ -32,6 +32,7 @@ pub enum NetCommand {
     /// Change the transport between nodes, the label's IPv4 option number, or the UDP ports
     ///
     /// The `wireguard` transport and a new option number are refused while a node is too old for them or offline.
+    /// The `direct` transport is refused while a path needs the tunnel or has failed.
     #[command(
         after_help = "Examples:\n  dsictl net set --transport wireguard\n  dsictl net set --label-option 222\n  dsictl net set --tunnel-port 51900 --probe-port 51902"
     )]
@@ -82,7 +83,7 @@ pub struct Set {
     /// UDP port on which managers answer probes; initially 7436
     #[arg(long, group = "setting", value_name = "PORT", value_parser = value_parser!(u16).range(1..))]
     probe_port: Option<u16>,
-    /// Continue even if nodes are offline or cannot use the tunnel. This may cut them off
+    /// Continue even if nodes are offline, cannot use the tunnel, or need it. This may cut them off
     #[arg(long)]
     force: bool,
     #[command(flatten)]

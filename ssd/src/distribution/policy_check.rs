@@ -134,6 +134,11 @@ impl AcceptedPolicy {
         self.verified.meta().format()
     }
 
+    /// Whether it requires encryption of any traffic.
+    pub fn encrypts(&self) -> bool {
+        self.verified.meta().encrypts()
+    }
+
     /// Whether a stored policy's image has the same format.
     pub fn has_format_of(&self, other: &PolicyFiles) -> bool {
         let magic = ..header::TOTAL_LEN;
@@ -149,6 +154,16 @@ impl AcceptedPolicy {
     pub fn into_files(self) -> PolicyFiles {
         self.verified.into_bundle().into()
     }
+}
+
+/// Whether a stored policy requires encryption of any traffic.
+pub fn encrypts(files: &PolicyFiles) -> bool {
+    let mask = header::flags::ENCRYPT_ALL | header::flags::ENCRYPT_ZONES;
+    let flags = files
+        .image
+        .get(header::FLAGS..)
+        .and_then(<[u8]>::first_chunk);
+    flags.is_some_and(|flags| u32::from_le_bytes(*flags) & mask != 0)
 }
 
 /// The newest of these policies of nodes that can be one of the cluster's, where that is newer than the server's.

@@ -274,6 +274,13 @@ impl ManagerRegistry {
         progress
     }
 
+    /// Whether a node has refused a policy, or has one above `highest` and will not take it.
+    pub fn has_refused(&self, snid: SnId, version: u64, highest: u64) -> bool {
+        self.shared.lock().nodes.get(&snid).is_some_and(|live| {
+            live.report.is_unknown(highest) || live.report.refused_policy_version >= version
+        })
+    }
+
     /// A node of this state as administrators see it.
     pub fn describe(&self, state: &State, node: &Node) -> v1::Node {
         let live = self

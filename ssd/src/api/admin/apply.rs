@@ -203,7 +203,7 @@ impl AdminService {
             None => None,
         };
         let mut accepted = self.check(policy).await.map_err(check)?;
-        self.check_format(&accepted, canary, force)
+        self.check_nodes_support(&accepted, canary, force)
             .await
             .map_err(|status| refused("format", status))?;
         if !force && !self.fail_safe_ports.is_empty() {
@@ -261,8 +261,8 @@ impl AdminService {
         .map_err(|refusal| status_of_refusal(&refusal))
     }
 
-    /// Refuses a policy that some of the nodes that would get it cannot read.
-    async fn check_format(
+    /// Refuses a policy that some of the nodes that would get it cannot read, or that needs a tunnel which they lack.
+    async fn check_nodes_support(
         &self,
         accepted: &AcceptedPolicy,
         canary: Option<&Canary>,
@@ -276,11 +276,26 @@ impl AdminService {
         let in_force = self.context.store.policy_files(version).await;
         let in_force = in_force.map_err(|error| Status::internal(error.to_string()))?;
         // Offline nodes hold up only the first policy of a format.
-        let is_first = !in_force.is_some_and(|files| accepted.has_format_of(&files));
+        let in_force = in_force.as_deref();
+        let is_first = !in_force.is_some_and(|files| accepted.has_format_of(files));
+        self.check_format(format, canary, is_first && !force)?;
+        if accepted.encrypts() {
+            let is_first = !in_force.is_some_and(policy_check::encrypts);
+            self.check_encryption(is_first, canary.is_some(), force)?;
+        }
+        Ok(())
+    }
+
+    fn check_format(
+        &self,
+        format: u32,
+        canary: Option<&Canary>,
+        include_offline: bool,
+    ) -> Result<(), Status> {
         let state = self.context.store.state();
         let nodes = state.admitted();
         let nodes = nodes.filter(|node| canary.is_none_or(|it| it.nodes.contains(&node.snid)));
-        format_check::check(format, nodes, &self.context.hub, is_first && !force)
+        format_check::check(format, nodes, &self.context.hub, include_offline)
             .map_err(|refusal| Status::failed_precondition(refusal.to_string()))
     }
 
@@ -394,7 +409,15 @@ async fn report_progress(
         for (at, snid) in changed.iter().enumerate() {
             let node = snid.and_then(|snid| {
                 let state = context.store.state();
-                Some(context.hub.describe(&state, state.nodes().get(&snid)?))
+                let has_refused = context
+                    .hub
+                    .has_refused(snid, version, state.highest_policy());
+                let mut node = context.hub.describe(&state, state.nodes().get(&snid)?);
+                // Clients read an error of a node that lacks the policy as its rejection.
+                if !has_refused && node.policy_version < version {
+                    node.last_error.clear();
+                }
+                Some(node)
             });
             let done = progress.is_done() && at + 1 == changed.len();
             let message = ApplyPolicyProgress {

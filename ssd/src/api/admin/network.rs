@@ -1,5 +1,6 @@
 //! Shows and changes the network settings and the nodes' addresses.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use dsi_api::v1;
@@ -15,7 +16,7 @@ use crate::distribution::format_check::listed;
 use crate::state::network::{
     self, Network, NetworkCommand, NetworkEdit, NetworkRejection, Settings, SettingsEdit, Transport,
 };
-use crate::state::{Command, Node, Outcome, Rejection, State};
+use crate::state::{Command, Node, Outcome, Rejection, SnId, State};
 
 /// Managers and modules that read this policy image version also support transports and other label options.
 const FORMAT_WITH_TRANSPORTS: u32 = 7;
@@ -25,6 +26,44 @@ const MAX_ENTRIES: usize = 1024;
 
 /// Refused addresses of one node in the status.
 const MAX_REFUSED: usize = 8;
+
+/// Why a change could cut a node off.
+#[derive(Clone, Copy)]
+enum Obstacle {
+    TooOld,
+    NoTunnel,
+    Offline,
+    NeedsTunnel,
+}
+
+impl Obstacle {
+    fn problem_and_fix(self) -> (&'static str, &'static str) {
+        match self {
+            Self::TooOld => (
+                "these nodes are too old for the new settings",
+                "upgrade their dsi and dsi-module packages and reboot them, or quarantine them",
+            ),
+            Self::NoTunnel => (
+                "these nodes cannot set up the tunnel",
+                "`dsictl status` shows why, and --force continues without them",
+            ),
+            Self::Offline => (
+                "these nodes are offline",
+                "wait for them, or use --force, which may cut them off until they reconnect",
+            ),
+            Self::NeedsTunnel => (
+                "these nodes have paths that need the tunnel or have failed",
+                "`dsictl status` shows why; repair the network, or use --force, which cuts these paths even under a \
+                 permissive policy",
+            ),
+        }
+    }
+}
+
+/// Whether a node has a path on which labels do not arrive directly. Such a path has a reason.
+fn has_indirect_path(report: &v1::TransportReport) -> bool {
+    report.failed > 0 || report.paths.iter().any(|path| !path.reason.is_empty())
+}
 
 fn rejected(rejection: NetworkRejection) -> Status {
     status_of_rejection(&rejection.into())
@@ -189,44 +228,81 @@ impl AdminService {
         let old = enabled(&state)?.settings;
         let new = old.edited(edit).map_err(rejected)?;
         let new_option = ![old.label_option, Settings::LABEL_OPTION].contains(&new.label_option);
-        let new_tunnel = new.transport == Transport::Wireguard && new.transport != old.transport;
-        let mut problems = Vec::new();
-        let mut check = |is_affected: &dyn Fn(&Node) -> bool, problem: &str, fix: &str| {
-            let nodes = state.admitted().filter(|node| is_affected(node));
-            let names: Vec<String> = nodes.map(|node| node.name.clone()).collect();
-            if !names.is_empty() {
-                let names = listed(&names, "`dsictl status`");
-                problems.push(format!("{problem}: {names}; {fix}"));
-            }
-        };
+        let switches_to = |transport| new.transport == transport && old.transport != transport;
+        let new_tunnel = switches_to(Transport::Wireguard);
+        let mut obstacles = Vec::new();
         if new_option || new_tunnel && !force {
-            check(
-                &|node| self.is_too_old(node),
-                "these nodes are too old for the new settings",
-                "upgrade their dsi and dsi-module packages and reboot them, or quarantine them",
-            );
+            obstacles.push(Obstacle::TooOld);
         }
         if new_tunnel && !force {
-            check(
-                &|node| {
-                    transports
-                        .get(&node.snid)
-                        .is_some_and(|it| !it.error.is_empty())
-                },
-                "these nodes cannot set up the tunnel",
-                "`dsictl status` shows why, and --force continues without them",
-            );
+            obstacles.push(Obstacle::NoTunnel);
         }
         if (new_option || new_tunnel) && !force {
-            check(
-                &|node| !self.context.hub.is_connected(node.snid),
-                "these nodes are offline",
-                "wait for them, or use --force, which may cut them off until they reconnect",
-            );
+            obstacles.push(Obstacle::Offline);
         }
+        if switches_to(Transport::Direct) && !force {
+            obstacles.push(Obstacle::NeedsTunnel);
+        }
+        let checked = self.check_nodes(&state, &transports, &obstacles);
+        checked.map_err(Status::failed_precondition)
+    }
+
+    /// Refuses a policy that requires encryption if nodes would have no tunnel for it. `is_first`: the active policy
+    /// requires none. A missing tunnel key is no obstacle: under `direct`, a node creates it when it gets the policy.
+    pub(super) fn check_encryption(
+        &self,
+        is_first: bool,
+        is_canary: bool,
+        force: bool,
+    ) -> Result<(), Status> {
+        let refused = |why: &str| {
+            Status::failed_precondition(format!("the policy requires encryption, but {why}"))
+        };
+        let transports = self.context.reports.transports();
+        let state = self.context.store.state();
+        let network = enabled(&state).map_err(|status| refused(status.message()))?;
+        if is_first && is_canary && network.settings.transport == Transport::Direct {
+            return Err(refused(
+                "under the transport `direct` the other nodes have no tunnel keys, so the canary would be cut off; run \
+                 `dsictl net set --transport auto` first",
+            ));
+        }
+        let obstacles: &[Obstacle] = match (force, is_first) {
+            (true, _) => &[],
+            (false, true) => &[Obstacle::TooOld, Obstacle::NoTunnel, Obstacle::Offline],
+            (false, false) => &[Obstacle::NoTunnel],
+        };
+        let checked = self.check_nodes(&state, &transports, obstacles);
+        checked.map_err(|problems| refused(&problems))
+    }
+
+    /// Fails with the nodes that have these obstacles, and the fixes.
+    fn check_nodes(
+        &self,
+        state: &State,
+        transports: &BTreeMap<SnId, v1::TransportReport>,
+        obstacles: &[Obstacle],
+    ) -> Result<(), String> {
+        let has = |node: &Node, obstacle| {
+            let report = transports.get(&node.snid);
+            match obstacle {
+                Obstacle::TooOld => self.is_too_old(node),
+                Obstacle::NoTunnel => report.is_some_and(|it| !it.error.is_empty()),
+                Obstacle::Offline => !self.context.hub.is_connected(node.snid),
+                Obstacle::NeedsTunnel => report.is_some_and(has_indirect_path),
+            }
+        };
+        let problem = |&obstacle: &Obstacle| {
+            let nodes = state.admitted().filter(|node| has(node, obstacle));
+            let names: Vec<String> = nodes.map(|node| node.name.clone()).collect();
+            let (problem, fix) = obstacle.problem_and_fix();
+            (!names.is_empty())
+                .then(|| format!("{problem}: {}; {fix}", listed(&names, "`dsictl status`")))
+        };
+        let problems: Vec<String> = obstacles.iter().filter_map(problem).collect();
         match problems.is_empty() {
             true => Ok(()),
-            false => Err(Status::failed_precondition(problems.join("; "))),
+            false => Err(problems.join("; ")),
         }
     }
 
