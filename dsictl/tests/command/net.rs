@@ -13,7 +13,7 @@ use ssd::{
 
 use crate::common::{
     Run, dsictl,
-    world::{Manager, World},
+    world::{Manager, Temper, World},
 };
 
 const NEW: u32 = dsi_engine::image::FORMAT;
@@ -463,4 +463,114 @@ fn check_prints_each_path_and_fails_if_one_has_failed() {
         "no measurements from colby",
     );
     fails(&world, "net check limerick", 1, "`limerick` not found");
+}
+
+#[test]
+fn direct_transport_needs_force_while_a_path_needs_the_tunnel() {
+    let world = World::start();
+    let [munster, _colby] = pair(&world);
+    for (state, shown) in [
+        (v1::PathState::Tunnelled, "is tunnelled"),
+        (v1::PathState::Failed, "has FAILED"),
+    ] {
+        let paths = vec![v1::Path {
+            snid: 2,
+            state: state.into(),
+            reason: "labels are dropped".to_owned(),
+            ..v1::Path::default()
+        }];
+        let report = v1::TransportReport {
+            paths,
+            ..with_key(1)
+        };
+        munster.send(&world, Body::Transport(report));
+        status_says(&world, shown);
+        fails(
+            &world,
+            "net set --transport direct",
+            1,
+            "have failed: munster;",
+        );
+    }
+    run(&world, "net set --transport direct --force").ends(0);
+    run(&world, "net set --transport direct --probe-port 51902").ends(0);
+}
+
+/// Writes a policy that allows a port, and returns the command that applies it.
+fn applying(world: &World, attributes: &str, port: u16) -> String {
+    let file = world.cluster.file(&format!("policy-{port}.xml"));
+    let policy = format!(
+        "<DSP xmlns='urn:dsi:dsp:1' mode='enforcing' default='allow' {attributes}>\
+         <allow from='default' to='outside' tcp='{port}'/></DSP>"
+    );
+    fs::write(&file, policy).unwrap();
+    format!("policy apply {}", file.display())
+}
+
+#[test]
+fn required_encryption_is_refused_if_a_node_would_have_no_tunnel() {
+    let world = World::start();
+    let [munster, _colby] = pair(&world);
+    let encrypted = |port| applying(&world, "encryption='required'", port);
+    let canary = |port| format!("{} --canary munster", encrypted(port));
+    run(&world, &applying(&world, "", 80)).ends(0);
+    run(&world, &canary(81)).ends(0);
+    run(&world, "policy abandon").ends(0);
+
+    run(&world, "net set --transport direct").ends(0);
+    fails(&world, &canary(82), 1, "`dsictl net set --transport auto`");
+    // No node has a tunnel key yet.
+    run(&world, &encrypted(83)).ends(0);
+    run(&world, &canary(84)).ends(0);
+    run(&world, "policy abandon").ends(0);
+
+    let broken = v1::TransportReport {
+        error: "cannot create a WireGuard device".to_owned(),
+        ..v1::TransportReport::default()
+    };
+    munster.send(&world, Body::Transport(broken));
+    status_says(&world, "munster: TUNNEL ERROR");
+    fails(
+        &world,
+        &encrypted(85),
+        1,
+        "cannot set up the tunnel: munster",
+    );
+    run(&world, &format!("{} --force", encrypted(85))).ends(0);
+    run(&world, &applying(&world, "", 86)).ends(0);
+}
+
+#[test]
+fn lasting_error_of_a_node_is_shown_and_is_no_rejection() {
+    let world = World::start();
+    let munster = world.join("munster", 1, Temper::Silent);
+    let report = |policy_version| {
+        let state = v1::State {
+            policy_version,
+            error: "cannot close the perimeter".to_owned(),
+            ..v1::State::default()
+        };
+        munster.send(&world, Body::State(state));
+    };
+    // The node repeats its error before it activates the policy, or without activating it.
+    for (version, timeout, code) in [(1, "60s", 0), (2, "3s", 1)] {
+        let line = applying(&world, "", 80 + version);
+        let applied = thread::scope(|scope| {
+            let running = scope.spawn(|| run(&world, &format!("{line} --timeout {timeout}")));
+            world.poll(&["--json", "status"], |run| {
+                run.json()["policy_version"] == version
+            });
+            report(u64::from(version) - 1);
+            status_says(&world, "cannot close the perimeter");
+            if code == 0 {
+                report(version.into());
+            }
+            running.join().unwrap().ends(code)
+        });
+        let shown = "munster: ERROR: cannot close the perimeter";
+        assert!(
+            applied.stdout.contains(shown) && !applied.stdout.contains("rejected"),
+            "{applied:?}"
+        );
+    }
 }

@@ -30,7 +30,7 @@ pub(super) async fn receive(
                             node = name,
                             snid,
                             error = state.error,
-                            "node failed to apply an update"
+                            "node reports an error"
                         );
                     }
                     // The stream goes on: after an old backup it is the truth.

@@ -58,6 +58,12 @@ pub enum Step {
         enforcing: u32,
         expected: u32,
     },
+    /// A node reports an error, and is not known to have rejected the policy.
+    NodeError {
+        node: String,
+        snid: u32,
+        error: String,
+    },
     /// A node has processes that run outside their zones under it.
     Unconfined(Unconfined),
     /// All is said.
@@ -140,6 +146,9 @@ impl Report for Step {
                 ..
             } => writeln!(out, "{node}: rejected: {error}"),
             Self::Node { node, .. } => writeln!(out, "{node}: not yet active"),
+            Self::NodeError { node, error, .. } => {
+                writeln!(out, "{node}: ERROR: {}", printable(error))
+            }
             Self::Unconfined(found) => found.text(out),
             Self::Done {
                 version,

@@ -33,6 +33,7 @@ pub async fn watch(
         output,
         told: BTreeMap::new(),
         needed: None,
+        all_answered: false,
     };
     if let Some(quorum) = quorum {
         let mut nodes = status(client).await?.nodes;
@@ -59,6 +60,8 @@ struct Watch<'a> {
     told: BTreeMap<u32, (bool, Option<String>)>,
     /// So many nodes are enough; none: all that are connected.
     needed: Option<usize>,
+    /// Every connected node has activated or rejected it.
+    all_answered: bool,
 }
 
 impl Watch<'_> {
@@ -75,6 +78,7 @@ impl Watch<'_> {
             if let Some(node) = message.node.as_ref().filter(|node| self.is_for(&node.name)) {
                 self.tell(node, message.enforcing, message.expected)?;
             }
+            self.all_answered = message.done;
             if message.done
                 || self
                     .needed
@@ -129,11 +133,22 @@ impl Watch<'_> {
             here.iter().partition(|node| self.is_in_force(node));
         let count = |nodes: &[&v1::Node]| u32::try_from(nodes.len()).unwrap_or(u32::MAX);
         for node in &here {
-            self.tell(
-                node,
-                count(&in_force),
-                count(&in_force).saturating_add(count(&lagging)),
-            )?;
+            // A node can have a lasting error that is no rejection of this policy.
+            if self.is_in_force(node) || self.all_answered {
+                self.tell(
+                    node,
+                    count(&in_force),
+                    count(&in_force).saturating_add(count(&lagging)),
+                )?;
+            }
+            let has_rejected = matches!(self.told.get(&node.snid), Some((_, Some(_))));
+            if !has_rejected && !node.last_error.is_empty() {
+                self.output.line(&Step::NodeError {
+                    node: node.name.clone(),
+                    snid: node.snid,
+                    error: node.last_error.clone(),
+                })?;
+            }
         }
         for found in Unconfined::of(client, in_force.iter().copied()).await? {
             self.output.line(&Step::Unconfined(found))?;
