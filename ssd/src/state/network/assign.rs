@@ -167,8 +167,10 @@ impl Draft<'_> {
         for (&snid, member) in &mut self.members {
             let refused = rules.refusals(member, &grants);
             let unlisted = refused.iter().filter(|&(&net, refusal)| {
+                // A rule for exactly this address says that it is outside. A rule for its network does not.
                 is_host(net)
-                    && !matches!(refusal, Refusal::Taken(_) | Refusal::Named(_))
+                    && !matches!(refusal, Refusal::Taken(_))
+                    && *refusal != Refusal::Named(net)
                     && grants.rival(snid, net).is_none()
                     && !member.is_quarantined()
                     && listed.insert(net)
