@@ -293,7 +293,9 @@ mod tests {
             dsi_reference::settings(include_str!("config.rs"), "", "File"),
             dsi_reference::settings(include_str!("cluster/relay.rs"), "relay.", "Upstream"),
         ];
-        let metrics = dsi_reference::metrics(include_str!("metrics.rs"), "dsi_smd");
+        let sources = [include_str!("metrics.rs"), include_str!("mesh/metrics.rs")];
+        // A module's comment is valid only at the start of a file.
+        let metrics = dsi_reference::metrics(&sources.concat().replace("//!", "//"), "dsi_smd");
         dsi_reference::check_daemon(
             Arguments::command().name("smd"),
             &settings.concat(),

@@ -2,11 +2,12 @@
 //! The metrics of a daemon, from the source that registers them. A scrape would leave out those that have no value yet.
 
 use syn::visit::{self, Visit};
-use syn::{Expr, ExprField, ExprMethodCall, Ident, LitStr, Member};
+use syn::{Expr, ExprField, ExprMethodCall, Field, File, Ident, Item, LitStr, Member};
 
 use crate::{fields, row};
 
-/// A table of the fields of `Metrics` in `source`, by the names that Prometheus sees.
+/// A table of the fields of `Metrics` in `source`, by the names that Prometheus sees. A field whose type is another
+/// struct in `source` stands for that struct's fields.
 ///
 /// # Panics
 /// If a field is not registered.
@@ -14,7 +15,7 @@ pub fn metrics(source: &str, prefix: &str) -> String {
     let file = syn::parse_file(source).expect("it is Rust");
     let mut registrations = Registrations::default();
     registrations.visit_file(&file);
-    let rows = fields(&file, "Metrics").iter().map(|field| {
+    let rows = leaves(&file, "Metrics").into_iter().map(|field| {
         let name = field
             .ident
             .as_ref()
@@ -38,6 +39,23 @@ pub fn metrics(source: &str, prefix: &str) -> String {
         "| metric | type | meaning |\n|---|---|---|\n{}",
         rows.concat()
     )
+}
+
+/// The fields of a struct, with those of the file's other structs in place of the fields that hold them.
+fn leaves<'a>(file: &'a File, name: &str) -> Vec<&'a Field> {
+    let expand = |field: &'a Field| {
+        let mut kind = Words::default();
+        kind.visit_type(&field.ty);
+        let is_struct = |name: &String| {
+            let mut items = file.items.iter();
+            items.any(|item| matches!(item, Item::Struct(it) if it.ident == name))
+        };
+        match &kind.identifiers[..] {
+            [name] if is_struct(name) => leaves(file, name),
+            _ => vec![field],
+        }
+    };
+    fields(file, name).iter().flat_map(expand).collect()
 }
 
 /// The arguments of each call of `register`.
