@@ -20,7 +20,7 @@ use rustix::net::{MMsgHdr, SendAncillaryBuffer, SendFlags, sendmmsg};
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
 const USAGE: &str =
-    "usage: dsi-attack send[-summed] member|claimant|stranger ipv4|ipv6 SEED FRAMES MAC PORT NEXT ACKNOWLEDGED <SOCKET
+    "usage: dsi-attack send[-intact] member|claimant|stranger ipv4|ipv6 SEED FRAMES MAC PORT NEXT ACKNOWLEDGED <SOCKET
        dsi-attack receive UDP-PORT...
        dsi-attack hold ADDRESS FILE NAME
        dsi-attack say FROM-PORT ADDRESS PORT TEXT";
@@ -34,8 +34,8 @@ fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = args.iter().map(String::as_str).collect();
     let done = match words.as_slice() {
-        [verb @ ("send" | "send-summed"), sender, family, rest @ ..] => {
-            plan(sender, family, rest).and_then(|plan| send(plan, *verb == "send-summed"))
+        [verb @ ("send" | "send-intact"), sender, family, rest @ ..] => {
+            plan(sender, family, rest).and_then(|plan| send(plan, *verb == "send-intact"))
         }
         ["receive", ports @ ..] => receive(ports),
         ["hold", address, file, name] => hold(address, file, name),
@@ -110,15 +110,17 @@ impl Pace {
     }
 }
 
-/// With `summed`, it leaves out copies that only their UDP checksum makes invalid: WireGuard does not verify it.
-fn send(plan: Plan, summed: bool) -> Result<(), Error> {
+/// With `intact`, it leaves out damaged copies of a correctly labelled packet that the path would repair: WireGuard pads
+/// packets and verifies no UDP checksum, and conntrack removes a fragment header.
+fn send(plan: Plan, intact: bool) -> Result<(), Error> {
     let socket = std::io::stdin();
     let mut pace = Pace::new()?;
     pace.wait()?;
     let (mut tally, mut batch, mut sent) = (Tally::default(), Vec::new(), 0);
     for attack in Flood::new(plan) {
-        let is_damaged = |name: &&str| name.starts_with("Udp") && name.ends_with("InCsumErrors");
-        if summed && attack.counts.iter().any(is_damaged) {
+        let is_damaged =
+            |name: &&str| name.ends_with("InCsumErrors") || name.ends_with("InTruncatedPkts");
+        if intact && (attack.kind == "fragment-of-one" || attack.counts.iter().any(is_damaged)) {
             continue;
         }
         tally.add(&attack);

@@ -314,7 +314,7 @@ fn frames() -> u64 {
 /// Has a node send what a plan makes.
 fn send(
     cluster: &Cluster,
-    (node, device): (&str, &str),
+    [node, device, verb]: [&str; 3],
     plan: Plan,
     mac: &str,
     names: [&str; 2],
@@ -328,11 +328,6 @@ fn send(
         u64::from(running.acknowledged),
     ];
     let [seed, frames, port, next, acknowledged] = words.map(|word| word.to_string());
-    let verb = if device == "eth0" {
-        "send"
-    } else {
-        "send-summed"
-    };
     let mut argv = vec!["python3", "-c", WITH_SOCKET, device, "dsi-attack", verb];
     argv.extend(names);
     argv.extend([&seed, &frames, mac, &port, &next, &acknowledged]);
@@ -366,7 +361,7 @@ fn claims(cluster: &mut Cluster) -> TestResult {
         let plan = Plan { frames, ..plan };
         send(
             cluster,
-            ("colby", "eth0"),
+            ["colby", "eth0", "send"],
             plan,
             &kept.text,
             ["claimant", "ipv4"],
@@ -473,7 +468,7 @@ fn claims_by_events(cluster: &mut Cluster) -> TestResult {
     munster.run(&["pkill", "-STOP", "python3"])?.ok()?;
     send(
         cluster,
-        ("colby", "eth0"),
+        ["colby", "eth0", "send"],
         plan,
         &kept.text,
         ["claimant", "ipv4"],
@@ -563,8 +558,14 @@ fn flood(cluster: &mut Cluster, node: &str, sender: Sender, family: Family) -> T
     let (before, kernel_before) = (Counters::of(munster)?, kernel_counters(munster)?);
     let dropped = cluster.switch.dropped();
     let begin = std::time::Instant::now();
-    send(cluster, (node, "eth0"), plan, &kept.text, [name, over])?
-        .says(&format!("sent {0} of {0}", wanted.frames))?;
+    send(
+        cluster,
+        [node, "eth0", "send"],
+        plan,
+        &kept.text,
+        [name, over],
+    )?
+    .says(&format!("sent {0} of {0}", wanted.frames))?;
     println!(
         "     {name} {over}: {} packets in {:.0} s",
         wanted.frames,

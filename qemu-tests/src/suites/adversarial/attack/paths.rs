@@ -44,7 +44,13 @@ fn floods(cluster: &Cluster, node: &str, sender: Sender, device: &str) -> Result
             running: kept.running[family as usize],
         };
         let before = Counters::of(munster)?;
-        send(cluster, (node, device), plan, &kept.text, [name, over])?;
+        send(
+            cluster,
+            [node, device, "send-intact"],
+            plan,
+            &kept.text,
+            [name, over],
+        )?;
         let forgeries = Counters::of(munster)?.rise(&before, "refused-bad-mac")?;
         check!(forgeries > 0, "no forged {over} label reached the module");
         copies += Flood::tally(plan)
