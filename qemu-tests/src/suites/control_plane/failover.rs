@@ -74,6 +74,7 @@ pub const UPGRADE: Suite = Suite {
         "last-module-is-upgraded-ok" => |c| module_upgraded(c, "munster"),
         "short-form-once-all-modules-are-new-ok" => short_form_accepted,
         "last-server-is-upgraded-ok" => |c| server_upgraded(c, turn(6)?, "munster"),
+        "transport-stays-direct-until-it-is-set-ok" => transport_set,
     },
     ..SUITE
 };
@@ -829,6 +830,30 @@ fn short_form_accepted(cluster: &mut Cluster) -> TestResult {
         processes.any(|it| it["pid"].as_u64() == idle.parse().ok() && it["scid"] == 30),
         "{idle} is not in its zone: {listed}"
     );
+    life.lost_nothing(cluster)
+}
+
+/// Traffic moves into the tunnel without a loss.
+fn transport_set(cluster: &mut Cluster) -> TestResult {
+    let life = led_by_limerick(cluster)?;
+    let node = cluster.node(life.at)?;
+    check_eq!(
+        ask(node, &["net", "show"])?["transport"],
+        "direct",
+        "transport"
+    );
+    for node in cluster.nodes() {
+        node.sh("ip link show dsi0")?.exits_with(1)?;
+    }
+    node.poll(
+        &["dsictl", "net", "set", "--transport", "wireguard"],
+        "wireguard",
+    )?;
+    for node in cluster.nodes() {
+        for peer in cluster.nodes().iter().filter(|peer| peer.name != node.name) {
+            node.poll(&["ip", "route", "get", &peer.ip.to_string()], "dev dsi0")?;
+        }
+    }
     life.lost_nothing(cluster)
 }
 
