@@ -3,8 +3,8 @@
 pub mod addresses;
 pub mod administration;
 pub mod failover;
-pub mod perimeter;
 pub mod mesh;
+pub mod perimeter;
 pub mod policy_load;
 pub mod rotation;
 pub mod trust;
