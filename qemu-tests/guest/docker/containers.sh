@@ -1,4 +1,6 @@
+# shellcheck shell=sh
 # Starts the named containers, and db's servers on the machine itself. A slice and a user select each one's zone.
+# shellcheck disable=SC2016 # The container's shell expands it.
 servers='for port in 5432 5433; do for kind in tcp udp; do dsi-traffic $kind-server --bind [::]:$port & done; done; wait'
 systemd-run --slice db.slice --uid 65534 --setenv PATH --expand-environment no sh -c "$servers"
 

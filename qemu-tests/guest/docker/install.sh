@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 # Starts Docker with IPv6, and makes the image `traffic` and the network `shop`. Both machines use the same subnets.
 # usage: install.sh true|false   whether Docker uses its userland proxy, as it does by default
 mkdir -p /etc/docker /var/lib/docker
@@ -13,6 +14,6 @@ image=$(mktemp -d)
 mkdir "$image/bin"
 cp /usr/bin/busybox /opt/dsi/bin/dsi-traffic "$image/bin"
 ln -s busybox "$image/bin/sh"
-cp --parents --dereference $(ldd /opt/dsi/bin/dsi-traffic | grep -o '/[^ ]*') "$image"
+ldd /opt/dsi/bin/dsi-traffic | grep -o '/[^ ]*' | xargs cp --parents --dereference -t "$image"
 tar -C "$image" -c . | docker import - traffic
 docker network create --ipv6 --subnet 172.18.0.0/16 --subnet fd00:18::/64 shop

@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 # Reloads firewalld, which removes Docker's rules, and waits until Docker has restored them.
 firewall-cmd --add-port 9/tcp
 # An emulated reload can outlast D-Bus's timeout. It has happened once the port is closed again.
