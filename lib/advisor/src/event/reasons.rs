@@ -141,8 +141,8 @@ pub fn meaning(refusal: &Denial) -> Meaning {
         Reason::UnknownNode => (
             "one of the addresses belongs to no node, so that end counts as outside whatever the label claims",
             Some(
-                "`dsictl node list`: NAT between the nodes, an address that a node has not registered, or a \
-                 removed node",
+                "`dsictl status` for a refused address or a removed node; NAT between the nodes needs the \
+                 tunnel, and a container's network must be private or routed",
             ),
         ),
         Reason::UnknownEpoch => (
