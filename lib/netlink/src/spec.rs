@@ -279,7 +279,7 @@ numbers! {
 
 /// The operation's name, for messages.
 pub(crate) fn operation_name(number: u8) -> &'static str {
-    const NAMES: [&str; 16] = [
+    const NAMES: [&str; 18] = [
         "?",
         "status-get",
         "config-set",
@@ -296,6 +296,8 @@ pub(crate) fn operation_name(number: u8) -> &'static str {
         "denial",
         "policy-changed",
         "signers-set",
+        "networks-set",
+        "transport-set",
     ];
     NAMES.get(usize::from(number)).copied().unwrap_or("?")
 }
