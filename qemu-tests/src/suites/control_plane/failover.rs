@@ -845,10 +845,9 @@ fn transport_set(cluster: &mut Cluster) -> TestResult {
     for node in cluster.nodes() {
         node.sh("ip link show dsi0")?.exits_with(1)?;
     }
-    node.poll(
-        &["dsictl", "net", "set", "--transport", "wireguard"],
-        "wireguard",
-    )?;
+    let set = ["dsictl", "net", "set", "--transport", "wireguard"];
+    // It is refused until each manager has reported to the new leader.
+    node.poll(&set, "3 of 3 connected nodes have applied")?;
     for node in cluster.nodes() {
         for peer in cluster.nodes().iter().filter(|peer| peer.name != node.name) {
             node.poll(&["ip", "route", "get", &peer.ip.to_string()], "dev dsi0")?;
