@@ -82,11 +82,11 @@ bool dsm_segment_stray(const struct sock *sk, const struct sk_buff *skb)
 	struct sock *found;
 	bool connected;
 
-	if (!th->ack || th->rst || th->syn || skb->sk || !tcp_synq_no_recent_overflow(sk))
+	if (!th->ack || th->rst || th->syn || skb->sk)
 		return false;
 	found = known(sk, skb);
 	if (!found)
-		return true;
+		return tcp_synq_no_recent_overflow(sk);
 	connected = sk_fullsock(found);
 	sock_gen_put(found);
 	return connected;
