@@ -74,6 +74,8 @@ pub struct Traffic {
     from: String,
     to: String,
     mark: u64,
+    /// Whether it has moved into a tunnel, which hides its last answers from the capture.
+    pub is_tunnelled: bool,
 }
 
 impl Traffic {
@@ -139,6 +141,7 @@ impl Traffic {
             from: from.into(),
             to: to.into(),
             mark,
+            is_tunnelled: false,
         };
         traffic.flows(cluster)?;
         Ok(traffic)
@@ -180,9 +183,13 @@ impl Traffic {
         for (said, family) in [(&said[0], V4), (&said[2], V6)] {
             let answered = said
                 .split_whitespace()
-                .find_map(|word| word.strip_prefix("answered="));
-            let seen = self.answers(cluster, self.mark, family)?.to_string();
-            check_eq!(answered, Some(seen.as_str()), "answers on the wire");
+                .find_map(|word| word.strip_prefix("answered=")?.parse().ok());
+            let seen = Some(self.answers(cluster, self.mark, family)?);
+            if self.is_tunnelled {
+                check!(seen < answered, "all answers were in the clear");
+            } else {
+                check_eq!(answered, seen, "answers on the wire");
+            }
         }
         Ok(())
     }

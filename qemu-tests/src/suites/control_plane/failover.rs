@@ -20,7 +20,7 @@ use crate::support::deployment::{
 use crate::support::enrol::status;
 use crate::support::policies::{document, kept, network, until};
 use crate::support::traffic::{self, Traffic, ZONE_10};
-use dsi_harness::cluster::{Cluster, NodeSpec};
+use dsi_harness::cluster::{Cluster, NodeSpec, address6};
 use dsi_harness::fault::Failure;
 use dsi_harness::images::{GUEST_BIN, GUEST_FORMER_MODULE};
 use dsi_harness::node::{Node, Output, PATIENCE, Process};
@@ -835,7 +835,7 @@ fn short_form_accepted(cluster: &mut Cluster) -> TestResult {
 
 /// Traffic moves into the tunnel without a loss.
 fn transport_set(cluster: &mut Cluster) -> TestResult {
-    let life = led_by_limerick(cluster)?;
+    let mut life = led_by_limerick(cluster)?;
     let node = cluster.node(life.at)?;
     check_eq!(
         ask(node, &["net", "show"])?["transport"],
@@ -850,9 +850,12 @@ fn transport_set(cluster: &mut Cluster) -> TestResult {
     node.poll(&set, "3 of 3 connected nodes have applied")?;
     for node in cluster.nodes() {
         for peer in cluster.nodes().iter().filter(|peer| peer.name != node.name) {
-            node.poll(&["ip", "route", "get", &peer.ip.to_string()], "dev dsi0")?;
+            for address in [peer.ip.to_string(), address6(peer.index).to_string()] {
+                node.poll(&["ip", "route", "get", &address], "dev dsi0")?;
+            }
         }
     }
+    life.traffic.is_tunnelled = true;
     life.lost_nothing(cluster)
 }
 
