@@ -186,7 +186,8 @@ pub(crate) fn install(image: KVVec<u8>, signature: &[u8]) -> Result<u64, Refusal
             in_force,
         });
     }
-    if meta.encrypts() {
+    // With `hooks_only`, nothing would unregister these hooks at unload.
+    if meta.encrypts() && !params::hooks_only() {
         transit::prepare_encryption().map_err(|_| Refusal::NoMemory)?;
     }
     let stays = !meta.unload() && !params::unload();

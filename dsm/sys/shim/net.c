@@ -1035,7 +1035,7 @@ static noinline unsigned int datagram_departs(struct sk_buff *skb, const struct 
 	struct iphdr *iph = ip_hdr(skb);
 	u64 label[3] __uninitialized;
 
-	/* ESP in UDP never has the ports of its sender's datagram, so no cached label fits it. */
+	/* ESP in UDP has other ports than the datagram in it, so it misses the caches and is skipped in departs(). */
 	if (ip_is_fragment(iph) || !is_movable(skb))
 		return departs(skb, state);
 	/* Whatever else sends in a socket's name (a tunnel for a socket of TCP) has no datagram's label there. */
