@@ -8,7 +8,7 @@ mod unmapped;
 
 use serde_json::json;
 
-use crate::support::enrol::tell;
+use crate::support::enrol::{tell, unload};
 use crate::support::policies::{Counters, Regime, kept, until};
 use crate::support::verdicts::{
     self, APP, Addresses, COLBY, DB, IPVS_PORT, NODES, OTHER, PORT, Place, RULE, Route, Servers,
@@ -56,6 +56,7 @@ pub const SUITE: Suite = Suite {
         "unmapped-destination-denied-once-mapped-ok" => unmapped::destination,
         "unmapped-behind-a-published-port-denied-a-mapped-one-ok" => unmapped::published,
         "unmapped-on-loopback-other-denied-app-ok" => unmapped::loopback,
+        "unload-under-translated-traffic-ok" => unload_under_traffic,
     },
 };
 
@@ -379,5 +380,32 @@ fn revoked(cluster: &mut Cluster) -> TestResult {
             }
         }
         Ok(())
+    })
+}
+
+/// Unloading removes the hooks for NAT and IPVS while packets pass them. The harness fails a test if the kernel warns.
+fn unload_under_traffic(cluster: &mut Cluster) -> TestResult {
+    enforce(cluster, "", RULE)?;
+    let _servers = Servers::start(cluster, HOST)?;
+    let [munster, colby] = [cluster.node("munster")?, cluster.node("colby")?];
+    let rules = format!("{}\n{MASQUERADE}", ipvs(SERVICE, COLBY));
+    with_rules(cluster, "munster", &rules, || {
+        let before = Counters::of(munster)?;
+        let client = format!(
+            "exec /srv/{APP}/dsi-traffic udp-client --to {} --until-file /tmp/unloaded --keep-going",
+            at(SERVICE[0], IPVS_PORT)
+        );
+        let client = munster.spawn("load", &["sh", "-c", &client])?;
+        until("translated traffic", || {
+            Ok(Counters::of(munster)?.rise(&before, "resealed")? > 100)
+        })?;
+        unload(munster)?;
+        unload(colby)?;
+        munster.write("/tmp/unloaded", "")?;
+        client.join()?;
+        let route = route(MUNSTER, SERVICE, IPVS_PORT);
+        route
+            .clients(cluster, APP, "--timeout-ms 40000", [0, 0])
+            .map(drop)
     })
 }
