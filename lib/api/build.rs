@@ -2,9 +2,11 @@
 
 use std::path::Path;
 
-const FILES: [&str; 6] = [
+const FILES: [&str; 8] = [
     "dsi/v1/network.proto",
     "dsi/v1/types.proto",
+    "dsi/v1/flows.proto",
+    "dsi/v1/audit.proto",
     "dsi/v1/enrolment.proto",
     "dsi/v1/manager.proto",
     "dsi/v1/admin.proto",
@@ -28,6 +30,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .bytes(".dsi.v1.PolicyDelta")
         .bytes(".dsi.v1.SectionDelta")
         .bytes(".dsi.v1.Peers.nodes")
+        .boxed(".dsi.v1.HistoryRecord.body.event")
         .compile_fds(descriptors)?;
     Ok(())
 }

@@ -12,6 +12,8 @@ pub fn message(event: &Event, snid: u32, boot: &str) -> AuditEvent {
         instance => format!("{:08x}", instance as u32),
     };
     AuditEvent {
+        source_process: None,
+        target_process: None,
         id: format!("{snid}-{life}-{}", event.id),
         node_snid: snid,
         node_name: String::new(),

@@ -94,6 +94,7 @@ impl Queue {
             let alarms = self.alarms.drain(..alarms);
             self.sequence += 1;
             self.unanswered.push_back(AuditBatch {
+                flows: None,
                 events: alarms.chain(self.events.drain(..others)).collect(),
                 dropped: std::mem::take(&mut self.dropped),
                 stream: self.stream,
@@ -211,6 +212,7 @@ mod tests {
         assert_eq!(
             queue.next_batch(),
             Some(AuditBatch {
+                flows: None,
                 events: vec![],
                 dropped: 2,
                 stream: 9,

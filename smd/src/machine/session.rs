@@ -19,6 +19,7 @@ impl Machine {
             self.link = Link::Connecting;
             let status = self.status();
             actions.push(Action::Connect(v1::Hello {
+                inspects: false,
                 protocol: dsi_api::PROTOCOL,
                 software_version: env!("CARGO_PKG_VERSION").to_owned(),
                 module_version: status
@@ -109,6 +110,7 @@ impl Machine {
             self.announced = None;
         }
         match message.body {
+            Some(to_manager::Body::AuditLevels(_) | to_manager::Body::Inspection(_)) => {}
             Some(to_manager::Body::Announced(announced)) => {
                 actions.push(Action::Fetch(announced.version));
                 self.announced = Some(announced);

@@ -83,6 +83,8 @@ impl<'a> From<&'a AuditEvent> for EventRecord<'a> {
 impl From<EventRecord<'_>> for AuditEvent {
     fn from(line: EventRecord<'_>) -> Self {
         Self {
+            source_process: None,
+            target_process: None,
             id: line.id.into_owned(),
             node_name: line.node.into_owned(),
             node_snid: line.node_snid,

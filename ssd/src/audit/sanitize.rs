@@ -17,6 +17,7 @@ const MAX_PATH: usize = 4 * 108;
 /// The events of a batch as they are kept.
 pub(super) fn sanitize(snid: SnId, name: &str, batch: AuditBatch) -> Vec<AuditEvent> {
     let AuditBatch {
+        flows: _,
         mut events,
         dropped,
         stream,

@@ -356,6 +356,7 @@ impl Manager {
     /// Reports a refusal of its kernel.
     pub fn refused(&self, world: &World, event: v1::AuditEvent) {
         let batch = v1::AuditBatch {
+            flows: None,
             events: vec![event],
             dropped: 0,
             stream: 1,
@@ -374,6 +375,7 @@ impl Temper {
     /// What becomes of the node's state; whether it is told.
     fn takes(self, order: to_manager::Body, state: &mut v1::State) -> bool {
         match (self, order) {
+            (_, to_manager::Body::AuditLevels(_) | to_manager::Body::Inspection(_)) => {}
             (Self::Silent, _)
             | (
                 _,

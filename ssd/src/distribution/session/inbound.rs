@@ -24,6 +24,7 @@ pub(super) async fn receive(
     loop {
         match incoming.message().await {
             Ok(Some(FromManager { body: Some(body) })) => match body {
+                from_manager::Body::Inspection(_) => {}
                 from_manager::Body::State(state) => {
                     if !state.error.is_empty() {
                         tracing::warn!(
