@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Each module imports only those after it: [`app`], `api`, `controllers`, [`ops`], [`distribution`], [`store`],
-//! [`identity`], [`config`], [`audit`], [`metrics`], [`clock`], [`error`], [`state`].
+//! [`identity`], [`config`], [`audit`], [`history`], [`metrics`], [`clock`], [`error`], [`state`].
 //!
 //! The server accepts no policy that the policy signers have not signed, and holds no key that could sign one.
 
@@ -22,6 +22,7 @@ pub mod config;
 mod controllers;
 pub mod distribution;
 pub mod error;
+pub mod history;
 pub mod identity;
 pub mod metrics;
 pub mod ops;

@@ -3,12 +3,16 @@
 //! the administrator's certificate.
 
 use std::{
-    cell::{Cell, OnceCell},
+    cell::{Cell, OnceCell, RefCell},
     path::{Path, PathBuf},
 };
 
 use dsi_advisor::time;
-use dsi_api::v1::{self, admin_client::AdminClient, enrolment_client::EnrolmentClient};
+use dsi_api::v1::{
+    self, admin_client::AdminClient, alarms_client::AlarmsClient,
+    enrolment_client::EnrolmentClient, flows_client::FlowsClient,
+    inspection_client::InspectionClient,
+};
 use dsi_bundle::{
     policy::{MAX_MESSAGE, MAX_TRIAL},
     signature::Signer,
@@ -42,6 +46,8 @@ pub struct Session {
     signers: OnceCell<Signers>,
     /// Whether this run has tried to renew the administrator's certificate.
     renewed: Cell<bool>,
+    /// The connection of the current conversation.
+    channel: RefCell<Option<Channel>>,
 }
 
 /// Now, in seconds since 1970.
@@ -73,6 +79,7 @@ impl Session {
             runtime,
             signers: OnceCell::new(),
             renewed: Cell::new(false),
+            channel: RefCell::new(None),
         })
     }
 
@@ -110,11 +117,34 @@ impl Session {
             // Where this fails the list stays as it is, which was good enough just now.
             let _ = self.profile.keep_servers(&self.directory, &leader.servers);
             self.renew(leader.channel.clone()).await;
+            self.channel.replace(Some(leader.channel.clone()));
             let client = AdminClient::new(leader.channel)
                 .max_decoding_message_size(MAX_MESSAGE)
                 .max_encoding_message_size(MAX_TRIAL);
-            conversation(client).await
+            let result = conversation(client).await;
+            self.channel.take();
+            result
         })
+    }
+
+    fn channel(&self) -> Channel {
+        let channel = self.channel.borrow().clone();
+        channel.expect("clients are only created inside `Session::talk`")
+    }
+
+    /// The client of the `Flows` service. Call it only inside [`Self::talk`].
+    pub fn flows(&self) -> FlowsClient<Channel> {
+        FlowsClient::new(self.channel()).max_decoding_message_size(MAX_MESSAGE)
+    }
+
+    /// The client of the `Alarms` service. Call it only inside [`Self::talk`].
+    pub fn alarms(&self) -> AlarmsClient<Channel> {
+        AlarmsClient::new(self.channel()).max_decoding_message_size(MAX_MESSAGE)
+    }
+
+    /// The client of the `Inspection` service. Call it only inside [`Self::talk`].
+    pub fn inspection(&self) -> InspectionClient<Channel> {
+        InspectionClient::new(self.channel()).max_decoding_message_size(MAX_MESSAGE)
     }
 
     /// That of the administrator's certificate.

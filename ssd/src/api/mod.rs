@@ -5,6 +5,7 @@ pub mod admin;
 pub mod alarms;
 pub mod authz;
 pub mod enrolment;
+pub mod flows;
 pub mod interceptors;
 mod join_requirements;
 pub mod manager;

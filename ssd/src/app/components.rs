@@ -8,6 +8,7 @@ use std::time::Duration;
 use dsi_api::peers::peers_server::PeersServer;
 use dsi_api::v1::admin_server::AdminServer;
 use dsi_api::v1::enrolment_server::EnrolmentServer;
+use dsi_api::v1::flows_server::FlowsServer;
 use dsi_api::v1::manager_server::ManagerServer;
 use dsi_transport::tls::{self, AcceptObserver, ServerConfig};
 use tokio::net::TcpListener;
@@ -15,6 +16,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::codegen::http;
+use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Code, Status};
 use tower::util::MapResponseLayer;
@@ -24,6 +26,7 @@ use crate::api::admin::service::AdminService;
 use crate::api::alarms::Alarms;
 use crate::api::authz::Authorizer;
 use crate::api::enrolment::service::EnrolmentService;
+use crate::api::flows::FlowsService;
 use crate::api::interceptors::{only_administrators, only_managers, only_servers};
 use crate::api::manager::{ManagerService, PreEncoded};
 use crate::api::node_certificates::NodeCertificates;
@@ -68,7 +71,6 @@ impl Components {
         let enrolment = EnrolmentServer::new(enrolment).max_decoding_message_size(MAX_JOIN);
         let admin =
             AdminServer::new(admin).max_decoding_message_size(dsi_bundle::policy::MAX_TRIAL);
-        let admin = Authorizer::new(admin, context.clone(), metrics.clone());
         let manager = ManagerServer::new(manager).max_decoding_message_size(MAX_FROM_MANAGER);
         let manager = PreEncoded(manager);
         let certifier = Certifier {
@@ -78,7 +80,6 @@ impl Components {
         let peers = PeersServer::new(store.peers(certifier))
             .max_decoding_message_size(MAX_FROM_SERVER)
             .max_encoding_message_size(MAX_FROM_SERVER);
-        let only_administrators = only_administrators(self.cluster, store.standing());
         let only_managers = only_managers(self.cluster, store.standing());
         let incoming = tls::accept(
             listener,
@@ -97,10 +98,22 @@ impl Components {
         tls::server_builder()
             .layer(MapResponseLayer::new(count_too_long))
             .add_service(enrolment)
-            .add_service(InterceptedService::new(admin, only_administrators))
+            .add_service(self.for_administrators(admin))
+            .add_service(self.for_administrators(FlowsServer::new(FlowsService)))
             .add_service(InterceptedService::new(manager, only_managers))
             .add_service(InterceptedService::new(peers, only_servers(self.cluster)))
             .serve_with_incoming_shutdown(incoming, async move { shutdown.cancelled().await })
+    }
+
+    /// Restricts a service to administrators who have the role that each method requires, and to the leader.
+    fn for_administrators<S>(
+        &self,
+        service: S,
+    ) -> InterceptedService<Authorizer<S>, impl Interceptor + Clone + use<S>> {
+        InterceptedService::new(
+            Authorizer::new(service, self.context.clone(), self.metrics.clone()),
+            only_administrators(self.cluster, self.store.standing()),
+        )
     }
 
     fn enrolment_service(&self, shutdown: &CancellationToken) -> EnrolmentService {

@@ -21,6 +21,7 @@ use crate::distribution::context::Context;
 use crate::distribution::delivery::Deliveries;
 use crate::distribution::registry::ManagerRegistry;
 use crate::error::{RunError, StartError, StoreError};
+use crate::history::History;
 use crate::identity::ca::Ca;
 use crate::identity::credentials;
 use crate::metrics::Metrics;
@@ -87,6 +88,7 @@ impl Server {
             key_lease: config.key_lease,
             fail_safe_ports: config.fail_safe_ports.as_slice().into(),
             audit,
+            history: History::open(&config.directory),
             clock,
         };
         let components = Components {

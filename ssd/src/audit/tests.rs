@@ -122,6 +122,7 @@ async fn take(audit: &Audit, snid: SnId, sequence: u64, ids: impl IntoIterator<I
         dropped: 0,
         stream: 1,
         sequence,
+        flows: None,
     };
     audit.take(snid, "n", batch).await.unwrap();
 }
@@ -135,6 +136,7 @@ async fn node_speaks_for_itself_only() {
         dropped: 3,
         stream: 1,
         sequence: 1,
+        flows: None,
     };
     audit.take(7, "munster", batch).await.unwrap();
     let shown = all.try_recv().unwrap();
@@ -190,6 +192,7 @@ async fn batch_is_in_the_file_when_it_is_taken_and_only_once() {
         dropped: 0,
         stream: 2,
         sequence: 1,
+        flows: None,
     };
     audit.take(1, "n", batch).await.unwrap();
     let file = std::fs::read_to_string(directory.path().join("audit.jsonl")).unwrap();
@@ -379,6 +382,7 @@ async fn loss_alone_is_an_event() {
         dropped: 5,
         stream: 1,
         sequence: 1,
+        flows: None,
     };
     audit.take(7, "munster", batch).await.unwrap();
     let file = std::fs::read_to_string(directory.path().join("audit.jsonl")).unwrap();

@@ -10,6 +10,7 @@ use super::node_map::NodeMapHistory;
 use super::registry::ManagerRegistry;
 use crate::audit::Audit;
 use crate::clock::Clock;
+use crate::history::History;
 use crate::store::Store;
 
 /// The parts of a server that sessions, controllers and gRPC handlers share.
@@ -33,6 +34,8 @@ pub struct Context {
     pub fail_safe_ports: Arc<[u16]>,
     /// Where events go.
     pub audit: Audit,
+    /// The stored flows, events and alarms of the cluster.
+    pub history: History,
     /// The time.
     pub clock: Clock,
 }

@@ -1,4 +1,4 @@
-//! Administrators' roles, and the table of the role that each method of the admin service requires.
+//! Administrators' roles, and the table of the role that each method of their services requires.
 //!
 //! The table alone decides. A method that it does not list is refused to everybody.
 
@@ -111,9 +111,25 @@ const METHODS: [(&str, Role); 35] = [
     ("TakePolicyBack", Role::Policy),
 ];
 
+/// The same for the services of audit.proto. No two services have a method of the same name.
+const AUDIT_METHODS: [(&str, Role); 11] = [
+    ("AcknowledgeAlarms", Role::Operate),
+    ("Capture", Role::SecurityOfficer),
+    ("FollowFlows", Role::Read),
+    ("GetAuditLevels", Role::Read),
+    ("ListAlarms", Role::Read),
+    ("ListProcesses", Role::Read),
+    ("ListRuleUses", Role::Read),
+    ("ListSockets", Role::Read),
+    ("QueryFlows", Role::Read),
+    ("SetAuditLevel", Role::Operate),
+    ("SubmitAlarm", Role::SecurityOfficer),
+];
+
 /// The role that a method takes.
 pub fn needed(method: &str) -> Option<Role> {
-    let found = METHODS.iter().find(|(name, _)| *name == method);
+    let mut all = METHODS.iter().chain(&AUDIT_METHODS);
+    let found = all.find(|(name, _)| *name == method);
     found.map(|(_, role)| *role)
 }
 
@@ -121,16 +137,23 @@ pub fn needed(method: &str) -> Option<Role> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn every_method_of_the_service_takes_a_role_and_the_table_names_no_other() {
-        let service = include_str!("../../../proto/dsi/v1/admin.proto");
+    fn methods(service: &str) -> Vec<&str> {
         let methods = service.lines().filter_map(|line| {
             let (name, _) = line.trim().strip_prefix("rpc ")?.split_once('(')?;
             Some(name)
         });
         let mut methods: Vec<&str> = methods.collect();
         methods.sort_unstable();
-        assert_eq!(METHODS.map(|(name, _)| name), *methods);
+        methods
+    }
+
+    #[test]
+    fn every_method_of_the_service_takes_a_role_and_the_table_names_no_other() {
+        let admin = methods(include_str!("../../../proto/dsi/v1/admin.proto"));
+        assert_eq!(METHODS.map(|(name, _)| name), *admin);
+        let audit = methods(include_str!("../../../proto/dsi/v1/audit.proto"));
+        assert_eq!(AUDIT_METHODS.map(|(name, _)| name), *audit);
+        assert!(audit.iter().all(|method| !admin.contains(method)));
     }
 
     #[test]

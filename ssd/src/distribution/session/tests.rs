@@ -216,6 +216,7 @@ impl OnItsWay {
             key_lease: Duration::ZERO,
             fail_safe_ports: Arc::default(),
             audit: Audit::start(directory.path(), &limits, metrics).unwrap(),
+            history: crate::history::History::open(directory.path()),
             clock,
         };
         let (outgoing, told) = mpsc::channel(OUT_QUEUE);
