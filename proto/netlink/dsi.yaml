@@ -128,6 +128,25 @@ attribute-sets:
       - {name: scid, type: u32}
       - {name: adopt, type: u8, doc: "1 with task-set: only move a process of the default zone (else EBUSY), with its sockets that are not established TCP connections"}
   -
+    name: records
+    attributes:
+      - {name: data, type: binary, doc: "The next piece of a sequence of records (dsm/engine/src/engine/records.rs)"}
+  -
+    name: levels
+    attributes:
+      - {name: level, type: u32, doc: "Which flows are recorded: 0 none, 1 all but the allowed ones, 2 all, 3 all with address and client port"}
+      - {name: zones, type: binary, sub-type: u32, doc: "Up to 64 pairs of a ScID and its level; a flow has the highest level of its ends that are listed"}
+  -
+    name: capture
+    attributes:
+      - {name: scid, type: u32}
+      - {name: snap-length, type: u32, doc: "Bytes of each packet, at most 65000; 0 means that many"}
+      - {name: port, type: u32, doc: "Port ID of the generic netlink socket that gets the packets, in the caller's namespace"}
+      - {name: time-ns, type: u64, doc: "CLOCK_REALTIME"}
+      - {name: outgoing, type: u8}
+      - {name: length, type: u32, doc: "Length of the whole packet"}
+      - {name: data, type: binary, doc: "The packet, from its IP header on"}
+  -
     name: event
     attributes:
       - {name: id, type: u64, doc: "Serial number of the event since the module was loaded"}
@@ -176,6 +195,11 @@ operations:
     - {name: signers-set, doc: "Change the policy signers (docs/signers.md); data is the next set, signed by both the current and the new signers", attribute-set: policy, do: {request: {attributes: [data, signature]}}}
     - {name: networks-set, doc: "Replace the networks and unlisted addresses of a node; a network that another node has moves to this one", attribute-set: networks, do: {request: {attributes: [snid, networks, unlisted]}}}
     - {name: transport-set, doc: "Set the label's option number, or which nodes get labels while no policy is enforced", attribute-set: transport, do: {request: {attributes: [label-option, probing, verified, unverified]}}}
+    - {name: records-take, doc: "Dump and clear the flows, rules, ports and processes that were recorded", attribute-set: records, dump: {reply: {attributes: [data]}}}
+    - {name: socket-get, doc: "Dump the TCP and UDP sockets with their zones and their peers' zones", attribute-set: records, dump: {reply: {attributes: [data]}}}
+    - {name: levels-set, doc: "Set which flows are recorded", attribute-set: levels, do: {request: {attributes: [level, zones]}}}
+    - {name: capture-start, doc: "Copy the packets of a zone's TCP and UDP sockets to a port, until it or the caller's socket is closed; one capture at a time", attribute-set: capture, do: {request: {attributes: [scid, snap-length, port]}}}
+    - {name: packet, doc: "A captured packet, sent to the capture's port only", attribute-set: capture, event: {attributes: [time-ns, outgoing, length, data]}}
 
 mcast-groups:
   list:

@@ -34,6 +34,11 @@ enum { /* dsi_cmd */
 	DSI_CMD_SIGNERS_SET,
 	DSI_CMD_NETWORKS_SET,
 	DSI_CMD_TRANSPORT_SET,
+	DSI_CMD_RECORDS_TAKE,
+	DSI_CMD_SOCKET_GET,
+	DSI_CMD_LEVELS_SET,
+	DSI_CMD_CAPTURE_START,
+	DSI_CMD_PACKET,
 };
 
 enum { /* dsi_a_status */
@@ -106,6 +111,25 @@ enum { /* dsi_a_task */
 	DSI_A_TASK_PID = 1,
 	DSI_A_TASK_SCID,
 	DSI_A_TASK_ADOPT,
+};
+
+enum { /* dsi_a_records */
+	DSI_A_RECORDS_DATA = 1,
+};
+
+enum { /* dsi_a_levels */
+	DSI_A_LEVELS_LEVEL = 1,
+	DSI_A_LEVELS_ZONES,
+};
+
+enum { /* dsi_a_capture */
+	DSI_A_CAPTURE_SCID = 1,
+	DSI_A_CAPTURE_SNAP_LENGTH,
+	DSI_A_CAPTURE_PORT,
+	DSI_A_CAPTURE_TIME_NS,
+	DSI_A_CAPTURE_OUTGOING,
+	DSI_A_CAPTURE_LENGTH,
+	DSI_A_CAPTURE_DATA,
 };
 
 enum { /* dsi_a_event */

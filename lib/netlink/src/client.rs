@@ -10,12 +10,15 @@ use rustix::io::Errno;
 
 use crate::{
     audit::AuditSubscription,
+    capture::Capture,
     channel::{Channel, Family},
     error::NetlinkError,
     message::{Attributes, Payload},
+    records::{Level, Records, SocketEntry, read_records, read_sockets},
     reply::{NodeEntry, Status, TaskEntry, read_node, read_status, read_task, required},
     spec::{
-        config, key, networks, node, operation, operation_name, policy, status, task, transport,
+        config, key, levels, networks, node, operation, operation_name, policy, records, status,
+        task, transport,
     },
 };
 
@@ -339,8 +342,64 @@ impl Netlink {
         self.many(Payload::new(operation::TASK_GET), read_task)
     }
 
+    /// Returns and clears what the module has recorded. Call it about once a second, from one program on a node.
+    ///
+    /// # Errors
+    /// Refused with `EOPNOTSUPP` by a module that records nothing.
+    pub fn records_take(&mut self) -> Result<Records, NetlinkError> {
+        self.words(operation::RECORDS_TAKE, read_records)
+    }
+
+    /// The TCP and UDP sockets of all namespaces, but for those that are older than the module and have not been used.
+    ///
+    /// # Errors
+    /// As for [`Self::records_take`].
+    pub fn socket_list(&mut self) -> Result<Vec<SocketEntry>, NetlinkError> {
+        self.words(operation::SOCKET_GET, read_sockets)
+    }
+
+    /// Sets which flows are recorded. A flow has the highest level of its ends that `zones` names by ScID, or else `level`.
+    ///
+    /// # Errors
+    /// As for [`Self::records_take`]; refused if there are more than [`crate::MAX_ZONE_LEVELS`] zones.
+    pub fn levels_set(&mut self, level: Level, zones: &[(u32, Level)]) -> Result<(), NetlinkError> {
+        let numbers = zones
+            .iter()
+            .flat_map(|(scid, level)| [*scid, *level as u32]);
+        let zones: Vec<u8> = numbers.flat_map(u32::to_ne_bytes).collect();
+        let mut request = Payload::new(operation::LEVELS_SET).u32(levels::LEVEL, level as u32);
+        if !zones.is_empty() {
+            let zones = fits(operation::LEVELS_SET, "list of zones", &zones)?;
+            request = request.bytes(levels::ZONES, zones);
+        }
+        self.order(request)
+    }
+
+    /// Starts to capture a zone's packets, each up to `snap_length` bytes; 0 means [`crate::MAX_SNAP_LENGTH`].
+    ///
+    /// # Errors
+    /// As for [`Self::records_take`]; refused with `EBUSY` while another capture runs on this node.
+    pub fn capture(scid: u32, snap_length: u32) -> Result<Capture, NetlinkError> {
+        Capture::start(scid, snap_length)
+    }
+
+    /// A request for records, which the module sends in pieces.
+    fn words<R>(
+        &mut self,
+        command: u8,
+        read: fn(&[u8]) -> Result<R, String>,
+    ) -> Result<R, NetlinkError> {
+        let pieces = self.many(Payload::new(command), |a| {
+            Ok(required(a.bytes(records::DATA), "data")?.to_vec())
+        })?;
+        read(&pieces.concat()).map_err(|detail| NetlinkError::Protocol {
+            operation: operation_name(command),
+            detail,
+        })
+    }
+
     /// A request that is only acknowledged.
-    fn order(&mut self, request: Payload) -> Result<(), NetlinkError> {
+    pub(crate) fn order(&mut self, request: Payload) -> Result<(), NetlinkError> {
         self.send(request, 0).map(|_| ())
     }
 

@@ -5,10 +5,12 @@
 //! its only state is the family's id.
 
 mod audit;
+mod capture;
 mod channel;
 mod client;
 mod error;
 mod message;
+mod records;
 mod reply;
 pub mod spec;
 mod testing;
@@ -17,8 +19,13 @@ pub use dsi_engine::Phase;
 
 pub use self::{
     audit::{AuditSubscription, Event, Notice},
+    capture::{Capture, CapturedPacket, MAX_SNAP_LENGTH},
     client::{Netlink, TxKey, UNREPORTED_IMAGE_FORMAT},
     error::NetlinkError,
+    records::{
+        FlowRecord, Level, MAX_ZONE_LEVELS, PortRecord, ProcessRecord, Records, SocketEntry,
+        Verdict,
+    },
     reply::{Counter, NodeEntry, Status, TaskEntry},
     spec::{Class, Mode, Reason},
     testing::read_any,

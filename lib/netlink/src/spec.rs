@@ -16,8 +16,8 @@ macro_rules! numbers {
     ($(#[$meta:meta])* $module:ident: $type:ty { $($constant:ident = $number:literal $name:literal,)+ }) => {
         $(#[$meta])*
         pub(crate) mod $module {
-            $(pub(crate) const $constant: $type = $number;)+
-            #[cfg(test)]
+            $(#[allow(dead_code, reason = "the client need not use every number")] pub(crate) const $constant: $type = $number;)+
+            #[allow(dead_code, reason = "only the tests read the attributes' names")]
             pub(crate) const TABLE: &[(&str, u64)] = &[$(($name, $number)),+];
         }
     };
@@ -154,6 +154,11 @@ numbers! {
         SIGNERS_SET = 15 "signers-set",
         NETWORKS_SET = 16 "networks-set",
         TRANSPORT_SET = 17 "transport-set",
+        RECORDS_TAKE = 18 "records-take",
+        SOCKET_GET = 19 "socket-get",
+        LEVELS_SET = 20 "levels-set",
+        CAPTURE_START = 21 "capture-start",
+        PACKET = 22 "packet",
     }
 }
 
@@ -248,6 +253,31 @@ numbers! {
 }
 
 numbers! {
+    records: u16 {
+        DATA = 1 "data",
+    }
+}
+
+numbers! {
+    levels: u16 {
+        LEVEL = 1 "level",
+        ZONES = 2 "zones",
+    }
+}
+
+numbers! {
+    capture: u16 {
+        SCID = 1 "scid",
+        SNAP_LENGTH = 2 "snap-length",
+        PORT = 3 "port",
+        TIME_NS = 4 "time-ns",
+        OUTGOING = 5 "outgoing",
+        LENGTH = 6 "length",
+        DATA = 7 "data",
+    }
+}
+
+numbers! {
     event: u16 {
         ID = 1 "id",
         TIME_NS = 2 "time-ns",
@@ -279,27 +309,8 @@ numbers! {
 
 /// The operation's name, for messages.
 pub(crate) fn operation_name(number: u8) -> &'static str {
-    const NAMES: [&str; 18] = [
-        "?",
-        "status-get",
-        "config-set",
-        "policy-begin",
-        "policy-data",
-        "policy-commit",
-        "policy-abort",
-        "node-set",
-        "node-del",
-        "node-get",
-        "key-set",
-        "task-get",
-        "task-set",
-        "denial",
-        "policy-changed",
-        "signers-set",
-        "networks-set",
-        "transport-set",
-    ];
-    NAMES.get(usize::from(number)).copied().unwrap_or("?")
+    let found = operation::TABLE.iter().find(|(_, n)| *n == number.into());
+    found.map_or("?", |(name, _)| name)
 }
 
 #[cfg(test)]
@@ -377,6 +388,9 @@ mod tests {
             ("transport", transport::TABLE),
             ("key", key::TABLE),
             ("task", task::TABLE),
+            ("records", records::TABLE),
+            ("levels", levels::TABLE),
+            ("capture", capture::TABLE),
             ("event", event::TABLE),
         ];
         let spec = spec();

@@ -3,9 +3,13 @@
 use netlink_packet_core::{NLM_F_CAPPED, NetlinkPayload};
 
 use crate::{
-    audit, channel,
+    audit,
+    capture::read_packet,
+    channel,
     message::Payload,
+    records::{read_records, read_sockets},
     reply::{read_node, read_status, read_task},
+    spec::records,
 };
 
 /// Reads bytes as a datagram of the kernel's, whatever it was asked: each kind of answer, a notice, the text of a
@@ -22,6 +26,9 @@ pub fn read_any(datagram: &[u8]) -> (usize, usize) {
                 let _ = read_status(attributes);
                 let _ = read_node(attributes);
                 let _ = read_task(attributes);
+                let _ = read_packet(attributes);
+                let words = attributes.bytes(records::DATA).unwrap_or_default();
+                let _ = (read_records(words), read_sockets(words));
             }
             NetlinkPayload::Error(error) => {
                 channel::extack(&error.header, message.header.flags & NLM_F_CAPPED != 0);

@@ -13,6 +13,7 @@
 
 mod bytes;
 pub mod condition;
+pub mod counting;
 pub mod decide;
 pub mod header6;
 pub mod ids;
@@ -24,6 +25,7 @@ pub mod outside;
 pub mod permission;
 pub mod policy;
 pub mod reason;
+pub mod records;
 pub mod seal;
 pub mod signers;
 pub mod told;

@@ -1,5 +1,6 @@
 //! Tests of the engine through its public interface.
 
+mod counting;
 mod identifiers;
 mod instance;
 mod label;

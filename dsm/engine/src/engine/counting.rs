@@ -1,0 +1,210 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Tables of fixed size for counting flows on the packet path. They take no lock, and every loop is bounded.
+
+use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+/// Hashes words under a secret seed, so that a sender cannot choose keys that collide. No verdict depends on it.
+#[inline(always)]
+pub fn hash<const N: usize>([first, factor]: [u64; 2], words: &[u64; N]) -> u64 {
+    words.iter().fold(first, |state, word| {
+        let product = u128::from(state ^ word).wrapping_mul(u128::from(factor | 1));
+        product as u64 ^ (product >> 64) as u64
+    })
+}
+
+/// The slots in which a key may be.
+const PROBES: usize = 16;
+
+const FREE: u64 = 0;
+const CLAIMED: u64 = 1;
+
+struct Slot<const WORDS: usize> {
+    /// [`FREE`], [`CLAIMED`] while the key is written, or else a part of its hash.
+    state: AtomicU64,
+    count: AtomicU64,
+    key: [AtomicU64; WORDS],
+}
+
+/// Counts by key. If two processors add a new key at once, each may get a slot.
+pub struct Counts<const SLOTS: usize, const WORDS: usize> {
+    is_used: AtomicBool,
+    slots: [Slot<WORDS>; SLOTS],
+}
+
+impl<const SLOTS: usize, const WORDS: usize> Counts<SLOTS, WORDS> {
+    /// An empty table.
+    pub const fn new() -> Self {
+        const { assert!(SLOTS.is_power_of_two()) };
+        Self {
+            is_used: AtomicBool::new(false),
+            slots: [const {
+                Slot {
+                    state: AtomicU64::new(FREE),
+                    count: AtomicU64::new(0),
+                    key: [const { AtomicU64::new(0) }; WORDS],
+                }
+            }; SLOTS],
+        }
+    }
+
+    /// Adds to a key's count, which may stay 0. Returns false if there is no room for the key.
+    #[inline]
+    #[must_use]
+    pub fn add(&self, hash: u64, key: &[u64; WORDS], count: u64) -> bool {
+        let ready = hash | 1 << 63;
+        for probe in 0..PROBES {
+            let Some(slot) = self.slots.get((hash as usize).wrapping_add(probe) % SLOTS) else {
+                break;
+            };
+            let state = slot.state.load(Ordering::Acquire);
+            let mut words = slot.key.iter().zip(key);
+            if state == ready && words.all(|(has, word)| has.load(Ordering::Relaxed) == *word) {
+                if count != 0 {
+                    slot.count.fetch_add(count, Ordering::Relaxed);
+                }
+                return true;
+            }
+            let claim = |free| {
+                slot.state
+                    .compare_exchange(free, CLAIMED, Ordering::Acquire, Ordering::Relaxed)
+            };
+            if state == FREE && claim(FREE).is_ok() {
+                for (has, word) in slot.key.iter().zip(key) {
+                    has.store(*word, Ordering::Relaxed);
+                }
+                slot.count.store(count, Ordering::Relaxed);
+                slot.state.store(ready, Ordering::Release);
+                self.is_used.store(true, Ordering::Relaxed);
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Whether it holds no key.
+    pub fn is_empty(&self) -> bool {
+        !self.is_used.load(Ordering::Relaxed)
+    }
+
+    /// Removes each key, after `take` has accepted it with its count. Nothing may be added meanwhile.
+    ///
+    /// # Errors
+    /// The first error of `take`. That key and the later ones stay.
+    pub fn drain<E>(
+        &self,
+        mut take: impl FnMut(&[u64; WORDS], u64) -> Result<(), E>,
+    ) -> Result<(), E> {
+        if self.is_empty() {
+            return Ok(());
+        }
+        for slot in &self.slots {
+            if slot.state.load(Ordering::Acquire) != FREE {
+                let key = slot.key.each_ref().map(|word| word.load(Ordering::Relaxed));
+                take(&key, slot.count.load(Ordering::Relaxed))?;
+                slot.state.store(FREE, Ordering::Release);
+            }
+        }
+        self.is_used.store(false, Ordering::Relaxed);
+        Ok(())
+    }
+}
+
+impl<const SLOTS: usize, const WORDS: usize> Default for Counts<SLOTS, WORDS> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+/// When something was last seen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Age {
+    /// In this period.
+    Current,
+    /// In the period before.
+    Previous,
+    /// Earlier, or never.
+    Unseen,
+}
+
+const WAYS: usize = 4;
+const PERIOD: u64 = 0xFFFF;
+const FLAG: u64 = 1 << 16;
+const TAG: u64 = !(PERIOD | FLAG);
+
+/// The hashes that were seen in this period or the one before, each with a flag. A full bucket evicts an entry, which
+/// is then unseen.
+pub struct Seen<const BUCKETS: usize>([[AtomicU64; WAYS]; BUCKETS]);
+
+impl<const BUCKETS: usize> Seen<BUCKETS> {
+    /// An empty table.
+    pub const fn new() -> Self {
+        const { assert!(BUCKETS.is_power_of_two()) };
+        Self([const { [const { AtomicU64::new(0) }; WAYS] }; BUCKETS])
+    }
+
+    #[inline(always)]
+    fn bucket(&self, hash: u64) -> (&[AtomicU64], u64) {
+        let bucket = self.0.get(hash as usize % BUCKETS);
+        (bucket.map_or(&[], |ways| ways), hash & TAG | 1 << 63)
+    }
+
+    /// The age of a hash, and its flag unless it is unseen.
+    #[inline]
+    pub fn get(&self, hash: u64, period: u16) -> (Age, bool) {
+        let (bucket, tag) = self.bucket(hash);
+        let mut entries = bucket.iter().map(|way| way.load(Ordering::Relaxed));
+        let entry = entries.find(|entry| entry & TAG == tag);
+        match entry.map(|entry| (age(entry, period), entry & FLAG != 0)) {
+            Some((Age::Unseen, _)) | None => (Age::Unseen, false),
+            Some(found) => found,
+        }
+    }
+
+    /// Marks a hash as seen in this period.
+    #[inline]
+    pub fn set(&self, hash: u64, period: u16, flag: bool) {
+        let (bucket, tag) = self.bucket(hash);
+        let mut chosen = bucket.get((hash >> 17) as usize % WAYS);
+        for way in bucket {
+            let entry = way.load(Ordering::Relaxed);
+            if entry & TAG == tag {
+                chosen = Some(way);
+                break;
+            }
+            if entry == 0 || age(entry, period) == Age::Unseen {
+                chosen = Some(way);
+            }
+        }
+        if let Some(way) = chosen {
+            let flag = if flag { FLAG } else { 0 };
+            way.store(tag | flag | u64::from(period), Ordering::Relaxed);
+        }
+    }
+
+    /// Marks a hash as seen. Returns its age before, and its flag: an unseen hash gets `flag`, and another keeps its own.
+    #[inline]
+    pub fn touch(&self, hash: u64, period: u16, flag: bool) -> (Age, bool) {
+        let (age, kept) = self.get(hash, period);
+        let flag = if age == Age::Unseen { flag } else { kept };
+        if age != Age::Current {
+            self.set(hash, period, flag);
+        }
+        (age, flag)
+    }
+}
+
+impl<const BUCKETS: usize> Default for Seen<BUCKETS> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+#[inline(always)]
+fn age(entry: u64, period: u16) -> Age {
+    match period.wrapping_sub(entry as u16) {
+        // A processor that has read the period just before it changed finds newer entries.
+        0 | u16::MAX => Age::Current,
+        1 => Age::Previous,
+        _ => Age::Unseen,
+    }
+}

@@ -1,0 +1,86 @@
+//! The tables in which the module counts flows.
+
+use std::collections::HashMap;
+
+use dsi_engine::counting::{hash, Age, Counts, Seen};
+use dsi_engine::outside::Address;
+use dsi_engine::records::{FlowKey, Verdict};
+use dsi_engine::{Peer, ScId, SnId};
+
+const SEED: [u64; 2] = [0x243F_6A88_85A3_08D3, 0x9E37_79B9_7F4A_7C15];
+
+fn drained<const SLOTS: usize>(table: &Counts<SLOTS, 2>) -> HashMap<[u64; 2], u64> {
+    let mut sums = HashMap::new();
+    let take = |key: &[u64; 2], count| {
+        *sums.entry(*key).or_default() += count;
+        Ok::<_, ()>(())
+    };
+    table.drain(take).unwrap();
+    sums
+}
+
+#[test]
+fn concurrent_counts_are_recorded_or_refused_exactly() {
+    for keys in [100, 5000] {
+        let table = Counts::<1024, 2>::new();
+        let add_all = || {
+            let add = |key: &[u64; 2]| table.add(hash(SEED, key), key, 1);
+            (0..20_000).filter(|n| !add(&[7, n % keys])).count() as u64
+        };
+        let refused: u64 = std::thread::scope(|scope| {
+            let threads = [(); 4].map(|()| scope.spawn(add_all));
+            threads.map(|thread| thread.join().unwrap()).iter().sum()
+        });
+        let sums = drained(&table);
+        assert_eq!(sums.values().sum::<u64>() + refused, 80_000);
+        assert_eq!(refused == 0, keys == 100, "{refused} of {keys} keys");
+        assert!(sums.values().all(|sum| *sum <= 80_000 / keys));
+        assert!(table.is_empty() && drained(&table).is_empty());
+    }
+}
+
+#[test]
+fn keys_with_one_hash_stay_apart_and_a_failed_drain_loses_nothing() {
+    let table = Counts::<16, 2>::new();
+    for (key, count) in [([1, 1], 3), ([1, 2], 0), ([1, 1], 4)] {
+        assert!(table.add(5, &key, count));
+    }
+    assert_eq!(table.drain(|_, _| Err("no memory")), Err("no memory"));
+    assert_eq!(drained(&table), [([1, 1], 7), ([1, 2], 0)].into());
+}
+
+#[test]
+fn a_hash_is_seen_until_a_whole_period_has_passed_without_it() {
+    let seen = Seen::<4>::new();
+    let flow = hash(SEED, &[1]);
+    assert_eq!(seen.touch(flow, u16::MAX, true), (Age::Unseen, true));
+    assert_eq!(seen.touch(flow, u16::MAX, false), (Age::Current, true));
+    assert_eq!(seen.touch(flow, 0, false), (Age::Previous, true));
+    assert_eq!(seen.get(hash(SEED, &[2]), 0), (Age::Unseen, false));
+    assert_eq!(seen.touch(flow, 2, false), (Age::Unseen, false));
+}
+
+#[test]
+fn flow_keys_decode_to_themselves() {
+    use Verdict::{Allowed, Closed, Denied, Filtered, WouldDeny};
+    for verdict in [Allowed, Denied, WouldDeny, Closed, Filtered] {
+        let key = FlowKey {
+            source: Peer::OUTSIDE,
+            target: Peer {
+                scid: ScId(0xABCD_0123),
+                snid: SnId::from_u16(0xFFFE),
+            },
+            protocol: 17,
+            port: 0xF001,
+            client_port: 0xE002,
+            verdict,
+            reason: 19,
+            rule: 0x7654_3210,
+            policy_version: u64::MAX,
+            reply: verdict == Denied,
+            multicast: verdict == Allowed,
+            address: Address(1, 2),
+        };
+        assert_eq!(FlowKey::decode(key.encode()), Some(key));
+    }
+}

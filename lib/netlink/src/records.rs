@@ -1,0 +1,242 @@
+//! What the module has counted and which sockets it tracks, decoded from the words of [`dsi_engine::records`].
+
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+
+use dsi_engine::records::{FlowKey, kind, process};
+pub use dsi_engine::records::{Level, MAX_ZONE_LEVELS, Verdict};
+
+use crate::spec::Reason;
+
+/// What the module has recorded since it was last asked.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Records {
+    /// The same flow may occur more than once.
+    pub flows: Vec<FlowRecord>,
+    /// New flows that the module had no room for.
+    pub lost_flows: u64,
+    /// The policy version and number of each rule that has decided something.
+    pub rules: Vec<(u64, u32)>,
+    /// The local ports that processes have used.
+    pub ports: Vec<PortRecord>,
+    /// The processes that have used a socket or were denied something. Each is repeated once a minute while it does.
+    pub processes: Vec<ProcessRecord>,
+    /// Rules, ports, processes and older flows that the module had no room for.
+    pub lost_details: u64,
+}
+
+/// The flows of one kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct FlowRecord {
+    /// The sender's ScID; outside unless its label was verified.
+    pub sscid: u32,
+    /// The sender's node; 0 for outside.
+    pub ssnid: u32,
+    /// The ScID that owns the receiving socket; 0 if there is none.
+    pub tscid: u32,
+    /// The receiver's node; 0 for outside.
+    pub tsnid: u32,
+    /// IP protocol number.
+    pub protocol: u8,
+    /// The server's port.
+    pub port: u16,
+    /// The client's port; 0 below [`Level::Connections`].
+    pub client_port: u16,
+    /// What became of them.
+    pub verdict: Verdict,
+    /// Of a denial or a staged rule.
+    pub reason: Reason,
+    /// The deciding rule; 0 if none.
+    pub rule: u32,
+    /// The policy that decided.
+    pub policy_version: u64,
+    /// Whether the packets go from the server to the client.
+    pub reply: bool,
+    /// Whether they go to a multicast or broadcast address.
+    pub multicast: bool,
+    /// The address of the end that is outside, if there was room; at [`Level::Connections`], of any remote end.
+    pub address: Option<IpAddr>,
+    /// New flows; 0 if only older ones were still active.
+    pub count: u64,
+}
+
+/// A process has connected or sent from a local port, or has listened, accepted or received on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct PortRecord {
+    /// 6 or 17.
+    pub protocol: u8,
+    /// The port.
+    pub port: u16,
+    /// The process, in the initial pid namespace.
+    pub pid: u32,
+}
+
+/// What a process was at one time. It chooses its own texts, which are not escaped.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProcessRecord {
+    /// In the initial pid namespace.
+    pub pid: u32,
+    /// Its real user.
+    pub uid: u32,
+    /// Its zone.
+    pub scid: u32,
+    /// Its name.
+    pub comm: String,
+    /// The path of its executable; empty if that has more than 255 bytes.
+    pub program: String,
+    /// The path of its cgroup.
+    pub cgroup: String,
+}
+
+/// A TCP or UDP socket that the module tracks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SocketEntry {
+    /// IP protocol number.
+    pub protocol: u8,
+    /// The kernel's TCP state, also of a UDP socket: 1 is established, 7 closed or unconnected, and 10 listening.
+    pub state: u8,
+    /// Its address.
+    pub local: SocketAddr,
+    /// Its peer's address, if it is connected.
+    pub peer: Option<SocketAddr>,
+    /// Its inode, as in `/proc/PID/fd`; 0 if it has none.
+    pub inode: u64,
+    /// The zone that owns it.
+    pub scid: u32,
+    /// The peer's zone, or outside; 0 if it is not known.
+    pub peer_scid: u32,
+    /// The peer's node; 0 if there is none.
+    pub peer_snid: u32,
+}
+
+/// Calls `read` with the kind and the words of each record. It returns `None` if there are too few.
+fn each(bytes: &[u8], mut read: impl FnMut(u32, &[u64]) -> Option<()>) -> Result<(), String> {
+    let words = bytes.as_chunks().0.iter().copied().map(u64::from_ne_bytes);
+    let words: Vec<u64> = words.collect();
+    let mut rest = words.as_slice();
+    while let Some((header, after)) = rest.split_first() {
+        let kind = (header >> 32) as u32;
+        let split = after.split_at_checked(*header as u32 as usize);
+        rest = split
+            .and_then(|(record, after)| read(kind, record).map(|()| after))
+            .ok_or_else(|| format!("a record of kind {kind} is too short"))?;
+    }
+    Ok(())
+}
+
+fn address(high: u64, low: u64) -> IpAddr {
+    Ipv6Addr::from_bits(u128::from(high) << 64 | u128::from(low)).to_canonical()
+}
+
+fn text(words: &[u64]) -> String {
+    let bytes = words.iter().flat_map(|word| word.to_ne_bytes());
+    let bytes: Vec<u8> = bytes.take_while(|byte| *byte != 0).collect();
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+fn flow(key: FlowKey, count: u64) -> FlowRecord {
+    let remote = address(key.address.0, key.address.1);
+    FlowRecord {
+        sscid: key.source.scid.0,
+        ssnid: key.source.snid.get(),
+        tscid: key.target.scid.0,
+        tsnid: key.target.snid.get(),
+        protocol: key.protocol,
+        port: key.port,
+        client_port: key.client_port,
+        verdict: key.verdict,
+        reason: Reason::from_number(key.reason.into()),
+        rule: key.rule,
+        policy_version: key.policy_version,
+        reply: key.reply,
+        multicast: key.multicast,
+        address: (remote != Ipv6Addr::UNSPECIFIED).then_some(remote),
+        count,
+    }
+}
+
+pub(crate) fn read_records(bytes: &[u8]) -> Result<Records, String> {
+    let mut all = Records::default();
+    each(bytes, |kind, words| {
+        match kind {
+            kind::FLOW => {
+                let [key @ .., count] = *words.first_chunk::<7>()?;
+                match FlowKey::decode(key) {
+                    Some(key) => all.flows.push(flow(key, count)),
+                    None => all.lost_flows = all.lost_flows.saturating_add(count),
+                }
+            }
+            kind::RULE => {
+                let [version, rule] = *words.first_chunk()?;
+                all.rules.push((version, rule as u32));
+            }
+            kind::PORT => {
+                let word = *words.first()?;
+                all.ports.push(PortRecord {
+                    protocol: (word >> 16) as u8,
+                    port: word as u16,
+                    pid: (word >> 32) as u32,
+                });
+            }
+            kind::PROCESS => {
+                let words = words.first_chunk::<{ process::WORDS }>()?;
+                all.processes.push(ProcessRecord {
+                    pid: (words[0] >> 32) as u32,
+                    uid: words[0] as u32,
+                    scid: words[1] as u32,
+                    comm: text(&words[process::COMM]),
+                    program: text(&words[process::PROGRAM]),
+                    cgroup: text(&words[process::CGROUP]),
+                });
+            }
+            kind::LOST => {
+                let [flows, details] = *words.first_chunk()?;
+                all.lost_flows = all.lost_flows.saturating_add(flows);
+                all.lost_details = all.lost_details.saturating_add(details);
+            }
+            _ => {}
+        }
+        Some(())
+    })?;
+    Ok(all)
+}
+
+pub(crate) fn read_sockets(bytes: &[u8]) -> Result<Vec<SocketEntry>, String> {
+    let mut all = Vec::new();
+    each(bytes, |kind, words| {
+        if kind == kind::SOCKET {
+            let [zones, rest, inode, a, b, c, d] = *words.first_chunk()?;
+            let peer_port = rest as u16;
+            all.push(SocketEntry {
+                protocol: (rest >> 40) as u8,
+                state: (rest >> 32) as u8,
+                local: SocketAddr::new(address(a, b), (rest >> 16) as u16),
+                peer: (peer_port != 0).then(|| SocketAddr::new(address(c, d), peer_port)),
+                inode,
+                scid: (zones >> 32) as u32,
+                peer_scid: zones as u32,
+                peer_snid: (rest >> 48) as u32,
+            });
+        }
+        Some(())
+    })?;
+    Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use dsi_engine::records::header;
+
+    use super::*;
+
+    fn bytes(words: &[u64]) -> Vec<u8> {
+        words.iter().flat_map(|word| word.to_ne_bytes()).collect()
+    }
+
+    #[test]
+    fn what_a_newer_module_adds_is_skipped_and_a_short_record_is_an_error() {
+        let newer = [header(99, 1), 5, header(kind::RULE, 4), 7, 3, 0, 42];
+        assert_eq!(read_records(&bytes(&newer)).unwrap().rules, [(7, 3)]);
+        assert!(read_records(&bytes(&newer[..6])).is_err());
+        assert!(read_records(&bytes(&[header(kind::RULE, 1), 7])).is_err());
+    }
+}
