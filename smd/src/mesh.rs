@@ -6,6 +6,7 @@
 mod endpoint;
 mod error;
 mod keys;
+mod labelling;
 mod measurement;
 mod message;
 mod metrics;

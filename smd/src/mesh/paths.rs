@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use dsi_api::v1::{self, PathState};
 use ipnet::IpNet;
 
+use super::labelling::Labelling;
 use super::measurement::Measurement;
 use super::message::{Datagram, Message, Reason, Seen, Via};
 use super::path::{Mode, Path, Setup, Verdict};
@@ -105,6 +106,8 @@ pub(super) struct Paths {
     logged: usize,
     checks: Vec<u64>,
     measuring: Vec<Measuring>,
+    /// The caller keeps it up to date.
+    pub(super) labelling: Labelling,
     /// Set when a [`Setup`] or a state changes. The caller clears them.
     pub(super) setup_changed: bool,
     pub(super) state_changed: bool,
@@ -131,6 +134,7 @@ impl Paths {
             logged: 0,
             checks: Vec::new(),
             measuring: Vec::new(),
+            labelling: Labelling::default(),
             setup_changed: true,
             state_changed: true,
         };
@@ -253,7 +257,15 @@ impl Paths {
         }
         self.step_measurements(now, &mut probes);
         self.next_burst = now + BURST;
+        probes.retain(|probe| self.may_send(probe));
         probes
+    }
+
+    /// Unlabelled probes are withheld together with labelled ones, or the labelled ones would count as dropped.
+    fn may_send(&self, datagram: &Datagram) -> bool {
+        datagram.via == Via::Tunnel
+            || !self.settings.mode.probes_labels()
+            || self.labelling.reaches(&self.peers, datagram.message.to)
     }
 
     fn schedule(&mut self, snid: u16, at: Instant) {
@@ -386,7 +398,7 @@ impl Paths {
         }
         self.publish(snid);
         let label = via == Via::Labelled;
-        message.seen.is_none().then_some(Datagram {
+        let answer = Datagram {
             via: if label && !mode.probes_labels() {
                 Via::Plain
             } else {
@@ -403,7 +415,8 @@ impl Paths {
                 ..message
             },
             ..datagram
-        })
+        };
+        (message.seen.is_none() && self.may_send(&answer)).then_some(answer)
     }
 
     fn answered(&mut self, answer: Datagram, seen: Seen, now: Instant) {

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet, spawn_blocking};
 
 use super::error::MeshError;
+use super::labelling::ModuleLoad;
 use super::message::{Datagram, Via};
 use super::path::Mode;
 use super::paths::Paths;
@@ -61,9 +62,15 @@ impl Mesh {
     async fn serve(&mut self) -> Result<(), MeshError> {
         let module = self.link.state.borrow().module;
         let (snid, directory) = (self.snid, self.directory.clone());
+        let load = ModuleLoad::current();
         let (tunnel, routed) =
             joined(spawn_blocking(move || Tunnel::open(snid, &directory)).await).await?;
         self.link.server.set_error("");
+        if Some(tunnel.instance) != module {
+            // The module was reloaded, and the manager has not configured it yet.
+            let _ = self.link.state.wait_for(|it| it.module != module).await;
+            return Ok(());
+        }
         let (labels_probes, now) = (tunnel.labels_probes, Instant::now());
         let Some(inputs) = self.inputs(module, labels_probes) else {
             return Ok(());
@@ -73,6 +80,7 @@ impl Mesh {
             paths: Paths::new(snid, inputs, &routed, nonce, now),
             mesh: self,
             module,
+            load,
             labels_probes,
             outside: Sockets::default(),
             inside: Sockets::default(),
@@ -129,6 +137,7 @@ impl Mesh {
 struct Session<'a> {
     mesh: &'a mut Mesh,
     module: Option<u64>,
+    load: ModuleLoad,
     labels_probes: bool,
     paths: Paths,
     outside: Sockets,
@@ -151,8 +160,10 @@ struct Session<'a> {
 impl Session<'_> {
     async fn run(&mut self) {
         self.bind();
+        self.follow_labelling();
         loop {
             let now = Instant::now();
+            self.check_module();
             for probe in self.paths.tick(now) {
                 self.send(&probe);
             }
@@ -192,8 +203,22 @@ impl Session<'_> {
         };
         let now = Instant::now();
         self.paths.update(inputs, now);
+        self.follow_labelling();
         self.request_pass(now);
         true
+    }
+
+    fn follow_labelling(&mut self) {
+        let state = self.mesh.link.state.borrow();
+        if let Some(peers) = &state.peers {
+            self.paths.labelling.follow(peers, state.loaded_version);
+        }
+    }
+
+    fn check_module(&mut self) {
+        if !self.load.is_live() {
+            self.paths.labelling.clear();
+        }
     }
 
     fn send(&self, datagram: &Datagram) {
@@ -204,6 +229,7 @@ impl Session<'_> {
     }
 
     fn receive(&mut self, datagram: Option<Datagram>) {
+        self.check_module();
         if let Some(answer) = datagram.and_then(|it| self.paths.receive(it, Instant::now())) {
             self.send(&answer);
         }

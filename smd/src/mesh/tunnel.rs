@@ -110,6 +110,8 @@ pub(super) struct Tunnel {
     removed: bool,
     /// Whether the module labels probes and accepts verified paths.
     pub(super) labels_probes: bool,
+    /// Identifies the load of the module that it was opened with.
+    pub(super) instance: u64,
 }
 
 impl Tunnel {
@@ -119,12 +121,14 @@ impl Tunnel {
         let labels_probes = !module
             .paths_set(&[own], true)
             .is_err_and(|it| is_unsupported(&it));
+        let instance = module.status()?.instance;
         let mut routing = Channel::open(NETLINK_ROUTE).map_err(MeshError::Routing)?;
         let mut routes = routing::routes(&mut routing, TABLE).map_err(MeshError::Routing)?;
         routes.retain(|_, route| *route != Route::Throw);
         let tunnel = Self {
             own,
             module,
+            instance,
             routing,
             keys: Keys::load(directory),
             endpoints: HashMap::new(),

@@ -3,7 +3,7 @@
 use dsi_api::v1::PathState::{Direct, Failed, Pending, Tunnelled};
 
 use super::*;
-use crate::peers::NodeMap;
+use crate::peers::{Keys, NodeMap};
 
 const NAT: &str = "192.0.2.1:40000";
 
@@ -25,13 +25,18 @@ fn inputs(own: u16, nodes: u16, mode: Mode) -> (Arc<Peers>, Settings) {
         tunnel_port: 7434,
         probe_port: 7436,
     };
-    (
-        Arc::new(Peers {
-            map,
-            keys: Vec::new(),
-        }),
-        settings,
-    )
+    let pair_key = |snid: u16| v1::PairKey {
+        snid: snid.into(),
+        key: vec![1; 16],
+    };
+    let keys = Keys::read(&v1::Keys {
+        epoch: 1,
+        receive_secret: vec![1; 16],
+        send: (1..=nodes).map(pair_key).collect(),
+        active: true,
+    });
+    let keys = vec![keys.unwrap()];
+    (Arc::new(Peers { map, keys }), settings)
 }
 
 fn address(snid: u16, v4: bool) -> IpAddr {
@@ -43,13 +48,15 @@ fn address(snid: u16, v4: bool) -> IpAddr {
 
 fn start(own: u16, nodes: u16, mode: Mode, routed: &[IpAddr], now: Instant) -> Paths {
     let routed = routed.iter().copied().map(IpNet::from).collect();
-    Paths::new(
-        own,
-        inputs(own, nodes, mode),
-        &routed,
-        || fastrand::u64(..),
-        now,
-    )
+    let inputs = inputs(own, nodes, mode);
+    let mut paths = Paths::new(own, inputs, &routed, || fastrand::u64(..), now);
+    load(&mut paths);
+    paths
+}
+
+/// The node's module gets the newest node map and keys.
+fn load(node: &mut Paths) {
+    node.labelling.follow(&node.peers, node.peers.map.version);
 }
 
 /// What the network does to a datagram from a node. Its `peer` is already the source.
@@ -216,6 +223,66 @@ fn stopped_manager_changes_nothing_until_wireguard_has_no_session() {
         .iter_mut()
         .for_each(|it| it.no_session(3 - it.own));
     pair.is(Failed, false, Some(false));
+}
+
+#[test]
+fn module_that_cannot_label_does_not_look_like_a_network_that_removes_labels() {
+    // What node 2's kernel does to labelled probes and answers.
+    let unlabelled: Network = |from, it| match (from, it.via) {
+        (2, Via::Labelled) => Some(Datagram {
+            via: Via::Plain,
+            ..it
+        }),
+        _ => Some(it),
+    };
+    let unloaded: fn(&mut Paths) = |node| node.labelling.clear();
+    let without_keys: fn(&mut Paths) = |node| {
+        let (map, keys) = (node.peers.map.clone(), Vec::new());
+        let version = map.version;
+        node.labelling
+            .follow(&Arc::new(Peers { map, keys }), version);
+    };
+    let map_not_loaded: fn(&mut Paths) = |node| {
+        node.labelling.clear();
+        node.labelling.follow(&inputs(2, 2, Mode::Auto).0, 99);
+    };
+    for fault in [unloaded, without_keys, map_not_loaded] {
+        let mut pair = Pair::new(Mode::Auto);
+        fault(&mut pair.run(5, CLEAN).nodes[1]);
+        pair.run(120, unlabelled).is(Failed, false, Some(true));
+        load(&mut pair.nodes[1]);
+        pair.run(12, CLEAN).is(Direct, false, Some(true));
+        assert!(pair.sent.iter().all(|it| it.via != Via::Tunnel));
+    }
+}
+
+#[test]
+fn manager_that_stalls_anywhere_in_a_round_moves_nothing() {
+    for in_time in 0..4 {
+        let mut pair = Pair::new(Mode::Auto);
+        pair.run(5, CLEAN);
+        let mut late = Vec::new();
+        for _ in 0..120 {
+            pair.now += ROUND;
+            let [prober, stalled] = &mut pair.nodes;
+            let arrive = |it: Datagram| Datagram {
+                peer: SocketAddr::new(address(it.message.from, it.peer.is_ipv4()), 7436),
+                ..it
+            };
+            let probes = prober.tick(pair.now).into_iter();
+            let mut answers: Vec<_> = probes
+                .filter_map(|it| stalled.receive(arrive(it), pair.now))
+                .collect();
+            let rest = answers.split_off(in_time.min(answers.len()));
+            for answer in std::mem::replace(&mut late, rest)
+                .into_iter()
+                .chain(answers)
+            {
+                prober.receive(arrive(answer), pair.now);
+            }
+            assert_eq!(pair.setups().map(|it| it.peer), [false; 2]);
+        }
+    }
 }
 
 #[test]

@@ -1,0 +1,54 @@
+//! Tracks the peers for which this node's module can label a probe.
+//!
+//! A module that is unloaded, not yet configured, or without a peer's key sends a labelled probe without its label. Both
+//! ends would conclude that the network removes labels. The manager therefore stays silent until it can label again.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt as _;
+use std::sync::Arc;
+
+use crate::peers::Peers;
+
+/// The node map and the keys that the module is known to have.
+#[derive(Default)]
+pub(super) struct Labelling(Option<Arc<Peers>>);
+
+impl Labelling {
+    /// Records the newest peers, if the module has their version of the node map.
+    pub(super) fn follow(&mut self, peers: &Arc<Peers>, loaded_version: u64) {
+        if peers.map.version == loaded_version {
+            self.0 = Some(peers.clone());
+        }
+    }
+
+    /// Records that the module is gone.
+    pub(super) fn clear(&mut self) {
+        self.0 = None;
+    }
+
+    /// Whether the module has a key for the node, and the addresses that it has in `newest`.
+    pub(super) fn reaches(&self, newest: &Peers, snid: u16) -> bool {
+        let snid = u32::from(snid);
+        self.0.as_ref().is_some_and(|loaded| {
+            loaded.map.nodes.get(&snid) == newest.map.nodes.get(&snid)
+                && loaded.keys.iter().any(|keys| keys.send.contains_key(&snid))
+        })
+    }
+}
+
+/// One load of the module. The manager's status poll notices an unload only after several rounds of probes.
+pub(super) struct ModuleLoad(Option<File>);
+
+impl ModuleLoad {
+    pub(super) fn current() -> Self {
+        Self(File::open("/sys/module/dsm/initstate").ok())
+    }
+
+    /// The file reads `going` during an unload. Afterwards reads fail, even if the module is loaded again. Without sysfs
+    /// the load counts as live.
+    pub(super) fn is_live(&self) -> bool {
+        let mut state = [0; 4];
+        (self.0.as_ref())
+            .is_none_or(|file| file.read_exact_at(&mut state, 0).is_ok() && state == *b"live")
+    }
+}
