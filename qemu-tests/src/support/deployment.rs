@@ -47,10 +47,37 @@ impl Control {
         members: &[(&str, u32)],
         families: Families,
     ) -> Result<Self, Failure> {
+        Self::start_with(cluster, server, members, families, &[])
+    }
+
+    /// The same with the transport `direct`, for suites that count frames on the wire: no path can move into the tunnel.
+    pub fn start_direct(
+        cluster: &Cluster,
+        server: &str,
+        members: &[(&str, u32)],
+        families: Families,
+    ) -> Result<Self, Failure> {
+        let help = ["dsictl", "cluster", "init", "--help"];
+        let help = cluster.node(server)?.run(&help)?.ok()?.stdout;
+        // An earlier release has no other transport.
+        let options: &[&str] = match help.contains("--transport") {
+            true => &["--transport", "direct"],
+            false => &[],
+        };
+        Self::start_with(cluster, server, members, families, options)
+    }
+
+    fn start_with(
+        cluster: &Cluster,
+        server: &str,
+        members: &[(&str, u32)],
+        families: Families,
+        init_options: &[&str],
+    ) -> Result<Self, Failure> {
         let on = cluster.node(server)?;
         let address = format!("{}:{PORT}", on.ip);
-        on.run(&["dsictl", "cluster", "init", "telecom", "--server", &address])?
-            .ok()?;
+        let init = ["dsictl", "cluster", "init", "telecom", "--server", &address];
+        on.run(&[&init[..], init_options].concat())?.ok()?;
         without_fail_safe(on)?;
         let ssd = start_ssd(on)?;
         on.poll(&["dsictl", "status"], "telecom")?;

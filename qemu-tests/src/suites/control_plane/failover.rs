@@ -161,7 +161,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
         load_module(node, false, &[])?;
     }
     let members = [("munster", 1), ("colby", 2), ("limerick", 3)];
-    let control = Control::start(cluster, "munster", &members, Families::Both)?;
+    let control = Control::start_direct(cluster, "munster", &members, Families::Both)?;
     let mut servers = BTreeMap::from([("munster".to_owned(), control.ssd)]);
     let munster = cluster.node("munster")?;
     for name in ["colby", "limerick"] {

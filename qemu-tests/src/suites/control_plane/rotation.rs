@@ -89,7 +89,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
         insmod(node, &[])?;
     }
     let members = [("colby", 1), ("munster", 2), ("limerick", 3)];
-    let control = Control::start(cluster, "colby", &members, Families::Both)?;
+    let control = Control::start_direct(cluster, "colby", &members, Families::Both)?;
     let own = network("2", "", "2", "send receive connect");
     let policy = document("enforcing", &[&own, ZONE_10]);
     cluster.node("colby")?.write("/root/rotation.xml", policy)?;

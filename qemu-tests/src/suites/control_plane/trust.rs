@@ -53,7 +53,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     for node in cluster.nodes() {
         insmod(node, &[])?;
     }
-    let control = Control::start(cluster, "colby", &[("colby", 1)], Families::Both)?;
+    let control = Control::start_direct(cluster, "colby", &[("colby", 1)], Families::Both)?;
     cluster.kept = Some(Box::new(control));
     Ok(())
 }

@@ -97,7 +97,9 @@ fn setup(cluster: &mut Cluster) -> TestResult {
         .says("/completions/dsictl.bash")?;
     let address = format!("{}:{PORT}", munster.ip);
     let init = ["dsictl", "cluster", "init", "telecom", "--server", &address];
-    munster.run(&init)?.ok()?;
+    // `Traffic` counts frames on the wire.
+    let direct = ["--transport", "direct"];
+    munster.run(&[&init[..], &direct].concat())?.ok()?;
     without_fail_safe(munster)?;
     munster.run(&["ssd", "seal"])?.ok()?.says("no TPM")?;
     munster.run(&["systemctl", "start", "ssd"])?.ok()?;
