@@ -1,9 +1,23 @@
-//! The path of a denial from the kernel to a server: received, converted and queued.
+//! The path of denials and flows from the kernel to a server.
+//!
+//! `listener` receives the module's events. `collector` runs `recorder`, which takes the module's records and has `owners`
+//! name the events' processes. `queue` and `backlog` hold the results until a server has them.
 
+mod backlog;
+mod collector;
+pub(crate) mod context;
 mod event;
 mod listener;
+mod open_ports;
+mod owners;
 mod queue;
+mod recent;
+mod recorder;
+mod users;
 
+pub(crate) use self::collector::Collector;
 pub use self::event::message;
 pub use self::listener::Listener;
+pub use self::owners::Ends;
 pub use self::queue::{ALARMS, QUEUE, Queue};
+pub use self::recorder::Collected;

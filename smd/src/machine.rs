@@ -34,7 +34,7 @@ use dsi_netlink::{Mode, Status};
 
 pub use self::events::{Action, Event, Stored};
 use self::lease::Lease;
-use crate::audit::Queue;
+use crate::audit::{Ends, Queue};
 use crate::peers::{Peers, StoredPeers, Taken};
 use crate::scan::ScanTarget;
 use crate::store::directory::Identity;
@@ -167,7 +167,8 @@ impl Machine {
                 self.operating = false;
                 self.operated(outcome, now, &mut actions);
             }
-            Event::Notice(notice) => self.noticed(notice),
+            Event::Notice(notice) => self.noticed(notice, Ends::default()),
+            Event::Collected(collected) => self.collected(collected),
             Event::NoticesLost(count) => self.queue.lose(count),
             Event::Connected => self.connected(),
             Event::Disconnected(why) => self.disconnected(&why, now),

@@ -1,4 +1,4 @@
-//! The bounded queue of audit events that wait for a server.
+//! The bounded queue of audit events and flows that wait for a server.
 //!
 //! On overflow the oldest event is dropped and counted, so an auditor can see that the record is incomplete. Alarms are sent first
 //! and have their own limit: neither kind displaces the other. A sent batch is kept until a server acknowledges that it is stored,
@@ -6,8 +6,16 @@
 
 use std::collections::VecDeque;
 
-use dsi_api::v1::{AuditBatch, AuditEvent};
+use dsi_api::v1::{AuditBatch, AuditEvent, FlowReport};
 use dsi_api::{AUDIT_BATCH, AUDIT_WINDOW};
+
+use super::backlog::{Backlog, size_in_list};
+
+/// The most bytes of a batch's lists. Every server accepts messages of 256 KiB.
+const BATCH_BYTES: usize = 250 << 10;
+
+/// The part of them that events may take, so that they cannot hold up the flows.
+const EVENT_BYTES: usize = 160 << 10;
 
 /// Events kept while no server listens.
 pub const QUEUE: usize = 16_384;
@@ -22,6 +30,7 @@ pub struct Queue {
     alarms: VecDeque<AuditEvent>,
     events: VecDeque<AuditEvent>,
     dropped: u64,
+    flows: Backlog,
     /// Not answered yet, oldest first.
     unanswered: VecDeque<AuditBatch>,
     /// How many of `unanswered` were sent on this connection.
@@ -37,6 +46,7 @@ impl Queue {
             alarms: VecDeque::new(),
             events: VecDeque::new(),
             dropped: 0,
+            flows: Backlog::default(),
             unanswered: VecDeque::new(),
             sent: 0,
             sequence: 0,
@@ -54,6 +64,15 @@ impl Queue {
             self.dropped += 1;
         }
         kind.push_back(event);
+    }
+
+    /// Merges a report into those that were not sent yet.
+    pub fn record(&mut self, report: FlowReport) {
+        self.flows.add(report);
+    }
+
+    fn has_new(&self) -> bool {
+        self.new_events() > 0 || self.dropped > 0 || !self.flows.is_empty()
     }
 
     /// Events that were never sent.
@@ -74,13 +93,13 @@ impl Queue {
 
     /// Whether every event is known to be at a server.
     pub fn is_empty(&self) -> bool {
-        self.new_events() == 0 && self.dropped == 0 && self.unanswered.is_empty()
+        !self.has_new() && self.unanswered.is_empty()
     }
 
     /// Whether there is something to send now.
     pub fn has_next(&self) -> bool {
-        let new = self.new_events() > 0 || self.dropped > 0;
-        self.sent < self.unanswered.len() || (new && self.unanswered.len() < AUDIT_WINDOW)
+        self.sent < self.unanswered.len()
+            || (self.has_new() && self.unanswered.len() < AUDIT_WINDOW)
     }
 
     /// The next message; none if there is nothing to tell, or if the server owes too many answers.
@@ -89,13 +108,18 @@ impl Queue {
             return None;
         }
         if self.sent == self.unanswered.len() {
-            let alarms = self.alarms.len().min(AUDIT_BATCH);
-            let others = self.events.len().min(AUDIT_BATCH - alarms);
-            let alarms = self.alarms.drain(..alarms);
+            let (mut events, mut bytes) = (Vec::new(), 0);
+            while events.len() < AUDIT_BATCH
+                && bytes < EVENT_BYTES
+                && let Some(event) = self.alarms.pop_front().or_else(|| self.events.pop_front())
+            {
+                bytes += size_in_list(&event);
+                events.push(event);
+            }
             self.sequence += 1;
             self.unanswered.push_back(AuditBatch {
-                flows: None,
-                events: alarms.chain(self.events.drain(..others)).collect(),
+                flows: self.flows.next_report(BATCH_BYTES.saturating_sub(bytes)),
+                events,
                 dropped: std::mem::take(&mut self.dropped),
                 stream: self.stream,
                 sequence: self.sequence,
@@ -119,7 +143,7 @@ impl Queue {
     }
 
     /// What no server is known to have, for the next life of this manager, which gives it numbers of its own.
-    pub fn left(self) -> AuditBatch {
+    pub fn left(mut self) -> AuditBatch {
         let mut left = AuditBatch {
             dropped: self.dropped,
             ..AuditBatch::default()
@@ -127,7 +151,9 @@ impl Queue {
         for batch in self.unanswered {
             left.dropped = left.dropped.saturating_add(batch.dropped);
             left.events.extend(batch.events);
+            self.flows.add(batch.flows.unwrap_or_default());
         }
+        left.flows = self.flows.into_report();
         left.events.extend(self.alarms);
         left.events.extend(self.events);
         left
@@ -136,6 +162,7 @@ impl Queue {
     /// Takes what a former life has left.
     pub fn take_over(&mut self, left: AuditBatch) {
         self.lose(left.dropped);
+        self.record(left.flows.unwrap_or_default());
         left.events.into_iter().for_each(|event| self.push(event));
     }
 
@@ -203,6 +230,57 @@ mod tests {
         assert_eq!(batch.len(), AUDIT_BATCH);
         assert_eq!((&*batch[0].id, &*batch[1].id), ("alarm 7", "0"));
         assert_eq!(told(&mut few).len(), 1);
+    }
+
+    #[test]
+    fn large_events_and_many_flows_arrive_in_messages_that_fit_also_after_a_restart() {
+        use dsi_api::v1::{Flow, PortOwner, ProcessContext};
+        use prost::Message as _;
+
+        let process = Some(ProcessContext {
+            program: "p".repeat(256),
+            unit: "u".repeat(256),
+            ..ProcessContext::default()
+        });
+        let event = AuditEvent {
+            source_process: process.clone(),
+            target_process: process.clone(),
+            ..AuditEvent::default()
+        };
+        let flow = |port| Flow {
+            port,
+            count: 2,
+            first_unix_ms: i64::MAX,
+            last_unix_ms: i64::MAX,
+            address: "2001:db8:aaaa:bbbb:cccc:dddd:eeee:ffff".to_owned(),
+            ..Flow::default()
+        };
+        let owner = PortOwner {
+            process,
+            tcp_ports: vec![60_000; 256],
+            ..PortOwner::default()
+        };
+        let mut first = Queue::new(9);
+        (0..600).for_each(|_| first.push(event.clone()));
+        first.record(FlowReport {
+            flows: (0..10_000).map(flow).collect(),
+            owners: vec![owner; 500],
+            lost: 7,
+            ..FlowReport::default()
+        });
+        assert!(!first.next_batch().unwrap().flows.unwrap().flows.is_empty());
+        let mut queue = Queue::new(10);
+        queue.take_over(first.left());
+        let (mut events, mut flows, mut owners) = (0, 0, 0);
+        while let Some(batch) = queue.next_batch() {
+            assert!(batch.encoded_len() < 255 << 10);
+            queue.taken(batch.sequence);
+            let report = batch.flows.unwrap_or_default();
+            events += batch.events.len();
+            flows += report.lost + report.flows.iter().map(|it| it.count).sum::<u64>();
+            owners += report.owners.len();
+        }
+        assert_eq!((events, flows, owners), (600, 20_007, 500));
     }
 
     #[test]

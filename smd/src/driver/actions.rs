@@ -87,13 +87,13 @@ impl<F: FnOnce()> Driver<F> {
             // It looks up several times a second, and cannot fail.
             let _ = tokio::task::spawn_blocking(|| thread.join()).await;
         }
-        while let Ok(notice) = self.notices.try_recv() {
-            self.take(Event::Notice(notice));
+        for collected in self.collector.finish().await {
+            self.take(Event::Collected(collected));
         }
         self.take(Event::NoticesLost(self.listener.take_lost()));
         let left = self.machine.into_audit();
         let count = left.events.len();
-        if count == 0 && left.dropped == 0 {
+        if count == 0 && left.dropped == 0 && left.flows.is_none() {
             return;
         }
         match self.directory.save_audit(&left) {

@@ -14,11 +14,12 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::audit::Listener;
+use crate::audit::{Collector, Listener};
 use crate::cluster::connection::{Connection, ConnectionEvent};
 use crate::cluster::gossip::{Gossip, GossipState};
 use crate::cluster::relay::RelayState;
 use crate::config::{AddressSettings, Config};
+use crate::inspection::Inspector;
 use crate::interfaces::AddressChange;
 use crate::kernel::thread::KernelThread;
 use crate::machine::{Event, Machine};
@@ -55,9 +56,10 @@ pub(super) struct Driver<F> {
     /// Resolves the names of the other servers.
     pub(super) prefetching: JoinSet<()>,
     pub(super) listener: Listener,
-    pub(super) notices: mpsc::Receiver<dsi_netlink::Notice>,
+    pub(super) collector: Collector,
     pub(super) link: Option<Connection>,
     pub(super) links: ServiceLinks,
+    pub(super) inspector: Inspector,
     pub(super) address_settings: watch::Sender<AddressSettings>,
     pub(super) address_changes: mpsc::Receiver<AddressChange>,
     pub(super) _watching: ServiceHandle,
@@ -127,10 +129,7 @@ impl<F: FnOnce()> Driver<F> {
                 // The thread ends only with this driver.
                 None => std::future::pending().await,
             },
-            notice = self.notices.recv() => match notice {
-                Some(notice) => Some(Event::Notice(notice)),
-                None => std::future::pending().await,
-            },
+            collected = self.collector.next() => Some(Event::Collected(collected)),
             heard = optional(heard.map(mpsc::Receiver::recv)) => Some(match heard {
                 Some(ConnectionEvent::Servers(servers)) => {
                     if let Err(error) = self.directory.save_servers(&servers) {
@@ -147,6 +146,15 @@ impl<F: FnOnce()> Driver<F> {
                 Some(ConnectionEvent::Message(ToManager { body: Some(Body::PathCheck(check)) })) => {
                     // Without a receiver, no service measures paths.
                     let _ = self.links.path_checks.send(check);
+                    return None;
+                }
+                Some(ConnectionEvent::Message(ToManager { body: Some(Body::AuditLevels(levels)) })) => {
+                    self.inspector.levels.set(levels);
+                    return None;
+                }
+                Some(ConnectionEvent::Message(ToManager { body: Some(Body::Inspection(request)) })) => {
+                    let link = self.link.as_mut()?;
+                    link.requests.take(request, &self.inspector, &link.outgoing);
                     return None;
                 }
                 Some(ConnectionEvent::Connected) => Event::Connected,

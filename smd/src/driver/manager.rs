@@ -11,10 +11,11 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::event_loop::Driver;
-use crate::audit::Listener;
+use crate::audit::{Collector, Listener};
 use crate::cluster::gossip::Gossip;
 use crate::config::Config;
 use crate::identity::renewal::Renewal;
+use crate::inspection::Inspector;
 use crate::interfaces::Watcher;
 use crate::kernel::KernelAccess;
 use crate::kernel::operations::Executor;
@@ -130,6 +131,7 @@ impl Manager {
         // Stopped at any moment it has done its work, or begins anew in the next life.
         let renewing = Service::announce("authentication", &driver.metrics)
             .keep(move || renewal.clone().keep());
+        let _levels = driver.start_audit_levels();
         let _perimeter = driver.start_perimeter();
         let _mesh = self
             .mesh
@@ -148,6 +150,7 @@ impl Manager {
         let announce = |name| Service::announce(name, &metrics);
         let (listener, notices) = Listener::start(self.access.clone(), announce("audit"))?;
         let snid = identity.node.snid;
+        let recording = self.access.is_local().then(|| (snid, announce("flows")));
         let access = self.access.clone();
         let open = Box::new(move || access.processes());
         let scanner = Scanner::start(open, snid, timing.poll, announce("process-scan"))?;
@@ -218,9 +221,10 @@ impl Manager {
             marker: self.marker.clone(),
             prefetching: JoinSet::new(),
             listener,
-            notices,
+            collector: Collector::new(notices, recording),
             link: None,
             links,
+            inspector: Inspector::new(self.access.clone()),
             address_settings,
             address_changes,
             _watching: watching,

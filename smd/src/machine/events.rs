@@ -6,6 +6,7 @@ use dsi_api::v1::{self, ToManager};
 use dsi_bundle::policy::VerifiedPolicy;
 use dsi_netlink::Notice;
 
+use crate::audit::Collected;
 use crate::kernel::operations::{Operation, Outcome};
 use crate::peers::StoredPeers;
 use crate::scan::Scanned;
@@ -37,6 +38,8 @@ pub enum Event {
     Kernel(Outcome),
     /// The kernel told something.
     Notice(Notice),
+    /// The kernel's notices with their processes, and its flow records.
+    Collected(Collected),
     /// The kernel's events were lost on the way here.
     NoticesLost(u64),
     /// A server answers.

@@ -4,7 +4,7 @@ use dsi_api::v1;
 use dsi_netlink::Notice;
 
 use super::{Faults, Machine};
-use crate::audit;
+use crate::audit::{self, Collected, Ends};
 use crate::peers::Taken;
 use crate::scan::Scanned;
 
@@ -54,16 +54,23 @@ impl Machine {
         alarms.into_iter().for_each(|alarm| self.queue.push(alarm));
     }
 
-    pub(super) fn noticed(&mut self, notice: Notice) {
+    pub(super) fn collected(&mut self, Collected { notices, report }: Collected) {
+        self.queue.record(report);
+        for (notice, ends) in notices {
+            self.noticed(notice, ends);
+        }
+    }
+
+    pub(super) fn noticed(&mut self, notice: Notice, ends: Ends) {
+        let message = |event: &dsi_netlink::Event, path| v1::AuditEvent {
+            path,
+            source_process: ends.source,
+            target_process: ends.target,
+            ..audit::message(event, self.identity.node.snid, &self.boot)
+        };
         match notice {
-            Notice::Denial(event) => {
-                self.queue
-                    .push(audit::message(&event, self.identity.node.snid, &self.boot))
-            }
-            Notice::UnixDenial(event, path) => self.queue.push(v1::AuditEvent {
-                path,
-                ..audit::message(&event, self.identity.node.snid, &self.boot)
-            }),
+            Notice::Denial(event) => self.queue.push(message(&event, String::new())),
+            Notice::UnixDenial(event, path) => self.queue.push(message(&event, path)),
             Notice::PolicyChanged { .. } => self.poll_wanted = true,
             Notice::Lost => self.queue.lose(1),
             // A kind of notice that a newer module sends.

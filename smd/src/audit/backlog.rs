@@ -1,0 +1,208 @@
+//! The flows, rule uses and port owners that wait for a server. Equal flows are merged, and what does not fit is counted.
+
+use std::collections::{HashMap, VecDeque};
+use std::mem::take;
+
+use dsi_api::v1::{Flow, FlowReport, FlowVerdict, PortOwner, RuleUse};
+use prost::Message;
+
+/// Kinds of flows that wait. The last quarter is reserved for allowed ones, so that a scan cannot displace them.
+const FLOWS: usize = 32_768;
+const RULES: usize = 16_384;
+const OWNERS: usize = 4096;
+/// The most entries of each list in a report.
+const PER_REPORT: usize = 4096;
+
+/// The bytes that a message adds to its container at most, with its tag and length.
+pub(super) fn size_in_list(message: &impl Message) -> usize {
+    message.encoded_len() + 4
+}
+
+/// The flows of one kind.
+#[derive(Clone, Copy, Debug)]
+struct Sum {
+    first_unix_ms: i64,
+    last_unix_ms: i64,
+    count: u64,
+}
+
+/// The most bytes that a [`Sum`] adds to an encoded flow.
+const SUM_SIZE: usize = 33;
+
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    /// The keys have no times and no count.
+    flows: HashMap<Flow, Sum>,
+    rules: HashMap<(u64, u32), i64>,
+    owners: VecDeque<PortOwner>,
+    lost: u64,
+    lost_details: u64,
+}
+
+impl Backlog {
+    pub(super) fn add(&mut self, report: FlowReport) {
+        self.lost = self.lost.saturating_add(report.lost);
+        self.lose_details(report.lost_details);
+        report.flows.into_iter().for_each(|it| self.add_flow(it));
+        for used in report.rules {
+            let key = (used.policy_version, used.rule);
+            if self.rules.len() < RULES || self.rules.contains_key(&key) {
+                let last = self.rules.entry(key).or_default();
+                *last = used.last_unix_ms.max(*last);
+            } else {
+                self.lose_details(1);
+            }
+        }
+        self.owners.extend(report.owners);
+        let excess = self.owners.len().saturating_sub(OWNERS);
+        self.owners.drain(..excess);
+        self.lose_details(excess as u64);
+    }
+
+    fn add_flow(&mut self, mut flow: Flow) {
+        let new = Sum {
+            first_unix_ms: take(&mut flow.first_unix_ms),
+            last_unix_ms: take(&mut flow.last_unix_ms),
+            count: take(&mut flow.count),
+        };
+        let room = match flow.verdict() {
+            FlowVerdict::Allowed => FLOWS,
+            _ => FLOWS / 4 * 3,
+        };
+        if let Some(sum) = self.flows.get_mut(&flow) {
+            sum.first_unix_ms = sum.first_unix_ms.min(new.first_unix_ms);
+            sum.last_unix_ms = sum.last_unix_ms.max(new.last_unix_ms);
+            sum.count = sum.count.saturating_add(new.count);
+        } else if self.flows.len() < room {
+            self.flows.insert(flow, new);
+        } else {
+            self.lost = self.lost.saturating_add(new.count);
+            self.lose_details((new.count == 0).into());
+        }
+    }
+
+    fn lose_details(&mut self, count: u64) {
+        self.lost_details = self.lost_details.saturating_add(count);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.flows.is_empty()
+            && self.rules.is_empty()
+            && self.owners.is_empty()
+            && (self.lost, self.lost_details) == (0, 0)
+    }
+
+    /// Removes a report whose lists have at most `bytes`; none if nothing waits.
+    pub(super) fn next_report(&mut self, bytes: usize) -> Option<FlowReport> {
+        self.remove(bytes, PER_REPORT)
+    }
+
+    /// Everything, for the manager's next start.
+    pub(super) fn into_report(mut self) -> Option<FlowReport> {
+        self.remove(usize::MAX, usize::MAX)
+    }
+
+    /// Owners go first, because a server holds events back for them. They get at most half of the bytes.
+    fn remove(&mut self, bytes: usize, entries: usize) -> Option<FlowReport> {
+        if self.is_empty() {
+            return None;
+        }
+        let mut used = 0;
+        let mut fits = |size: usize, limit: usize| {
+            let fits = used + size <= limit;
+            used += if fits { size } else { 0 };
+            fits
+        };
+        let owners = self.owners.iter().take(entries);
+        let count = (owners.take_while(|it| fits(size_in_list(*it), bytes / 2))).count();
+        let owners = self.owners.drain(..count).collect();
+        let rule_use = |(policy_version, rule), last_unix_ms| RuleUse {
+            policy_version,
+            rule,
+            last_unix_ms,
+        };
+        let rules = (self.rules)
+            .extract_if(|key, last| fits(size_in_list(&rule_use(*key, *last)), bytes))
+            .take(entries)
+            .map(|(key, last)| rule_use(key, last))
+            .collect();
+        let flows = (self.flows)
+            .extract_if(|flow, _| fits(size_in_list(flow) + SUM_SIZE, bytes))
+            .take(entries)
+            .map(|(flow, sum)| Flow {
+                first_unix_ms: sum.first_unix_ms,
+                last_unix_ms: sum.last_unix_ms,
+                count: sum.count,
+                ..flow
+            })
+            .collect();
+        if self.flows.is_empty() {
+            self.flows.shrink_to(PER_REPORT / 16);
+        }
+        Some(FlowReport {
+            flows,
+            rules,
+            owners,
+            lost: take(&mut self.lost),
+            lost_details: take(&mut self.lost_details),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn report(ports: std::ops::Range<u32>, verdict: FlowVerdict, unix_ms: i64) -> FlowReport {
+        let flow = |port| Flow {
+            port,
+            verdict: verdict.into(),
+            first_unix_ms: unix_ms,
+            last_unix_ms: unix_ms,
+            count: 3,
+            ..Flow::default()
+        };
+        FlowReport {
+            flows: ports.map(flow).collect(),
+            ..FlowReport::default()
+        }
+    }
+
+    #[test]
+    fn equal_flows_are_merged_and_nothing_is_sent_when_idle() {
+        let mut backlog = Backlog::default();
+        backlog.add(FlowReport::default());
+        assert_eq!(backlog.next_report(1000), None);
+        for unix_ms in [20, 10, 30] {
+            backlog.add(report(80..81, FlowVerdict::Allowed, unix_ms));
+        }
+        let flows = backlog.next_report(1000).unwrap().flows;
+        let sums = flows
+            .iter()
+            .map(|it| (it.first_unix_ms, it.last_unix_ms, it.count));
+        assert_eq!(sums.collect::<Vec<_>>(), [(10, 30, 9)]);
+        assert_eq!(backlog.next_report(1000), None);
+    }
+
+    #[test]
+    fn every_flow_of_a_scan_is_sent_or_counted_and_allowed_flows_still_fit() {
+        let mut backlog = Backlog::default();
+        for _ in 0..2 {
+            backlog.add(report(0..40_000, FlowVerdict::Closed, 1));
+            backlog.add(report(0..100, FlowVerdict::Allowed, 1));
+        }
+        let (mut allowed, mut closed, mut lost) = (0, 0, 0);
+        while let Some(report) = backlog.next_report(1 << 20) {
+            assert!(report.flows.len() <= PER_REPORT);
+            lost += report.lost;
+            for flow in report.flows {
+                match flow.verdict() {
+                    FlowVerdict::Allowed => allowed += flow.count,
+                    _ => closed += flow.count,
+                }
+            }
+        }
+        assert_eq!((allowed, closed + lost), (100 * 6, 40_000 * 6));
+        assert_eq!(closed, FLOWS as u64 / 4 * 3 * 6);
+    }
+}

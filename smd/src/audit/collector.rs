@@ -1,0 +1,110 @@
+//! Runs the recorder on another thread: once a second, and whenever the module has sent notices.
+
+use std::time::Duration;
+
+use dsi_netlink::Notice;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use super::recorder::{Collected, Recorder};
+use crate::supervisor::Service;
+
+/// The longest and the shortest time between two passes.
+const INTERVAL: Duration = Duration::from_secs(1);
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// The source of the state machine's audit input.
+pub(crate) struct Collector {
+    notices: mpsc::Receiver<Notice>,
+    /// None if the module is not in this machine's kernel, so that there are no records or processes.
+    recording: Option<Recording>,
+}
+
+struct Recording {
+    own: u32,
+    service: Service,
+    /// The recorder is here or in `pass`.
+    idle: Option<Recorder>,
+    pass: JoinSet<(Recorder, Collected)>,
+    /// The notices of the running pass. They are delivered without their processes if it panics.
+    pending: Vec<Notice>,
+    ended: Instant,
+}
+
+impl Collector {
+    /// `recording` has this node's SnID and the service that counts the recorder's crashes.
+    pub(crate) fn new(notices: mpsc::Receiver<Notice>, recording: Option<(u32, Service)>) -> Self {
+        let recording = recording.map(|(own, service)| Recording {
+            own,
+            service,
+            idle: Some(Recorder::new(own)),
+            pass: JoinSet::new(),
+            pending: Vec::new(),
+            ended: Instant::now(),
+        });
+        Self { notices, recording }
+    }
+
+    /// Waits for the next pass. Cancel-safe.
+    pub(crate) async fn next(&mut self) -> Collected {
+        let Some(recording) = &mut self.recording else {
+            return Collected::unresolved(receive(&mut self.notices).await);
+        };
+        if recording.idle.is_some() {
+            sleep_until(recording.ended + PAUSE).await;
+            let notices = timeout_at(recording.ended + INTERVAL, receive(&mut self.notices));
+            recording.start(notices.await.unwrap_or_default());
+        }
+        recording.end().await
+    }
+
+    /// The remaining passes, after the listener has stopped.
+    pub(crate) async fn finish(&mut self) -> Vec<Collected> {
+        let notices = std::iter::from_fn(|| self.notices.try_recv().ok()).collect();
+        let Some(recording) = &mut self.recording else {
+            return vec![Collected::unresolved(notices)];
+        };
+        let mut passes = Vec::new();
+        if recording.idle.is_none() {
+            passes.push(recording.end().await);
+        }
+        recording.start(notices);
+        passes.push(recording.end().await);
+        passes
+    }
+}
+
+impl Recording {
+    fn start(&mut self, notices: Vec<Notice>) {
+        if let Some(mut recorder) = self.idle.take() {
+            self.pending.clone_from(&notices);
+            self.pass.spawn_blocking(move || {
+                let collected = recorder.pass(notices);
+                (recorder, collected)
+            });
+        }
+    }
+
+    async fn end(&mut self) -> Collected {
+        let done = self.pass.join_next().await.and_then(Result::ok);
+        let pending = std::mem::take(&mut self.pending);
+        let (recorder, collected) = done.unwrap_or_else(|| {
+            self.service.died();
+            (Recorder::new(self.own), Collected::unresolved(pending))
+        });
+        (self.idle, self.ended) = (Some(recorder), Instant::now());
+        collected
+    }
+}
+
+/// Waits for at least one notice, and returns all that have arrived.
+async fn receive(notices: &mut mpsc::Receiver<Notice>) -> Vec<Notice> {
+    let mut received = Vec::new();
+    let limit = notices.max_capacity();
+    if notices.recv_many(&mut received, limit).await == 0 {
+        // The listener ends only with the driver.
+        std::future::pending::<()>().await;
+    }
+    received
+}

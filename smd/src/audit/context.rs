@@ -1,0 +1,106 @@
+//! Describes a process: its program, unit and user. All texts are bounded, because processes choose them.
+
+use std::io::Read as _;
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
+
+use dsi_api::v1::ProcessContext;
+use procfs::process::{Process, Status};
+use procfs::{FromBufRead as _, ProcessCGroups};
+
+use super::users::Users;
+use crate::units::unit_of;
+
+/// The most bytes of a text.
+const MAX_TEXT: usize = 256;
+/// How long a caller waits for user names that are not cached yet.
+pub(super) const NAME_WAIT: Duration = Duration::from_millis(250);
+
+static USERS: LazyLock<Users> = LazyLock::new(|| {
+    Users::start(|uid| {
+        Some(bounded(
+            &uzers::get_user_by_uid(uid)?.name().to_string_lossy(),
+        ))
+    })
+});
+
+fn bounded(text: &str) -> String {
+    let fits = |(at, c): &(usize, char)| at + c.len_utf8() <= MAX_TEXT;
+    text.char_indices()
+        .take_while(fits)
+        .map(|it| it.1)
+        .collect()
+}
+
+/// The context of a live process, without its command line; none if it has exited. Blocks on `/proc`, and briefly on a
+/// user name that is not cached.
+pub(crate) fn of_pid(pid: u32, scid: u32) -> Option<ProcessContext> {
+    Some(with_user(read(pid, scid)?, Instant::now() + NAME_WAIT))
+}
+
+/// Adds the user's name, if it is known by the deadline.
+pub(super) fn with_user(context: ProcessContext, deadline: Instant) -> ProcessContext {
+    let user = USERS.name(context.uid, deadline);
+    ProcessContext { user, ..context }
+}
+
+/// A context without the user's name.
+pub(super) fn new(
+    (pid, uid, scid): (u32, u32, u32),
+    [comm, program, cgroup]: [&str; 3],
+) -> ProcessContext {
+    ProcessContext {
+        pid,
+        uid,
+        scid,
+        comm: bounded(comm),
+        program: bounded(program),
+        unit: bounded(unit_of(cgroup)),
+        ..ProcessContext::default()
+    }
+}
+
+/// The context of a live process, without the user's name.
+pub(super) fn read(pid: u32, scid: u32) -> Option<ProcessContext> {
+    let process = Process::new(pid.try_into().ok()?).ok()?;
+    let text = |name| {
+        let mut bytes = Vec::new();
+        let mut file = process.open_relative(name).ok()?;
+        file.read_to_end(&mut bytes).ok()?;
+        Some(String::from_utf8_lossy(&bytes).into_owned())
+    };
+    let status = Status::from_buf_read(text("status")?.as_bytes()).ok()?;
+    let cgroups = ProcessCGroups::from_buf_read(text("cgroup")?.as_bytes());
+    let unified = cgroups.into_iter().flatten().find(|it| it.hierarchy == 0);
+    let cgroup = unified.map(|it| it.pathname).unwrap_or_default();
+    // Kernel threads and zombies have none.
+    let program = process.exe().unwrap_or_default();
+    let comm = text("comm")?;
+    let comm = comm.strip_suffix('\n').unwrap_or(&comm);
+    let texts = [comm, &program.to_string_lossy(), &cgroup];
+    Some(new((pid, status.ruid, scid), texts))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn live_process_is_described_and_an_exited_one_is_not() {
+        let own = of_pid(std::process::id(), 10).unwrap();
+        let program = std::env::current_exe().unwrap();
+        assert_eq!(own.program, program.to_string_lossy());
+        assert_eq!((own.uid, own.scid), (uzers::get_current_uid(), 10));
+        assert_eq!(of_pid(i32::MAX.unsigned_abs(), 10), None);
+    }
+
+    #[test]
+    fn long_text_is_cut_between_characters() {
+        let program = "\u{20ac}".repeat(1000);
+        let context = new((1, 0, 2), ["a", &program, "/system.slice/web.service"]);
+        assert_eq!(
+            (context.program.len(), &*context.unit),
+            (255, "web.service")
+        );
+    }
+}

@@ -1,0 +1,300 @@
+//! Remembers processes and the ports that they have used, so that an event can name a process that has exited.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use dsi_api::v1::{PortOwner, ProcessContext};
+use dsi_engine::ScId;
+use dsi_netlink::{Class, Event, PortRecord, ProcessRecord, Reason};
+
+use super::context::{self, NAME_WAIT};
+use super::open_ports::listeners;
+use super::recent::Recent;
+
+pub(super) const TCP: u8 = 6;
+pub(super) const UDP: u8 = 17;
+
+const PROCESSES: usize = 4096;
+const PORTS: usize = 32_768;
+/// Network namespaces share port numbers, so a port has an owner for each of this many zones.
+const ZONES_PER_PORT: usize = 4;
+/// The most ports in one [`PortOwner`].
+const PORTS_PER_OWNER: usize = 256;
+/// The pause after a search of `/proc`, and its least multiple of the search's duration.
+const SEARCH_PAUSE: Duration = Duration::from_secs(5);
+const SEARCH_PAUSE_FACTOR: u32 = 50;
+
+/// The processes at the ends of an event, as far as they are on this node and known.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Ends {
+    /// The process that acts or sends.
+    pub source: Option<ProcessContext>,
+    /// The process that owns the receiving socket.
+    pub target: Option<ProcessContext>,
+}
+
+/// Looks up the ScID of a live process.
+pub(super) type ZoneOf<'a> = &'a mut dyn FnMut(u32) -> Option<u32>;
+
+#[derive(Default)]
+pub(super) struct Owners {
+    /// Without user names, which are added when a context is used.
+    processes: Recent<u32, Arc<ProcessContext>, PROCESSES>,
+    /// By protocol and port; the newest owner is last.
+    ports: Recent<(u8, u16), Vec<Arc<ProcessContext>>, PORTS>,
+    next_search: Option<Instant>,
+}
+
+impl Owners {
+    /// Takes the module's records, and returns what to publish.
+    pub(super) fn record(
+        &mut self,
+        processes: &[ProcessRecord],
+        ports: &[PortRecord],
+        unix_ms: i64,
+        zone_of: ZoneOf<'_>,
+    ) -> Vec<PortOwner> {
+        for it in processes {
+            let texts = [&*it.comm, &it.program, &it.cgroup];
+            let context = context::new((it.pid, it.uid, it.scid), texts);
+            self.processes.insert(it.pid, Arc::new(context));
+        }
+        let deadline = Instant::now() + NAME_WAIT;
+        let mut published = Vec::new();
+        for (pid, ports) in by_pid(ports) {
+            let cached = self.processes.get(&pid).cloned();
+            let Some(process) = cached.or_else(|| self.read(pid, zone_of)) else {
+                continue;
+            };
+            self.assign(&ports, &process);
+            let process = context::with_user((*process).clone(), deadline);
+            published.extend(ports.chunks(PORTS_PER_OWNER).map(|ports| {
+                let of = |protocol| ports.iter().filter(move |it| it.0 == protocol);
+                PortOwner {
+                    process: Some(process.clone()),
+                    unix_ms,
+                    tcp_ports: of(TCP).map(|it| it.1.into()).collect(),
+                    udp_ports: of(UDP).map(|it| it.1.into()).collect(),
+                }
+            }));
+        }
+        published
+    }
+
+    fn read(&mut self, pid: u32, zone_of: ZoneOf<'_>) -> Option<Arc<ProcessContext>> {
+        let process = Arc::new(context::read(pid, zone_of(pid)?)?);
+        self.processes.insert(pid, process.clone());
+        Some(process)
+    }
+
+    fn assign(&mut self, ports: &[(u8, u16)], process: &Arc<ProcessContext>) {
+        for port in ports {
+            let earlier = self.ports.get(port).into_iter().flatten();
+            let others = earlier.filter(|it| it.scid != process.scid);
+            let mut owners: Vec<_> = others.chain([process]).cloned().collect();
+            owners.drain(..owners.len().saturating_sub(ZONES_PER_PORT));
+            self.ports.insert(*port, owners);
+        }
+    }
+
+    /// The processes of an event on node `own`. It waits for user names until `deadline`.
+    pub(super) fn ends(
+        &mut self,
+        event: &Event,
+        own: u32,
+        deadline: Instant,
+        zone_of: ZoneOf<'_>,
+    ) -> Ends {
+        let is_packet = event.class == Class::Network;
+        // These labels were not verified, so their source is only a claim.
+        let is_claim = matches!(
+            event.reason,
+            Reason::BadLabel
+                | Reason::BadMac
+                | Reason::WrongSource
+                | Reason::UnknownNode
+                | Reason::UnknownEpoch
+        );
+        let mut source = None;
+        // Elsewhere a packet is checked in the context of whichever process happens to run.
+        let is_call = ["socket_connect", "socket_sendmsg"].contains(&&*event.hook);
+        if event.pid != 0 && (!is_packet || is_call) {
+            source = self.process(event.pid, event.sscid, zone_of);
+        }
+        if source.is_none() && is_packet && event.ssnid == own && !is_claim {
+            let port = (event.protocol, event.source_port);
+            source = self.owner(port, event.sscid);
+        }
+        let is_received = is_packet && event.tsnid == own && event.tscid != ScId::OUTSIDE.0;
+        let port = (event.protocol, event.target_port);
+        let target = (is_received && [TCP, UDP].contains(&port.0) && port.1 != 0)
+            .then(|| self.receiver(port, event.tscid, zone_of))
+            .flatten();
+        let named = |it: Arc<ProcessContext>| context::with_user((*it).clone(), deadline);
+        Ends {
+            source: source.map(named),
+            target: target.map(named),
+        }
+    }
+
+    fn process(&mut self, pid: u32, scid: u32, zone_of: ZoneOf<'_>) -> Option<Arc<ProcessContext>> {
+        let is_in_zone = |it: &Arc<ProcessContext>| it.scid == scid;
+        let cached = self.processes.get(&pid).cloned().filter(is_in_zone);
+        cached.or_else(|| self.read(pid, zone_of).filter(is_in_zone))
+    }
+
+    fn owner(&self, port: (u8, u16), scid: u32) -> Option<Arc<ProcessContext>> {
+        let mut owners = self.ports.get(&port)?.iter();
+        owners.find(|it| it.scid == scid).cloned()
+    }
+
+    /// `scid` is the zone of the socket's owner, or the label of its port.
+    fn receiver(
+        &mut self,
+        port: (u8, u16),
+        scid: u32,
+        zone_of: ZoneOf<'_>,
+    ) -> Option<Arc<ProcessContext>> {
+        let is_alive = |it: &Arc<ProcessContext>| Path::new(&format!("/proc/{}", it.pid)).exists();
+        if !self.owner(port, scid).is_some_and(|it| is_alive(&it)) {
+            self.search(zone_of);
+        }
+        self.owner(port, scid).or_else(|| {
+            let mut alive = self.ports.get(&port)?.iter().filter(|it| is_alive(it));
+            alive.next().filter(|_| alive.next().is_none()).cloned()
+        })
+    }
+
+    /// Adds the listeners in `/proc`, unless it has done so lately.
+    fn search(&mut self, zone_of: ZoneOf<'_>) {
+        let start = Instant::now();
+        if self.next_search.is_some_and(|next| start < next) {
+            return;
+        }
+        for (pid, ports) in by_pid(&listeners()) {
+            if let Some(process) = self.read(pid, zone_of) {
+                self.assign(&ports, &process);
+            }
+        }
+        let pause = SEARCH_PAUSE.max(start.elapsed() * SEARCH_PAUSE_FACTOR);
+        self.next_search = Some(Instant::now() + pause);
+    }
+
+    /// Forgets the processes by pid. Without the module's records, nothing says that one has executed another program.
+    pub(super) fn forget_processes(&mut self) {
+        self.processes = Recent::default();
+    }
+}
+
+fn by_pid(ports: &[PortRecord]) -> BTreeMap<u32, Vec<(u8, u16)>> {
+    let mut all = BTreeMap::<_, Vec<_>>::new();
+    for it in ports {
+        all.entry(it.pid).or_default().push((it.protocol, it.port));
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, UdpSocket};
+
+    use super::*;
+
+    /// Above the kernel's highest pid.
+    const EXITED: u32 = 5_000_000;
+
+    /// A packet from zone 10 to zone 20, both on node 1, that arrives while an unrelated process runs.
+    fn arrival(protocol: u8, source_port: u16, target_port: u16) -> Event {
+        Event {
+            id: 1,
+            time_ns: 1,
+            enforced: true,
+            reason: Reason::NoPermission,
+            class: Class::Network,
+            permission: "connect".to_owned(),
+            sscid: 10,
+            ssnid: 1,
+            tscid: 20,
+            tsnid: 1,
+            protocol,
+            source: None,
+            target: None,
+            source_port,
+            target_port,
+            pid: EXITED + 3,
+            comm: String::new(),
+            rule: 0,
+            policy_version: 1,
+            suppressed: 0,
+            hook: "socket_sock_rcv_skb".to_owned(),
+            instance: 1,
+            phase: None,
+        }
+    }
+
+    /// The pids at the ends. This process is in zone 20.
+    fn pids(owners: &mut Owners, event: &Event) -> [Option<u32>; 2] {
+        let zone_of = &mut |pid| (pid == std::process::id()).then_some(20);
+        let ends = owners.ends(event, 1, Instant::now(), zone_of);
+        [ends.source, ends.target].map(|it| it.map(|it| it.pid))
+    }
+
+    #[test]
+    fn exited_processes_are_named_by_port_and_zone_and_published() {
+        let process = |(offset, scid)| ProcessRecord {
+            pid: EXITED + offset,
+            uid: 0,
+            scid,
+            comm: "a\n<b>".to_owned(),
+            program: "/usr/bin/a".to_owned(),
+            cgroup: "/system.slice/a.service".to_owned(),
+        };
+        let port = |(offset, port)| PortRecord {
+            protocol: TCP,
+            port,
+            pid: EXITED + offset,
+        };
+        let mut owners = Owners::default();
+        // Zone 30 has the same ports in another namespace. The last pid was never recorded.
+        let published = owners.record(
+            &[(0, 10), (1, 20), (2, 30), (3, 10)].map(process),
+            &[(0, 40000), (1, 1), (2, 40000), (2, 1), (9, 5)].map(port),
+            7,
+            &mut |_| None,
+        );
+        let ports: Vec<_> = published.iter().map(|it| &it.tcp_ports[..]).collect();
+        assert_eq!(ports, [&[40000][..], &[1], &[40000, 1]]);
+        assert_eq!(published[0].process.as_ref().unwrap().unit, "a.service");
+
+        let (client, server) = (Some(EXITED), Some(EXITED + 1));
+        let packet = arrival(TCP, 40000, 1);
+        let mut changed = |change: fn(&mut Event)| {
+            let mut event = packet.clone();
+            change(&mut event);
+            pids(&mut owners, &event)
+        };
+        assert_eq!(changed(|_| ()), [client, server]);
+        assert_eq!(changed(|it| it.ssnid = 2), [None, server]);
+        assert_eq!(changed(|it| it.tsnid = 2), [client, None]);
+        assert_eq!(changed(|it| it.reason = Reason::BadMac), [None, server]);
+        assert_eq!(changed(|it| it.protocol = UDP), [None, None]);
+        let caller = Some(EXITED + 3);
+        assert_eq!(changed(|it| it.class = Class::Socket), [caller, None]);
+    }
+
+    #[test]
+    fn listener_without_a_record_is_found_in_proc() {
+        let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
+        let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let mut owners = Owners::default();
+        for (protocol, address) in [(TCP, tcp.local_addr()), (UDP, udp.local_addr())] {
+            let mut event = arrival(protocol, 1, address.unwrap().port());
+            assert_eq!(pids(&mut owners, &event), [None, Some(std::process::id())]);
+            // The port has a label of its own.
+            event.tscid = 99;
+            assert_eq!(pids(&mut owners, &event), [None, Some(std::process::id())]);
+        }
+    }
+}
