@@ -31,6 +31,7 @@ pub const ALL: &[Suite] = &[
     module::SUITE,
     twins::SUITE,
     rotation::SUITE,
+    audit::SUITE,
     addresses::SUITE,
     handshake::SUITE,
     memory::SUITE,

@@ -2,6 +2,7 @@
 
 pub mod addresses;
 pub mod administration;
+pub mod audit;
 pub mod failover;
 pub mod mesh;
 pub mod perimeter;
