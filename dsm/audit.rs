@@ -39,7 +39,7 @@ pub(crate) fn denial(denial: &Denial<'_>) {
         version: policy::version(),
         phase: policy::phase(),
     };
-    let source = proven(denial);
+    let source = proven(denial.reason, denial.source);
     let (origin, kind) = (origin(source), kind(denial, source));
     if sys::admit(Channel::Log, origin, kind) {
         let held = LINES_HELD.swap(0, Ordering::Relaxed);
@@ -98,14 +98,14 @@ pub(crate) fn policy_changed() {
 
 /// Who acts, if that is proven: otherwise a forger who claims another name each time uses up what all
 /// share.
-fn proven(denial: &Denial<'_>) -> Peer {
-    match denial.reason {
+pub(crate) fn proven(reason: Reason, source: Peer) -> Peer {
+    match reason {
         Reason::BadMac
         | Reason::WrongSource
         | Reason::UnknownNode
         | Reason::UnknownEpoch
         | Reason::NoMemory => Peer::OUTSIDE,
-        _ => denial.source,
+        _ => source,
     }
 }
 

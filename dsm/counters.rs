@@ -61,6 +61,7 @@ const NAMES: [&str; REFUSED as usize] = [
     "in-labelled",
     "in-bare",
     "out-bare",
+    "capture-lost",
     "out-no-key",
     "in-unlabelled",
     "in-kernel",

@@ -30,6 +30,7 @@ struct Dsm {
     _family: netlink::Family,
     _clock: sys::clock::Clock,
     _workers: sys::revoke::Workers,
+    _drops: Option<sys::records::DropWatch>,
     _hooks: Hooks,
     _state: netlink::State,
 }
@@ -48,6 +49,7 @@ impl Tables {
     fn new() -> Self {
         sys::lsm::prepare();
         state::replies::init();
+        state::records::init();
         Self
     }
 }
@@ -99,6 +101,7 @@ impl kernel::Module for Dsm {
     fn init(_module: &'static ThisModule) -> Result<Self> {
         let state = netlink::State::new()?;
         let hooks = Hooks::start()?;
+        let drops = (!sys::params::hooks_only()).then(sys::records::DropWatch::new).transpose()?;
         let workers = sys::revoke::Workers::new()?;
         let clock = sys::clock::Clock::new()?;
         let family = netlink::Family::register()?;
@@ -107,6 +110,7 @@ impl kernel::Module for Dsm {
             _family: family,
             _clock: clock,
             _workers: workers,
+            _drops: drops,
             _hooks: hooks,
             _state: state,
         })

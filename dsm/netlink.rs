@@ -5,6 +5,7 @@
 //! a reason. Decides nothing about packets or processes.
 #![forbid(unsafe_code)]
 
+pub(crate) mod records;
 pub(crate) mod transfer;
 
 use crate::audit;

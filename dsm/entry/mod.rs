@@ -13,6 +13,7 @@ mod netlink;
 mod notifier;
 mod packet;
 mod process;
+mod records;
 mod socket_call;
 mod socket_life;
 mod task;

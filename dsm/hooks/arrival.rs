@@ -6,7 +6,7 @@
 //! sure. Without a policy everything is delivered, on an enrolled node only what is for the
 //! management.
 
-use super::{carry_out, decide, is_open, plaintext, refuse, reply, seal, unmapped, Object, Question, Verdict};
+use super::{carry_out, decide, flows, is_open, plaintext, refuse, reply, seal, unmapped, Object, Question, Verdict};
 use crate::counters::{self, Event};
 use crate::engine::seal::Seal;
 use crate::engine::{Class, Decision, Peer, Policy, Reason, Remote, ScId, Start};
@@ -128,6 +128,10 @@ fn raw(
         shown.check_path(policy, owner, incoming);
     }
     let (decision, target) = weigh_raw(policy.as_ref(), packet, &shown, owner);
+    // A copy of a TCP or UDP packet is counted at its own socket.
+    if !matches!(packet.protocol(), TCP | UDP) {
+        flows::arrived(policy.as_ref(), decision, (shown.verified(), target.scid), None, packet, held);
+    }
     let (decision, source) = shown.told_as(decision);
     told(decision, packet, source, target)
 }
@@ -343,6 +347,14 @@ impl Sender {
         }
     }
 
+    /// Who it has proved to be; otherwise outside.
+    fn verified(self) -> Peer {
+        match self.fault {
+            None | Some(Reason::Plaintext) => self.peer,
+            Some(_) => Peer::OUTSIDE,
+        }
+    }
+
     /// Whether it has proved to be a node's kernel.
     fn is_kernel(self) -> bool {
         self.peer.scid == ScId::KERNEL && self.fault.is_none()
@@ -405,6 +417,11 @@ fn sender(
             ..Sender::OUTSIDE
         },
     }
+}
+
+/// The sender of a packet that has reached no socket, if its label verifies; otherwise outside.
+pub(super) fn verified_sender(packet: &Packet<'_>, held: &Held<'_>) -> Peer {
+    sender(packet, None, held, || None).verified()
 }
 
 /// The peer of the flow of a segment without label, if it has shown in the flow's handshake who it
@@ -520,6 +537,7 @@ fn judge(
     } else {
         weigh(policy, socket, packet, &shown, [scid, owner], generation)
     };
+    let by_rules = decision;
     let decision = match source {
         Peer::OUTSIDE if !decision.is_by_right() && !lost && shown.fault.is_none() => {
             unlabelled(decision, policy, (socket, owner), packet, held, incoming)
@@ -554,10 +572,14 @@ fn judge(
                 remember(socket, era, packet);
             }
         }
-        if by_right {
-            return Ok(());
-        }
     } else if is_stray(packet, shown, held, incoming) {
+        return Ok(());
+    }
+    // What the management sends on its own node is not counted.
+    if decision == by_rules || decision.is_refusal() {
+        flows::arrived(policy, decision, (shown.verified(), owner), socket, packet, held);
+    }
+    if by_right {
         return Ok(());
     }
     let (decision, source) = shown.told_as(decision);
@@ -720,8 +742,11 @@ fn weigh(
     let asked = Asked::of_packet(source, targets, role, ports);
     let mut as_reply = false;
     // For an end outside it counts where that is.
-    let decision = if source != Peer::OUTSIDE && asked.was_granted(generation) {
-        Decision::PERMIT
+    let decision = if let Some(rule) = asked.granting_rule(generation).filter(|_| source != Peer::OUTSIDE) {
+        Decision {
+            rule,
+            ..Decision::PERMIT
+        }
     } else {
         let ends = packet.flow();
         let remote = Remote {
@@ -742,7 +767,7 @@ fn weigh(
         }
         let decision = ask(source);
         if source != Peer::OUTSIDE && decision.is_by_right() {
-            asked.grant(generation);
+            asked.grant_by(generation, decision.rule);
         }
         // That it is a reply holds for this socket and peer alone, so that is not cached for the zones.
         as_reply =

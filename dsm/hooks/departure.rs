@@ -6,7 +6,7 @@
 //! policy has no say: labels tell who sends, from the first key on.
 
 use super::socket::{egress, may_leave, peer, told_egress, Way};
-use super::{carry_out, decide, is_open, refuse, seal, Object, Question};
+use super::{carry_out, decide, flows, is_open, refuse, seal, Object, Question};
 use crate::counters::{self, Event};
 use crate::engine::seal::Seal;
 use crate::engine::{header6, Class, Label, Peer, Reason, ScId, SocketPermission, Start};
@@ -68,6 +68,9 @@ pub(crate) fn departure(
             }
         }
     };
+    if let Some(socket) = socket.filter(|_| !is_open(generation)) {
+        flows::leaving(socket, packet, scid, held);
+    }
     let make = || {
         let start = start(socket, packet, || sock.and_then(peer_start))?;
         make(packet, scid, start, held)

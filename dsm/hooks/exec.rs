@@ -8,7 +8,7 @@
 //! that counts, never a script's: what a script's interpreter reads can be changed on its way.
 
 use super::workload::{self, Match};
-use super::{carry_out, refuse, Object, Question, Refused, Verdict};
+use super::{carry_out, recorded, refuse, Object, Question, Refused, Verdict};
 use crate::engine::instance::MAX_PATH;
 use crate::engine::{
     xattr, Class, Decision, Peer, Policy, Reason, ScId, SystemPermission, Transition,
@@ -134,11 +134,15 @@ fn chroots_without_sys_admin(zone: ScId) -> bool {
 /// What the policy makes of the running process. Where it matters also by whose it is.
 #[inline(never)] // The path takes room on the stack.
 fn transition(policy: &Policy<'_>, parent: ScId, binary: ScId) -> Transition {
-    if !policy.meta().asks_whose() {
-        return policy.transition(parent, binary);
+    let transition = if policy.meta().asks_whose() {
+        policy.transition_of(&task::whose(&mut [0; MAX_PATH]), parent, binary)
+    } else {
+        policy.transition(parent, binary)
+    };
+    Transition {
+        decision: recorded(policy, transition.decision),
+        ..transition
     }
-    let mut path = [0; MAX_PATH];
-    policy.transition_of(&task::whose(&mut path), parent, binary)
 }
 
 fn conclude(decision: Decision, (from, to): (ScId, ScId), hook: &'static str) -> Verdict {

@@ -8,7 +8,7 @@
 //! a policy everything goes ahead; on an enrolled node what the default zone and the management
 //! do: a node has to be able to start.
 
-use super::{carry_out, cred, is_open, unless_told, Object, Question, Verdict};
+use super::{carry_out, cred, is_open, recorded, unless_told, Object, Question, Verdict};
 use crate::engine::{decide, Class, Decision, Peer, ScId, SystemPermission, Told};
 use crate::state::{self, nodes, policy, tasks};
 use crate::sys::params;
@@ -52,14 +52,14 @@ fn decide(subject: ScId, permission: SystemPermission) -> Decision {
     }
     let own = nodes::own();
     policy::with(|policy, _| match policy {
-        Some(policy) => policy.system(subject, own, permission),
+        Some(policy) => recorded(policy, policy.system(subject, own, permission)),
         None => decide::system_without_policy(params::enrolled(), subject),
     })
 }
 
 fn decide_chroot(subject: ScId) -> Decision {
     policy::with(|policy, _| match policy {
-        Some(policy) => policy.chroot(subject, nodes::own()),
+        Some(policy) => recorded(policy, policy.chroot(subject, nodes::own())),
         None => decide::system_without_policy(params::enrolled(), subject),
     })
 }

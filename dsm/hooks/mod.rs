@@ -6,9 +6,11 @@
 #![forbid(unsafe_code)]
 
 pub(crate) mod arrival;
+mod contexts;
 pub(crate) mod cred;
 pub(crate) mod departure;
 pub(crate) mod exec;
+pub(crate) mod flows;
 pub(crate) mod machine;
 pub(crate) mod nat;
 pub(crate) mod option;
@@ -25,8 +27,8 @@ pub(crate) mod workload;
 use crate::audit::{self, Comm, Denial};
 use crate::counters;
 use crate::engine::{decide, Class, Decision, Flow, Mode, Peer, Policy, Reason, ScId, SnId, Told};
-use crate::state::{self, policy};
-use crate::sys::{net::TCP, params, task, transit::Fate};
+use crate::state::{self, policy, records};
+use crate::sys::{net::TCP, params, sync::ptrmap, task, transit::Fate};
 use core::net::{IpAddr, Ipv4Addr};
 use core::sync::atomic::{AtomicU64, Ordering};
 
@@ -102,6 +104,7 @@ fn in_transit(decision: Decision, source: Peer, receiver: SnId, flow: &Flow) -> 
         },
         object: Object::Flow(flow),
     };
+    flows::checked_on_its_way(decision, source, question.target, flow, false);
     carry_out(decision, &question).map_or(Fate::Drop, |_| Fate::Keep)
 }
 
@@ -111,6 +114,10 @@ const NOWHERE: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 #[cold]
 fn tell(decision: Decision, question: &Question<'_>, heard: bool) {
     counters::add_refusal(decision.reason, !decision.permit);
+    // The process of a packet was recorded at its call.
+    if heard && question.class != Class::Network {
+        ptrmap::read(contexts::process);
+    }
     let (pid, comm) = if task::in_task() {
         audit::current()
     } else {
@@ -185,9 +192,18 @@ fn decide(
     ask: impl FnOnce(&Policy<'_>) -> Decision,
 ) -> Decision {
     match policy {
-        Some(policy) => ask(policy),
+        Some(policy) => recorded(policy, ask(policy)),
         None => decide::without_policy(params::enrolled(), subject),
     }
+}
+
+/// Records the rule of a decision as used.
+#[inline(always)]
+fn recorded(policy: &Policy<'_>, decision: Decision) -> Decision {
+    if decision.rule != 0 {
+        records::add_rule(policy.meta().version(), decision.rule);
+    }
+    decision
 }
 
 /// A refusal that no rule decided on.

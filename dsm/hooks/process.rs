@@ -8,7 +8,7 @@
 //! kernel itself does, and the node's first process, which has to be able to end every service,
 //! goes ahead. Without a policy everything does; on an enrolled node zones are left to themselves.
 
-use super::{carry_out, carry_out_to, is_open, refuse, unless_told, workload, Object, Question, Refused, Verdict};
+use super::{carry_out, carry_out_to, is_open, recorded, refuse, unless_told, workload, Object, Question, Refused, Verdict};
 use crate::engine::{decide, Class, Decision, Peer, ProcessPermission, Reason, ScId, Told};
 use crate::state::{self, nodes, owners, policy, tasks};
 use crate::sys::params;
@@ -35,7 +35,7 @@ pub(super) fn access(
 
 pub(super) fn decide((subject, target): (ScId, ScId), permission: ProcessPermission) -> Decision {
     policy::with(|policy, _| match policy {
-        Some(policy) => policy.process(subject, nodes::own(), target, permission),
+        Some(policy) => recorded(policy, policy.process(subject, nodes::own(), target, permission)),
         None => decide::process_without_policy(params::enrolled(), subject, target, permission),
     })
 }

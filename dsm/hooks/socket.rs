@@ -7,7 +7,7 @@
 //! policy everything goes ahead, on an enrolled node only what the management does.
 
 use super::arrival::remember_opened;
-use super::{carry_out, decide, is_open, refuse, reply, Grant, Object, Question, Refused, Verdict};
+use super::{carry_out, contexts, decide, flows, is_open, refuse, reply, Grant, Object, Question, Refused, Verdict};
 use crate::counters::{self, Event};
 use crate::engine::{Class, Decision, Flow, Peer, Policy, Reason, Remote, ScId, SocketPermission};
 use crate::state::recent::{self, Asked, Handshake};
@@ -136,6 +136,7 @@ pub(super) fn told_egress(
     flow: &Flow,
     hook: &'static str,
 ) -> Answer {
+    flows::checked_on_its_way(decision, source, Peer::OUTSIDE, flow, way == Way::Group);
     carry_out(
         decision,
         &Question {
@@ -499,6 +500,30 @@ impl Call<'_> {
             && launch::is_service_manager()
     }
 
+    /// Records the process, and its port if it waits for packets there. A sender's port is recorded with its packet.
+    #[inline(always)]
+    fn record_user(&self, permission: SocketPermission) {
+        let protocol = self.view.protocol();
+        let waits = match permission {
+            SocketPermission::Send | SocketPermission::Receive if protocol == TCP => return,
+            SocketPermission::Listen | SocketPermission::Accept | SocketPermission::Receive => true,
+            _ => false,
+        };
+        if self.subject.is_exempt() {
+            return;
+        }
+        contexts::process(self.held);
+        let port = match permission {
+            // A server that polls does not receive before its first datagram is allowed.
+            SocketPermission::Bind if protocol == UDP => self.view.remote_port(),
+            _ if waits => self.view.local_port(),
+            _ => return,
+        };
+        if let Some(socket) = self.socket {
+            contexts::uses_port(socket, protocol, port, self.held);
+        }
+    }
+
     /// Asks for a permission on the socket that it is on a port; for `egress_too`, also whether
     /// the call's destination may be outside.
     fn ask(&self, permission: SocketPermission, port: u16, egress_too: bool) -> Answer {
@@ -507,6 +532,7 @@ impl Call<'_> {
             return Ok(Grant::ByRight);
         }
         let view = self.view;
+        self.record_user(permission);
         let policy = policy::get(self.held);
         let policy = policy.as_ref();
         if self.socket.is_none() && view.sock().is_lost() {

@@ -7,7 +7,7 @@
 //! Process context, that of who sends; some under spinlocks, so nothing here sleeps. Without a policy
 //! everything goes ahead, on an enrolled node only what stays within a zone, and the management's.
 
-use super::{carry_out, is_open, process, workload, Object, Question, Refused, Verdict};
+use super::{carry_out, is_open, process, recorded, workload, Object, Question, Refused, Verdict};
 use crate::engine::{Decision, ProcessPermission, ScId};
 use crate::state::{self, nodes, policy, sockets, tasks};
 use crate::sys::net::SockRef;
@@ -48,8 +48,8 @@ impl Access {
         let path = name.as_bytes();
         let decision = policy::with(|policy, _| {
             policy.map(|policy| match target == ScId::DEFAULT && is_activated() {
-                true => policy.unix_activated(subject, own, permission, path),
-                false => policy.unix(subject, own, target, permission, path),
+                true => recorded(policy, policy.unix_activated(subject, own, permission, path)),
+                false => recorded(policy, policy.unix(subject, own, target, permission, path)),
             })
         });
         Self {

@@ -6,11 +6,13 @@
 
 pub(crate) mod keys;
 pub(crate) mod launch;
+pub(crate) mod levels;
 pub(crate) mod networks;
 pub(crate) mod nodes;
 pub(crate) mod owners;
 pub(crate) mod policy;
 pub(crate) mod recent;
+pub(crate) mod records;
 pub(crate) mod replies;
 pub(crate) mod signers;
 pub(crate) mod sockets;

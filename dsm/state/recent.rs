@@ -109,8 +109,8 @@ impl Translation {
     }
 }
 
-/// What the policy grants without a word to the audit, by generation, zones, node, what is asked, and ports.
-static GRANTED: [SeqCell<4>; 1 << BITS] = [const { SeqCell::new() }; 1 << BITS];
+/// What the policy grants without a word to the audit, by generation, zones, node, what is asked, and ports; then the rule.
+static GRANTED: [SeqCell<5>; 1 << BITS] = [const { SeqCell::new() }; 1 << BITS];
 
 /// A question to the policy, whose answer depends on zones, nodes and ports alone.
 pub(crate) struct Asked([u64; 3]);
@@ -145,14 +145,26 @@ impl Asked {
     /// Whether that was granted in a generation.
     #[inline(always)]
     pub(crate) fn was_granted(&self, generation: u64) -> bool {
+        self.granting_rule(generation).is_some()
+    }
+
+    /// The rule that was noted with the grant, if it was granted in a generation.
+    #[inline(always)]
+    pub(crate) fn granting_rule(&self, generation: u64) -> Option<u32> {
         let [zones, kind, ports] = self.0;
-        line(&GRANTED, (kind ^ ports) as u32, zones).is(&[generation, zones, kind, ports])
+        let [rule] = line(&GRANTED, (kind ^ ports) as u32, zones).behind(&[generation, zones, kind, ports])?;
+        Some(rule as u32)
     }
 
     /// It is granted.
     pub(crate) fn grant(&self, generation: u64) {
+        self.grant_by(generation, 0);
+    }
+
+    /// It is granted by this rule.
+    pub(crate) fn grant_by(&self, generation: u64, rule: u32) {
         let [zones, kind, ports] = self.0;
-        line(&GRANTED, (kind ^ ports) as u32, zones).set([generation, zones, kind, ports]);
+        line(&GRANTED, (kind ^ ports) as u32, zones).set([generation, zones, kind, ports, rule.into()]);
     }
 }
 

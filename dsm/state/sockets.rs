@@ -4,14 +4,14 @@
 //! decided last. A socket without an entry is older than the module and of the default zone.
 
 use crate::counters::{self, Event};
-use super::policy;
+use super::{policy, records};
 use crate::engine::{Peer, Policy, ScId, SnId};
 use crate::sys::net::{Family, HeldSock, SockRef};
 use crate::sys::params;
-use crate::sys::sync::ptrmap::{self, Context, Held, PtrMap};
+use crate::sys::sync::ptrmap::{self, Context, Held, Object, PtrMap};
 use crate::sys::sync::seqcell::SeqCell;
 use crate::sys::sockets as live;
-use core::sync::atomic::{fence, AtomicBool, AtomicU32, AtomicU64, AtomicU8, Ordering};
+use core::sync::atomic::{fence, AtomicBool, AtomicU16, AtomicU32, AtomicU64, AtomicU8, Ordering};
 use kernel::prelude::*;
 
 /// Which side of its TCP connections a socket is.
@@ -57,6 +57,10 @@ pub(crate) struct Socket {
     reserved: AtomicU8,
     // The era in which a segment without label was let in last, under a policy of labels by handshake.
     believed: AtomicU64,
+    // The last period in which its connection was recorded.
+    recorded: AtomicU16,
+    // The process, port and period that were last recorded for it.
+    user: AtomicU64,
     label: SeqCell<2>,
     // Whom each table of `recent` was last asked about.
     turns: [AtomicU32; 3],
@@ -338,6 +342,29 @@ pub(crate) fn owner_now(sock: SockRef<'_>) -> Option<ScId> {
     ptrmap::read(|held| owner(sock, held))
 }
 
+/// The ScID that made a TCP or UDP socket or was given it; `None` if that could not be kept.
+pub(crate) fn creator(sock: SockRef<'_>, held: &Held<'_>) -> Option<ScId> {
+    match get(sock, held) {
+        Some(socket) => Some(socket.creator()),
+        None if sock.is_kernels() => Some(ScId::KERNEL),
+        None => (!sock.is_lost()).then_some(ScId::DEFAULT),
+    }
+}
+
+/// Calls `f` with each complete TCP and UDP socket, while its bucket is locked. Process context; `f` must not sleep.
+pub(crate) fn list(mut f: impl FnMut(&Object<'_>, &Socket)) {
+    for index in 0..live::BUCKETS {
+        SOCKETS.with_bucket(index, |object, socket| {
+            if socket.live.load(Ordering::Acquire) {
+                f(object, socket);
+            }
+        });
+        if index % 64 == 0 {
+            ptrmap::resched();
+        }
+    }
+}
+
 /// Whose the TCP or UDP socket at this address is.
 pub(crate) fn owner_at(key: usize, held: &Held<'_>) -> ScId {
     owner_of(SOCKETS.get(key, held))
@@ -460,6 +487,8 @@ impl Socket {
             ended: AtomicU64::new(0),
             reserved: AtomicU8::new(reserved),
             believed: AtomicU64::new(0),
+            recorded: AtomicU16::new(records::period()),
+            user: AtomicU64::new(0),
             label: SeqCell::new(),
             turns: [const { AtomicU32::new(0) }; 3],
             streamed: SeqCell::new(),
@@ -474,6 +503,26 @@ impl Socket {
     #[inline(always)]
     pub(crate) fn id(&self) -> u64 {
         self.id
+    }
+
+    /// Whether its connection has yet to be recorded in this period. Afterwards it has been.
+    #[inline(always)]
+    pub(crate) fn is_due(&self, period: u16) -> bool {
+        let is_due = self.recorded.load(Ordering::Relaxed) != period;
+        if is_due {
+            self.recorded.store(period, Ordering::Relaxed);
+        }
+        is_due
+    }
+
+    /// The word that [`Self::set_user`] has stored.
+    pub(crate) fn user(&self) -> u64 {
+        self.user.load(Ordering::Relaxed)
+    }
+
+    /// Notes which process, port and period were recorded.
+    pub(crate) fn set_user(&self, word: u64) {
+        self.user.store(word, Ordering::Relaxed);
     }
 
     /// Whether `recent` is asked about the same peer as the time before: the socket does not talk with many in

@@ -25,6 +25,7 @@ pub(crate) mod lsm;
 pub(crate) mod net;
 pub(crate) mod params;
 pub(crate) mod prf;
+pub(crate) mod records;
 pub(crate) mod revoke;
 pub(crate) mod secret;
 pub(crate) mod sockets;

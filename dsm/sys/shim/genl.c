@@ -19,6 +19,7 @@
 #include <linux/string.h>
 #include <net/genetlink.h>
 
+#include "commands.h"
 #include "genl.h"
 #include "shim.h"
 
@@ -112,7 +113,7 @@ static int pre_admin(const struct genl_split_ops *ops, struct sk_buff *skb,
 	return check_admin(skb, info->extack);
 }
 
-static int start_admin(struct netlink_callback *cb)
+int dsm_nl_start_admin(struct netlink_callback *cb)
 {
 	return check_admin(cb->skb, cb->extack);
 }
@@ -337,14 +338,16 @@ static int do_policy_abort(struct sk_buff *skb, struct genl_info *info)
 	return answer(info, dsm_nl_on_policy_abort(&port, &fault), &fault);
 }
 
-/* A socket that goes takes its open transaction with it. */
+/* A socket that goes takes its open transaction and its capture with it. */
 static int on_netlink(struct notifier_block *block, unsigned long event, void *data)
 {
 	const struct netlink_notify *notify = data;
 	struct dsm_nl_port port = { .net = notify->net, .portid = notify->portid };
 
-	if (event == NETLINK_URELEASE && notify->protocol == NETLINK_GENERIC)
+	if (event == NETLINK_URELEASE && notify->protocol == NETLINK_GENERIC) {
 		dsm_nl_on_release(&port);
+		dsm_capture_release(port.net, port.portid);
+	}
 	return NOTIFY_DONE;
 }
 
@@ -616,7 +619,7 @@ static u32 list_tasks(struct task_entry *entry, u32 room)
 static int start_tasks(struct netlink_callback *cb)
 {
 	struct task_dump *dump = (struct task_dump *)cb->ctx;
-	int ret = start_admin(cb);
+	int ret = dsm_nl_start_admin(cb);
 	u32 room;
 
 	if (ret)
@@ -758,6 +761,26 @@ int dsm_nl_send_policy_changed(const struct dsm_nl_event *event)
 		.flags = GENL_CMD_CAP_DO,					\
 	}
 
+#define RECORDS_DUMP(_cmd)							\
+	{									\
+		.cmd = (_cmd),							\
+		.start = dsm_records_start,					\
+		.dumpit = dsm_records_dump,					\
+		.done = dsm_records_done,					\
+		.flags = GENL_CMD_CAP_DUMP,					\
+	}
+
+static const struct nla_policy levels_policy[] = {
+	[DSI_A_LEVELS_LEVEL] = { .type = NLA_U32 },
+	[DSI_A_LEVELS_ZONES] = { .type = NLA_BINARY },
+};
+
+static const struct nla_policy capture_policy[] = {
+	[DSI_A_CAPTURE_SCID] = { .type = NLA_U32 },
+	[DSI_A_CAPTURE_SNAP_LENGTH] = { .type = NLA_U32 },
+	[DSI_A_CAPTURE_PORT] = { .type = NLA_U32 },
+};
+
 static const struct genl_split_ops ops[] = {
 	{
 		.cmd = DSI_CMD_STATUS_GET,
@@ -778,7 +801,7 @@ static const struct genl_split_ops ops[] = {
 	ADMIN_DO(DSI_CMD_NODE_DEL, do_node_del, node_policy),
 	{
 		.cmd = DSI_CMD_NODE_GET,
-		.start = start_admin,
+		.start = dsm_nl_start_admin,
 		.dumpit = dump_nodes,
 		.flags = GENL_CMD_CAP_DUMP,
 	},
@@ -795,6 +818,10 @@ static const struct genl_split_ops ops[] = {
 	ADMIN_DO(DSI_CMD_SIGNERS_SET, do_signers_set, policy_policy),
 	ADMIN_DO(DSI_CMD_NETWORKS_SET, do_networks_set, networks_policy),
 	ADMIN_DO(DSI_CMD_TRANSPORT_SET, do_transport_set, transport_policy),
+	RECORDS_DUMP(DSI_CMD_RECORDS_TAKE),
+	RECORDS_DUMP(DSI_CMD_SOCKET_GET),
+	ADMIN_DO(DSI_CMD_LEVELS_SET, dsm_levels_set, levels_policy),
+	ADMIN_DO(DSI_CMD_CAPTURE_START, dsm_capture_start, capture_policy),
 };
 
 static const struct genl_multicast_group groups[] = {
@@ -836,6 +863,7 @@ void dsm_nl_unregister(void)
 	WRITE_ONCE(registered, false);
 	synchronize_rcu();
 	genl_unregister_family(&family);
+	dsm_capture_stop();
 	netlink_unregister_notifier(&netlink_block);
 }
 

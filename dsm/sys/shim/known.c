@@ -20,6 +20,7 @@
 #include <net/tcp.h>
 #include <net/udp.h>
 
+#include "commands.h"
 #include "count.h"
 #include "known.h"
 #include "net6.h"
@@ -160,7 +161,7 @@ static noinline int hears_many(struct sock *sk, struct sk_buff *skb)
  * Most packets are like one that the socket was let have before: a segment of its connection without
  * options of IP's, or a datagram over IPv4 with a label alone. Under rcu_read_lock, by the IP layer.
  */
-int dsm_hook_socket_sock_rcv_skb(struct sock *sk, struct sk_buff *skb)
+static __always_inline int arrives(struct sock *sk, struct sk_buff *skb)
 {
 	if (dsm_is_udp(sk)) {
 		if (skb->protocol != htons(ETH_P_IP) ||
@@ -178,4 +179,18 @@ int dsm_hook_socket_sock_rcv_skb(struct sock *sk, struct sk_buff *skb)
 		return dsm_on_arrival(sk, skb);
 	dsm_count_one(DSM_COUNT_IN_BARE);
 	return 0;
+}
+
+static noinline int arrives_during_capture(struct sock *sk, struct sk_buff *skb)
+{
+	const int verdict = arrives(sk, skb);
+
+	if (!verdict)
+		dsm_capture(sk, skb, false);
+	return verdict;
+}
+
+int dsm_hook_socket_sock_rcv_skb(struct sock *sk, struct sk_buff *skb)
+{
+	return unlikely(READ_ONCE(dsm_capturing)) ? arrives_during_capture(sk, skb) : arrives(sk, skb);
 }

@@ -15,6 +15,7 @@
 #include "mem.h"
 #include "net.h"
 #include "queue.h"
+#include "records.h"
 #include "revoke.h"
 #include "transit.h"
 

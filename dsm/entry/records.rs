@@ -1,0 +1,59 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! The commands that return records, and the calls that feed the records and a capture.
+
+use super::define::entries;
+use crate::engine::ScId;
+use crate::hooks::flows;
+use crate::netlink::records;
+use crate::state::{levels, sockets};
+use crate::sys::bindings;
+use crate::sys::net::{Packet, SockRef};
+use crate::sys::sync::ptrmap::Held;
+use kernel::{alloc::KVVec, ffi::c_int, prelude::*};
+
+/// Hands a reply over to the shim, which frees it with `kvfree` unless it is empty.
+fn hand_over(reply: Result<KVVec<u64>>, bytes: &mut *mut u8) -> isize {
+    match reply {
+        Ok(words) if words.is_empty() => 0,
+        Ok(words) => {
+            let (start, len, _) = words.into_raw_parts();
+            *bytes = start.cast();
+            (len * size_of::<u64>()) as isize
+        }
+        Err(error) => error.to_errno() as isize,
+    }
+}
+
+entries! {
+    fn dsm_nl_on_records(bytes: *mut *mut u8) -> isize {
+        // SAFETY: the pointer is the shim's, valid for the call.
+        hand_over(Ok(records::take()), unsafe { &mut *bytes })
+    }
+
+    fn dsm_nl_on_sockets(bytes: *mut *mut u8) -> isize {
+        // SAFETY: as above.
+        hand_over(records::sockets(), unsafe { &mut *bytes })
+    }
+
+    fn dsm_nl_on_levels(level: u32, zones: *const u8, len: u32) -> c_int {
+        let zones = match len {
+            0 => &[],
+            // SAFETY: the payload of the request's attribute, which outlives the call.
+            len => unsafe { core::slice::from_raw_parts(zones, len as usize) },
+        };
+        levels::set(level, zones).map_or_else(|error| error.to_errno(), |()| 0)
+    }
+
+    fn dsm_on_unanswered(packet: *const bindings::dsm_packet, ipv4: bool, filtered: bool) {
+        // SAFETY: the shim has filled the packet in from a copy that outlives the call, and holds the RCU read lock.
+        let (packet, held) = unsafe { (Packet::from_raw(&*packet, ipv4), Held::assume()) };
+        flows::unanswered(&packet, filtered, &held);
+    }
+
+    fn dsm_is_of_zone(sk: *const bindings::sock, scid: u32) -> bool {
+        // SAFETY: the socket is the packet's and lives while the hook runs; the shim holds the RCU read lock.
+        let (sock, held) = unsafe { (SockRef::from_raw(sk), Held::assume()) };
+        sockets::creator(sock, &held) == Some(ScId(scid))
+    }
+}

@@ -1,0 +1,47 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! `records-take` and `socket-get`. Process context; both sleep.
+
+use crate::engine::records::kind;
+use crate::engine::{Peer, ScId, SnId};
+use crate::state::{nodes, records, sockets};
+use crate::sys::{clock, records::describe_socket, sync::ptrmap};
+use core::net::Ipv6Addr;
+use kernel::{alloc::KVVec, prelude::*};
+
+/// `records-take`.
+pub(crate) fn take() -> KVVec<u64> {
+    records::take(clock::now())
+}
+
+/// `socket-get`.
+pub(crate) fn sockets() -> Result<KVVec<u64>> {
+    // Nothing is allocated while a bucket is locked. The margin is for sockets that are opened meanwhile.
+    let room = usize::try_from(sockets::count())?.saturating_add(1024);
+    let mut found = KVVec::with_capacity(room, GFP_KERNEL)?;
+    sockets::list(|object, socket| {
+        let _ = found.push_within_capacity((describe_socket(object), socket.creator(), socket.peer()));
+    });
+    let mut reply = KVVec::new();
+    for (info, scid, peer) in found.iter().filter(|(info, ..)| info.port != 0) {
+        let [high, low] = info.peer;
+        let address = Ipv6Addr::from_bits(u128::from(high) << 64 | u128::from(low)).to_canonical();
+        let node = ptrmap::read(|held| nodes::get(address, held).map(|node| node.snid()));
+        let unknown = |snid| Peer {
+            scid: ScId::KERNEL,
+            snid,
+        };
+        let peer = match (*peer, node) {
+            _ if info.peer_port == 0 => unknown(SnId::NONE),
+            (Some(peer), _) => peer,
+            (None, Some(snid)) => unknown(snid),
+            (None, None) => Peer::OUTSIDE,
+        };
+        let kinds = u64::from(peer.snid.get()) << 16 | u64::from(info.protocol) << 8 | u64::from(info.state);
+        let ports = u64::from(info.port) << 16 | u64::from(info.peer_port);
+        let [a, b] = info.local;
+        let zones = u64::from(scid.0) << 32 | u64::from(peer.scid.0);
+        records::push(&mut reply, kind::SOCKET, [&[zones, kinds << 32 | ports, info.inode], &[a, b, high, low]])?;
+    }
+    Ok(reply)
+}

@@ -1,0 +1,48 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Which flows are recorded. During a change, a flow may get a mix of the old and the new levels; no verdict depends on them.
+
+use crate::engine::records::{Level, MAX_ZONE_LEVELS};
+use crate::engine::ScId;
+use crate::sys::sync::lock;
+use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use kernel::prelude::*;
+
+static DEFAULT: AtomicU32 = AtomicU32::new(Level::Flows as u32);
+/// `ScID << 32 | level`, up to the first zero.
+static ZONES: [AtomicU64; MAX_ZONE_LEVELS] = [const { AtomicU64::new(0) }; MAX_ZONE_LEVELS];
+
+/// The level of a flow: the highest of its ends that have one, or else the node's. Any context.
+#[inline]
+pub(crate) fn of(ends: [ScId; 2]) -> Level {
+    let zones = ZONES.iter().map(|zone| zone.load(Ordering::Relaxed));
+    let own = zones
+        .take_while(|zone| *zone != 0)
+        .filter(|zone| ends.contains(&ScId((zone >> 32) as u32)))
+        .map(|zone| zone as u32);
+    let level = own.max().unwrap_or_else(|| DEFAULT.load(Ordering::Relaxed));
+    Level::from_number(level).unwrap_or(Level::Flows)
+}
+
+/// Replaces all levels. `zones` holds pairs of a ScID and its level. Process context; sleeps.
+pub(crate) fn set(level: u32, zones: &[u8]) -> Result {
+    let pairs = zones.chunks_exact(8).map(|pair| {
+        let number = |bytes: Option<&[u8; 4]>| bytes.copied().map_or(0, u32::from_ne_bytes);
+        (number(pair.first_chunk()), number(pair.last_chunk()))
+    });
+    let is_level = |level| Level::from_number(level).is_some();
+    let is_valid = is_level(level)
+        && zones.len() % 8 == 0
+        && pairs.len() <= MAX_ZONE_LEVELS
+        && pairs.clone().all(|(scid, level)| scid != 0 && is_level(level));
+    if !is_valid {
+        return Err(EINVAL);
+    }
+    let _one = lock::RECORDS.lock();
+    DEFAULT.store(level, Ordering::Relaxed);
+    let mut words = pairs.map(|(scid, level)| u64::from(scid) << 32 | u64::from(level));
+    for zone in &ZONES {
+        zone.store(words.next().unwrap_or(0), Ordering::Relaxed);
+    }
+    Ok(())
+}

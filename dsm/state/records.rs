@@ -1,0 +1,205 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! What the module has counted since the manager last asked: flows, rules, ports and processes.
+//!
+//! There are two sets of tables. Hooks add to one under the RCU read lock. [`take`] switches to the other, waits for a
+//! grace period and empties the first, so every count is either reported once or reported as lost.
+
+use crate::engine::counting::{self, Counts};
+use crate::engine::outside::Address;
+use crate::engine::records::{header, kind, process, FlowKey, Verdict};
+use crate::engine::Peer;
+use crate::sys::prf;
+use crate::sys::sync::lock;
+use crate::sys::sync::ptrmap::{self, Held};
+use core::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize, Ordering};
+use kernel::{alloc::KVVec, prelude::*};
+
+/// Seconds after which what is still active is recorded again.
+const PERIOD_SECONDS: u64 = 60;
+
+type Flows = Counts<4096, 6>;
+
+struct Tables {
+    // Four tables of flows, so that a flood of one kind displaces no other.
+    allowed: Flows,
+    allowed_with_address: Flows,
+    refused_from_zones: Flows,
+    refused_from_outside: Flows,
+    rules: Counts<4096, 2>,
+    ports: Counts<16384, 1>,
+    processes: Counts<512, { process::WORDS }>,
+    lost_flows: AtomicU64,
+    lost_details: AtomicU64,
+}
+
+static TABLES: [Tables; 2] = [const { Tables::new() }; 2];
+static ACTIVE: AtomicUsize = AtomicUsize::new(0);
+static SEED: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
+static PERIOD: AtomicU16 = AtomicU16::new(0);
+/// When the period began, in seconds since 1970; 0 before the first [`take`].
+static PERIOD_START: AtomicU64 = AtomicU64::new(0);
+
+/// Draws the seed of the hash; before any hook runs.
+pub(crate) fn init() {
+    for word in &SEED {
+        word.store(prf::random(), Ordering::Relaxed);
+    }
+}
+
+/// The number of the current period.
+#[inline(always)]
+pub(crate) fn period() -> u16 {
+    PERIOD.load(Ordering::Relaxed)
+}
+
+/// The hash of a key.
+#[inline(always)]
+pub(crate) fn hash<const N: usize>(key: &[u64; N]) -> u64 {
+    counting::hash(SEED.each_ref().map(|word| word.load(Ordering::Relaxed)), key)
+}
+
+#[inline(always)]
+fn active<'a>(_held: &'a Held<'_>) -> &'a Tables {
+    let [first, second] = &TABLES;
+    match ACTIVE.load(Ordering::Acquire) {
+        0 => first,
+        _ => second,
+    }
+}
+
+/// Counts flows; none if an older one is still active. Any context.
+pub(crate) fn add_flow(key: &FlowKey, count: u64, held: &Held<'_>) {
+    let tables = active(held);
+    let add = |table: &Flows, key: &FlowKey| {
+        let words = key.encode();
+        table.add(hash(&words), &words, count)
+    };
+    let is_added = match key.verdict {
+        Verdict::Allowed => {
+            // Without room for the address, the count of the zones is still right.
+            let plain = FlowKey {
+                address: Address(0, 0),
+                client_port: 0,
+                ..*key
+            };
+            key.address != plain.address && add(&tables.allowed_with_address, key) || add(&tables.allowed, &plain)
+        }
+        _ if key.source == Peer::OUTSIDE => add(&tables.refused_from_outside, key),
+        _ => add(&tables.refused_from_zones, key),
+    };
+    if !is_added {
+        let lost = if count == 0 { &tables.lost_details } else { &tables.lost_flows };
+        lost.fetch_add(count.max(1), Ordering::Relaxed);
+    }
+}
+
+/// Records that a rule has decided something. Any context.
+pub(crate) fn add_rule(policy_version: u64, rule: u32) {
+    ptrmap::read(|held| add_detail(held, |tables| &tables.rules, &[policy_version, rule.into()]));
+}
+
+/// Records that a process uses a local port. Returns whether there was room. Any context.
+pub(crate) fn add_port(pid: u32, protocol: u8, port: u16, held: &Held<'_>) -> bool {
+    let word = u64::from(pid) << 32 | u64::from(protocol) << 16 | u64::from(port);
+    add_detail(held, |tables| &tables.ports, &[word])
+}
+
+/// Records a process. Returns whether there was room. Any context.
+pub(crate) fn add_process(words: &[u64; process::WORDS], held: &Held<'_>) -> bool {
+    add_detail(held, |tables| &tables.processes, words)
+}
+
+#[inline(always)]
+fn add_detail<const SLOTS: usize, const WORDS: usize>(
+    held: &Held<'_>,
+    table: impl FnOnce(&Tables) -> &Counts<SLOTS, WORDS>,
+    key: &[u64; WORDS],
+) -> bool {
+    let tables = active(held);
+    let is_added = table(tables).add(hash(key), key, 0);
+    if !is_added {
+        tables.lost_details.fetch_add(1, Ordering::Relaxed);
+    }
+    is_added
+}
+
+/// Appends a record to a reply, whole or not at all.
+pub(crate) fn push(reply: &mut KVVec<u64>, kind: u32, [words, more]: [&[u64]; 2]) -> Result {
+    let len = words.len() + more.len();
+    reply.reserve(1 + len, GFP_KERNEL)?;
+    reply.push(header(kind, len), GFP_KERNEL)?;
+    reply.extend_from_slice(words, GFP_KERNEL)?;
+    Ok(reply.extend_from_slice(more, GFP_KERNEL)?)
+}
+
+/// Removes the records and returns them. `now` is in seconds. Process context; sleeps.
+pub(crate) fn take(now: u64) -> KVVec<u64> {
+    let _one = lock::RECORDS.lock();
+    let start = PERIOD_START.load(Ordering::Relaxed);
+    if start.abs_diff(now) >= PERIOD_SECONDS {
+        PERIOD_START.store(now, Ordering::Relaxed);
+        if start != 0 {
+            PERIOD.fetch_add(1, Ordering::Relaxed);
+            // Whatever is still active misses the caches once, and is recorded again.
+            super::changed();
+        }
+    }
+    let mut reply = KVVec::new();
+    if TABLES.iter().all(Tables::is_empty) {
+        return reply;
+    }
+    let full = ACTIVE.fetch_xor(1, Ordering::AcqRel);
+    ptrmap::wait_for_readers();
+    // Without memory, the rest stays for a later call.
+    let _ = TABLES.get(full).map(|tables| tables.drain(&mut reply));
+    reply
+}
+
+impl Tables {
+    const fn new() -> Self {
+        Self {
+            allowed: Counts::new(),
+            allowed_with_address: Counts::new(),
+            refused_from_zones: Counts::new(),
+            refused_from_outside: Counts::new(),
+            rules: Counts::new(),
+            ports: Counts::new(),
+            processes: Counts::new(),
+            lost_flows: AtomicU64::new(0),
+            lost_details: AtomicU64::new(0),
+        }
+    }
+
+    fn flows(&self) -> [&Flows; 4] {
+        [&self.allowed, &self.allowed_with_address, &self.refused_from_zones, &self.refused_from_outside]
+    }
+
+    fn lost(&self) -> [u64; 2] {
+        [&self.lost_flows, &self.lost_details].map(|lost| lost.load(Ordering::Relaxed))
+    }
+
+    fn is_empty(&self) -> bool {
+        self.flows().into_iter().all(Counts::is_empty)
+            && self.rules.is_empty()
+            && self.ports.is_empty()
+            && self.processes.is_empty()
+            && self.lost() == [0; 2]
+    }
+
+    /// No hook may use these tables meanwhile.
+    fn drain(&self, reply: &mut KVVec<u64>) -> Result {
+        for table in self.flows() {
+            table.drain(|key, count| push(reply, kind::FLOW, [key, &[count]]))?;
+        }
+        self.rules.drain(|key, _| push(reply, kind::RULE, [key, &[]]))?;
+        self.processes.drain(|key, _| push(reply, kind::PROCESS, [key, &[]]))?;
+        self.ports.drain(|key, _| push(reply, kind::PORT, [key, &[]]))?;
+        if self.lost() != [0; 2] {
+            push(reply, kind::LOST, [&self.lost(), &[]])?;
+            self.lost_flows.store(0, Ordering::Relaxed);
+            self.lost_details.store(0, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+}

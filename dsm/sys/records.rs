@@ -1,0 +1,72 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! What the records need of the kernel: the running process, a socket's ends, and the packets that reach no socket.
+
+use super::bindings;
+use super::sync::ptrmap::Object;
+use crate::engine::records::process;
+use kernel::{error::to_result, prelude::*};
+
+/// The running process' id; 0 where the kernel itself acts. Any context.
+#[inline(always)]
+pub(crate) fn pid() -> u32 {
+    // SAFETY: any context.
+    unsafe { bindings::dsm_acting_pid() }
+}
+
+/// What tells a process from others, and from itself before an `execve`.
+#[derive(Clone, Copy)]
+pub(crate) struct Identity {
+    /// `pid << 32 | real uid`.
+    pub(crate) pid_uid: u64,
+    /// Depends on when it started, and on how often it has executed a program.
+    pub(crate) instance: u64,
+}
+
+/// That of the running process; `None` where the kernel itself acts. Any context.
+#[inline(always)]
+pub(crate) fn identity() -> Option<Identity> {
+    let mut instance = 0;
+    // SAFETY: any context; the pointer is valid for the call.
+    let pid_uid = unsafe { bindings::dsm_acting_process(&mut instance) };
+    (pid_uid != 0).then_some(Identity { pid_uid, instance })
+}
+
+/// Writes the running process' texts into a record that has zeros there. Does not sleep.
+pub(crate) fn describe_process(words: &mut [u64; process::WORDS]) {
+    const TEXT: usize = bindings::DSM_PROCESS_TEXT as usize / 8;
+    const {
+        assert!(process::COMM.end - process::COMM.start == bindings::DSM_NL_COMM as usize / 8);
+        assert!(process::PROGRAM.start == process::COMM.end && process::PROGRAM.end == process::CGROUP.start);
+        assert!(process::CGROUP.start - process::PROGRAM.start == TEXT && process::WORDS - process::CGROUP.start == TEXT);
+    }
+    // SAFETY: from `COMM.start` on, the record has the layout and the size of the C struct, as asserted above.
+    unsafe { bindings::dsm_describe_process(words.as_mut_ptr().add(process::COMM.start).cast()) };
+}
+
+/// The ends and the state of a socket of the socket table.
+pub(crate) fn describe_socket(socket: &Object<'_>) -> bindings::dsm_socket_info {
+    let mut info = bindings::dsm_socket_info::default();
+    // SAFETY: an object of the socket table is a TCP or UDP socket, and by its type's promise not freed.
+    unsafe { bindings::dsm_describe_socket(socket.key() as *const bindings::sock, &mut info) };
+    info
+}
+
+/// While it lives, `dsm_on_unanswered` is called for dropped packets.
+pub(crate) struct DropWatch(());
+
+impl DropWatch {
+    /// Process context.
+    pub(crate) fn new() -> Result<Self> {
+        // SAFETY: process context; the node map has been set up.
+        to_result(unsafe { bindings::dsm_drops_watch() })?;
+        Ok(Self(()))
+    }
+}
+
+impl Drop for DropWatch {
+    fn drop(&mut self) {
+        // SAFETY: `new` came first. Process context, no locks.
+        unsafe { bindings::dsm_drops_unwatch() };
+    }
+}

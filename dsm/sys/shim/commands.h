@@ -1,0 +1,25 @@
+/* SPDX-License-Identifier: GPL-2.0 */
+/* The netlink commands that genl.c lists and other files carry out. Not for Rust. */
+#ifndef DSM_SYS_COMMANDS_H
+#define DSM_SYS_COMMANDS_H
+
+#include <net/genetlink.h>
+
+/* genl.c */
+int dsm_nl_start_admin(struct netlink_callback *cb);
+
+/* records.c */
+int dsm_records_start(struct netlink_callback *cb);
+int dsm_records_dump(struct sk_buff *skb, struct netlink_callback *cb);
+int dsm_records_done(struct netlink_callback *cb);
+int dsm_levels_set(struct sk_buff *skb, struct genl_info *info);
+
+/* capture.c */
+#define DSM_MOST_SNAP_LENGTH 65000
+extern bool dsm_capturing;
+int dsm_capture_start(struct sk_buff *skb, struct genl_info *info);
+void dsm_capture_release(const struct net *net, u32 portid);
+void dsm_capture_stop(void);
+void dsm_capture(const struct sock *sk, const struct sk_buff *skb, bool outgoing);
+
+#endif

@@ -1,0 +1,54 @@
+/* SPDX-License-Identifier: GPL-2.0 */
+/* What Rust needs to record flows, processes and sockets, and to capture packets. */
+#ifndef DSM_SYS_RECORDS_H
+#define DSM_SYS_RECORDS_H
+
+#include <linux/types.h>
+
+#include "genl.h"
+
+struct dsm_packet;
+struct sock;
+
+#define DSM_PROCESS_TEXT 256
+
+/* Padded with zeros. */
+struct dsm_process_texts {
+	u8 comm[DSM_NL_COMM];
+	u8 program[DSM_PROCESS_TEXT];
+	u8 cgroup[DSM_PROCESS_TEXT];
+};
+
+/* In host order; an IPv4 address is mapped. */
+struct dsm_socket_info {
+	u64 local[2];
+	u64 peer[2];
+	u64 inode;
+	u16 port;
+	u16 peer_port;
+	u8 protocol;
+	u8 state;
+};
+
+/* describe.c */
+u32 dsm_acting_pid(void);
+u64 dsm_acting_process(u64 *instance);
+void dsm_describe_process(struct dsm_process_texts *texts);
+void dsm_describe_socket(const struct sock *sk, struct dsm_socket_info *info);
+
+/* drops.c */
+int dsm_drops_watch(void);
+void dsm_drops_unwatch(void);
+
+/*
+ * In dsm/entry/records.rs. The first two return the number of bytes, or a negative errno. If there are any, the caller
+ * frees them with kvfree().
+ */
+ssize_t dsm_nl_on_records(u8 **bytes);
+ssize_t dsm_nl_on_sockets(u8 **bytes);
+int dsm_nl_on_levels(u32 level, const u8 *zones, u32 len);
+/* Under rcu_read_lock. */
+void dsm_on_unanswered(const struct dsm_packet *packet, bool ipv4, bool filtered);
+bool dsm_is_of_zone(const struct sock *sk, u32 scid);
+
+#endif
