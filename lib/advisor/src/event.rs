@@ -3,5 +3,6 @@
 
 pub mod coverage;
 pub mod denial;
+pub mod process;
 pub mod query;
 pub mod reasons;

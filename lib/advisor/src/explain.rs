@@ -192,6 +192,7 @@ fn ends(refusal: &Denial, names: Option<&Names>, node: impl Fn(u32) -> String) -
         address: (!address.is_empty()).then(|| endpoint(address, port)),
         pid: None,
         binary: None,
+        process: None,
         path: None,
         ask: None,
         of,
@@ -225,6 +226,15 @@ fn ends(refusal: &Denial, names: Option<&Names>, node: impl Fn(u32) -> String) -
     } else if refusal.pid != 0 {
         who.pid = Some(refusal.pid);
         who.binary = Some(refusal.comm.clone());
+    }
+    for (end, process) in [
+        (&mut who, &refusal.source_process),
+        (&mut whom, &refusal.target_process),
+    ] {
+        if let Some(process) = process {
+            (end.pid, end.binary) = (Some(process.pid), Some(process.comm.clone()));
+            (end.process, end.ask) = (Some(process.clone()), None);
+        }
     }
     (who, whom)
 }

@@ -6,6 +6,7 @@ use dsi_api::v1;
 use dsi_engine::{Phase, Reason, ScId, SnId};
 use serde::{Deserialize, Serialize};
 
+use super::process::Process;
 use crate::text::printable;
 
 /// A denial, or what permissive mode would have denied. The numbers are those of the kernel's event.
@@ -64,6 +65,12 @@ pub struct Denial {
     /// Name of the AF_UNIX socket, with `\` and bytes outside of `!` to `~` as `\xNN`; empty if there is none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub path: String,
+    /// The process that acts or sends, if it is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source_process: Option<Process>,
+    /// The process that owns the receiving socket, if it is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub target_process: Option<Process>,
 }
 
 /// Why a text is not a denial.
@@ -118,7 +125,7 @@ impl Denial {
         (ScId(self.tscid), node(self.tsnid))
     }
 
-    /// Whether it is told by where packets arrive, where the sender's process is not known.
+    /// Whether it was decided when a packet arrived. Its `pid` is then unrelated to both ends.
     pub fn is_arrival(&self) -> bool {
         self.hook == "socket_sock_rcv_skb"
     }
@@ -276,6 +283,8 @@ impl From<v1::AuditEvent> for Denial {
             hook: event.hook,
             phase: event.phase,
             path: event.path,
+            source_process: event.source_process.map(Process::from),
+            target_process: event.target_process.map(Process::from),
         }
     }
 }

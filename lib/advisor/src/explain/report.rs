@@ -6,7 +6,11 @@ use std::io::{self, Write};
 use dsi_engine::ScId;
 use serde::Serialize;
 
-use crate::{event::denial::Denial, policy::RuleReport, text::printable};
+use crate::{
+    event::{denial::Denial, process::Process},
+    policy::RuleReport,
+    text::printable,
+};
 
 /// The subject or the object of a denial.
 #[derive(Serialize)]
@@ -22,10 +26,13 @@ pub(super) struct End {
     pub(super) pid: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) binary: Option<String>,
+    /// Its program, unit and user.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) process: Option<Process>,
     /// Name of its AF_UNIX socket, with `\xNN` escapes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) path: Option<String>,
-    /// Where the process can be asked for, if it is not known here.
+    /// How to find the process, if its node has not reported it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) ask: Option<String>,
     /// What the zone is of, for people.
@@ -52,6 +59,9 @@ impl End {
         }
         if let (Some(pid), Some(binary)) = (self.pid, &self.binary) {
             write!(out, ", process {pid} ({})", printable(binary))?;
+        }
+        if let Some(process) = &self.process {
+            write!(out, ", {}", process.details())?;
         }
         if let Some(ask) = &self.ask {
             write!(out, "; process unknown, find it with {ask}")?;
