@@ -68,6 +68,11 @@ impl NameCache {
         &self.policies[&version]
     }
 
+    /// The names that the newest policy gives; only the reserved ones if there is none.
+    pub async fn newest_policy(&mut self) -> Names {
+        self.fetch_policy(0).await
+    }
+
     async fn fetch_policy(&mut self, version: u64) -> Names {
         let answer = self
             .client

@@ -1,0 +1,253 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Queries the flow history, and gives its flows and gaps their names.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use dsi_advisor::time::moment_ms;
+use dsi_api::v1::{self, FlowVerdict};
+use serde::Serialize;
+use tonic::{Code, Status};
+
+use crate::{
+    client::{names::NameCache, session::Session},
+    failure::Failure,
+};
+
+/// Queries the history. Call it only inside [`Session::talk`]. A server without a history gives a [`Failure::Server`] with
+/// [`Code::Unimplemented`].
+pub async fn query(
+    session: &Session,
+    request: v1::QueryFlowsRequest,
+) -> Result<v1::QueryFlowsResponse, Failure> {
+    let response = session.flows().query_flows(request).await;
+    Ok(response.map_err(failure("reading the flows"))?.into_inner())
+}
+
+/// Converts an error of the `Flows` service.
+pub fn failure(action: &'static str) -> impl Fn(Status) -> Failure {
+    move |status| Failure::Server {
+        action,
+        status: match status.code() {
+            Code::Unimplemented => {
+                Status::unimplemented("the server's release keeps no flow history; upgrade ssd")
+            }
+            _ => status,
+        },
+    }
+}
+
+/// Parses a time on the command line into milliseconds since 1970: a duration before now, or a time in UTC.
+pub fn parse_time(text: &str) -> Result<i64, &'static str> {
+    let ago = |age| SystemTime::now().checked_sub(age).unwrap_or(UNIX_EPOCH);
+    let time = (humantime::parse_duration(text).map(ago).ok())
+        .or_else(|| humantime::parse_rfc3339_weak(text).ok())
+        .ok_or(
+            "expected a duration such as 15m or 2d, or a time in UTC such as 2026-11-21T23:00:00Z",
+        )?;
+    let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    // In a filter, 0 means no limit.
+    Ok(i64::try_from(since.as_millis()).unwrap_or(i64::MAX).max(1))
+}
+
+/// The name of a verdict on the command line and in JSON.
+pub fn verdict_name(verdict: FlowVerdict) -> &'static str {
+    match verdict {
+        FlowVerdict::Allowed => "allowed",
+        FlowVerdict::Denied => "denied",
+        FlowVerdict::WouldDeny => "would-deny",
+        FlowVerdict::Closed => "closed",
+        FlowVerdict::Filtered => "filtered",
+        FlowVerdict::Unspecified => "unknown",
+    }
+}
+
+/// The IP protocols that have a name.
+pub const PROTOCOLS: [(&str, u32); 5] = [
+    ("tcp", 6),
+    ("udp", 17),
+    ("icmp", 1),
+    ("icmpv6", 58),
+    ("sctp", 132),
+];
+
+/// The name of an IP protocol, or else its number.
+pub fn protocol_name(protocol: u32) -> String {
+    let named = PROTOCOLS.iter().find(|it| it.1 == protocol);
+    named.map_or_else(|| protocol.to_string(), |it| it.0.to_owned())
+}
+
+/// One end of a flow.
+#[derive(Clone, Debug, Serialize)]
+pub struct FlowEnd {
+    /// 0 if the packet reached no socket.
+    pub scid: u32,
+    /// The zone's name.
+    pub zone: Option<String>,
+    /// 0 if it is outside, or if nodes were merged.
+    pub snid: u32,
+    /// The node's name.
+    pub node: Option<String>,
+}
+
+impl FlowEnd {
+    /// `zone@node`, with numbers for missing names. It is not escaped.
+    pub fn text(&self) -> String {
+        let zone = match (&self.zone, self.scid) {
+            (Some(name), _) => name.clone(),
+            (None, 0) => "-".to_owned(),
+            (None, scid) => scid.to_string(),
+        };
+        match (&self.node, self.snid) {
+            (Some(node), _) => format!("{zone}@{node}"),
+            (None, 0) => zone,
+            (None, snid) => format!("{zone}@{snid}"),
+        }
+    }
+}
+
+/// A [`v1::Flow`] with the names that its policy version and the cluster give. Its texts are not escaped.
+#[derive(Clone, Debug, Serialize)]
+pub struct NamedFlow {
+    /// RFC 3339.
+    pub first: String,
+    /// RFC 3339.
+    pub last: String,
+    /// The sender.
+    pub source: FlowEnd,
+    /// The receiver.
+    pub target: FlowEnd,
+    /// See [`protocol_name`].
+    pub protocol: String,
+    /// The server's port.
+    pub port: u32,
+    /// See [`verdict_name`].
+    pub verdict: &'static str,
+    /// New flows; 0 if only older ones were still active.
+    pub count: u64,
+    /// The reason of a denial or a staged rule.
+    pub reason: Option<String>,
+    /// The deciding rule; 0 if there is none.
+    pub rule: u32,
+    /// Its kind, ID and line.
+    pub rule_text: Option<String>,
+    /// The policy that decided.
+    pub policy_version: u64,
+    /// The remote address, if it was recorded.
+    pub address: Option<String>,
+    /// The client's port, if it was recorded.
+    pub client_port: Option<u32>,
+    /// The packets go from the server to the client.
+    pub reply: bool,
+    /// The destination is a multicast or broadcast address.
+    pub multicast: bool,
+}
+
+impl NamedFlow {
+    /// Looks up the names of a flow.
+    pub async fn new(flow: v1::Flow, cache: &mut NameCache) -> Self {
+        let [source_node, target_node] =
+            [flow.ssnid, flow.tsnid].map(|snid| cache.node(snid).map(str::to_owned));
+        let names = cache.policy(flow.policy_version).await;
+        let end = |scid, snid, node: Option<String>| FlowEnd {
+            scid,
+            zone: names.context(scid).map(str::to_owned),
+            snid,
+            node: node.or_else(|| names.node(snid).map(str::to_owned)),
+        };
+        let mut target = end(flow.tscid, flow.tsnid, target_node);
+        // Here 0 means no socket, and not the kernel.
+        target.zone.take_if(|_| flow.tscid == 0);
+        Self {
+            first: moment_ms(flow.first_unix_ms),
+            last: moment_ms(flow.last_unix_ms),
+            source: end(flow.sscid, flow.ssnid, source_node),
+            target,
+            protocol: protocol_name(flow.protocol),
+            port: flow.port,
+            verdict: verdict_name(flow.verdict()),
+            count: flow.count,
+            reason: Some(flow.reason).filter(|it| !it.is_empty()),
+            rule: flow.rule,
+            rule_text: (flow.rule != 0).then(|| names.explain_rule(flow.rule)),
+            policy_version: flow.policy_version,
+            address: Some(flow.address).filter(|it| !it.is_empty()),
+            client_port: Some(flow.client_port).filter(|it| *it != 0),
+            reply: flow.reply,
+            multicast: flow.multicast,
+        }
+    }
+}
+
+/// Flows that happened on a node and are not in the history.
+#[derive(Clone, Debug, Serialize)]
+pub struct Loss {
+    /// The node.
+    pub snid: u32,
+    /// Its name.
+    pub node: Option<String>,
+    /// How many.
+    pub lost_flows: u64,
+}
+
+impl Loss {
+    /// Looks up the node's name.
+    pub fn new(loss: &v1::FlowLoss, cache: &NameCache) -> Self {
+        Self {
+            snid: loss.snid,
+            node: cache.node(loss.snid).map(str::to_owned),
+            lost_flows: loss.flows,
+        }
+    }
+
+    /// One sentence.
+    pub fn text(&self) -> String {
+        let node = (self.node.clone()).unwrap_or_else(|| format!("node {}", self.snid));
+        let flows = self.lost_flows;
+        format!("{flows} flows on {node} were not recorded; they may or may not match")
+    }
+}
+
+/// What the answer to a query lacks.
+#[derive(Clone, Debug, Serialize)]
+pub struct Gaps {
+    /// Whether it lacks nothing.
+    pub complete: bool,
+    /// Matching records that the limit has cut off.
+    pub omitted_records: u64,
+    /// The nodes' losses in the period.
+    pub losses: Vec<Loss>,
+    /// The history has all reported flows from this time on, in RFC 3339; none if it is empty.
+    pub complete_since: Option<String>,
+    #[serde(skip)]
+    begins_later: bool,
+}
+
+impl Gaps {
+    /// The gaps of a response to a query for the flows since `since_unix_ms`.
+    pub fn new(response: &v1::QueryFlowsResponse, since_unix_ms: i64, cache: &NameCache) -> Self {
+        let start = Some(response.complete_since_unix_ms).filter(|ms| *ms != 0);
+        let begins_later = start.is_none_or(|start| start > since_unix_ms);
+        let losses = response.losses.iter().map(|it| Loss::new(it, cache));
+        Self {
+            complete: !begins_later && response.omitted == 0 && response.losses.is_empty(),
+            omitted_records: response.omitted,
+            losses: losses.collect(),
+            complete_since: start.map(moment_ms),
+            begins_later,
+        }
+    }
+
+    /// One sentence for each gap.
+    pub fn sentences(&self) -> Vec<String> {
+        let omitted = (self.omitted_records > 0).then(|| {
+            let count = self.omitted_records;
+            format!("{count} matching records with lower counts are omitted")
+        });
+        let start = self.begins_later.then(|| match &self.complete_since {
+            Some(start) => format!("the history is complete only since {start}"),
+            None => "the history has no flows yet".to_owned(),
+        });
+        let losses = self.losses.iter().map(Loss::text);
+        omitted.into_iter().chain(losses).chain(start).collect()
+    }
+}
