@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+pub use dsi_netlink::{MAX_SNAP_LENGTH, MAX_ZONE_LEVELS};
+
 use crate::v1::CapturedPacket;
 
 /// Replies to one request that a manager may have sent and the server has not acknowledged.
@@ -10,17 +12,11 @@ pub const WINDOW: usize = 4;
 /// Requests that one manager works on at once.
 pub const MAX_REQUESTS: usize = 8;
 
-/// Zones that can have their own audit level.
-pub const MAX_LEVEL_ZONES: usize = 64;
-
 /// The longest capture.
 pub const MAX_CAPTURE_DURATION: Duration = Duration::from_secs(60 * 60);
 
 /// The largest capture.
 pub const MAX_CAPTURE_BYTES: u64 = 4 << 30;
-
-/// The most bytes that are captured of one packet.
-pub const MAX_SNAP_LENGTH: u32 = 65_535;
 
 impl CapturedPacket {
     /// What it counts towards a capture's `max_bytes`: the size of its block in a pcapng file.

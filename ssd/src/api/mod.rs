@@ -6,6 +6,8 @@ pub mod alarms;
 pub mod authz;
 pub mod enrolment;
 pub mod flows;
+pub mod history_peers;
+pub mod inspection;
 pub mod interceptors;
 mod join_requirements;
 pub mod manager;

@@ -97,6 +97,7 @@ pub(super) fn status_of_rejection(rejection: &Rejection) -> Status {
             Status::resource_exhausted(message)
         }
         Rejection::AlreadyJoined { .. }
+        | Rejection::AuditLevel(_)
         | Rejection::NotAttested { .. }
         | Rejection::OtherKey { .. }
         | Rejection::RotationUnderWay { .. }

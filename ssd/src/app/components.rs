@@ -9,6 +9,7 @@ use dsi_api::peers::peers_server::PeersServer;
 use dsi_api::v1::admin_server::AdminServer;
 use dsi_api::v1::enrolment_server::EnrolmentServer;
 use dsi_api::v1::flows_server::FlowsServer;
+use dsi_api::v1::inspection_server::InspectionServer;
 use dsi_api::v1::manager_server::ManagerServer;
 use dsi_transport::tls::{self, AcceptObserver, ServerConfig};
 use tokio::net::TcpListener;
@@ -27,6 +28,8 @@ use crate::api::alarms::Alarms;
 use crate::api::authz::Authorizer;
 use crate::api::enrolment::service::EnrolmentService;
 use crate::api::flows::FlowsService;
+use crate::api::history_peers::HistoryPeersService;
+use crate::api::inspection::InspectionService;
 use crate::api::interceptors::{only_administrators, only_managers, only_servers};
 use crate::api::manager::{ManagerService, PreEncoded};
 use crate::api::node_certificates::NodeCertificates;
@@ -68,6 +71,20 @@ impl Components {
         let enrolment = self.enrolment_service(&shutdown);
         let admin = self.admin_service(&shutdown);
         let manager = self.manager_service(notices);
+        let inspection = InspectionServer::new(InspectionService {
+            context: context.clone(),
+            shutdown: shutdown.clone(),
+        });
+        let alarms = AlarmsServer::new(AlarmService {
+            context: context.clone(),
+            alarms: self.alarms.clone(),
+        })
+        .max_decoding_message_size(alarm_service::MAX_REQUEST);
+        let flows = FlowsServer::new(FlowsService::new(context.clone(), shutdown.clone()));
+        let history = HistoryPeersServer::new(HistoryPeersService {
+            context: context.clone(),
+            shutdown: shutdown.clone(),
+        });
         let enrolment = EnrolmentServer::new(enrolment).max_decoding_message_size(MAX_JOIN);
         let admin =
             AdminServer::new(admin).max_decoding_message_size(dsi_bundle::policy::MAX_TRIAL);
@@ -99,7 +116,9 @@ impl Components {
             .layer(MapResponseLayer::new(count_too_long))
             .add_service(enrolment)
             .add_service(self.for_administrators(admin))
-            .add_service(self.for_administrators(FlowsServer::new(FlowsService)))
+            .add_service(self.for_administrators(alarms))
+            .add_service(self.for_administrators(flows))
+            .add_service(self.for_administrators(inspection))
             .add_service(InterceptedService::new(manager, only_managers))
             .add_service(InterceptedService::new(peers, only_servers(self.cluster)))
             .serve_with_incoming_shutdown(incoming, async move { shutdown.cancelled().await })

@@ -82,6 +82,7 @@ impl Server {
             changes: Arc::default(),
             turns: Arc::default(),
             reports: Arc::default(),
+            inspections: Arc::default(),
             deliveries: Deliveries::new(shared.clone(), metrics.clone(), PATIENCE),
             store: shared,
             hub: ManagerRegistry::new(metrics.clone()),

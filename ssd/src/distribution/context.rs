@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::delivery::Deliveries;
+use super::inspection::Inspections;
 use super::limits::ConcurrencyLimits;
 use super::network_reports::NetworkReports;
 use super::node_map::NodeMapHistory;
@@ -28,6 +29,8 @@ pub struct Context {
     pub hub: ManagerRegistry,
     /// What they report of their addresses and paths.
     pub reports: Arc<NetworkReports>,
+    /// The inspection requests that they are answering.
+    pub inspections: Arc<Inspections>,
     /// How long nodes believe each other when they can reach no server; zero: for good.
     pub key_lease: Duration,
     /// The TCP ports that the nodes' perimeters leave open.

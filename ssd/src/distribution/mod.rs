@@ -5,6 +5,7 @@ pub(crate) mod delivery;
 pub(crate) mod encode;
 pub(crate) mod format_check;
 mod heartbeats;
+pub(crate) mod inspection;
 pub mod label_keys;
 pub mod limits;
 pub(crate) mod network_reports;

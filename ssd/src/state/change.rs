@@ -3,6 +3,7 @@
 use dsi_bundle::signers::Signers;
 
 use super::administrators::Administrators;
+use super::audit_levels::Setting;
 use super::journal::Line;
 use super::network::{Network, NodeNetwork};
 use super::servers::Servers;
@@ -62,6 +63,8 @@ pub enum Change {
         /// None deletes the record.
         record: Option<Box<NodeNetwork>>,
     },
+    /// All audit levels.
+    AuditLevels(Vec<Setting>),
 }
 
 impl Change {
@@ -73,6 +76,7 @@ impl Change {
             | Self::Pending(_)
             | Self::Signers(_)
             | Self::Servers(_)
+            | Self::AuditLevels(_)
             | Self::Roots(_) => true,
             Self::PutToken { .. }
             | Self::DropToken { .. }
@@ -120,6 +124,7 @@ impl State {
             Change::Servers(servers) => self.servers = servers,
             Change::Administrators(administrators) => self.administrators = administrators,
             Change::Roots(roots) => self.roots = roots,
+            Change::AuditLevels(settings) => self.audit_levels = settings,
             Change::Journal(line) => self.journal = line.head(),
             Change::Network(network) => self.network = Some(network),
             Change::NodeNetwork { snid, record } => {

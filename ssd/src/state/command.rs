@@ -13,6 +13,7 @@ use uuid::Uuid;
 
 use super::administrators::AdministratorsCommand;
 use super::approval::Newcomer;
+use super::audit_levels::Level;
 use super::certificates::Certificate;
 use super::demands::Demands;
 use super::journal::{Act, shortened};
@@ -207,6 +208,15 @@ pub enum Command {
     },
     /// Changes the network settings, or nodes' addresses and tunnel keys.
     Network(NetworkCommand),
+    /// Sets or removes an audit level.
+    SetAuditLevel {
+        /// The node's name; none: all nodes.
+        node: Option<String>,
+        /// The zone; none: all zones.
+        scid: Option<u32>,
+        /// None removes the setting.
+        level: Option<Level>,
+    },
 }
 
 /// The result of an accepted command.

@@ -118,6 +118,9 @@ impl State {
                 Ok((outcome, changes))
             }
             Command::Network(command) => self.decide_network(command),
+            Command::SetAuditLevel { node, scid, level } => {
+                self.set_audit_level(node.as_deref(), *scid, *level)
+            }
             Command::Nothing => Ok((Outcome::Noted, Vec::new())),
             Command::Refused { act, why } => {
                 let line = self.journal.next(act, Some(why));

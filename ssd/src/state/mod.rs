@@ -7,6 +7,7 @@
 
 pub mod administrators;
 pub mod approval;
+pub mod audit_levels;
 pub mod certificates;
 mod change;
 mod command;
@@ -86,6 +87,7 @@ pub struct State {
     node_map_version: u64,
     network: Option<Network>,
     node_networks: BTreeMap<SnId, NodeNetwork>,
+    audit_levels: Vec<audit_levels::Setting>,
 }
 
 impl State {
@@ -109,6 +111,7 @@ impl State {
             node_map_version: 0,
             network: None,
             node_networks: BTreeMap::new(),
+            audit_levels: Vec::new(),
         }
     }
 

@@ -6,6 +6,7 @@ use dsi_bundle::signers::SignersError;
 use uuid::Uuid;
 
 use super::administrators::{AdministratorsRejection, NotAllowed};
+use super::audit_levels::LevelRejection;
 use super::network::NetworkRejection;
 use super::servers::ServersRejection;
 use super::{MAX_ADDRESSES, MAX_SNID, SnId};
@@ -297,6 +298,9 @@ pub enum Rejection {
     /// The network cannot be changed like this.
     #[error(transparent)]
     Network(#[from] NetworkRejection),
+    /// The audit level cannot be set.
+    #[error(transparent)]
+    AuditLevel(#[from] LevelRejection),
     /// Who wishes it may not.
     #[error(transparent)]
     NotAllowed(NotAllowed),

@@ -7,6 +7,7 @@ use tonic::{Code, Status, Streaming};
 
 use crate::distribution::context::Context;
 use crate::distribution::encode::Encoded;
+use crate::distribution::inspection::Replies;
 use crate::distribution::network_reports::Reporter;
 use crate::distribution::registry::Session;
 use crate::state::{Command, SnId};
@@ -14,7 +15,7 @@ use crate::state::{Command, SnId};
 /// Until the stream ends, or the manager breaks the protocol: then the word under which that is counted, and what it is told.
 pub(super) async fn receive(
     context: &Context,
-    (session, reporter): (&Session, &Reporter),
+    (session, reporter, replies): (&Session, &Reporter, &Replies),
     snid: SnId,
     name: &str,
     incoming: &mut Streaming<FromManager>,
@@ -24,7 +25,12 @@ pub(super) async fn receive(
     loop {
         match incoming.message().await {
             Ok(Some(FromManager { body: Some(body) })) => match body {
-                from_manager::Body::Inspection(_) => {}
+                from_manager::Body::Inspection(reply) => {
+                    if !replies.take(reply) {
+                        let why = "too many unacknowledged inspection replies";
+                        return Err(("protocol", Status::invalid_argument(why)));
+                    }
+                }
                 from_manager::Body::State(state) => {
                     if !state.error.is_empty() {
                         tracing::warn!(

@@ -14,6 +14,7 @@ use super::progress::SentState;
 use crate::distribution::context::Context;
 use crate::distribution::encode::Encoded;
 use crate::distribution::heartbeats;
+use crate::distribution::inspection;
 use crate::distribution::notices::{self, Notices};
 use crate::distribution::registry::ManagerReport;
 use crate::state::{Node, SnId};
@@ -36,6 +37,8 @@ pub async fn start(
 ) -> Result<mpsc::Receiver<Result<Encoded, Status>>, Status> {
     let name = member(&context, snid)?;
     let hello = read_hello(&context, &mut incoming).await?;
+    // First, so that a node that is shown as connected can be inspected.
+    let (replies, requests) = context.inspections.connect(snid, &hello);
     let session = context.hub.connect(snid, &hello, context.clock.unix_ms());
     // It may have been expelled since; whoever expels it from here on ends the session.
     member(&context, snid)?;
@@ -66,7 +69,7 @@ pub async fn start(
     // Nobody reads it yet, and there is room.
     let _ = outgoing.try_send(Ok(Encoded::message(lease)));
     let sent = SentState::from_hello(&hello);
-    let answers_heartbeats = hello.answers_heartbeats;
+    let (answers_heartbeats, inspects) = (hello.answers_heartbeats, hello.inspects);
     let (missed, misses) = watch::channel(0);
     let (reporter, checks) = context.reports.connect(snid, from);
     let (audit, batches) = mpsc::channel(AUDIT_WINDOW);
@@ -78,7 +81,7 @@ pub async fn start(
                 // The manager is told, if it still reads.
                 let _ = outgoing.try_send(Err(farewell(&context, snid)));
             }
-            received = receive(&context, (&session, &reporter), snid, &name, &mut incoming, audit, missed) => {
+            received = receive(&context, (&session, &reporter, &replies), snid, &name, &mut incoming, audit, missed) => {
                 if let Err((cause, status)) = received {
                     context.hub.count_bad_input(cause);
                     tracing::warn!(node = name, snid, why = status.message(), "closing the manager's stream");
@@ -88,6 +91,7 @@ pub async fn start(
             () = audited(&context, snid, &name, batches, &outgoing) => {}
             () = send(&context, snid, sent, misses, &outgoing) => {}
             () = send_checks(checks, &outgoing) => {}
+            () = inspection::send(&*context.store, snid, requests, &outgoing), if inspects => {}
             () = notices::send(notices, &outgoing) => {}
             () = heartbeats::send(context.turns.began, snid, &outgoing), if answers_heartbeats => {}
         }

@@ -210,6 +210,7 @@ impl OnItsWay {
             changes: Arc::default(),
             turns: Arc::default(),
             reports: Arc::default(),
+            inspections: Arc::default(),
             store: store.clone(),
             deliveries: Deliveries::new(store.clone(), metrics.clone(), Duration::MAX),
             hub: ManagerRegistry::new(metrics.clone()),

@@ -1,5 +1,6 @@
 //! Tests of the state machine, and the commands that they share.
 
+mod audit_levels;
 mod invariants;
 mod keys;
 mod network;

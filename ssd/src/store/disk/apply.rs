@@ -15,7 +15,8 @@ use crate::state::{Change, Command};
 use crate::store::log::types::{Answer, Entry, Proposal};
 use crate::store::schema::network::{CLUSTER_ROW, put_row};
 use crate::store::schema::records::{
-    ADMINISTRATORS, KEY_EPOCHS, NODE_MAP_VERSION, PENDING, ROOTS, SERVERS, SIGNERS, record,
+    ADMINISTRATORS, AUDIT_LEVELS, KEY_EPOCHS, NODE_MAP_VERSION, PENDING, ROOTS, SERVERS, SIGNERS,
+    record,
 };
 use crate::store::schema::tables::{JOURNAL, META, NODES, PARTS, POLICIES, SNIDS, TOKENS, json};
 
@@ -215,6 +216,7 @@ pub(super) fn persist(
         Change::Roots(roots) => meta(ROOTS, json(roots))?,
         Change::Servers(servers) => meta(SERVERS, json(servers))?,
         Change::Administrators(administrators) => meta(ADMINISTRATORS, json(administrators))?,
+        Change::AuditLevels(settings) => meta(AUDIT_LEVELS, json(settings))?,
         Change::Network(network) => put_row(transaction, CLUSTER_ROW, Some(&json(network)))?,
         Change::NodeNetwork { snid, record } => {
             put_row(transaction, *snid, record.as_ref().map(json).as_deref())?;

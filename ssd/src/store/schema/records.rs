@@ -30,6 +30,9 @@ pub const ROOTS: &str = "roots";
 /// Absent in a server that has joined and heard nothing yet.
 pub const SERVERS: &str = "servers";
 
+/// Absent before the first audit level is set. Only format 4 has it.
+pub const AUDIT_LEVELS: &str = "audit-levels";
+
 /// Records as they are kept, by table and key.
 #[derive(Default)]
 pub struct Records {
@@ -89,6 +92,7 @@ impl Records {
         let administrators: Option<Administrators> = self.meta_if_there(ADMINISTRATORS)?;
         let mut changes = vec![
             Change::Administrators(administrators.unwrap_or_default()),
+            Change::AuditLevels(self.meta_if_there(AUDIT_LEVELS)?.unwrap_or_default()),
             Change::NodeMapVersion(self.meta(NODE_MAP_VERSION)?),
             Change::KeyEpochs(epochs.unwrap_or_default()),
             Change::Pending(pending.flatten()),

@@ -54,7 +54,7 @@ pub(crate) const FORMAT_VERSION: u32 = 2;
 /// The same with [`DELTAS`].
 pub(crate) const FORMAT_WITH_DELTAS: u32 = 3;
 
-/// The same with [`NETWORK`].
+/// The same with [`NETWORK`], and with the audit levels in [`META`].
 pub(crate) const FORMAT_WITH_NETWORK: u32 = 4;
 
 pub(crate) fn open_state_tables(transaction: &WriteTransaction) -> Result<(), redb::Error> {

@@ -1,0 +1,223 @@
+//! Passes inspection requests and audit levels to the managers, and their replies to whoever asked.
+//!
+//! A manager sends at most [`WINDOW`] replies to a request before the server acknowledges one. A slow client therefore
+//! slows down only its own request, and the session never waits for it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use dsi_api::inspection::{MAX_REQUESTS, WINDOW};
+use dsi_api::v1::{self, inspection_reply, inspection_request::Body, to_manager};
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+use tonic::Status;
+
+use super::encode::Encoded;
+use super::registry::one_line;
+use crate::state::SnId;
+use crate::store::Store;
+
+/// Longest error text that is kept of a reply.
+const MAX_ERROR: usize = 300;
+
+/// Why a node does not answer a request.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InspectError {
+    /// It is not connected, or has disconnected.
+    #[error("it is offline")]
+    Offline,
+    /// Its manager does not accept the request.
+    #[error("its manager is too old; upgrade its dsi package")]
+    Unsupported,
+    /// It has as many requests as it may have.
+    #[error("it is busy with other requests; try again")]
+    Busy,
+    /// The reply does not fit the request.
+    #[error("its manager sent an invalid reply")]
+    Invalid,
+    /// The manager reports an error.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// The connected managers' open requests.
+#[derive(Default)]
+pub struct Inspections {
+    links: Mutex<BTreeMap<SnId, Arc<Link>>>,
+    serial: AtomicU64,
+}
+
+/// One session's open requests.
+struct Link {
+    is_supported: bool,
+    requests: mpsc::Sender<v1::InspectionRequest>,
+    open: Mutex<BTreeMap<u64, mpsc::Sender<v1::InspectionReply>>>,
+}
+
+impl Inspections {
+    /// A manager has connected. Returns where its replies go, and the requests for [`send`].
+    pub fn connect(
+        self: &Arc<Self>,
+        snid: SnId,
+        hello: &v1::Hello,
+    ) -> (Replies, mpsc::Receiver<v1::InspectionRequest>) {
+        let (requests, to_send) = mpsc::channel(MAX_REQUESTS * (WINDOW + 2));
+        let link = Arc::new(Link {
+            is_supported: hello.inspects,
+            requests,
+            open: Mutex::default(),
+        });
+        self.links.lock().insert(snid, link.clone());
+        let replies = Replies {
+            inspections: self.clone(),
+            snid,
+            link,
+        };
+        (replies, to_send)
+    }
+
+    /// Whether a node's manager is connected and accepts requests.
+    pub fn check(&self, snid: SnId) -> Result<(), InspectError> {
+        usable(&self.links.lock(), snid).map(drop)
+    }
+
+    /// Sends a request to a node's manager.
+    pub fn request(&self, snid: SnId, body: Body) -> Result<OpenRequest, InspectError> {
+        // Held to the end, so that a session that is closing sees this request.
+        let links = self.links.lock();
+        let link = usable(&links, snid)?;
+        let mut open = link.open.lock();
+        if open.len() >= MAX_REQUESTS {
+            return Err(InspectError::Busy);
+        }
+        let id = self.serial.fetch_add(1, Ordering::Relaxed) + 1;
+        let stop = link.requests.clone().try_reserve_owned();
+        let stop = stop.map_err(|_| InspectError::Busy)?;
+        let sent = link.requests.try_send(message(id, body));
+        sent.map_err(|_| InspectError::Busy)?;
+        let (sender, replies) = mpsc::channel(WINDOW);
+        open.insert(id, sender);
+        Ok(OpenRequest {
+            link: link.clone(),
+            id,
+            replies,
+            stop: Some(stop),
+            owes_acknowledgement: false,
+        })
+    }
+}
+
+fn usable(links: &BTreeMap<SnId, Arc<Link>>, snid: SnId) -> Result<&Arc<Link>, InspectError> {
+    match links.get(&snid) {
+        Some(link) if link.is_supported => Ok(link),
+        Some(_) => Err(InspectError::Unsupported),
+        None => Err(InspectError::Offline),
+    }
+}
+
+fn message(id: u64, body: Body) -> v1::InspectionRequest {
+    let body = Some(body);
+    v1::InspectionRequest { id, body }
+}
+
+/// Takes the replies of one session. Dropping it fails the session's open requests.
+pub struct Replies {
+    inspections: Arc<Inspections>,
+    snid: SnId,
+    link: Arc<Link>,
+}
+
+impl Replies {
+    /// Passes a reply on, without waiting. Returns false if the manager has exceeded the window.
+    pub fn take(&self, reply: v1::InspectionReply) -> bool {
+        // The reply to a request that has ended may have crossed the stop.
+        let open = self.link.open.lock();
+        let sent = open.get(&reply.id).map(|to| to.try_send(reply).is_ok());
+        sent.unwrap_or(true)
+    }
+}
+
+impl Drop for Replies {
+    fn drop(&mut self) {
+        let mut links = self.inspections.links.lock();
+        let current = links.get(&self.snid);
+        if current.is_some_and(|link| Arc::ptr_eq(link, &self.link)) {
+            links.remove(&self.snid);
+        }
+        self.link.open.lock().clear();
+    }
+}
+
+/// A request that a manager is answering. Dropping it stops the manager's work.
+pub struct OpenRequest {
+    link: Arc<Link>,
+    id: u64,
+    replies: mpsc::Receiver<v1::InspectionReply>,
+    /// Room for the stop; none after the last reply.
+    stop: Option<mpsc::OwnedPermit<v1::InspectionRequest>>,
+    owes_acknowledgement: bool,
+}
+
+impl OpenRequest {
+    /// Acknowledges the previous reply and returns the next; none after the last.
+    pub async fn next(&mut self) -> Result<Option<inspection_reply::Body>, InspectError> {
+        if self.stop.is_none() {
+            return Ok(None);
+        }
+        if self.owes_acknowledgement {
+            let acknowledge = message(self.id, Body::Acknowledge(true));
+            // A closed session shows below, after the replies that it has delivered.
+            let _ = self.link.requests.send(acknowledge).await;
+            self.owes_acknowledgement = false;
+        }
+        let reply = self.replies.recv().await.ok_or(InspectError::Offline)?;
+        self.owes_acknowledgement = true;
+        if reply.last {
+            self.stop = None;
+        }
+        if !reply.error.is_empty() {
+            return Err(InspectError::Failed(one_line(&reply.error, MAX_ERROR)));
+        }
+        match reply.body {
+            None if !reply.last => Err(InspectError::Invalid),
+            body => Ok(body),
+        }
+    }
+}
+
+impl Drop for OpenRequest {
+    fn drop(&mut self) {
+        self.link.open.lock().remove(&self.id);
+        if let Some(stop) = self.stop.take() {
+            stop.send(message(self.id, Body::Stop(true)));
+        }
+    }
+}
+
+/// Sends a manager its audit levels whenever they change, and the requests for it. A request never overtakes a change.
+pub async fn send(
+    store: &dyn Store,
+    snid: SnId,
+    mut requests: mpsc::Receiver<v1::InspectionRequest>,
+    outgoing: &mpsc::Sender<Result<Encoded, Status>>,
+) {
+    let mut news = store.news();
+    let (mut sent, mut request) = (None, None);
+    loop {
+        news.mark_unchanged();
+        let levels = store.state().audit_levels_of(snid);
+        let changed = (sent.as_ref() != Some(&levels)).then(|| sent.insert(levels).clone());
+        let changed = changed.map(to_manager::Body::AuditLevels);
+        let next = request.take().map(to_manager::Body::Inspection);
+        for body in changed.into_iter().chain(next) {
+            if outgoing.send(Ok(Encoded::message(body))).await.is_err() {
+                return;
+            }
+        }
+        tokio::select! {
+            changed = news.changed() => if changed.is_err() { return },
+            Some(next) = requests.recv() => request = Some(next),
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! The audit levels: how much each node records about the flows of each zone.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use dsi_api::inspection::MAX_ZONE_LEVELS;
+use dsi_api::v1;
+use serde::{Deserialize, Serialize};
+
+use super::{Change, Outcome, Rejection, SnId, State};
+
+/// Settings in a cluster. They are one record, which each change rewrites.
+const MAX_SETTINGS: usize = 1024;
+
+/// How much a node records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum Level {
+    /// No flows; denials are still logged
+    Off,
+    /// All flows except the allowed ones
+    Denied,
+    /// All flows (the default)
+    Flows,
+    /// All flows, each with its remote address and client port
+    Connections,
+}
+
+impl Level {
+    /// The level of a message; none if it is unspecified.
+    pub fn of(level: v1::AuditLevel) -> Option<Self> {
+        match level {
+            v1::AuditLevel::Unspecified => None,
+            v1::AuditLevel::Off => Some(Self::Off),
+            v1::AuditLevel::Denied => Some(Self::Denied),
+            v1::AuditLevel::Flows => Some(Self::Flows),
+            v1::AuditLevel::Connections => Some(Self::Connections),
+        }
+    }
+}
+
+impl From<Level> for v1::AuditLevel {
+    fn from(level: Level) -> Self {
+        match level {
+            Level::Off => Self::Off,
+            Level::Denied => Self::Denied,
+            Level::Flows => Self::Flows,
+            Level::Connections => Self::Connections,
+        }
+    }
+}
+
+impl fmt::Display for Level {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Off => "off",
+            Self::Denied => "denied",
+            Self::Flows => "flows",
+            Self::Connections => "connections",
+        })
+    }
+}
+
+/// A level, and where it applies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Setting {
+    /// The node; none: all.
+    pub snid: Option<SnId>,
+    /// The zone; none: all.
+    pub scid: Option<u32>,
+    /// The level.
+    pub level: Level,
+}
+
+/// Why a level cannot be set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LevelRejection {
+    /// An older server could not apply the command.
+    #[error(
+        "audit levels cannot be set until every server has been upgraded and is reachable; see `dsictl server list`"
+    )]
+    NotEnabled,
+    /// The module has no room for more.
+    #[error(
+        "at most {MAX_ZONE_LEVELS} zones can have their own audit level; remove one with `dsictl audit level --unset \
+         --zone ZONE`"
+    )]
+    TooManyZones,
+    /// The record would be too large.
+    #[error(
+        "a cluster can have at most {MAX_SETTINGS} audit level settings; remove one with `dsictl audit level --unset`"
+    )]
+    TooManySettings,
+}
+
+impl State {
+    /// The settings in order of node and zone, without those of removed nodes.
+    pub fn audit_levels(&self) -> impl Iterator<Item = &Setting> {
+        let settings = self.audit_levels.iter();
+        settings.filter(|it| it.snid.is_none_or(|snid| self.nodes.contains_key(&snid)))
+    }
+
+    /// The levels of one node. Its own settings override those for all nodes.
+    pub fn audit_levels_of(&self, snid: SnId) -> v1::NodeAuditLevels {
+        let settings = self.audit_levels.iter();
+        let mut levels: BTreeMap<_, _> = settings
+            .filter(|it| it.snid.is_none_or(|only| only == snid))
+            .map(|it| (it.scid, it.level))
+            .collect();
+        let number = |level: Level| v1::AuditLevel::from(level).into();
+        v1::NodeAuditLevels {
+            level: number(levels.remove(&None).unwrap_or(Level::Flows)),
+            zones: levels
+                .into_iter()
+                .filter_map(|(scid, level)| Some((scid?, number(level))))
+                .collect(),
+        }
+    }
+
+    pub(super) fn set_audit_level(
+        &self,
+        node: Option<&str>,
+        scid: Option<u32>,
+        level: Option<Level>,
+    ) -> Result<(Outcome, Vec<Change>), Rejection> {
+        // The network state exists once all servers support store format 4, which includes the levels.
+        if self.network.is_none() {
+            return Err(LevelRejection::NotEnabled.into());
+        }
+        let snid_of = |name: &str| {
+            let snid = self.names.get(name).copied();
+            snid.ok_or_else(|| Rejection::NoSuchNode { name: name.into() })
+        };
+        let snid = node.map(snid_of).transpose()?;
+        let mut settings: Vec<Setting> = self.audit_levels().copied().collect();
+        settings.retain(|it| (it.snid, it.scid) != (snid, scid));
+        settings.extend(level.map(|level| Setting { snid, scid, level }));
+        settings.sort_by_key(|it| (it.snid, it.scid));
+        let zones: BTreeSet<u32> = settings.iter().filter_map(|it| it.scid).collect();
+        if zones.len() > MAX_ZONE_LEVELS {
+            return Err(LevelRejection::TooManyZones.into());
+        }
+        if settings.len() > MAX_SETTINGS {
+            return Err(LevelRejection::TooManySettings.into());
+        }
+        Ok((Outcome::Noted, vec![Change::AuditLevels(settings)]))
+    }
+}
