@@ -18,6 +18,7 @@ mod compat;
 pub mod config;
 pub mod driver;
 pub mod identity;
+pub mod inspection;
 mod interfaces;
 pub mod kernel;
 pub mod machine;

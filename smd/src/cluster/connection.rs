@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tokio_stream::wrappers::ReceiverStream;
 
+use crate::inspection::Requests;
 use crate::store::directory::Directory;
 
 /// Messages that wait for the server, and for the driver.
@@ -33,6 +34,8 @@ pub struct Connection {
     pub outgoing: mpsc::Sender<FromManager>,
     /// From the server; its last word is [`ConnectionEvent::Ended`].
     pub heard: mpsc::Receiver<ConnectionEvent>,
+    /// The server's inspection requests, which end with the connection.
+    pub(crate) requests: Requests,
     task: AbortHandle,
 }
 
@@ -59,6 +62,7 @@ impl Connection {
         Self {
             outgoing,
             heard,
+            requests: Requests::default(),
             task,
         }
     }

@@ -114,14 +114,18 @@ impl<F: FnOnce()> Driver<F> {
         let mut reports = self.links.reports.subscribe();
         let has_report = !reports.borrow_and_update().is_empty();
         let link = self.link.as_mut();
-        let (heard, outgoing) = match link {
+        let (heard, outgoing, requests) = match link {
             Some(Connection {
-                heard, outgoing, ..
+                heard,
+                outgoing,
+                requests,
+                ..
             }) => (
                 Some(heard),
                 (has_outgoing || has_report).then_some(&*outgoing),
+                Some((requests, &*outgoing)),
             ),
-            None => (None, None),
+            None => (None, None, None),
         };
         tokio::select! {
             outcome = self.kernel.outcomes.recv() => match outcome {
@@ -153,8 +157,8 @@ impl<F: FnOnce()> Driver<F> {
                     return None;
                 }
                 Some(ConnectionEvent::Message(ToManager { body: Some(Body::Inspection(request)) })) => {
-                    let link = self.link.as_mut()?;
-                    link.requests.take(request, &self.inspector, &link.outgoing);
+                    let (requests, server) = requests?;
+                    requests.take(request, &self.inspector, server);
                     return None;
                 }
                 Some(ConnectionEvent::Connected) => Event::Connected,

@@ -60,6 +60,12 @@ impl<F: FnOnce()> Driver<F> {
         Service::announce("perimeter", &self.metrics).keep(move || perimeter.clone().run())
     }
 
+    pub(super) fn start_audit_levels(&self) -> ServiceHandle {
+        let (levels, link) = (self.inspector.levels.clone(), self.links.link("inspection"));
+        Service::announce("inspection", &self.metrics)
+            .keep(move || levels.clone().keep(link.clone()))
+    }
+
     pub(super) fn start_mesh(&self, config: watch::Receiver<Config>) -> ServiceHandle {
         let Ok(snid) = self.gossip.node.snid.try_into() else {
             return ServiceHandle::default();

@@ -10,6 +10,7 @@ use dsi_netlink::{
 use ipnet::IpNet;
 use rustix::io::Errno;
 
+use crate::inspection::Inspect;
 use crate::scan::{ProcFs, Processes};
 
 /// An open connection to the module. Calls block.
@@ -101,6 +102,10 @@ pub trait KernelAccess: Send + Sync + 'static {
     fn processes(&self) -> Result<Option<Box<dyn Processes>>, NetlinkError> {
         Ok(None)
     }
+    /// Connects to it for the inspection service.
+    fn inspect(&self) -> Result<Box<dyn Inspect>, NetlinkError> {
+        Err(unsupported("socket-get"))
+    }
     /// Whether it is in the kernel that this process runs on, so that this machine's interfaces are the node's.
     fn is_local(&self) -> bool {
         false
@@ -122,6 +127,10 @@ impl KernelAccess for RunningKernel {
 
     fn processes(&self) -> Result<Option<Box<dyn Processes>>, NetlinkError> {
         Ok(Some(Box::new(ProcFs(Netlink::open()?))))
+    }
+
+    fn inspect(&self) -> Result<Box<dyn Inspect>, NetlinkError> {
+        Ok(Box::new(Netlink::open()?))
     }
 
     fn is_local(&self) -> bool {

@@ -19,7 +19,6 @@ impl Machine {
             self.link = Link::Connecting;
             let status = self.status();
             actions.push(Action::Connect(v1::Hello {
-                inspects: false,
                 protocol: dsi_api::PROTOCOL,
                 software_version: env!("CARGO_PKG_VERSION").to_owned(),
                 module_version: status
@@ -43,7 +42,8 @@ impl Machine {
                 // The driver knows.
                 has_relay: false,
                 image_format: 0,
-                // The link does.
+                // The connection handles these.
+                inspects: true,
                 answers_heartbeats: true,
                 peers: Some(self.stored_peers.tag.clone()),
             }));
@@ -110,7 +110,6 @@ impl Machine {
             self.announced = None;
         }
         match message.body {
-            Some(to_manager::Body::AuditLevels(_) | to_manager::Body::Inspection(_)) => {}
             Some(to_manager::Body::Announced(announced)) => {
                 actions.push(Action::Fetch(announced.version));
                 self.announced = Some(announced);
@@ -163,6 +162,8 @@ impl Machine {
                 to_manager::Body::Roots(_)
                 | to_manager::Body::Heartbeat(_)
                 | to_manager::Body::PathCheck(_)
+                | to_manager::Body::AuditLevels(_)
+                | to_manager::Body::Inspection(_)
                 | to_manager::Body::Servers(_),
             )
             | None => {}

@@ -8,6 +8,7 @@ mod canary;
 mod certificates;
 mod delta;
 mod hostile;
+mod inspection;
 mod join;
 mod keys;
 mod membership;

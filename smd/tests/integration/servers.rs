@@ -8,8 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use dsi_api::v1::admin_client::AdminClient;
+use dsi_api::v1::inspection_client::InspectionClient;
 use dsi_api::v1::{self, PolicyBundle, ServerInfo};
 use dsi_enrolment::token::{JoinToken, Joining, TokenSecret};
+use dsi_netlink::Level;
 use dsi_pki::{Authority, Identity, PrivateKey};
 use dsi_storage::files;
 use dsi_transport::address::ServerAddress;
@@ -26,16 +28,17 @@ use tokio::net::TcpSocket;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
+use crate::inspection::{setting, until_levels};
 use crate::support::{
     Cluster, Running, assert_refused, bundle, collect, metrics, reserve, serve, source, until,
     within,
 };
 
 /// The servers of a cluster beside its first one.
-struct Other {
+pub struct Other {
     name: &'static str,
-    directory: PathBuf,
-    address: SocketAddr,
+    pub directory: PathBuf,
+    pub address: SocketAddr,
     /// And where its metrics are.
     running: Option<(Running, SocketAddr)>,
     _port: TcpSocket,
@@ -43,7 +46,7 @@ struct Other {
 
 impl Other {
     /// Joins; does not start.
-    async fn join(cluster: &Cluster, name: &'static str) -> Self {
+    pub async fn join(cluster: &Cluster, name: &'static str) -> Self {
         let token = token(cluster, name).await.unwrap();
         let (port, address) = reserve();
         let directory = cluster.directory.path().join(name);
@@ -57,7 +60,7 @@ impl Other {
         }
     }
 
-    async fn start(&mut self) {
+    pub async fn start(&mut self) {
         self.running = Some(serve(&self.directory, self.address, Clock::system()).await);
     }
 
@@ -77,7 +80,7 @@ impl Other {
     }
 }
 
-fn at(address: SocketAddr) -> ServerAddress {
+pub fn at(address: SocketAddr) -> ServerAddress {
     address.to_string().parse().unwrap()
 }
 
@@ -112,7 +115,7 @@ async fn list(cluster: &Cluster, known: &[SocketAddr]) -> Option<Vec<ServerInfo>
 }
 
 /// Waits until so many servers vote and have everything.
-async fn until_vote(cluster: &Cluster, known: &[SocketAddr], votes: usize) -> Vec<ServerInfo> {
+pub async fn until_vote(cluster: &Cluster, known: &[SocketAddr], votes: usize) -> Vec<ServerInfo> {
     until("the servers vote", async || {
         let servers = list(cluster, known).await?;
         let voting = servers.iter().filter(|server| server.votes);
@@ -306,6 +309,48 @@ async fn acknowledged_policy_survives_the_loss_of_the_leader_and_managers_go_on(
     until("the kernel enforces that, too", async || {
         (node.kernel.state().policy_version == 4).then_some(())
     })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn audit_levels_survive_the_loss_of_the_leader() {
+    let mut cluster = Cluster::start().await;
+    let node = cluster.node("munster", "192.0.2.1").await;
+    let credentials = cluster.profile().credentials;
+    let set = async |known: &[SocketAddr], scid| {
+        let known: Vec<_> = known.iter().copied().map(at).collect();
+        until("the level is stored", async || {
+            let leader = servers::connect(&known, &credentials).await.ok()?;
+            let mut client = InspectionClient::new(leader.channel);
+            let setting = setting("", scid, v1::AuditLevel::Off);
+            client.set_audit_level(setting).await.ok()
+        })
+        .await;
+    };
+    // One reaches the other servers in a snapshot, and the next in the log.
+    set(&[cluster.address], 10).await;
+    let mut others = [
+        Other::join(&cluster, "b").await,
+        Other::join(&cluster, "c").await,
+    ];
+    let known = [cluster.address, others[0].address, others[1].address];
+    for other in &mut others {
+        other.start().await;
+    }
+    until_vote(&cluster, &known, 3).await;
+    set(&known, 20).await;
+    until("the manager knows the other servers", async || {
+        let identity = Directory::new(&node.directory).identity().ok()?;
+        (identity.node.servers.len() == 3).then_some(())
+    })
+    .await;
+    cluster.stop_server().await;
+    set(&known[1..], 30).await;
+    until_levels(
+        &node,
+        Level::Flows,
+        &[10, 20, 30].map(|scid| (scid, Level::Off)),
+    )
     .await;
 }
 

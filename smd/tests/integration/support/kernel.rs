@@ -12,9 +12,12 @@ use dsi_engine::{Image, ScId};
 use dsi_netlink::{Event, Mode, NetlinkError, NodeEntry, Notice, Phase, Status, TxKey};
 use ipnet::IpNet;
 use parking_lot::{Condvar, Mutex};
+use smd::inspection::Inspect;
 use smd::kernel::{Events, Kernel, KernelAccess};
 use smd::scan::{Process, Processes, ScanError};
 use uuid::Uuid;
+
+use super::inspection::FakeInspection;
 
 #[derive(Clone, Default)]
 pub struct NodeState {
@@ -116,6 +119,7 @@ struct Shared {
 #[derive(Clone)]
 pub struct FakeKernel {
     shared: Arc<(Mutex<Shared>, Condvar)>,
+    pub inspection: FakeInspection,
 }
 
 impl FakeKernel {
@@ -123,6 +127,7 @@ impl FakeKernel {
     pub fn new() -> Self {
         let kernel = Self {
             shared: Arc::default(),
+            inspection: FakeInspection::default(),
         };
         kernel.load();
         kernel
@@ -132,6 +137,7 @@ impl FakeKernel {
     pub fn load(&self) {
         let mut shared = self.shared.0.lock();
         shared.loads += 1;
+        self.inspection.lock().levels = None;
         shared.state = Some(State {
             scid: 2,
             instance: shared.loads,
@@ -217,6 +223,10 @@ impl KernelAccess for FakeKernel {
             kernel: self.clone(),
             load: shared.loads,
         }))
+    }
+
+    fn inspect(&self) -> Result<Box<dyn Inspect>, NetlinkError> {
+        Ok(Box::new(self.inspection.clone()))
     }
 
     fn processes(&self) -> Result<Option<Box<dyn Processes>>, NetlinkError> {

@@ -1,0 +1,69 @@
+//! The inspection service: applies the audit levels, and answers the server's requests for processes, sockets and packets.
+//!
+//! It runs beside the state machine, on netlink sockets of its own, so it never delays a policy.
+
+mod capture;
+mod levels;
+mod lists;
+mod module;
+mod requests;
+
+use std::sync::Arc;
+
+use dsi_netlink::NetlinkError;
+use tokio::sync::Semaphore;
+
+pub use self::lists::{processes, sockets};
+pub use self::module::{Inspect, Packets};
+pub(crate) use self::requests::Requests;
+
+use self::levels::Levels;
+use crate::kernel::{KernelAccess, is_unsupported};
+
+/// A reply is sent once it has this many bytes. With its last entry it stays well below the server's limit.
+const PART: usize = 64 << 10;
+
+/// Why a request fails.
+#[derive(Debug, thiserror::Error)]
+enum InspectError {
+    #[error(transparent)]
+    Module(NetlinkError),
+    #[error("its module is too old; upgrade its dsi-module package and reboot it")]
+    OldModule,
+    #[error("another capture is running on it")]
+    Capturing,
+    #[error("the capture exceeds its manager's limits")]
+    Limits,
+    #[error("its manager does not support the request; upgrade its dsi package")]
+    Unknown,
+    #[error("the request crashed; this is a bug in smd")]
+    Crashed,
+}
+
+impl From<NetlinkError> for InspectError {
+    fn from(error: NetlinkError) -> Self {
+        match is_unsupported(&error) {
+            true => Self::OldModule,
+            false => Self::Module(error),
+        }
+    }
+}
+
+/// What all requests share, across connections.
+#[derive(Clone)]
+pub(crate) struct Inspector {
+    access: Arc<dyn KernelAccess>,
+    pub(crate) levels: Arc<Levels>,
+    /// Held until the module's one capture has ended.
+    capturing: Arc<Semaphore>,
+}
+
+impl Inspector {
+    pub(crate) fn new(access: Arc<dyn KernelAccess>) -> Self {
+        Self {
+            levels: Arc::new(Levels::new(access.clone())),
+            access,
+            capturing: Arc::new(Semaphore::new(1)),
+        }
+    }
+}

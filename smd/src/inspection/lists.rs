@@ -1,0 +1,120 @@
+//! Lists the node's processes and sockets, from the module and `/proc`. `dsictl` uses this for its local forms too.
+
+use std::collections::{BTreeMap, HashMap};
+use std::fs;
+
+use dsi_api::v1::{ProcessContext, SocketInfo};
+use dsi_engine::ScId;
+use dsi_netlink::NetlinkError;
+use procfs::process::{FDTarget, all_processes};
+
+use super::Inspect;
+use crate::audit::context::of_pid;
+
+/// The kernel's TCP states from 1 on, as `ss` names them.
+const STATES: [&str; 11] = [
+    "estab",
+    "syn-sent",
+    "syn-recv",
+    "fin-wait-1",
+    "fin-wait-2",
+    "time-wait",
+    "unconn",
+    "close-wait",
+    "last-ack",
+    "listen",
+    "closing",
+];
+
+/// The processes outside the default zone, in order of PID. Their texts are not escaped.
+///
+/// # Errors
+/// The module does not list them.
+pub fn processes(module: &mut dyn Inspect) -> Result<Vec<ProcessContext>, NetlinkError> {
+    let mut tasks = module.tasks()?;
+    tasks.sort_by_key(|task| task.pid);
+    tasks.dedup();
+    let processes = tasks.iter().map(|task| ProcessContext {
+        pid: task.pid,
+        scid: task.scid,
+        command: command_line(task.pid),
+        ..of_pid(task.pid, task.scid).unwrap_or_default()
+    });
+    Ok(processes.collect())
+}
+
+/// The TCP and UDP sockets, in order of protocol and address, each with a process that holds it.
+///
+/// # Errors
+/// The module does not list them.
+pub fn sockets(module: &mut dyn Inspect) -> Result<Vec<SocketInfo>, NetlinkError> {
+    let mut sockets = module.sockets()?;
+    sockets.sort_by_key(|it| (it.protocol, it.local.port(), it.local, it.peer));
+    let tasks = module.tasks()?.into_iter();
+    let zones: HashMap<_, _> = tasks.map(|task| (task.pid, task.scid)).collect();
+    let holders = holders();
+    let mut contexts = BTreeMap::new();
+    let mut context = |pid: &u32| {
+        let scid = zones.get(pid).copied().unwrap_or(ScId::DEFAULT.0);
+        let known = contexts.entry(*pid).or_insert_with(|| of_pid(*pid, scid));
+        known.clone()
+    };
+    let sockets = sockets.iter().map(|socket| {
+        let state = STATES.get(usize::from(socket.state).wrapping_sub(1));
+        let peer_address = socket.peer.map(|peer| peer.ip().to_string());
+        SocketInfo {
+            protocol: socket.protocol.into(),
+            state: state.copied().unwrap_or("unknown").to_owned(),
+            local_address: socket.local.ip().to_string(),
+            local_port: socket.local.port().into(),
+            peer_address: peer_address.unwrap_or_default(),
+            peer_port: socket.peer.map_or(0, |peer| peer.port().into()),
+            scid: socket.scid,
+            peer_scid: socket.peer_scid,
+            peer_snid: socket.peer_snid,
+            process: holders.get(&socket.inode).and_then(&mut context),
+        }
+    });
+    Ok(sockets.collect())
+}
+
+/// For each socket inode, the holder with the lowest PID. PID 1 comes last, because systemd keeps a copy of the sockets
+/// that it passes to services.
+fn holders() -> HashMap<u64, u32> {
+    let mut holders = HashMap::new();
+    for process in all_processes().into_iter().flatten().flatten() {
+        let pid = process.pid.unsigned_abs();
+        for descriptor in process.fd().into_iter().flatten().flatten() {
+            if let FDTarget::Socket(inode) = descriptor.target {
+                let holder = holders.entry(inode).or_insert(pid);
+                if *holder == 1 {
+                    *holder = pid;
+                }
+            }
+        }
+    }
+    holders
+}
+
+/// The command line of a process, its name in brackets if it has none, or `-` once it has exited.
+fn command_line(pid: u32) -> String {
+    let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+    let words = line.split(|byte| *byte == 0).filter(|it| !it.is_empty());
+    let words: Vec<_> = words.map(String::from_utf8_lossy).collect();
+    if words.is_empty() {
+        return fs::read_to_string(format!("/proc/{pid}/comm"))
+            .map_or_else(|_| "-".to_owned(), |name| format!("[{}]", name.trim_end()));
+    }
+    words.join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn command_lines_are_those_of_proc() {
+        assert!(command_line(std::process::id()).contains("smd"));
+        assert_eq!(command_line(u32::MAX), "-");
+    }
+}
