@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Counts the recorded flows that each difference between two policies would have affected.
 //!
-//! Only denials are recorded, including those of permissive mode. Nothing is known or reported about allowed traffic.
+//! It reads denials, including those of permissive mode. [`crate::flows`] covers allowed traffic.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -61,7 +61,7 @@ impl Impact {
         }
         writeln!(
             out,
-            "allowed traffic is not recorded, so these counts do not show how much of it a change would cut off"
+            "allowed traffic is not recorded as events; --flows shows how much of it a change would cut off"
         )
     }
 }

@@ -7,17 +7,22 @@
 //! | [`learn`] | `dsictl policy learn` |
 //! | [`explain`] | `dsictl explain` |
 //! | [`impact`] | `dsictl policy diff --recorded` |
+//! | [`flows`] | the live flows in `dsictl policy diff`, `apply` and `learn` |
+//! | [`unused`] | `dsictl policy unused` |
 //! | [`lockout`] | the checks before a policy is signed |
 //!
 //! The crate returns values and typed errors. It prints nothing, calls no server, and changes no policy.
 
 pub mod event;
 pub mod explain;
+pub mod flows;
 pub mod impact;
 pub mod infer;
 pub mod learn;
 pub mod lockout;
 pub mod policy;
+pub mod rule_text;
 mod system_units;
 pub mod text;
 pub mod time;
+pub mod unused;

@@ -45,11 +45,11 @@ type Draft = (Addition, Occurrences, Option<&'static str>);
 
 /// Collects events and derives rules from them.
 pub struct Learner<'p> {
-    policy: &'p Compiled,
+    pub(super) policy: &'p Compiled,
     name: &'p str,
-    enforced: bool,
+    pub(super) enforced: bool,
     wider: Widening,
-    account: EventCounts,
+    pub(super) account: EventCounts,
     /// What a rule could allow, as it was asked.
     wanted: BTreeMap<Question, Occurrences>,
     /// Of what came from outside: the rules that it comes to, each with one of the questions that it is for.
@@ -129,7 +129,7 @@ impl<'p> Learner<'p> {
     }
 
     /// Takes events that ask the same; `refusal` is one of them.
-    fn learn(&mut self, refusal: &Denial, asked: Option<Query>, seen: &Occurrences) {
+    pub(super) fn learn(&mut self, refusal: &Denial, asked: Option<Query>, seen: &Occurrences) {
         let outcome = match asked {
             Some(asked) => self.consider(refusal, &asked, seen),
             None => Err("the policy language has no rule for this access".to_owned()),
@@ -260,7 +260,7 @@ impl<'p> Learner<'p> {
     }
 
     /// What an event is about, in words.
-    fn what(&self, refusal: &Denial) -> String {
+    pub(super) fn what(&self, refusal: &Denial) -> String {
         let words = Describer::of(self.policy.names());
         let [source, target] = [refusal.sscid, refusal.tscid].map(|scid| words.zone(ScId(scid)));
         let (permission, path) = (&refusal.permission, &refusal.path);
@@ -271,7 +271,7 @@ impl<'p> Learner<'p> {
         })
     }
 
-    fn leave_out(&mut self, what: String, why: String, times: u64) {
+    pub(super) fn leave_out(&mut self, what: String, why: String, times: u64) {
         let mut key = (what, why);
         if self.left_out.len() >= MAX_LEFT_OUT && !self.left_out.contains_key(&key) {
             key = (

@@ -7,7 +7,7 @@ use dsp_schema::analysis::Proposal;
 use serde::Serialize;
 
 use super::{occurrences::Occurrences, widening::Widening};
-use crate::{event::coverage::Coverage, time::moment_ns};
+use crate::{event::coverage::Coverage, flows::gaps::Gaps, time::moment_ns};
 
 /// What is left out that people are shown; machines get all of it.
 const SHOWN: usize = 12;
@@ -62,6 +62,9 @@ pub(super) struct EventCounts {
     pub(super) allowed: u64,
     /// Replies that the rules for their requests cover.
     pub(super) replies: u64,
+    /// The period of the flows, if flows were read instead of events.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) flow_history: Option<Gaps>,
 }
 
 /// The report of `dsictl policy learn`.
@@ -109,14 +112,19 @@ impl LearnReport {
 /// The remarks to show beside the rules.
 pub fn remarks(lesson: &LearnReport) -> Vec<String> {
     let seen = &lesson.seen;
-    let period = seen.told.period().map_or_else(String::new, |period| {
+    let (noun, period) = match &seen.flow_history {
+        Some(history) => ("flows", Some(format!("since {}", history.since))),
+        None => ("events", seen.told.period()),
+    };
+    let period = period.map_or_else(String::new, |period| {
         format!(" {period}; earlier activity is not covered")
     });
     let mut remarks = vec![format!(
-        "rules proposed: {}, events read: {}{period}",
+        "rules proposed: {}, {noun} read: {}{period}",
         lesson.rules.len(),
         seen.events
     )];
+    remarks.extend(seen.flow_history.as_ref().and_then(Gaps::line));
     if seen.told.missing > 0 {
         remarks.push(format!(
             "some rules may be missing; denials without an event: {}",
@@ -131,7 +139,7 @@ pub fn remarks(lesson: &LearnReport) -> Vec<String> {
     }
     if seen.allowed > 0 {
         remarks.push(format!(
-            "events that {} already allows: {}",
+            "{noun} that {} already allows: {}",
             lesson.policy, seen.allowed
         ));
     }

@@ -1,0 +1,340 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Finds the live flows that pass under one policy and not under the next.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dsi_engine::ScId;
+use dsp_schema::analysis::{Describer, Operation, When};
+use serde::Serialize;
+
+use super::{
+    evaluate::Evaluation,
+    gaps::Gaps,
+    live::{LiveFlow, LiveFlows, Renumbering, Seen},
+};
+use crate::{
+    policy::{NamedPolicy, RuleReport},
+    time::moment_ms,
+};
+
+/// Most entries in text; JSON has all.
+const SHOWN: usize = 20;
+
+/// Why the new policy denies a flow.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+struct Cause {
+    /// Whether it denies only some values of what was not recorded.
+    uncertain: bool,
+    /// What was not recorded.
+    depends_on: BTreeSet<&'static str>,
+    /// Whether it denies only processes that still have their zone's former ScID.
+    until_restart: bool,
+    /// As in an audit event.
+    reason: String,
+    /// For people.
+    why: String,
+    #[serde(skip)]
+    rule: u32,
+}
+
+/// The zones, protocol and port by which flows are listed.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+struct Service {
+    source: String,
+    sscid: u32,
+    target: String,
+    tscid: u32,
+    protocol: String,
+    port: u16,
+    reply: bool,
+    multicast: bool,
+}
+
+/// The nodes and addresses of a service's flows.
+#[derive(Default, Serialize)]
+struct Places {
+    source_nodes: BTreeSet<String>,
+    target_nodes: BTreeSet<String>,
+    addresses: BTreeSet<String>,
+}
+
+/// Flows that a change would cut off.
+#[derive(Serialize)]
+struct CutFlow {
+    #[serde(flatten)]
+    service: Service,
+    #[serde(flatten)]
+    places: Places,
+    count: u64,
+    /// RFC 3339.
+    last_seen: String,
+    #[serde(flatten)]
+    cause: Cause,
+    /// The rule that would deny them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rule: Option<RuleReport>,
+}
+
+/// The effect of a policy change on live flows.
+#[derive(Serialize)]
+pub struct CutOffReport {
+    /// Whether the new policy is enforcing. Otherwise it only logs these flows.
+    pub enforcing: bool,
+    /// Kinds of flows that were evaluated.
+    pub checked: usize,
+    cut_off: Vec<CutFlow>,
+    /// The period, and what is missing from it.
+    #[serde(flatten)]
+    pub gaps: Gaps,
+}
+
+impl CutOffReport {
+    /// The report on a period without flows.
+    pub fn empty(after: &NamedPolicy, gaps: Gaps) -> Self {
+        Self {
+            enforcing: !after.is_permissive(),
+            checked: 0,
+            cut_off: Vec::new(),
+            gaps,
+        }
+    }
+
+    /// Evaluates flows, which have the ScIDs of `before`, under both policies.
+    pub fn new(live: &LiveFlows, before: &NamedPolicy, after: &NamedPolicy, gaps: Gaps) -> Self {
+        let change = Change {
+            before,
+            after,
+            zones: Renumbering::between(before.policy.names(), after.policy.names()),
+        };
+        let words = Describer::of(before.policy.names());
+        let mut found: BTreeMap<(Service, Cause), (Places, Seen)> = BTreeMap::new();
+        for (flow, seen) in &live.flows {
+            let Some(cause) = change.cause(flow, &live.when(flow)) else {
+                continue;
+            };
+            let (places, all) = found.entry((Service::of(flow, &words), cause)).or_default();
+            all.add(*seen);
+            places.add(flow, live);
+        }
+        // A reply is not listed beside the request that it depends on.
+        let certain = found.keys().filter(|(_, cause)| !cause.uncertain);
+        let requests = certain.filter(|(service, _)| !service.reply);
+        let replies: BTreeSet<Service> = requests.map(|(service, _)| service.reply()).collect();
+        let mut cut_off: Vec<CutFlow> = found
+            .into_iter()
+            .filter(|((service, _), _)| !replies.contains(service))
+            .map(|((service, cause), (places, seen))| CutFlow {
+                service,
+                places,
+                count: seen.count,
+                last_seen: moment_ms(seen.last_ms),
+                rule: after.rule(cause.rule),
+                cause,
+            })
+            .collect();
+        cut_off.sort_by_key(|flow| (flow.cause.uncertain, std::cmp::Reverse(flow.count)));
+        Self {
+            checked: live.flows.len(),
+            cut_off,
+            ..Self::empty(after, gaps)
+        }
+    }
+
+    /// Whether no flow is listed.
+    pub fn is_empty(&self) -> bool {
+        self.cut_off.is_empty()
+    }
+
+    /// The result for people, without the [gaps](Gaps::line). `None` if the history could not be read.
+    pub fn text(&self) -> Option<String> {
+        if self.gaps.unavailable.is_some() {
+            return None;
+        }
+        let since = &self.gaps.since;
+        if self.checked == 0 {
+            return Some(format!("no live flows were recorded since {since}"));
+        }
+        let when = match self.enforcing {
+            true => "",
+            false => ", if it were enforcing,",
+        };
+        if self.is_empty() {
+            return Some(format!(
+                "the new policy{when} keeps all live flows recorded since {since} (kinds checked: {})",
+                self.checked
+            ));
+        }
+        let mut text =
+            format!("the new policy{when} would cut off live flows recorded since {since}:");
+        for flow in self.cut_off.iter().take(SHOWN) {
+            text += &flow.text();
+        }
+        if let more @ 1.. = self.cut_off.len().saturating_sub(SHOWN) {
+            text += &format!("\n  and {more} more; --json shows all");
+        }
+        Some(text)
+    }
+}
+
+/// Two consecutive policies.
+struct Change<'p> {
+    before: &'p NamedPolicy,
+    after: &'p NamedPolicy,
+    zones: Renumbering,
+}
+
+impl Change<'_> {
+    /// Why the change would cut off a flow; `None` if it would not.
+    fn cause(&self, flow: &LiveFlow, when: &When) -> Option<Cause> {
+        if let Some(reason) = &flow.fault {
+            return self.starts_enforcing().then(|| Cause {
+                reason: reason.clone(),
+                why: format!("denied as {reason}, which no rule can allow"),
+                ..Cause::default()
+            });
+        }
+        let restarted = flow.renumbered(&self.zones);
+        if let Some(cause) = self.denial(flow, &restarted, when) {
+            return Some(cause);
+        }
+        // A running process keeps its ScID when its zone gets another.
+        let cause = (restarted != *flow).then(|| self.denial(flow, flow, when))??;
+        Some(Cause {
+            until_restart: true,
+            ..cause
+        })
+    }
+
+    fn starts_enforcing(&self) -> bool {
+        self.before.is_permissive() && !self.after.is_permissive()
+    }
+
+    /// Why the new policy denies `next` where the old one passes `flow`.
+    fn denial(&self, flow: &LiveFlow, next: &LiveFlow, when: &When) -> Option<Cause> {
+        let after = Evaluation::of(next, &self.after.policy, when);
+        if after.denied.is_empty() {
+            return None;
+        }
+        let passed = match self.starts_enforcing() {
+            true => vec![after.whole.clone()],
+            false => Evaluation::of(flow, &self.before.policy, when).allowed,
+        };
+        let among_passed = |region| passed.iter().find_map(|part| part.overlap(region));
+        let (lost, question, finding) =
+            (after.denied.iter()).find_map(|(region, question, finding)| {
+                Some((among_passed(region)?, question, finding))
+            })?;
+        let kept = after.allowed.iter().find_map(among_passed);
+        let mut why = self
+            .after
+            .policy
+            .in_words(question, finding, &self.after.name);
+        if let Some((request, _)) = question.scope()
+            && request.target != next.target.scid
+        {
+            let label = Describer::of(self.after.policy.names()).zone(request.target);
+            why += &format!(" (the socket has the label {label})");
+        }
+        Some(Cause {
+            uncertain: kept.is_some(),
+            depends_on: kept
+                .iter()
+                .flat_map(|kept| kept.differs_in(&lost))
+                .collect(),
+            until_restart: false,
+            reason: finding.reason.name().to_owned(),
+            why,
+            rule: finding.rule,
+        })
+    }
+}
+
+impl Service {
+    fn of(flow: &LiveFlow, words: &Describer<'_>) -> Self {
+        Self {
+            source: words.zone(flow.source.scid),
+            sscid: flow.source.scid.0,
+            target: words.zone(flow.target.scid),
+            tscid: flow.target.scid.0,
+            protocol: flow.protocol_name(),
+            port: flow.port,
+            reply: flow.deed == Operation::Reply,
+            multicast: flow.deed == Operation::Multicast,
+        }
+    }
+
+    /// The replies to its requests.
+    fn reply(&self) -> Self {
+        Self {
+            source: self.target.clone(),
+            sscid: self.tscid,
+            target: self.source.clone(),
+            tscid: self.sscid,
+            reply: true,
+            ..self.clone()
+        }
+    }
+}
+
+impl Places {
+    fn add(&mut self, flow: &LiveFlow, live: &LiveFlows) {
+        let ends = [
+            (flow.source, &mut self.source_nodes),
+            (flow.target, &mut self.target_nodes),
+        ];
+        for (end, nodes) in ends {
+            nodes.extend((!end.node.is_none()).then(|| live.node_name(end.node)));
+            self.addresses
+                .extend(end.network.map(|(address, _)| address.to_string()));
+        }
+    }
+
+    /// One end, as `policy can` spells it.
+    fn end(&self, name: &str, scid: u32, nodes: &BTreeSet<String>) -> String {
+        let (sign, all, plural) = match ScId(scid) {
+            ScId::OUTSIDE => (':', &self.addresses, "addresses"),
+            _ => ('@', nodes, "nodes"),
+        };
+        match (all.first(), all.len()) {
+            (None, _) => name.to_owned(),
+            (Some(only), 1) => format!("{name}{sign}{only}"),
+            (_, count) => format!("{name} ({count} {plural})"),
+        }
+    }
+}
+
+impl CutFlow {
+    /// Its lines, each after a newline.
+    fn text(&self) -> String {
+        let (service, places, cause) = (&self.service, &self.places, &self.cause);
+        let source = places.end(&service.source, service.sscid, &places.source_nodes);
+        let target = places.end(&service.target, service.tscid, &places.target_nodes);
+        let kind = match (service.reply, service.multicast) {
+            (true, _) => "replies from ",
+            (_, true) => "multicast ",
+            _ => "",
+        };
+        let port = match service.port {
+            0 => String::new(),
+            port => format!("/{port}"),
+        };
+        let count = match self.count {
+            0 => "long-lived".to_owned(),
+            1 => "1 flow".to_owned(),
+            count => format!("{count} flows"),
+        };
+        let mut text = format!(
+            "\n  {source} -> {target} {kind}{}{port}: {count}, last seen {}\n    {}",
+            service.protocol, self.last_seen, cause.why
+        );
+        if cause.uncertain {
+            let unknown = Vec::from_iter(cause.depends_on.iter().copied()).join(" and ");
+            text +=
+                &format!("\n    uncertain: it depends on the {unknown}, which the record lacks");
+        }
+        if cause.until_restart {
+            text += "\n    until its processes restart: a zone's ScID changes, and they keep the old one";
+        }
+        text
+    }
+}

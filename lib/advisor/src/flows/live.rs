@@ -1,0 +1,241 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Sums up flow records by what a policy can distinguish, and reconstructs the queries that the kernel evaluates for each.
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use dsi_api::v1;
+use dsi_engine::{Phase, Reason, ScId, SnId};
+use dsp_schema::{
+    Names,
+    analysis::{Compiled, End, Operation, Question, When},
+};
+
+use crate::{
+    event::{
+        denial::Denial,
+        query::{FIRST_EPHEMERAL, is_for_the_rules},
+    },
+    text::printable,
+    time::now,
+};
+
+const TCP: u8 = 6;
+const UDP: u8 = 17;
+
+/// The ScIDs that differ between two policies for zones of the same name.
+#[derive(Debug, Default)]
+pub struct Renumbering(BTreeMap<u32, u32>);
+
+impl Renumbering {
+    /// From the ScIDs of one policy to those of another.
+    pub fn between(from: &Names, to: &Names) -> Self {
+        let to: BTreeMap<&str, u32> = to.contexts().map(|(scid, name)| (name, scid)).collect();
+        let pairs = from.contexts();
+        let pairs = pairs.filter_map(|(scid, name)| Some((scid, *to.get(name)?)));
+        Self(pairs.filter(|(from, to)| from != to).collect())
+    }
+
+    fn of(&self, scid: ScId) -> ScId {
+        self.0.get(&scid.0).map_or(scid, |other| ScId(*other))
+    }
+}
+
+/// A kind of flow, in the direction of its packets.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LiveFlow {
+    /// The sender. A node, address or port that was not recorded is left open.
+    pub(crate) source: End,
+    /// The owner of the receiving socket, likewise.
+    pub(crate) target: End,
+    pub(crate) protocol: u8,
+    /// The server's port.
+    pub(crate) port: u16,
+    pub(crate) deed: Operation,
+    /// Why it was logged, if no rule can change that.
+    pub(crate) fault: Option<String>,
+}
+
+/// How much of a flow was seen.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Seen {
+    /// New flows; 0 if only older ones were still active.
+    pub(crate) count: u64,
+    pub(crate) last_ms: i64,
+}
+
+impl Seen {
+    pub(crate) fn add(&mut self, other: Self) {
+        self.count = self.count.saturating_add(other.count);
+        self.last_ms = self.last_ms.max(other.last_ms);
+    }
+}
+
+impl LiveFlow {
+    /// `None` for a record that no policy applies to.
+    fn of(flow: &v1::Flow) -> Option<Self> {
+        let (protocol, port) = (flow.protocol.try_into().ok()?, flow.port.try_into().ok()?);
+        let client = match u16::try_from(flow.client_port).ok()? {
+            _ if protocol == TCP => None,
+            _ if protocol != UDP => Some((0, 0)),
+            0 => Some((1, u16::MAX)),
+            port if u32::from(port) >= FIRST_EPHEMERAL => Some((FIRST_EPHEMERAL as u16, u16::MAX)),
+            port => Some((port, port)),
+        };
+        let address = flow
+            .address
+            .parse()
+            .ok()
+            .map(|it: IpAddr| it.to_canonical());
+        let end = |scid, snid| match ScId(scid) {
+            ScId::OUTSIDE => End {
+                network: address.map(|it| (it, if it.is_ipv4() { 32 } else { 128 })),
+                ..End::of(ScId::OUTSIDE, SnId::NONE)
+            },
+            scid => End::of(scid, SnId::node(snid).unwrap_or(SnId::NONE)),
+        };
+        let (mut source, mut target) = (end(flow.sscid, flow.ssnid), end(flow.tscid, flow.tsnid));
+        let outside = [source, target].map(|end| end.scid == ScId::OUTSIDE);
+        if source.scid.is_exempt() || target.scid.is_exempt() || outside == [true, true] {
+            return None;
+        }
+        if protocol == TCP && flow.reply {
+            // Rules are about the end that opened the connection.
+            (source, target) = (target, source);
+        }
+        let server = Some((port, port));
+        let deed;
+        (deed, source.ports, target.ports) = match protocol {
+            TCP if port == 0 => return None,
+            TCP => (Operation::Connection, None, server),
+            // A labelled packet to a group is a datagram like any other.
+            _ if flow.multicast && outside.contains(&true) => (Operation::Multicast, None, server),
+            _ if flow.reply => (Operation::Reply, server, client),
+            _ => (Operation::Datagram, client, server),
+        };
+        let logged = Denial {
+            reason: flow.reason.clone(),
+            sscid: flow.sscid,
+            ..Denial::default()
+        };
+        let is_fault =
+            !["", Reason::None.name()].contains(&&*flow.reason) && !is_for_the_rules(&logged);
+        Some(Self {
+            source,
+            target,
+            protocol,
+            port,
+            deed,
+            fault: is_fault.then(|| printable(&flow.reason)),
+        })
+    }
+
+    /// The same flow with the ScIDs of another policy.
+    pub(crate) fn renumbered(&self, zones: &Renumbering) -> Self {
+        let mut flow = self.clone();
+        flow.source.scid = zones.of(flow.source.scid);
+        flow.target.scid = zones.of(flow.target.scid);
+        flow
+    }
+
+    /// Whether one end is outside, at an address that was not recorded.
+    pub(crate) fn lacks_address(&self) -> bool {
+        let lacks = |end: &End| end.scid == ScId::OUTSIDE && end.network.is_none();
+        lacks(&self.source) || lacks(&self.target)
+    }
+
+    /// The name of its protocol.
+    pub(crate) fn protocol_name(&self) -> String {
+        match self.protocol {
+            TCP => "tcp".to_owned(),
+            UDP => "udp".to_owned(),
+            1 => "icmp".to_owned(),
+            58 => "icmpv6".to_owned(),
+            other => other.to_string(),
+        }
+    }
+
+    /// What a policy must allow for the flow to pass: the query about the socket's owner, and then the one about the
+    /// socket's label, if it has one.
+    pub(crate) fn questions(&self, policy: &Compiled) -> Vec<Question> {
+        let label = match self.target.ports {
+            Some((port @ 1.., last)) if port == last && self.target.scid != ScId::OUTSIDE => {
+                policy.policy().socket_label(self.protocol, port)
+            }
+            _ => None,
+        };
+        let label = label.map(|(scid, _)| scid);
+        let label = label.filter(|scid| *scid != self.target.scid);
+        let targets = [self.target.scid].into_iter().chain(label);
+        let question = |scid| Question::Permission {
+            deed: self.deed,
+            receive: false,
+            source: self.source,
+            target: End {
+                scid,
+                ..self.target
+            },
+        };
+        targets.map(question).collect()
+    }
+}
+
+/// The flows of a period, with the ScIDs of one policy.
+#[derive(Debug, Default)]
+pub struct LiveFlows {
+    pub(crate) flows: BTreeMap<LiveFlow, Seen>,
+    nodes: BTreeMap<u32, (String, Option<Phase>)>,
+}
+
+impl LiveFlows {
+    /// No flows yet, in a cluster of these nodes.
+    pub fn new(nodes: Vec<v1::Node>) -> Self {
+        let nodes = nodes.into_iter().map(|node| {
+            let phase = match node.phase.as_str() {
+                "" => Some(Phase::Execution),
+                name => Phase::from_name(name),
+            };
+            (node.snid, (printable(&node.name), phase))
+        });
+        Self {
+            flows: BTreeMap::new(),
+            nodes: nodes.collect(),
+        }
+    }
+
+    /// Adds a record. `zones` leads from the policy that it was recorded under to the policy of this collection.
+    pub fn add(&mut self, record: &v1::Flow, zones: &Renumbering) {
+        if let Some(flow) = LiveFlow::of(record) {
+            let seen = self.flows.entry(flow.renumbered(zones)).or_default();
+            seen.add(Seen {
+                count: record.count,
+                last_ms: record.last_unix_ms,
+            });
+        }
+    }
+
+    /// The name of a node, or its SnID.
+    pub(crate) fn node_name(&self, node: SnId) -> String {
+        let known = self.nodes.get(&node.get());
+        known.map_or_else(|| node.get().to_string(), |(name, _)| name.clone())
+    }
+
+    /// Now, in the phase of a flow's nodes. The phase is left open if they are in different ones.
+    pub(crate) fn when(&self, flow: &LiveFlow) -> When {
+        let mut phases: Vec<Option<Phase>> = match [flow.source.node, flow.target.node] {
+            [SnId::NONE, SnId::NONE] => self.nodes.values().map(|(_, phase)| *phase).collect(),
+            ends => (ends.iter())
+                .filter_map(|node| Some(self.nodes.get(&node.get())?.1))
+                .collect(),
+        };
+        phases.dedup();
+        When {
+            phase: match phases[..] {
+                [] => Some(Phase::Execution),
+                [phase] => phase,
+                _ => None,
+            },
+            time: Some(now()),
+            ..When::default()
+        }
+    }
+}

@@ -1,0 +1,89 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Feeds recorded flows to the learner. Unlike events, they state which end is the server.
+
+use dsp_schema::analysis::{Operation, Question};
+
+use super::{learner::Learner, occurrences::Occurrences};
+use crate::{
+    event::{denial::Denial, query::Query},
+    flows::{
+        evaluate::Evaluation,
+        gaps::Gaps,
+        live::{LiveFlow, LiveFlows, Renumbering},
+    },
+    policy::NamedPolicy,
+};
+
+impl Learner<'_> {
+    /// Takes flows, which have the ScIDs of the `active` policy.
+    pub fn take_flows(&mut self, live: &LiveFlows, active: &NamedPolicy, gaps: Gaps) {
+        self.account.flow_history = Some(gaps);
+        let zones = Renumbering::between(active.policy.names(), self.policy.names());
+        for (recorded, seen) in &live.flows {
+            let seen = Occurrences {
+                // A flow from before the period counts once.
+                count: seen.count.max(1),
+                last: seen.last_ms.saturating_mul(1_000_000),
+                ..Occurrences::default()
+            };
+            self.account.events = self.account.events.saturating_add(seen.count);
+            let flow = recorded.renumbered(&zones);
+            let event = event_of(&flow);
+            let mut questions = flow.questions(self.policy);
+            // What a temporary rule allows now must not get a permanent one.
+            let when = live.when(recorded);
+            questions.retain(|question| {
+                let answer = self.policy.answer_at(question, &when);
+                !answer.goes_ahead() || answer.rests_on_a_staged_grant()
+            });
+            let now = Evaluation::of(recorded, &active.policy, &when);
+            let obstacle = match &flow.fault {
+                Some(reason) => format!("{reason}: not caused by a missing rule"),
+                None if questions.is_empty() => {
+                    self.account.allowed += seen.count;
+                    continue;
+                }
+                // An older policy allowed it, and the administrator has since closed it.
+                None if now.allowed.is_empty() && !active.is_permissive() && !self.enforced => {
+                    "the active policy denies it; --enforced includes it".to_owned()
+                }
+                // A rule for all of outside may only replace one that is as broad.
+                None if flow.lacks_address() && !now.denied.is_empty() => {
+                    "its outside address was not recorded".to_owned()
+                }
+                None => {
+                    for question in questions {
+                        let query = query_of(question, now.allowed.is_empty());
+                        self.learn(&event, Some(query), &seen);
+                    }
+                    continue;
+                }
+            };
+            self.leave_out(self.what(&event), obstacle, seen.count);
+        }
+    }
+}
+
+/// What the learner needs of an event to describe a flow.
+fn event_of(flow: &LiveFlow) -> Denial {
+    Denial {
+        class: flow.deed.class().to_owned(),
+        permission: flow.deed.permission().to_owned(),
+        sscid: flow.source.scid.0,
+        tscid: flow.target.scid.0,
+        ..Denial::default()
+    }
+}
+
+/// A question as an event would ask it, where a reply is the permission to receive. A reply that the active policy denies
+/// is treated as unsolicited.
+fn query_of(mut question: Question, is_denied: bool) -> Query {
+    let mut taken = None;
+    if let Question::Permission { deed, receive, .. } = &mut question
+        && *deed == Operation::Reply
+    {
+        (*deed, *receive) = (Operation::Datagram, true);
+        taken = is_denied.then_some("the node recorded it as a reply");
+    }
+    Query { question, taken }
+}

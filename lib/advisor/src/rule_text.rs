@@ -1,0 +1,129 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Finds the XML of a policy's rules, to show a rule or to remove it.
+
+use std::{
+    collections::{BTreeMap, HashMap, VecDeque},
+    ops::Range,
+};
+
+use dsi_engine::Condition;
+use dsp_schema::{
+    Rule, RuleBody,
+    input::{encoding, files},
+};
+use roxmltree::{Document, Node};
+
+use crate::{policy::NamedPolicy, text::printable};
+
+/// Why a rule cannot be replaced.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ReplaceError {
+    /// The main document has no such rule, or several on that line.
+    #[error("`{0}` is not the id or line number of exactly one rule in the main document")]
+    Unknown(String),
+    /// Flows cannot show what else the rule is needed for.
+    #[error(
+        "rule `{0}` does more than grant network access, so flows cannot replace it; edit it in the file, and pass that \
+         with --policy"
+    )]
+    NotOnlyFlows(String),
+    /// The learned rules would hold always.
+    #[error("rule `{0}` has `until` or `phase`, which the rules that replace it would lose")]
+    Conditional(String),
+}
+
+/// The text of one file, and the place of each of its rules by number. `part` is 0 for the main document.
+fn places(policy: &NamedPolicy, part: usize, bytes: &[u8]) -> (String, Vec<(u32, Range<usize>)>) {
+    let text = encoding::decode(&policy.name, bytes).unwrap_or_default();
+    let Ok(document) = Document::parse(&text) else {
+        return Default::default();
+    };
+    // Elements of one name are in the same order as their rules.
+    let mut elements: HashMap<&str, VecDeque<Range<usize>>> = HashMap::new();
+    let top = || document.root_element().children();
+    let long = top().filter(|node| node.tag_name().name() == "rules");
+    let all = top().chain(long.flat_map(|rules| rules.children()));
+    for node in all.filter(Node::is_element) {
+        let same = elements.entry(node.tag_name().name()).or_default();
+        same.push_back(node.range());
+    }
+    let rules = policy.policy.document().rules.iter();
+    let places = rules
+        .filter(|rule| rule.part == part)
+        .filter_map(|rule| Some((rule.id, elements.get_mut(rule.body.kind())?.pop_front()?)))
+        .collect();
+    (text.to_string(), places)
+}
+
+/// The XML of each rule on one line, by number. Workloads have none.
+pub fn texts(policy: &NamedPolicy) -> BTreeMap<u32, String> {
+    let parts = &policy.policy.document().parts;
+    let mut texts = BTreeMap::new();
+    let files = files::unpack(&policy.name, &policy.source).unwrap_or_default();
+    for (n, file) in files.iter().enumerate() {
+        let included = parts.iter().position(|part| part.name == file.name);
+        let part = match included {
+            _ if n == 0 => 0,
+            Some(index) => index + 1,
+            None => continue,
+        };
+        let (text, places) = places(policy, part, &file.bytes);
+        for (id, place) in places {
+            let words: Vec<&str> = text[place].split_whitespace().collect();
+            texts.insert(id, printable(&words.join(" ")));
+        }
+    }
+    texts
+}
+
+/// Whether recorded flows show all that a rule does.
+fn only_grants_flows(rule: &Rule) -> bool {
+    !rule.encrypted
+        && match &rule.body {
+            RuleBody::Access(access) => access.allow && access.traffic.unix.is_empty(),
+            RuleBody::NetworkPermission { permissions, .. } => permissions.deny == 0,
+            _ => false,
+        }
+}
+
+/// A policy's source without some network grants of its main document, each named by its `id` or its line.
+pub fn without(policy: &NamedPolicy, names: &[String]) -> Result<Vec<u8>, ReplaceError> {
+    let mut files = files::unpack(&policy.name, &policy.source).unwrap_or_default();
+    let Some(main) = files.first_mut() else {
+        return Ok(policy.source.clone());
+    };
+    let (mut text, places) = places(policy, 0, &main.bytes);
+    let mut removed = BTreeMap::new();
+    for name in names {
+        let mut named = places.iter().filter_map(|(id, place)| {
+            let rule = policy.policy.rule(*id)?;
+            let is_named = rule.xml_id.as_ref() == Some(name) || name.parse() == Ok(rule.line);
+            is_named.then_some((rule, place))
+        });
+        let (Some((rule, place)), None) = (named.next(), named.next()) else {
+            return Err(ReplaceError::Unknown(printable(name)));
+        };
+        if !only_grants_flows(rule) {
+            return Err(ReplaceError::NotOnlyFlows(printable(name)));
+        }
+        if !rule.condition.covers(&Condition {
+            staged: true,
+            ..Condition::NONE
+        }) {
+            return Err(ReplaceError::Conditional(printable(name)));
+        }
+        removed.insert(place.start, place.end);
+    }
+    for (start, end) in removed.into_iter().rev() {
+        // A rule that has its lines to itself takes them along.
+        let before = text[..start].trim_end_matches([' ', '\t']);
+        let after = text[end..].trim_start_matches([' ', '\t', '\r']);
+        let place = match (before.ends_with('\n'), after.strip_prefix('\n')) {
+            (true, Some(rest)) => before.len()..text.len() - rest.len(),
+            _ => start..end,
+        };
+        text.replace_range(place, "");
+    }
+    main.bytes = encoding::encode(&main.bytes, &text);
+    Ok(files::pack(&files))
+}

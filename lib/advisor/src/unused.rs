@@ -1,0 +1,254 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Finds the rules of the active policy that have decided nothing in a period.
+//!
+//! Nodes report a use by policy version and rule number. Numbers differ between versions, so rules are matched by their
+//! resolved content: zones, nodes, addresses, ports and permissions, but not `id`, comment or conditions.
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    io::{self, Write},
+};
+
+use dsp_schema::{Dsp, Rule, RuleBody};
+use serde::Serialize;
+
+use crate::{
+    flows::gaps::Gaps,
+    policy::{NamedPolicy, RuleReport},
+    rule_text::texts,
+    time::moment_ms,
+};
+
+/// Whether the audit shows if a rule is needed. The others have an effect without ever deciding an access.
+fn is_observable(document: &Dsp, rule: &Rule) -> bool {
+    let never_decides = matches!(
+        rule.body,
+        RuleBody::Hosting { .. } | RuleBody::SocketLabel { .. } | RuleBody::Workload { .. }
+    );
+    !never_decides && !rule.encrypted && !is_between_parts(document, rule)
+}
+
+/// Whether an included file grants something on the zones of another. Both must grant it, and only one rule is recorded.
+fn is_between_parts(document: &Dsp, rule: &Rule) -> bool {
+    let ends = match &rule.body {
+        _ if rule.part == 0 => return false,
+        RuleBody::Access(it) if it.allow => [it.from.zones.as_ref(), it.to.zones.as_ref()],
+        RuleBody::NetworkPermission {
+            ends, permissions, ..
+        } if permissions.grant != 0 => [Some(&ends.source), Some(&ends.target)],
+        RuleBody::SocketPermission {
+            source,
+            target,
+            permissions,
+            ..
+        }
+        | RuleBody::ProcessPermission {
+            source,
+            target,
+            permissions,
+            ..
+        } if permissions.grant != 0 => [Some(source), Some(target)],
+        _ => return false,
+    };
+    let others = (1..).zip(&document.parts).filter(|(n, _)| *n != rule.part);
+    let mut theirs = others.flat_map(|(_, part)| part.zones.runs());
+    theirs.any(|theirs| {
+        let mut named = ends.iter().flatten().flat_map(|zones| zones.runs());
+        named.any(|run| run.0 <= theirs.1 && theirs.0 <= run.1)
+    })
+}
+
+fn is_staged_deny(rule: &Rule) -> bool {
+    rule.condition.staged
+        && match &rule.body {
+            RuleBody::Access(access) => !access.allow,
+            RuleBody::NetworkPermission { permissions, .. }
+            | RuleBody::SocketPermission { permissions, .. }
+            | RuleBody::ProcessPermission { permissions, .. }
+            | RuleBody::SystemPermission { permissions, .. } => permissions.deny != 0,
+            _ => false,
+        }
+}
+
+/// A key that is equal for equal bodies, which have no `Hash`.
+fn content(rule: &Rule) -> String {
+    format!("{:?}", rule.body)
+}
+
+/// Collects the uses and the ages of the active policy's rules.
+pub struct RuleUsage<'p> {
+    active: &'p NamedPolicy,
+    by_content: HashMap<String, Vec<&'p Rule>>,
+    used: BTreeSet<u32>,
+    /// For each rule that an earlier version lacks, when the next one was applied.
+    added_ms: HashMap<u32, i64>,
+    /// When the oldest version seen so far was applied.
+    oldest_ms: i64,
+    unreadable: BTreeSet<u64>,
+}
+
+impl<'p> RuleUsage<'p> {
+    /// Starts with the active policy, and the time at which it was applied.
+    pub fn new(active: &'p NamedPolicy, applied_ms: i64) -> Self {
+        let mut by_content: HashMap<String, Vec<&Rule>> = HashMap::new();
+        for rule in &active.policy.document().rules {
+            by_content.entry(content(rule)).or_default().push(rule);
+        }
+        Self {
+            active,
+            by_content,
+            used: BTreeSet::new(),
+            added_ms: HashMap::new(),
+            oldest_ms: applied_ms,
+            unreadable: BTreeSet::new(),
+        }
+    }
+
+    /// Notes that rules of some version have decided something. `document` is `None` if that version cannot be read.
+    pub fn note_uses(&mut self, version: u64, document: Option<&Dsp>, numbers: &BTreeSet<u32>) {
+        let Some(document) = document else {
+            self.unreadable.insert(version);
+            return;
+        };
+        let rules = document.rules.iter();
+        for rule in rules.filter(|rule| numbers.contains(&rule.id)) {
+            // Of equal rules the first decides, unless their conditions differ.
+            let equal = self.by_content.get(&content(rule));
+            let equal = equal.map_or(&[][..], Vec::as_slice);
+            let same = equal.iter().find(|it| it.condition == rule.condition);
+            self.used.extend(same.or(equal.first()).map(|it| it.id));
+        }
+    }
+
+    /// Notes the version before the oldest one so far. A version that cannot be read counts as one without rules.
+    pub fn note_predecessor(&mut self, document: Option<&Dsp>, applied_ms: i64) {
+        let rules = document.iter().flat_map(|document| &document.rules);
+        let present: BTreeSet<String> = rules.map(content).collect();
+        let missing = self.by_content.iter();
+        let missing = missing.filter(|(content, _)| !present.contains(*content));
+        for rule in missing.flat_map(|(_, rules)| rules) {
+            self.added_ms.entry(rule.id).or_insert(self.oldest_ms);
+        }
+        self.oldest_ms = applied_ms;
+    }
+
+    /// The rules without a use since `since_ms`.
+    pub fn report(self, since_ms: i64, gaps: Gaps) -> UnusedReport {
+        let mut texts = texts(self.active);
+        let mut report = UnusedReport {
+            policy: self.active.name.clone(),
+            unused: Vec::new(),
+            idle_zones: Vec::new(),
+            used: self.used.len(),
+            not_observable: 0,
+            staged_deny_used: (self.used.iter())
+                .filter_map(|id| self.active.policy.rule(*id))
+                .any(is_staged_deny),
+            unreadable_versions: self.unreadable,
+            gaps,
+        };
+        let rules = self.active.policy.document().rules.iter();
+        for rule in rules.filter(|rule| !self.used.contains(&rule.id)) {
+            if !is_observable(self.active.policy.document(), rule) {
+                report.not_observable += 1;
+            } else if let RuleBody::Zone { zone, .. } = rule.body {
+                let names = self.active.policy.names();
+                report.idle_zones.push(names.spell_context(zone.0));
+            } else if let Some(place) = self.active.rule(rule.id) {
+                let added_ms = self.added_ms.get(&rule.id).copied();
+                let added_ms = added_ms.unwrap_or(self.oldest_ms);
+                let part = self.active.policy.document().part(rule);
+                let file = part.map_or_else(String::new, |part| format!("{} ", part.name));
+                report.unused.push(UnusedRule {
+                    rule: place,
+                    place: format!("{file}line {}", rule.line),
+                    text: texts.remove(&rule.id).unwrap_or_default(),
+                    younger_than_period: added_ms > since_ms,
+                    added: (added_ms > since_ms).then(|| moment_ms(added_ms)),
+                });
+            }
+        }
+        report
+    }
+}
+
+#[derive(Serialize)]
+struct UnusedRule {
+    #[serde(flatten)]
+    rule: RuleReport,
+    #[serde(skip)]
+    place: String,
+    text: String,
+    younger_than_period: bool,
+    /// When a younger rule was added or last changed, in RFC 3339.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    added: Option<String>,
+}
+
+/// The report of `dsictl policy unused`.
+#[derive(Serialize)]
+pub struct UnusedReport {
+    policy: String,
+    unused: Vec<UnusedRule>,
+    /// Zones whose implied permissions were not used. They still confine their processes.
+    idle_zones: Vec<String>,
+    used: usize,
+    not_observable: usize,
+    /// Whether a staged deny has decided. It is recorded instead of the grant that lets the access pass.
+    staged_deny_used: bool,
+    /// Versions whose rules were used, and could not be matched.
+    unreadable_versions: BTreeSet<u64>,
+    #[serde(flatten)]
+    gaps: Gaps,
+}
+
+impl UnusedReport {
+    /// Writes the rules, and what limits the result.
+    pub fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
+        for rule in &self.unused {
+            writeln!(out, "{}: {}", rule.place, rule.text)?;
+            if let Some(added) = &rule.added {
+                writeln!(out, "    younger than the period: added or changed {added}")?;
+            }
+        }
+        writeln!(
+            out,
+            "{}, rules since {}: {} unused, {} used, {} that the audit cannot observe",
+            self.policy,
+            self.gaps.since,
+            self.unused.len(),
+            self.used,
+            self.not_observable
+        )?;
+        if !self.idle_zones.is_empty() {
+            let zones = self.idle_zones.join(", ");
+            writeln!(
+                out,
+                "idle zones, which still confine their processes: {zones}"
+            )?;
+        }
+        if let Some(line) = self.gaps.line() {
+            writeln!(out, "{line}")?;
+        }
+        if self.staged_deny_used {
+            writeln!(
+                out,
+                "a staged deny has matched traffic; a grant that only this traffic needs is listed as unused"
+            )?;
+        }
+        if !self.unreadable_versions.is_empty() {
+            let versions = Vec::from_iter(self.unreadable_versions.iter().map(u64::to_string));
+            writeln!(
+                out,
+                "the result may be incomplete: uses under these policy versions cannot be matched: {}",
+                versions.join(", ")
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Whether no rule is listed.
+    pub fn is_empty(&self) -> bool {
+        self.unused.is_empty()
+    }
+}
