@@ -305,6 +305,15 @@ pub enum Failure {
         /// The ports.
         found: Vec<CutOff>,
     },
+    /// A policy would cut off live flows, and `--keep-flows` was given.
+    #[error("{flows}")]
+    CutsOffFlows {
+        /// The report.
+        flows: String,
+    },
+    /// `policy learn --replace` names a rule that it cannot replace.
+    #[error("--replace: {0}")]
+    Replace(#[from] dsi_advisor::rule_text::ReplaceError),
     /// A policy has to be confirmed or taken back first.
     #[error("policy {version} is awaiting confirmation")]
     Unconfirmed {
@@ -435,6 +444,14 @@ pub enum Failure {
     UnknownNode {
         /// As it was written.
         name: String,
+    },
+    /// A filter on the command line is invalid.
+    #[error("invalid {option}: {problem}")]
+    Filter {
+        /// The option.
+        option: &'static str,
+        /// What is wrong with its value, and the fix.
+        problem: String,
     },
     /// A ScID by name, without the policy that names it.
     #[error("cannot resolve the name `{name}` to a ScID without a policy")]

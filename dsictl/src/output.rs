@@ -11,6 +11,7 @@ use std::{
 
 use dsi_advisor::{lockout::Warning, text::printable};
 use serde::Serialize;
+use serde_json::{Map, Value};
 
 use self::terminal::{Filter, is_filtered};
 use crate::{exit::Exit, failure::Failure};
@@ -26,13 +27,18 @@ pub struct Output {
     json: bool,
     /// Warnings that the next JSON line will carry.
     pending: RefCell<Vec<Warning>>,
+    /// Other keys that it will carry.
+    attached: RefCell<Map<String, Value>>,
 }
 
 #[derive(Serialize)]
 struct Warned<'a, R> {
     #[serde(flatten)]
     report: &'a R,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     cluster_warnings: Vec<Warning>,
+    #[serde(flatten)]
+    attached: Map<String, Value>,
 }
 
 #[derive(Serialize)]
@@ -59,6 +65,7 @@ impl Output {
         Self {
             json,
             pending: RefCell::default(),
+            attached: RefCell::default(),
         }
     }
 
@@ -80,18 +87,30 @@ impl Output {
         })
     }
 
+    /// Prints the result to standard error, because standard output carries a document.
+    pub fn aside(&self, report: &impl Report) {
+        let err = &mut Filter::new(io::stderr(), self.json);
+        let _ = match self.json {
+            true => writeln!(err, "{}", serde_json::json!(report)),
+            false => report.text(err),
+        };
+    }
+
     /// Prints one of many results as one line.
     pub fn line(&self, report: &impl Report) -> Result<(), Failure> {
         self.write(|out| {
             let out = &mut Filter::new(out, self.json);
             if self.json {
-                match self.pending.take() {
-                    none if none.is_empty() => serde_json::to_writer(&mut *out, report),
-                    cluster_warnings => serde_json::to_writer(
+                match (self.pending.take(), self.attached.take()) {
+                    (warnings, keys) if warnings.is_empty() && keys.is_empty() => {
+                        serde_json::to_writer(&mut *out, report)
+                    }
+                    (cluster_warnings, attached) => serde_json::to_writer(
                         &mut *out,
                         &Warned {
                             report,
                             cluster_warnings,
+                            attached,
                         },
                     ),
                 }?;
@@ -144,6 +163,12 @@ impl Output {
             Filter::new(io::stderr(), false),
             "warning[{code}]: {message}\nhelp: {help}"
         );
+    }
+
+    /// Adds a key to the next JSON [line](Self::line).
+    pub fn attach(&self, key: &str, value: &impl Serialize) {
+        let value = serde_json::to_value(value).unwrap_or_default();
+        self.attached.borrow_mut().insert(key.to_owned(), value);
     }
 
     /// Tells people of what a policy is to be warned of; machines find it in the result.

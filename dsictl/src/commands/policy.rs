@@ -9,14 +9,16 @@ mod confirm;
 mod delivery;
 mod diff;
 mod expectations;
-mod history;
+pub(super) mod history;
 mod infer;
 mod learn;
+mod live;
 mod lockout;
 mod recorded;
 mod rollback;
 mod show;
 mod sign;
+mod unused;
 mod validate;
 
 use std::path::Path;
@@ -35,6 +37,7 @@ use self::{
     rollback::{PolicyAbandon, PolicyRollback},
     show::PolicyShow,
     sign::PolicySign,
+    unused::PolicyUnused,
     validate::PolicyValidate,
 };
 use crate::{exit::Exit, failure::Failure, output::Output};
@@ -56,7 +59,7 @@ pub enum PolicyCommand {
     ///
     /// Lockout checks run first. dsictl refuses a policy that would cut off the current SSH session, unless the policy
     /// needs confirmation (--confirm-within). It refuses a policy that puts a login service in a zone, unless --force
-    /// is given. It warns about a policy that cuts off DHCP or NTP.
+    /// is given. It warns about a policy that cuts off DHCP or NTP, or flows that were live in the last 24 hours.
     #[command(
         after_help = "Examples:\n  dsictl policy apply telecom.xml\n  dsictl policy apply telecom.xml --comment 'ticket 4711' --timeout 10s\n  dsictl policy apply telecom.xml --confirm-within 2m && dsictl policy confirm\n  dsictl policy apply telecom.xml --canary munster,colby --abandon-after 5"
     )]
@@ -125,13 +128,16 @@ pub enum PolicyCommand {
     Test(PolicyTest),
     /// List every decision in which two policies differ
     ///
-    /// With --recorded or --events, also count the logged flows that each change would have affected. The audit log has
-    /// only flows that were denied, or would have been in permissive mode. Allowed flows are not recorded.
+    /// With --in-force or --flows, also list the live flows that the new policy would cut off, with their counts and the
+    /// rule that would deny them.
+    ///
+    /// With --recorded or --events, also count the logged denials that each change would have affected, including those
+    /// of permissive mode.
     #[command(
-        after_help = "Exits with 0 if no decision differs, 1 if any does, and 2 or more if the policies could not be compared.\n\nExamples:\n  dsictl policy diff old.xml new.xml\n  dsictl policy diff --in-force new.xml\n  dsictl policy diff --in-force new.xml --recorded\n  dsictl --json policy diff --in-force new.xml | jq '.changes[] | select(.now == \"allowed\")'"
+        after_help = "Exits with 0 if no decision differs, 1 if any does, and 2 or more if the policies could not be compared.\n\nExamples:\n  dsictl policy diff old.xml new.xml\n  dsictl policy diff --in-force new.xml\n  dsictl policy diff --in-force new.xml --since 7d\n  dsictl policy diff --in-force new.xml --recorded\n  dsictl --json policy diff --in-force new.xml | jq '.changes[] | select(.now == \"allowed\")'"
     )]
     Diff(PolicyDiff),
-    /// Propose rules from the denials logged in permissive mode
+    /// Propose rules from the denials logged in permissive mode, or from live flows
     ///
     /// Each rule is the narrowest that the policy language can express: one permission, the nodes seen and, for a peer
     /// outside the cluster, its address and port. Options widen the rules. A policy in the short form gets `<allow>`
@@ -142,11 +148,26 @@ pub enum PolicyCommand {
     /// cover. Access that a deny rule forbids is reported but not proposed. Nothing is proposed for unauthenticated
     /// packets (a bad MAC, an unknown node), or for a node that may not host the zone.
     ///
-    /// With --policy, the whole policy is printed, unchanged except for the added rules. Remarks go to standard error.
+    /// With --flows, dsictl learns from the flows that nodes have delivered, in enforcing mode too. It proposes rules for
+    /// those that the policy does not allow, so use --replace, or a --policy without the broad rules.
+    ///
+    /// With --policy or --replace, the whole policy is printed, unchanged except for the added and replaced rules.
+    /// Remarks go to standard error.
     #[command(
-        after_help = "Examples:\n  dsictl policy learn\n  dsictl policy learn --policy telecom.xml > learned.xml\n  dsictl policy learn --policy telecom.xml --any-port --ipv4-networks 24 events.jsonl\n  dsictl --json policy learn | jq '.left_out'"
+        after_help = "Examples:\n  dsictl policy learn\n  dsictl policy learn --policy telecom.xml > learned.xml\n  dsictl policy learn --policy telecom.xml --any-port --ipv4-networks 24 events.jsonl\n  dsictl policy learn --flows --since 7d --replace web-to-db > narrow.xml\n  dsictl --json policy learn | jq '.left_out'"
     )]
     Learn(PolicyLearn),
+    /// List the rules of the active policy that have decided nothing for some time
+    ///
+    /// Rules are matched across policy versions by their content. Hosting rules, socket labels, workloads, rules that
+    /// require encryption and grants between included files are never listed. A rule that is younger than the period is
+    /// marked.
+    ///
+    /// An idle rule may still be needed. Some permissions are checked only when a program starts or opens a connection.
+    #[command(
+        after_help = "Examples:\n  dsictl policy unused --for 30d\n  dsictl --json policy unused | jq '.unused[] | select(.younger_than_period | not)'"
+    )]
+    Unused(PolicyUnused),
     /// Propose a first policy from the installed packages and services
     ///
     /// Prints a permissive policy with a zone for each systemd service, and rules for the ports and sockets that the
@@ -186,6 +207,7 @@ pub fn run(command: PolicyCommand, profile: &Path, output: &Output) -> Result<Ex
         PolicyCommand::Rollback(arguments) => rollback::rollback(&arguments, profile, output)?,
         PolicyCommand::Show(arguments) => show::show(&arguments, profile, output)?,
         PolicyCommand::Learn(arguments) => learn::learn(&arguments, profile, output)?,
+        PolicyCommand::Unused(arguments) => unused::unused(&arguments, profile, output)?,
         PolicyCommand::Infer(arguments) => infer::infer(&arguments, output)?,
         PolicyCommand::History => history::history(profile, output)?,
     }

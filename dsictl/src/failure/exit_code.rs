@@ -54,7 +54,9 @@ impl Failure {
             },
             Self::Questions(_)
             | Self::NotARefusal(_)
+            | Self::Replace(_)
             | Self::NoEvent { .. }
+            | Self::Filter { .. }
             | Self::NameWithoutPolicy { .. }
             | Self::UnknownName { .. } => Exit::Usage,
             Self::Infer(InferError::Read { source, .. })
@@ -82,6 +84,7 @@ impl Failure {
             | Self::NothingEarlier { .. }
             | Self::CutsOff { .. }
             | Self::CutsOffPorts { .. }
+            | Self::CutsOffFlows { .. }
             | Self::ConfinesLogin { .. }
             | Self::Unconfirmed { .. }
             | Self::TakenBack { .. }

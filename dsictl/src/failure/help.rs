@@ -114,6 +114,11 @@ impl Failure {
                      policy anyway"
                 )
             }
+            Self::CutsOffFlows { .. } => {
+                "`dsictl policy learn --flows --policy FILE` adds rules for these flows; without --keep-flows, the \
+                 policy is applied anyway"
+                    .to_owned()
+            }
             Self::CutsOffPorts { found, .. } => {
                 let rules: Vec<&str> = found.iter().filter_map(|cut| cut.rule.as_deref()).collect();
                 let add = match rules.as_slice() {

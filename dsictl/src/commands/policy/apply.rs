@@ -9,11 +9,12 @@ use dsi_bundle::policy::MAX_CONFIRM;
 
 use super::{
     delivery::{Content, Delivery, Trial, TrialOption, Waiting, next_version},
-    lockout,
+    live, lockout,
     validate::warn,
 };
 use crate::{
     client::{policies::status, session::Session},
+    commands::shared::flows::parse_time,
     failure::Failure,
     input::{
         self,
@@ -45,6 +46,15 @@ pub struct PolicyApply {
     /// Roll back the canary automatically after this many denials
     #[arg(long, value_name = "N", requires = "canary", value_parser = clap::value_parser!(u64).range(1..))]
     pub abandon_after: Option<u64>,
+    /// Start of the period in which a flow counts as live: a duration before now, or a time in UTC. Default: 24h
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    pub since: Option<i64>,
+    /// Refuse the policy if it may cut off live flows, or if they cannot be checked
+    #[arg(long)]
+    pub keep_flows: bool,
+    /// Do not check live flows
+    #[arg(long, conflicts_with_all = ["since", "keep_flows"])]
+    pub no_flows: bool,
     /// How long to wait for the nodes
     #[command(flatten)]
     pub waiting: Waiting,
@@ -77,6 +87,10 @@ pub fn apply(arguments: &PolicyApply, profile: &Path, output: &Output) -> Result
         let asked = (&asked, status.policy_version);
         lockout::check(&session, &mut client, asked, force, trial, output).await?;
         let version = next_version(&status, force)?;
+        if !arguments.no_flows && status.policy_version > 0 {
+            let (since_ms, strict) = (live::start_ms(arguments.since), arguments.keep_flows);
+            live::check(&session, &mut client, asked, since_ms, strict, output).await?;
+        }
         let mut trial =
             Trial::sign(within, version, &session, &signer, &mut client, &status).await?;
         if let Some(trial) = &mut trial {

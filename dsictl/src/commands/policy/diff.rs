@@ -8,15 +8,21 @@ mod sentences;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use dsi_advisor::impact::ImpactCounter;
+use dsi_advisor::{flows::cut_off::CutOffReport, impact::ImpactCounter, policy::NamedPolicy};
 use dsp_schema::analysis::difference;
 
 use self::{
     compare::{Pair, compare},
     report::DiffReport,
 };
-use super::recorded;
-use crate::{exit::Exit, failure::Failure, load_policy, output::Output};
+use super::{
+    live::{self, DELIVERED, Records},
+    recorded,
+};
+use crate::{
+    client::session::Session, commands::shared::flows::parse_time, exit::Exit, failure::Failure,
+    load_policy, output::Output,
+};
 
 pub use self::{
     compare::{differs, summary},
@@ -39,12 +45,21 @@ pub struct PolicyDiff {
     /// Use the newest policy on the server as the old policy
     #[arg(long)]
     pub in_force: bool,
-    /// For each change, count the flows in the server's audit log that it would have affected
+    /// For each change, count the denied flows in the server's audit log that it would have affected
     #[arg(long)]
     pub recorded: bool,
     /// Like --recorded, but read the events from a file written by `audit tail --json`; - for standard input
     #[arg(long, value_name = "FILE", conflicts_with = "recorded")]
     pub events: Vec<PathBuf>,
+    /// List the live flows that the new policy would cut off; needs the server. The default with --in-force
+    #[arg(long)]
+    pub flows: bool,
+    /// Like --flows, with the start of the period: a duration before now, or a time in UTC. Default: 24h
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    pub since: Option<i64>,
+    /// Do not check live flows
+    #[arg(long, conflicts_with_all = ["flows", "since"])]
+    pub no_flows: bool,
 }
 
 /// `dsictl policy diff`
@@ -73,6 +88,7 @@ pub fn diff(arguments: &PolicyDiff, profile: &Path, output: &Output) -> Result<E
     };
     let differs = DiffReport {
         recorded,
+        live_flows: live_flows(arguments, &before, &after, profile)?,
         ..compare(&pair, found)
     };
     output.report(&differs)?;
@@ -83,4 +99,28 @@ pub fn diff(arguments: &PolicyDiff, profile: &Path, output: &Output) -> Result<E
             Exit::Failed
         },
     )
+}
+
+/// The live flows that the change would cut off. An unreadable history is an error only if flows were requested.
+fn live_flows(
+    arguments: &PolicyDiff,
+    before: &NamedPolicy,
+    after: &NamedPolicy,
+    profile: &Path,
+) -> Result<Option<CutOffReport>, Failure> {
+    let requested = arguments.flows || arguments.since.is_some();
+    if arguments.no_flows || !(requested || arguments.in_force) {
+        return Ok(None);
+    }
+    let since_ms = live::start_ms(arguments.since);
+    let session = Session::open(profile)?;
+    let report = session.talk(async |mut client| {
+        let records = Records::fetch(&session, since_ms, DELIVERED, None).await?;
+        let live = records.resolve(&mut client, before, None).await?;
+        Ok(CutOffReport::new(&live, before, after, records.gaps))
+    });
+    match report {
+        Err(failure) if !requested => Ok(Some(live::unchecked(after, since_ms, &failure))),
+        report => report.map(Some),
+    }
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl policy learn`: feeds recorded events to [`dsi_advisor::learn`], and prints the rules. It applies nothing.
+//! `dsictl policy learn`: feeds recorded events or flows to [`dsi_advisor::learn`], and prints the rules. It applies nothing.
 
 use std::{
     io::{self, Write},
@@ -7,10 +7,20 @@ use std::{
 };
 
 use clap::Args;
-use dsi_advisor::learn::{LearnReport, Learner, Widening, remarks};
+use dsi_advisor::{
+    learn::{LearnReport, Learner, Widening, remarks},
+    policy::NamedPolicy,
+    rule_text,
+};
+use dsi_api::v1::FlowVerdict;
 
-use super::recorded;
+use super::{
+    live::{self, DELIVERED, Records},
+    recorded,
+};
 use crate::{
+    client::{names::NameCache, policies::fetch_from, session::Session},
+    commands::shared::flows::parse_time,
     failure::Failure,
     load_policy,
     output::{Output, Report},
@@ -25,7 +35,16 @@ pub struct PolicyLearn {
     /// Policy file to add the rules to and print. Default: propose rules for the newest policy on the server
     #[arg(long, value_name = "FILE")]
     pub policy: Option<PathBuf>,
-    /// Only events from this node, by name or SnID
+    /// Learn from the flows that nodes have delivered, instead of from denials
+    #[arg(long, conflicts_with = "events")]
+    pub flows: bool,
+    /// Start of the period of --flows: a duration before now, or a time in UTC. Default: 24h
+    #[arg(long, value_name = "TIME", requires = "flows", value_parser = parse_time)]
+    pub since: Option<i64>,
+    /// Remove this rule, given by id or line number, and propose rules for the flows that need it; can be repeated
+    #[arg(long, value_name = "RULE", requires = "flows")]
+    pub replace: Vec<String>,
+    /// Only events from this node, or flows with an end on it; by name or SnID
     #[arg(long, value_name = "NODE")]
     pub node: Option<String>,
     /// Also learn from denials that were enforced
@@ -53,7 +72,13 @@ impl Report for LearnReport {
 
 /// `dsictl policy learn`
 pub fn learn(arguments: &PolicyLearn, profile: &Path, output: &Output) -> Result<(), Failure> {
-    let base = load_policy::open(arguments.policy.as_deref(), profile)?;
+    let mut base = load_policy::open(arguments.policy.as_deref(), profile)?;
+    if !arguments.replace.is_empty() {
+        let source = rule_text::without(&base, &arguments.replace)?;
+        let document = dsp_schema::parse(&base.name, &source)
+            .map_err(|faults| Failure::Diagnostics(Box::new(faults)))?;
+        base = NamedPolicy::unsigned(&base.name, source, document)?;
+    }
     let wider = Widening {
         any_node: arguments.any_node,
         any_port: arguments.any_port,
@@ -62,14 +87,18 @@ pub fn learn(arguments: &PolicyLearn, profile: &Path, output: &Output) -> Result
     };
     let mut learner = Learner::new(&base.policy, &base.name, arguments.enforced, wider);
     let (files, node) = (&arguments.events, arguments.node.as_deref());
-    recorded::each(files, node, profile, &mut |refusal| learner.take(refusal))?;
+    match arguments.flows {
+        true => take_flows(&mut learner, arguments, profile)?,
+        false => recorded::each(files, node, profile, &mut |refusal| learner.take(refusal))?,
+    }
     let made = learner
         .make(&base.source)
         .map_err(|source| Failure::Proposal {
             policy: base.name.clone(),
             source: Box::new(source),
         })?;
-    let file = arguments.policy.is_some().then(|| made.main_file());
+    let is_whole = arguments.policy.is_some() || !arguments.replace.is_empty();
+    let file = is_whole.then(|| made.main_file());
     let lesson = LearnReport::new(&base.name, made, wider, file.is_some());
     match file {
         Some(file) if !output.is_json() => output.raw(&file)?,
@@ -78,5 +107,37 @@ pub fn learn(arguments: &PolicyLearn, profile: &Path, output: &Output) -> Result
     remarks(&lesson)
         .iter()
         .for_each(|remark| output.note(remark));
+    if arguments.flows && !is_whole {
+        output.note("to narrow a rule to the flows that use it, name it with --replace");
+    }
     Ok(())
+}
+
+/// Passes the server's flows to the learner.
+fn take_flows(
+    learner: &mut Learner<'_>,
+    arguments: &PolicyLearn,
+    profile: &Path,
+) -> Result<(), Failure> {
+    let mut verdicts = DELIVERED.to_vec();
+    verdicts.extend(arguments.enforced.then_some(FlowVerdict::Denied));
+    let session = Session::open(profile)?;
+    session.talk(async |mut client| {
+        let snid = match &arguments.node {
+            Some(name) => {
+                let snid = NameCache::fetch(client.clone()).await?.node_number(name);
+                Some(snid.ok_or_else(|| Failure::UnknownNode { name: name.clone() })?)
+            }
+            None => None,
+        };
+        let records =
+            Records::fetch(&session, live::start_ms(arguments.since), &verdicts, snid).await?;
+        let (info, active) = fetch_from(&session, &mut client, None).await?;
+        let active = load_policy::signed(active)?;
+        let live = records
+            .resolve(&mut client, &active, Some(info.version))
+            .await?;
+        learner.take_flows(&live, &active, records.gaps);
+        Ok(())
+    })
 }

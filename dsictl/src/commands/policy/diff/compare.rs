@@ -272,5 +272,6 @@ pub fn compare(pair: &Pair<'_>, found: Difference) -> DiffReport {
         settings: found.settings,
         incomplete: found.incomplete,
         recorded: None,
+        live_flows: None,
     }
 }

@@ -3,7 +3,9 @@
 
 use std::io::{self, Write};
 
-use dsi_advisor::{impact::Impact, policy::RuleReport, text::printable};
+use dsi_advisor::{
+    flows::cut_off::CutOffReport, impact::Impact, policy::RuleReport, text::printable,
+};
 use dsp_schema::analysis::{Pairing, Setting};
 use serde::Serialize;
 
@@ -131,6 +133,8 @@ pub struct DiffReport {
     pub(super) incomplete: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) recorded: Option<Impact>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) live_flows: Option<CutOffReport>,
     #[serde(skip)]
     pub(super) lines: Vec<Line>,
 }
@@ -165,6 +169,11 @@ impl Report for DiffReport {
             )?;
         } else {
             Summary::of(self).text(out)?;
+            if let Some(flows) = &self.live_flows {
+                for text in flows.text().into_iter().chain(flows.gaps.line()) {
+                    writeln!(out, "{text}")?;
+                }
+            }
         }
         match &self.recorded {
             Some(recorded) => recorded.text(out),
