@@ -83,6 +83,18 @@ impl Session {
         })
     }
 
+    /// Reads the profile again, and forgets the signers. A command that runs for days calls this to follow their changes,
+    /// and to renew its certificate.
+    pub fn reload(&mut self) -> Result<(), Failure> {
+        self.profile = Profile::load(&self.directory).map_err(|source| Failure::Profile {
+            directory: self.directory.clone(),
+            source,
+        })?;
+        self.signers.take();
+        self.renewed.set(false);
+        Ok(())
+    }
+
     /// Where this process was before it became management's: of this cluster, and in no other.
     pub fn place(&self) -> Place {
         let mut place = self.place;

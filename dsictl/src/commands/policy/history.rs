@@ -39,10 +39,16 @@ pub struct Stored {
 
 impl Stored {
     /// The state for people. JSON keeps the wording that released programs match on.
-    pub(super) fn state_text(&self) -> String {
+    pub fn state_text(&self) -> String {
         self.state
             .replace("way back from", "rollback policy for")
             .replace("taken back", "rolled back")
+    }
+
+    /// The comment for people. The servers' state machine writes that of a rollback, so its stored text cannot change.
+    pub fn comment_text(&self) -> String {
+        self.comment
+            .replacen("the way back from", "rollback from", 1)
     }
 }
 
@@ -118,10 +124,7 @@ impl Report for History {
                     policy.applied_by.clone(),
                     policy.state_text(),
                     policy.version_label.clone(),
-                    // The servers' state machine writes this comment, so its stored text cannot change.
-                    policy
-                        .comment
-                        .replacen("the way back from", "rollback from", 1),
+                    policy.comment_text(),
                 ]
             })
             .collect();

@@ -1,0 +1,92 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! What the page refreshes: the map, and the lists of nodes, alarms and policies.
+
+use dsi_api::v1;
+use serde_json::{Value, json};
+
+use super::{Problem, flows, policies::Policies};
+use crate::{
+    client::{
+        policies,
+        session::{Client, Session},
+    },
+    commands::{policy::history::Stored, shared::nodes::NodeReport},
+    failure::Failure,
+};
+
+/// A part that fails, as on a server of an earlier release, is null and has an entry in `problems`.
+pub async fn overview(
+    session: &Session,
+    client: &mut Client,
+    cache: &mut Policies,
+    seconds: u32,
+) -> Result<Value, Failure> {
+    let status = policies::status(client).await?;
+    let mut problems = Vec::new();
+    let mut part = |result: Result<Value, Failure>| {
+        result.unwrap_or_else(|failure| {
+            problems.push(Problem::from(failure));
+            Value::Null
+        })
+    };
+    let updated = cache.update(session, client, &status).await;
+    let zones = part(updated.map(|()| zones(cache)));
+    let map = part(flows::map(session, seconds).await);
+    let alarms = part(alarms(session).await);
+    let history = policies::list(client).await;
+    let history = part(history.map(|list| list.into_iter().map(policy).collect()));
+    let active = Some(status.policy_version);
+    let nodes = status.nodes.into_iter();
+    Ok(json!({
+        "cluster": status.cluster_name,
+        "policy_version": status.policy_version,
+        "mode": status.mode,
+        "zones": zones,
+        "map": map,
+        "nodes": nodes.map(|node| NodeReport::new(node, active)).collect::<Vec<_>>(),
+        "alarms": alarms,
+        "policies": history,
+        "problems": problems,
+    }))
+}
+
+/// The ScIDs and names of the active policy's zones.
+fn zones(cache: &Policies) -> Value {
+    let active = cache.context().newest.iter();
+    let zones = active.flat_map(|active| active.policy.names().contexts());
+    zones.map(|zone| json!(zone)).collect()
+}
+
+fn policy(info: v1::PolicyInfo) -> Value {
+    let stored = Stored::from(info);
+    let mut policy = json!(stored);
+    policy["state"] = stored.state_text().into();
+    policy["comment"] = stored.comment_text().into();
+    policy
+}
+
+async fn alarms(session: &Session) -> Result<Value, Failure> {
+    let request = v1::ListAlarmsRequest {
+        acknowledged_too: true,
+    };
+    let answer = session.alarms().list_alarms(request).await;
+    let answer = answer.map_err(Failure::server("listing the alarms"))?;
+    let alarm = |alarm: v1::Alarm| {
+        json!({
+            "id": alarm.id,
+            "kind": alarm.kind,
+            "severity": alarm.severity,
+            "summary": alarm.summary,
+            "snid": alarm.snid,
+            "scid": alarm.scid,
+            "address": alarm.address,
+            "authenticated": alarm.authenticated,
+            "last": alarm.last_unix_ms,
+            "count": alarm.count,
+            "submitted_by": alarm.submitted_by,
+            "acknowledged_by": alarm.acknowledged_by,
+            "comment": alarm.comment,
+        })
+    };
+    Ok(answer.into_inner().alarms.into_iter().map(alarm).collect())
+}
