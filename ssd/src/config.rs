@@ -1,5 +1,9 @@
 //! A server's configuration: its TOML files, the command line's overrides, and the names of the files in its directory.
 
+pub mod detection;
+mod history;
+pub mod export;
+
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -8,7 +12,11 @@ pub use dsi_daemon::config::ConfigError;
 use dsi_daemon::config::{MetricsSetting, Off, Sources};
 use serde::Deserialize;
 
+use self::detection::DetectionSettings;
+use self::export::{ExportConfig, Exports};
+use self::history::HistorySection;
 use crate::audit::AuditLimits;
+use crate::history::HistoryLimits;
 
 /// The configuration, in the server's directory.
 pub const CONFIG: &str = "ssd.toml";
@@ -91,6 +99,12 @@ struct File {
     heartbeat: Heartbeat,
     /// The size limits of the audit log.
     audit: AuditSection,
+    /// The limits of the history of flows, events and alarms.
+    history: HistorySection,
+    /// The thresholds of the detectors that raise alarms.
+    detection: DetectionSettings,
+    /// One `[[export]]` table for each external receiver of denials, alarms and flows. Default: none.
+    export: Exports,
 }
 
 /// The lifetime of a certificate, such as `90d` or `10m`.
@@ -184,6 +198,9 @@ impl Default for File {
             key_lease: LeaseSetting::For(Lease(DEFAULT_LEASE)),
             heartbeat: Heartbeat(HEARTBEAT),
             audit: AuditSection::default(),
+            history: HistorySection::default(),
+            detection: DetectionSettings::default(),
+            export: Exports::default(),
         }
     }
 }
@@ -226,6 +243,11 @@ pub fn template(port: u16) -> String {
          # each answer must arrive within this time. A new leader is elected after seven intervals.\n\
          heartbeat = \"1s\"\n\
          \n\
+         [history]\n\
+         # Room for flows, events and alarms in history.redb, and the age at which they expire.\n\
+         max_bytes = 1073741824\n\
+         max_age = \"30d\"\n\
+         \n\
          [audit]\n\
          # Events kept in memory for `dsictl audit tail --replay`.\n\
          ring_events = 10000\n\
@@ -265,6 +287,12 @@ pub struct Config {
     pub heartbeat: Duration,
     /// The size limits of the audit log.
     pub audit: AuditLimits,
+    /// The limits of the history.
+    pub history: HistoryLimits,
+    /// The thresholds of the detectors.
+    pub detection: DetectionSettings,
+    /// The exporters.
+    pub exports: Vec<ExportConfig>,
 }
 
 impl Config {
@@ -289,6 +317,9 @@ impl Config {
                 LeaseSetting::Off(Off) => Duration::ZERO,
             },
             heartbeat: settings.heartbeat.0,
+            detection: settings.detection,
+            exports: settings.export.0,
+            history: settings.history.into(),
             audit: AuditLimits {
                 ring: settings.audit.ring_events,
                 file_bytes: settings.audit.file_bytes,
@@ -320,6 +351,7 @@ mod tests {
         assert_eq!(written.node_certificates, without.node_certificates);
         assert_eq!(written.key_lease, without.key_lease);
         assert_eq!(written.heartbeat, without.heartbeat);
+        assert_eq!(written.history, without.history);
         assert_eq!(written.audit.ring, without.audit.ring);
         assert_eq!(written.audit.file_bytes, without.audit.file_bytes);
     }
@@ -350,6 +382,10 @@ mod tests {
             let text = format!("heartbeat = \"{wrong}\"");
             let error = load(Some(&text)).unwrap_err().to_string();
             assert!(error.contains("line 1"), "{error}");
+        }
+        for wrong in ["max_bytes = 9", "max_age = \"1s\"", "max_age = \"soon\""] {
+            let error = load(Some(&format!("[history]\n{wrong}"))).unwrap_err();
+            assert!(error.to_string().contains("line 2"), "{error}");
         }
         let error = load(Some("listen = \"nowhere\"")).unwrap_err().to_string();
         assert!(error.contains("line 1"), "{error}");

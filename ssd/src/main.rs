@@ -310,10 +310,16 @@ mod tests {
     fn reference_page_is_current() {
         let settings = [("", "File"), ("audit.", "AuditSection")]
             .map(|(prefix, name)| dsi_reference::settings(include_str!("config.rs"), prefix, name));
+        let detection = include_str!("config/detection.rs");
+        let detection = dsi_reference::settings(detection, "detection.", "DetectionSettings");
+        let export = include_str!("config/export.rs");
+        let export = dsi_reference::settings(export, "export.", "ExportSection");
+        let history = include_str!("config/history.rs");
+        let history = dsi_reference::settings(history, "history.", "HistorySection");
         let metrics = dsi_reference::metrics(include_str!("metrics.rs"), "dsi_ssd");
         dsi_reference::check_daemon(
             Arguments::command().name("ssd"),
-            &settings.concat(),
+            &(settings.concat() + &history + &detection + &export),
             &metrics,
         );
     }

@@ -38,6 +38,22 @@ pub struct PathState {
     pub state: &'static str,
 }
 
+/// The kind and severity of alarms.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct AlarmLabels {
+    /// A built-in kind, or `external`.
+    pub kind: String,
+    /// `low`, `medium`, `high` or `critical`.
+    pub severity: String,
+}
+
+/// The name of an exporter.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct ExporterName {
+    /// As in the configuration.
+    pub exporter: String,
+}
+
 /// A server's counters.
 #[derive(Debug, Default)]
 pub struct Metrics {
@@ -83,12 +99,36 @@ pub struct Metrics {
     pub audit_dropped_by_managers: Counter,
     /// Attempts to write audit events that failed; each is made again until it succeeds.
     pub audit_write_failures: Counter,
+    /// Records that this server has appended to the history.
+    pub history_records: Counter,
+    /// Records that were removed from the history for lack of room.
+    pub history_evicted: Counter,
+    /// The room that the history's records take.
+    pub history_bytes: Gauge,
+    /// Failures to open or write the history.
+    pub history_failures: Counter,
+    /// Flows that nodes could not record, or reported with invalid fields.
+    pub flows_lost: Counter,
     /// Addresses and routed networks that nodes report and are refused.
     pub addresses_refused: Gauge,
     /// Paths from the connected nodes to their peers, by state.
     pub paths: Family<PathState, Gauge>,
     /// Connected nodes that cannot set up their tunnel.
     pub tunnel_errors: Gauge,
+    /// Records that exporters have delivered.
+    pub export_records: Family<ExporterName, Counter>,
+    /// Records that expired before they were exported, or that the receiver rejected.
+    pub export_lost: Family<ExporterName, Counter>,
+    /// Failed attempts to export.
+    pub export_failures: Family<ExporterName, Counter>,
+    /// Alarms that are not acknowledged.
+    pub alarms_open: Family<AlarmLabels, Gauge>,
+    /// New alarms.
+    pub alarms_raised: Family<AlarmLabels, Counter>,
+    /// 1 on the leader.
+    pub detection_running: Gauge,
+    /// Groups of records that the detectors were too slow to read.
+    pub detection_skipped: Counter,
 }
 
 impl Metrics {
@@ -203,6 +243,31 @@ impl Metrics {
             metrics.audit_write_failures.clone(),
         );
         registry.register(
+            "history_records",
+            "Flows, events, alarms and losses that this server has stored as the leader",
+            metrics.history_records.clone(),
+        );
+        registry.register(
+            "history_evicted",
+            "Records that were removed from the history because of its size limit",
+            metrics.history_evicted.clone(),
+        );
+        registry.register(
+            "history_bytes",
+            "The room that the history's records take, as counted against `history.max_bytes`",
+            metrics.history_bytes.clone(),
+        );
+        registry.register(
+            "history_failures",
+            "Failures to open or write the history, and damaged files that were replaced",
+            metrics.history_failures.clone(),
+        );
+        registry.register(
+            "flows_lost",
+            "Flows that nodes could not record, or reported with invalid fields",
+            metrics.flows_lost.clone(),
+        );
+        registry.register(
             "addresses_refused",
             "Addresses and routed networks that nodes report and may not take",
             metrics.addresses_refused.clone(),
@@ -216,6 +281,41 @@ impl Metrics {
             "tunnel_errors",
             "Connected nodes that cannot set up their tunnel",
             metrics.tunnel_errors.clone(),
+        );
+        registry.register(
+            "export_records",
+            "Records delivered to a receiver, by `exporter`",
+            metrics.export_records.clone(),
+        );
+        registry.register(
+            "export_lost",
+            "Records that expired before they were exported, or that the receiver rejected, by `exporter`",
+            metrics.export_lost.clone(),
+        );
+        registry.register(
+            "export_failures",
+            "Failed attempts to export, by `exporter`; each is retried",
+            metrics.export_failures.clone(),
+        );
+        registry.register(
+            "alarms_open",
+            "Alarms that are not acknowledged, by `kind` and `severity`; only on the leader",
+            metrics.alarms_open.clone(),
+        );
+        registry.register(
+            "alarms_raised",
+            "New alarms, by `kind` and `severity`",
+            metrics.alarms_raised.clone(),
+        );
+        registry.register(
+            "detection_running",
+            "1 while this server is the leader and runs the detectors",
+            metrics.detection_running.clone(),
+        );
+        registry.register(
+            "detection_skipped",
+            "Groups of flows and events that the detectors were too slow to read",
+            metrics.detection_skipped.clone(),
         );
         (metrics, registry)
     }

@@ -2,6 +2,7 @@
 
 mod addresses;
 pub mod admin;
+pub mod alarm_service;
 pub mod alarms;
 pub mod authz;
 pub mod enrolment;
@@ -17,5 +18,5 @@ mod status;
 /// Longest message of a node that joins.
 pub const MAX_JOIN: usize = 64 << 10;
 
-/// Longest message of a manager: a full batch of audit events, each text of which is as long as it may be, is 200 KiB.
+/// Longest message of a manager. Managers keep their batches below it, because servers of all releases have this limit.
 pub const MAX_FROM_MANAGER: usize = 256 << 10;

@@ -5,8 +5,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dsi_api::peers::history_peers_server::HistoryPeersServer;
 use dsi_api::peers::peers_server::PeersServer;
 use dsi_api::v1::admin_server::AdminServer;
+use dsi_api::v1::alarms_server::AlarmsServer;
 use dsi_api::v1::enrolment_server::EnrolmentServer;
 use dsi_api::v1::flows_server::FlowsServer;
 use dsi_api::v1::inspection_server::InspectionServer;
@@ -24,6 +26,7 @@ use tower::util::MapResponseLayer;
 use uuid::Uuid;
 
 use crate::api::admin::service::AdminService;
+use crate::api::alarm_service::{self, AlarmService};
 use crate::api::alarms::Alarms;
 use crate::api::authz::Authorizer;
 use crate::api::enrolment::service::EnrolmentService;
@@ -34,8 +37,11 @@ use crate::api::interceptors::{only_administrators, only_managers, only_servers}
 use crate::api::manager::{ManagerService, PreEncoded};
 use crate::api::node_certificates::NodeCertificates;
 use crate::api::{MAX_FROM_MANAGER, MAX_JOIN};
+use crate::config::detection::DetectionSettings;
+use crate::detection::AlarmStore;
 use crate::distribution::context::Context;
 use crate::distribution::notices::Notices;
+use crate::export::Exporter;
 use crate::identity::ca::Ca;
 use crate::metrics::Metrics;
 use crate::store::{Certifier, GroupStore, MAX_FROM_SERVER, Store as _};
@@ -51,6 +57,9 @@ pub(super) struct Components {
     pub(super) metrics: Arc<Metrics>,
     pub(super) fail_safe_ports: Vec<u16>,
     pub(super) node_certificates: Duration,
+    pub(super) alarms: AlarmStore,
+    pub(super) detection: DetectionSettings,
+    pub(super) exporters: Vec<Exporter>,
 }
 
 impl Components {
@@ -121,6 +130,7 @@ impl Components {
             .add_service(self.for_administrators(inspection))
             .add_service(InterceptedService::new(manager, only_managers))
             .add_service(InterceptedService::new(peers, only_servers(self.cluster)))
+            .add_service(InterceptedService::new(history, only_servers(self.cluster)))
             .serve_with_incoming_shutdown(incoming, async move { shutdown.cancelled().await })
     }
 

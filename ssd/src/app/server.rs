@@ -17,10 +17,12 @@ use super::listener::{DRAIN_TIMEOUT, listen};
 use crate::audit::Audit;
 use crate::clock::Clock;
 use crate::config::{self, Config};
+use crate::detection::AlarmStore;
 use crate::distribution::context::Context;
 use crate::distribution::delivery::Deliveries;
 use crate::distribution::registry::ManagerRegistry;
 use crate::error::{RunError, StartError, StoreError};
+use crate::export::Exporter;
 use crate::history::History;
 use crate::identity::ca::Ca;
 use crate::identity::credentials;
@@ -74,8 +76,16 @@ impl Server {
             None => None,
         };
         let (metrics, registry) = Metrics::new();
+        let exporters = Exporter::all(&config.exports, &metrics)?;
+        let history = History::start(
+            &config.directory,
+            config.history,
+            clock.clone(),
+            metrics.clone(),
+        );
         let audit = Audit::start(&config.directory, &config.audit, metrics.clone())
-            .map_err(StartError::Audit)?;
+            .map_err(StartError::Audit)?
+            .with_history(history.clone());
         let cluster = store.state().cluster().uuid;
         let shared: Arc<dyn Store> = store.clone();
         let context = Context {
@@ -89,10 +99,14 @@ impl Server {
             key_lease: config.key_lease,
             fail_safe_ports: config.fail_safe_ports.as_slice().into(),
             audit,
-            history: History::open(&config.directory),
+            history,
             clock,
         };
+        let (history, clock) = (context.history.clone(), context.clock.clone());
         let components = Components {
+            alarms: AlarmStore::new(history, clock, metrics.clone()),
+            detection: config.detection.clone(),
+            exporters,
             directory: config.directory.clone(),
             credentials: watch::channel(tls).0,
             ca: watch::Sender::new(Arc::new(ca)),
@@ -165,6 +179,8 @@ impl Server {
         };
         tasks.shutdown().await;
         store.close().await;
+        // It fails only if closing panics.
+        let _ = tokio::task::spawn_blocking(move || context.history.close()).await;
         served
     }
 }

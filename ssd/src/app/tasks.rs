@@ -8,7 +8,10 @@ use tokio_util::sync::CancellationToken;
 use super::components::Components;
 use crate::api::alarms::Alarms;
 use crate::api::node_certificates;
-use crate::controllers::{key_rotation, leadership, network, rollback, server_certificate};
+use crate::controllers::{
+    history_copies, key_rotation, leadership, network, rollback, server_certificate,
+};
+use crate::detection;
 use crate::distribution::notices;
 use crate::metrics::Metrics;
 use crate::store::Store;
@@ -27,6 +30,9 @@ impl Components {
             context,
             store,
             metrics,
+            alarms,
+            detection: settings,
+            exporters,
             ..
         } = self;
         let (driven, stop) = (context.clone(), shutdown.clone());
@@ -60,7 +66,19 @@ impl Components {
         });
         let (shown, showing) = (context.clone(), metrics.clone());
         tasks.spawn(async move { network::show(&shown, &showing).await });
+        let (driven, counted) = (context.clone(), metrics.clone());
+        tasks.spawn(async move {
+            let detect = || detection::run(&driven, &alarms, &settings, &counted);
+            leadership::while_leading(driven.store.standing(), detect).await;
+        });
+        for exporter in exporters {
+            let driven = context.clone();
+            tasks.spawn(async move {
+                leadership::while_leading(driven.store.standing(), || exporter.run(&driven)).await;
+            });
+        }
         tasks.spawn(leadership::send_on(context.clone()));
+        tasks.spawn(history_copies::keep(store.clone(), context.history.clone()));
         let (shown, showing) = (context.store.clone(), metrics.clone());
         tasks.spawn(async move { showing.show_policy(&*shown).await });
         tasks.spawn(node_certificates::watch(context.clone(), metrics.clone()));

@@ -5,14 +5,19 @@ use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use dsi_api::AUDIT_BATCH;
 use dsi_api::v1::{AuditBatch, AuditEvent, TailAuditRequest};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::time::Instant;
 
 use super::buffer::{ALARM_ROOM, DenialFilter, EventBuffer, Subscriber};
 use super::file::{Job, LogFile, history};
+use super::owners::{self, Owners};
 use super::record::EventRecord;
+use super::report;
 use super::sanitize::sanitize;
+use crate::history::{self as stored, History, Report};
 use crate::metrics::Metrics;
 use crate::state::SnId;
 
@@ -61,6 +66,21 @@ pub enum HistoryError {
 #[error("the audit writer has stopped")]
 pub struct Ended;
 
+/// A manager's batch that waits to be stored.
+pub(crate) struct Received {
+    /// Without its flow report.
+    batch: AuditBatch,
+    report: Report,
+    /// Until when its events wait for their senders to be reported.
+    deadline: Instant,
+}
+
+impl Received {
+    pub(crate) fn sequence(&self) -> u64 {
+        self.batch.sequence
+    }
+}
+
 /// The cluster's audit log.
 #[derive(Clone)]
 pub struct Audit {
@@ -69,6 +89,8 @@ pub struct Audit {
     path: PathBuf,
     /// Places for those who read the files.
     reading: Arc<Semaphore>,
+    owners: Arc<Owners>,
+    history: Option<History>,
     metrics: Arc<Metrics>,
 }
 
@@ -112,8 +134,17 @@ impl Audit {
             file,
             path,
             reading: Arc::new(Semaphore::new(MAX_READING)),
+            owners: Arc::default(),
+            history: None,
             metrics,
         })
+    }
+
+    /// Stores events and flows in `history` too.
+    #[must_use]
+    pub fn with_history(mut self, history: History) -> Self {
+        self.history = Some(history);
+        self
     }
 
     /// Takes a batch of a node; returns when it is on the disk. A batch that was taken before is not taken twice, as
@@ -122,10 +153,40 @@ impl Audit {
     /// # Errors
     /// The server stops.
     pub async fn take(&self, snid: SnId, name: &str, batch: AuditBatch) -> Result<(), Ended> {
+        self.store(name, self.receive(snid, batch)).await
+    }
+
+    /// The first half of [`Self::take`], which does not wait. Other nodes' events may be waiting for the owners of ports in
+    /// this batch, so it must not queue behind the node's earlier batches.
+    pub(crate) fn receive(&self, snid: SnId, mut batch: AuditBatch) -> Received {
+        let now_ms = self.history.as_ref().map_or(i64::MAX, History::now_ms);
+        let (report, owners) = report::split(snid, &mut batch, now_ms);
+        if let Some(owners) = owners {
+            self.owners.insert(snid, owners);
+        }
+        // A full batch means a backlog, which waiting would turn into lost events.
+        let wait = (batch.events.len() < AUDIT_BATCH).then_some(owners::WAIT);
+        Received {
+            batch,
+            report,
+            deadline: Instant::now() + wait.unwrap_or_default(),
+        }
+    }
+
+    /// The second half of [`Self::take`].
+    pub(crate) async fn store(&self, name: &str, received: Received) -> Result<(), Ended> {
+        let Received {
+            batch,
+            mut report,
+            deadline,
+        } = received;
+        let snid = report.node;
+        let (news, dropped) = ((batch.stream, batch.sequence), batch.dropped);
+        let mut events = sanitize(snid, name, batch);
+        self.owners.complete(&mut events, deadline).await;
+        report.events.clone_from(&events);
         let room = self.file.reserve().await.map_err(|_| Ended)?;
         let (written, done) = oneshot::channel();
-        let (news, dropped) = ((batch.stream, batch.sequence), batch.dropped);
-        let events = sanitize(snid, name, batch);
         {
             // In one step: whoever is cut off has either left no trace, or the whole batch; and who sends it again is
             // answered after it, not before.
@@ -133,12 +194,19 @@ impl Audit {
             let events = if shared.is_news(snid, news) {
                 self.metrics.audit_events.inc_by(events.len() as u64);
                 self.metrics.audit_dropped_by_managers.inc_by(dropped);
+                self.metrics.flows_lost.inc_by(report.loss.flows);
                 shared.publish(&events);
                 events
             } else {
                 Vec::new()
             };
             room.send(Job { events, written });
+        }
+        // The history recognizes a batch that it has, also from another leader, and logs its own failures.
+        while let Some(history) = &self.history
+            && history.take(report.clone()).await.is_err()
+        {
+            tokio::time::sleep(stored::RETRY).await;
         }
         done.await.map_err(|_| Ended)
     }
@@ -148,6 +216,9 @@ impl Audit {
         let Ok(room) = self.file.try_reserve() else {
             return;
         };
+        if let Some(history) = &self.history {
+            history.note(event.clone());
+        }
         let events = vec![event];
         self.metrics.audit_events.inc();
         let mut shared = self.shared.lock();
@@ -233,6 +304,16 @@ impl Audit {
             }
         }
         Ok(())
+    }
+
+    /// An event from the history, which has those of former leaders too. Blocks.
+    ///
+    /// # Errors
+    /// No more such readers are taken, or the history cannot be read.
+    pub fn find(&self, id: &str) -> Result<Option<AuditEvent>, HistoryError> {
+        let _place = self.reading.try_acquire().map_err(|_| HistoryError::Busy)?;
+        let found = self.history.as_ref().map_or(Ok(None), |it| it.event(id));
+        Ok(found.map_err(io::Error::other)?)
     }
 
     /// Ends all readers.

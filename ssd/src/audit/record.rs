@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use dsi_api::v1::AuditEvent;
+use dsi_api::v1::{AuditEvent, ProcessContext};
 use serde::{Deserialize, Serialize};
 
 /// One line of the audit file.
@@ -46,6 +46,51 @@ pub(super) struct EventRecord<'a> {
     phase: Cow<'a, str>,
     #[serde(borrow, default, skip_serializing_if = "str::is_empty")]
     path: Cow<'a, str>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    source_process: Option<ProcessRecord<'a>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    target_process: Option<ProcessRecord<'a>>,
+}
+
+/// The process at one end of an event.
+#[derive(Serialize, Deserialize)]
+struct ProcessRecord<'a> {
+    pid: u32,
+    comm: Cow<'a, str>,
+    program: Cow<'a, str>,
+    unit: Cow<'a, str>,
+    uid: u32,
+    user: Cow<'a, str>,
+    scid: u32,
+}
+
+impl<'a> From<&'a ProcessContext> for ProcessRecord<'a> {
+    fn from(process: &'a ProcessContext) -> Self {
+        Self {
+            pid: process.pid,
+            comm: process.comm.as_str().into(),
+            program: process.program.as_str().into(),
+            unit: process.unit.as_str().into(),
+            uid: process.uid,
+            user: process.user.as_str().into(),
+            scid: process.scid,
+        }
+    }
+}
+
+impl From<ProcessRecord<'_>> for ProcessContext {
+    fn from(process: ProcessRecord<'_>) -> Self {
+        Self {
+            pid: process.pid,
+            comm: process.comm.into_owned(),
+            program: process.program.into_owned(),
+            unit: process.unit.into_owned(),
+            uid: process.uid,
+            user: process.user.into_owned(),
+            scid: process.scid,
+            command: String::new(),
+        }
+    }
 }
 
 impl<'a> From<&'a AuditEvent> for EventRecord<'a> {
@@ -76,6 +121,8 @@ impl<'a> From<&'a AuditEvent> for EventRecord<'a> {
             hook: event.hook.as_str().into(),
             phase: event.phase.as_str().into(),
             path: event.path.as_str().into(),
+            source_process: event.source_process.as_ref().map(Into::into),
+            target_process: event.target_process.as_ref().map(Into::into),
         }
     }
 }
@@ -83,8 +130,8 @@ impl<'a> From<&'a AuditEvent> for EventRecord<'a> {
 impl From<EventRecord<'_>> for AuditEvent {
     fn from(line: EventRecord<'_>) -> Self {
         Self {
-            source_process: None,
-            target_process: None,
+            source_process: line.source_process.map(Into::into),
+            target_process: line.target_process.map(Into::into),
             id: line.id.into_owned(),
             node_name: line.node.into_owned(),
             node_snid: line.node_snid,

@@ -3,7 +3,8 @@
 use std::time::SystemTime;
 
 use dsi_api::audit::{ADDRESS, CERTIFICATE};
-use dsi_api::v1::{AuditBatch, AuditEvent};
+use dsi_api::v1::{AuditBatch, AuditEvent, ProcessContext};
+use dsi_engine::ScId;
 use dsp_schema::text::is_unprintable;
 
 use crate::state::SnId;
@@ -13,6 +14,9 @@ pub(super) const MAX_TEXT: usize = 96;
 
 /// Longest path in an event: the 108 bytes of an AF_UNIX name, each escaped as `\xNN`.
 const MAX_PATH: usize = 4 * 108;
+
+/// Longest program path or unit name.
+const MAX_NAME: usize = 256;
 
 /// The events of a batch as they are kept.
 pub(super) fn sanitize(snid: SnId, name: &str, batch: AuditBatch) -> Vec<AuditEvent> {
@@ -48,6 +52,14 @@ pub(super) fn sanitize(snid: SnId, name: &str, batch: AuditBatch) -> Vec<AuditEv
             tame(text, MAX_TEXT);
         }
         tame(&mut event.path, MAX_PATH);
+        for (process, scid, node) in [
+            (&mut event.source_process, event.sscid, event.ssnid),
+            (&mut event.target_process, event.tscid, event.tsnid),
+        ] {
+            // A node knows only its own processes.
+            process.take_if(|_| ![0, snid].contains(&node) || scid == ScId::OUTSIDE.0);
+            process.iter_mut().for_each(tame_process);
+        }
     }
     if let Some(first) = events.first_mut() {
         first.suppressed = first.suppressed.saturating_add(dropped);
@@ -64,6 +76,15 @@ fn loss(id: String) -> AuditEvent {
         time_unix_ns: now.map_or(0, |now| i64::try_from(now.as_nanos()).unwrap_or(i64::MAX)),
         ..AuditEvent::default()
     }
+}
+
+/// Bounds the texts of a process. Command lines may hold secrets, and are not stored.
+pub(super) fn tame_process(process: &mut ProcessContext) {
+    tame(&mut process.comm, MAX_TEXT);
+    tame(&mut process.user, MAX_TEXT);
+    tame(&mut process.program, MAX_NAME);
+    tame(&mut process.unit, MAX_NAME);
+    process.command = String::new();
 }
 
 /// Bounds a text from outside and takes out what could steer an administrator's terminal.

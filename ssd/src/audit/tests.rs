@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use dsi_api::audit::CERTIFICATE;
-use dsi_api::v1::{AuditBatch, AuditEvent, TailAuditRequest};
+use dsi_api::v1::{AuditBatch, AuditEvent, ProcessContext, TailAuditRequest};
 use dsi_engine::Reason;
 use tokio::sync::mpsc;
 
@@ -161,6 +161,7 @@ async fn refusals_under_a_policy_are_counted_and_what_went_ahead_is_not() {
             told(3, Reason::StagedGrant.name()),
             told(2, "no-permission"),
         ],
+        flows: None,
         dropped: 0,
         stream: 1,
         sequence,
@@ -288,6 +289,17 @@ fn line_of_the_file_is_the_event() {
         hook: "socket_sock_rcv_skb".into(),
         phase: "installation".into(),
         path: r"/run/a\x20b".into(),
+        source_process: Some(ProcessContext {
+            pid: 41,
+            comm: "Ring\"FE".into(),
+            program: "/usr/bin/ring".into(),
+            unit: "ring.service".into(),
+            uid: 33,
+            user: "www-data".into(),
+            scid: 10,
+            command: String::new(),
+        }),
+        target_process: None,
     };
     let line = serde_json::to_vec(&EventRecord::from(&event)).unwrap();
     let read: AuditEvent = serde_json::from_slice::<EventRecord<'_>>(&line)

@@ -1,121 +1,364 @@
-//! The cluster's audit history: flows, events and alarms, outside the Raft log.
+//! The cluster's audit history: flows, events and alarms, in a bounded file outside the Raft log (docs/history.md).
+//!
+//! ```text
+//! Report ──▶ block ──▶ writer ──▶ tables ──▶ history.redb ──▶ query (Flows), reader (export)
+//!                        ▲                        │
+//!                        └──── other servers ◀── replication
+//! ```
+//!
+//! A server appends only to streams of its own and copies all others, so no two servers ever write the same record number
+//! and they need no consensus. Alarm states, rule uses and export cursors are `facts`, which merge by version.
 
-use std::collections::BTreeMap;
-use std::fmt;
+mod block;
+mod facts;
+mod file;
+mod filter;
+mod query;
+mod reader;
+mod replication;
+mod row;
+mod tables;
+#[cfg(test)]
+mod tests;
+mod writer;
+
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, mpsc};
+use std::thread::JoinHandle;
+use std::time::Duration;
 
-use dsi_api::v1::{Alarm, HistoryRecord, history_record::Body};
-use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
-use tokio::sync::broadcast;
+use dsi_api::peers::HistoryFact;
+use dsi_api::v1::{
+    Alarm, AuditEvent, Flow, HistoryRecord, ListRuleUsesResponse, QueryFlowsResponse, RuleUse,
+    history_record::Body,
+};
+use parking_lot::{Mutex, RwLock};
+use prost::Message as _;
+use redb::ReadableDatabase as _;
+use tokio::sync::{broadcast, oneshot, watch};
+
+use self::block::{Lane, Packer};
+pub(crate) use self::block::{Loss, Origin};
+use self::facts::Kind;
+use self::file::{Heads, Snapshot};
+pub(crate) use self::filter::Filter;
+pub(crate) use self::query::Query;
+pub use self::reader::{Page, Position, RecordId};
+use self::replication::Copies;
+pub(crate) use self::replication::Progress;
+pub(crate) use self::writer::RETRY;
+use self::writer::{Change, Done, Message, Opened, Shared, Writer};
+use crate::clock::Clock;
+use crate::metrics::Metrics;
+
+/// The history's file, in the server's directory.
+pub const FILE: &str = "history.redb";
+
+/// Messages that a subscriber may be behind.
+const LIVE_QUEUE: usize = 256;
+
+/// How much is kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HistoryLimits {
+    /// The room for records.
+    pub max_bytes: u64,
+    /// The age at which records expire.
+    pub max_age: Duration,
+}
+
+impl Default for HistoryLimits {
+    fn default() -> Self {
+        Self {
+            max_bytes: 1 << 30,
+            max_age: Duration::from_secs(30 * 24 * 60 * 60),
+        }
+    }
+}
 
 /// Why the history cannot be read or written.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum HistoryError {
-    /// Its file is unusable.
+    /// Its file is unusable for now.
     #[error("the history is unavailable: {0}")]
     Unavailable(String),
 }
 
-/// How far a reader has read. The default is before the oldest record.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Position(usize);
+fn stopped() -> HistoryError {
+    HistoryError::Unavailable("its writer is not running".to_owned())
+}
 
-/// Identifies a record in the cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct RecordId(usize);
+/// A sanitized batch of a manager.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Report {
+    pub(crate) node: u32,
+    pub(crate) origin: Origin,
+    pub(crate) events: Vec<AuditEvent>,
+    /// Whether it had a flow report, even an empty one.
+    pub(crate) records_flows: bool,
+    pub(crate) flows: Vec<Flow>,
+    pub(crate) rules: Vec<RuleUse>,
+    pub(crate) loss: Loss,
+}
 
-impl fmt::Display for RecordId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
+/// A handle to the history. The public methods, except for `subscribe`, may block on the disk.
+#[derive(Clone)]
+pub struct History(Arc<Handle>);
+
+struct Handle {
+    shared: Arc<Shared>,
+    writer: mpsc::Sender<Message>,
+    thread: Mutex<Option<JoinHandle<()>>>,
+    copies: watch::Sender<Copies>,
+}
+
+impl Handle {
+    fn close(&self) {
+        if let Some(thread) = self.thread.lock().take() {
+            // Both fail only if the writer has panicked.
+            let _ = self.writer.send(Message::Close);
+            let _ = thread.join();
+        }
     }
 }
 
-/// The result of one read.
-#[derive(Clone, Debug, Default)]
-pub struct Page {
-    /// The records, oldest first.
-    pub records: Vec<(RecordId, HistoryRecord)>,
-    /// Where the next read starts.
-    pub next: Position,
-    /// Records before `next` that expired unread.
-    pub lost: u64,
-}
-
-/// The history. All methods but `subscribe` may block on the disk.
-#[derive(Clone)]
-pub struct History {
-    records: Arc<Mutex<Vec<HistoryRecord>>>,
-    cursors: Arc<Mutex<BTreeMap<String, Position>>>,
-    live: broadcast::Sender<Arc<[HistoryRecord]>>,
+impl Drop for Handle {
+    fn drop(&mut self) {
+        self.close();
+    }
 }
 
 impl History {
-    /// Opens the history in `directory`, with the default limits.
-    pub fn open(_directory: &Path) -> Self {
-        Self {
-            records: Arc::default(),
-            cursors: Arc::default(),
-            live: broadcast::Sender::new(256),
-        }
+    /// Starts the history, with its file in `directory`. The file is opened in the background, and its errors do not stop
+    /// the server.
+    pub fn start(
+        directory: &Path,
+        limits: HistoryLimits,
+        clock: Clock,
+        metrics: Arc<Metrics>,
+    ) -> Self {
+        let shared = Arc::new(Shared {
+            file: RwLock::new(Err(stopped())),
+            started: false.into(),
+            live: broadcast::Sender::new(LIVE_QUEUE),
+            appended: watch::Sender::new(()),
+            clock,
+        });
+        let (sender, messages) = mpsc::channel();
+        let writer = Writer::new(directory.join(FILE), limits, shared.clone(), metrics);
+        let thread = std::thread::Builder::new()
+            .name("history".into())
+            .spawn(move || writer.run(&messages))
+            .inspect_err(|error| tracing::error!(%error, "cannot start the history's writer"));
+        Self(Arc::new(Handle {
+            shared,
+            writer: sender,
+            thread: Mutex::new(thread.ok()),
+            copies: watch::Sender::default(),
+        }))
+    }
+
+    /// Like [`Self::start`], with the default limits and the system's clock.
+    pub fn open(directory: &Path) -> Self {
+        let limits = HistoryLimits::default();
+        Self::start(directory, limits, Clock::system(), Arc::default())
+    }
+
+    /// Stores what is queued, and closes the file.
+    pub fn close(&self) {
+        self.0.close();
     }
 
     /// Stores records that this server raises itself.
     pub fn append(&self, records: Vec<HistoryRecord>) -> Result<(), HistoryError> {
-        self.records.lock().extend_from_slice(&records);
-        let _ = self.live.send(records.into());
-        Ok(())
+        self.store_blocking(self.own_change(records))
     }
 
     /// Each group of records as this server stores it, without those that it copies from other servers.
     pub fn subscribe(&self) -> broadcast::Receiver<Arc<[HistoryRecord]>> {
-        self.live.subscribe()
+        self.0.shared.live.subscribe()
     }
 
     /// Up to `max` records of all servers, from `position` on.
     pub fn read(&self, position: &Position, max: usize) -> Result<Page, HistoryError> {
-        let all = self.records.lock();
-        let records = all.iter().cloned().enumerate().skip(position.0).take(max);
-        let records: Vec<_> = records.map(|(n, record)| (RecordId(n), record)).collect();
-        Ok(Page {
-            next: Position(position.0 + records.len()),
-            records,
-            lost: 0,
-        })
+        self.with_snapshot(|_, snapshot| snapshot.page(&Lane::ALL, position, max, self.now_ms()))
     }
 
-    /// Like [`Self::read`], without flows.
+    /// Like [`Self::read`], without flows. It does not move the position past any.
     pub fn read_without_flows(
         &self,
         position: &Position,
         max: usize,
     ) -> Result<Page, HistoryError> {
-        let mut page = self.read(position, max)?;
-        page.records
-            .retain(|(_, record)| !matches!(record.body, Some(Body::Flow(_))));
-        Ok(page)
+        let lanes = [Lane::Events, Lane::Alarms, Lane::Losses];
+        self.with_snapshot(|_, snapshot| snapshot.page(&lanes, position, max, self.now_ms()))
     }
 
     /// The position that was last saved under `name`, on any server.
     pub fn cursor(&self, name: &str) -> Result<Option<Position>, HistoryError> {
-        Ok(self.cursors.lock().get(name).cloned())
+        let opened = self.opened()?;
+        let facts = opened.facts.read();
+        let saved = facts.get(&Kind::Cursor.key(name.as_bytes()));
+        Ok(saved.and_then(|fact| serde_json::from_slice(&fact.value).ok()))
     }
 
     /// Saves a position under `name`.
     pub fn save_cursor(&self, name: &str, position: &Position) -> Result<(), HistoryError> {
-        self.cursors.lock().insert(name.into(), position.clone());
+        if self.cursor(name)?.as_ref() == Some(position) {
+            return Ok(());
+        }
+        let value = serde_json::to_vec(position);
+        let cursor = HistoryFact {
+            key: Kind::Cursor.key(name.as_bytes()),
+            version: self.now_ms(),
+            value: value.map_err(|error| HistoryError::Unavailable(error.to_string()))?,
+        };
+        self.store_blocking(Change {
+            replaced: vec![cursor],
+            ..Change::default()
+        })
+    }
+
+    /// The newest state of each retained alarm, from all servers.
+    pub fn alarms(&self) -> Result<Vec<Alarm>, HistoryError> {
+        Ok(self.opened()?.facts.read().alarms().collect())
+    }
+
+    /// The event with this ID, if it is retained.
+    pub fn event(&self, id: &str) -> Result<Option<AuditEvent>, HistoryError> {
+        self.with_snapshot(|_, snapshot| snapshot.event(id))
+    }
+
+    /// Sums up flows. Blocks.
+    pub(crate) fn query(&self, query: &Query) -> Result<QueryFlowsResponse, HistoryError> {
+        self.with_snapshot(|opened, snapshot| {
+            let complete_since_unix_ms = opened.facts.read().complete_since(Kind::FlowHorizon);
+            let (flows, omitted) = snapshot.flows(query)?;
+            let period = (query.filter.since_ms, query.filter.until_ms);
+            Ok(QueryFlowsResponse {
+                flows,
+                omitted,
+                losses: snapshot.losses(period, |loss| loss.flows)?,
+                complete_since_unix_ms,
+            })
+        })
+    }
+
+    /// The rules that were used from `since_ms` on. The losses include details, which may have been rule uses. Blocks.
+    pub(crate) fn rule_uses(&self, since_ms: i64) -> Result<ListRuleUsesResponse, HistoryError> {
+        self.with_snapshot(|opened, snapshot| {
+            let count = |loss: Loss| loss.flows.saturating_add(loss.details);
+            let losses = snapshot.losses((since_ms, i64::MAX), count)?;
+            let facts = opened.facts.read();
+            let uses = facts.rule_uses();
+            Ok(ListRuleUsesResponse {
+                uses: uses.filter(|used| used.last_unix_ms >= since_ms).collect(),
+                complete_since_unix_ms: facts.complete_since(Kind::RuleHorizon),
+                losses,
+            })
+        })
+    }
+
+    /// Stores a manager's batch, unless it is already stored. Returns when it is on the disk, and on that of a second
+    /// server if one is keeping up.
+    pub(crate) async fn take(&self, report: Report) -> Result<(), HistoryError> {
+        let mut packer = Packer::new(report.origin);
+        let events = report.events.into_iter().map(Box::new).map(Body::Event);
+        for body in events.chain(report.flows.into_iter().map(Body::Flow)) {
+            packer.push(report.node, HistoryRecord { body: Some(body) });
+        }
+        packer.push_loss(report.node, report.loss);
+        let began = report.records_flows.then(|| Kind::Began.at(-self.now_ms()));
+        let change = Change {
+            blocks: packer.blocks,
+            merged: (report.rules.iter().map(facts::rule_use).chain(began)).collect(),
+            ..Change::default()
+        };
+        let heads = self.store(change).await?;
+        self.second_copy(heads).await;
         Ok(())
     }
 
-    /// The newest state of each retained alarm.
-    pub fn alarms(&self) -> Result<Vec<Alarm>, HistoryError> {
-        let mut alarms = BTreeMap::new();
-        for record in &*self.records.lock() {
+    /// Queues an event of the server's own.
+    pub(crate) fn note(&self, event: AuditEvent) {
+        let body = Some(Body::Event(Box::new(event)));
+        let change = self.own_change(vec![HistoryRecord { body }]);
+        // The writer logs and counts its failures.
+        self.submit(change, Box::new(drop));
+    }
+
+    /// Runs a blocking method on a thread where that is allowed.
+    pub(crate) async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Self) -> Result<T, HistoryError> + Send + 'static,
+    ) -> Result<T, HistoryError> {
+        let history = self.clone();
+        let done = tokio::task::spawn_blocking(move || work(&history)).await;
+        done.map_err(|error| HistoryError::Unavailable(error.to_string()))?
+    }
+
+    pub(crate) fn now_ms(&self) -> i64 {
+        self.0.shared.clock.unix_ms()
+    }
+
+    fn own_change(&self, records: Vec<HistoryRecord>) -> Change {
+        let unix_ms = self.now_ms();
+        let mut packer = Packer::new(Origin { unix_ms, digest: 0 });
+        let mut replaced = Vec::new();
+        for record in records {
             if let Some(Body::Alarm(alarm)) = &record.body {
-                alarms.insert(alarm.id.clone(), alarm.clone());
+                replaced.push(HistoryFact {
+                    key: Kind::Alarm.key(alarm.id.as_bytes()),
+                    version: unix_ms,
+                    value: alarm.encode_to_vec(),
+                });
             }
+            packer.push(0, record);
         }
-        Ok(alarms.into_values().collect())
+        Change {
+            blocks: packer.blocks,
+            replaced,
+            ..Change::default()
+        }
+    }
+
+    /// If the writer has stopped, `done` is dropped.
+    fn submit(&self, change: Change, done: Done) {
+        let _ = self.0.writer.send(Message::Store(Box::new(change), done));
+    }
+
+    async fn store(&self, change: Change) -> Result<Heads, HistoryError> {
+        let (done, stored) = oneshot::channel();
+        self.submit(change, Box::new(move |result| drop(done.send(result))));
+        stored.await.map_err(|_| stopped())?
+    }
+
+    fn store_blocking(&self, change: Change) -> Result<(), HistoryError> {
+        let (done, stored) = mpsc::channel();
+        self.submit(change, Box::new(move |result| drop(done.send(result))));
+        stored.recv().map_err(|_| stopped())?.map(drop)
+    }
+
+    /// The open file. Waits for the first attempt to open it.
+    fn opened(&self) -> Result<Arc<Opened>, HistoryError> {
+        if !self.0.shared.started.load(Ordering::Acquire) {
+            self.store_blocking(Change::default())?;
+        }
+        self.0.shared.file.read().clone()
+    }
+
+    fn with_snapshot<T>(
+        &self,
+        read: impl FnOnce(&Opened, &Snapshot) -> Result<T, redb::Error>,
+    ) -> Result<T, HistoryError> {
+        let opened = self.opened()?;
+        let result =
+            file::guarded(move || read(&opened, &Snapshot::new(&opened.database.begin_read()?)?));
+        result.map_err(|error| {
+            if file::is_damage(&error) {
+                let _ = self.0.writer.send(Message::Verify);
+            }
+            HistoryError::Unavailable(error.to_string())
+        })
     }
 }

@@ -60,6 +60,17 @@ impl AdminService {
                 // Who has gone has seen enough.
                 events.blocking_send(Ok(event)).is_ok() && id.is_empty()
             });
+            let read = read.and_then(|()| {
+                if !id.is_empty()
+                    && !found
+                    && let Some(event) = audit.find(&id)?
+                    && [0, event.node_snid].contains(&node_snid)
+                {
+                    found = true;
+                    let _ = events.blocking_send(Ok(event));
+                }
+                Ok(())
+            });
             let failed = match read {
                 Err(error @ HistoryError::Busy) => Status::resource_exhausted(error.to_string()),
                 Err(error @ HistoryError::File(_)) => Status::internal(error.to_string()),

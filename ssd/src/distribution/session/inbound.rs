@@ -5,6 +5,7 @@ use dsi_api::{AUDIT_BATCH, AUDIT_WINDOW};
 use tokio::sync::{mpsc, watch};
 use tonic::{Code, Status, Streaming};
 
+use crate::audit::Received;
 use crate::distribution::context::Context;
 use crate::distribution::encode::Encoded;
 use crate::distribution::inspection::Replies;
@@ -19,7 +20,7 @@ pub(super) async fn receive(
     snid: SnId,
     name: &str,
     incoming: &mut Streaming<FromManager>,
-    audit: mpsc::Sender<v1::AuditBatch>,
+    audit: mpsc::Sender<Received>,
     missed: watch::Sender<u64>,
 ) -> Result<(), (&'static str, Status)> {
     loop {
@@ -50,7 +51,7 @@ pub(super) async fn receive(
                 // What a manager says of itself does not wait behind a slow disk.
                 from_manager::Body::Audit(batch) => {
                     let is_one = batch.events.len() <= AUDIT_BATCH && batch.sequence > 0;
-                    if !is_one || audit.try_send(batch).is_err() {
+                    if !is_one || audit.try_send(context.audit.receive(snid, batch)).is_err() {
                         let why = format!(
                             "invalid audit batch: it has no sequence number, has more than {AUDIT_BATCH} events, or \
                              exceeds the limit of {AUDIT_WINDOW} unacknowledged batches"
@@ -106,14 +107,13 @@ pub(super) async fn receive(
 /// Has a manager's events written, and tells it of each batch that is.
 pub(super) async fn audited(
     context: &Context,
-    snid: SnId,
     name: &str,
-    mut batches: mpsc::Receiver<v1::AuditBatch>,
+    mut batches: mpsc::Receiver<Received>,
     outgoing: &mpsc::Sender<Result<Encoded, Status>>,
 ) {
     while let Some(batch) = batches.recv().await {
-        let sequence = batch.sequence;
-        if context.audit.take(snid, name, batch).await.is_err() {
+        let sequence = batch.sequence();
+        if context.audit.store(name, batch).await.is_err() {
             return;
         }
         let taken = to_manager::Body::AuditTaken(v1::AuditTaken { sequence });

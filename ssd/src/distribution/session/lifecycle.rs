@@ -88,7 +88,7 @@ pub async fn start(
                     let _ = outgoing.try_send(Err(status));
                 }
             }
-            () = audited(&context, snid, &name, batches, &outgoing) => {}
+            () = audited(&context, &name, batches, &outgoing) => {}
             () = send(&context, snid, sent, misses, &outgoing) => {}
             () = send_checks(checks, &outgoing) => {}
             () = inspection::send(&*context.store, snid, requests, &outgoing), if inspects => {}

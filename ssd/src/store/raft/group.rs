@@ -173,6 +173,19 @@ impl GroupStore {
         self.network.renew(credentials);
     }
 
+    /// The other servers of the cluster, without arbiters.
+    pub fn other_servers(&self) -> Vec<Server> {
+        let state = self.disk.state().read();
+        let members = state.servers().members().iter();
+        let others = members.filter(|(id, server)| **id != self.disk.own() && !server.arbiter);
+        others.map(|(_, server)| server.clone()).collect()
+    }
+
+    /// A new connection to another server, which Raft's messages do not share.
+    pub(crate) fn connect(&self, server: &Server) -> Result<tonic::transport::Channel, String> {
+        self.network.connect(server)
+    }
+
     /// The service for the other servers.
     pub fn peers(&self, certifier: Certifier) -> PeersService {
         PeersService {

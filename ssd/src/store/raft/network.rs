@@ -147,6 +147,13 @@ impl Network {
         Ok(channel)
     }
 
+    /// A new connection to a server, which Raft's messages do not share.
+    pub fn connect(&self, server: &Server) -> Result<Channel, String> {
+        let credentials = self.0.lock().credentials.clone();
+        let credentials = credentials.ok_or_else(|| "no TLS credentials are loaded".to_owned())?;
+        tls::keep_connected(&server.address, server.arbiter, credentials.tls)
+    }
+
     /// It has answered, and as a server does: that a connection takes what is sent says nothing.
     pub(crate) fn heard(&self, id: ServerId) {
         let mut contacts = self.0.lock();

@@ -1,0 +1,133 @@
+//! Which process has recently used which port of which node. It names the sender in events of other nodes.
+
+use std::collections::HashMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsi_api::v1::{AuditEvent, PortOwner, ProcessContext};
+use dsi_engine::Reason;
+use prost::Message as _;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::state::SnId;
+
+/// How long after its arrival an event waits for the report of its sender's node.
+pub(super) const WAIT: Duration = Duration::from_secs(3);
+
+/// How long before the event a port's owner may have been recorded, in milliseconds. A port that stays in use is recorded
+/// once a minute, and the clocks of two nodes differ.
+const NEAR_MS: RangeInclusive<i64> = -30_000..=150_000;
+
+/// An owner that was recorded longer before the event may have a successor whose report is on its way.
+const FRESH_MS: i64 = 5000;
+
+/// The memory for one generation of all nodes, and the bounds of one node's share.
+const BYTES: usize = 16 << 20;
+const NODE_BYTES: (usize, usize) = (8 << 10, 1 << 20);
+
+/// The memory of a port's entry, and of a process without its texts.
+const PORT_BYTES: usize = 48;
+const PROCESS_BYTES: usize = 256;
+
+/// The reasons for which the kernel has verified the sender's label.
+const AUTHENTICATED: [Reason; 4] = [
+    Reason::NoPermission,
+    Reason::DeniedByRule,
+    Reason::StagedDeny,
+    Reason::StagedGrant,
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Port {
+    Tcp(u32),
+    Udp(u32),
+}
+
+type Generation = HashMap<Port, (Arc<ProcessContext>, i64)>;
+
+/// The ports of one node. When the new generation is full, it replaces the old one.
+#[derive(Default)]
+struct Ports {
+    new: Generation,
+    old: Generation,
+    bytes: usize,
+}
+
+impl Ports {
+    fn insert(&mut self, owner: PortOwner, room: usize) {
+        let Some(process) = owner.process.map(Arc::new) else {
+            return;
+        };
+        self.bytes += PROCESS_BYTES + process.encoded_len();
+        let tcp = owner.tcp_ports.into_iter().map(Port::Tcp);
+        for port in tcp.chain(owner.udp_ports.into_iter().map(Port::Udp)) {
+            if self.bytes > room {
+                (self.old, self.bytes) = (std::mem::take(&mut self.new), 0);
+            }
+            self.new.insert(port, (process.clone(), owner.unix_ms));
+            self.bytes += PORT_BYTES;
+        }
+    }
+}
+
+/// The owners of ports, by node. A node is listed from its first flow report on.
+#[derive(Default)]
+pub(super) struct Owners(watch::Sender<HashMap<SnId, Ports>>);
+
+impl Owners {
+    pub(super) fn insert(&self, snid: SnId, owners: Vec<PortOwner>) {
+        self.0.send_if_modified(|nodes| {
+            let room = (BYTES / (nodes.len() + 1)).clamp(NODE_BYTES.0, NODE_BYTES.1);
+            let (ports, any) = (nodes.entry(snid).or_default(), !owners.is_empty());
+            for owner in owners {
+                ports.insert(owner, room);
+            }
+            any
+        });
+    }
+
+    /// Names the senders on other nodes. Waits until `deadline` for those that may still be reported.
+    pub(super) async fn complete(&self, events: &mut [AuditEvent], deadline: Instant) {
+        let mut open: Vec<_> = (events.iter_mut())
+            .filter_map(|event| Some((remote_port(event)?, event)))
+            .collect();
+        let mut nodes = self.0.subscribe();
+        let completed = nodes.wait_for(|nodes| {
+            open.retain_mut(|(port, event)| !name_sender(nodes, *port, event));
+            open.is_empty()
+        });
+        // It looks once even if the deadline has passed.
+        let _ = tokio::time::timeout_at(deadline, completed).await;
+    }
+}
+
+/// The source port, if the event is about a packet from a verified sender on another node.
+fn remote_port(event: &AuditEvent) -> Option<Port> {
+    let is_verified = AUTHENTICATED.iter().any(|it| it.name() == event.reason);
+    if !is_verified || [0, event.node_snid].contains(&event.ssnid) {
+        return None;
+    }
+    match &*event.protocol {
+        "tcp" => Some(Port::Tcp(event.source_port)),
+        "udp" => Some(Port::Udp(event.source_port)),
+        _ => None,
+    }
+}
+
+/// Sets the event's sender if it is known. Returns whether waiting could not improve on that.
+fn name_sender(nodes: &HashMap<SnId, Ports>, port: Port, event: &mut AuditEvent) -> bool {
+    let Some(ports) = nodes.get(&event.ssnid) else {
+        return true;
+    };
+    let Some((process, unix_ms)) = ports.new.get(&port).or_else(|| ports.old.get(&port)) else {
+        return false;
+    };
+    let age_ms = (event.time_unix_ns / 1_000_000).saturating_sub(*unix_ms);
+    if process.scid != event.sscid || !NEAR_MS.contains(&age_ms) {
+        return false;
+    }
+    event.source_process = Some(ProcessContext::clone(process));
+    age_ms <= FRESH_MS
+}

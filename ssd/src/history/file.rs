@@ -1,0 +1,183 @@
+//! The history's database file: its tables, how it is opened, and snapshots for reading.
+
+use std::collections::BTreeMap;
+use std::fs::OpenOptions;
+use std::io::ErrorKind;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
+
+use redb::backends::FileBackend;
+use redb::{
+    AccessGuard, Database, Error, ReadOnlyTable, ReadTransaction, ReadableTable, StorageError,
+    TableDefinition,
+};
+
+use super::block::{HEADER, Header, Lane, StreamId};
+
+/// redb's cache. Scans are served from the kernel's page cache.
+const CACHE: usize = 32 << 20;
+
+/// A stream, and the number of a block's first record.
+pub(super) type BlockKey = (StreamId, u64);
+
+/// A block's lane, its origin's time and digest, and its key.
+pub(super) type IndexKey = (u8, i64, u64, StreamId, u64);
+
+/// The number of each stream's next record. Lower numbers are stored or have expired.
+pub(super) type Heads = BTreeMap<StreamId, u64>;
+
+pub(super) const BLOCKS: TableDefinition<'_, BlockKey, &[u8]> = TableDefinition::new("blocks");
+
+/// The node and cost of each block. It finds batches that are already stored, and a node's oldest blocks.
+pub(super) const INDEX: TableDefinition<'_, IndexKey, (u32, u32)> = TableDefinition::new("index");
+
+pub(super) const HEADS: TableDefinition<'_, StreamId, u64> = TableDefinition::new("heads");
+
+/// The version and value of each fact.
+pub(super) const FACTS: TableDefinition<'_, &[u8], (i64, &[u8])> = TableDefinition::new("facts");
+
+pub(super) fn index_key((stream, first): BlockKey, header: &Header) -> IndexKey {
+    let (lane, origin) = (Lane::of(stream) as u8, header.origin);
+    (lane, origin.unix_ms, origin.digest, stream, first)
+}
+
+/// Opens or creates the file, and verifies its checksums.
+pub(super) fn open(path: &Path) -> Result<Database, Error> {
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).create(true).mode(0o600);
+    let file = options.open(path)?;
+    let is_new = file.metadata()?.len() == 0;
+    let mut database = Database::builder()
+        .set_cache_size(CACHE)
+        .create_with_backend(FileBackend::new(file)?)?;
+    if !is_new && !database.check_integrity()? {
+        tracing::warn!(path = %path.display(), "the history was damaged and has been repaired");
+    }
+    let transaction = database.begin_write()?;
+    transaction.open_table(BLOCKS)?;
+    transaction.open_table(INDEX)?;
+    transaction.open_table(HEADS)?;
+    transaction.open_table(FACTS)?;
+    transaction.commit()?;
+    Ok(database)
+}
+
+/// Turns a panic into an error: redb panics on some kinds of damage.
+pub(super) fn guarded<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
+    catch_unwind(AssertUnwindSafe(work))
+        .unwrap_or_else(|_| Err(Error::Corrupted("the database is unreadable".to_owned())))
+}
+
+/// Whether an error will stay as long as this file does, unlike a full disk.
+pub(super) fn is_damage(error: &Error) -> bool {
+    match error {
+        Error::Io(error) => {
+            let unusable = [ErrorKind::PermissionDenied, ErrorKind::IsADirectory];
+            error.raw_os_error().is_none() || unusable.contains(&error.kind())
+        }
+        Error::DatabaseAlreadyOpen | Error::DatabaseClosed | Error::PreviousIo => false,
+        _ => true,
+    }
+}
+
+pub(super) fn heads(table: &impl ReadableTable<StreamId, u64>) -> Result<Heads, Error> {
+    let heads = table.iter()?;
+    heads
+        .map(|entry| Ok(entry.map(|(stream, head)| (stream.value(), head.value()))?))
+        .collect()
+}
+
+pub(super) fn header(block: &[u8]) -> Result<Header, Error> {
+    Header::read(block).ok_or_else(|| Error::Corrupted("a block has an invalid header".to_owned()))
+}
+
+/// A stored block.
+pub(super) struct Block {
+    pub(super) first: u64,
+    pub(super) header: Header,
+    data: AccessGuard<'static, &'static [u8]>,
+}
+
+type Entry = (
+    AccessGuard<'static, BlockKey>,
+    AccessGuard<'static, &'static [u8]>,
+);
+
+impl Block {
+    fn new(entry: Result<Entry, StorageError>) -> Result<Self, Error> {
+        let (key, data) = entry?;
+        Ok(Self {
+            first: key.value().1,
+            header: header(data.value())?,
+            data,
+        })
+    }
+
+    /// The number after its last record.
+    pub(super) fn end(&self) -> u64 {
+        self.first + u64::from(self.header.records)
+    }
+
+    pub(super) fn bytes(&self) -> &[u8] {
+        self.data.value()
+    }
+
+    pub(super) fn payload(&self) -> &[u8] {
+        &self.bytes()[HEADER..]
+    }
+}
+
+/// The blocks at one moment.
+pub(super) struct Snapshot {
+    pub(super) heads: Heads,
+    blocks: ReadOnlyTable<BlockKey, &'static [u8]>,
+}
+
+impl Snapshot {
+    pub(super) fn new(transaction: &ReadTransaction) -> Result<Self, Error> {
+        Ok(Self {
+            heads: heads(&transaction.open_table(HEADS)?)?,
+            blocks: transaction.open_table(BLOCKS)?,
+        })
+    }
+
+    /// The blocks of a stream that hold records from `number` on, oldest first.
+    pub(super) fn blocks_from(
+        &self,
+        stream: StreamId,
+        number: u64,
+    ) -> Result<impl Iterator<Item = Result<Block, Error>> + use<>, Error> {
+        let before = self
+            .blocks
+            .range((stream, 0)..(stream, number))?
+            .next_back();
+        let before = before.map(Block::new).transpose()?;
+        let rest = self.blocks.range((stream, number)..=(stream, u64::MAX))?;
+        let begun = before.filter(|block| block.end() > number);
+        Ok(begun.map(Ok).into_iter().chain(rest.map(Block::new)))
+    }
+
+    /// Visits a lane's blocks that were stored from `since_ms` on, newest first and without duplicates, while `visit`
+    /// returns true.
+    pub(super) fn visit(
+        &self,
+        lane: Lane,
+        since_ms: i64,
+        mut visit: impl FnMut(Block) -> bool,
+    ) -> Result<(), Error> {
+        let streams = self.heads.keys().rev();
+        for &stream in streams.filter(|stream| Lane::of(**stream) == lane) {
+            for entry in self.blocks.range((stream, 0)..=(stream, u64::MAX))?.rev() {
+                let block = Block::new(entry)?;
+                if block.header.stored_ms < since_ms {
+                    break;
+                }
+                if !block.header.duplicate && !visit(block) {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,188 @@
+//! Both sides of a pull between servers, and the leader's wait for a second copy.
+
+use std::time::Duration;
+
+use dsi_api::peers::{HistoryBlock, PullRequest, PullResponse};
+use redb::Error;
+
+use super::block::{self, StreamId};
+use super::file::{Heads, Snapshot};
+use super::writer::{Change, Opened};
+use super::{History, HistoryError};
+
+/// How long a pull waits for something new.
+const POLL: Duration = Duration::from_secs(3);
+
+/// How long an acknowledgement waits for a second server.
+pub(super) const SECOND_COPY: Duration = Duration::from_secs(2);
+
+/// A response takes no further block once its blocks have so many bytes. The same holds for its facts.
+const RESPONSE_BYTES: usize = 1 << 20;
+
+/// What other servers have of this server's streams.
+#[derive(Debug, Default)]
+pub(super) struct Copies {
+    /// The highest heads that any server has pulled from. Empty until one pulls.
+    heads: Heads,
+    /// The heads that no server reached in time. Nothing waits until one has reached them.
+    missed: Heads,
+}
+
+impl Copies {
+    fn cover(&self, heads: &Heads) -> bool {
+        // Streams that are not listed were closed.
+        let covers = |(stream, head)| self.heads.get(stream).is_none_or(|copied| copied >= head);
+        heads.iter().all(covers)
+    }
+}
+
+/// How far this server has copied another one's facts.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Progress {
+    /// This server's run. A new one may have a new file.
+    own_run: u64,
+    run: u64,
+    change: u64,
+}
+
+impl History {
+    /// Waits until another server has this server's streams up to `heads`, unless none is keeping up.
+    pub(super) async fn second_copy(&self, heads: Heads) {
+        let mut copies = self.0.copies.subscribe();
+        let copied =
+            copies.wait_for(|copies| !copies.cover(&copies.missed) || copies.cover(&heads));
+        if tokio::time::timeout(SECOND_COPY, copied).await.is_err() {
+            self.0.copies.send_modify(|copies| copies.missed = heads);
+        }
+    }
+
+    /// Answers another server's pull.
+    pub(crate) async fn serve_pull(
+        &self,
+        request: PullRequest,
+    ) -> Result<PullResponse, HistoryError> {
+        let mut appended = self.0.shared.appended.subscribe();
+        let first = request.clone();
+        let response = self.blocking(move |history| {
+            history.with_snapshot(|opened, snapshot| {
+                history.note_copies(&opened.streams, &first);
+                history.lacking(opened, snapshot, &first, |_| true)
+            })
+        });
+        let response = response.await?;
+        if !(response.blocks.is_empty() && response.facts.is_empty())
+            || tokio::time::timeout(POLL, appended.changed())
+                .await
+                .is_err()
+        {
+            return Ok(response);
+        }
+        // By now the caller may have the other servers' new blocks from those servers.
+        self.blocking(move |history| {
+            history.with_snapshot(|opened, snapshot| {
+                let is_own = |stream| opened.streams.contains(&stream);
+                history.lacking(opened, snapshot, &request, is_own)
+            })
+        })
+        .await
+    }
+
+    fn note_copies(&self, own: &[StreamId], request: &PullRequest) {
+        self.0.copies.send_modify(|copies| {
+            let head = |stream| request.heads.get(stream).max(copies.heads.get(stream));
+            let heads = own
+                .iter()
+                .map(|stream| (*stream, *head(stream).unwrap_or(&0)));
+            copies.heads = heads.collect();
+        });
+    }
+
+    /// What the caller lacks of the facts and of the selected streams.
+    fn lacking(
+        &self,
+        opened: &Opened,
+        snapshot: &Snapshot,
+        request: &PullRequest,
+        is_selected: impl Fn(StreamId) -> bool,
+    ) -> Result<PullResponse, Error> {
+        let run = opened.run();
+        let since = if request.run == run {
+            request.change
+        } else {
+            0
+        };
+        let (facts, change) = opened.facts.read().since(since, RESPONSE_BYTES);
+        let mut response = PullResponse {
+            facts,
+            run,
+            change,
+            ..PullResponse::default()
+        };
+        let (now_ms, mut bytes) = (self.0.shared.clock.unix_ms(), 0);
+        // Newest stream first, and flows last.
+        for (&stream, &head) in snapshot.heads.iter().rev() {
+            let known = request.heads.get(&stream).copied();
+            if !is_selected(stream) || known >= Some(head) {
+                continue;
+            }
+            let before = response.blocks.len();
+            for block in snapshot.blocks_from(stream, known.unwrap_or(0))? {
+                let block = block?;
+                if bytes >= RESPONSE_BYTES {
+                    return Ok(response);
+                }
+                bytes += block.bytes().len();
+                response.blocks.push(HistoryBlock {
+                    stream,
+                    first: block.first,
+                    data: block.bytes().to_vec(),
+                });
+            }
+            let is_forgotten = known.is_none() && block::is_retired(stream, now_ms);
+            if !is_forgotten || response.blocks.len() > before {
+                response.heads.insert(stream, head);
+            }
+        }
+        Ok(response)
+    }
+
+    /// The next request to a server.
+    pub(crate) async fn pull_request(
+        &self,
+        progress: &mut Progress,
+    ) -> Result<PullRequest, HistoryError> {
+        let own = self.blocking(|history| {
+            history.with_snapshot(|opened, snapshot| Ok((opened.run(), snapshot.heads.clone())))
+        });
+        let (own_run, heads) = own.await?;
+        if progress.own_run != own_run {
+            *progress = Progress {
+                own_run,
+                ..Progress::default()
+            };
+        }
+        Ok(PullRequest {
+            heads: heads.into_iter().collect(),
+            run: progress.run,
+            change: progress.change,
+        })
+    }
+
+    /// Stores the response to [`Self::pull_request`].
+    pub(crate) async fn store_pulled(
+        &self,
+        response: PullResponse,
+        progress: &mut Progress,
+    ) -> Result<(), HistoryError> {
+        let (run, change) = (response.run, response.change);
+        if !(response.blocks.is_empty() && response.heads.is_empty() && response.facts.is_empty()) {
+            let copied = Change {
+                copied: Some((progress.own_run, response)),
+                ..Change::default()
+            };
+            self.store(copied).await?;
+        }
+        (progress.run, progress.change) = (run, change);
+        Ok(())
+    }
+}
