@@ -192,6 +192,11 @@ impl Keeper {
             ..Act::default()
         };
         self.know_first(&caller, &act).await?;
+        // Every administrator renews their certificate, even one who may not read.
+        let role = match act.does == "RenewCertificate" && self.is_detector(&caller) {
+            true => Role::Ids,
+            false => role,
+        };
         if let Err(why) = self.may(&caller, role) {
             let cause = why.cause();
             self.metrics
@@ -232,6 +237,12 @@ impl Keeper {
                 over: false,
             })
         }))
+    }
+
+    fn is_detector(&self, caller: &Caller) -> bool {
+        let state = self.context.store.state();
+        let member = state.administrators().members().get(&caller.name);
+        member.is_some_and(|it| it.is_detector())
     }
 
     fn may(&self, caller: &Caller, role: Role) -> Result<(), NotAllowed> {

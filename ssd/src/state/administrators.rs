@@ -21,6 +21,13 @@ pub struct Administrator {
     pub since_unix_ms: i64,
 }
 
+impl Administrator {
+    /// Whether this is only an external detector, which may not read.
+    pub fn is_detector(&self) -> bool {
+        self.roles.iter().eq([&Role::Ids])
+    }
+}
+
 /// Lets somebody become an administrator, once. Only the secret's hash is known.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Token {
@@ -194,7 +201,8 @@ impl Administrators {
         if found.key != key {
             return Err(NotAllowed::OtherKey { name });
         }
-        if role != Role::Read && !found.roles.contains(&role) {
+        let is_implied = role == Role::Read && !found.is_detector();
+        if !is_implied && !found.roles.contains(&role) {
             let roles = found.roles.clone();
             return Err(NotAllowed::Lacks { name, role, roles });
         }

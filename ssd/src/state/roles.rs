@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// What an administrator may do. No role includes another one, but whoever has any may read.
+/// What an administrator may do. No role includes another one, but each one except [`Role::Ids`] may read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
@@ -20,20 +20,31 @@ pub enum Role {
     Policy,
     /// Says who is to be trusted: administrators, servers, and who signs policies.
     SecurityOfficer,
+    /// Submits the alarms of an external detector. Releases without network settings cannot decode it.
+    Ids,
 }
 
 /// A word that is no role.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("unknown role `{}`; the roles are {}", .0.escape_debug(), named(&Role::ALL.into()))]
+#[error("unknown role `{}`; the roles are {}", .0.escape_debug(), named(&Role::GRANTABLE.into()))]
 pub struct NoRole(String);
 
 impl Role {
-    /// All of them.
+    /// The roles of a cluster's first administrator. The state machine uses this list, so it must not change.
     pub const ALL: [Self; 4] = [
         Self::Read,
         Self::Operate,
         Self::Policy,
         Self::SecurityOfficer,
+    ];
+
+    /// Every role that can be granted.
+    pub const GRANTABLE: [Self; 5] = [
+        Self::Read,
+        Self::Operate,
+        Self::Policy,
+        Self::SecurityOfficer,
+        Self::Ids,
     ];
 
     /// As it is written.
@@ -43,6 +54,7 @@ impl Role {
             Self::Operate => "operate",
             Self::Policy => "policy",
             Self::SecurityOfficer => "security-officer",
+            Self::Ids => "ids",
         }
     }
 }
@@ -57,7 +69,7 @@ impl FromStr for Role {
     type Err = NoRole;
 
     fn from_str(name: &str) -> Result<Self, NoRole> {
-        let mut all = Self::ALL.into_iter();
+        let mut all = Self::GRANTABLE.into_iter();
         all.find(|role| role.name() == name)
             .ok_or_else(|| NoRole(name.to_owned()))
     }
@@ -123,7 +135,7 @@ const AUDIT_METHODS: [(&str, Role); 11] = [
     ("ListSockets", Role::Read),
     ("QueryFlows", Role::Read),
     ("SetAuditLevel", Role::Operate),
-    ("SubmitAlarm", Role::SecurityOfficer),
+    ("SubmitAlarm", Role::Ids),
 ];
 
 /// The role that a method takes.
@@ -158,7 +170,7 @@ mod tests {
 
     #[test]
     fn roles_are_kept_and_typed_by_one_name() {
-        for role in Role::ALL {
+        for role in Role::GRANTABLE {
             assert_eq!(role.name().parse(), Ok(role));
             let kept = serde_json::to_string(&role).unwrap();
             assert_eq!(kept, format!("\"{role}\""));

@@ -14,18 +14,25 @@ use super::service::AdminService;
 use super::tokens::{MAX_SERVER_TTL, life_of_token};
 use crate::api::authz::AdminAction;
 use crate::api::status::{invalid, status_of};
-use crate::state::Command;
 use crate::state::administrators::AdministratorsCommand;
 use crate::state::roles::{Role, named};
+use crate::state::{Command, State};
 
-fn roles(names: &[String]) -> Result<BTreeSet<Role>, Status> {
-    match names {
-        [] => Err(invalid("an administrator needs at least one role")),
-        names => names
-            .iter()
-            .map(|name| name.parse().map_err(invalid))
-            .collect(),
+/// Parses the roles to grant, before they reach the log.
+fn roles(names: &[String], state: &State) -> Result<BTreeSet<Role>, Status> {
+    let roles = names.iter().map(|name| name.parse().map_err(invalid));
+    let roles: BTreeSet<Role> = roles.collect::<Result<_, _>>()?;
+    if roles.is_empty() {
+        return Err(invalid("an administrator needs at least one role"));
     }
+    // The network state exists once every server has this release, and earlier releases refuse a store that has it.
+    if roles.contains(&Role::Ids) && state.network().is_none() {
+        return Err(Status::failed_precondition(
+            "the role `ids` is not available until every server has been upgraded and is reachable; see `dsictl \
+             server ls`",
+        ));
+    }
+    Ok(roles)
 }
 
 impl AdminService {
@@ -101,7 +108,7 @@ impl AdminService {
     ) -> Result<v1::CreateAdministratorTokenResponse, Status> {
         let name = request.name;
         dsi_pki::check_name(&name).map_err(invalid)?;
-        let roles = roles(&request.roles)?;
+        let roles = roles(&request.roles, &self.context.store.state())?;
         let secret = TokenSecret::generate();
         let now_unix_ms = self.context.clock.unix_ms();
         let ttl = i64::try_from(ttl.as_millis()).unwrap_or(i64::MAX);
@@ -145,7 +152,7 @@ impl AdminService {
         act: AdminAction,
         request: v1::SetRolesRequest,
     ) -> Result<(), Status> {
-        let roles = roles(&request.roles)?;
+        let roles = roles(&request.roles, &self.context.store.state())?;
         let name = request.name;
         tracing::info!(
             administrator,
