@@ -87,6 +87,17 @@ impl ManagerReport {
     }
 }
 
+/// Whether a node is connected, and what has happened to it since [`ManagerRegistry::take_health`] was last called.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Health {
+    /// Its manager is connected.
+    pub is_connected: bool,
+    /// Its manager has begun to report that the module is missing.
+    pub lost_module: bool,
+    /// Connections that were still open when another one replaced them.
+    pub replaced_connections: u64,
+}
+
 #[derive(Clone, Debug, Default)]
 struct Live {
     session: Option<(u64, CancellationToken)>,
@@ -95,6 +106,8 @@ struct Live {
     /// The newest policy image version that the node reads.
     image_format: u32,
     scan: Option<v1::ProcessScan>,
+    lacks_module: bool,
+    health: Health,
 }
 
 impl Live {
@@ -163,6 +176,7 @@ impl ManagerRegistry {
             let live = shared.nodes.entry(snid).or_default();
             if let Some((_, former)) = live.session.replace((id, ended.clone())) {
                 former.cancel();
+                live.health.replaced_connections += 1;
             } else {
                 self.metrics.managers.inc();
             }
@@ -237,6 +251,17 @@ impl ManagerRegistry {
         connected
             .map(|(snid, live)| (*snid, live.report.clone()))
             .collect()
+    }
+
+    /// The health of each node that has connected to this server. Only the detectors call it.
+    pub(crate) fn take_health(&self) -> BTreeMap<SnId, Health> {
+        let take = |live: &mut Live| Health {
+            is_connected: live.session.is_some(),
+            ..std::mem::take(&mut live.health)
+        };
+        let mut shared = self.shared.lock();
+        let nodes = shared.nodes.iter_mut();
+        nodes.map(|(snid, live)| (*snid, take(live))).collect()
     }
 
     /// Tells of each change of a node. Who falls behind is told so and looks at everything again.
@@ -350,6 +375,11 @@ impl Session {
     pub fn report(&self, state: &v1::State, now_unix_ms: i64) {
         self.update(now_unix_ms, |live| {
             live.scan = state.scan.as_ref().map(bounded);
+            // A loaded module always has a mode, and a manager that cannot reach one says why.
+            let lacks_module =
+                state.mode.is_empty() && state.policy_version == 0 && !state.error.is_empty();
+            live.health.lost_module |= lacks_module && !live.lacks_module;
+            live.lacks_module = lacks_module;
             let report = &mut live.report;
             report.policy_version = state.policy_version;
             report.mode = tame(&state.mode);

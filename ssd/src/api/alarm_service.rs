@@ -1,0 +1,127 @@
+//! The gRPC service `Alarms`: lists and acknowledges alarms, and accepts those of external detectors.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use dsi_api::v1::{self, Alarm, Severity, alarms_server};
+use dsp_schema::text::is_unprintable;
+use tonic::{Request, Response, Status};
+
+use super::authz::AdminAction;
+use super::status::{invalid, status_of};
+use crate::detection::{AlarmError, AlarmStore};
+use crate::distribution::context::Context;
+use crate::state::Command;
+
+/// The longest request: enough to acknowledge every alarm at once.
+pub const MAX_REQUEST: usize = 128 << 10;
+
+/// The longest kind, in bytes.
+const MAX_KIND: usize = 64;
+
+/// The longest summary or comment, in bytes.
+const MAX_TEXT: usize = 512;
+
+/// Implements `Alarms`.
+pub struct AlarmService {
+    pub context: Context,
+    pub alarms: AlarmStore,
+}
+
+impl From<AlarmError> for Status {
+    fn from(error: AlarmError) -> Self {
+        let message = error.to_string();
+        match error {
+            AlarmError::NotFound(_) => Self::not_found(message),
+            AlarmError::Full => Self::resource_exhausted(message),
+            AlarmError::History(_) => Self::internal(message),
+            AlarmError::Stopped => Self::unavailable(message),
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl alarms_server::Alarms for AlarmService {
+    async fn list_alarms(
+        &self,
+        request: Request<v1::ListAlarmsRequest>,
+    ) -> Result<Response<v1::ListAlarmsResponse>, Status> {
+        let alarms = self.alarms.list(request.get_ref().acknowledged_too).await?;
+        Ok(Response::new(v1::ListAlarmsResponse { alarms }))
+    }
+
+    async fn acknowledge_alarms(
+        &self,
+        request: Request<v1::AcknowledgeAlarmsRequest>,
+    ) -> Result<Response<v1::ListAlarmsResponse>, Status> {
+        let (administrator, act) = AdminAction::of(&request)?;
+        let request = request.into_inner();
+        let act = act
+            .saying("ids", request.ids.join(", "))
+            .saying("comment", &request.comment);
+        if request.ids.is_empty() {
+            return Err(invalid("`ids` is empty; name at least one alarm"));
+        }
+        let comment = text("comment", &request.comment)?;
+        let ids: BTreeSet<String> = request.ids.into_iter().collect();
+        self.alarms.check(ids.clone()).await?;
+        // The history is outside the Raft log. The journal comes first, so that no acknowledgement is missing from it.
+        let command = act.command(Command::Nothing);
+        let journalled = self.context.store.propose(command, None).await;
+        journalled.map_err(|error| status_of(&error))?;
+        let alarms = self.alarms.acknowledge(ids, administrator, comment).await?;
+        Ok(Response::new(v1::ListAlarmsResponse { alarms }))
+    }
+
+    /// A submission is not journalled, because a busy detector would push the administrators' actions out.
+    async fn submit_alarm(&self, request: Request<Alarm>) -> Result<Response<Alarm>, Status> {
+        let (submitted_by, _) = AdminAction::of(&request)?;
+        let alarm = submission(request.into_inner(), submitted_by)?;
+        let snid = alarm.snid;
+        if snid != 0 && !self.context.store.state().nodes().contains_key(&snid) {
+            return Err(invalid(format!("`snid`: no node has the SnID {snid}")));
+        }
+        Ok(Response::new(self.alarms.submit(alarm).await?))
+    }
+}
+
+/// Checks the fields that a detector may set, and drops the others.
+fn submission(alarm: Alarm, submitted_by: String) -> Result<Alarm, Status> {
+    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_.".contains(c);
+    if !(1..=MAX_KIND).contains(&alarm.kind.len()) || !alarm.kind.chars().all(is_allowed) {
+        return Err(invalid(format!(
+            "`kind` must have 1 to {MAX_KIND} lower-case letters, digits, `-`, `_` or `.`, such as `sql-injection`"
+        )));
+    }
+    if alarm.severity() == Severity::Unspecified {
+        return Err(invalid("`severity` must be low, medium, high or critical"));
+    }
+    if alarm.summary.trim().is_empty() {
+        return Err(invalid("`summary` is empty; say what was detected"));
+    }
+    let address = match alarm.address.parse::<IpAddr>() {
+        Ok(address) => address.to_canonical().to_string(),
+        Err(_) if alarm.address.is_empty() => String::new(),
+        Err(_) => return Err(invalid("`address` must be an IPv4 or IPv6 address")),
+    };
+    Ok(Alarm {
+        summary: text("summary", &alarm.summary)?,
+        kind: alarm.kind,
+        severity: alarm.severity,
+        snid: alarm.snid,
+        scid: alarm.scid,
+        address,
+        submitted_by,
+        ..Alarm::default()
+    })
+}
+
+/// A client's text as one printable line.
+fn text(field: &str, text: &str) -> Result<String, Status> {
+    match text.len() {
+        ..=MAX_TEXT => Ok(text.replace(is_unprintable, " ")),
+        length => Err(invalid(format!(
+            "`{field}` has {length} bytes, and the limit is {MAX_TEXT}"
+        ))),
+    }
+}
