@@ -17,12 +17,12 @@ use crate::common::{
 };
 
 /// Another administrator of a world's cluster, on a machine of his own.
-struct Administrator {
+pub struct Administrator {
     directory: tempfile::TempDir,
 }
 
 impl Administrator {
-    fn join(world: &World, name: &str, roles: &str) -> Self {
+    pub fn join(world: &World, name: &str, roles: &str) -> Self {
         let administrator = Self {
             directory: tempfile::tempdir().unwrap(),
         };
@@ -42,11 +42,11 @@ impl Administrator {
         token
     }
 
-    fn profile(&self) -> PathBuf {
+    pub fn profile(&self) -> PathBuf {
         self.directory.path().join("profile")
     }
 
-    fn dsictl(&self, arguments: &[&str]) -> Run {
+    pub fn dsictl(&self, arguments: &[&str]) -> Run {
         self.start(arguments).wait_with_output().unwrap().into()
     }
 

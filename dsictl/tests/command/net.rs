@@ -33,7 +33,7 @@ fn status_says(world: &World, said: &str) {
     world.poll(&["status"], |run| run.stdout.contains(said));
 }
 
-fn report(world: &World, manager: &Manager, addresses: &[&str]) {
+pub fn report(world: &World, manager: &Manager, addresses: &[&str]) {
     let report = v1::AddressReport {
         addresses: addresses.iter().map(|&text| text.to_owned()).collect(),
         interfaces: vec![2; addresses.len()],
