@@ -132,6 +132,8 @@ async fn manager_renews_its_certificate_and_who_has_the_former_key_is_found_out(
         u128::from(alarm.time_unix_ns.unsigned_abs())
             >= since.as_nanos() / 1_000_000_000 * 1_000_000_000
     );
+    let raised = crate::alarms::await_alarm(&cluster, "duplicate-identity").await;
+    assert_eq!(raised.severity(), v1::Severity::Critical);
     let metrics = cluster.metrics().await;
     let counted = "dsi_ssd_certificates_refused_total{cause=\"replaced\"} 4";
     assert!(metrics.contains(counted), "{metrics}");

@@ -70,7 +70,7 @@ impl Other {
     }
 
     /// A figure that it shows to Prometheus.
-    async fn shown(&self, name: &str) -> u32 {
+    pub async fn shown(&self, name: &str) -> u32 {
         let (_, address) = self.running.as_ref().expect("the server runs");
         let shown = metrics(*address).await;
         let mut lines = shown.lines();
@@ -85,7 +85,7 @@ pub fn at(address: SocketAddr) -> ServerAddress {
 }
 
 /// An administrator who knows all these addresses; none as long as no server leads.
-async fn admin(cluster: &Cluster, known: &[SocketAddr]) -> Option<AdminClient<Channel>> {
+pub async fn admin(cluster: &Cluster, known: &[SocketAddr]) -> Option<AdminClient<Channel>> {
     let known: Vec<_> = known.iter().copied().map(at).collect();
     let leader = servers::connect(&known, &cluster.profile().credentials).await;
     Some(AdminClient::new(leader.ok()?.channel))
@@ -656,4 +656,51 @@ async fn cluster_goes_on_from_a_backup_when_every_server_is_lost() {
     let mut other = Other::join(&cluster, "b").await;
     other.start().await;
     until_ready(&cluster, &[cluster.address], other.address).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn next_leader_continues_an_open_alarm() {
+    let mut cluster = Cluster::start().await;
+    let mut others = [
+        Other::join(&cluster, "b").await,
+        Other::join(&cluster, "c").await,
+    ];
+    let known = [cluster.address, others[0].address, others[1].address];
+    let nodes = [
+        cluster.node("munster", "192.0.2.1").await,
+        cluster.node("colby", "192.0.2.2").await,
+    ];
+    for other in &mut others {
+        other.start().await;
+    }
+    until_vote(&cluster, &known, 3).await;
+    // A server that has copied the second alarm has all of the first.
+    let mut copied = [0; 2];
+    for node in &nodes {
+        node.kernel.unload();
+        for (other, copied) in others.iter().zip(&mut copied) {
+            *copied = until("the alarm is copied", async || {
+                Some(other.shown("history_bytes").await).filter(|bytes| bytes > copied)
+            })
+            .await;
+        }
+    }
+    let alarms = async |credentials: &tls::ClientCredentials, known: &[SocketAddr]| {
+        let known: Vec<_> = known.iter().copied().map(at).collect();
+        let leader = servers::connect(&known, credentials).await.ok()?;
+        let mut client = v1::alarms_client::AlarmsClient::new(leader.channel);
+        let listed = client.list_alarms(v1::ListAlarmsRequest::default()).await;
+        let mut alarms = listed.ok()?.into_inner().alarms;
+        alarms.retain(|alarm| alarm.snid == nodes[0].description.snid);
+        Some(alarms)
+    };
+    let credentials = cluster.profile().credentials;
+    let before = until("it is listed", async || alarms(&credentials, &known).await).await;
+    cluster.stop_server().await;
+    let after = until("the manager reports to the next leader", async || {
+        let alarms = alarms(&credentials, &known[1..]).await?;
+        (alarms.iter().map(|alarm| alarm.count).sum::<u64>() > 1).then_some(alarms)
+    })
+    .await;
+    assert_eq!((after.len(), &after[0].id), (1, &before[0].id));
 }

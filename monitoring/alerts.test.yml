@@ -1,0 +1,90 @@
+# Unit tests of alerts.yml, for `promtool test rules`. In each, `good` is healthy and `bad` is not.
+rule_files: [alerts.yml]
+tests:
+  - name: alarms alert until they are acknowledged
+    interval: 1m
+    input_series:
+      - {series: 'dsi_ssd_detection_running{instance="good"}', values: 1x20}
+      - {series: 'dsi_ssd_alarms_open{kind="module-lost",severity="critical"}', values: 0 1 1 0x17}
+      - {series: 'dsi_ssd_alarms_open{kind="port-scan",severity="high"}', values: 0 1 1 0x17}
+      - {series: 'dsi_ssd_alarms_open{kind="port-scan",severity="medium"}', values: 0 7 7 0x17}
+      - {series: 'dsi_ssd_alarms_open{kind="address-refused",severity="low"}', values: 1x20}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: DsiAlarmCritical
+        exp_alerts:
+          - exp_labels: {kind: module-lost, severity: critical}
+            exp_annotations: {summary: "Critical module-lost alarms are open. See `dsictl alarms`."}
+      - eval_time: 2m
+        alertname: DsiAlarm
+        exp_alerts:
+          - exp_labels: {kind: port-scan, severity: warning}
+            exp_annotations: {summary: "port-scan alarms are open. See `dsictl alarms`."}
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 4m, exp_samples: []}
+
+  - name: a change of leader does not alert, and having none does
+    interval: 1m
+    input_series:
+      - {series: 'dsi_ssd_detection_running{instance="a"}', values: 1 0x10}
+      - {series: 'dsi_ssd_detection_running{instance="b"}', values: 0 0 1 1 0x7}
+    alert_rule_test:
+      - {eval_time: 3m, alertname: DsiNoLeader, exp_alerts: []}
+      - eval_time: 7m
+        alertname: DsiNoLeader
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations: {summary: "No scraped server is the leader. Nodes keep their policy, but no alarm is raised."}
+
+  - name: servers and nodes alert only when they are unhealthy
+    interval: 1m
+    input_series:
+      - {series: 'dsi_ssd_detection_running{instance="good"}', values: 1x20}
+      - {series: 'dsi_ssd_policy_version{instance="good"}', values: 7x20}
+      - {series: 'dsi_ssd_detection_skipped_total{instance="good"}', values: 5x20}
+      - {series: 'dsi_ssd_detection_skipped_total{instance="bad"}', values: 0+1x20}
+      - {series: 'dsi_ssd_audit_write_failures_total{instance="good"}', values: 5x20}
+      - {series: 'dsi_ssd_audit_write_failures_total{instance="bad"}', values: 0+1x20}
+      - {series: 'dsi_ssd_audit_events_dropped_by_managers_total{instance="good"}', values: 5x20}
+      - {series: 'dsi_ssd_audit_events_dropped_by_managers_total{instance="bad"}', values: 0+1x20}
+      - {series: 'dsi_ssd_flows_lost_total{instance="good"}', values: 5x20}
+      - {series: 'dsi_ssd_flows_lost_total{instance="bad"}', values: 0+1x20}
+      - {series: 'dsi_ssd_history_failures_total{instance="good"}', values: 5x20}
+      - {series: 'dsi_ssd_history_failures_total{instance="bad"}', values: 0+1x20}
+      - {series: 'dsi_ssd_export_failures_total{instance="good",exporter="file"}', values: 5x20}
+      - {series: 'dsi_ssd_export_failures_total{instance="bad",exporter="siem"}', values: 0+1x20}
+      - {series: 'dsi_ssd_export_lost_total{instance="good",exporter="file"}', values: 5x20}
+      - {series: 'dsi_ssd_export_lost_total{instance="bad",exporter="siem"}', values: 0+1x20}
+      - {series: 'dsi_ssd_certificates_overdue{instance="bad"}', values: 0x20}
+      - {series: 'dsi_ssd_certificates_ended{instance="bad"}', values: 1x20}
+      - {series: 'dsi_ssd_paths{instance="bad",state="failed"}', values: 1x20}
+      - {series: 'dsi_smd_module_present{instance="good"}', values: 1x20}
+      - {series: 'dsi_smd_module_present{instance="bad"}', values: 0x20}
+      - {series: 'dsi_smd_server_connected{instance="good"}', values: 1x18 0 0}
+      - {series: 'dsi_smd_server_connected{instance="bad"}', values: 0x20}
+      - {series: 'dsi_smd_policy_version{instance="good"}', values: 7x20}
+      - {series: 'dsi_smd_policy_version{instance="bad"}', values: 6x20}
+      - {series: 'dsi_smd_unconfined_processes{instance="good"}', values: 0x20}
+      - {series: 'dsi_smd_unconfined_processes{instance="bad"}', values: 3x20}
+      - {series: 'dsi_smd_process_scan_failed{instance="good"}', values: 0x20}
+      - {series: 'dsi_smd_process_scan_failed{instance="bad"}', values: 0x20}
+      - {series: 'dsi_smd_not_stored{instance="good"}', values: 0x20}
+      - {series: 'dsi_smd_not_stored{instance="bad"}', values: 1x20}
+    promql_expr_test:
+      - expr: count by (alertname, instance, exporter) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="DsiDetectionSkipsRecords",instance="bad"}', value: 1}
+          - {labels: '{alertname="DsiAuditWriteFails",instance="bad"}', value: 1}
+          - {labels: '{alertname="DsiAuditEventsLost",instance="bad"}', value: 1}
+          - {labels: '{alertname="DsiFlowsLost",instance="bad"}', value: 1}
+          - {labels: '{alertname="DsiHistoryFails",instance="bad"}', value: 1}
+          - {labels: '{alertname="DsiExportFails",exporter="siem"}', value: 1}
+          - {labels: '{alertname="DsiExportLosesRecords",exporter="siem"}', value: 1}
+          - {labels: '{alertname="DsiCertificatesOverdue"}', value: 1}
+          - {labels: '{alertname="DsiPathsFailed"}', value: 1}
+          - {labels: '{alertname="DsiModuleMissing",instance="bad"}', value: 1}
+          - {labels: '{alertname="DsiManagerDisconnected",instance="bad"}', value: 1}
+          - {labels: '{alertname="DsiPolicyLags",instance="bad"}', value: 1}
+          - {labels: '{alertname="DsiUnconfinedProcesses",instance="bad"}', value: 1}
+          - {labels: '{alertname="DsiStateNotStored",instance="bad"}', value: 1}
