@@ -6,6 +6,7 @@
 //! configuration are in `qemu-tests/guest/services`.
 
 mod activation;
+mod alarms;
 mod catalogue;
 pub(super) mod denials;
 mod lifecycle;
@@ -58,6 +59,7 @@ pub const SUITE: Suite = Suite {
         "after-a-reboot-another-zone-denied-an-allowed-one-ok" => |c| audited(c, lifecycle::reboot),
         "idle-nodes-log-no-denial-ok" => denials::idle,
         "services-of-zones-without-the-module-refused-with-it-ok" => |c| audited_except(c, lifecycle::OLDER_CONNECTION, lifecycle::without_module),
+        "ordinary-services-raise-no-alarm-ok" => alarms::none,
     },
 };
 
