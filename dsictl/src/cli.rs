@@ -10,6 +10,7 @@ use crate::{
         admin::{self, AdminCommand},
         audit::{self, AuditCommand},
         ca::{self, CaCommand},
+        capture::{self, Capture},
         cluster::{self, ClusterCommand},
         explain::{self, Explain},
         journal::{self, JournalCommand},
@@ -23,6 +24,7 @@ use crate::{
         run::{self, Run},
         server::{self, ServerCommand},
         signer::{self, SignerCommand},
+        sockets::{self, Sockets},
         status::{self, Status},
     },
     exit::Exit,
@@ -142,9 +144,24 @@ pub enum Command {
         after_help = "Examples:\n  dsictl status\n  dsictl status --local\n  dsictl --json status | jq '.nodes[] | select(.lags)'"
     )]
     Status(Status),
-    /// List the processes on this node whose ScID is not the default (2)
-    #[command(after_help = "Examples:\n  dsictl ps\n  dsictl ps --policy telecom.xml")]
+    /// List a node's processes whose ScID is not the default (2)
+    #[command(
+        after_help = "Examples:\n  dsictl ps\n  dsictl ps --node munster\n  dsictl ps --policy telecom.xml"
+    )]
     Ps(Ps),
+    /// List a node's TCP and UDP sockets, with their zones, their peers' zones and their processes
+    #[command(
+        after_help = "Examples:\n  dsictl sockets\n  dsictl sockets --node munster\n  dsictl --json sockets --node colby | jq '.sockets[] | select(.peer.zone == \"web\")'"
+    )]
+    Sockets(Sockets),
+    /// Record one zone's packets on chosen nodes, as pcapng
+    ///
+    /// This needs the role security-officer. The journal records the zone, nodes, limits and reason before any node
+    /// starts. Ctrl-C ends the capture and leaves a valid file.
+    #[command(
+        after_help = "Examples:\n  dsictl capture --zone web --node munster colby --duration 5m --reason 'ticket 4711' -o web.pcapng\n  dsictl capture --zone db --node colby --reason 'slow queries' -o - | wireshark -k -i -"
+    )]
+    Capture(Capture),
     /// Write the man pages and shell completions
     Manual(dsi_manual::Manual),
 }
@@ -174,7 +191,9 @@ impl Cli {
             Command::Explain(arguments) => explain::explain(&arguments, profile, output)?,
             Command::Status(arguments) if arguments.local => status::local(output)?,
             Command::Status(_) => status::cluster(profile, output)?,
-            Command::Ps(arguments) => ps::ps(&arguments, output)?,
+            Command::Ps(arguments) => ps::ps(&arguments, profile, output)?,
+            Command::Sockets(arguments) => sockets::run(&arguments, profile, output)?,
+            Command::Capture(arguments) => capture::run(&arguments, profile, output)?,
             Command::Manual(manual) => {
                 manual
                     .write::<Self>("dsictl")

@@ -6,6 +6,7 @@
 pub mod admin;
 pub mod audit;
 pub mod ca;
+pub mod capture;
 pub mod cluster;
 pub mod explain;
 pub mod journal;
@@ -20,4 +21,5 @@ pub mod run;
 pub mod server;
 mod shared;
 pub mod signer;
+pub mod sockets;
 pub mod status;

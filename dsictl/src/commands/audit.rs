@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! `dsictl audit`: follows the denials of all nodes, with the names that the policy gives.
 
+mod level;
+
 use std::{
     io::{self, Write},
     path::Path,
@@ -29,6 +31,15 @@ pub enum AuditCommand {
         after_help = "Examples:\n  dsictl audit tail\n  dsictl audit tail --replay 20 --node munster\n  dsictl audit tail --replay 100 --count 100 --json"
     )]
     Tail(AuditTail),
+    /// Show or set how much the nodes record about flows
+    ///
+    /// A zone's level overrides a level for all zones, and a node's setting overrides the same setting for all nodes. If
+    /// both ends of a flow have their own level, the higher one applies. A change returns once the connected nodes have
+    /// applied it.
+    #[command(
+        after_help = "Examples:\n  dsictl audit level\n  dsictl audit level connections --zone web\n  dsictl audit level denied --node munster\n  dsictl audit level --unset --zone web"
+    )]
+    Level(level::AuditLevel),
 }
 
 /// `dsictl audit tail`
@@ -54,6 +65,7 @@ pub struct AuditTail {
 /// Runs a `dsictl audit` command.
 pub fn run(command: AuditCommand, profile: &Path, output: &Output) -> Result<(), Failure> {
     match command {
+        AuditCommand::Level(arguments) => level::run(&arguments, profile, output),
         AuditCommand::Tail(arguments) => tail(&arguments, profile, output),
     }
 }

@@ -39,6 +39,8 @@ const COMMANDS: &[&[&str]] = &[
     &["explain"],
     &["status"],
     &["ps"],
+    &["sockets"],
+    &["capture"],
 ];
 
 #[test]

@@ -12,6 +12,7 @@ mod common;
 mod foreign;
 mod hostile;
 mod infer;
+mod inspection;
 mod journal;
 mod lockout;
 mod net;

@@ -1,0 +1,139 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! What the commands that inspect nodes share: the names of zones and nodes, and the errors of the `Inspection` service.
+
+use std::path::Path;
+
+use dsi_api::v1::{self, PolicyBundle};
+use dsi_bundle::policy::MAX_MESSAGE;
+use dsi_storage::files;
+use dsp_schema::Names;
+use prost::Message as _;
+use serde::Serialize;
+use tonic::{Code, Status};
+
+use crate::{
+    client::names::NameCache,
+    failure::Failure,
+    input::{policy_file, scid::ScidArgument},
+};
+
+/// Where `smd` keeps the active policy, unless it is given another directory. Only root can read it.
+const STORED_POLICY: &str = "/var/lib/dsi/node/policy.bin";
+
+/// Converts an error of the `Inspection` service.
+pub fn failure(action: &'static str) -> impl Fn(Status) -> Failure {
+    move |status| Failure::Server {
+        action,
+        status: match status.code() {
+            Code::Unimplemented => {
+                Status::unimplemented("the server's release does not support this; upgrade ssd")
+            }
+            _ => status,
+        },
+    }
+}
+
+/// The name of a node that is given by name or SnID.
+pub fn node_name(cache: &NameCache, text: &str) -> Result<String, Failure> {
+    let name = cache.node_number(text).and_then(|snid| cache.node(snid));
+    name.map(str::to_owned)
+        .ok_or_else(|| Failure::UnknownNode { name: text.into() })
+}
+
+/// The ScID of `--zone`. A number need not be declared, because a process can outlive its zone's declaration.
+pub fn zone_number(names: &Names, zone: &ScidArgument) -> Result<u32, Failure> {
+    let problem = match zone {
+        ScidArgument::Number(scid) if scid.is_zone() => return Ok(scid.0),
+        ScidArgument::Number(scid) => format!("ScID {} is reserved", scid.0),
+        ScidArgument::Name(name) => {
+            let mut known = names.contexts().chain([(2, "default")]);
+            match known.find(|(_, known)| known == name) {
+                Some((scid, _)) => return Ok(scid),
+                None => format!(
+                    "the active policy declares no zone `{name}`; `dsictl policy show` lists its zones"
+                ),
+            }
+        }
+    };
+    let option = "--zone";
+    Err(Failure::Filter { option, problem })
+}
+
+/// The names in a policy file, or else in the policy that is stored on this node.
+pub fn local_names(policy: Option<&Path>) -> Result<Names, Failure> {
+    Ok(match policy {
+        Some(file) => Names::of(&policy_file::parse_file(file)?),
+        None => stored_names(Path::new(STORED_POLICY)).unwrap_or_default(),
+    })
+}
+
+/// The names in a policy file, or else in the cluster's newest policy.
+pub async fn cluster_names(policy: Option<&Path>, cache: &mut NameCache) -> Result<Names, Failure> {
+    match policy {
+        Some(_) => local_names(policy),
+        None => Ok(cache.newest_policy().await),
+    }
+}
+
+/// The names in the policy that the manager has stored. They are only shown, so the signature is not checked.
+fn stored_names(file: &Path) -> Option<Names> {
+    let bytes = files::read(file, MAX_MESSAGE as u64).ok()?;
+    let bundle = PolicyBundle::decode(bytes.as_slice()).ok()?;
+    Some(Names::of(
+        &dsp_schema::parse("policy", &bundle.source).ok()?,
+    ))
+}
+
+/// What runs as a process, and for whom. A field is null if it is not known. The texts are not escaped.
+#[derive(Serialize)]
+pub struct Owner {
+    /// The path of its executable.
+    pub program: Option<String>,
+    /// Its systemd unit.
+    pub unit: Option<String>,
+    /// Its real user's number.
+    pub uid: Option<u32>,
+    /// That user's name.
+    pub user: Option<String>,
+}
+
+impl Owner {
+    /// Those fields of a process.
+    pub fn of(process: &v1::ProcessContext) -> Self {
+        let known = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+        // A process that exits while it is listed has only its PID and zone. Its UID must not read as root's.
+        let has_exited = process.comm.is_empty() && process.program.is_empty();
+        Self {
+            program: known(&process.program),
+            unit: known(&process.unit),
+            uid: Some(process.uid).filter(|_| !has_exited),
+            user: known(&process.user),
+        }
+    }
+
+    /// The cells for the columns USER, UNIT and PROGRAM.
+    pub fn cells(&self) -> [String; 3] {
+        let user = self.user.clone().or(self.uid.map(|uid| uid.to_string()));
+        [user, self.unit.clone(), self.program.clone()].map(|cell| cell.unwrap_or("-".into()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_come_from_the_stored_policy_if_there_is_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("policy.bin");
+        assert!(stored_names(&file).is_none());
+        let source = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
+            <contexts><context ScID="10" name="web"/></contexts><rules/></DSP>"#;
+        let bundle = PolicyBundle {
+            source: source.into(),
+            ..PolicyBundle::default()
+        };
+        std::fs::write(&file, bundle.encode_to_vec()).unwrap();
+        assert_eq!(stored_names(&file).unwrap().context(10), Some("web"));
+    }
+}
