@@ -4,6 +4,7 @@
 
 mod contexts;
 mod flows;
+mod inspection;
 
 use serde_json::Value;
 
@@ -32,6 +33,9 @@ pub const SUITE: Suite = Suite {
         "known-mix-of-flows-is-counted-exactly-ok-and-denied" => flows::known_mix,
         "flows-are-filtered-and-followed-ok" => flows::filters,
         "denied-client-that-has-exited-is-named-with-its-server" => contexts::both_ends,
+        "level-changes-what-is-recorded-ok" => inspection::levels,
+        "processes-and-sockets-of-the-other-node-are-listed-ok" => inspection::lists,
+        "capture-holds-one-zone-officer-ok-operator-denied" => inspection::capture,
     ],
 };
 
