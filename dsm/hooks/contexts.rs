@@ -35,11 +35,15 @@ fn describe(identity: Identity, scid: u64, held: &Held<'_>) -> bool {
     records::add_process(&words, held)
 }
 
-/// Records that the running process, if one runs, uses a socket's port; once in a period. Any context.
-pub(super) fn uses_port(socket: &Socket, protocol: u8, port: u16, held: &Held<'_>) {
+/// Records that the running process, if one runs, uses a socket's port. Returns false if that was recorded in this period
+/// already. Any context.
+#[inline]
+pub(super) fn uses_port(socket: &Socket, protocol: u8, port: u16, held: &Held<'_>) -> bool {
     let pid = sys::pid();
     let word = u64::from(pid) << 32 | u64::from(port) << 16 | u64::from(records::period());
-    if pid != 0 && port != 0 && socket.user() != word && records::add_port(pid, protocol, port, held) {
+    let is_new = pid != 0 && socket.user() != word;
+    if is_new && records::add_port(pid, protocol, port, held) {
         socket.set_user(word);
     }
+    is_new
 }

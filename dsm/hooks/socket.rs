@@ -504,23 +504,17 @@ impl Call<'_> {
     #[inline(always)]
     fn record_user(&self, permission: SocketPermission) {
         let protocol = self.view.protocol();
-        let waits = match permission {
-            SocketPermission::Send | SocketPermission::Receive if protocol == TCP => return,
-            SocketPermission::Listen | SocketPermission::Accept | SocketPermission::Receive => true,
-            _ => false,
-        };
-        if self.subject.is_exempt() {
-            return;
-        }
-        contexts::process(self.held);
         let port = match permission {
+            _ if self.subject.is_exempt() => return,
+            SocketPermission::Send | SocketPermission::Receive if protocol == TCP => return,
+            SocketPermission::Listen | SocketPermission::Accept | SocketPermission::Receive => self.view.local_port(),
             // A server that polls does not receive before its first datagram is allowed.
             SocketPermission::Bind if protocol == UDP => self.view.remote_port(),
-            _ if waits => self.view.local_port(),
-            _ => return,
+            _ => 0,
         };
-        if let Some(socket) = self.socket {
-            contexts::uses_port(socket, protocol, port, self.held);
+        let is_recorded = |socket| port != 0 && !contexts::uses_port(socket, protocol, port, self.held);
+        if !self.socket.is_some_and(is_recorded) {
+            contexts::process(self.held);
         }
     }
 
