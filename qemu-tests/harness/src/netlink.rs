@@ -4,6 +4,8 @@
 //! This code runs in guests. It must not encode messages itself, and must distinguish a request that the kernel
 //! rejected from one that was never sent.
 
+mod records;
+
 use std::fmt;
 use std::net::IpAddr;
 
@@ -258,6 +260,10 @@ fn answer(module: &mut Netlink, request: &Value) -> Result<Value, Error> {
             let scid = task.scid.ok_or_else(|| Error::Request("no scid".into()))?;
             module.task_set(Some(task.pid), scid)?;
         }
+        ("records-take", Some("dump")) => return Ok(records::take(module)?),
+        ("socket-get", Some("dump")) => return Ok(records::sockets(module)?),
+        ("levels-set", None) => records::set_levels(module, &read(attributes)?)?,
+        ("capture-start", None) => records::capture(&read(attributes)?)?,
         _ => return Err(Error::Request(request.to_string())),
     }
     Ok(Value::Null)

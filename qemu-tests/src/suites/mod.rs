@@ -41,6 +41,7 @@ pub const ALL: &[Suite] = &[
     ordinary::SUITE,
     conditions::SUITE,
     escape::SUITE,
+    flows::SUITE,
     routes::SUITE,
     attack::SUITE,
     workloads::SUITE,

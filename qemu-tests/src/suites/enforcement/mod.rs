@@ -3,6 +3,7 @@
 pub mod calls;
 pub mod conditions;
 pub mod devices;
+pub mod flows;
 pub mod handshake;
 pub mod ipv6;
 pub mod label;
