@@ -6,7 +6,7 @@
 //!      └───────── distribution: what does this manager lack? ◀────────┘
 //! ```
 //!
-//! Each module imports only those after it: [`app`], `api`, `controllers`, [`ops`], [`distribution`], [`store`],
+//! Each module imports only those after it: [`app`], `api`, `controllers`, `detection`, `export`, [`ops`], [`distribution`], [`store`],
 //! [`identity`], [`config`], [`audit`], [`history`], [`metrics`], [`clock`], [`error`], [`state`].
 //!
 //! The server accepts no policy that the policy signers have not signed, and holds no key that could sign one.
@@ -20,8 +20,10 @@ pub mod clock;
 mod compat;
 pub mod config;
 mod controllers;
+mod detection;
 pub mod distribution;
 pub mod error;
+mod export;
 pub mod history;
 pub mod identity;
 pub mod metrics;

@@ -3,10 +3,13 @@
 mod support;
 
 mod admission;
+mod alarms;
 mod approval;
 mod canary;
 mod certificates;
 mod delta;
+mod export;
+mod history;
 mod hostile;
 mod inspection;
 mod join;

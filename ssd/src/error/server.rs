@@ -8,7 +8,7 @@ use dsi_pki::PkiError;
 use dsi_storage::files::FileError;
 use dsi_transport::tls::CredentialError;
 
-use super::StoreError;
+use super::{ExportSettingError, StoreError};
 
 /// Why a server could not start.
 #[derive(Debug, thiserror::Error)]
@@ -47,6 +47,14 @@ pub enum StartError {
     /// The audit's file cannot be opened.
     #[error("cannot open the audit file: {0}")]
     Audit(io::Error),
+    /// A file that an exporter's settings name is unusable.
+    #[error("export \"{name}\": {source}")]
+    Export {
+        /// The exporter.
+        name: String,
+        /// The setting, and what is wrong.
+        source: ExportSettingError,
+    },
 }
 
 /// Why a server has stopped without being told to.

@@ -1,0 +1,351 @@
+//! Export to real receivers, across their outages and a change of leader.
+
+mod receivers;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::net::SocketAddr;
+use std::ops::RangeInclusive;
+use std::path::Path;
+use std::time::Duration;
+
+use dsi_api::v1::alarms_client::AlarmsClient;
+use dsi_api::v1::{self, Alarm};
+use dsi_netlink::Event;
+use dsi_transport::servers;
+use tokio::net::TcpListener;
+use tonic::transport::Channel;
+
+use self::receivers::{Kind, Receivers};
+use crate::servers::{Other, at, until_vote};
+use crate::support::{Cluster, Node, denial, figure, until, within};
+
+/// A process name that imitates markup, JSON and the start of a syslog frame.
+const COMM: &str = "<b>\"}]\\\n9 <0>1 é";
+const SUMMARY: &str = "<script>alert(\"x\")</script> {{ .Labels }} \\ ' é";
+
+/// The receivers that get denials.
+const LOGS: [Kind; 3] = [Kind::Syslog, Kind::Otlp, Kind::File];
+
+fn configure(directory: &Path, tables: &str) {
+    fs::write(directory.join(ssd::config::CONFIG), tables).unwrap();
+}
+
+/// A cluster with these exporters, one node and one policy.
+async fn exporting(tables: &str) -> (Cluster, Node) {
+    let mut cluster = Cluster::start().await;
+    cluster.stop_server().await;
+    configure(&cluster.files.server_directory, tables);
+    cluster.start_server().await;
+    let node = cluster.node("munster", "192.0.2.1").await;
+    cluster.apply(cluster.policy(1)).await.unwrap();
+    (cluster, node)
+}
+
+fn deny(node: &Node, serials: RangeInclusive<u64>, comm: &str) {
+    for serial in serials {
+        node.kernel.deny(Event {
+            comm: comm.into(),
+            policy_version: 1,
+            ..denial(serial)
+        });
+    }
+}
+
+async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    until(what, async || {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        holds().await.then_some(())
+    })
+    .await;
+}
+
+/// Waits until receivers have these denials.
+async fn until_received(receivers: &Receivers, kinds: &[Kind], serials: RangeInclusive<u64>) {
+    for kind in kinds {
+        eventually(&format!("{kind:?} has {serials:?}"), async || {
+            let records = receivers.records(*kind);
+            serials.clone().all(|serial| {
+                let id = format!("1-0badcafe-{serial}");
+                records
+                    .iter()
+                    .any(|it| *it.get("metadata.original_event_uid") == id)
+            })
+        })
+        .await;
+    }
+}
+
+async fn counter(metrics: SocketAddr, name: &str, kind: Kind) -> usize {
+    let name = format!(
+        "dsi_ssd_export_{name}_total{{exporter=\"{}\"}}",
+        kind.name()
+    );
+    figure(metrics, &name).await
+}
+
+async fn until_failed(cluster: &Cluster, kind: Kind, times: usize) {
+    let has_failed = async || counter(cluster.metrics, "failures", kind).await >= times;
+    eventually(&format!("{kind:?} has failed"), has_failed).await;
+}
+
+async fn alarms(cluster: &Cluster, known: &[SocketAddr]) -> Option<AlarmsClient<Channel>> {
+    let known: Vec<_> = known.iter().copied().map(at).collect();
+    let leader = servers::connect(&known, &cluster.profile().credentials).await;
+    Some(AlarmsClient::new(leader.ok()?.channel))
+}
+
+/// Submits an alarm, and returns its ID.
+async fn raise(cluster: &Cluster, known: &[SocketAddr], kind: &str) -> String {
+    let alarm = Alarm {
+        kind: format!("test-{kind}"),
+        severity: v1::Severity::High.into(),
+        summary: SUMMARY.into(),
+        snid: 1,
+        scid: 10,
+        ..Alarm::default()
+    };
+    until("the alarm is raised", async || {
+        let raised = alarms(cluster, known)
+            .await?
+            .submit_alarm(alarm.clone())
+            .await;
+        Some(raised.ok()?.into_inner().id)
+    })
+    .await
+}
+
+/// Waits until the `open` alarms are firing in Alertmanager, and the `resolved` one is not.
+async fn until_firing(receivers: &Receivers, open: &[&str], resolved: Option<&str>) {
+    eventually(
+        &format!("{open:?} are firing, but not {resolved:?}"),
+        async || {
+            let alerts = receivers.alerts().await.unwrap_or_default();
+            let is_firing = |id: &str| {
+                let found = alerts.iter().find(|it| it["labels"]["alarm_id"] == id);
+                let found = found.inspect(|alert| {
+                    let names =
+                        ["node", "zone", "severity", "cluster"].map(|it| &alert["labels"][it]);
+                    assert_eq!(names, ["munster", "phonemania", "high", "test"]);
+                    assert_eq!(alert["annotations"]["summary"], SUMMARY);
+                });
+                found.is_some()
+            };
+            open.iter().copied().all(is_firing) && !resolved.is_some_and(is_firing)
+        },
+    )
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn receivers_get_every_record_across_their_outage_and_a_change_of_leader() {
+    let mut receivers = Receivers::new();
+    receivers.start(&Kind::ALL).await;
+    let tables = Kind::ALL.map(|kind| receivers.table(kind)).concat();
+    let (mut cluster, node) = exporting(&tables).await;
+    let roles = ["operate", "policy", "security-officer", "ids"];
+    let request = v1::SetRolesRequest {
+        name: "anna".into(),
+        roles: roles.map(String::from).into(),
+    };
+    cluster.admin().await.set_roles(request).await.unwrap();
+    let mut others = [
+        Other::join(&cluster, "b").await,
+        Other::join(&cluster, "c").await,
+    ];
+    let known = [cluster.address, others[0].address, others[1].address];
+    for other in &mut others {
+        configure(&other.directory, &tables);
+        other.start().await;
+    }
+    until_vote(&cluster, &known, 3).await;
+
+    deny(&node, 1..=5, COMM);
+    let first = raise(&cluster, &known, "before").await;
+    until_received(&receivers, &LOGS, 1..=5).await;
+    until_firing(&receivers, &[&first], None).await;
+    for kind in LOGS {
+        until_alarms(&receivers, kind, &[(&first, "Create")]).await;
+    }
+
+    // The receivers go down, and logrotate renames the file, whose exporter continues.
+    receivers.stop();
+    fs::rename(receivers.path("ocsf.jsonl"), receivers.path("ocsf.jsonl.1")).unwrap();
+    deny(&node, 6..=60, COMM);
+    let second = raise(&cluster, &known, "during").await;
+    until_received(&receivers, &[Kind::File], 1..=60).await;
+    assert!(fs::metadata(receivers.path("ocsf.jsonl")).unwrap().len() > 0);
+
+    cluster.stop_server().await;
+    deny(&node, 61..=65, COMM);
+    let third = raise(&cluster, &known[1..], "after").await;
+    // The former leader returns as a follower: on an overloaded machine, it may hold the only copy of a record.
+    cluster.start_server().await;
+    receivers.start(&Kind::ALL).await;
+    until_received(&receivers, &LOGS, 1..=65).await;
+    until_firing(&receivers, &[&first, &second, &third], None).await;
+
+    let request = v1::AcknowledgeAlarmsRequest {
+        ids: vec![first.clone()],
+        comment: SUMMARY.into(),
+    };
+    until("the alarm is acknowledged", async || {
+        let mut client = alarms(&cluster, &known).await?;
+        client.acknowledge_alarms(request.clone()).await.ok()
+    })
+    .await;
+    until_firing(&receivers, &[&second, &third], Some(&first)).await;
+    let changes = [(&*second, "Create"), (&third, "Create"), (&first, "Close")];
+    for kind in LOGS {
+        until_alarms(&receivers, kind, &changes).await;
+    }
+    assert_texts_and_ids(&receivers);
+    receivers.assert_valid_ocsf();
+}
+
+/// Waits until a receiver has these alarms, each with an activity.
+async fn until_alarms(receivers: &Receivers, kind: Kind, changes: &[(&str, &str)]) {
+    eventually(&format!("{kind:?} has {changes:?}"), async || {
+        let records = receivers.records(kind);
+        changes.iter().all(|(id, activity)| {
+            let names = ["finding_info.uid", "activity_name", "finding_info.desc"];
+            let mut found = records.iter().map(|it| names.map(|name| it.get(name)));
+            found.any(|it| it == [*id, activity, SUMMARY])
+        })
+    })
+    .await;
+}
+
+/// Texts arrive as the server stores them, and an ID means the same denial in each receiver.
+fn assert_texts_and_ids(receivers: &Receivers) {
+    let mut events = BTreeMap::new();
+    let records = LOGS.into_iter().flat_map(|kind| receivers.records(kind));
+    for record in records.filter(|it| it.get("metadata.event_code") == "denial") {
+        assert_eq!(*record.get("unmapped.comm"), COMM.replace('\n', "\u{fffd}"));
+        assert_eq!(record.get("src_endpoint.zone"), "phonemania");
+        assert_eq!(record.get("dst_endpoint.name"), "munster");
+        let event = record.get("metadata.original_event_uid").to_string();
+        let known = events.entry(record.get("metadata.uid").to_string());
+        assert_eq!(*known.or_insert(event.clone()), event);
+    }
+    // rsyslog writes the header from the fields that it has parsed.
+    let header = "<109>1 2023-11-14T22:13:20.000Z munster dsi - denial - {";
+    let lines = receivers.lines(Kind::Syslog);
+    assert!(lines.iter().any(|it| it.starts_with(header)), "{lines:?}");
+    let otlp = receivers.records(Kind::Otlp);
+    let denial = otlp
+        .iter()
+        .find(|it| it.get("event_name") == "dsi.denial")
+        .unwrap();
+    assert_eq!(denial.get("time"), 1_700_000_000_000_000_000_u64);
+    assert!(
+        denial
+            .get("body")
+            .as_str()
+            .unwrap()
+            .starts_with("denied network:send from phonemania")
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn refused_deliveries_are_repeated_and_rejected_records_are_reported() {
+    const KINDS: [Kind; 2] = [Kind::Syslog, Kind::Otlp];
+    let mut receivers = Receivers::new();
+    receivers.start(&KINDS).await;
+    let swap_certificates = || {
+        for end in ["pem", "key"] {
+            let [a, b, spare] =
+                ["client", "unknown", "spare"].map(|it| receivers.path(&format!("{it}.{end}")));
+            for (from, to) in [(&a, &spare), (&b, &a), (&spare, &b)] {
+                fs::rename(from, to).unwrap();
+            }
+        }
+    };
+    // rsyslog refuses this client only after the handshake, and the OTLP receiver answers 400 to everything.
+    swap_certificates();
+    fs::write(receivers.path("misconfigured"), "").unwrap();
+    let (mut cluster, node) = exporting(&KINDS.map(|kind| receivers.table(kind)).concat()).await;
+    deny(&node, 1..=1, COMM);
+    for kind in KINDS {
+        until_failed(&cluster, kind, 1).await;
+        assert_eq!(counter(cluster.metrics, "records", kind).await, 0);
+        assert_eq!(receivers.records(kind), []);
+    }
+    swap_certificates();
+    fs::remove_file(receivers.path("misconfigured")).unwrap();
+    until_received(&receivers, &KINDS, 1..=1).await;
+
+    deny(&node, 2..=2, "unwanted");
+    let is_counted = async || counter(cluster.metrics, "lost", Kind::Otlp).await > 0;
+    eventually("the rejection is counted", is_counted).await;
+    let records = receivers.records(Kind::Otlp);
+    let loss = records
+        .iter()
+        .find(|it| it.get("status_detail") == "rejected");
+    assert_eq!(loss.unwrap().get("unmapped.lost.records"), 1);
+
+    // The cursor is past the first record, and a restart does not send that again.
+    let copies = || {
+        let all = receivers.records(Kind::Otlp).into_iter();
+        all.filter(|it| it.get("metadata.uid") == records[0].get("metadata.uid"))
+            .count()
+    };
+    let before = copies();
+    cluster.stop_server().await;
+    cluster.start_server().await;
+    deny(&node, 3..=3, COMM);
+    until_received(&receivers, &KINDS, 3..=3).await;
+    assert_eq!(copies(), before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn receiver_that_never_reads_delays_neither_policies_nor_other_exporters() {
+    let receivers = Receivers::new();
+    let stalled = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (address, ca) = (stalled.local_addr().unwrap(), receivers.path("ca.pem"));
+    let tables = format!(
+        "[[export]]\nname = 'a'\nkind = 'syslog'\ndestination = '{address}'\nca = {ca:?}\n\
+         [[export]]\nname = 'b'\nkind = 'otlp'\ndestination = 'http://{address}'\n{}",
+        receivers.table(Kind::File)
+    );
+    let (cluster, node) = exporting(&tables).await;
+    deny(&node, 1..=1, COMM);
+    let both = async { (stalled.accept().await, stalled.accept().await) };
+    let _connections = within("both exporters connect", both).await;
+    // If each round waited for an exporter's timeout, they would miss the deadline.
+    let rounds = async {
+        for version in 2..=4 {
+            deny(&node, version..=version, COMM);
+            assert!(cluster.apply(cluster.policy(version)).await.unwrap().done);
+            until_received(&receivers, &[Kind::File], 1..=version).await;
+        }
+    };
+    within("the policies are in force", rounds).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_expire_during_an_outage_are_reported_and_counted() {
+    let mut receivers = Receivers::new();
+    let tables = receivers.table(Kind::Syslog) + &receivers.table(Kind::File);
+    let (mut cluster, node) = exporting(&(tables + "[history]\nmax_age = '1h'\n")).await;
+    deny(&node, 1..=3, COMM);
+    until_received(&receivers, &[Kind::File], 1..=3).await;
+    // The first write after a start removes the old records.
+    cluster.stop_server().await;
+    cluster.advance(Duration::from_secs(2 * 60 * 60));
+    cluster.start_server().await;
+    deny(&node, 4..=4, COMM);
+    until_received(&receivers, &[Kind::File], 4..=4).await;
+    let failures = counter(cluster.metrics, "failures", Kind::Syslog).await;
+    until_failed(&cluster, Kind::Syslog, failures + 1).await;
+
+    receivers.start(&[Kind::Syslog]).await;
+    until_received(&receivers, &[Kind::Syslog], 4..=4).await;
+    let loss = &receivers.records(Kind::Syslog)[0];
+    assert_eq!(loss.get("status_detail"), "expired");
+    let lost = loss.get("unmapped.lost.records").as_u64().unwrap();
+    // More, if the manager has reported a denial twice.
+    assert!(lost >= 3, "{loss:?}");
+    let is_counted = async || counter(cluster.metrics, "lost", Kind::Syslog).await as u64 == lost;
+    eventually("the loss is counted", is_counted).await;
+}

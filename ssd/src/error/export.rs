@@ -1,0 +1,20 @@
+//! Why an exporter's settings cannot be used.
+
+use std::fmt::Display;
+
+/// A file that an `[[export]]` table names is unusable.
+#[derive(Debug, thiserror::Error)]
+#[error("`{setting}`: {problem}")]
+pub struct ExportSettingError {
+    /// The key in the table.
+    pub setting: &'static str,
+    /// What is wrong.
+    pub problem: String,
+}
+
+impl ExportSettingError {
+    pub(crate) fn new(setting: &'static str, problem: impl Display) -> Self {
+        let problem = problem.to_string();
+        Self { setting, problem }
+    }
+}

@@ -1,0 +1,250 @@
+//! An exporter's loop: read a page of the history, deliver it, save the cursor.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use prometheus_client::metrics::counter::Counter;
+use sha2::{Digest as _, Sha256};
+use tokio::task::spawn_blocking;
+use tokio::time::Instant;
+
+use super::alertmanager;
+use super::error::ExportError;
+use super::names::NameCache;
+use super::record::{Content, Record, Rejection, topic};
+use super::sink::Sink;
+use crate::config::export::{Destination, ExportConfig, Topic};
+use crate::distribution::context::Context;
+use crate::error::StartError;
+use crate::history::{History, Page, Position};
+use crate::metrics::{ExporterName, Metrics};
+use crate::state::journal::hex;
+
+/// How often an idle exporter checks the history.
+const POLL: Duration = Duration::from_millis(500);
+
+/// The longest wait between retries.
+const MAX_BACKOFF: Duration = Duration::from_secs(15);
+
+/// The smallest and the largest number of records in a batch. A failure halves the size, in case the receiver is slow
+/// or limits requests.
+const MIN_BATCH: usize = 16;
+const MAX_BATCH: usize = 1024;
+
+/// One `[[export]]` table.
+pub struct Exporter {
+    config: ExportConfig,
+    names: Arc<NameCache>,
+    delivered: Counter,
+    lost: Counter,
+    failures: Counter,
+}
+
+/// The state of an exporter while this server is the leader.
+struct Session {
+    sink: Arc<Sink>,
+    position: Position,
+    /// When open alarms must be repeated to Alertmanager.
+    repeat_at: Instant,
+}
+
+impl Exporter {
+    /// Creates all exporters, and checks the files that their settings name.
+    ///
+    /// # Errors
+    /// One of these files is unusable.
+    pub fn all(configs: &[ExportConfig], metrics: &Metrics) -> Result<Vec<Self>, StartError> {
+        let names = Arc::<NameCache>::default();
+        let create = |config: &ExportConfig| {
+            let name = config.name.clone();
+            if let Err(source) = Sink::load(&config.destination) {
+                return Err(StartError::Export { name, source });
+            }
+            let label = ExporterName { exporter: name };
+            Ok(Self {
+                config: config.clone(),
+                names: names.clone(),
+                delivered: metrics.export_records.get_or_create_owned(&label),
+                lost: metrics.export_lost.get_or_create_owned(&label),
+                failures: metrics.export_failures.get_or_create_owned(&label),
+            })
+        };
+        configs.iter().map(create).collect()
+    }
+
+    /// Exports until it is cancelled. Only the leader may run it.
+    pub async fn run(&self, context: &Context) {
+        let exporter = &self.config.name;
+        let mut session = None;
+        let (mut backoff, mut batch) = (POLL, MAX_BATCH);
+        let mut logged = None;
+        loop {
+            match self.step(context, &mut session, batch).await {
+                Ok(records) => {
+                    if records > 0 {
+                        if logged.take().is_some() {
+                            tracing::info!(exporter, "export resumed");
+                        }
+                        backoff = POLL;
+                    }
+                    // A small batch shows that the exporter has caught up.
+                    if records < batch / 2 {
+                        tokio::time::sleep(POLL).await;
+                    }
+                    batch = (batch + batch / 4).min(MAX_BATCH);
+                }
+                Err(error) => {
+                    self.failures.inc();
+                    let error = error.to_string();
+                    if logged.as_ref() != Some(&error) {
+                        tracing::warn!(exporter, error, "export failed; retrying");
+                    }
+                    logged = Some(error);
+                    tokio::time::sleep(backoff).await;
+                    backoff = (backoff * 2).min(MAX_BACKOFF);
+                    batch = (batch / 2).max(MIN_BATCH);
+                }
+            }
+        }
+    }
+
+    /// Exports one page, and returns how many records it read or sent. A failure ends the session, so that the next
+    /// attempt loads renewed certificates and repeats the open alarms.
+    async fn step(
+        &self,
+        context: &Context,
+        slot: &mut Option<Session>,
+        batch: usize,
+    ) -> Result<usize, ExportError> {
+        let mut session = match slot.take() {
+            Some(session) => session,
+            None => self.start_session(context).await?,
+        };
+        let (from, flows) = (session.position.clone(), self.wants(Topic::Flows));
+        let page = context.history.blocking(move |history| match flows {
+            true => history.read(&from, batch),
+            false => history.read_without_flows(&from, batch),
+        });
+        let page = page.await?;
+        let (read, next) = (page.records.len(), page.next.clone());
+        let (records, expired) = self.select(context, &mut session, page).await?;
+        let sent = records.len();
+        if sent > 0 {
+            let rejected = self.deliver(context, &session, records).await?;
+            self.delivered.inc_by(sent as u64 - rejected);
+            self.lost.inc_by(expired + rejected);
+        }
+        if expired > 0 {
+            let exporter = &self.config.name;
+            tracing::warn!(
+                exporter,
+                expired,
+                "records expired before they were exported"
+            );
+        }
+        if next != session.position {
+            session.position = next.clone();
+            let cursor = self.cursor();
+            let saved = context
+                .history
+                .blocking(move |it| it.save_cursor(&cursor, &next));
+            saved.await?;
+        }
+        *slot = Some(session);
+        Ok(read.max(sent))
+    }
+
+    async fn start_session(&self, context: &Context) -> Result<Session, ExportError> {
+        let destination = self.config.destination.clone();
+        let sink = spawn_blocking(move || Sink::load(&destination)).await??;
+        let cursor = self.cursor();
+        let position = context.history.blocking(move |it| it.cursor(&cursor));
+        Ok(Session {
+            sink: sink.into(),
+            position: position.await?.unwrap_or_default(),
+            repeat_at: Instant::now(),
+        })
+    }
+
+    /// The records to send for a page, and the number of expired ones that they report.
+    async fn select(
+        &self,
+        context: &Context,
+        session: &mut Session,
+        page: Page,
+    ) -> Result<(Vec<Record>, u64), ExportError> {
+        let stored = page.records.into_iter().filter_map(|(id, record)| {
+            let body = record.body.filter(|body| self.wants(topic(body)))?;
+            Some(Record {
+                id: id.to_string(),
+                content: Content::Stored(body),
+            })
+        });
+        if !matches!(self.config.destination, Destination::Alertmanager(_)) {
+            let expired = (page.lost > 0).then(|| self.missed(session, page.lost, "expired"));
+            return Ok((expired.into_iter().chain(stored).collect(), page.lost));
+        }
+        // Alertmanager misses nothing when records expire, because open alarms are repeated.
+        let (changes, repeat): (Vec<_>, _) =
+            (stored.collect(), session.repeat_at <= Instant::now());
+        if repeat {
+            session.repeat_at = Instant::now() + alertmanager::REPEAT;
+        } else if changes.is_empty() {
+            return Ok((changes, 0));
+        }
+        let current = context.history.blocking(History::alarms).await?;
+        Ok((alertmanager::current_states(&changes, current, repeat), 0))
+    }
+
+    /// Returns how many of the records the receiver has refused for good.
+    async fn deliver(
+        &self,
+        context: &Context,
+        session: &Session,
+        records: Vec<Record>,
+    ) -> Result<u64, ExportError> {
+        let sent = records.len() as u64;
+        let Some(Rejection { count, reason }) = self.send(context, session, records).await? else {
+            return Ok(0);
+        };
+        let rejected = count.map_or(sent, |count| count.min(sent));
+        // A receiver that also refuses this report is misconfigured, so the batch is kept for a retry.
+        let report = vec![self.missed(session, rejected, "rejected")];
+        if self.send(context, session, report).await?.is_some() {
+            return Err(ExportError::Refused(reason));
+        }
+        let exporter = &self.config.name;
+        tracing::warn!(exporter, rejected, reason, "the receiver rejected records");
+        Ok(rejected)
+    }
+
+    async fn send(
+        &self,
+        context: &Context,
+        session: &Session,
+        records: Vec<Record>,
+    ) -> Result<Option<Rejection>, ExportError> {
+        let names = self.names.for_batch(&*context.store, &records).await;
+        let (sink, now_ms) = (session.sink.clone(), context.clock.unix_ms());
+        let encoded = spawn_blocking(move || sink.encode(&records, &names, now_ms)).await?;
+        session.sink.send(encoded).await
+    }
+
+    /// A record of a loss at the session's position. Any server gives the same loss the same ID.
+    fn missed(&self, session: &Session, count: u64, cause: &'static str) -> Record {
+        let identity = serde_json::json!([self.config.name, session.position, count]);
+        let digest = Sha256::digest(identity.to_string());
+        Record {
+            id: format!("{cause}-{}", hex(&digest[..12])),
+            content: Content::Missed(count, cause),
+        }
+    }
+
+    fn wants(&self, topic: Topic) -> bool {
+        self.config.records.contains(&topic)
+    }
+
+    fn cursor(&self) -> String {
+        format!("export/{}", self.config.name)
+    }
+}

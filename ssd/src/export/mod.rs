@@ -1,0 +1,21 @@
+//! Sends the history to external receivers, at least once (docs/export.md).
+//!
+//! Each exporter is a task on the leader that reads the history from its own cursor. Nothing waits for an exporter: if
+//! it falls behind, the history expires records, and the exporter reports how many it missed.
+
+mod alertmanager;
+mod connection;
+mod error;
+mod exporter;
+mod file;
+mod http;
+mod names;
+mod ocsf;
+mod otlp;
+mod record;
+mod sink;
+mod syslog;
+#[cfg(test)]
+mod tests;
+
+pub use exporter::Exporter;

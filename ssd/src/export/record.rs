@@ -1,0 +1,52 @@
+//! What an exporter sends, and what the receiver made of it.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use dsi_api::v1::history_record::Body;
+
+use crate::config::export::Topic;
+
+/// The last millisecond that fits in 63 bits of nanoseconds, in the year 2262.
+const LAST_MS: i64 = i64::MAX / 1_000_000;
+
+/// One exported record.
+pub(super) struct Record {
+    /// The same in every delivery, from any server.
+    pub(super) id: String,
+    pub(super) content: Content,
+}
+
+pub(super) enum Content {
+    /// A record of the history.
+    Stored(Body),
+    /// The number of records that this exporter did not deliver, and why: `expired` or `rejected`.
+    Missed(u64, &'static str),
+}
+
+/// Records that a receiver has refused for good.
+pub(super) struct Rejection {
+    /// `None` means the whole batch.
+    pub(super) count: Option<u64>,
+    pub(super) reason: String,
+}
+
+/// The setting that selects a record.
+pub(super) fn topic(body: &Body) -> Topic {
+    match body {
+        Body::Event(event) if event.reason == "lost" => Topic::Losses,
+        Body::Event(_) => Topic::Denials,
+        Body::Flow(_) => Topic::Flows,
+        Body::Alarm(_) => Topic::Alarms,
+        Body::Loss(_) => Topic::Losses,
+    }
+}
+
+/// Limits a node's timestamp to what all formats can express.
+pub(super) fn clamp_time(unix_ms: i64) -> u64 {
+    unix_ms.clamp(0, LAST_MS).unsigned_abs()
+}
+
+pub(super) fn rfc3339(unix_ms: i64) -> String {
+    let time = UNIX_EPOCH + Duration::from_millis(clamp_time(unix_ms));
+    humantime::format_rfc3339_millis(time).to_string()
+}
