@@ -194,6 +194,11 @@ pub async fn check(
         Err(failure) if strict => return Err(failure),
         Err(failure) => unchecked(after, since_ms, &failure),
     };
+    output.attach("live_flows", &report);
+    // A cluster whose nodes record nothing would get the same remark with every policy.
+    if report.gaps.is_blank() && !strict {
+        return Ok(());
+    }
     match report.text() {
         Some(flows) if report.enforcing && !report.is_empty() => match strict {
             true => return Err(Failure::CutsOffFlows { flows }),
@@ -210,7 +215,6 @@ pub async fn check(
     if let Some(line) = report.gaps.line() {
         output.note(&line);
     }
-    output.attach("live_flows", &report);
     Ok(())
 }
 

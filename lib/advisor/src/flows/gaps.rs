@@ -48,6 +48,11 @@ impl Gaps {
         }
     }
 
+    /// Whether the history was read, and no node has ever reported to it.
+    pub fn is_blank(&self) -> bool {
+        self.unavailable.is_none() && self.complete_since.is_none() && self.lost == 0
+    }
+
     /// All gaps in one line; `None` if there are none.
     pub fn line(&self) -> Option<String> {
         if let Some(why) = &self.unavailable {
