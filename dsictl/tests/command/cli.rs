@@ -33,6 +33,7 @@ const COMMANDS: &[&[&str]] = &[
     &["policy", "test"],
     &["policy", "diff"],
     &["policy", "learn"],
+    &["policy", "unused"],
     &["policy", "infer"],
     &["run"],
     &["audit", "tail"],
@@ -41,6 +42,7 @@ const COMMANDS: &[&[&str]] = &[
     &["ps"],
     &["sockets"],
     &["capture"],
+    &["audit", "level"],
 ];
 
 #[test]

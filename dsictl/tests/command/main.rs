@@ -2,6 +2,7 @@
 //! Tests of the built command: alone, and against a server.
 
 mod admin;
+mod alarms;
 mod analysis;
 mod apply;
 mod audit;
@@ -9,11 +10,13 @@ mod checks;
 mod cli;
 mod cluster;
 mod common;
+mod flows;
 mod foreign;
 mod hostile;
 mod infer;
 mod inspection;
 mod journal;
+mod live_flows;
 mod lockout;
 mod net;
 mod nodes;
@@ -23,3 +26,4 @@ mod released;
 mod rollback;
 mod signer;
 mod text;
+mod ui;

@@ -2,9 +2,11 @@
 //!
 //! The tests share [`POLICY`] and its servers. A test that applies another policy applies [`POLICY_FILE`] again at its end.
 
+mod alarms;
 mod contexts;
 mod flows;
 mod inspection;
+mod policy;
 
 use serde_json::Value;
 
@@ -36,6 +38,10 @@ pub const SUITE: Suite = Suite {
         "level-changes-what-is-recorded-ok" => inspection::levels,
         "processes-and-sockets-of-the-other-node-are-listed-ok" => inspection::lists,
         "capture-holds-one-zone-officer-ok-operator-denied" => inspection::capture,
+        "nmap-raises-its-alarms-and-ordinary-traffic-none-ok" => alarms::scans,
+        "diff-learn-and-unused-work-from-real-flows-ok-and-denied" => policy::tools,
+        // This one stays last.
+        "unloaded-module-raises-its-alarm-ok" => alarms::lost_module,
     ],
 };
 
