@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use dsi_api::v1::{Flow, FlowReport, FlowVerdict, RuleUse};
+use dsi_engine::ScId;
 use dsi_netlink::{FlowRecord, Netlink, NetlinkError, Notice, Reason, Records, Verdict};
 
 use super::context::NAME_WAIT;
@@ -63,7 +64,11 @@ impl Recorder {
         let rules = self.rule_uses(&records.rules, Instant::now(), unix_ms);
         let zone_of = &mut |pid| Some(self.module.as_mut()?.task_get(Some(pid)).ok()?.scid);
         let report = FlowReport {
-            flows: records.flows.iter().map(|it| flow(it, unix_ms)).collect(),
+            flows: records
+                .flows
+                .iter()
+                .map(|it| flow(it, self.own, unix_ms))
+                .collect(),
             lost: records.lost_flows,
             rules,
             owners: (self.owners).record(&records.processes, &records.ports, unix_ms, zone_of),
@@ -119,7 +124,12 @@ impl Recorder {
     }
 }
 
-fn flow(record: &FlowRecord, unix_ms: i64) -> Flow {
+fn flow(record: &FlowRecord, own: u32, unix_ms: i64) -> Flow {
+    // The module counts flows before it is given its SnID.
+    let node = |scid, snid| match snid {
+        0 if scid != ScId::OUTSIDE.0 => own,
+        _ => snid,
+    };
     let verdict = match record.verdict {
         Verdict::Allowed => FlowVerdict::Allowed,
         Verdict::Denied => FlowVerdict::Denied,
@@ -132,9 +142,9 @@ fn flow(record: &FlowRecord, unix_ms: i64) -> Flow {
         last_unix_ms: unix_ms,
         node_snid: 0,
         sscid: record.sscid,
-        ssnid: record.ssnid,
+        ssnid: node(record.sscid, record.ssnid),
         tscid: record.tscid,
-        tsnid: record.tsnid,
+        tsnid: node(record.tscid, record.tsnid),
         protocol: record.protocol.into(),
         port: record.port.into(),
         verdict: verdict.into(),
