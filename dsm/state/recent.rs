@@ -13,15 +13,17 @@ use crate::sys::net::LabelWords;
 use crate::sys::sync::seqcell::SeqCell;
 
 const BITS: u32 = 9;
+/// Lines of the tables that hold an entry for each peer of a socket.
+const PEERS: usize = 1 << 12;
 
 /// Datagrams that were let in, by socket, generation, addresses, ports and label.
-static ARRIVED: [SeqCell<10>; 1 << BITS] = [const { SeqCell::new() }; 1 << BITS];
+static ARRIVED: [SeqCell<10>; PEERS] = [const { SeqCell::new() }; PEERS];
 /// Labels that were made, by generation, addresses, ports and ScID.
-static DEPARTED: [SeqCell<6>; 1 << BITS] = [const { SeqCell::new() }; 1 << BITS];
+static DEPARTED: [SeqCell<6>; PEERS] = [const { SeqCell::new() }; PEERS];
 
 /// Calls to send a datagram over IPv4 that were let through, by socket, generation, port, sender and
 /// address, whatever room for a label they need.
-static SENT: [SeqCell<4>; 1 << BITS] = [const { SeqCell::new() }; 1 << BITS];
+static SENT: [SeqCell<4>; PEERS] = [const { SeqCell::new() }; PEERS];
 
 /// Whether such a call was let through.
 #[inline(always)]
@@ -36,10 +38,10 @@ pub(crate) fn note_sent(socket: u64, [g, subject, word]: [u64; 3]) {
 
 /// The line of ports and an address.
 #[inline(always)]
-fn line<const N: usize>(table: &[SeqCell<N>; 1 << BITS], ports: u32, address: u64) -> &SeqCell<N> {
+fn line<const N: usize, const LINES: usize>(table: &[SeqCell<N>; LINES], ports: u32, address: u64) -> &SeqCell<N> {
     let mixed = (u64::from(ports) ^ address.rotate_left(23)).wrapping_mul(0x9E37_79B9_7F4A_7C15);
     // The index is below the table's length.
-    &table[(mixed >> (u64::BITS - BITS)) as usize]
+    &table[(mixed >> (u64::BITS - LINES.ilog2())) as usize]
 }
 
 /// Whether a datagram was let in to a socket, over IPv4.
