@@ -6,7 +6,7 @@ use super::define::entries;
 use crate::engine::ScId;
 use crate::hooks::flows;
 use crate::netlink::records;
-use crate::state::{levels, sockets};
+use crate::state::{levels, sockets, tasks};
 use crate::sys::bindings;
 use crate::sys::net::{Packet, SockRef};
 use crate::sys::sync::ptrmap::Held;
@@ -51,9 +51,14 @@ entries! {
         flows::unanswered(&packet, filtered, &held);
     }
 
-    fn dsm_is_of_zone(sk: *const bindings::sock, scid: u32) -> bool {
+    fn dsm_is_of_zone(sk: *const bindings::sock, sends_datagram: bool, scid: u32) -> bool {
         // SAFETY: the socket is the packet's and lives while the hook runs; the shim holds the RCU read lock.
         let (sock, held) = unsafe { (SockRef::from_raw(sk), Held::assume()) };
-        sockets::creator(sock, &held) == Some(ScId(scid))
+        let zone = match sockets::get(sock, &held) {
+            // Another zone may send through it. The datagram is then that zone's, as its label says.
+            Some(socket) if sends_datagram => socket.speaker(|| tasks::current(&held), |_| true),
+            _ => sockets::creator(sock, &held),
+        };
+        zone == Some(ScId(scid))
     }
 }

@@ -6,10 +6,12 @@
 #include <linux/netfilter.h>
 #include <linux/netfilter_ipv4.h>
 #include <linux/timekeeping.h>
+#include <linux/udp.h>
 #include <net/inet_sock.h>
 
 #include "commands.h"
 #include "count.h"
+#include "known.h"
 #include "net6.h"
 #include "shim.h"
 
@@ -62,10 +64,13 @@ free:
 /* A full socket sends this packet, or may receive it. */
 void dsm_capture(const struct sock *sk, const struct sk_buff *skb, bool outgoing)
 {
-	if (!dsm_is_mediated(sk))
+	const bool sends_datagram = outgoing && dsm_is_udp(sk);
+
+	/* A tunnel such as L2TP sends the packets of all zones through its daemon's socket. */
+	if (!dsm_is_mediated(sk) || (sends_datagram && READ_ONCE(udp_sk(sk)->encap_type)))
 		return;
 	guard(rcu)();
-	if (smp_load_acquire(&dsm_capturing) && dsm_is_of_zone(sk, capture.scid) && !send(skb, outgoing))
+	if (smp_load_acquire(&dsm_capturing) && dsm_is_of_zone(sk, sends_datagram, capture.scid) && !send(skb, outgoing))
 		dsm_count_one(DSM_COUNT_CAPTURE_LOST);
 }
 

@@ -49,6 +49,6 @@ ssize_t dsm_nl_on_sockets(u8 **bytes);
 int dsm_nl_on_levels(u32 level, const u8 *zones, u32 len);
 /* Under rcu_read_lock. */
 void dsm_on_unanswered(const struct dsm_packet *packet, bool ipv4, bool filtered);
-bool dsm_is_of_zone(const struct sock *sk, u32 scid);
+bool dsm_is_of_zone(const struct sock *sk, bool sends_datagram, u32 scid);
 
 #endif
