@@ -156,6 +156,11 @@ impl Audit {
         self.store(name, self.receive(snid, batch)).await
     }
 
+    /// Notes that a node's manager reports the owners of ports, so that events wait for its very first report too.
+    pub(crate) fn expect_owners(&self, snid: SnId) {
+        self.owners.insert(snid, Vec::new());
+    }
+
     /// The first half of [`Self::take`], which does not wait. Other nodes' events may be waiting for the owners of ports in
     /// this batch, so it must not queue behind the node's earlier batches.
     pub(crate) fn receive(&self, snid: SnId, mut batch: AuditBatch) -> Received {
@@ -164,8 +169,8 @@ impl Audit {
         if let Some(owners) = owners {
             self.owners.insert(snid, owners);
         }
-        // A full batch means a backlog, which waiting would turn into lost events.
-        let wait = (batch.events.len() < AUDIT_BATCH).then_some(owners::WAIT);
+        // A large batch means a backlog, which waiting would turn into lost events.
+        let wait = (batch.events.len() < AUDIT_BATCH / 2).then_some(owners::WAIT);
         Received {
             batch,
             report,

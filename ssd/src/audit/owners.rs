@@ -72,7 +72,7 @@ impl Ports {
     }
 }
 
-/// The owners of ports, by node. A node is listed from its first flow report on.
+/// The owners of ports, by node. A node is listed once it is known to report them.
 #[derive(Default)]
 pub(super) struct Owners(watch::Sender<HashMap<SnId, Ports>>);
 

@@ -70,6 +70,9 @@ pub async fn start(
     let _ = outgoing.try_send(Ok(Encoded::message(lease)));
     let sent = SentState::from_hello(&hello);
     let (answers_heartbeats, inspects) = (hello.answers_heartbeats, hello.inspects);
+    if inspects {
+        context.audit.expect_owners(snid);
+    }
     let (missed, misses) = watch::channel(0);
     let (reporter, checks) = context.reports.connect(snid, from);
     let (audit, batches) = mpsc::channel(AUDIT_WINDOW);
