@@ -13,7 +13,7 @@ LONG = QEMU_LIMIT=43200 TEST_LIMIT=43200
 export DSI_CACHE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo check check-all check-host check-qemu check-attack check-docker check-faults check-programs check-schedules check-selftests check-services check-tutorial check-upgrade check-kernels check-debug soak fuzz build package module guest bench-kernel bench-policy bench-scale bench-wire kernels reference fmt clean
+.PHONY: help setup demo check check-all check-host check-qemu check-attack check-docker check-faults check-programs check-schedules check-selftests check-services check-tutorial check-upgrade check-kernels check-debug soak fuzz build package module guest bench-history bench-kernel bench-policy bench-scale bench-wire kernels reference fmt clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -91,6 +91,9 @@ module: setup ## build dsm.ko for KERNEL into target/module/<release>
 
 guest: setup ## build the disk images of the test nodes
 	@scripts/guest-image $(KERNEL)
+
+bench-history: setup ## measure two servers that store and query ten million flow records; writes target/bench/history.json
+	@scripts/bench-scale --flows 10000000
 
 bench-kernel: setup ## measure instructions per operation, compared with other systems; writes target/bench/kernel.json
 	@scripts/bench-kernel

@@ -1,4 +1,4 @@
-//! What `make bench-scale` runs: how a server bears thousands of managers. Prints one table and writes it as JSON. If anything
+//! What `make bench-scale` and `make bench-history` run: a server under thousands of managers, or millions of flows. Prints one table and writes it as JSON. If anything
 //! does not come about, it says so and ends with exit code 2.
 
 mod load;
@@ -11,7 +11,30 @@ use clap::Parser;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::{Value, json};
 
+use load::flows::{FlowLoad, Workload, measure_flows};
 use load::{Failure, Figure, Load, measure};
+
+/// Services with steady peers, a large cluster with small reports, and a scan in which no flow repeats.
+const WORKLOADS: [Workload; 3] = [
+    Workload {
+        nodes: 100,
+        batch: 500,
+        kinds: 400,
+        addresses: false,
+    },
+    Workload {
+        nodes: 1000,
+        batch: 50,
+        kinds: 100,
+        addresses: false,
+    },
+    Workload {
+        nodes: 10,
+        batch: 2000,
+        kinds: u32::MAX,
+        addresses: true,
+    },
+];
 
 #[derive(Debug, Parser)]
 struct Arguments {
@@ -27,6 +50,9 @@ struct Arguments {
     /// How long the managers are left alone, in seconds
     #[arg(long, default_value_t = 60)]
     idle: u64,
+    /// Measure the history instead, with so many flow records in each workload
+    #[arg(long)]
+    flows: Option<u32>,
     /// One server, instead of two and an arbiter
     #[arg(long)]
     alone: bool,
@@ -63,6 +89,21 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
     let clusters = arguments.keep.as_deref().unwrap_or(scratch.path());
     let runtime = tokio::runtime::Runtime::new()?;
     let mut all = Vec::new();
+    if let Some(records) = arguments.flows {
+        for workload in WORKLOADS {
+            eprintln!("{workload:?}");
+            let directory = tempfile::tempdir_in(clusters)?;
+            let load = FlowLoad {
+                ssd: arguments.ssd.clone(),
+                directory: directory.path().to_owned(),
+                pair: !arguments.alone,
+                records,
+                workload,
+            };
+            all.push(runtime.block_on(measure_flows(&load))?);
+        }
+        return report(arguments, &all, "history.json");
+    }
     for managers in &arguments.managers {
         let load = Load {
             ssd: arguments.ssd.clone(),
@@ -77,11 +118,18 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
         let say = |what: &str| eprintln!("{managers} managers: {what}");
         all.push(runtime.block_on(measure(&load, say))?);
     }
-    print!("{}", table(&all));
+    report(arguments, &all, "scale.json")
+}
+
+/// Prints the table, and writes the figures to a file of this name.
+fn report(arguments: &Arguments, all: &[Vec<Figure>], name: &str) -> Result<(), Failure> {
+    print!("{}", table(all));
     let runs: Vec<Value> = all.iter().map(|figures| object(figures)).collect();
     let results = json!({ "revision": arguments.revision, "pair": !arguments.alone, "runs": runs });
-    let file = arguments.out.join("scale.json");
-    Ok(std::fs::write(file, format!("{results:#}\n"))?)
+    let file = arguments.out.join(name);
+    std::fs::write(&file, format!("{results:#}\n"))?;
+    eprintln!("written: {}", file.display());
+    Ok(())
 }
 
 /// Each manager takes a descriptor here. How many the server can have is its own affair.

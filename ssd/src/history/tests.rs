@@ -390,3 +390,18 @@ async fn nothing_new_writes_nothing() {
     server.history.save_cursor("siem", &position).unwrap();
     assert!(contents() == before);
 }
+
+#[test]
+fn file_that_cannot_be_opened_for_a_while_is_kept_and_opened_later() {
+    let server = Server::new(1 << 20);
+    server.history.append(alarm("x", "")).unwrap();
+    let locked_out = History::open(server.directory.path());
+    assert!(locked_out.append(alarm("y", "")).is_err());
+    server.history.close();
+    let deadline = std::time::Instant::now() + Duration::from_secs(120);
+    while locked_out.append(alarm("y", "")).is_err() {
+        assert!(std::time::Instant::now() < deadline);
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    assert_eq!(locked_out.alarms().unwrap().len(), 2);
+}

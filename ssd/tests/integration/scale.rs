@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::load::flows::{FlowLoad, Workload, measure_flows};
 use crate::load::{Load, measure};
 
 #[tokio::test]
@@ -22,4 +23,23 @@ async fn a_few_managers_get_all_that_thousands_do() {
         figures.iter().all(|(_, value)| value.is_finite()),
         "{figures:?}"
     );
+}
+
+#[tokio::test]
+async fn queries_account_for_every_flow_that_was_sent() {
+    let directory = tempfile::tempdir().unwrap();
+    let load = FlowLoad {
+        ssd: env!("CARGO_BIN_EXE_ssd").into(),
+        directory: directory.path().to_owned(),
+        pair: false,
+        records: 3000,
+        workload: Workload {
+            nodes: 3,
+            batch: 500,
+            kinds: 100,
+            addresses: true,
+        },
+    };
+    let figures = measure_flows(&load).await.unwrap();
+    assert!(figures.contains(&("records", 3000.0)), "{figures:?}");
 }

@@ -4,6 +4,7 @@
 //! and that all enforce a policy.
 
 mod fleet;
+pub mod flows;
 mod members;
 mod policy;
 mod server;

@@ -112,6 +112,30 @@ impl Server {
         Usage::of(&Process::new(self.0[&self.1].id().try_into()?)?)
     }
 
+    /// The most bytes that the leader has had in memory.
+    pub fn peak_memory(&self) -> Result<f64, Failure> {
+        let status = Process::new(self.0[&self.1].id().try_into()?)?.status()?;
+        Ok(1024.0 * status.vmhwm.ok_or("the kernel reports no peak memory")? as f64)
+    }
+
+    /// Kills the leader, and waits for the next one.
+    pub async fn kill_leader(&mut self, profile: &Profile) -> Result<(), Failure> {
+        let mut leader = self.0.remove(&self.1).ok_or("none leads")?;
+        leader.kill()?;
+        leader.wait()?;
+        let given_up = Instant::now() + PATIENCE;
+        while Instant::now() < given_up {
+            if let Ok((_, next)) = votes(profile).await
+                && self.0.contains_key(&next)
+            {
+                self.1 = next;
+                return Ok(());
+            }
+            tokio::time::sleep(LOOK).await;
+        }
+        Err("timed out waiting for a new leader".into())
+    }
+
     /// Fails if another one has begun to lead: the figures are of the wrong process then.
     pub async fn check(&self, profile: &Profile) -> Result<(), Failure> {
         match votes(profile).await?.1 == self.1 {

@@ -1,0 +1,220 @@
+//! The history of flows and events on real servers, as managers fill it and administrators query it.
+
+use std::net::SocketAddr;
+use std::time::SystemTime;
+
+use dsi_api::v1::flows_client::FlowsClient;
+use dsi_api::v1::manager_client::ManagerClient;
+use dsi_api::v1::{self, FromManager, from_manager, to_manager};
+use dsi_transport::servers;
+use dsi_transport::tls::ClientCredentials;
+use smd::store::directory::Directory;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Channel;
+use tonic::{Code, Streaming};
+
+use crate::servers::{Other, admin, at, until_vote};
+use crate::support::{Cluster, assert_refused, figure, next, until};
+
+/// A manager's stream.
+struct Manager(mpsc::Sender<FromManager>, Streaming<v1::ToManager>);
+
+async fn leader(known: &[SocketAddr], credentials: &ClientCredentials) -> Option<Channel> {
+    let known: Vec<_> = known.iter().copied().map(at).collect();
+    Some(servers::connect(&known, credentials).await.ok()?.channel)
+}
+
+impl Manager {
+    async fn connect(known: &[SocketAddr], credentials: &ClientCredentials) -> Option<Self> {
+        let (outgoing, sent) = mpsc::channel(4);
+        let body = Some(from_manager::Body::Hello(v1::Hello {
+            protocol: dsi_api::PROTOCOL,
+            ..v1::Hello::default()
+        }));
+        outgoing.send(FromManager { body }).await.ok()?;
+        let mut client = ManagerClient::new(leader(known, credentials).await?);
+        let incoming = client.sync(ReceiverStream::new(sent)).await.ok()?;
+        Some(Self(outgoing, incoming.into_inner()))
+    }
+
+    /// Sends a batch, and waits for its acknowledgement.
+    async fn report(&mut self, batch: &v1::AuditBatch) -> Option<()> {
+        let body = Some(from_manager::Body::Audit(batch.clone()));
+        self.0.send(FromManager { body }).await.ok()?;
+        loop {
+            if let Some(to_manager::Body::AuditTaken(_)) = self.1.message().await.ok()??.body {
+                return Some(());
+            }
+        }
+    }
+}
+
+/// Sends a batch until a leader acknowledges it, as a manager does.
+pub async fn report(known: &[SocketAddr], credentials: &ClientCredentials, batch: &v1::AuditBatch) {
+    until("the batch is acknowledged", async || {
+        let mut manager = Manager::connect(known, credentials).await?;
+        manager.report(batch).await
+    })
+    .await;
+}
+
+/// Enrols the cluster's first node, whose SnID is 1.
+pub async fn enrol(cluster: &Cluster) -> ClientCredentials {
+    let token = cluster.token("munster").await;
+    cluster.join(&token, "munster", "192.0.2.1").await.unwrap();
+    let directory = Directory::new(&cluster.node_directory("munster"));
+    directory.credentials().unwrap()
+}
+
+pub fn flow(tsnid: u32, port: u32, count: u64) -> v1::Flow {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
+    v1::Flow {
+        first_unix_ms: now,
+        last_unix_ms: now,
+        sscid: 10,
+        ssnid: 5,
+        tscid: 20,
+        tsnid,
+        protocol: 6,
+        port,
+        verdict: v1::FlowVerdict::Allowed.into(),
+        count,
+        ..v1::Flow::default()
+    }
+}
+
+pub fn batch(sequence: u64, flows: Vec<v1::Flow>, lost: u64) -> v1::AuditBatch {
+    v1::AuditBatch {
+        stream: 7,
+        sequence,
+        flows: Some(v1::FlowReport {
+            flows,
+            lost,
+            ..v1::FlowReport::default()
+        }),
+        ..v1::AuditBatch::default()
+    }
+}
+
+/// The leader's counts by port, and its count of lost flows.
+async fn counts(cluster: &Cluster, known: &[SocketAddr]) -> Option<(Vec<(u32, u64)>, u64)> {
+    let mut client = FlowsClient::new(leader(known, &cluster.profile().credentials).await?);
+    let answer = client.query_flows(v1::QueryFlowsRequest::default()).await;
+    let answer = answer.ok()?.into_inner();
+    let counts = answer.flows.iter().map(|flow| (flow.port, flow.count));
+    let lost = answer.losses.iter().map(|loss| loss.flows);
+    Some((counts.collect(), lost.sum()))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn flows_are_followed_and_queried_and_what_is_not_stored_is_counted() {
+    let cluster = Cluster::start().await;
+    let (node, known) = (enrol(&cluster).await, [cluster.address]);
+    let channel = leader(&known, &cluster.profile().credentials).await;
+    let mut client = FlowsClient::new(channel.unwrap());
+    let ports = |ports| v1::FlowFilter {
+        ports,
+        ..v1::FlowFilter::default()
+    };
+    let refused = client.follow_flows(ports(vec![70_000])).await;
+    assert_refused(refused, Code::InvalidArgument, "`ports` has 70000");
+    let following = client.follow_flows(ports(vec![443])).await;
+    let mut following = following.unwrap().into_inner();
+
+    // Between two other nodes, with an invalid port, and two more than a batch may have.
+    let mut flows = vec![flow(2, 22, 100), flow(1, 70_000, 1000), flow(1, 443, 3)];
+    flows[2].node_snid = 2;
+    flows.extend(vec![flow(1, 80, 1); 4097]);
+    report(&known, &node, &batch(1, flows, 10_000)).await;
+    let expected = (vec![(80, 4095), (443, 3)], 11_102);
+    assert_eq!(counts(&cluster, &known).await.unwrap(), expected);
+    assert_eq!(
+        figure(cluster.metrics, "dsi_ssd_flows_lost_total").await,
+        11_102
+    );
+    let followed = next("a flow", &mut following).await.flows;
+    let followed = followed.iter().map(|it| (it.node_snid, it.port, it.count));
+    assert_eq!(followed.collect::<Vec<_>>(), [(1, 443, 3)]);
+
+    let mut as_node = FlowsClient::new(leader(&known, &node).await.unwrap());
+    let refused = as_node.query_flows(v1::QueryFlowsRequest::default()).await;
+    assert_eq!(refused.unwrap_err().code(), Code::PermissionDenied);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn history_survives_a_change_of_leader_and_a_resent_batch_counts_once() {
+    let mut cluster = Cluster::start().await;
+    let node = enrol(&cluster).await;
+    let mut first = batch(1, vec![flow(1, 80, 5)], 2);
+    first.events.push(v1::AuditEvent {
+        id: "1-0badcafe-1".into(),
+        ..v1::AuditEvent::default()
+    });
+    first.flows.as_mut().unwrap().rules.push(v1::RuleUse {
+        policy_version: 1,
+        rule: 4,
+        last_unix_ms: 1000,
+    });
+    report(&[cluster.address], &node, &first).await;
+    let mut others = [
+        Other::join(&cluster, "b").await,
+        Other::join(&cluster, "c").await,
+    ];
+    let known = [cluster.address, others[0].address, others[1].address];
+    for other in &mut others {
+        other.start().await;
+    }
+    until_vote(&cluster, &known, 3).await;
+    let second = batch(2, vec![flow(1, 443, 3)], 1);
+    report(&known, &node, &second).await;
+    // An overloaded server may be too slow for the acknowledgement to wait for it.
+    until("one of the others has a copy", async || {
+        let mut sizes = vec![figure(cluster.metrics, "dsi_ssd_history_bytes").await];
+        for other in &others {
+            sizes.push(other.shown("history_bytes").await as usize);
+        }
+        (sizes[1..].iter().max() >= sizes.first()).then_some(())
+    })
+    .await;
+
+    cluster.stop_server().await;
+    let rest = &known[1..];
+    report(rest, &node, &second).await;
+    report(rest, &node, &batch(3, vec![flow(1, 443, 1)], 0)).await;
+    let expected = (vec![(80, 5), (443, 4)], 3);
+    until("the new leader has each flow once", async || {
+        (counts(&cluster, rest).await? == expected).then_some(())
+    })
+    .await;
+    until("it has the event and the rule's use", async || {
+        let request = v1::ReadAuditRequest {
+            id: first.events[0].id.clone(),
+            ..v1::ReadAuditRequest::default()
+        };
+        let found = admin(&cluster, rest).await?.read_audit(request).await;
+        let event = found.ok()?.into_inner().message().await.ok()??;
+        let mut client = FlowsClient::new(leader(rest, &cluster.profile().credentials).await?);
+        let uses = client.list_rule_uses(v1::ListRuleUsesRequest::default());
+        let uses = uses.await.ok()?.into_inner().uses;
+        (event.node_name == "munster" && uses == first.flows.as_ref()?.rules).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn server_with_a_damaged_history_serves_policy_and_records_again() {
+    let mut cluster = Cluster::start().await;
+    let (node, known) = (enrol(&cluster).await, [cluster.address]);
+    cluster.stop_server().await;
+    let file = cluster.files.server_directory.join(ssd::history::FILE);
+    std::fs::write(file, vec![7; 100_000]).unwrap();
+    cluster.start_server().await;
+    assert!(cluster.apply(cluster.policy(1)).await.is_ok());
+    report(&known, &node, &batch(1, vec![flow(1, 80, 5)], 0)).await;
+    assert_eq!(counts(&cluster, &known).await, Some((vec![(80, 5)], 0)));
+    assert_eq!(
+        figure(cluster.metrics, "dsi_ssd_history_failures_total").await,
+        1
+    );
+}
