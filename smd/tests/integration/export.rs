@@ -2,7 +2,7 @@
 
 mod receivers;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -17,6 +17,7 @@ use tokio::net::TcpListener;
 use tonic::transport::Channel;
 
 use self::receivers::{Kind, Receivers};
+use crate::history::{batch, enrol, flow, report};
 use crate::servers::{Other, at, until_vote};
 use crate::support::{Cluster, Node, denial, figure, until, within};
 
@@ -348,4 +349,39 @@ async fn records_that_expire_during_an_outage_are_reported_and_counted() {
     assert!(lost >= 3, "{loss:?}");
     let is_counted = async || counter(cluster.metrics, "lost", Kind::Syslog).await as u64 == lost;
     eventually("the loss is counted", is_counted).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn flows_are_exported_only_on_request() {
+    let mut receivers = Receivers::new();
+    receivers.start(&[Kind::Syslog]).await;
+    let with_flows = receivers.table(Kind::Syslog) + "records = ['flows', 'losses']\n";
+    let mut cluster = Cluster::start().await;
+    cluster.stop_server().await;
+    configure(
+        &cluster.files.server_directory,
+        &(with_flows + &receivers.table(Kind::File)),
+    );
+    cluster.start_server().await;
+    let credentials = enrol(&cluster).await;
+    // More than fit in one batch of an exporter.
+    let flows = (1..=1500).map(|port| flow(1, port, 2)).collect();
+    report(&[cluster.address], &credentials, &batch(1, flows, 0)).await;
+    report(&[cluster.address], &credentials, &batch(2, Vec::new(), 7)).await;
+
+    let numbers = |kind, name| {
+        let records = receivers.records(kind);
+        BTreeSet::from_iter(records.iter().filter_map(|it| it.get(name).as_u64()))
+    };
+    for kind in [Kind::Syslog, Kind::File] {
+        let has_loss = async || numbers(kind, "unmapped.lost.flows") == [7].into();
+        eventually("the loss arrives", has_loss).await;
+    }
+    let has_flows = async || {
+        numbers(Kind::Syslog, "dst_endpoint.port")
+            .into_iter()
+            .eq(1..=1500)
+    };
+    eventually("the flows arrive", has_flows).await;
+    assert_eq!(numbers(Kind::File, "dst_endpoint.port").len(), 0);
 }

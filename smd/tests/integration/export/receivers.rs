@@ -141,6 +141,13 @@ impl Receivers {
             let _ = child.kill();
             let _ = child.wait();
         }
+        // One may have been writing a line.
+        for kind in [Kind::Syslog, Kind::Otlp] {
+            let _ = fs::write(
+                self.path(&format!("{}.jsonl", kind.name())),
+                self.lines(kind).concat(),
+            );
+        }
     }
 
     fn unpacked(program: &str) -> Command {
