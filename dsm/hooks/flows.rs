@@ -100,6 +100,17 @@ fn verdict(decision: Decision) -> Verdict {
     }
 }
 
+/// Whether a TCP socket has opened its connection. `ports` has its own in the upper half. Of a connection that is older
+/// than the module, the end with the higher port counts as the client.
+#[inline(always)]
+fn is_client(socket: &Socket, ports: u32) -> bool {
+    match socket.role() {
+        Role::Active => true,
+        Role::Passive => false,
+        Role::Unknown => ports >> 16 > ports & 0xFFFF,
+    }
+}
+
 /// The key of [`CLIENTS`].
 fn pair(local_port: u16, remote: Address, remote_port: u16) -> u64 {
     records::hash(&[remote.0, remote.1, u64::from(local_port) << 16 | u64::from(remote_port)])
@@ -127,8 +138,10 @@ pub(super) fn arrived(
     held: &Held<'_>,
 ) {
     let is_segment = packet.protocol() == TCP && !packet.opens();
-    // A connection's node records it as active if it has accepted it.
-    let is_due = |socket: &Socket| !packet.is_listening() && socket.role() == Role::Passive && socket.is_due(records::period());
+    // The server's node records a connection as still active.
+    let is_due = |socket: &Socket| {
+        !packet.is_listening() && !is_client(socket, packet.ports().rotate_left(16)) && socket.is_due(records::period())
+    };
     if !is_segment || !decision.permit || socket.is_some_and(is_due) {
         count_arrival(policy, decision, (source, owner), socket, packet, held);
     }
@@ -150,8 +163,8 @@ fn count_arrival(
         flow: &flow,
         remote: Address::of(flow.saddr),
         reply: match flow.protocol {
-            TCP => socket.is_some_and(|socket| socket.role() == Role::Active),
-            UDP => is_answer(&flow, decision.permit),
+            TCP => !packet.is_listening() && socket.is_some_and(|socket| is_client(socket, packet.ports().rotate_left(16))),
+            UDP => !packet.to_group() && is_answer(&flow, decision.permit),
             _ => packet.is_icmp_reply(),
         },
         multicast: packet.to_group(),
@@ -170,7 +183,7 @@ fn count_arrival(
 #[inline(always)]
 pub(super) fn leaving(socket: &Socket, packet: &Packet<'_>, scid: ScId, held: &Held<'_>) {
     let is_due = match packet.protocol() {
-        TCP => packet.is_first() || socket.role() == Role::Active && socket.is_due(records::period()),
+        TCP => packet.is_first() || is_client(socket, packet.ports()) && socket.is_due(records::period()),
         _ => packet.is_sent(),
     };
     if is_due {
@@ -192,7 +205,7 @@ fn count_departure(socket: &Socket, packet: &Packet<'_>, scid: ScId, held: &Held
     let flow = packet.asked();
     let remote = Address::of(flow.daddr);
     let multicast = is_datagram && packet.leaves_to_group();
-    let is_client = || {
+    let sent_first = || {
         let key = pair(flow.sport, if multicast { ANYWHERE } else { remote }, flow.dport);
         CLIENTS.touch(key, records::period(), true).1
     };
@@ -201,7 +214,7 @@ fn count_departure(socket: &Socket, packet: &Packet<'_>, scid: ScId, held: &Held
         target: Peer::OUTSIDE,
         flow: &flow,
         remote,
-        reply: is_datagram && !is_client(),
+        reply: is_datagram && !sent_first(),
         multicast,
     };
     let count = match flow.protocol {
@@ -235,8 +248,9 @@ pub(super) fn checked_on_its_way(decision: Decision, source: Peer, target: Peer,
     }
 }
 
+/// Counts a packet that was checked on its way to `target`.
 #[cold]
-fn count_on_its_way(decision: Decision, [source, target]: [Peer; 2], flow: &Flow, multicast: bool, held: &Held<'_>) {
+pub(super) fn count_on_its_way(decision: Decision, [source, target]: [Peer; 2], flow: &Flow, multicast: bool, held: &Held<'_>) {
     let (age, is_client) = CLIENTS.get(pair(flow.sport, Address::of(flow.daddr), flow.dport), records::period());
     let source = audit::proven(decision.reason, source);
     let packets = Packets {

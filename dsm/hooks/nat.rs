@@ -6,7 +6,7 @@
 //! packet as it was, and only then sealed for the packet as it is. Any context; RCU is held.
 
 use super::socket::{told_egress, Way};
-use super::{decide, in_transit, is_open, refuse, seal, unmapped};
+use super::{decide, flows, in_transit, is_open, refuse, seal, unmapped};
 use crate::counters::{self, Event};
 use crate::engine::seal::Seal;
 use crate::engine::{Flow, Label, Peer, Reason, Remote, Start};
@@ -14,7 +14,7 @@ use crate::state::recent::Translation;
 use crate::state::{self, nodes, policy, transport};
 use crate::sys::net::{Packet, TCP, UDP};
 use crate::sys::prf::KernelPrf;
-use crate::sys::sync::ptrmap::Held;
+use crate::sys::sync::ptrmap::{self, Held};
 use crate::sys::transit::{Fate, Transit};
 
 const HOOK: &str = "transit";
@@ -166,6 +166,10 @@ fn leaves_cluster(label: &Label, flow: &Flow) -> Fate {
             _ => policy.network_datagram(source, Peer::OUTSIDE, &remote),
         })
     });
+    if decision.permit && matches!(flow.protocol, TCP | UDP) {
+        // Its sender took the destination for a node, and has not counted it.
+        ptrmap::read(|held| flows::count_on_its_way(decision, [source, Peer::OUTSIDE], flow, false, held));
+    }
     told_egress(decision, source, way, flow, HOOK).map_or(Fate::Drop, |_| Fate::Remove)
 }
 

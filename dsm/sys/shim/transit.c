@@ -262,6 +262,9 @@ static noinline unsigned int passes(struct sk_buff *skb, const struct nf_hook_st
 		transit.from_inside = !transit.forwarded || (in && (netif_is_bridge_master(in) || is_pipe(in)));
 		fate = dsm_on_translated(&packet, &transit, label);
 	}
+	/* With its own reason, so that drops.c does not count it again as filtered. */
+	if (fate == DSM_FATE_DROP && transit.forwarded)
+		return NF_DROP_REASON(skb, SKB_DROP_REASON_SECURITY_HOOK, EPERM);
 	if (fate == DSM_FATE_DROP)
 		return dsm_refusal(packet.protocol);
 	if (fate == DSM_FATE_KEEP || !labelled)
