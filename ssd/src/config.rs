@@ -1,8 +1,8 @@
 //! A server's configuration: its TOML files, the command line's overrides, and the names of the files in its directory.
 
 pub mod detection;
-mod history;
 pub mod export;
+mod history;
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
