@@ -8,11 +8,13 @@ use clap::{Parser, Subcommand};
 use crate::{
     commands::{
         admin::{self, AdminCommand},
+        alarms::{self, Alarms},
         audit::{self, AuditCommand},
         ca::{self, CaCommand},
         capture::{self, Capture},
         cluster::{self, ClusterCommand},
         explain::{self, Explain},
+        flows::{self, Flows},
         journal::{self, JournalCommand},
         key::{self, KeyCommand},
         label::{self, LabelCommand},
@@ -26,6 +28,7 @@ use crate::{
         signer::{self, SignerCommand},
         sockets::{self, Sockets},
         status::{self, Status},
+        ui::{self, Ui},
     },
     exit::Exit,
     failure::Failure,
@@ -124,6 +127,19 @@ pub enum Command {
     /// Read the audit log of denials
     #[command(subcommand)]
     Audit(AuditCommand),
+    /// Show the flows between zones: who connects to whom, the verdict, and the deciding rule
+    ///
+    /// A flow is a TCP connection attempt, or the datagrams from one socket to another. Each row sums up the flows of one
+    /// kind. A filter can be repeated, or list several values with commas, and matches any of them.
+    #[command(
+        after_help = "Examples:\n  dsictl flows\n  dsictl flows --to db --verdict denied --since 2d\n  dsictl flows --follow --node munster --port 80,443\n  dsictl flows --by-zone --json | jq '.flows[]'"
+    )]
+    Flows(Flows),
+    /// List and acknowledge alarms, or submit one for an external detector
+    #[command(
+        after_help = "Examples:\n  dsictl alarms\n  dsictl alarms --all\n  dsictl alarms ack 3f9c1a7e02b4 --comment 'ticket 4711'"
+    )]
+    Alarms(Alarms),
     /// Read and verify the journal of administrators' actions
     #[command(subcommand)]
     Journal(JournalCommand),
@@ -162,6 +178,14 @@ pub enum Command {
         after_help = "Examples:\n  dsictl capture --zone web --node munster colby --duration 5m --reason 'ticket 4711' -o web.pcapng\n  dsictl capture --zone db --node colby --reason 'slow queries' -o - | wireshark -k -i -"
     )]
     Capture(Capture),
+    /// Serve a read-only web page with a map of zones and flows, and lists of nodes, alarms and policies
+    ///
+    /// The page is served on 127.0.0.1 only, until you press Ctrl-C. The printed URL contains a token that works once, in
+    /// one browser tab. To use a browser on another machine, forward the port with `ssh -L`.
+    #[command(
+        after_help = "Examples:\n  dsictl ui\n  ssh -t -L 8700:127.0.0.1:8700 munster sudo dsictl ui --port 8700"
+    )]
+    Ui(Ui),
     /// Write the man pages and shell completions
     Manual(dsi_manual::Manual),
 }
@@ -185,6 +209,8 @@ impl Cli {
             Command::Key(command) => key::run(command, profile, output)?,
             Command::Signer(command) => signer::run(command, profile, output)?,
             Command::Audit(command) => audit::run(command, profile, output)?,
+            Command::Flows(arguments) => flows::flows(&arguments, profile, output)?,
+            Command::Alarms(arguments) => alarms::run(arguments, profile, output)?,
             Command::Journal(command) => journal::run(command, profile, output)?,
             Command::Label(command) => label::run(command, output)?,
             Command::Run(arguments) => run::run(&arguments)?,
@@ -194,6 +220,7 @@ impl Cli {
             Command::Ps(arguments) => ps::ps(&arguments, profile, output)?,
             Command::Sockets(arguments) => sockets::run(&arguments, profile, output)?,
             Command::Capture(arguments) => capture::run(&arguments, profile, output)?,
+            Command::Ui(arguments) => ui::run(&arguments, profile, output)?,
             Command::Manual(manual) => {
                 manual
                     .write::<Self>("dsictl")

@@ -4,11 +4,13 @@
 //! The doc comments of clap types and fields are the help text.
 
 pub mod admin;
+pub mod alarms;
 pub mod audit;
 pub mod ca;
 pub mod capture;
 pub mod cluster;
 pub mod explain;
+pub mod flows;
 pub mod journal;
 pub mod key;
 pub mod label;
@@ -23,3 +25,4 @@ mod shared;
 pub mod signer;
 pub mod sockets;
 pub mod status;
+pub mod ui;

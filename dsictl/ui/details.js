@@ -12,7 +12,8 @@ const VERDICTS = {
   closed: ["plain", "Closed port"],
   filtered: ["plain", "Filtered"],
 };
-const verdictBadge = ({ verdict }) => badge(...VERDICTS[verdict]);
+const row = (onClick, title, { verdict }, left, right) =>
+  button("row", onClick, h("span", h("b", title), badge(...VERDICTS[verdict])), h("span", h("small", left), h("small", right)));
 const keyOf = (flow) => JSON.stringify({ ...flow, count: 0, first: 0, last: 0 });
 
 /** The arguments of the last `show`, and what has been loaded for them. */
@@ -84,8 +85,7 @@ function summary() {
   const section = (title, edges, most) => edges.length > 0 && [
     h("h3", title),
     edges.sort((a, b) => b.count - a.count).slice(0, most).map((edge) =>
-      button("row", () => view.select(edge),
-        h("b", arrow(edge)), verdictBadge(edge), h("small", ports(edge)), h("small", counted(edge.count, "flow")))),
+      row(() => view.select(edge), arrow(edge), edge, ports(edge), counted(edge.count, "flow"))),
     edges.length > most && h("small", `and ${number(edges.length - most)} more`),
   ];
   return [
@@ -123,14 +123,12 @@ function flowRow(flow, namesZones) {
   const key = keyOf(flow);
   const place = (scid, snid) => (scid === OUTSIDE ? flow.address || "outside" : view.names.node(snid || flow.node));
   const what = service(flow.protocol, flow.port) + (flow.reply ? " reply" : "") + (flow.multicast ? " multicast" : "");
-  const row = button("row", () => toggle(key),
-    h("b", namesZones ? `${arrow(flow)} · ${what}` : what),
-    verdictBadge(flow),
-    h("small", `${place(flow.source, flow.source_node)} → ${place(flow.target, flow.target_node)}`,
-      flow.policy_version !== view.activeVersion && ` · policy ${flow.policy_version}`),
-    h("small", flow.count ? counted(flow.count, "flow") : "still active", " · ", time(flow.last)));
-  row.ariaExpanded = loaded.open === key;
-  return [row, loaded.open === key && h("div.explanation", explanation(flow, loaded.explanation))];
+  const version = flow.policy_version === view.activeVersion ? "" : ` · policy ${flow.policy_version}`;
+  const element = row(() => toggle(key), namesZones ? `${arrow(flow)} · ${what}` : what, flow,
+    `${place(flow.source, flow.source_node)} → ${place(flow.target, flow.target_node)}${version}`,
+    [flow.count ? counted(flow.count, "flow") : "still active", " · ", time(flow.last)]);
+  element.ariaExpanded = loaded.open === key;
+  return [element, loaded.open === key && h("div.explanation", explanation(flow, loaded.explanation))];
 }
 
 function explanation(flow, answer) {

@@ -135,6 +135,8 @@ export function route(boxes, links) {
     }
   }
   const middles = new Set();
+  const sizes = links.length > 100 ? [44, 88] : [32, 48, 64, 80, 96, 112, 128, 144, 160];
+  const choices = [0, ...sizes.flatMap((size) => [size, -size])];
   for (const link of links) {
     const { source, target } = link;
     const [dx, dy] = [target.x - source.x, target.y - source.y];
@@ -149,9 +151,9 @@ export function route(boxes, links) {
         const box = covered.get(key(...at(t, bend)));
         if (box && box !== source && box !== target) hidden++;
       }
-      return hidden + Math.abs(bend) / 60 + (middles.has(key(...at(0.5, bend))) ? 20 : 0);
+      return hidden + Math.abs(bend) / 60 + (middles.has(key(...at(0.5, bend))) ? 6 : 0);
     };
-    const bends = [0, 44, -44, 88, -88, 132, -132].map((bend) => ({ bend, cost: cost(bend) }));
+    const bends = choices.map((bend) => ({ bend, cost: cost(bend) }));
     link.bend = bends.reduce((best, it) => (it.cost < best.cost ? it : best)).bend;
     const [x, y] = at(0.5, link.bend);
     for (let across = -GRAIN; across <= GRAIN; across += GRAIN) {

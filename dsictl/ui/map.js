@@ -38,6 +38,7 @@ export function restyle() {
     edge: {
       ...line("allowed"), color: css("muted"), width: "data(width)", label: "data(label)", "overlay-opacity": 0,
       "curve-style": "unbundled-bezier", "control-point-distances": "data(bend)", "control-point-weights": 0.5,
+      "edge-distances": "node-position",
       "target-arrow-shape": "triangle", "arrow-scale": 0.9, "target-distance-from-node": 2,
       "font-family": css("font"), "font-size": 11, "text-events": "yes", "text-background-color": css("page"),
       "text-background-opacity": 1, "text-background-padding": 2, "text-background-shape": "round-rectangle",
@@ -45,7 +46,7 @@ export function restyle() {
     "edge:loop": { "control-point-distances": 44, "loop-direction": "0deg", "loop-sweep": "50deg" },
     "edge.closed": { "line-style": "dotted", "target-arrow-shape": "circle", "arrow-scale": 0.7 },
     "edge.allowed.unlabelled": { label: "" },
-    "edge.allowed.near": { label: "data(label)" },
+    "edge.near": { label: "data(label)" },
     "edge.dense, edge.dense.near": { label: "", width: 1, "line-opacity": 0.75, "arrow-scale": 0.7 },
     "edge.dense.far": { "line-opacity": 0.18 },
     "edge.denied, edge.would-deny": {
@@ -58,9 +59,9 @@ export function restyle() {
     "edge.dense.near": { "line-opacity": 1, "arrow-scale": 0.9 },
     "edge.dense.denied": { label: MARKS.denied.trim() },
     "edge.dense.would-deny": { label: MARKS["would-deny"].trim() },
-    "edge.dense.allowed.near": { ...line("accent"), width: 1.5 },
+    "edge.allowed.near": { ...line("accent"), width: 1.5 },
     "node.faded": { "text-opacity": 0.55, "border-opacity": 0.45 },
-    "edge.faded": { opacity: 0.45 },
+    "edge.dense.faded": { opacity: 0.45 },
     "node.chosen, node.match": {
       "background-color": css("accent-soft"), "border-color": css("accent"), "border-width": 2,
       "text-opacity": 1, "border-opacity": 1,
@@ -156,7 +157,7 @@ export function zoom(factor) {
   cy.zoom({ level: cy.zoom() * factor, renderedPosition: { x: cy.width() / 2, y: cy.height() / 2 } });
 }
 
-/** Marks the selected zone or edge and the zones that match the search, and fades the rest. */
+/** Marks the selected zone or edge and the zones that match the search. A search or a large map fades the rest. */
 export function highlight(selection, search) {
   const isChosen = (element) => {
     const { scid, edge } = element.data();
@@ -172,7 +173,7 @@ export function highlight(selection, search) {
     chosen.addClass("chosen");
     near.addClass("near");
     matches.addClass("match");
-    if (search || chosen.nonempty()) cy.elements().difference(near).difference(matches).addClass("faded");
+    if (search || (chosen.nonempty() && cy.nodes().length > DENSE)) cy.elements().difference(near).difference(matches).addClass("faded");
   });
 }
 
