@@ -44,6 +44,8 @@ pub struct World {
     pub cluster: Cluster,
     pub runtime: Runtime,
     shutdown: CancellationToken,
+    /// Holds the port that the cluster advertises, so that a client that falls back to it reaches no other server.
+    _advertised: tokio::net::TcpSocket,
 }
 
 impl World {
@@ -57,7 +59,9 @@ impl World {
     }
 
     pub fn start_configured(more: &str, prepare: impl FnOnce(&Cluster)) -> Self {
-        let cluster = Cluster::init("127.0.0.1");
+        let advertised = tokio::net::TcpSocket::new_v4().unwrap();
+        advertised.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let cluster = Cluster::init(&advertised.local_addr().unwrap().to_string());
         prepare(&cluster);
         fs::write(
             cluster.data.join("ssd.toml"),
@@ -68,6 +72,7 @@ impl World {
             cluster,
             runtime: Runtime::new().unwrap(),
             shutdown: CancellationToken::new(),
+            _advertised: advertised,
         };
         world.serve();
         world
