@@ -140,8 +140,13 @@ impl Report for Event {
         if !it.path.is_empty() {
             write!(out, ", socket {}", printable(&it.path))?;
         }
-        if it.pid != 0 {
-            write!(out, ", {}[{}]", printable(&it.comm), it.pid)?;
+        match &it.source_process {
+            Some(process) => write!(out, ", {process}")?,
+            None if it.pid == 0 || it.is_arrival() && it.target_process.is_some() => {}
+            None => write!(out, ", {}[{}]", printable(&it.comm), it.pid)?,
+        }
+        if let Some(process) = &it.target_process {
+            write!(out, ", to {process}")?;
         }
         write!(
             out,
@@ -282,6 +287,28 @@ mod tests {
              10.0.0.1:8800 -> 10.0.0.2:9001, Ring?[2JBE[123], no-permission: no rule (the policy's default), policy \
              3 in phase installation (4 earlier events were not recorded), 2-0badcafe-5\n"
         );
+    }
+
+    #[test]
+    fn processes_of_both_ends_replace_the_pid_of_an_arrival() {
+        let process = |pid, unit: &str, user: &str| dsi_advisor::event::process::Process {
+            pid,
+            comm: "a\nb".to_owned(),
+            program: "/tmp/\x1b[2J".to_owned(),
+            unit: unit.to_owned(),
+            uid: 7,
+            user: user.to_owned(),
+            scid: 10,
+        };
+        let mut event = event();
+        event.refusal.source_process = Some(process(5, "", ""));
+        event.refusal.target_process = Some(process(6, "bell.service", "bell"));
+        let mut out = Vec::new();
+        event.text(&mut out).unwrap();
+        let line = String::from_utf8(out).unwrap();
+        let ends = ":9001, a?b[5] (program /tmp/?[2J, uid 7), to a?b[6] (program /tmp/?[2J, unit \
+                    bell.service, user bell), no-permission";
+        assert!(line.contains(ends), "{line}");
     }
 
     #[test]
