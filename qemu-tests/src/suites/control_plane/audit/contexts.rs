@@ -1,13 +1,11 @@
 //! Events name the processes at both ends.
 
-use serde_json::Value;
-
 use dsi_harness::cluster::Cluster;
 use dsi_harness::suite::TestResult;
 use dsi_harness::{check, check_eq};
 
 use super::{DB_UDP, GUEST, IN_UNIT, WEB, allowed, control, json, machines};
-use crate::support::policies::{Denial, until};
+use crate::support::policies::until;
 use crate::support::traffic::V4;
 
 /// The client's name, with markup, a quote, a newline and a terminal's escape character.
@@ -27,43 +25,28 @@ pub(super) fn both_ends(cluster: &mut Cluster) -> TestResult {
         &["setpriv", "--reuid", "65534", &program],
         &["udp-client", "--to", &to, "--timeout-ms", "1"],
     ];
-    let (mut id, mut explained) = (String::new(), Value::Null);
+    let sender = format!("program /tmp/{SHOWN}, unit visit.service, user nobody");
+    let receiver = "/dsi-traffic, unit db.service, user root";
+    let tail = format!("dsictl audit tail --scid {GUEST} --replay 1 --count 1");
+    let mut line = String::new();
     // On a slow machine the server may stop waiting for the client's node, or a manager for a user's name.
     let waited = until("both ends to be named", || {
-        let mark = munster.kernel_mark();
         colby.run(&client.concat())?.exits_with(11)?;
-        let denial = Denial::wait(
-            munster,
-            mark,
-            "denied sscid=30 ssnid=1 tscid=20 tsnid=2 udp",
-        )?;
-        id = denial.field("id").unwrap_or_default().to_owned();
-        colby.poll(&["dsictl", "explain", &id], "DENIED")?;
-        explained = json(cluster, &["explain", &id])?;
-        let users = ["who", "whom"].map(|end| explained[end]["process"]["user"].as_str());
-        Ok(users == [Some("nobody"), Some("root")])
+        line = colby.sh(&format!("sleep 1; {tail}"))?.ok()?.stdout;
+        Ok(line.contains(&sender) && line.contains(receiver))
     });
-    check!(waited.is_ok(), "{waited:?}: {explained:#}");
-    let (client, server) = (&explained["who"]["process"], &explained["whom"]["process"]);
-    check_eq!(
-        client["program"],
-        format!("/tmp/{SHOWN}"),
-        "the client's program"
-    );
-    check_eq!(client["comm"], SHOWN, "the client's name");
-    check_eq!(client["unit"], "visit.service", "the client's unit");
-    check_eq!(server["unit"], "db.service", "the server's unit");
+    check!(waited.is_ok(), "{waited:?}: {line}");
 
-    let client = &format!("program /tmp/{SHOWN}, unit visit.service, user nobody");
-    let server = "/dsi-traffic, unit db.service, user root";
-    let tail = [
-        "audit", "tail", "--scid", GUEST, "--replay", "1", "--count", "1",
+    let explain = [
+        "explain",
+        line.split_whitespace().last().unwrap_or_default(),
     ];
-    for command in [&["explain", &id][..], &tail] {
-        let text = control(cluster)?.dsictl(cluster, command)?.ok()?;
-        text.says(client)?
-            .says(server)?
-            .says_not("process unknown")?;
-    }
+    let text = control(cluster)?.dsictl(cluster, &explain)?.ok()?;
+    text.says(&sender)?.says(receiver)?.says_not("unknown")?;
+    let explained = json(cluster, &explain)?;
+    let (client, server) = (&explained["who"]["process"], &explained["whom"]["process"]);
+    check_eq!(client["comm"], SHOWN, "the client's name");
+    check_eq!(client["uid"], 65534, "the client's user");
+    check_eq!(server["unit"], "db.service", "the server's unit");
     Ok(())
 }
