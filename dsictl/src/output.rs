@@ -273,12 +273,13 @@ pub fn table(out: &mut dyn Write, heads: &[&str], rows: &[Vec<String>]) -> io::R
         .map(|head| (*head).to_owned())
         .collect::<Vec<_>>();
     for row in [&heads].into_iter().chain(rows) {
-        let line = row
-            .iter()
-            .zip(&widths)
-            .map(|(cell, width)| format!("{:width$}", printable(cell)))
-            .collect::<Vec<_>>()
-            .join("  ");
+        let (mut line, mut padding) = (String::new(), 0);
+        for (cell, width) in row.iter().zip(&widths) {
+            // The formatter's own padding panics above 65,535 characters.
+            line += &" ".repeat(padding);
+            line += &printable(cell);
+            padding = width - cell.chars().count() + 2;
+        }
         writeln!(out, "{}", line.trim_end())?;
     }
     Ok(())
@@ -298,6 +299,14 @@ pub fn left_in_words(left_ms: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn cells_may_be_very_long() {
+        let (mut out, long) = (Vec::new(), "x".repeat(70_000));
+        table(&mut out, &["A", "B"], &[vec![long.clone(); 2]]).unwrap();
+        let expected = format!("A{} B\n{long}  {long}\n", " ".repeat(70_000));
+        assert_eq!(out, expected.as_bytes());
+    }
 
     #[test]
     fn columns_line_up_and_lines_have_no_tail() {
