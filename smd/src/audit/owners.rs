@@ -1,6 +1,6 @@
 //! Remembers processes and the ports that they have used, so that an event can name a process that has exited.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -56,9 +56,13 @@ impl Owners {
         unix_ms: i64,
         zone_of: ZoneOf<'_>,
     ) -> Vec<PortOwner> {
+        let mut seen = HashSet::new();
         for it in processes {
+            // An exec or setuid adds a record, and their order is arbitrary. A zombie has no program.
+            let live = (!seen.insert(it.pid)).then(|| context::read(it.pid, zone_of(it.pid)?));
+            let live = live.flatten().filter(|live| !live.program.is_empty());
             let texts = [&*it.comm, &it.program, &it.cgroup];
-            let context = context::new((it.pid, it.uid, it.scid), texts);
+            let context = live.unwrap_or_else(|| context::new((it.pid, it.uid, it.scid), texts));
             self.processes.insert(it.pid, Arc::new(context));
         }
         let deadline = Instant::now() + NAME_WAIT;
@@ -282,6 +286,25 @@ mod tests {
         assert_eq!(changed(|it| it.protocol = UDP), [None, None]);
         let caller = Some(EXITED + 3);
         assert_eq!(changed(|it| it.class = Class::Socket), [caller, None]);
+    }
+
+    #[test]
+    fn live_process_wins_over_several_records_of_its_pid() {
+        let own = std::process::id();
+        let process = |pid| ProcessRecord {
+            pid,
+            uid: 0,
+            scid: 20,
+            comm: "sh".to_owned(),
+            program: "/bin/sh".to_owned(),
+            cgroup: String::new(),
+        };
+        let mut owners = Owners::default();
+        let records = [own, EXITED, own, EXITED].map(process);
+        owners.record(&records, &[], 7, &mut |_| Some(20));
+        let program = |pid| Path::new(&owners.processes.get(&pid).unwrap().program);
+        assert_eq!(program(own), std::env::current_exe().unwrap());
+        assert_eq!(program(EXITED), Path::new("/bin/sh"));
     }
 
     #[test]
