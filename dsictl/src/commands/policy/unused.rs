@@ -29,7 +29,7 @@ use crate::{
     output::{Output, Report},
 };
 
-/// Nodes report a rule that stays in use once a minute, so a shorter period would miss it.
+/// Nodes report a rule that stays in use about every three minutes, so a shorter period would miss it.
 const SHORTEST_PERIOD: Duration = Duration::from_secs(5 * 60);
 
 /// `dsictl policy unused`
@@ -54,7 +54,7 @@ impl Report for UnusedReport {
 /// `dsictl policy unused`
 pub fn unused(arguments: &PolicyUnused, profile: &Path, output: &Output) -> Result<(), Failure> {
     if arguments.period < SHORTEST_PERIOD {
-        output.note("nodes report a rule that stays in use only once a minute, so such a short period may miss it");
+        output.note("nodes report a rule that stays in use only about every three minutes, so such a short period may miss it");
     }
     let since_ms = live::ago_ms(arguments.period);
     let session = Session::open(profile)?;
