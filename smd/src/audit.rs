@@ -8,7 +8,7 @@ mod collector;
 pub(crate) mod context;
 mod event;
 mod listener;
-mod open_ports;
+pub(crate) mod open_ports;
 mod owners;
 mod queue;
 mod recent;

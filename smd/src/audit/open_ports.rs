@@ -10,26 +10,32 @@ use procfs::process::{FDTarget, all_processes};
 
 use super::owners::{TCP, UDP};
 
-/// The listening TCP ports and the bound UDP ports of all network namespaces. Blocks.
-pub(super) fn listeners() -> Vec<PortRecord> {
+/// For each socket inode, the holder with the lowest PID. PID 1 comes last, because systemd keeps a copy of the sockets
+/// that it passes to services. Blocks.
+pub(crate) fn holders() -> HashMap<u64, u32> {
     let mut holders = HashMap::new();
-    let mut namespaces = HashSet::new();
-    let mut sockets = Vec::new();
     for process in all_processes().into_iter().flatten().flatten() {
         let pid = process.pid.unsigned_abs();
-        let mut has_sockets = false;
         for descriptor in process.fd().into_iter().flatten().flatten() {
             if let FDTarget::Socket(inode) = descriptor.target {
-                has_sockets = true;
                 let holder = holders.entry(inode).or_insert(pid);
-                // systemd keeps the sockets that it has passed to a service.
                 if *holder == 1 {
                     *holder = pid;
                 }
             }
         }
-        let namespace = || fs::read_link(format!("/proc/{pid}/ns/net"));
-        if has_sockets && namespace().is_ok_and(|it| namespaces.insert(it)) {
+    }
+    holders
+}
+
+/// The listening TCP ports and the bound UDP ports of all network namespaces. Blocks.
+pub(super) fn listeners() -> Vec<PortRecord> {
+    let holders = holders();
+    let mut namespaces = HashSet::new();
+    let mut sockets = Vec::new();
+    for process in all_processes().into_iter().flatten().flatten() {
+        let namespace = fs::read_link(format!("/proc/{}/ns/net", process.pid));
+        if namespace.is_ok_and(|it| namespaces.insert(it)) {
             let tcp = [process.tcp(), process.tcp6()].into_iter().flatten();
             let tcp = tcp.flatten().filter(|it| it.state == TcpState::Listen);
             sockets.extend(tcp.map(|it| (TCP, it.local_address.port(), it.inode)));

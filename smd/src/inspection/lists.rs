@@ -6,10 +6,10 @@ use std::fs;
 use dsi_api::v1::{ProcessContext, SocketInfo};
 use dsi_engine::ScId;
 use dsi_netlink::NetlinkError;
-use procfs::process::{FDTarget, all_processes};
 
 use super::Inspect;
 use crate::audit::context::of_pid;
+use crate::audit::open_ports::holders;
 
 /// The kernel's TCP states from 1 on, as `ss` names them.
 const STATES: [&str; 11] = [
@@ -76,24 +76,6 @@ pub fn sockets(module: &mut dyn Inspect) -> Result<Vec<SocketInfo>, NetlinkError
         }
     });
     Ok(sockets.collect())
-}
-
-/// For each socket inode, the holder with the lowest PID. PID 1 comes last, because systemd keeps a copy of the sockets
-/// that it passes to services.
-fn holders() -> HashMap<u64, u32> {
-    let mut holders = HashMap::new();
-    for process in all_processes().into_iter().flatten().flatten() {
-        let pid = process.pid.unsigned_abs();
-        for descriptor in process.fd().into_iter().flatten().flatten() {
-            if let FDTarget::Socket(inode) = descriptor.target {
-                let holder = holders.entry(inode).or_insert(pid);
-                if *holder == 1 {
-                    *holder = pid;
-                }
-            }
-        }
-    }
-    holders
 }
 
 /// The command line of a process, its name in brackets if it has none, or `-` once it has exited.
