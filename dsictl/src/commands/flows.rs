@@ -10,13 +10,13 @@ use clap::{
     Args,
     builder::{PossibleValuesParser, TypedValueParser},
 };
-use dsi_advisor::text::printable;
+use dsi_advisor::text::{PROTOCOLS, printable};
 use dsi_api::v1::{self, FlowVerdict};
 use dsi_engine::ScId;
 use dsp_schema::Names;
 use serde::Serialize;
 
-use super::shared::flows::{self, Gaps, Loss, NamedFlow, PROTOCOLS, parse_time, verdict_name};
+use super::shared::flows::{self, Gaps, Loss, NamedFlow, parse_time, verdict_name};
 use crate::{
     client::{names::NameCache, session::Session},
     failure::Failure,

@@ -7,14 +7,14 @@ use std::{
 };
 
 use clap::Args;
-use dsi_advisor::text::endpoint;
+use dsi_advisor::text::{endpoint, protocol_name};
 use dsi_api::v1;
 use dsi_netlink::Netlink;
 use dsp_schema::Names;
 use serde::Serialize;
 
 use super::shared::{
-    flows::{FlowEnd, protocol_name},
+    flows::FlowEnd,
     inspection::{Owner, cluster_names, failure, local_names, node_name},
 };
 use crate::{

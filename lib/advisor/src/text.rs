@@ -1,7 +1,22 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Formats untrusted text and addresses for display.
+//! Formats untrusted text, addresses and protocols for display.
 
 use dsp_schema::text::is_unprintable;
+
+/// The IP protocols that have a name.
+pub const PROTOCOLS: [(&str, u32); 5] = [
+    ("tcp", 6),
+    ("udp", 17),
+    ("icmp", 1),
+    ("icmpv6", 58),
+    ("sctp", 132),
+];
+
+/// The name of an IP protocol, or else its number.
+pub fn protocol_name(protocol: u32) -> String {
+    let named = PROTOCOLS.iter().find(|it| it.1 == protocol);
+    named.map_or_else(|| protocol.to_string(), |it| it.0.to_owned())
+}
 
 /// An address with its port, if it has one.
 pub fn endpoint(address: &str, port: u32) -> String {

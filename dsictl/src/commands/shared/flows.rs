@@ -3,7 +3,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use dsi_advisor::time::moment_ms;
+use dsi_advisor::{text::protocol_name, time::moment_ms};
 use dsi_api::v1::{self, FlowVerdict};
 use serde::Serialize;
 use tonic::{Code, Status};
@@ -59,21 +59,6 @@ pub fn verdict_name(verdict: FlowVerdict) -> &'static str {
         FlowVerdict::Filtered => "filtered",
         FlowVerdict::Unspecified => "unknown",
     }
-}
-
-/// The IP protocols that have a name.
-pub const PROTOCOLS: [(&str, u32); 5] = [
-    ("tcp", 6),
-    ("udp", 17),
-    ("icmp", 1),
-    ("icmpv6", 58),
-    ("sctp", 132),
-];
-
-/// The name of an IP protocol, or else its number.
-pub fn protocol_name(protocol: u32) -> String {
-    let named = PROTOCOLS.iter().find(|it| it.1 == protocol);
-    named.map_or_else(|| protocol.to_string(), |it| it.0.to_owned())
 }
 
 /// One end of a flow.

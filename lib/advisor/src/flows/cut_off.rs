@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     policy::{NamedPolicy, RuleReport},
+    text::protocol_name,
     time::moment_ms,
 };
 
@@ -256,7 +257,7 @@ impl Service {
             sscid: flow.source.scid.0,
             target: words.zone(flow.target.scid),
             tscid: flow.target.scid.0,
-            protocol: flow.protocol_name(),
+            protocol: protocol_name(flow.protocol.into()),
             port: flow.port,
             reply: flow.deed == Operation::Reply,
             multicast: flow.deed == Operation::Multicast,

@@ -143,17 +143,6 @@ impl LiveFlow {
         lacks(&self.source) || lacks(&self.target)
     }
 
-    /// The name of its protocol.
-    pub(crate) fn protocol_name(&self) -> String {
-        match self.protocol {
-            TCP => "tcp".to_owned(),
-            UDP => "udp".to_owned(),
-            1 => "icmp".to_owned(),
-            58 => "icmpv6".to_owned(),
-            other => other.to_string(),
-        }
-    }
-
     /// What a policy must allow for the flow to pass: the query about the socket's owner, and then the one about the
     /// socket's label, if it has one.
     pub(crate) fn questions(&self, policy: &Compiled) -> Vec<Question> {
