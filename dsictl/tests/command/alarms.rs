@@ -8,12 +8,11 @@ use std::{
 
 use dsi_api::v1::{self, from_manager::Body};
 use dsi_pki::{Authority, Identity, PrivateKey};
-use dsi_transport::profile::Profile;
 use serde_json::{Value, json};
 use ssd::{
     state::{
-        Cluster, Command,
-        servers::{NewToken, Server, ServersCommand},
+        Command,
+        servers::{NewToken, ServersCommand},
     },
     store::{GroupStore, Store as _},
 };
@@ -23,7 +22,7 @@ use crate::{
     admin::Administrator,
     common::{
         example,
-        world::{Manager, Temper, World},
+        world::{Manager, Temper, World, use_old_store},
     },
 };
 
@@ -194,20 +193,8 @@ fn role_ids_is_refused_while_a_server_may_be_too_old() {
     offline.bind(([127, 0, 0, 1], 0).into()).unwrap();
     // A store as earlier releases create it, with a second server that has not answered since the upgrade.
     let world = World::start_with(|made| {
-        let described = Profile::load(&made.profile).unwrap().cluster;
-        let cluster = Cluster {
-            name: described.name,
-            uuid: described.uuid,
-            anchor_der: fs::read(made.file("anchor.der")).unwrap(),
-        };
-        let server = Server {
-            name: "127.0.0.1".to_owned(),
-            address: described.servers[0].clone(),
-            arbiter: false,
-        };
+        use_old_store(made);
         let path = made.data.join(ssd::config::STORE);
-        fs::remove_file(&path).unwrap();
-        GroupStore::create(&path, &cluster, &server).unwrap();
         let token = ServersCommand::CreateToken(NewToken {
             name: "b".into(),
             hash: [7; 32],

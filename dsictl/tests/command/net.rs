@@ -4,16 +4,11 @@
 use std::{fs, thread};
 
 use dsi_api::v1::{self, from_manager::Body};
-use dsi_transport::profile::Profile;
 use serde_json::json;
-use ssd::{
-    state::{Cluster, servers::Server},
-    store::GroupStore,
-};
 
 use crate::common::{
     Run, dsictl,
-    world::{Manager, Temper, World},
+    world::{Manager, Temper, World, use_old_store},
 };
 
 const NEW: u32 = dsi_engine::image::FORMAT;
@@ -323,23 +318,8 @@ fn cluster_starts_with_the_transport_that_init_names() {
 
 #[test]
 fn upgraded_cluster_keeps_the_direct_transport_and_follows_reports() {
-    // A store without network settings, as earlier releases create it.
-    let world = World::start_with(|made| {
-        let described = Profile::load(&made.profile).unwrap().cluster;
-        let cluster = Cluster {
-            name: described.name,
-            uuid: described.uuid,
-            anchor_der: fs::read(made.file("anchor.der")).unwrap(),
-        };
-        let server = Server {
-            name: "127.0.0.1".to_owned(),
-            address: described.servers[0].clone(),
-            arbiter: false,
-        };
-        let store = made.data.join(ssd::config::STORE);
-        fs::remove_file(&store).unwrap();
-        GroupStore::create(&store, &cluster, &server).unwrap();
-    });
+    // Such a store has no network settings.
+    let world = World::start_with(use_old_store);
     status_says(&world, "network  transport direct, label option 158");
     let [munster, colby] = pair(&world);
     report(&world, &munster, &["192.0.2.7/24"]);

@@ -457,3 +457,23 @@ pub fn refusal(serial: u32) -> v1::AuditEvent {
         ..v1::AuditEvent::default()
     }
 }
+
+/// Replaces the store of a new cluster with one as earlier releases create it.
+pub fn use_old_store(made: &Cluster) {
+    let described = dsi_transport::profile::Profile::load(&made.profile)
+        .unwrap()
+        .cluster;
+    let cluster = ssd::state::Cluster {
+        name: described.name,
+        uuid: described.uuid,
+        anchor_der: fs::read(made.file("anchor.der")).unwrap(),
+    };
+    let server = ssd::state::servers::Server {
+        name: "127.0.0.1".to_owned(),
+        address: described.servers[0].clone(),
+        arbiter: false,
+    };
+    let store = made.data.join(ssd::config::STORE);
+    fs::remove_file(&store).unwrap();
+    ssd::store::GroupStore::create(&store, &cluster, &server).unwrap();
+}
