@@ -272,8 +272,11 @@ async fn refused_deliveries_are_repeated_and_rejected_records_are_reported() {
         assert_eq!(counter(cluster.metrics, "records", kind).await, 0);
         assert_eq!(receivers.records(kind), []);
     }
+    // A running exporter drops the batch if the receiver refuses it and then accepts the report of that refusal.
+    cluster.stop_server().await;
     swap_certificates();
     fs::remove_file(receivers.path("misconfigured")).unwrap();
+    cluster.start_server().await;
     until_received(&receivers, &KINDS, 1..=1).await;
 
     deny(&node, 2..=2, "unwanted");
