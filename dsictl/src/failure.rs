@@ -311,6 +311,12 @@ pub enum Failure {
         /// The report.
         flows: String,
     },
+    /// The history cannot show all allowed flows, and `--keep-flows` was given.
+    #[error("--keep-flows: {gaps}")]
+    UncheckedFlows {
+        /// What the history lacks.
+        gaps: String,
+    },
     /// `policy learn --replace` names a rule that it cannot replace.
     #[error("--replace: {0}")]
     Replace(#[from] dsi_advisor::rule_text::ReplaceError),

@@ -85,6 +85,7 @@ impl Failure {
             | Self::CutsOff { .. }
             | Self::CutsOffPorts { .. }
             | Self::CutsOffFlows { .. }
+            | Self::UncheckedFlows { .. }
             | Self::ConfinesLogin { .. }
             | Self::Unconfirmed { .. }
             | Self::TakenBack { .. }

@@ -114,6 +114,11 @@ impl Failure {
                      policy anyway"
                 )
             }
+            Self::UncheckedFlows { .. } => {
+                "nodes record allowed flows at the level `flows` or higher, see `dsictl audit level`; without \
+                 --keep-flows, the policy is applied anyway"
+                    .to_owned()
+            }
             Self::CutsOffFlows { .. } => {
                 "`dsictl policy learn --flows --policy FILE` adds rules for these flows; without --keep-flows, the \
                  policy is applied anyway"

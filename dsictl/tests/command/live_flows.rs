@@ -309,6 +309,18 @@ fn enforcing_a_permissive_policy_cuts_off_what_it_tolerated() {
 }
 
 #[test]
+fn keep_flows_refuses_what_it_cannot_check() {
+    let scene = Scene::start(BROAD);
+    let apply = || scene.run(&["policy", "apply", "--keep-flows"], BROAD);
+    has(&apply().ends(1).stderr, &["the history is empty"]);
+    scene.report(traffic(), 0, traffic().len());
+    apply().ends(0);
+    let reduce = ["audit", "level", "denied", "--zone", "db"];
+    scene.world.dsictl(&reduce).ends(0);
+    has(&apply().ends(1).stderr, &["hides allowed flows"]);
+}
+
+#[test]
 fn apply_warns_and_refuses_only_on_request() {
     let scene = Scene::with_traffic();
     let frozen = with(BROAD, r#"<deny from="web" to="db" tcp="5432"/>"#);

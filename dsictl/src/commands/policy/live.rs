@@ -212,8 +212,11 @@ pub async fn check(
         Some(text) => output.note(&text),
         None => {}
     }
-    if let Some(line) = report.gaps.line() {
-        output.note(&line);
+    if let Some(gaps) = report.gaps.line() {
+        if strict && (report.gaps.is_blank() || report.gaps.reduced_level) {
+            return Err(Failure::UncheckedFlows { gaps });
+        }
+        output.note(&gaps);
     }
     Ok(())
 }
