@@ -138,22 +138,23 @@ pub(super) fn capture(cluster: &mut Cluster) -> TestResult {
             "dsictl capture --zone {zone} --node colby munster --duration 1h --reason ticket-{zone} -o /tmp/{zone}.pcapng"
         )
     };
-    let record = |zone: &str, last: &str, nodes: usize| -> Result<Vec<u8>, Failure> {
+    let record = |zone: &str, is_complete: &dyn Fn(&[u8]) -> bool| -> Result<Vec<u8>, Failure> {
         let capture = colby.spawn(&format!("capture-{zone}"), &words(&command(zone)))?;
         capture.wait_line("capturing zone")?;
         echo(colby, WEB, &tcp(DB_TCP), markers[0])?;
         echo(colby, DEFAULT, &tcp(7101), markers[1])?;
         echo(colby, WEB, &udp, markers[2])?;
         let file = format!("/tmp/{zone}.pcapng");
-        // The marker and its echo, on each node where the zone takes part.
-        until("the last packets", || {
-            Ok(count(&colby.read(&file)?, last) >= 2 * nodes)
-        })?;
+        until("the last packets", || Ok(is_complete(&colby.read(&file)?)))?;
         check_eq!(capture.stop()?, Some(0), "{}", capture.output()?);
         colby.read(&file)
     };
 
-    let web = record("web", markers[2], 1)?;
+    // A marker may be sent twice, so only the label identifies its echo. tshark fails on a half-written packet.
+    let last_echo = "colby 0x00000001 17 20 2";
+    let web = record("web", &|file| {
+        count(file, markers[2]) >= 2 && labels(colby, file).is_ok_and(|it| it.contains(last_echo))
+    })?;
     let holds = |file: &[u8]| markers.map(|marker| count(file, marker) > 0);
     check_eq!(
         holds(&web),
@@ -161,7 +162,7 @@ pub(super) fn capture(cluster: &mut Cluster) -> TestResult {
         "the markers in web's capture"
     );
     let expected = [
-        "colby 0x00000001 17 20 2",
+        last_echo,
         "colby 0x00000001 6 20 2",
         "colby 0x00000002 17 10 1",
         "colby 0x00000002 6 10 1",
@@ -170,7 +171,8 @@ pub(super) fn capture(cluster: &mut Cluster) -> TestResult {
     // The kernel may acknowledge the end of a connection itself.
     found.retain(|label| !label.ends_with(" 6 0 2"));
     check_eq!(found, BTreeSet::from(expected.map(str::to_owned)), "labels");
-    let other = record("default", markers[1], 2)?;
+    // The marker and its echo, on both nodes.
+    let other = record("default", &|file| count(file, markers[1]) >= 4)?;
     check_eq!(
         holds(&other),
         [false, true, false],
