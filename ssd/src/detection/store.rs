@@ -44,8 +44,9 @@ struct Shared {
     metrics: Arc<Metrics>,
     /// Never held during I/O, so that the detectors do not wait for the disk.
     term: Mutex<Term>,
-    /// Held during I/O, so that the history gets an alarm's states in order.
-    io: Mutex<()>,
+    /// Held during I/O, so that the history gets an alarm's states in order. Callers wait for it without a thread,
+    /// because the Raft log needs the same pool of threads.
+    io: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// What is known since this server became the leader.
@@ -76,7 +77,7 @@ impl AlarmStore {
             clock,
             metrics,
             term: Mutex::default(),
-            io: Mutex::default(),
+            io: Arc::default(),
         }))
     }
 
@@ -164,14 +165,15 @@ impl AlarmStore {
         .await
     }
 
-    /// Runs `work` on a loaded table, in a thread of its own. It finishes even if the caller is cancelled.
+    /// Runs `work` on a loaded table, in a thread of its own. Once begun, it finishes even if the caller is cancelled.
     async fn with_history<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Shared) -> Result<T, AlarmError> + Send + 'static,
     ) -> Result<T, AlarmError> {
         let shared = self.0.clone();
+        let io = shared.io.clone().lock_owned().await;
         let done = tokio::task::spawn_blocking(move || {
-            let _io = shared.io.lock();
+            let _io = io;
             shared.load()?;
             work(&shared)
         });

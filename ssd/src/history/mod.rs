@@ -36,7 +36,7 @@ use dsi_api::v1::{
 use parking_lot::{Mutex, RwLock};
 use prost::Message as _;
 use redb::ReadableDatabase as _;
-use tokio::sync::{broadcast, oneshot, watch};
+use tokio::sync::{Semaphore, broadcast, oneshot, watch};
 
 use self::block::{Lane, Packer};
 pub(crate) use self::block::{Loss, Origin};
@@ -57,6 +57,9 @@ pub const FILE: &str = "history.redb";
 
 /// Messages that a subscriber may be behind.
 const LIVE_QUEUE: usize = 256;
+
+/// Threads that may wait for the history at once. The Raft log needs the same pool.
+const MAX_THREADS: usize = 32;
 
 /// How much is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,6 +113,7 @@ struct Handle {
     writer: mpsc::Sender<Message>,
     thread: Mutex<Option<JoinHandle<()>>>,
     copies: watch::Sender<Copies>,
+    threads: Arc<Semaphore>,
 }
 
 impl Handle {
@@ -155,6 +159,7 @@ impl History {
             writer: sender,
             thread: Mutex::new(thread.ok()),
             copies: watch::Sender::default(),
+            threads: Arc::new(Semaphore::new(MAX_THREADS)),
         }))
     }
 
@@ -293,8 +298,14 @@ impl History {
         work: impl FnOnce(&Self) -> Result<T, HistoryError> + Send + 'static,
     ) -> Result<T, HistoryError> {
         let history = self.clone();
-        let done = tokio::task::spawn_blocking(move || work(&history)).await;
-        done.map_err(|error| HistoryError::Unavailable(error.to_string()))?
+        let place = self.0.threads.clone().acquire_owned().await;
+        let done = tokio::task::spawn_blocking(move || {
+            // The work goes on if the caller is cancelled.
+            let _place = place;
+            work(&history)
+        });
+        done.await
+            .map_err(|error| HistoryError::Unavailable(error.to_string()))?
     }
 
     pub(crate) fn now_ms(&self) -> i64 {
