@@ -556,7 +556,7 @@ fn unused_follows_rules_across_versions_and_lists_only_those_that_can_decide() {
     );
     assert_eq!(after["idle_zones"], json!(["db", "a", "b"]));
     assert_eq!(after["staged_deny_used"], false);
-    assert_eq!(after["unreadable_versions"], json!([99]));
+    assert_eq!(after["unreadable_versions"], json!([]));
     let history = scene.world.dsictl(&["--json", "policy", "history"]).json();
     assert_eq!(
         rule(&after, "new").unwrap()["added"],

@@ -145,17 +145,21 @@ async fn flows_are_followed_and_queried_and_what_is_not_stored_is_counted() {
 #[tokio::test(flavor = "multi_thread")]
 async fn history_survives_a_change_of_leader_and_a_resent_batch_counts_once() {
     let mut cluster = Cluster::start().await;
+    cluster.apply(cluster.policy(1)).await.unwrap();
     let node = enrol(&cluster).await;
     let mut first = batch(1, vec![flow(1, 80, 5)], 2);
     first.events.push(v1::AuditEvent {
         id: "1-0badcafe-1".into(),
         ..v1::AuditEvent::default()
     });
-    first.flows.as_mut().unwrap().rules.push(v1::RuleUse {
-        policy_version: 1,
-        rule: 4,
-        last_unix_ms: 1000,
-    });
+    // Only the first of these rules exists.
+    let rules =
+        [(1, 1), (1, 0), (1, 1_000_000), (99, 1)].map(|(policy_version, rule)| v1::RuleUse {
+            policy_version,
+            rule,
+            last_unix_ms: 1000,
+        });
+    first.flows.as_mut().unwrap().rules = rules.to_vec();
     report(&[cluster.address], &node, &first).await;
     let mut others = [
         Other::join(&cluster, "b").await,
@@ -197,7 +201,7 @@ async fn history_survives_a_change_of_leader_and_a_resent_batch_counts_once() {
         let mut client = FlowsClient::new(leader(rest, &cluster.profile().credentials).await?);
         let uses = client.list_rule_uses(v1::ListRuleUsesRequest::default());
         let uses = uses.await.ok()?.into_inner().uses;
-        (event.node_name == "munster" && uses == first.flows.as_ref()?.rules).then_some(())
+        (event.node_name == "munster" && uses == rules[..1]).then_some(())
     })
     .await;
 }

@@ -19,7 +19,7 @@ use super::report;
 use super::sanitize::sanitize;
 use crate::history::{self as stored, History, Report};
 use crate::metrics::Metrics;
-use crate::state::SnId;
+use crate::state::{SnId, State};
 
 /// Events that wait for one reader.
 pub(super) const READER_QUEUE: usize = 1024;
@@ -78,6 +78,15 @@ pub(crate) struct Received {
 impl Received {
     pub(crate) fn sequence(&self) -> u64 {
         self.batch.sequence
+    }
+
+    /// Drops the uses of rules that no policy has. They could push the real ones out of the history.
+    pub(crate) fn without_unknown_rules(mut self, state: &State) -> Self {
+        self.report.rules.retain(|used| {
+            let policy = state.policies().get(&used.policy_version);
+            policy.is_some_and(|policy| (1..=policy.rules).contains(&used.rule))
+        });
+        self
     }
 }
 

@@ -51,7 +51,10 @@ pub(super) async fn receive(
                 // What a manager says of itself does not wait behind a slow disk.
                 from_manager::Body::Audit(batch) => {
                     let is_one = batch.events.len() <= AUDIT_BATCH && batch.sequence > 0;
-                    if !is_one || audit.try_send(context.audit.receive(snid, batch)).is_err() {
+                    let received = is_one.then(|| context.audit.receive(snid, batch));
+                    let received =
+                        received.map(|it| it.without_unknown_rules(&context.store.state()));
+                    if received.is_none_or(|it| audit.try_send(it).is_err()) {
                         let why = format!(
                             "invalid audit batch: it has no sequence number, has more than {AUDIT_BATCH} events, or \
                              exceeds the limit of {AUDIT_WINDOW} unacknowledged batches"
