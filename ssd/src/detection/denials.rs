@@ -61,6 +61,7 @@ impl Denials {
             severity: Severity::Medium,
             subject: Subject::Node(event.node_snid),
             authenticated: true,
+            reporter: None,
             predicate: format!(
                 "denied {}; the latest is event {} ({})",
                 self.bursts.describe("operations"),
@@ -98,6 +99,7 @@ impl Denials {
             severity: Severity::High,
             subject,
             authenticated,
+            reporter: Some(event.node_snid),
             predicate,
         })
     }
@@ -122,6 +124,7 @@ impl Denials {
             severity: Severity::High,
             subject,
             authenticated: true,
+            reporter: None,
             predicate: format!(
                 "tried to leave its zone {}; the latest is event {} ({} {} by {})",
                 self.escapes.describe("times"),
@@ -144,6 +147,7 @@ fn copied_identity(event: &AuditEvent) -> Finding {
         },
         subject: Subject::Node(event.node_snid),
         authenticated: true,
+        reporter: None,
         predicate: format!(
             "may have been copied: a client at {} presented its key or token and was rejected ({})",
             event.source_address, event.reason
@@ -160,6 +164,7 @@ fn refused_address(event: &AuditEvent) -> Finding {
         },
         subject: Subject::Node(event.node_snid),
         authenticated: true,
+        reporter: None,
         predicate: format!(
             "reported {}, which it may not have ({})",
             event.source_address, event.reason

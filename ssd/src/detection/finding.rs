@@ -34,6 +34,8 @@ pub struct Finding {
     pub severity: Severity,
     pub subject: Subject,
     pub authenticated: bool,
+    /// The node that reported the latest evidence, if that may be another node than the subject's.
+    pub reporter: Option<SnId>,
     /// The rest of a sentence that begins with the subject.
     pub predicate: String,
 }
@@ -69,6 +71,9 @@ impl Finding {
             }
         };
         alarm.summary = format!("{subject} {}", self.predicate);
+        if let Some(reporter) = self.reporter.filter(|snid| *snid != alarm.snid) {
+            alarm.summary += &format!(" (reported by {})", node(reporter));
+        }
         alarm
     }
 }

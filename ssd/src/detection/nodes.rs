@@ -44,6 +44,7 @@ impl Nodes {
                     severity,
                     subject: Subject::Node(snid),
                     authenticated: true,
+                    reporter: None,
                     predicate,
                 });
             };

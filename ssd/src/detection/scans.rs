@@ -111,6 +111,7 @@ impl Scans {
                 severity,
                 subject,
                 authenticated,
+                reporter: Some(flow.node_snid),
                 predicate: format!("probed {amount}"),
             });
         };

@@ -375,3 +375,20 @@ fn flood_of_one_kind_neither_displaces_nor_blocks_other_alarms() {
     table.merge(table.list(false).iter().map(acknowledged).collect(), NOW);
     assert_eq!(table.list(true).len(), MAX_ACKNOWLEDGED);
 }
+
+#[test]
+fn finding_about_another_node_has_its_reporter() {
+    let probes = (0..30).map(|port| {
+        Body::Flow(Flow {
+            node_snid: 2,
+            ..closed(port)
+        })
+    });
+    let forged = (0..20).map(|_| Body::Event(denial("network", "send", "not-hosted").into()));
+    let records = probes
+        .chain(forged)
+        .map(|it| HistoryRecord { body: Some(it) });
+    let found = detectors().observe(&records.collect::<Vec<_>>(), NOW);
+    let found: Vec<_> = found.iter().map(|it| (it.subject, it.reporter)).collect();
+    assert_eq!(found, [(ZONE, Some(2)); 2]);
+}
