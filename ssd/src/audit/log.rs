@@ -16,7 +16,7 @@ use super::file::{Job, LogFile, history};
 use super::owners::{self, Owners};
 use super::record::EventRecord;
 use super::report;
-use super::sanitize::sanitize;
+use super::sanitize::{fold_loss, sanitize};
 use crate::history::{self as stored, History, Report};
 use crate::metrics::Metrics;
 use crate::state::{SnId, State};
@@ -199,6 +199,7 @@ impl Audit {
         let mut events = sanitize(snid, name, batch);
         self.owners.complete(&mut events, deadline).await;
         report.events.clone_from(&events);
+        fold_loss(&mut events, dropped);
         let room = self.file.reserve().await.map_err(|_| Ended)?;
         let (written, done) = oneshot::channel();
         {

@@ -18,7 +18,7 @@ const MAX_PATH: usize = 4 * 108;
 /// Longest program path or unit name.
 const MAX_NAME: usize = 256;
 
-/// The events of a batch as they are kept.
+/// The events of a batch as the history keeps them. If the manager has dropped any, a last event counts those.
 pub(super) fn sanitize(snid: SnId, name: &str, batch: AuditBatch) -> Vec<AuditEvent> {
     let AuditBatch {
         flows: _,
@@ -27,8 +27,11 @@ pub(super) fn sanitize(snid: SnId, name: &str, batch: AuditBatch) -> Vec<AuditEv
         stream,
         sequence,
     } = batch;
-    if events.is_empty() && dropped > 0 {
-        events.push(loss(format!("{snid}-lost-{stream:016x}-{sequence}")));
+    if dropped > 0 {
+        events.push(loss(
+            format!("{snid}-lost-{stream:016x}-{sequence}"),
+            dropped,
+        ));
     }
     for event in &mut events {
         event.node_snid = snid;
@@ -61,17 +64,26 @@ pub(super) fn sanitize(snid: SnId, name: &str, batch: AuditBatch) -> Vec<AuditEv
             process.iter_mut().for_each(tame_process);
         }
     }
-    if let Some(first) = events.first_mut() {
-        first.suppressed = first.suppressed.saturating_add(dropped);
-    }
     events
 }
 
+/// Gives sanitized events the form of the audit file and of `audit tail`: the first one counts those that the manager has
+/// dropped, and the loss is an event only if there is no other.
+pub(super) fn fold_loss(events: &mut Vec<AuditEvent>, dropped: u64) {
+    if let [first, .., _] = &mut events[..]
+        && dropped > 0
+    {
+        first.suppressed = first.suppressed.saturating_add(dropped);
+        events.pop();
+    }
+}
+
 /// An event that tells of events which nobody has any more; how many is in `suppressed`.
-fn loss(id: String) -> AuditEvent {
+fn loss(id: String, suppressed: u64) -> AuditEvent {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     AuditEvent {
         id,
+        suppressed,
         reason: "lost".to_owned(),
         time_unix_ns: now.map_or(0, |now| i64::try_from(now.as_nanos()).unwrap_or(i64::MAX)),
         ..AuditEvent::default()

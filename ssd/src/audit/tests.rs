@@ -387,6 +387,23 @@ async fn node_that_was_set_back_is_heard() {
 }
 
 #[tokio::test]
+async fn history_keeps_a_loss_apart_from_the_denial_that_shows_it() {
+    let (directory, audit) = audit(10, 1 << 20);
+    let audit = audit.with_history(crate::history::History::open(directory.path()));
+    let batch = AuditBatch {
+        events: vec![event(1)],
+        dropped: 600,
+        ..AuditBatch::default()
+    };
+    audit.take(1, "munster", batch).await.unwrap();
+    let loss = "1-lost-0000000000000000-0";
+    let stored = ["1", loss].map(|id| audit.find(id).unwrap().unwrap().suppressed);
+    assert_eq!(stored, [0, 600]);
+    assert_eq!(audit.recent("1").unwrap().suppressed, 600);
+    assert_eq!(audit.recent(loss), None);
+}
+
+#[tokio::test]
 async fn loss_alone_is_an_event() {
     let (directory, audit) = audit(10, 1 << 20);
     let batch = AuditBatch {

@@ -42,7 +42,7 @@ impl Denials {
             // Only a server creates events of these two classes.
             CERTIFICATE => found.push(copied_identity(event)),
             ADDRESS => found.push(refused_address(event)),
-            _ if event.reason == UNCONFINED => {}
+            _ if [UNCONFINED, "lost"].contains(&event.reason.as_str()) => {}
             _ => {
                 found.extend(self.burst(event, at_ms));
                 found.extend(self.forgery(event, at_ms));
