@@ -219,7 +219,7 @@ impl Audit {
         }
         // The history recognizes a batch that it has, also from another leader, and logs its own failures.
         while let Some(history) = &self.history
-            && history.take(report.clone()).await.is_err()
+            && history.take(&report).await.is_err()
         {
             tokio::time::sleep(stored::RETRY).await;
         }

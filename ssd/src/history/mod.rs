@@ -61,6 +61,10 @@ const LIVE_QUEUE: usize = 256;
 /// Threads that may wait for the history at once. The Raft log needs the same pool.
 const MAX_THREADS: usize = 32;
 
+/// The flows and rule uses of managers that may be packed and waiting for the writer. An event counts as [`EVENT_WEIGHT`].
+const MAX_QUEUED: usize = 65_536;
+const EVENT_WEIGHT: usize = 8;
+
 /// How much is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryLimits {
@@ -114,6 +118,7 @@ struct Handle {
     thread: Mutex<Option<JoinHandle<()>>>,
     copies: watch::Sender<Copies>,
     threads: Arc<Semaphore>,
+    queued: Arc<Semaphore>,
 }
 
 impl Handle {
@@ -160,6 +165,7 @@ impl History {
             thread: Mutex::new(thread.ok()),
             copies: watch::Sender::default(),
             threads: Arc::new(Semaphore::new(MAX_THREADS)),
+            queued: Arc::new(Semaphore::new(MAX_QUEUED)),
         }))
     }
 
@@ -266,10 +272,18 @@ impl History {
 
     /// Stores a manager's batch, unless it is already stored. Returns when it is on the disk, and on that of a second
     /// server if one is keeping up.
-    pub(crate) async fn take(&self, report: Report) -> Result<(), HistoryError> {
+    pub(crate) async fn take(&self, report: &Report) -> Result<(), HistoryError> {
+        let weight =
+            1 + report.flows.len() + report.rules.len() + EVENT_WEIGHT * report.events.len();
+        let room = self
+            .0
+            .queued
+            .clone()
+            .acquire_many_owned(weight.min(MAX_QUEUED) as u32)
+            .await;
         let mut packer = Packer::new(report.origin);
-        let events = report.events.into_iter().map(Box::new).map(Body::Event);
-        for body in events.chain(report.flows.into_iter().map(Body::Flow)) {
+        let events = report.events.iter().cloned().map(Box::new).map(Body::Event);
+        for body in events.chain(report.flows.iter().cloned().map(Body::Flow)) {
             packer.push(report.node, HistoryRecord { body: Some(body) });
         }
         packer.push_loss(report.node, report.loss);
@@ -279,7 +293,13 @@ impl History {
             merged: (report.rules.iter().map(facts::rule_use).chain(began)).collect(),
             ..Change::default()
         };
-        let heads = self.store(change).await?;
+        let (done, stored) = oneshot::channel();
+        // The change stays queued if its manager disconnects, so the writer frees the room.
+        self.submit(
+            change,
+            Box::new(move |result| drop((room, done.send(result)))),
+        );
+        let heads = stored.await.map_err(|_| stopped())??;
         self.second_copy(heads).await;
         Ok(())
     }

@@ -179,13 +179,13 @@ async fn query_sums_filters_and_counts_what_it_omits() {
         ..flow(1, 80, 3)
     };
     let first = report(1, 1, vec![flow(1, 80, 2), denied.clone()]);
-    server.history.take(first).await.unwrap();
+    server.history.take(&first).await.unwrap();
     server.advance(10);
     for report in [
         report(1, 2, vec![later.clone()]),
         report(2, 1, vec![flow(2, 80, 4)]),
     ] {
-        server.history.take(report).await.unwrap();
+        server.history.take(&report).await.unwrap();
     }
 
     let summed = Flow { count: 5, ..later };
@@ -220,16 +220,16 @@ async fn flood_expires_only_its_own_flows_and_readers_count_them() {
     let mut server = Server::new(1 << 20);
     let mut quiet = report(1, 1, vec![flow(1, 80, 1)]);
     quiet.events.push(event("1-a-1"));
-    server.history.take(quiet).await.unwrap();
+    server.history.take(&quiet).await.unwrap();
     let mut noisy = report(2, 1, Vec::new());
     noisy.events.push(event("2-a-1"));
-    server.history.take(noisy).await.unwrap();
+    server.history.take(&noisy).await.unwrap();
     server.history.append(alarm("a", "")).unwrap();
     for batch in 0..12 {
         server.advance(1);
         let flows = (0..4000).map(|port| flow(2, batch * 4000 + port, 1));
         let flood = report(2, 2 + u64::from(batch), flows.collect());
-        server.history.take(flood).await.unwrap();
+        server.history.take(&flood).await.unwrap();
         if batch == 6 {
             server.restart();
         }
@@ -261,7 +261,7 @@ async fn old_records_expire_but_open_alarms_and_rule_uses_stay() {
         rule: 7,
         last_unix_ms: START_MS,
     });
-    server.history.take(old.clone()).await.unwrap();
+    server.history.take(&old).await.unwrap();
     for records in [alarm("open", ""), alarm("done", ""), alarm("done", "anna")] {
         server.history.append(records).unwrap();
     }
@@ -269,7 +269,7 @@ async fn old_records_expire_but_open_alarms_and_rule_uses_stay() {
     server.restart();
     assert_eq!(server.history.alarms().unwrap().len(), 2);
     let young = report(1, 2, vec![flow(1, 81, 1)]);
-    server.history.take(young).await.unwrap();
+    server.history.take(&young).await.unwrap();
     server.advance(2 * DAY);
     server.restart();
 
@@ -292,13 +292,13 @@ async fn batch_that_two_leaders_stored_counts_once_and_cursors_follow() {
     let mut resent = report(1, 1, vec![flow(1, 80, 1)]);
     resent.loss.flows = 5;
     for server in [&a, &a, &b] {
-        server.history.take(resent.clone()).await.unwrap();
+        server.history.take(&resent).await.unwrap();
     }
     let mut position = Position::default();
     assert_eq!(b.read(&mut position).0.len(), 2);
     b.history.save_cursor("siem", &position).unwrap();
     let later = report(1, 2, vec![flow(1, 80, 2)]);
-    a.history.take(later).await.unwrap();
+    a.history.take(&later).await.unwrap();
     a.history.append(alarm("x", "")).unwrap();
     b.pull(&a).await;
     b.history.append(alarm("x", "anna")).unwrap();
@@ -323,7 +323,11 @@ async fn batch_that_two_leaders_stored_counts_once_and_cursors_follow() {
 #[tokio::test]
 async fn acknowledgement_waits_for_a_second_copy_but_only_once_for_a_dead_server() {
     let [a, b] = [(); 2].map(|()| Server::new(1 << 20));
-    let take = |batch| a.history.take(report(1, batch, vec![flow(1, 80, 1)]));
+    let take = async |batch| {
+        a.history
+            .take(&report(1, batch, vec![flow(1, 80, 1)]))
+            .await
+    };
     take(1).await.unwrap();
     b.pull(&a).await;
     let began = std::time::Instant::now();
@@ -349,7 +353,7 @@ async fn acknowledgement_waits_for_a_second_copy_but_only_once_for_a_dead_server
 async fn damaged_file_is_set_aside_and_filled_again() {
     let [mut a, b] = [(); 2].map(|()| Server::new(1 << 20));
     let flows: Vec<_> = (0..2000).map(|port| flow(1, port, 1)).collect();
-    a.history.take(report(1, 1, flows.clone())).await.unwrap();
+    a.history.take(&report(1, 1, flows.clone())).await.unwrap();
     b.pull(&a).await;
     let path = a.directory.path().join(FILE);
     let damages: [fn(&mut Vec<u8>); 3] = [
@@ -379,13 +383,13 @@ async fn damaged_file_is_set_aside_and_filled_again() {
 async fn nothing_new_writes_nothing() {
     let server = Server::new(1 << 20);
     let batch = report(1, 1, vec![flow(1, 80, 1)]);
-    server.history.take(batch.clone()).await.unwrap();
+    server.history.take(&batch).await.unwrap();
     let position = Position::default();
     server.history.save_cursor("siem", &position).unwrap();
     let contents = || std::fs::read(server.directory.path().join(FILE)).unwrap();
     let before = contents();
     for report in [batch, report(1, 2, Vec::new())] {
-        server.history.take(report).await.unwrap();
+        server.history.take(&report).await.unwrap();
     }
     server.history.save_cursor("siem", &position).unwrap();
     assert!(contents() == before);
