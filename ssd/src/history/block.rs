@@ -71,7 +71,7 @@ pub(crate) struct Origin {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Header {
-    /// This server has the same records in another stream, because two leaders stored the batch. Readers skip the block.
+    /// This server has the same records in another stream, because two leaders stored the batch. Queries skip the block.
     pub(super) duplicate: bool,
     /// The node whose share it counts against; 0 for the servers.
     pub(super) node: u32,

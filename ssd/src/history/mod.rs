@@ -190,7 +190,7 @@ impl History {
         self.0.shared.live.subscribe()
     }
 
-    /// Up to `max` records of all servers, from `position` on.
+    /// Up to `max` records of all servers, from `position` on. One that two leaders stored occurs twice, with one ID.
     pub fn read(&self, position: &Position, max: usize) -> Result<Page, HistoryError> {
         self.with_snapshot(|_, snapshot| snapshot.page(&Lane::ALL, position, max, self.now_ms()))
     }

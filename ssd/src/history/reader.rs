@@ -13,9 +13,10 @@ use super::file::{Heads, Snapshot};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position(Heads);
 
-/// Identifies a record in the cluster.
+/// Identifies a record in the cluster: by its block's digest and its index there, so that two leaders' copies of a batch
+/// agree, or else by its stream and number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct RecordId(StreamId, u64);
+pub struct RecordId(u64, u64);
 
 impl fmt::Display for RecordId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -79,19 +80,21 @@ impl Snapshot {
         {
             let (stream, block, mut rest) = fronts.remove(oldest);
             let from = page.skip_to(stream, block.first);
-            if !block.header.duplicate {
-                let records = block::records(Lane::of(stream), block.header.node, block.payload());
-                for (number, body) in (block.first..block.end()).zip(records) {
-                    if number < from || body.is_none() {
-                        continue;
-                    }
-                    if page.records.len() == max {
-                        page.next.0.insert(stream, number);
-                        return Ok(page);
-                    }
-                    let id = RecordId(stream, number);
-                    page.records.push((id, HistoryRecord { body }));
+            // Duplicates are read too: servers differ in which copy they mark, and they share the positions.
+            let records = block::records(Lane::of(stream), block.header.node, block.payload());
+            for (number, body) in (block.first..block.end()).zip(records) {
+                if number < from || body.is_none() {
+                    continue;
                 }
+                if page.records.len() == max {
+                    page.next.0.insert(stream, number);
+                    return Ok(page);
+                }
+                let id = match block.header.origin.digest {
+                    0 => RecordId(stream, number),
+                    digest => RecordId(digest, number - block.first),
+                };
+                page.records.push((id, HistoryRecord { body }));
             }
             page.next.0.insert(stream, block.end());
             match rest.next().transpose()? {

@@ -311,13 +311,14 @@ async fn batch_that_two_leaders_stored_counts_once_and_cursors_follow() {
         assert_eq!(all.losses, [FlowLoss { snid: 1, flows: 5 }]);
         assert_eq!(server.history.alarms().unwrap()[0].acknowledged_by, "anna");
         let (records, lost) = server.read(&mut Position::default());
-        assert_eq!((records.len(), lost), (5, 0));
+        let ids: BTreeSet<_> = records.iter().map(|(id, _)| id).collect();
+        assert_eq!((records.len(), ids.len(), lost), (7, 5, 0));
         assert_eq!(
             server.history.cursor("siem").unwrap().as_ref(),
             Some(&position)
         );
     }
-    assert_eq!(b.read(&mut position).0.len(), 3);
+    assert_eq!(b.read(&mut position).0.len(), 5);
 }
 
 #[tokio::test]
