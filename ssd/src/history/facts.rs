@@ -1,5 +1,6 @@
 //! Facts: values that are replaced rather than appended. Of two values for one key the higher version wins, so servers
 //! agree in whatever order they copy them. All facts are kept in memory as well as in the file.
+//! An alarm's acknowledged state wins over any open one.
 
 use std::collections::BTreeMap;
 
@@ -55,6 +56,13 @@ pub(super) fn rule_use(used: &RuleUse) -> HistoryFact {
     }
 }
 
+/// Of two values for one key, the one with the higher rank wins.
+fn rank(key: &[u8], version: i64, value: &[u8]) -> (bool, i64) {
+    let is_acknowledged = key.first() == Some(&(Kind::Alarm as u8))
+        && Alarm::decode(value).is_ok_and(|alarm| !alarm.acknowledged_by.is_empty());
+    (is_acknowledged, version)
+}
+
 pub(super) struct Fact {
     pub(super) version: i64,
     pub(super) value: Vec<u8>,
@@ -77,7 +85,8 @@ impl Facts {
     /// Takes a fact unless a newer one is known. Returns whether it did.
     pub(super) fn merge(&mut self, fact: &HistoryFact) -> bool {
         let known = self.get(&fact.key);
-        if known.is_some_and(|known| known.version >= fact.version) {
+        let known = known.map(|known| rank(&fact.key, known.version, &known.value));
+        if known >= Some(rank(&fact.key, fact.version, &fact.value)) {
             return false;
         }
         self.remove(&fact.key);

@@ -322,6 +322,19 @@ async fn batch_that_two_leaders_stored_counts_once_and_cursors_follow() {
 }
 
 #[tokio::test]
+async fn later_recurrence_on_another_server_leaves_an_alarm_acknowledged() {
+    let [a, b] = [(); 2].map(|()| Server::new(1 << 20));
+    a.history.append(alarm("x", "anna")).unwrap();
+    b.advance(60);
+    b.history.append(alarm("x", "")).unwrap();
+    a.pull(&b).await;
+    b.pull(&a).await;
+    for server in [&a, &b] {
+        assert_eq!(server.history.alarms().unwrap()[0].acknowledged_by, "anna");
+    }
+}
+
+#[tokio::test]
 async fn acknowledgement_waits_for_a_second_copy_but_only_once_for_a_dead_server() {
     let [a, b] = [(); 2].map(|()| Server::new(1 << 20));
     let take = async |batch| {
