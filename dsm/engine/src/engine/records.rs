@@ -8,9 +8,9 @@ use super::decide::Peer;
 use super::ids::{ScId, SnId};
 use super::outside::Address;
 
-/// The kinds of record. Those up to [`kind::PROCESS`] end with a count.
+/// The kinds of record.
 pub mod kind {
-    /// [`super::FlowKey`].
+    /// [`super::FlowKey`], and the number of new flows.
     pub const FLOW: u32 = 1;
     /// A policy version, and a rule of it that has decided something.
     pub const RULE: u32 = 2;
