@@ -140,7 +140,7 @@ pub(super) fn arrived(
     let is_segment = packet.protocol() == TCP && !packet.opens();
     // The server's node records a connection as still active.
     let is_due = |socket: &Socket| {
-        !packet.is_listening() && !is_client(socket, packet.ports().rotate_left(16)) && socket.is_due(records::period())
+        socket.is_due(records::period(), || !packet.is_listening() && !is_client(socket, packet.ports().rotate_left(16)))
     };
     if !is_segment || !decision.permit || socket.is_some_and(is_due) {
         count_arrival(policy, decision, (source, owner), socket, packet, held);
@@ -183,7 +183,7 @@ fn count_arrival(
 #[inline(always)]
 pub(super) fn leaving(socket: &Socket, packet: &Packet<'_>, scid: ScId, held: &Held<'_>) {
     let is_due = match packet.protocol() {
-        TCP => packet.is_first() || is_client(socket, packet.ports()) && socket.is_due(records::period()),
+        TCP => packet.is_first() || socket.is_due(records::period(), || is_client(socket, packet.ports())),
         _ => packet.is_sent(),
     };
     if is_due {

@@ -505,10 +505,11 @@ impl Socket {
         self.id
     }
 
-    /// Whether its connection has yet to be recorded in this period. Afterwards it has been.
+    /// Whether its connection has yet to be recorded in this period, and `is_recorder` says that this packet does it.
+    /// Afterwards it has been.
     #[inline(always)]
-    pub(crate) fn is_due(&self, period: u16) -> bool {
-        let is_due = self.recorded.load(Ordering::Relaxed) != period;
+    pub(crate) fn is_due(&self, period: u16, is_recorder: impl FnOnce() -> bool) -> bool {
+        let is_due = self.recorded.load(Ordering::Relaxed) != period && is_recorder();
         if is_due {
             self.recorded.store(period, Ordering::Relaxed);
         }
