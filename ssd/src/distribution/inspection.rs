@@ -1,4 +1,4 @@
-//! Passes inspection requests and audit levels to the managers, and their replies to whoever asked.
+//! Passes inspection requests and audit levels to the managers, and their replies to the client.
 //!
 //! A manager sends at most [`WINDOW`] replies to a request before the server acknowledges one. A slow client therefore
 //! slows down only its own request, and the session never waits for it.

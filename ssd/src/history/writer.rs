@@ -118,7 +118,7 @@ impl Writer {
         }
     }
 
-    /// Works until it is told to close the file.
+    /// Runs until it receives the request to close the file.
     pub(super) fn run(mut self, messages: &Receiver<Message>) {
         let (mut changes, mut waiting): (Vec<Change>, Vec<Done>) = Default::default();
         let mut is_last = false;
