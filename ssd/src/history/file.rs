@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
 use std::io::ErrorKind;
+use std::ops::Range;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
@@ -166,18 +167,49 @@ impl Snapshot {
         since_ms: i64,
         mut visit: impl FnMut(Block) -> bool,
     ) -> Result<(), Error> {
-        let streams = self.heads.keys().rev();
-        for &stream in streams.filter(|stream| Lane::of(**stream) == lane) {
-            for entry in self.blocks.range((stream, 0)..=(stream, u64::MAX))?.rev() {
-                let block = Block::new(entry)?;
-                if block.header.stored_ms < since_ms {
-                    break;
-                }
-                if !block.header.duplicate && !visit(block) {
-                    return Ok(());
-                }
+        for stream in self.streams(lane) {
+            if !self.visit_part(stream, 0..u64::MAX, since_ms, &mut visit)? {
+                break;
             }
         }
         Ok(())
+    }
+
+    /// Like [`Self::visit`], for the blocks of a stream that start within `numbers`. Returns false if `visit` did.
+    pub(super) fn visit_part(
+        &self,
+        stream: StreamId,
+        numbers: Range<u64>,
+        since_ms: i64,
+        visit: &mut impl FnMut(Block) -> bool,
+    ) -> Result<bool, Error> {
+        let keys = (stream, numbers.start)..(stream, numbers.end);
+        for entry in self.blocks.range(keys)?.rev() {
+            let block = Block::new(entry)?;
+            if block.header.stored_ms < since_ms {
+                break;
+            }
+            if !block.header.duplicate && !visit(block) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// A lane's streams, newest first.
+    pub(super) fn streams(&self, lane: Lane) -> impl Iterator<Item = StreamId> {
+        let streams = self.heads.keys().rev().copied();
+        streams.filter(move |stream| Lane::of(*stream) == lane)
+    }
+
+    /// The highest number below `number` at which a block of the stream starts.
+    pub(super) fn last_block_below(
+        &self,
+        stream: StreamId,
+        number: u64,
+    ) -> Result<Option<u64>, Error> {
+        let mut blocks = self.blocks.range((stream, 0)..(stream, number))?;
+        let last = blocks.next_back().transpose()?;
+        Ok(last.map(|(key, _)| key.value().1))
     }
 }

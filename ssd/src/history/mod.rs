@@ -16,6 +16,7 @@ mod filter;
 mod query;
 mod reader;
 mod replication;
+mod rollup;
 mod row;
 mod tables;
 #[cfg(test)]
@@ -243,8 +244,10 @@ impl History {
     /// Sums up flows. Blocks.
     pub(crate) fn query(&self, query: &Query) -> Result<QueryFlowsResponse, HistoryError> {
         self.with_snapshot(|opened, snapshot| {
+            // In this order, because a rollup may be newer than the snapshot.
+            let rollups = opened.rollups.suiting(&query.filter);
             let complete_since_unix_ms = opened.facts.read().complete_since(Kind::FlowHorizon);
-            let (flows, omitted) = snapshot.flows(query)?;
+            let (flows, omitted) = snapshot.flows(query, &rollups)?;
             let period = (query.filter.since_ms, query.filter.until_ms);
             Ok(QueryFlowsResponse {
                 flows,

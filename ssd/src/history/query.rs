@@ -1,4 +1,4 @@
-//! Sums up stored flows. One thread reads the blocks, and two others sum up the rows in tables of bounded size.
+//! Sums up stored flows. One thread reads the blocks that no rollup covers, and two others sum up the rows in tables of bounded size.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -11,6 +11,7 @@ use redb::Error;
 use super::block::{Lane, Loss};
 use super::file::{Block, Snapshot};
 use super::filter::Filter;
+use super::rollup::{Entry, Rollup, Suiting};
 use super::row::{Key, Row, Sum};
 
 /// The most flows in a response, which is then under 8 MiB.
@@ -48,39 +49,101 @@ struct Sums {
 }
 
 impl Sums {
-    fn add(&mut self, query: &Query, block: &Block) {
-        let node = block.header.node;
+    fn add(
+        &mut self,
+        query: &Query,
+        Entry {
+            mut row,
+            node,
+            records,
+        }: Entry,
+    ) {
+        if !query.filter.matches_row(&row) {
+            return;
+        }
+        let records = u64::from(records);
+        self.matched += records;
+        if query.merge_nodes {
+            row.key.clear_nodes();
+        }
+        if query.merge_addresses {
+            row.key.clear_address();
+        }
+        let key = (row.key, if query.merge_nodes { 0 } else { node });
+        if let Some((sum, rows)) = self.table.get_mut(&key) {
+            sum.add(&row.sum);
+            *rows += records;
+            return;
+        }
         let share = SUMS / self.started.len().max(1);
         let started = self.started.entry(node).or_default();
-        let mut rows = block.payload();
-        while let Some(mut row) = Row::read(&mut rows) {
-            if !query.filter.matches_row(&row) {
-                continue;
+        if self.table.len() < if *started < share { 2 * SUMS } else { SUMS } {
+            self.table.insert(key, (row.sum, records));
+            *started += 1;
+        }
+    }
+
+    /// Adds a parcel, or what belongs to this worker of a rollup.
+    fn work(&mut self, query: &Query, worker: usize, work: Work<'_>) {
+        match work {
+            Work::Blocks(blocks) => {
+                for block in blocks {
+                    let (node, records, mut rows) = (block.header.node, 1, block.payload());
+                    while let Some(row) = Row::read(&mut rows) {
+                        self.add(query, Entry { row, node, records });
+                    }
+                }
             }
-            self.matched += 1;
-            if query.merge_nodes {
-                row.key.clear_nodes();
-            }
-            if query.merge_addresses {
-                row.key.clear_address();
-            }
-            let key = (row.key, if query.merge_nodes { 0 } else { node });
-            if let Some((sum, rows)) = self.table.get_mut(&key) {
-                sum.add(&row.sum);
-                *rows += 1;
-            } else if self.table.len() < if *started < share { 2 * SUMS } else { SUMS } {
-                self.table.insert(key, (row.sum, 1));
-                *started += 1;
+            Work::Rollup(rollup) => {
+                let entries = rollup.entries.iter();
+                for entry in entries.filter(|entry| worker_of(entry.node) == worker) {
+                    self.add(query, *entry);
+                }
             }
         }
     }
 }
 
+enum Work<'a> {
+    Blocks(Vec<Block>),
+    Rollup(&'a Rollup),
+}
+
+fn worker_of(node: u32) -> usize {
+    node as usize % WORKERS
+}
+
+/// The way to a worker. A worker that is gone has panicked, which joining it reports.
+struct Queue<'a> {
+    sender: mpsc::SyncSender<Work<'a>>,
+    parcel: Vec<Block>,
+    rows: u32,
+}
+
+impl Queue<'_> {
+    fn push(&mut self, block: Block) -> bool {
+        // A small block keeps a whole page in memory.
+        self.rows += block.header.records.max(PARCEL / 64);
+        self.parcel.push(block);
+        self.rows < PARCEL || self.flush()
+    }
+
+    fn flush(&mut self) -> bool {
+        self.rows = 0;
+        let parcel = std::mem::take(&mut self.parcel);
+        self.sender.send(Work::Blocks(parcel)).is_ok()
+    }
+}
+
 impl Snapshot {
     /// The sums with the highest counts, and the number of matching rows that are in none of them.
-    pub(super) fn flows(&self, query: &Query) -> Result<(Vec<Flow>, u64), Error> {
+    pub(super) fn flows(
+        &self,
+        query: &Query,
+        rollups: &Suiting,
+    ) -> Result<(Vec<Flow>, u64), Error> {
         let (mut sums, mut omitted) = (Vec::new(), 0);
-        for worker in self.scan(query)? {
+        for worker in self.scan(query, rollups)? {
             omitted += worker.matched;
             sums.extend(worker.table);
         }
@@ -111,35 +174,44 @@ impl Snapshot {
         Ok((flows.collect(), omitted))
     }
 
-    fn scan(&self, query: &Query) -> Result<Vec<Sums>, Error> {
+    fn scan(&self, query: &Query, rollups: &Suiting) -> Result<Vec<Sums>, Error> {
         std::thread::scope(|scope| {
             let (mut queues, mut workers) = (Vec::new(), Vec::new());
-            for _ in 0..WORKERS {
-                let (queue, parcels) = mpsc::sync_channel::<Vec<Block>>(PARCELS);
-                queues.push((queue, Vec::new(), 0));
+            for worker in 0..WORKERS {
+                let (sender, works) = mpsc::sync_channel(PARCELS);
+                let (parcel, rows) = (Vec::new(), 0);
+                queues.push(Queue {
+                    sender,
+                    parcel,
+                    rows,
+                });
                 workers.push(scope.spawn(move || {
                     let mut sums = Sums::default();
-                    for block in parcels.into_iter().flatten() {
-                        sums.add(query, &block);
+                    for work in works {
+                        sums.work(query, worker, work);
                     }
                     sums
                 }));
             }
-            self.visit(Lane::Flows, query.filter.since_ms, |block| {
-                let (queue, parcel, rows) = &mut queues[block.header.node as usize % WORKERS];
-                // A small block keeps a whole page in memory.
-                *rows += block.header.records.max(PARCEL / 64);
-                parcel.push(block);
-                if *rows < PARCEL {
-                    return true;
+            let read = |queues: &mut [Queue<'_>], stream, numbers| {
+                self.visit_part(stream, numbers, query.filter.since_ms, &mut |block| {
+                    queues[worker_of(block.header.node)].push(block)
+                })?;
+                queues.iter_mut().for_each(|queue| _ = queue.flush());
+                Ok::<_, Error>(())
+            };
+            for stream in self.streams(Lane::Flows) {
+                let mut below = u64::MAX;
+                for (&(_, start), rollup) in rollups.range((stream, 0)..(stream, below)).rev() {
+                    read(&mut queues, stream, rollup.end..below)?;
+                    for queue in &queues {
+                        let _ = queue.sender.send(Work::Rollup(rollup));
+                    }
+                    below = start;
                 }
-                *rows = 0;
-                queue.send(std::mem::take(parcel)).is_ok()
-            })?;
-            for (queue, parcel, _) in queues {
-                // A worker that is gone has panicked, which joining it reports.
-                let _ = queue.send(parcel);
+                read(&mut queues, stream, 0..below)?;
             }
+            drop(queues);
             let joined = workers.into_iter().map(|worker| worker.join());
             Ok(joined
                 .map(|sums| sums.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))

@@ -9,6 +9,7 @@ use redb::{Error, ReadableTable, Table, WriteTransaction};
 use super::block::{self, Header, Lane, NewBlock, Origin, StreamId};
 use super::facts::{Facts, Kind};
 use super::file::{self, BLOCKS, BlockKey, FACTS, HEADS, Heads, INDEX, IndexKey};
+use super::rollup::Rollups;
 
 /// The room that the blocks of one lane take.
 #[derive(Debug, Default)]
@@ -65,6 +66,7 @@ pub(super) struct Tables<'a> {
     stored_facts: Table<'a, &'static [u8], (i64, &'static [u8])>,
     usage: &'a mut [Usage; 4],
     facts: &'a RwLock<Facts>,
+    rollups: &'a Rollups,
     /// Whether there is anything to commit.
     pub(super) changed: bool,
     /// Records that were removed for lack of room.
@@ -76,6 +78,7 @@ impl<'a> Tables<'a> {
         transaction: &'a WriteTransaction,
         usage: &'a mut [Usage; 4],
         facts: &'a RwLock<Facts>,
+        rollups: &'a Rollups,
     ) -> Result<Self, Error> {
         Ok(Self {
             blocks: transaction.open_table(BLOCKS)?,
@@ -84,6 +87,7 @@ impl<'a> Tables<'a> {
             stored_facts: transaction.open_table(FACTS)?,
             usage,
             facts,
+            rollups,
             changed: false,
             evicted: 0,
         })
@@ -168,6 +172,7 @@ impl<'a> Tables<'a> {
                 self.usage[lane as usize].remove(entry.value());
             }
             if lane == Lane::Flows {
+                self.rollups.invalidate(key);
                 horizon = horizon.max(Some(header.stored_ms.saturating_add(1)));
             }
             records += u64::from(header.records);

@@ -1,6 +1,6 @@
 //! Tests of the history on real files.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicU64;
 use std::time::SystemTime;
 
@@ -250,6 +250,68 @@ async fn flood_expires_only_its_own_flows_and_readers_count_them() {
     assert_eq!((others.records.len(), others.lost), (3, 0));
     assert_eq!(server.history.event("2-a-1").unwrap(), Some(event("2-a-1")));
     assert_eq!(server.history.event("2-a-2").unwrap(), None);
+}
+
+#[tokio::test]
+async fn rollups_give_the_sums_of_the_stored_records() {
+    let mut server = Server::new(1 << 20);
+    let mut random = fastrand::Rng::with_seed(26);
+    for batch in 0..48 {
+        let (node, unix_ms) = (random.u32(1..4), START_MS + batch * 1000);
+        // The flows of some spans are too varied for a rollup.
+        let ports = if (30..34).contains(&batch) {
+            60_000
+        } else {
+            40
+        };
+        let flows = (0..random.usize(300..900)).map(|_| Flow {
+            first_unix_ms: unix_ms - random.i64(0..3000),
+            last_unix_ms: unix_ms,
+            ..flow(node, random.u32(..ports), random.u64(..5))
+        });
+        let report = report(node, batch as u64 + 1, flows.collect());
+        server.history.take(&report).await.unwrap();
+        server.advance(1);
+        if batch == 10 {
+            server.restart();
+        }
+    }
+    let (records, evicted) = server.read(&mut Position::default());
+    assert!(evicted > 0);
+    let everything = Filter::new(&FlowFilter::default()).unwrap();
+    let opened = server.history.opened().unwrap();
+    let deadline = std::time::Instant::now() + Duration::from_secs(120);
+    while opened.rollups.suiting(&everything).len() < 2 {
+        assert!(std::time::Instant::now() < deadline, "no rollups");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+
+    for (since, until) in [(0, 99), (25, 99), (40, 99), (0, 36), (24, 44)] {
+        let filter = FlowFilter {
+            since_unix_ms: START_MS + since * 1000,
+            until_unix_ms: START_MS + until * 1000,
+            ..FlowFilter::default()
+        };
+        let mut expected = BTreeMap::new();
+        for (_, record) in &records {
+            if let Some(Body::Flow(it)) = &record.body
+                && it.last_unix_ms >= filter.since_unix_ms
+                && it.first_unix_ms <= filter.until_unix_ms
+            {
+                let (count, first, last) =
+                    expected
+                        .entry((it.node_snid, it.port))
+                        .or_insert((0, i64::MAX, 0));
+                *count += it.count;
+                (*first, *last) = (it.first_unix_ms.min(*first), it.last_unix_ms.max(*last));
+            }
+        }
+        let answer = server.query(filter, 0, false);
+        let sum = |it: &Flow| (it.count, it.first_unix_ms, it.last_unix_ms);
+        let sums = answer.flows.iter();
+        let sums = sums.map(|it| ((it.node_snid, it.port), sum(it)));
+        assert_eq!((sums.collect(), answer.omitted), (expected, 0));
+    }
 }
 
 #[tokio::test]

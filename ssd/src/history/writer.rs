@@ -14,7 +14,8 @@ use tokio::sync::{broadcast, watch};
 
 use super::block::{self, NewBlock, StreamId};
 use super::facts::Facts;
-use super::file::{self, FACTS, Heads, INDEX};
+use super::file::{self, FACTS, Heads, INDEX, Snapshot};
+use super::rollup::Rollups;
 use super::tables::{Tables, Usage};
 use super::{HistoryError, HistoryLimits};
 use crate::clock::Clock;
@@ -62,6 +63,7 @@ pub(super) enum Message {
 pub(super) struct Opened {
     pub(super) database: Database,
     pub(super) facts: RwLock<Facts>,
+    pub(super) rollups: Rollups,
     /// This server's streams, by lane.
     pub(super) streams: [StreamId; 4],
 }
@@ -130,9 +132,14 @@ impl Writer {
             if is_last {
                 return self.close("the server is shutting down".to_owned());
             }
+            let timeout = match self.roll_up() {
+                true => Duration::ZERO,
+                false if self.failing => RETRY,
+                false => EXPIRY,
+            };
             std::thread::sleep(PACE.saturating_sub(began.elapsed()));
 
-            let mut next = match messages.recv_timeout(if self.failing { RETRY } else { EXPIRY }) {
+            let mut next = match messages.recv_timeout(timeout) {
                 Err(RecvTimeoutError::Disconnected) => Some(Message::Close),
                 received => received.ok(),
             };
@@ -166,6 +173,19 @@ impl Writer {
         let bytes: u64 = self.usage.iter().map(|lane| lane.total).sum();
         self.metrics.history_bytes.set(bytes as i64);
         Ok(heads)
+    }
+
+    /// Builds one rollup, and returns whether one was due.
+    fn roll_up(&mut self) -> bool {
+        let Ok(opened) = self.shared.file.read().clone() else {
+            return false;
+        };
+        let built = file::guarded(|| {
+            let snapshot = Snapshot::new(&opened.database.begin_read()?)?;
+            opened.rollups.advance(&snapshot)
+        });
+        drop(opened);
+        built.map_err(|error| self.fail(&error)).unwrap_or(false)
     }
 
     /// The file, which is opened if it is closed.
@@ -203,6 +223,7 @@ impl Writer {
         Ok(Opened {
             database,
             facts: RwLock::new(facts),
+            rollups: Rollups::default(),
             streams: block::new_streams(self.shared.clock.unix_ms()),
         })
     }
@@ -251,7 +272,12 @@ impl Writer {
         let now_ms = self.shared.clock.unix_ms();
         self.stored_ms = self.stored_ms.max(now_ms);
         let transaction = opened.database.begin_write()?;
-        let mut tables = Tables::open(&transaction, &mut self.usage, &opened.facts)?;
+        let mut tables = Tables::open(
+            &transaction,
+            &mut self.usage,
+            &opened.facts,
+            &opened.rollups,
+        )?;
         let (mut records, mut copies) = (Vec::new(), Vec::new());
         for change in changes {
             for mut block in change.blocks {
