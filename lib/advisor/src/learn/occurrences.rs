@@ -28,10 +28,16 @@ impl Occurrences {
     pub(super) fn note(&mut self, refusal: &Denial) {
         self.count += 1;
         self.last = self.last.max(refusal.time_unix_ns);
-        if refusal.is_arrival() || refusal.comm.is_empty() {
+        // A packet arrives in the context of whatever process is running.
+        let comm = match (refusal.is_arrival(), &refusal.source_process) {
+            (false, _) => refusal.comm.as_str(),
+            (true, Some(sender)) => sender.comm.as_str(),
+            (true, None) => "",
+        };
+        if comm.is_empty() {
             self.unknown = true;
         } else if self.binaries.len() < MAX_BINARIES {
-            self.binaries.insert(printable(&refusal.comm));
+            self.binaries.insert(printable(comm));
         }
     }
 
