@@ -57,8 +57,8 @@ impl Failure {
                     "check the server's state with `dsictl policy history` and `dsictl status`, then try again".to_owned()
                 }
                 Code::NotFound if *action == EXPLAINING => {
-                    "`dsictl audit tail --replay 20` shows the newest events with their ids; the server keeps only two \
-                     files of older ones ([audit] in ssd.toml); to explain an event that the server does not have, \
+                    "`dsictl audit tail --replay 20` shows the newest events with their ids; older ones expire from \
+                     the history ([history] in ssd.toml); to explain an event that the server does not have, \
                      use the kernel log: `journalctl -k | grep ID | dsictl explain -`"
                         .to_owned()
                 }
