@@ -5,6 +5,7 @@
 //! ScID 0 is the kernel's, never 'unknown': whoever finds no state for a socket or task has to ask for ScID 2.
 
 use super::condition::CONDITIONAL;
+use super::identity::WORKLOAD_SOCKET;
 use super::ids::{ScId, SnId};
 use super::instance::{Instance, Name};
 use super::outside::Remote;
@@ -394,6 +395,13 @@ impl Policy<'_> {
         path: &[u8],
     ) -> Decision {
         if subject.is_exempt() || target.is_exempt() {
+            let asks_identity = target == ScId::MANAGEMENT
+                && permission == ProcessPermission::UnixConnect
+                && path == WORKLOAD_SOCKET;
+            // The default zone may connect too, and the manager then explains that it has no identity.
+            if asks_identity && !subject.is_exempt() && subject != ScId::DEFAULT {
+                return self.identity(subject, own_node);
+            }
             return self.process(subject, own_node, target, permission);
         }
         let by_zone = self.find_process(subject, own_node, target, permission);
@@ -401,7 +409,21 @@ impl Policy<'_> {
         self.settle(by_zone.with(by_path), subject == target)
     }
 
-    /// The same for a socket that systemd holds for a service that has not started. It still belongs to the default
+    /// May a zone ask for its identity on this node? Rules treat the workload socket as the default zone's. A `<zone>`,
+    /// which is recognised by its grant of `chroot`, needs none.
+    pub fn identity(&self, zone: ScId, node: SnId) -> Decision {
+        if zone.is_exempt() || zone == ScId::DEFAULT {
+            return self.refuse(Reason::NoPermission);
+        }
+        let connect = ProcessPermission::UnixConnect;
+        let by_zone = self.find_process(zone, node, ScId::DEFAULT, connect);
+        let by_path = self.find_unix(zone, ScId::DEFAULT, connect, WORKLOAD_SOCKET);
+        let implied = self.find_system(zone, node, CHROOT).is_granted();
+        self.settle(by_zone.with(by_path), implied)
+            .and(|| self.hosting(node, zone))
+    }
+
+    /// As [`Self::unix`], for a socket that systemd holds for a service that has not started. It still belongs to the default
     /// zone, and grants of its name with [`ACTIVATION`] count whichever zone they name as the owner.
     /// So do the denies for that zone.
     pub fn unix_activated(

@@ -16,6 +16,7 @@ pub mod condition;
 pub mod counting;
 pub mod decide;
 pub mod header6;
+pub mod identity;
 pub mod ids;
 pub mod image;
 pub mod instance;
