@@ -7,7 +7,7 @@ pub const MAGIC: usize = 0;
 pub const TOTAL_LEN: usize = 8;
 /// `u32`: bytes of the header.
 pub const HEADER_LEN: usize = 12;
-/// `u64`: version of the policy, 1 or more.
+/// `u64`: version of the policy: 1 or more, or 0 for a boot policy.
 pub const VERSION: usize = 16;
 /// `[u8; 16]`: UUID of the cluster that the policy is for.
 pub const CLUSTER: usize = 24;

@@ -18,7 +18,12 @@ pub struct Image<'a> {
 impl<'a> Image<'a> {
     /// Checks every byte once. O(length); may run long on a large image, so not under a lock.
     pub fn validate(bytes: &'a [u8]) -> Result<Self, ImageError> {
-        validate::validate(bytes).map(|meta| Self { bytes, meta })
+        validate::validate(bytes, false).map(|meta| Self { bytes, meta })
+    }
+
+    /// The same, but also accepts a boot policy, which has version 0.
+    pub fn validate_for_boot(bytes: &'a [u8]) -> Result<Self, ImageError> {
+        validate::validate(bytes, true).map(|meta| Self { bytes, meta })
     }
 
     /// The image again, from the same bytes and the [`Self::meta`] that their validation gave.

@@ -12,8 +12,8 @@ use super::meta::PolicyMeta;
 use consistency::Summary;
 use preamble::Header;
 
-pub(super) fn validate(bytes: &[u8]) -> Result<PolicyMeta, ImageError> {
-    let header = Header::read(bytes)?;
+pub(super) fn validate(bytes: &[u8], for_boot: bool) -> Result<PolicyMeta, ImageError> {
+    let header = Header::read(bytes, for_boot)?;
     let mut meta = sections::read(bytes, &header)?;
 
     let summary = Summary::of(bytes, &meta)?;

@@ -27,12 +27,12 @@ pub(super) struct Header {
 
 impl Header {
     /// Checks the header and returns its fields.
-    pub(super) fn read(bytes: &[u8]) -> Result<Self, ImageError> {
+    pub(super) fn read(bytes: &[u8], for_boot: bool) -> Result<Self, ImageError> {
         check_size(bytes)?;
         let format = read_format(bytes)?;
         let total_len = read_total_len(bytes)?;
         check_header_len(bytes)?;
-        let version = read_version(bytes)?;
+        let version = read_version(bytes, for_boot)?;
         let flags = read_flags(bytes, format)?;
         let sections = read_section_count(bytes, format)?;
         zeros(
@@ -114,10 +114,10 @@ fn check_header_len(bytes: &[u8]) -> Result<(), ImageError> {
     )
 }
 
-fn read_version(bytes: &[u8]) -> Result<u64, ImageError> {
+fn read_version(bytes: &[u8], for_boot: bool) -> Result<u64, ImageError> {
     let version = u64_at(bytes, header::VERSION);
     check(
-        version != 0,
+        version != 0 || for_boot,
         header::VERSION,
         "a policy version of 1 or more",
         version,
