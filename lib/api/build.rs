@@ -2,15 +2,17 @@
 
 use std::path::Path;
 
-const FILES: [&str; 8] = [
+const FILES: [&str; 10] = [
     "dsi/v1/network.proto",
     "dsi/v1/types.proto",
     "dsi/v1/flows.proto",
     "dsi/v1/audit.proto",
+    "dsi/v1/identity.proto",
     "dsi/v1/enrolment.proto",
     "dsi/v1/manager.proto",
     "dsi/v1/admin.proto",
     "dsi/peers/v1/peers.proto",
+    "spiffe/workload.proto",
 ];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -31,6 +31,16 @@ pub mod peers {
     tonic::include_proto!("dsi.peers.v1");
 }
 
+/// The SPIFFE Workload API, as generated from `proto/spiffe/workload.proto`.
+#[expect(
+    missing_docs,
+    reason = "generated; the .proto file carries the documentation"
+)]
+#[expect(clippy::allow_attributes_without_reason, reason = "generated")]
+pub mod spiffe {
+    tonic::include_proto!("_");
+}
+
 /// Version of the manager protocol spoken by this build (`Hello.protocol`).
 pub const PROTOCOL: u32 = 4;
 

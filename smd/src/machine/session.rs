@@ -44,6 +44,7 @@ impl Machine {
                 image_format: 0,
                 // The connection handles these.
                 inspects: true,
+                takes_trust_domains: false,
                 answers_heartbeats: true,
                 peers: Some(self.stored_peers.tag.clone()),
             }));
@@ -162,6 +163,7 @@ impl Machine {
                 to_manager::Body::Roots(_)
                 | to_manager::Body::Heartbeat(_)
                 | to_manager::Body::PathCheck(_)
+                | to_manager::Body::TrustDomains(_)
                 | to_manager::Body::AuditLevels(_)
                 | to_manager::Body::Inspection(_)
                 | to_manager::Body::Servers(_),

@@ -80,6 +80,13 @@ impl Manager for ManagerService {
         Ok(Response::new(RenewResponse { certificate_der }))
     }
 
+    async fn certify_zones(
+        &self,
+        _request: Request<dsi_api::v1::CertifyZonesRequest>,
+    ) -> Result<Response<dsi_api::v1::CertifyZonesResponse>, Status> {
+        Err(Status::unimplemented("this server issues no zone CAs"))
+    }
+
     async fn use_certificate(
         &self,
         request: Request<UseCertificateRequest>,

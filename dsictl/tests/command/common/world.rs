@@ -381,6 +381,7 @@ impl Temper {
     fn takes(self, order: to_manager::Body, state: &mut v1::State) -> bool {
         match (self, order) {
             (_, to_manager::Body::AuditLevels(_) | to_manager::Body::Inspection(_)) => {}
+            (_, to_manager::Body::TrustDomains(_)) => {}
             (Self::Silent, _)
             | (
                 _,
