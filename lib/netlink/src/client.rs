@@ -1,6 +1,7 @@
 //! The requests that user space can send to the module, one method each.
 
 use std::net::IpAddr;
+use std::os::fd::{AsRawFd as _, BorrowedFd};
 
 use dsi_engine::Phase;
 use ipnet::IpNet;
@@ -308,6 +309,17 @@ impl Netlink {
             None => request,
         };
         self.one(request, read_task)
+    }
+
+    /// The zone that made the other end of an AF_UNIX stream connection. No process ID is involved, so the answer also
+    /// holds after the client has exited.
+    ///
+    /// # Errors
+    /// `ENOTCONN` for any other descriptor. A module that predates the workload socket answers `EINVAL`.
+    pub fn peer_scid(&mut self, connection: BorrowedFd<'_>) -> Result<u32, NetlinkError> {
+        let descriptor = connection.as_raw_fd().cast_unsigned();
+        let request = Payload::new(operation::TASK_GET).u32(task::PEER_OF, descriptor);
+        Ok(self.one(request, read_task)?.scid)
     }
 
     /// Gives a process, or the caller, a ScID: all its threads.

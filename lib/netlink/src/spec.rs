@@ -249,6 +249,7 @@ numbers! {
         PID = 1 "pid",
         SCID = 2 "scid",
         ADOPT = 3 "adopt",
+        PEER_OF = 4 "peer-of",
     }
 }
 
