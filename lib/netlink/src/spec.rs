@@ -115,6 +115,8 @@ enumeration! {
         StagedGrant = 18 "staged-grant",
         /// The policy requires encryption, and the packet is outside the tunnel.
         Plaintext = 19 "plaintext",
+        /// The zone executes only signed or pinned programs, and this one is neither.
+        UnverifiedProgram = 20 "unverified-program",
     }
 }
 

@@ -42,7 +42,7 @@ pub use instance::Instance;
 pub use label::{Flow, Label, LabelError, Prf, Start};
 pub use outside::Remote;
 pub use permission::{NetworkPermission, ProcessPermission, SocketPermission, SystemPermission};
-pub use policy::Policy;
+pub use policy::{Policy, ProgramRule};
 pub use reason::{Class, Mode, Phase, Reason};
 pub use signers::SignerSet;
 pub use told::Told;

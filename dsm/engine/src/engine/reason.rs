@@ -94,6 +94,8 @@ named_enum! {
         StagedGrant = "staged-grant",
         /// The policy requires encryption, and the packet is outside the tunnel.
         Plaintext = "plaintext",
+        /// The zone executes only signed or pinned programs, and this one is neither.
+        UnverifiedProgram = "unverified-program",
     }
 }
 

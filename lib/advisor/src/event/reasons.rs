@@ -205,6 +205,14 @@ pub fn meaning(refusal: &Denial) -> Meaning {
             "the policy requires encryption, and the packet is outside the tunnel",
             Some("run `dsictl net check`, and check that smd is running on both nodes"),
         ),
+        Reason::UnverifiedProgram => (
+            "the zone executes only signed or pinned programs, and this one is neither",
+            Some(
+                "whether a package upgrade changed the program. If it is trusted, add the line from `dsictl program \
+                 pin FILE` to the <zone>; or, with programs=\"signed\", run `dsictl program sign FILE` and copy the \
+                 signature to /etc/dsi/signatures on the node, whose module needs the parameter program_signer",
+            ),
+        ),
         Reason::StagedDeny => (
             "it was allowed, and a staged deny would deny it",
             Some(

@@ -190,7 +190,11 @@ impl Descriptor {
             Kind::SystemPermission => table::write::<SystemEntry>,
             Kind::OutsidePermission => table::write::<OutsideEntry>,
             Kind::Condition => table::write::<ConditionEntry>,
-            Kind::Instance | Kind::PortPermission | Kind::Workload | Kind::UnixPermission => {
+            Kind::Instance
+            | Kind::PortPermission
+            | Kind::Workload
+            | Kind::UnixPermission
+            | Kind::Program => {
                 return Err(NOT_WHOLE);
             }
         };

@@ -54,7 +54,7 @@ pub mod flags {
     pub const ENCRYPT_ZONES: u32 = 1 << 11;
     /// Managers close their nodes to non-members; from version 7 on.
     pub const PERIMETER: u32 = 1 << 12;
-    /// The bits that version 7 adds. An image has that version exactly if it has one of them.
+    /// The bits that version 7 adds. An image of that version has at least one of them.
     pub const VERSION_7: u32 = ENCRYPT_ALL | ENCRYPT_ZONES | PERIMETER;
     /// All bits that are known.
     pub const KNOWN: u32 = (1 << 13) - 1;

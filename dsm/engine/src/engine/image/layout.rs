@@ -11,8 +11,10 @@ pub const MAGIC_INSTANCES: [u8; 8] = *b"DSIPOL\0\x05";
 pub const MAGIC_WORKLOADS: [u8; 8] = *b"DSIPOL\0\x06";
 /// The same of one that requires encryption or closes the perimeter.
 pub const MAGIC_NETWORK: [u8; 8] = *b"DSIPOL\0\x07";
+/// The same of one that restricts the programs of a zone.
+pub const MAGIC_PROGRAMS: [u8; 8] = *b"DSIPOL\0\x08";
 /// The newest version of the format that this release reads.
-pub const FORMAT: u32 = 7;
+pub const FORMAT: u32 = 8;
 /// Bytes of the header.
 pub const HEADER_LEN: usize = 128;
 /// Bytes of one section descriptor.
@@ -67,6 +69,8 @@ pub enum Kind {
     Workload = 13,
     /// (subject, name of an AF_UNIX socket) → its owner and permissions.
     UnixPermission = 14,
+    /// zone → which programs it may execute; (zone, SHA-256): it pins that program.
+    Program = 16,
 }
 
 impl Kind {

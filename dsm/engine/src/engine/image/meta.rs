@@ -30,6 +30,7 @@ pub struct PolicyMeta {
     pub(in super::super) unix: Table,
     /// Where the texts of workloads and socket paths start.
     pub(in super::super) texts: u32,
+    pub(in super::super) programs: Table,
     pub(in super::super) format: u8,
     /// Whether some entry has the bit [`REQUEST`](super::super::permission::REQUEST).
     pub(in super::super) requests: bool,
@@ -63,6 +64,7 @@ pub(crate) static REFUSE_ALL: PolicyMeta = PolicyMeta {
     workloads: Table::EMPTY,
     unix: Table::EMPTY,
     texts: 0,
+    programs: Table::EMPTY,
     format: 3,
     requests: false,
     zone_denies: false,

@@ -53,6 +53,7 @@ impl<'a> Image<'a> {
             Kind::PortPermission => self.meta.ports,
             Kind::Workload => self.meta.workloads,
             Kind::UnixPermission => self.meta.unix,
+            Kind::Program => self.meta.programs,
         };
         (0..table.count).map(move |n| E::read(bytes, entry_at::<E>(&table, n)))
     }

@@ -2,8 +2,11 @@
 //! Look-ups in a validated image, each in one bucket. They report which rules match; `decide` turns that into a
 //! decision.
 
+mod program;
 mod unix;
 mod workload;
+
+pub use program::ProgramRule;
 
 use super::condition::{Condition, Moment, CONDITIONAL};
 use super::ids::{ScId, SnId};

@@ -6,6 +6,7 @@ mod condition;
 mod entry;
 mod hosting;
 mod network;
+mod program;
 mod socket_label;
 mod transition;
 mod unix;
@@ -16,6 +17,7 @@ pub use condition::ConditionEntry;
 pub use entry::{Entry, Text};
 pub use hosting::HostingEntry;
 pub use network::{NetworkEntry, OutsideEntry, PortEntry};
+pub use program::ProgramEntry;
 pub use socket_label::{port_mask, SocketLabelEntry};
 pub(crate) use transition::name_of;
 pub use transition::{InstanceEntry, TransitionEntry};
@@ -42,6 +44,7 @@ impl Kind {
             Self::PortPermission => PortEntry::LEN,
             Self::Workload => WorkloadEntry::LEN,
             Self::UnixPermission => UnixEntry::LEN,
+            Self::Program => ProgramEntry::LEN,
         }
     }
 }

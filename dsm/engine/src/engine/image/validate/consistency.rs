@@ -6,9 +6,10 @@ use super::super::super::condition::CONDITIONAL;
 use super::super::super::ids::{ScId, SnId};
 use super::super::super::outside::Prefixes;
 use super::super::super::permission::{CHROOT, ENCRYPT, REQUEST};
+use super::super::super::policy::Policy;
 use super::super::entries::{
     ConditionEntry, Entry, HostingEntry, NetworkEntry, OutsideEntry, PortEntry, ProcessEntry,
-    SocketEntry, SocketLabelEntry, SystemEntry, UnixEntry,
+    ProgramEntry, SocketEntry, SocketLabelEntry, SystemEntry, UnixEntry,
 };
 use super::super::error::ImageError;
 use super::super::header::{self, flags};
@@ -192,6 +193,25 @@ pub(super) fn check_hostings(bytes: &[u8], meta: &PolicyMeta) -> Result<(), Imag
             at,
             "a node 0 entry for each hosted ScID",
             e.scid.0 as u64,
+        )
+    })
+}
+
+/// Checks that no restriction or pin occurs twice, and that each zone with a pin has a restriction.
+pub(super) fn check_programs(bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageError> {
+    let policy = Policy::from_validated(bytes, meta);
+    each(bytes, &meta.programs, |at, e: ProgramEntry| {
+        check(
+            policy.find_program(e.zone, e.pin()) == Some(e),
+            at,
+            "each restriction and pin of a zone only once",
+            e.zone.0 as u64,
+        )?;
+        check(
+            policy.programs(e.zone).is_some(),
+            at,
+            "a restriction for each zone that pins a program",
+            e.zone.0 as u64,
         )
     })
 }

@@ -21,6 +21,7 @@ pub(super) fn validate(bytes: &[u8], for_boot: bool) -> Result<PolicyMeta, Image
     consistency::check_flags(&meta, &summary)?;
     consistency::check_port_prefixes(&meta, &summary)?;
     consistency::check_hostings(bytes, &meta)?;
+    consistency::check_programs(bytes, &meta)?;
     if header.has_conditions() {
         consistency::check_conditions(bytes, &meta)?;
     }

@@ -6,15 +6,15 @@ use super::super::super::condition::CONDITIONAL;
 use super::super::error::ImageError;
 use super::super::header::{self, flags};
 use super::super::layout::{
-    body, HEADER_LEN, MAGIC, MAGIC_CONDITIONS, MAGIC_INSTANCES, MAGIC_NETWORK, MAGIC_WORKLOADS,
-    MAX_LEN, SECTIONS, TEXTS,
+    body, Kind, HEADER_LEN, MAGIC, MAGIC_CONDITIONS, MAGIC_INSTANCES, MAGIC_NETWORK,
+    MAGIC_PROGRAMS, MAGIC_WORKLOADS, MAX_LEN, SECTIONS, TEXTS,
 };
 use super::check::{check, zeros};
 
 /// The checked fields of the header.
 #[derive(Clone, Copy)]
 pub(super) struct Header {
-    /// Version of the format, 3 to 7.
+    /// Version of the format, 3 to 8.
     pub(super) format: u8,
     pub(super) total_len: u32,
     /// Version of the policy.
@@ -67,6 +67,11 @@ impl Header {
     pub(super) const fn is_extended(&self) -> bool {
         self.format >= 6
     }
+
+    /// Whether the format has the section of programs.
+    pub(super) const fn has_programs(&self) -> bool {
+        self.format >= 8
+    }
 }
 
 fn check_size(bytes: &[u8]) -> Result<(), ImageError> {
@@ -84,10 +89,11 @@ fn read_format(bytes: &[u8]) -> Result<u8, ImageError> {
             MAGIC_INSTANCES,
             MAGIC_WORKLOADS,
             MAGIC_NETWORK,
+            MAGIC_PROGRAMS,
         ]
         .contains(&magic),
         header::MAGIC,
-        "the magic of a DSI policy image, version 3 to 7",
+        "the magic of a DSI policy image, version 3 to 8",
         u64_at(bytes, header::MAGIC),
     )?;
     Ok(magic[7])
@@ -150,7 +156,8 @@ fn read_flags(bytes: &[u8], format: u8) -> Result<u32, ImageError> {
 fn read_section_count(bytes: &[u8], format: u8) -> Result<usize, ImageError> {
     let sections = u32_at(bytes, header::SECTIONS) as usize;
     let expected = match format {
-        6.. => (TEXTS as usize, "15 sections from version 6 on"),
+        8.. => (Kind::Program as usize, "16 sections in version 8"),
+        6 | 7 => (TEXTS as usize, "15 sections in versions 6 and 7"),
         5 => (SECTIONS.wrapping_add(3), "11 sections in version 5"),
         4 => (SECTIONS.wrapping_add(1), "9 sections in version 4"),
         _ => (SECTIONS, "8 sections in version 3"),

@@ -6,8 +6,8 @@ use super::super::super::condition::CONDITIONAL;
 use super::super::super::instance::Name;
 use super::super::entries::{
     name_of, ConditionEntry, Entry, HostingEntry, InstanceEntry, NetworkEntry, OutsideEntry,
-    PortEntry, ProcessEntry, SocketEntry, SocketLabelEntry, SystemEntry, Text, TransitionEntry,
-    UnixEntry, WorkloadEntry,
+    PortEntry, ProcessEntry, ProgramEntry, SocketEntry, SocketLabelEntry, SystemEntry, Text,
+    TransitionEntry, UnixEntry, WorkloadEntry,
 };
 use super::super::error::ImageError;
 use super::super::header;
@@ -62,6 +62,15 @@ pub(super) fn read(bytes: &[u8], header: &Header) -> Result<PolicyMeta, ImageErr
         meta.workloads = reader.section::<WorkloadEntry>(12)?;
         meta.unix = reader.section::<UnixEntry>(13)?;
         meta.texts = reader.texts(14, &meta.workloads, &meta.unix)?;
+    }
+    if header.has_programs() {
+        meta.programs = reader.section::<ProgramEntry>(15)?;
+        check(
+            meta.programs.count > 0,
+            header::MAGIC,
+            "version 3 to 7 for a policy that restricts no zone's programs",
+            u64_at(bytes, header::MAGIC),
+        )?;
     }
     reader.finish()?;
     Ok(meta)
