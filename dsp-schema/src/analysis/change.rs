@@ -4,9 +4,11 @@
 use super::operation::{AccessRequest, Operation, Outcome};
 use super::pairs::Pairs;
 use super::paths::covers;
+use super::programs::Programs;
 use super::question::Question;
 use super::set::Set;
 use super::space::Space;
+use crate::model::ProgramDigest;
 use dsi_engine::{ScId, SnId};
 use std::collections::BTreeSet;
 
@@ -99,6 +101,24 @@ pub enum ChangeKind {
         /// Whether they require it now, and did not.
         required: bool,
     },
+    /// Which programs a zone may execute.
+    Programs {
+        /// The zone.
+        zone: ScId,
+        /// In the policy before.
+        before: Programs,
+        /// In the policy after.
+        after: Programs,
+    },
+    /// Whether a zone pins a program.
+    Pin {
+        /// The zone.
+        zone: ScId,
+        /// The program.
+        sha256: ProgramDigest,
+        /// Whether the zone pins it now, and did not.
+        pinned: bool,
+    },
     /// The same change, by the same rules, for more pairs of zones than are listed one by one.
     Group {
         /// The pairs.
@@ -134,7 +154,11 @@ impl ChangeKind {
             Self::Transition { parent, binary, .. } => Some((*parent, *binary)),
             Self::Hosting { scid, .. } => Some((*scid, ScId::KERNEL)),
             Self::Group { what, .. } => what.ends(),
-            Self::SocketLabel { .. } | Self::Workload { .. } | Self::Encryption { .. } => None,
+            Self::SocketLabel { .. }
+            | Self::Workload { .. }
+            | Self::Encryption { .. }
+            | Self::Programs { .. }
+            | Self::Pin { .. } => None,
         }
     }
 
@@ -162,7 +186,11 @@ impl ChangeKind {
             }
             Self::Hosting { scid, .. } => *scid = source,
             Self::Group { what, .. } => return what.between(source, target),
-            Self::SocketLabel { .. } | Self::Workload { .. } | Self::Encryption { .. } => {}
+            Self::SocketLabel { .. }
+            | Self::Workload { .. }
+            | Self::Encryption { .. }
+            | Self::Programs { .. }
+            | Self::Pin { .. } => {}
         }
         what
     }

@@ -14,7 +14,7 @@ use super::paths::ByPath;
 use super::processes::{conditions, jobs, told};
 use super::set::{Ranges, Set};
 use super::space::Space;
-use super::workloads;
+use super::{programs, workloads};
 use crate::model::Whose;
 use dsi_engine::condition::CONDITIONAL;
 use dsi_engine::image::{Image, SocketLabelEntry, SystemEntry, port_mask};
@@ -55,6 +55,7 @@ pub fn difference(before: &Compiled, after: &Compiled) -> Difference {
     changes.extend(labels(before, after));
     changes.extend(comparison.family(Family::Hosting));
     changes.extend(encryption(before, after));
+    changes.extend(programs::changes(before, after));
     Difference {
         settings: settings(before, after),
         changes,

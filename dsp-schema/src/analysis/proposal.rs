@@ -187,6 +187,8 @@ impl Compiled {
             | ChangeKind::SocketLabel { .. }
             | ChangeKind::Workload { .. }
             | ChangeKind::Encryption { .. }
+            | ChangeKind::Programs { .. }
+            | ChangeKind::Pin { .. }
             | ChangeKind::Group { .. } => true,
             ChangeKind::Hosting {
                 scid,

@@ -19,7 +19,7 @@ pub(crate) fn topic(body: &RuleBody) -> (u64, u64) {
     match body {
         RuleBody::SocketLabel { .. } => (0, 0),
         RuleBody::Transition { .. } => (0, 1),
-        RuleBody::Zone { .. } | RuleBody::Workload { .. } => (0, 7),
+        RuleBody::Zone { .. } | RuleBody::Workload { .. } | RuleBody::Program { .. } => (0, 7),
         RuleBody::Access(_) | RuleBody::NetworkPermission { place: Some(_), .. } => (0, 8),
         RuleBody::Hosting { zones, .. } => (first(zones), 2),
         RuleBody::SystemPermission { source, .. } => (first(source), 3),

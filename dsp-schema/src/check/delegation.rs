@@ -77,7 +77,7 @@ fn beyond(given: &Zones, part: &Part, body: &RuleBody) -> Option<DiagnosticKind>
             ends, permissions, ..
         } => between(given, part, &ends.source, &ends.target, permissions, true),
         // A part declares only its own zones, and `workloads` checks their selectors.
-        RuleBody::Workload { .. } => None,
+        RuleBody::Workload { .. } | RuleBody::Program { .. } => None,
         RuleBody::Zone { nodes, .. } => (!nodes.is_any()).then(|| DiagnosticKind::NotDelegated {
             what: "the nodes attribute of a <zone>".to_owned(),
         }),

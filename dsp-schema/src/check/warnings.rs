@@ -322,7 +322,7 @@ fn unhosted(dsp: &Dsp, found: &mut Collector) {
     for rule in &dsp.rules {
         match &rule.body {
             RuleBody::Hosting { nodes, zones } => zones.iter().for_each(|zone| host(zone, nodes)),
-            RuleBody::Zone { zone, nodes } if !nodes.is_any() => host(*zone, nodes),
+            RuleBody::Zone { zone, nodes, .. } if !nodes.is_any() => host(*zone, nodes),
             _ => {}
         }
     }

@@ -13,7 +13,8 @@ use dsi_engine::image::ConditionEntry;
 use dsi_engine::image::OutsideEntry;
 use dsi_engine::image::PortEntry;
 use dsi_engine::image::{
-    AccessEntry, Entry, HostingEntry, NetworkEntry, SocketLabelEntry, SystemEntry, TransitionEntry,
+    AccessEntry, Entry, HostingEntry, NetworkEntry, ProgramEntry, SocketLabelEntry, SystemEntry,
+    TransitionEntry,
 };
 use dsi_engine::instance::Name;
 use dsi_engine::permission::{ENCRYPT, Tuple};
@@ -153,6 +154,8 @@ impl<'d> Tables<'d> {
             }
             // They arrive as their pieces.
             RuleBody::Zone { .. } | RuleBody::Access(_) => {}
+            // See `programs`.
+            RuleBody::Program { .. } => {}
         }
     }
 
@@ -260,6 +263,7 @@ impl<'d> Tables<'d> {
                 .collect(),
             unix: self.unix.rules(),
             kernel_as_default: dsp.kernel_as_default,
+            programs: programs(&dsp.rules),
         };
         let contents = Contents {
             version: input.version,
@@ -308,6 +312,38 @@ impl<'d> Tables<'d> {
         };
         (contents, extensions)
     }
+}
+
+/// The restriction of each `<zone>` that requires signatures or has a `<program>`, and the pins.
+fn programs(rules: &[Rule]) -> Vec<ProgramEntry> {
+    let mut entries = Vec::new();
+    // The restriction of the current zone, until something requires it. A zone's children follow it.
+    let mut pending = None;
+    for rule in rules {
+        let entry = |zone, role, sha256| ProgramEntry {
+            zone,
+            role,
+            sha256,
+            rule: rule.id,
+        };
+        match rule.body {
+            RuleBody::Zone {
+                zone, signed: true, ..
+            } => {
+                pending = None;
+                entries.push(entry(zone, ProgramEntry::SIGNED, [0; 32]));
+            }
+            RuleBody::Zone { zone, .. } => {
+                pending = Some(entry(zone, ProgramEntry::ONLY_PINNED, [0; 32]));
+            }
+            RuleBody::Program { zone, sha256 } => {
+                entries.extend(pending.take());
+                entries.push(entry(zone, ProgramEntry::PIN, sha256.0));
+            }
+            _ => {}
+        }
+    }
+    entries
 }
 
 /// Extends a grant to the socket while systemd holds it for a service that has not started. The socket belongs to `default`

@@ -82,6 +82,7 @@ impl DiagnosticKind {
             Self::BadZone { .. } => "bad-zone",
             Self::EmptyWorkload => "empty-workload",
             Self::BadPath { .. } => "bad-path",
+            Self::BadDigest { .. } => "bad-digest",
             Self::UnixOutside => "unix-outside",
             Self::EncryptionNotAllowed { .. } => "encryption-not-allowed",
             Self::WorkloadTie => "workload-tie",

@@ -101,6 +101,7 @@ impl DiagnosticKind {
             Self::ReservedName { .. } => {
                 "default is ScID 2 and outside is a peer without a label; choose another name".into()
             }
+            Self::Redeclared { what: "program", .. } => "remove one of the two; a pin covers every file with that content".into(),
             Self::Redeclared { .. } => "remove or rename one of the two".into(),
             Self::BadAddress {
                 instead: Some(instead),
@@ -210,6 +211,7 @@ impl DiagnosticKind {
                     .into()
             }
             Self::BadPath { .. } => "write a path like /usr/sbin/nginx: at most 512 bytes, without *, . or ..".into(),
+            Self::BadDigest { .. } => "`dsictl program pin FILE` prints the element for a program".into(),
             Self::UnixOutside => "AF_UNIX sockets are local; write a separate rule for the peers outside".into(),
             Self::EncryptionNotAllowed { outside: true } => "the tunnel connects only nodes; write a separate rule for the peers outside".into(),
             Self::EncryptionNotAllowed { .. } => "move the attribute to the rule that allows the traffic, or to <DSP>".into(),

@@ -485,6 +485,13 @@ pub enum DiagnosticKind {
         /// Whether a socket was expected.
         socket: bool,
     },
+    /// Not a SHA-256 in hexadecimal.
+    BadDigest {
+        /// Its characters.
+        length: usize,
+        /// The first one that is not a hexadecimal digit.
+        stray: Option<char>,
+    },
     /// A rule about AF_UNIX sockets that names peers outside.
     UnixOutside,
     /// `encryption="required"` on a rule that cannot require it.

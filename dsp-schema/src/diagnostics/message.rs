@@ -218,6 +218,14 @@ impl DiagnosticKind {
                 socket: true,
             } => format!("{found} is not the name of an AF_UNIX socket"),
             Self::BadPath { found, .. } => format!("{found} is not the absolute path of a program"),
+            Self::BadDigest {
+                stray: Some(stray), ..
+            } => {
+                format!("the SHA-256 contains {stray:?}, which is not a hexadecimal digit")
+            }
+            Self::BadDigest { length, .. } => {
+                format!("a SHA-256 has 64 hexadecimal digits, and this one has {length}")
+            }
             Self::UnixOutside => {
                 "the rule combines unix sockets with peers outside the cluster".into()
             }

@@ -19,14 +19,14 @@ const CONNECT: u16 = NetworkPermission::Connect.bit();
 /// The port of packets that have none.
 const PING: (u16, u16) = (0, 0);
 
-/// Calls `each` with every piece of a rule, and with its socket path if it has one. A `<workload>` and a rule of the long
-/// form are their own only piece.
+/// Calls `each` with every piece of a rule, and with its socket path if it has one. A `<workload>`, a `<program>` and a
+/// rule of the long form are their own only piece.
 ///
 /// Lists multiply, so a rule must have passed the size check.
 #[inline]
 pub(crate) fn pieces<'r>(body: &'r RuleBody, mut each: impl FnMut(&RuleBody, Option<&'r str>)) {
     match body {
-        RuleBody::Zone { zone, nodes } => implied(*zone, nodes, &mut each),
+        RuleBody::Zone { zone, nodes, .. } => implied(*zone, nodes, &mut each),
         RuleBody::Access(access) => access.pieces(&mut each),
         _ => each(body, None),
     }

@@ -3,6 +3,7 @@
 
 use super::members::{Nodes, Zones};
 use super::process::Whose;
+use super::program::ProgramDigest;
 use super::short_form::{Access, Selector};
 use dsi_engine::condition::CONDITIONAL;
 use dsi_engine::{Condition, ScId};
@@ -172,6 +173,15 @@ pub enum RuleBody {
         zone: ScId,
         /// The nodes that host it; any if it names none.
         nodes: Nodes,
+        /// Whether it has `programs="signed"`.
+        signed: bool,
+    },
+    /// A `<program>`: a program that its zone pins.
+    Program {
+        /// The zone.
+        zone: ScId,
+        /// The SHA-256 of the program's file.
+        sha256: ProgramDigest,
     },
     /// A `<workload>`: processes of `default` that enter a zone when they execute a program.
     Workload {
@@ -197,6 +207,7 @@ impl RuleBody {
             Self::Hosting { .. } => "hosting",
             Self::Zone { .. } => "zone",
             Self::Workload { .. } => "workload",
+            Self::Program { .. } => "program",
             Self::Access(access) if access.allow => "allow",
             Self::Access(_) => "deny",
         }
@@ -206,7 +217,7 @@ impl RuleBody {
     pub const fn is_short(&self) -> bool {
         matches!(
             self,
-            Self::Zone { .. } | Self::Workload { .. } | Self::Access(_)
+            Self::Zone { .. } | Self::Workload { .. } | Self::Program { .. } | Self::Access(_)
         )
     }
 }

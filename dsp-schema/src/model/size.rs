@@ -9,7 +9,8 @@ use dsi_engine::image::PortEntry;
 use dsi_engine::image::UnixEntry;
 use dsi_engine::image::WorkloadEntry;
 use dsi_engine::image::{
-    Entry, HostingEntry, NetworkEntry, SocketEntry, SocketLabelEntry, SystemEntry, TransitionEntry,
+    Entry, HostingEntry, NetworkEntry, ProgramEntry, SocketEntry, SocketLabelEntry, SystemEntry,
+    TransitionEntry,
 };
 
 impl RuleBody {
@@ -22,7 +23,14 @@ impl RuleBody {
                 let [from, to, services] = access.factors();
                 return ([from, to, services, 1], access.bytes());
             }
-            Self::Zone { nodes, .. } => return ([nodes.count(), 1, 1, 1], self.bytes_of_pieces()),
+            Self::Zone { nodes, signed, .. } => {
+                let restriction = u128::from(*signed) * ProgramEntry::LEN as u128;
+                return (
+                    [nodes.count(), 1, 1, 1],
+                    self.bytes_of_pieces() + restriction,
+                );
+            }
+            Self::Program { .. } => ([1; 4], 1, ProgramEntry::LEN),
             Self::Workload { selector, .. } => {
                 let texts = selector.whose.name.len() + selector.path.len();
                 ([1; 4], 1, WorkloadEntry::LEN + texts)

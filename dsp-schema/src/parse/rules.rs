@@ -27,7 +27,8 @@ const RULE_ATTRIBUTES: &[&str] = &["id", "comment", "stage", "until", "phase"];
 const TRANSITION_ATTRIBUTES: &[&str] = &[
     "id", "comment", "unit", "cgroup", "user", "stage", "until", "phase",
 ];
-const ZONE_ATTRIBUTES: &[&str] = &["name", "ScID", "nodes", "id", "comment"];
+const ZONE_ATTRIBUTES: &[&str] = &["name", "ScID", "nodes", "programs", "id", "comment"];
+const PROGRAM_ATTRIBUTES: &[&str] = &["sha256", "id", "comment"];
 const WORKLOAD_ATTRIBUTES: &[&str] = &["unit", "cgroup", "user", "path", "id", "comment"];
 const ACCESS_ATTRIBUTES: &[&str] = &[
     "from",
@@ -69,7 +70,7 @@ impl Reader<'_> {
                     }
                     continue;
                 }
-                "zone" => self.elements(child, &["workload"]),
+                "zone" => self.elements(child, &["workload", "program"]),
                 "allow" | "deny" => Vec::new(),
                 _ => continue,
             };
@@ -82,13 +83,23 @@ impl Reader<'_> {
                 _ => None,
             };
             rules.extend(rule);
-            for workload in inner {
-                rules.extend(self.rule(workload, &mut ids, zone));
+            let mut pinned = HashMap::new();
+            for node in inner {
+                let rule = self.rule(node, &mut ids, zone);
+                if let Some(Rule {
+                    body: RuleBody::Program { sha256, .. },
+                    span,
+                    ..
+                }) = &rule
+                {
+                    self.once(&mut pinned, *sha256, "program", span.clone());
+                }
+                rules.extend(rule);
             }
         }
     }
 
-    /// Reads the next rule. `zone` is that of a `<workload>`.
+    /// Reads the next rule. `zone` is that of a `<workload>` or a `<program>`.
     fn rule(&mut self, node: Node<'_, '_>, ids: &mut Ids, zone: Option<ScId>) -> Option<Rule> {
         // Faulty rules count too; with a fault there will be no policy, so ids cannot differ.
         // A document has fewer rules than bytes, and those are bounded far below 2^32.
@@ -100,6 +111,7 @@ impl Reader<'_> {
                 "transition" => TRANSITION_ATTRIBUTES,
                 "zone" => ZONE_ATTRIBUTES,
                 "workload" => WORKLOAD_ATTRIBUTES,
+                "program" => PROGRAM_ATTRIBUTES,
                 "allow" | "deny" => ACCESS_ATTRIBUTES,
                 "network_permission" => NETWORK_ATTRIBUTES,
                 _ => RULE_ATTRIBUTES,
@@ -121,6 +133,7 @@ impl Reader<'_> {
             "transition" => self.transition(node),
             "zone" => self.zone(node),
             "workload" => self.workload(node, zone),
+            "program" => self.program(node, zone),
             "allow" | "deny" => self.access(node),
             _ => self.hosting(node),
         };
@@ -175,7 +188,7 @@ impl Reader<'_> {
     fn condition(&mut self, node: Node<'_, '_>) -> Option<Condition> {
         let element = node.tag_name().name();
         // Conditions are not among their attributes.
-        if ["zone", "workload"].contains(&element) {
+        if ["zone", "workload", "program"].contains(&element) {
             return Some(Condition::NONE);
         }
         if !element.ends_with("_permission") && !["allow", "deny"].contains(&element) {

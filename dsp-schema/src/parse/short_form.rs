@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Reads the short form: `<zone>`, `<workload>`, `<allow>` and `<deny>`.
+//! Reads the short form: `<zone>`, `<workload>`, `<program>`, `<allow>` and `<deny>`.
 
 use super::elements::Value;
 use super::groups::range_of;
@@ -9,7 +9,7 @@ use crate::diagnostics::{DiagnosticKind, Id, shown};
 use crate::language::MAX_GROUPED;
 use crate::model::members::{Nodes, Zones, join};
 use crate::model::short_form::{Access, Peers, Selector, Traffic, is_program_path, is_socket_path};
-use crate::model::{Context, RuleBody};
+use crate::model::{Context, ProgramDigest, RuleBody};
 use dsi_engine::ScId;
 use roxmltree::Node;
 use std::collections::HashSet;
@@ -44,12 +44,36 @@ impl Reader<'_> {
     }
 
     pub(super) fn zone(&mut self, node: Node<'_, '_>) -> Option<RuleBody> {
+        let signed = self
+            .keyword_attribute(node, "programs", &["signed"])
+            .is_some();
         let nodes = match self.attribute(node, "nodes") {
             Some(list) => self.node_list(&list)?,
             None => Nodes::any(),
         };
         let zone = self.declared_zone(node)?;
-        Some(RuleBody::Zone { zone, nodes })
+        Some(RuleBody::Zone {
+            zone,
+            nodes,
+            signed,
+        })
+    }
+
+    /// A `<program>` of a zone, which is `None` if it was faulty.
+    pub(super) fn program(&mut self, node: Node<'_, '_>, zone: Option<ScId>) -> Option<RuleBody> {
+        self.children::<0>(node, &[], []);
+        let value = self.required_attribute(node, "sha256")?;
+        let Some(sha256) = ProgramDigest::from_hex(&value.text) else {
+            let kind = DiagnosticKind::BadDigest {
+                length: value.text.chars().count(),
+                stray: value.text.chars().find(|c| !c.is_ascii_hexdigit()),
+            };
+            return self.none(kind, value.span);
+        };
+        Some(RuleBody::Program {
+            zone: zone?,
+            sha256,
+        })
     }
 
     /// A `<workload>` of a zone, which is `None` if it was faulty.

@@ -23,7 +23,10 @@ use crate::{
 fn is_observable(document: &Dsp, rule: &Rule) -> bool {
     let never_decides = matches!(
         rule.body,
-        RuleBody::Hosting { .. } | RuleBody::SocketLabel { .. } | RuleBody::Workload { .. }
+        RuleBody::Hosting { .. }
+            | RuleBody::SocketLabel { .. }
+            | RuleBody::Workload { .. }
+            | RuleBody::Program { .. }
     );
     !never_decides && !rule.encrypted && !is_between_parts(document, rule)
 }

@@ -110,7 +110,7 @@ fn extensions() -> Extensions {
             unix("/run/pool/*", UNIX_MASK, 0, 1),
             unix("/run/pool/admin", 0, UNIX_MASK, 2),
         ],
-        kernel_as_default: false,
+        ..Extensions::default()
     }
 }
 

@@ -6,8 +6,8 @@ use dsi_engine::image::ConditionEntry;
 use dsi_engine::image::OutsideEntry;
 use dsi_engine::image::PortEntry;
 use dsi_engine::image::{
-    HostingEntry, NetworkEntry, ProcessEntry, SocketEntry, SocketLabelEntry, SystemEntry,
-    TransitionEntry,
+    HostingEntry, NetworkEntry, ProcessEntry, ProgramEntry, SocketEntry, SocketLabelEntry,
+    SystemEntry, TransitionEntry,
 };
 
 /// The settings and table entries of an image.
@@ -70,7 +70,7 @@ pub struct Named {
     pub rule: u32,
 }
 
-/// What version 6 adds to [`Contents`].
+/// What versions 6 and 8 add to [`Contents`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Extensions {
     /// Network permissions between zones for some ports.
@@ -81,6 +81,8 @@ pub struct Extensions {
     pub unix: Vec<UnixRule>,
     /// The kernel's own sockets count as the default zone's.
     pub kernel_as_default: bool,
+    /// Restrictions of programs and pins, none twice; for each zone with a pin also a restriction. They need version 8.
+    pub programs: Vec<ProgramEntry>,
 }
 
 /// The settings that version 7 adds to [`Contents`].

@@ -9,7 +9,8 @@ use dsi_engine::image::PortEntry;
 use dsi_engine::image::UnixEntry;
 use dsi_engine::image::WorkloadEntry;
 use dsi_engine::image::{
-    AccessEntry, Entry, HostingEntry, NetworkEntry, SocketLabelEntry, SystemEntry, TransitionEntry,
+    AccessEntry, Entry, HostingEntry, NetworkEntry, ProgramEntry, SocketLabelEntry, SystemEntry,
+    TransitionEntry,
 };
 
 /// What is left of the bytes of an entry in an image.
@@ -175,6 +176,15 @@ impl Write for UnixEntry {
         for field in [self.path.offset, self.path.len, self.rule] {
             out.put(field.to_le_bytes());
         }
+    }
+}
+
+impl Write for ProgramEntry {
+    fn write(&self, out: &mut Place<'_>) {
+        out.put(self.zone.0.to_le_bytes());
+        out.put(self.role.to_le_bytes());
+        out.put(self.sha256);
+        out.put(self.rule.to_le_bytes());
     }
 }
 

@@ -3,12 +3,11 @@
 
 use super::contents::{Contents, Extensions, Named, NetworkSettings};
 use super::encode::{Place, Write};
-use dsi_engine::image::PortEntry;
 use dsi_engine::image::WorkloadEntry;
 use dsi_engine::image::{
     DESCRIPTOR_LEN, Entry, HEADER_LEN, Kind, MAGIC, MAGIC_CONDITIONS, MAGIC_INSTANCES,
-    MAGIC_NETWORK, MAGIC_WORKLOADS, MAX_BUCKET_BITS, MAX_BUCKET_LEN, MAX_LEN, NAMES, SECTIONS,
-    TEXTS, Text, body, flags, header,
+    MAGIC_NETWORK, MAGIC_PROGRAMS, MAGIC_WORKLOADS, MAX_BUCKET_BITS, MAX_BUCKET_LEN, MAX_LEN,
+    NAMES, SECTIONS, TEXTS, Text, body, flags, header,
 };
 use dsi_engine::permission::{CHROOT, ENCRYPT, REQUEST};
 use dsi_engine::table::{self, bucket_of};
@@ -131,9 +130,11 @@ impl Contents {
         let extended =
             needs_version_7 || self.needs_version_6() || *extensions != Extensions::default();
         let instances: Vec<(InstanceEntry, &str)> = self.instances.iter().map(named).collect();
-        let seed = self.seed(&instances, &extensions.ports, &texts)?;
+        let seed = self.seed(&instances, extensions, &texts)?;
+        let has_programs = !extensions.programs.is_empty();
         let conditional = !self.conditions.is_empty();
         let (magic, sections) = match (instances.is_empty(), conditional) {
+            _ if has_programs => (MAGIC_PROGRAMS, Kind::Program as usize),
             _ if needs_version_7 => (MAGIC_NETWORK, TEXTS as usize),
             _ if extended => (MAGIC_WORKLOADS, TEXTS as usize),
             (false, _) => (MAGIC_INSTANCES, SECTIONS + 3),
@@ -164,6 +165,9 @@ impl Contents {
             out.add(&texts.workloads);
             out.add(&texts.unix);
             out.add_plain(TEXTS, texts.bytes);
+        }
+        if has_programs {
+            out.add(&extensions.programs);
         }
 
         let len = out.image.len();
@@ -244,7 +248,7 @@ impl Contents {
     fn seed(
         &self,
         instances: &[(InstanceEntry, &str)],
-        ports: &[PortEntry],
+        extensions: &Extensions,
         texts: &Texts,
     ) -> Result<u32, WriteError> {
         let instances: Vec<InstanceEntry> = instances.iter().map(|(entry, _)| *entry).collect();
@@ -260,7 +264,8 @@ impl Contents {
                 .max(fullest(&self.outsides, seed))
                 .max(fullest(&self.conditions, seed))
                 .max(fullest(&instances, seed))
-                .max(fullest(ports, seed))
+                .max(fullest(&extensions.ports, seed))
+                .max(fullest(&extensions.programs, seed))
                 .max(fullest(&texts.workloads, seed))
                 .max(fullest(&texts.unix, seed));
             best = best.min((len, seed));

@@ -46,7 +46,9 @@ fn value(name: &str, text: &str) -> Option<String> {
         "cgroup" | "path" => spaced,
         "mode" | "default" | "refusal" | "unload" | "tcp_labels" | "copied_key"
         | "kernel_sockets" | "encryption" | "perimeter" | "stage" | "phase" | "icmp"
-        | "protocol" | "grant" | "deny" => spaced.replace(',', " ").to_ascii_lowercase(),
+        | "programs" | "sha256" | "protocol" | "grant" | "deny" => {
+            spaced.replace(',', " ").to_ascii_lowercase()
+        }
         "until" => {
             let seconds = OffsetDateTime::parse(spaced.trim(), &Rfc3339)
                 .unwrap()

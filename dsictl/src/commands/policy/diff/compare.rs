@@ -92,6 +92,24 @@ impl Pair<'_> {
                 zones: self.zones(zones),
                 now: if *required { "required" } else { "optional" },
             },
+            ChangeKind::Programs {
+                zone,
+                before,
+                after,
+            } => About::Programs {
+                zone: self.end(*zone),
+                was: *before,
+                now: *after,
+            },
+            ChangeKind::Pin {
+                zone,
+                sha256,
+                pinned,
+            } => About::Program {
+                zone: self.end(*zone),
+                sha256: sha256.to_string(),
+                now: if *pinned { "pinned" } else { "unpinned" },
+            },
             ChangeKind::Workload {
                 path,
                 jobs,

@@ -88,6 +88,17 @@ pub enum About {
         /// `required` or `optional`.
         now: &'static str,
     },
+    Programs {
+        zone: End,
+        was: dsp_schema::analysis::Programs,
+        now: dsp_schema::analysis::Programs,
+    },
+    Program {
+        zone: End,
+        sha256: String,
+        /// `pinned` or `unpinned`.
+        now: &'static str,
+    },
     Workload {
         #[serde(skip_serializing_if = "Option::is_none")]
         path: Option<String>,

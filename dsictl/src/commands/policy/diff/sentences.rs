@@ -165,6 +165,28 @@ pub fn other(words: &Describer<'_>, what: &ChangeKind, [source, target]: [String
                 "no longer needs"
             }
         ),
+        ChangeKind::Programs {
+            zone,
+            before,
+            after,
+        } => format!(
+            "~ {} now executes {} instead of {} (programs)",
+            words.zone(*zone),
+            after.in_words(),
+            before.in_words()
+        ),
+        ChangeKind::Pin {
+            zone,
+            sha256,
+            pinned,
+        } => {
+            let (sign, pins) = if *pinned {
+                ('+', "now pins")
+            } else {
+                ('-', "no longer pins")
+            };
+            format!("{sign} {} {pins} {sha256} (program)", words.zone(*zone))
+        }
         // Told with others of its kind.
         ChangeKind::Permission { .. } | ChangeKind::Unix { .. } | ChangeKind::Group { .. } => {
             String::new()
