@@ -209,7 +209,7 @@ impl Authority {
         Ok(chain)
     }
 
-    fn issuer(&self) -> Result<Issuer<'static, KeyPair>, PkiError> {
+    pub(crate) fn issuer(&self) -> Result<Issuer<'static, KeyPair>, PkiError> {
         let certificate = CertificateDer::from(self.certificate_der.as_slice());
         Issuer::from_ca_cert_der(&certificate, self.key.pair()?).map_err(|source| PkiError::Make {
             what: "the CA from its certificate",

@@ -40,13 +40,16 @@ impl PrivateKey {
             fault,
         };
         match PrivateKeyDer::from_pem_slice(pem).map_err(|error| fault(error.to_string()))? {
-            PrivateKeyDer::Pkcs8(der) => {
-                let key = Self(Zeroizing::new(der.secret_pkcs8_der().to_vec()));
-                key.pair()?;
-                Ok(key)
-            }
+            PrivateKeyDer::Pkcs8(der) => Self::from_pkcs8(der.secret_pkcs8_der()),
             _ => Err(fault("the key is not in PKCS#8 format".into())),
         }
+    }
+
+    /// Reads PKCS#8 DER, which [`secret`](Self::secret) returns.
+    pub fn from_pkcs8(der: &[u8]) -> Result<Self, PkiError> {
+        let key = Self(Zeroizing::new(der.to_vec()));
+        key.pair()?;
+        Ok(key)
     }
 
     /// As PKCS#8 PEM text, for a private file.

@@ -7,6 +7,7 @@
 
 mod authority;
 mod certificate;
+mod digest_key;
 mod error;
 mod identity;
 mod key;
@@ -16,9 +17,13 @@ mod params;
 mod pem;
 mod roots;
 mod secondary;
+pub mod zone;
+mod zone_name;
+mod zone_token;
 
 pub use authority::Authority;
 pub use certificate::{hosts, key_sha256, may_call, split};
+pub use digest_key::{CertificateNames, DigestKey, PublicPoint, SubjectKey};
 pub use error::PkiError;
 pub use identity::{ARBITER_HOST, Identity, Role};
 pub use key::{OwnCredentials, PrivateKey};

@@ -40,23 +40,31 @@ pub fn program_name(cluster: Uuid, snid: u32, scid: u32) -> String {
     format!("scid-{scid}.{}", domain(cluster, snid))
 }
 
+/// A kind of name that a constraint applies to.
+pub(crate) type NameKind = fn(Ia5String) -> GeneralName;
+
+/// The critical extension that keeps names of these kinds within `domain`, and excludes all IP addresses.
+pub(crate) fn constraints(domain: &str, kinds: &[NameKind]) -> Result<CustomExtension, PkiError> {
+    let content =
+        encode(domain, kinds).map_err(|error| PkiError::Certificate(error.to_string()))?;
+    let mut extension = CustomExtension::from_oid_content(NAME_CONSTRAINTS, content);
+    extension.set_criticality(true);
+    Ok(extension)
+}
+
 /// rcgen knows no constraints of URIs.
-fn constraints(domain: &str) -> der::Result<Vec<u8>> {
+fn encode(domain: &str, kinds: &[NameKind]) -> der::Result<Vec<u8>> {
     let domain = Ia5String::new(domain)?;
     let subtree = |base| GeneralSubtree {
         base,
         minimum: 0,
         maximum: None,
     };
-    let named = [
-        GeneralName::DnsName,
-        GeneralName::UniformResourceIdentifier,
-        GeneralName::Rfc822Name,
-    ];
+    let named = kinds.iter().map(|kind| subtree(kind(domain.clone())));
     // Address and mask, of IPv4 and of IPv6.
     let everywhere = [OctetString::new([0; 8])?, OctetString::new([0; 32])?];
     NameConstraints {
-        permitted_subtrees: Some(named.map(|kind| subtree(kind(domain.clone()))).into()),
+        permitted_subtrees: Some(named.collect()),
         excluded_subtrees: Some(everywhere.map(GeneralName::IpAddress).map(subtree).into()),
     }
     .to_der()
@@ -71,10 +79,12 @@ impl Authority {
         now: SystemTime,
         valid_for: Duration,
     ) -> Result<Vec<u8>, PkiError> {
-        let constraints = constraints(&domain(cluster, snid));
-        let constraints = constraints.map_err(|error| PkiError::Certificate(error.to_string()))?;
-        let mut constraints = CustomExtension::from_oid_content(NAME_CONSTRAINTS, constraints);
-        constraints.set_criticality(true);
+        let kinds = [
+            GeneralName::DnsName,
+            GeneralName::UniformResourceIdentifier,
+            GeneralName::Rfc822Name,
+        ];
+        let constraints = constraints(&domain(cluster, snid), &kinds)?;
         let mut params = ca(common(&format!("DSI node {snid} CA")), now);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.custom_extensions.push(constraints);
