@@ -239,6 +239,13 @@ impl Payload {
             payload.add_dir("/usr/sbin", &made_by("former-release", &[])?)?;
             payload.add(GUEST_FORMER_MODULE, made_by("former-release", &[release])?);
         }
+        if needs.contains(&Need::Spiffe) {
+            payload.add_dir("/opt/spiffe", &made_by("spiffe-clients", &[])?)?;
+            payload.add(
+                "/opt/spiffe/client.py",
+                repository.join("qemu-tests/guest/spiffe/client.py"),
+            );
+        }
         if needs.contains(&Need::Selftests) {
             payload.add_dir(GUEST_SELFTESTS, &made_by("selftests", &[release])?)?;
         }

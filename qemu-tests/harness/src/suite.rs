@@ -21,6 +21,8 @@ pub enum Need {
     Selftests,
     /// Redis, nginx and PostgreSQL as Debian ships them, on a disk.
     Programs,
+    /// Unmodified SPIFFE clients, in `/opt/spiffe`.
+    Spiffe,
     /// A full Debian machine as every node's root filesystem, and the files of `qemu-tests/guest/services`.
     Machine,
 }

@@ -4,6 +4,7 @@ pub mod addresses;
 pub mod administration;
 pub mod audit;
 pub mod failover;
+pub mod identity;
 pub mod mesh;
 pub mod perimeter;
 pub mod policy_load;
