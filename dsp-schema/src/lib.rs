@@ -26,7 +26,7 @@ pub mod text;
 pub use check::warnings;
 #[doc(hidden)]
 pub use compat::*;
-pub use compile::{CompileError, CompileInput, compile};
+pub use compile::{CompileError, CompileInput, compile, compile_for_boot};
 pub use diagnostics::{Diagnostic, DiagnosticKind, Diagnostics, Position, Source};
 pub use language::{MAX_GROUPED, MAX_NAME, MAX_SOURCE_LEN, NAMESPACE, XSD};
 pub use model::members::{Nodes, Zones};

@@ -26,6 +26,19 @@ pub fn compile(dsp: &Dsp, input: &CompileInput) -> Result<Vec<u8>, CompileError>
     if input.version == 0 {
         return Err(CompileError::VersionZero);
     }
+    write(dsp, input)
+}
+
+/// The image of a boot policy. It has version 0, which only a kernel without a policy accepts.
+pub fn compile_for_boot(dsp: &Dsp, cluster_uuid: [u8; 16]) -> Result<Vec<u8>, CompileError> {
+    let input = CompileInput {
+        cluster_uuid,
+        version: 0,
+    };
+    write(dsp, &input)
+}
+
+fn write(dsp: &Dsp, input: &CompileInput) -> Result<Vec<u8>, CompileError> {
     let (contents, extensions) = contents(dsp, input);
     let network = NetworkSettings {
         encrypt_all: dsp.encrypt_all,
