@@ -33,7 +33,12 @@ pub fn older_than_the_policy(cluster: &mut Cluster) -> TestResult {
             }
         }
     }
-    denials::only(cluster, &[0, 0], &[])
+    // chronyd polls so often that it may do so between the first policy and the scan that moves it.
+    denials::only(
+        cluster,
+        &[0, 0],
+        &[&["sscid=2 ", "comm=chronyd ", "policy=1 "]],
+    )
 }
 
 /// `redis.service` is an alias, and `postgresql.service` only starts the template's instances.
