@@ -3,6 +3,7 @@
 pub mod detection;
 pub mod export;
 mod history;
+pub mod identity;
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -15,6 +16,7 @@ use serde::Deserialize;
 use self::detection::DetectionSettings;
 use self::export::{ExportConfig, Exports};
 use self::history::HistorySection;
+use self::identity::IdentitySettings;
 use crate::audit::AuditLimits;
 use crate::history::HistoryLimits;
 
@@ -103,6 +105,8 @@ struct File {
     history: HistorySection,
     /// The thresholds of the detectors that raise alarms.
     detection: DetectionSettings,
+    /// The lifetimes and the rotation of the zones' roots and CAs.
+    identity: IdentitySettings,
     /// One `[[export]]` table for each external receiver of denials, alarms and flows. Default: none.
     export: Exports,
 }
@@ -200,6 +204,7 @@ impl Default for File {
             audit: AuditSection::default(),
             history: HistorySection::default(),
             detection: DetectionSettings::default(),
+            identity: IdentitySettings::default(),
             export: Exports::default(),
         }
     }
@@ -291,6 +296,8 @@ pub struct Config {
     pub history: HistoryLimits,
     /// The thresholds of the detectors.
     pub detection: DetectionSettings,
+    /// The lifetimes and the rotation of the zones' roots and CAs.
+    pub identity: IdentitySettings,
     /// The exporters.
     pub exports: Vec<ExportConfig>,
 }
@@ -318,6 +325,7 @@ impl Config {
             },
             heartbeat: settings.heartbeat.0,
             detection: settings.detection,
+            identity: settings.identity,
             exports: settings.export.0,
             history: settings.history.into(),
             audit: AuditLimits {

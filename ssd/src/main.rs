@@ -316,10 +316,12 @@ mod tests {
         let export = dsi_reference::settings(export, "export.", "ExportSection");
         let history = include_str!("config/history.rs");
         let history = dsi_reference::settings(history, "history.", "HistorySection");
+        let identity = include_str!("config/identity.rs");
+        let identity = dsi_reference::settings(identity, "identity.", "IdentitySettings");
         let metrics = dsi_reference::metrics(include_str!("metrics.rs"), "dsi_ssd");
         dsi_reference::check_daemon(
             Arguments::command().name("ssd"),
-            &(settings.concat() + &history + &detection + &export),
+            &(settings.concat() + &history + &detection + &identity + &export),
             &metrics,
         );
     }

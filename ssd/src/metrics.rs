@@ -129,6 +129,16 @@ pub struct Metrics {
     pub detection_running: Gauge,
     /// Groups of records that the detectors were too slow to read.
     pub detection_skipped: Counter,
+    /// Zones that have an identity; only on the leader.
+    pub identity_zones: Gauge,
+    /// Zones that have no identity because the limit is reached; only on the leader.
+    pub identity_zones_left_out: Gauge,
+    /// Zones whose roots are being rotated; only on the leader.
+    pub identity_rotations: Gauge,
+    /// Entries in the zones' CRLs; only on the leader.
+    pub identity_cas_withdrawn: Gauge,
+    /// CAs for zones that were issued to nodes.
+    pub identity_cas_issued: Counter,
 }
 
 impl Metrics {
@@ -316,6 +326,31 @@ impl Metrics {
             "detection_skipped",
             "Groups of flows and events that the detectors were too slow to read",
             metrics.detection_skipped.clone(),
+        );
+        registry.register(
+            "identity_zones",
+            "Zones that have an identity; only on the leader",
+            metrics.identity_zones.clone(),
+        );
+        registry.register(
+            "identity_zones_left_out",
+            "Zones that have no identity because the limit is reached; only on the leader",
+            metrics.identity_zones_left_out.clone(),
+        );
+        registry.register(
+            "identity_rotations",
+            "Zones whose roots are being rotated; only on the leader",
+            metrics.identity_rotations.clone(),
+        );
+        registry.register(
+            "identity_cas_withdrawn",
+            "Entries in the zones' CRLs; only on the leader",
+            metrics.identity_cas_withdrawn.clone(),
+        );
+        registry.register(
+            "identity_cas_issued",
+            "CAs for zones that were issued to nodes",
+            metrics.identity_cas_issued.clone(),
         );
         (metrics, registry)
     }

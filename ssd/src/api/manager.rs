@@ -6,8 +6,8 @@ use std::task::{Context as Task, Poll};
 
 use dsi_api::v1::manager_server::Manager;
 use dsi_api::v1::{
-    FromManager, RenewRequest, RenewResponse, ToManager, UseCertificateRequest,
-    UseCertificateResponse,
+    CertifyZonesRequest, CertifyZonesResponse, FromManager, RenewRequest, RenewResponse, ToManager,
+    UseCertificateRequest, UseCertificateResponse,
 };
 use parking_lot::Mutex;
 use tonic::body::Body;
@@ -17,6 +17,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::authz::extension;
 use super::node_certificates::{CallingNode, NodeCertificates};
+use super::zone_cas::ZoneCas;
 use crate::distribution::context::Context;
 use crate::distribution::encode::Outgoing;
 use crate::distribution::notices::Notices;
@@ -30,6 +31,8 @@ pub struct ManagerService {
     pub notices: Notices,
     /// Who may come.
     pub certificates: NodeCertificates,
+    /// Issues their CAs for zones.
+    pub zone_cas: ZoneCas,
 }
 
 /// An answer that is encoded already; taken out once, by [`PreEncoded`].
@@ -82,9 +85,12 @@ impl Manager for ManagerService {
 
     async fn certify_zones(
         &self,
-        _request: Request<dsi_api::v1::CertifyZonesRequest>,
-    ) -> Result<Response<dsi_api::v1::CertifyZonesResponse>, Status> {
-        Err(Status::unimplemented("this server issues no zone CAs"))
+        request: Request<CertifyZonesRequest>,
+    ) -> Result<Response<CertifyZonesResponse>, Status> {
+        let caller: CallingNode = extension(&request)?;
+        let request = request.into_inner().csr_der;
+        let cas = self.zone_cas.certify(&self.certificates, &caller, &request);
+        Ok(Response::new(CertifyZonesResponse { cas: cas.await? }))
     }
 
     async fn use_certificate(

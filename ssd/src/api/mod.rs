@@ -8,12 +8,14 @@ pub mod authz;
 pub mod enrolment;
 pub mod flows;
 pub mod history_peers;
+pub mod identities;
 pub mod inspection;
 pub mod interceptors;
 mod join_requirements;
 pub mod manager;
 pub mod node_certificates;
 mod status;
+pub mod zone_cas;
 
 /// Longest message of a node that joins.
 pub const MAX_JOIN: usize = 64 << 10;

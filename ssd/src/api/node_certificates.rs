@@ -71,6 +71,10 @@ struct Lately {
     renewals: Quota,
     /// Apart from those: who asks for too many can still renew.
     secondaries: Quota,
+    /// Requests for zones' CAs that no change made necessary.
+    zone_cas: Quota,
+    /// Held during such a request, so that simultaneous ones cannot all count as necessary.
+    zone_turn: Arc<tokio::sync::Mutex<()>>,
     /// When it was put in quarantine last.
     held: Option<Instant>,
 }
@@ -217,6 +221,17 @@ impl NodeCertificates {
             "secondary CA certificate issued"
         );
         Ok(issued)
+    }
+
+    /// Waits until the node has no other request for its zones' CAs in progress.
+    pub(super) async fn zone_turn(&self, snid: SnId) -> tokio::sync::OwnedMutexGuard<()> {
+        let turn = Arc::clone(&self.lately.lock().entry(snid).or_default().zone_turn);
+        turn.lock_owned().await
+    }
+
+    /// Counts a request for the zones' CAs against the node's quota, or refuses it.
+    pub(super) fn spend_zone_cas(&self, snid: SnId) -> Result<(), Status> {
+        self.spend(snid, |lately| &mut lately.zone_cas)
     }
 
     fn check_source(&self, name: &str, caller: &CallingNode) -> Result<(), Status> {

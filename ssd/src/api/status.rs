@@ -44,6 +44,7 @@ pub(super) fn status_of_rejection(rejection: &Rejection) -> Status {
         Rejection::SnIdMoved { .. }
         | Rejection::NodesChanged
         | Rejection::RootsChanged
+        | Rejection::HostingChanged
         | Rejection::Overtaken => Status::aborted(message),
         Rejection::Signers(fault) => match **fault {
             SignersError::NotAuthorised(_) | SignersError::NotProven(_) => {

@@ -11,6 +11,7 @@ use dsi_api::v1::admin_server::AdminServer;
 use dsi_api::v1::alarms_server::AlarmsServer;
 use dsi_api::v1::enrolment_server::EnrolmentServer;
 use dsi_api::v1::flows_server::FlowsServer;
+use dsi_api::v1::identities_server::IdentitiesServer;
 use dsi_api::v1::inspection_server::InspectionServer;
 use dsi_api::v1::manager_server::ManagerServer;
 use dsi_transport::tls::{self, AcceptObserver, ServerConfig};
@@ -32,15 +33,19 @@ use crate::api::authz::Authorizer;
 use crate::api::enrolment::service::EnrolmentService;
 use crate::api::flows::FlowsService;
 use crate::api::history_peers::HistoryPeersService;
+use crate::api::identities::IdentityService;
 use crate::api::inspection::InspectionService;
 use crate::api::interceptors::{only_administrators, only_managers, only_servers};
 use crate::api::manager::{ManagerService, PreEncoded};
 use crate::api::node_certificates::NodeCertificates;
+use crate::api::zone_cas::ZoneCas;
 use crate::api::{MAX_FROM_MANAGER, MAX_JOIN};
 use crate::config::detection::DetectionSettings;
+use crate::config::identity::IdentitySettings;
 use crate::detection::AlarmStore;
 use crate::distribution::context::Context;
 use crate::distribution::notices::Notices;
+use crate::distribution::policy_check::PolicyChecker;
 use crate::export::Exporter;
 use crate::identity::ca::Ca;
 use crate::metrics::Metrics;
@@ -59,6 +64,8 @@ pub(super) struct Components {
     pub(super) node_certificates: Duration,
     pub(super) alarms: AlarmStore,
     pub(super) detection: DetectionSettings,
+    pub(super) identity: IdentitySettings,
+    pub(super) checker: Arc<PolicyChecker>,
     pub(super) exporters: Vec<Exporter>,
 }
 
@@ -89,6 +96,10 @@ impl Components {
             alarms: self.alarms.clone(),
         })
         .max_decoding_message_size(alarm_service::MAX_REQUEST);
+        let identities = IdentitiesServer::new(IdentityService {
+            context: context.clone(),
+            settings: self.identity,
+        });
         let flows = FlowsServer::new(FlowsService::new(context.clone(), shutdown.clone()));
         let history = HistoryPeersServer::new(HistoryPeersService {
             context: context.clone(),
@@ -127,6 +138,7 @@ impl Components {
             .add_service(self.for_administrators(admin))
             .add_service(self.for_administrators(alarms))
             .add_service(self.for_administrators(flows))
+            .add_service(self.for_administrators(identities))
             .add_service(self.for_administrators(inspection))
             .add_service(InterceptedService::new(manager, only_managers))
             .add_service(InterceptedService::new(peers, only_servers(self.cluster)))
@@ -163,7 +175,7 @@ impl Components {
             context: self.context.clone(),
             metrics: self.metrics.clone(),
             ca: self.ca.subscribe(),
-            checker: Arc::default(),
+            checker: self.checker.clone(),
             fail_safe_ports: self.fail_safe_ports.clone(),
             started_unix_ms: self.context.clock.unix_ms(),
             shutdown: shutdown.clone(),
@@ -179,6 +191,11 @@ impl Components {
                 self.ca.subscribe(),
                 self.node_certificates,
             ),
+            zone_cas: ZoneCas {
+                context: self.context.clone(),
+                metrics: self.metrics.clone(),
+                settings: self.identity,
+            },
             context: self.context.clone(),
         }
     }

@@ -93,6 +93,7 @@ impl Server {
             turns: Arc::default(),
             reports: Arc::default(),
             inspections: Arc::default(),
+            trust_domains: watch::Sender::default(),
             deliveries: Deliveries::new(shared.clone(), metrics.clone(), PATIENCE),
             store: shared,
             hub: ManagerRegistry::new(metrics.clone()),
@@ -106,6 +107,8 @@ impl Server {
         let components = Components {
             alarms: AlarmStore::new(history, clock, metrics.clone()),
             detection: config.detection.clone(),
+            identity: config.identity,
+            checker: Arc::default(),
             exporters,
             directory: config.directory.clone(),
             credentials: watch::channel(tls).0,

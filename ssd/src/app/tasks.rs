@@ -9,7 +9,7 @@ use super::components::Components;
 use crate::api::alarms::Alarms;
 use crate::api::node_certificates;
 use crate::controllers::{
-    history_copies, key_rotation, leadership, network, rollback, server_certificate,
+    history_copies, identities, key_rotation, leadership, network, rollback, server_certificate,
 };
 use crate::detection;
 use crate::distribution::notices;
@@ -32,6 +32,8 @@ impl Components {
             metrics,
             alarms,
             detection: settings,
+            identity,
+            checker,
             exporters,
             ..
         } = self;
@@ -70,6 +72,12 @@ impl Components {
         tasks.spawn(async move {
             let detect = || detection::run(&driven, &alarms, &settings, &counted);
             leadership::while_leading(driven.store.standing(), detect).await;
+        });
+        let (driven, counted) = (context.clone(), metrics.clone());
+        tasks.spawn(async move {
+            let keep =
+                || identities::drive(driven.clone(), identity, checker.clone(), counted.clone());
+            leadership::while_leading(driven.store.standing(), keep).await;
         });
         for exporter in exporters {
             let driven = context.clone();

@@ -1,6 +1,7 @@
 //! Background tasks that act on changes of the state and on the passing of time.
 
 pub mod history_copies;
+pub mod identities;
 pub mod key_rotation;
 pub mod leadership;
 pub mod network;

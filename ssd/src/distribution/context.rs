@@ -9,6 +9,7 @@ use super::limits::ConcurrencyLimits;
 use super::network_reports::NetworkReports;
 use super::node_map::NodeMapHistory;
 use super::registry::ManagerRegistry;
+use super::trust_domains::Publisher;
 use crate::audit::Audit;
 use crate::clock::Clock;
 use crate::history::History;
@@ -31,6 +32,8 @@ pub struct Context {
     pub reports: Arc<NetworkReports>,
     /// The inspection requests that they are answering.
     pub inspections: Arc<Inspections>,
+    /// The zones' trust domains, as they are sent.
+    pub trust_domains: Publisher,
     /// How long nodes believe each other when they can reach no server; zero: for good.
     pub key_lease: Duration,
     /// The TCP ports that the nodes' perimeters leave open.

@@ -45,6 +45,7 @@ mod number {
     pub const TRIAL: u32 = 5;
     pub const POLICY_DELTA: u32 = 7;
     pub const PEERS: u32 = 8;
+    pub const TRUST_DOMAINS: u32 = 18;
     /// In `Peers`.
     pub const PEERS_NODES: u32 = 3;
     pub const PEERS_KEYS: u32 = 5;
@@ -85,6 +86,11 @@ impl Encoded {
     /// The keys of one epoch, for a manager that is told of nodes and keys apart.
     pub fn keys(keys: Bytes) -> Self {
         Self(vec![keys]).in_field(number::KEYS)
+    }
+
+    /// The zones' trust domains, from pieces of their encoding.
+    pub fn trust_domains(pieces: Vec<Bytes>) -> Self {
+        Self(pieces).in_field(number::TRUST_DOMAINS)
     }
 
     /// A policy.

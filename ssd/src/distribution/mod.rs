@@ -14,3 +14,4 @@ pub(crate) mod notices;
 pub mod policy_check;
 pub mod registry;
 pub(crate) mod session;
+pub(crate) mod trust_domains;

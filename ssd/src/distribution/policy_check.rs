@@ -12,7 +12,7 @@ use dsi_bundle::policy::{self, VerifiedPolicy};
 use dsi_bundle::signers::Signers;
 use dsi_engine::image::header;
 use dsp_schema::analysis::{AnalysisError, Compiled, CutOff, cut_off};
-use dsp_schema::{CompileError, CompileInput, Diagnostics, IncrementalParser};
+use dsp_schema::{CompileError, CompileInput, Diagnostics, Dsp, IncrementalParser};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
@@ -259,6 +259,17 @@ impl PolicyChecker {
         };
         *self.0.lock() = Some(reading);
         Ok(accepted)
+    }
+
+    /// Looks at the document of a stored policy, which is parsed only if it is not the cached one. None if that fails.
+    pub(crate) fn inspect<T>(&self, files: &PolicyFiles, look: impl Fn(&Dsp) -> T) -> Option<T> {
+        let source = files.image.get(header::SOURCE..)?.first_chunk()?;
+        if let Some(last) = &*self.0.lock()
+            && last.dsp().source_sha256 == *source
+        {
+            return Some(look(last.dsp()));
+        }
+        Some(look(&dsp_schema::parse(SOURCE_NAME, &files.source).ok()?))
     }
 
     /// Reads a source that these edits have made of that of a stored policy.

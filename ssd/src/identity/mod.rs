@@ -1,4 +1,6 @@
-//! The server's own credentials, and the CA that issues everybody else's.
+//! The server's own credentials, the CA that issues everybody else's, and the zones' identities.
 
 pub mod ca;
 pub mod credentials;
+pub mod zone_policy;
+pub(crate) mod zone_roots;

@@ -96,6 +96,7 @@ pub async fn join(
         csr_der: key.signing_request(&token.name)?,
         address: address.to_string(),
         takes_network: true,
+        takes_identities: true,
     };
     let response = EnrolmentClient::new(leader.channel)
         .max_decoding_message_size(MAX_RESPONSE)

@@ -4,6 +4,7 @@ use dsi_bundle::signers::Signers;
 
 use super::administrators::Administrators;
 use super::audit_levels::Setting;
+use super::identities::Record;
 use super::journal::Line;
 use super::network::{Network, NodeNetwork};
 use super::servers::Servers;
@@ -65,6 +66,8 @@ pub enum Change {
     },
     /// All audit levels.
     AuditLevels(Vec<Setting>),
+    /// A record of the zones' identities.
+    Identity(Record),
 }
 
 impl Change {
@@ -86,6 +89,7 @@ impl Change {
             | Self::KeyEpochs(_)
             | Self::Administrators(_)
             | Self::Journal(_)
+            | Self::Identity(_)
             | Self::Network(_)
             | Self::NodeNetwork { .. } => false,
         }
@@ -125,6 +129,7 @@ impl State {
             Change::Administrators(administrators) => self.administrators = administrators,
             Change::Roots(roots) => self.roots = roots,
             Change::AuditLevels(settings) => self.audit_levels = settings,
+            Change::Identity(record) => self.identities.absorb(record),
             Change::Journal(line) => self.journal = line.head(),
             Change::Network(network) => self.network = Some(network),
             Change::NodeNetwork { snid, record } => {

@@ -16,6 +16,7 @@ use super::approval::Newcomer;
 use super::audit_levels::Level;
 use super::certificates::Certificate;
 use super::demands::Demands;
+use super::identities::IdentityCommand;
 use super::journal::{Act, shortened};
 use super::network::{NetworkCommand, Refusal};
 use super::nodes::phase;
@@ -217,6 +218,8 @@ pub enum Command {
         /// None removes the setting.
         level: Option<Level>,
     },
+    /// Changes the zones' identities.
+    Identity(IdentityCommand),
 }
 
 /// The result of an accepted command.

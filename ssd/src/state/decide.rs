@@ -60,10 +60,17 @@ impl State {
                 self.use_certificate(*snid, certificate)
             }
             Command::SetTokenSnId { name, snid } => self.set_token_snid(name, *snid),
-            Command::RemoveNode { name } => Ok(self.with_network_changes(self.remove_node(name)?)),
+            Command::RemoveNode { name } => {
+                let removed = self.with_network_changes(self.remove_node(name)?);
+                Ok(self.with_withdrawal(name, removed))
+            }
             Command::SetQuarantine { name, quarantine } => {
                 let set = self.set_quarantine(name, quarantine.as_ref())?;
-                Ok(self.with_network_changes(set))
+                let set = self.with_network_changes(set);
+                Ok(match quarantine {
+                    Some(_) => self.with_withdrawal(name, set),
+                    None => set,
+                })
             }
             Command::SetPhase { phase, names } => self.set_phase(*phase, names),
             Command::RotateKeys { secrets, force } => self.rotate_keys(secrets, *force),
@@ -121,6 +128,7 @@ impl State {
             Command::SetAuditLevel { node, scid, level } => {
                 self.set_audit_level(node.as_deref(), *scid, *level)
             }
+            Command::Identity(command) => self.decide_identity(command),
             Command::Nothing => Ok((Outcome::Noted, Vec::new())),
             Command::Refused { act, why } => {
                 let line = self.journal.next(act, Some(why));

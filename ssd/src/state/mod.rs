@@ -13,6 +13,7 @@ mod change;
 mod command;
 mod decide;
 pub mod demands;
+pub mod identities;
 pub mod journal;
 mod keys;
 pub mod network;
@@ -88,6 +89,7 @@ pub struct State {
     network: Option<Network>,
     node_networks: BTreeMap<SnId, NodeNetwork>,
     audit_levels: Vec<audit_levels::Setting>,
+    identities: identities::Identities,
 }
 
 impl State {
@@ -112,6 +114,7 @@ impl State {
             network: None,
             node_networks: BTreeMap::new(),
             audit_levels: Vec::new(),
+            identities: identities::Identities::default(),
         }
     }
 

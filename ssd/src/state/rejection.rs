@@ -301,6 +301,9 @@ pub enum Rejection {
     /// The audit level cannot be set.
     #[error(transparent)]
     AuditLevel(#[from] LevelRejection),
+    /// CAs were signed for zones that the node may no longer host.
+    #[error("the zones that the node may host have changed; try again")]
+    HostingChanged,
     /// Who wishes it may not.
     #[error(transparent)]
     NotAllowed(NotAllowed),

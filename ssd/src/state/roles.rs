@@ -138,9 +138,18 @@ const AUDIT_METHODS: [(&str, Role); 11] = [
     ("SubmitAlarm", Role::Ids),
 ];
 
+/// The same for the service of identity.proto.
+const IDENTITY_METHODS: [(&str, Role); 2] = [
+    ("ListIdentities", Role::Read),
+    ("RotateIdentities", Role::SecurityOfficer),
+];
+
 /// The role that a method takes.
 pub fn needed(method: &str) -> Option<Role> {
-    let mut all = METHODS.iter().chain(&AUDIT_METHODS);
+    let mut all = METHODS
+        .iter()
+        .chain(&AUDIT_METHODS)
+        .chain(&IDENTITY_METHODS);
     let found = all.find(|(name, _)| *name == method);
     found.map(|(_, role)| *role)
 }
@@ -166,6 +175,8 @@ mod tests {
         let audit = methods(include_str!("../../../proto/dsi/v1/audit.proto"));
         assert_eq!(AUDIT_METHODS.map(|(name, _)| name), *audit);
         assert!(audit.iter().all(|method| !admin.contains(method)));
+        let identity = methods(include_str!("../../../proto/dsi/v1/identity.proto"));
+        assert_eq!(IDENTITY_METHODS.map(|(name, _)| name), *identity);
     }
 
     #[test]

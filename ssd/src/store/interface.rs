@@ -175,6 +175,11 @@ pub trait Store: Send + Sync + 'static {
         true
     }
 
+    /// Whether every server supports [`Command::Identity`]. Only the leader knows.
+    fn all_take_identities(&self) -> bool {
+        true
+    }
+
     /// The whole state as it is now, in pieces, for a backup.
     fn copy(&self) -> mpsc::Receiver<Result<Vec<u8>, StoreError>> {
         mpsc::channel(1).1

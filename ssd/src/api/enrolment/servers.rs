@@ -49,6 +49,7 @@ impl EnrolmentService {
             csr_der,
             address,
             takes_network,
+            takes_identities,
         } = request;
         dsi_pki::check_name(&name).map_err(invalid)?;
         let address: ServerAddress = address.parse().map_err(invalid)?;
@@ -67,6 +68,12 @@ impl EnrolmentService {
             return Err(Status::failed_precondition(
                 "this server's release cannot read the cluster's network settings; upgrade its dsi package and join \
                  again with the same token",
+            ));
+        }
+        if !arbiter && !takes_identities && self.store.state().identities().epoch > 0 {
+            return Err(Status::failed_precondition(
+                "this server's release cannot read the zones' identities; upgrade its dsi package and join again with \
+                 the same token",
             ));
         }
         let name_in_role = name.clone();

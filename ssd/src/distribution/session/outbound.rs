@@ -1,4 +1,4 @@
-//! Sends a manager the node map, signers and policies that it lacks.
+//! Sends a manager the node map, signers, policies and trust domains that it lacks.
 
 use dsi_api::v1::{self, to_manager};
 use tokio::sync::{mpsc, watch};
@@ -7,6 +7,7 @@ use tonic::Status;
 use super::progress::{Due, Policy, SentState};
 use crate::distribution::context::Context;
 use crate::distribution::encode::Encoded;
+use crate::distribution::trust_domains::Feed;
 use crate::state::SnId;
 use crate::store::Revision;
 
@@ -20,6 +21,7 @@ pub(super) async fn send(
     let mut news = context.store.news();
     // What is due at the beginning fills the queue of the quickest manager.
     let first = sent.policy_version;
+    let mut trust_domains = Feed::new(&context.trust_domains, snid);
     loop {
         news.mark_unchanged();
         sent.lacks(*misses.borrow_and_update());
@@ -64,10 +66,13 @@ pub(super) async fn send(
             }
             None => {
                 tokio::select! {
+                    // Trust domains come last, so they delay nothing else.
+                    biased;
                     changed = news.changed() => if changed.is_err() { return },
                     // Without a sender the stream is about to end.
                     Ok(()) = misses.changed() => {}
                     () = outgoing.closed() => return,
+                    Some(()) = trust_domains.send(outgoing), if sent.takes_trust_domains => {}
                 }
                 continue;
             }

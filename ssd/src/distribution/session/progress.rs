@@ -35,6 +35,8 @@ pub(super) struct SentState {
     pub(super) has_relay: bool,
     /// Nothing came of what it was sent last.
     pub(super) missed: bool,
+    /// Whether it can be sent the zones' trust domains.
+    pub(super) takes_trust_domains: bool,
 }
 
 /// What to send next.
@@ -72,6 +74,7 @@ impl SentState {
             as_delta: None,
             has_relay: hello.has_relay,
             missed: false,
+            takes_trust_domains: hello.takes_trust_domains,
         }
     }
 

@@ -40,6 +40,7 @@ const fn has(node_map_version: Option<u64>, policy_version: u64) -> SentState {
         as_delta: None,
         has_relay: false,
         missed: false,
+        takes_trust_domains: false,
     }
 }
 
@@ -211,6 +212,7 @@ impl OnItsWay {
             turns: Arc::default(),
             reports: Arc::default(),
             inspections: Arc::default(),
+            trust_domains: watch::Sender::default(),
             store: store.clone(),
             deliveries: Deliveries::new(store.clone(), metrics.clone(), Duration::MAX),
             hub: ManagerRegistry::new(metrics.clone()),

@@ -13,6 +13,7 @@ use crate::state::journal::{self, Line};
 use crate::state::servers::Server;
 use crate::state::{Change, Command};
 use crate::store::log::types::{Answer, Entry, Proposal};
+use crate::store::schema::identities;
 use crate::store::schema::network::{CLUSTER_ROW, put_row};
 use crate::store::schema::records::{
     ADMINISTRATORS, AUDIT_LEVELS, KEY_EPOCHS, NODE_MAP_VERSION, PENDING, ROOTS, SERVERS, SIGNERS,
@@ -221,6 +222,7 @@ pub(super) fn persist(
         Change::NodeNetwork { snid, record } => {
             put_row(transaction, *snid, record.as_ref().map(json).as_deref())?;
         }
+        Change::Identity(record) => identities::put(transaction, record)?,
         Change::Journal(Line { number, text }) => {
             let mut journal = transaction.open_table(JOURNAL)?;
             journal.insert(number, text.as_bytes())?;

@@ -12,7 +12,7 @@ use super::{Disk, begin};
 use crate::error::StoreError;
 use crate::state::servers::{Server, ServerId};
 use crate::store::schema::tables::{
-    ARBITER, FORMAT, FORMAT_VERSION, FORMAT_WITH_NETWORK, JOURNAL, LOG, OWN, open_state_tables,
+    ARBITER, FORMAT, FORMAT_VERSION, FORMAT_WITH_IDENTITIES, JOURNAL, LOG, OWN, open_state_tables,
     put_format,
 };
 
@@ -56,9 +56,9 @@ impl Disk {
         }
         let reader = Reader::new(path, &transaction);
         let format = reader.format()?;
-        if !(FORMAT_VERSION..=FORMAT_WITH_NETWORK).contains(&format) {
+        if !(FORMAT_VERSION..=FORMAT_WITH_IDENTITIES).contains(&format) {
             let fault = format!(
-                "unsupported format {format}, expected {FORMAT_VERSION} to {FORMAT_WITH_NETWORK}"
+                "unsupported format {format}, expected {FORMAT_VERSION} to {FORMAT_WITH_IDENTITIES}"
             );
             return Err(reader.damaged("meta", FORMAT, fault));
         }

@@ -7,9 +7,9 @@ use redb::{ReadTransaction, ReadableTable as _, TableDefinition};
 use crate::error::StoreError;
 use crate::state::State;
 use crate::state::journal::Line;
-use crate::store::schema::network;
 use crate::store::schema::records::{Damage, Records, record};
 use crate::store::schema::tables::{FORMAT, GROUP, JOURNAL, META, NODES, POLICIES, SNIDS, TOKENS};
+use crate::store::schema::{identities, network};
 
 pub(super) struct Reader<'a> {
     path: &'a Path,
@@ -49,6 +49,13 @@ impl<'a> Reader<'a> {
                 for row in table.iter()? {
                     let (key, value) = row?;
                     records.network.insert(key.value(), value.value().to_vec());
+                }
+            }
+            if let Some(table) = identities::table(transaction)? {
+                for row in table.iter()? {
+                    let (key, value) = row?;
+                    let (key, value) = (key.value(), value.value().to_vec());
+                    records.identities.insert(key, value);
                 }
             }
             if let Some((number, text)) = transaction.open_table(JOURNAL)?.last()? {

@@ -325,6 +325,21 @@ impl GroupStore {
     }
 }
 
+impl GroupStore {
+    /// Whether every server that reads the log has said that it supports a feature.
+    fn all_take(&self, takes: impl Fn(ServerId) -> bool) -> bool {
+        // A removed server gets the log until it has left the Raft membership.
+        let group = self.raft.metrics().borrow().membership_config.clone();
+        let servers = self.servers();
+        let is_listed = |id: &ServerId| servers.iter().any(|it| it.id == *id);
+        // An arbiter cannot read entries. A server that is offline may return with another release.
+        let is_ready = |it: &ServerStatus| {
+            it.id == self.disk.own() || it.server.arbiter || !it.away && takes(it.id)
+        };
+        group.nodes().all(|(id, _)| is_listed(id)) && servers.iter().all(is_ready)
+    }
+}
+
 #[tonic::async_trait]
 impl Store for GroupStore {
     async fn propose(
@@ -401,17 +416,11 @@ impl Store for GroupStore {
     }
 
     fn all_take_network(&self) -> bool {
-        // A removed server gets the log until it has left the Raft membership.
-        let group = self.raft.metrics().borrow().membership_config.clone();
-        let servers = self.servers();
-        let is_listed = |id: &ServerId| servers.iter().any(|it| it.id == *id);
-        // An arbiter cannot read entries. A server that is offline may return with another release.
-        let is_ready = |it: &ServerStatus| {
-            it.id == self.disk.own()
-                || it.server.arbiter
-                || !it.away && self.network.takes_network(it.id)
-        };
-        group.nodes().all(|(id, _)| is_listed(id)) && servers.iter().all(is_ready)
+        self.all_take(|id| self.network.takes_network(id))
+    }
+
+    fn all_take_identities(&self) -> bool {
+        self.all_take(|id| self.network.takes_identities(id))
     }
 
     fn copy(&self) -> mpsc::Receiver<Result<Vec<u8>, StoreError>> {

@@ -78,6 +78,8 @@ struct Contact {
     takes_deltas: bool,
     /// Its release supports the network state, by its last answer.
     takes_network: bool,
+    /// Its release supports the zones' identities, by its last answer.
+    takes_identities: bool,
 }
 
 impl Network {
@@ -116,6 +118,13 @@ impl Network {
     pub fn takes_network(&self, id: ServerId) -> bool {
         let contacts = self.0.lock();
         contacts.servers.get(&id).is_some_and(|it| it.takes_network)
+    }
+
+    /// Whether a server has said that it supports the zones' identities.
+    pub fn takes_identities(&self, id: ServerId) -> bool {
+        let contacts = self.0.lock();
+        let contact = contacts.servers.get(&id);
+        contact.is_some_and(|it| it.takes_identities)
     }
 
     /// An arbiter that has said that it wants the state, since this was asked last.
@@ -166,6 +175,7 @@ impl Network {
         let contact = contacts.servers.entry(id).or_default();
         contact.takes_deltas = answer.takes_deltas;
         contact.takes_network = answer.takes_network;
+        contact.takes_identities = answer.takes_identities;
         if let Some(append_response::Outcome::Done(done)) = answer.outcome {
             contact.wants_state = done.wants_state;
         }

@@ -134,6 +134,7 @@ impl Peers for PeersService {
             outcome: Some(outcome),
             takes_deltas: true,
             takes_network: true,
+            takes_identities: true,
         }))
     }
 

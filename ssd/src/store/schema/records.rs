@@ -7,6 +7,7 @@ use dsi_api::v1::SignerChange;
 use dsi_bundle::signers::Signers;
 use serde::de::DeserializeOwned;
 
+use super::identities;
 use super::network::CLUSTER_ROW;
 use crate::state::administrators::Administrators;
 use crate::state::journal::Line;
@@ -48,6 +49,8 @@ pub struct Records {
     pub policies: BTreeMap<u64, Vec<u8>>,
     /// The cluster's, and the nodes' by SnID.
     pub network: BTreeMap<u32, Vec<u8>>,
+    /// The zones' identities and their holders.
+    pub identities: BTreeMap<u64, Vec<u8>>,
     /// Last entry.
     pub journal: Option<Line>,
 }
@@ -65,7 +68,7 @@ pub struct Damage {
 }
 
 impl Damage {
-    fn new(table: &'static str, key: impl ToString, fault: impl ToString) -> Self {
+    pub(super) fn new(table: &'static str, key: impl ToString, fault: impl ToString) -> Self {
         Self {
             table,
             key: key.to_string(),
@@ -136,6 +139,9 @@ impl Records {
                     record: Some(record("network", snid, bytes)?),
                 },
             });
+        }
+        for (&key, bytes) in &self.identities {
+            changes.push(Change::Identity(identities::read(key, bytes)?));
         }
         changes.extend(self.journal.clone().map(Change::Journal));
         changes.into_iter().for_each(|change| state.absorb(change));

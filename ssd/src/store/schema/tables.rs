@@ -23,6 +23,8 @@ pub const SIGNATURES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("po
 pub const DELTAS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("policy-deltas");
 /// The cluster's network under key 0, and the nodes' by SnID. The table is created with its first row.
 pub const NETWORK: TableDefinition<'_, u32, &[u8]> = TableDefinition::new("network");
+/// The zones' identities and their holders. The table is created with its first row.
+pub const IDENTITIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("identities");
 /// The beginning of what a command brings that has not come yet.
 pub const PARTS: TableDefinition<'_, u32, &[u8]> = TableDefinition::new("file-parts");
 /// What administrators did, by number: [`crate::state::journal`].
@@ -57,6 +59,9 @@ pub(crate) const FORMAT_WITH_DELTAS: u32 = 3;
 /// The same with [`NETWORK`], and with the audit levels in [`META`].
 pub(crate) const FORMAT_WITH_NETWORK: u32 = 4;
 
+/// The same with [`IDENTITIES`].
+pub(crate) const FORMAT_WITH_IDENTITIES: u32 = 5;
+
 pub(crate) fn open_state_tables(transaction: &WriteTransaction) -> Result<(), redb::Error> {
     transaction.open_table(META)?;
     transaction.open_table(NODES)?;
@@ -82,6 +87,7 @@ pub(crate) fn clear_state_tables(transaction: &WriteTransaction) -> Result<(), r
     transaction.delete_table(SIGNATURES)?;
     transaction.delete_table(DELTAS)?;
     transaction.delete_table(NETWORK)?;
+    transaction.delete_table(IDENTITIES)?;
     transaction.delete_table(PARTS)?;
     transaction.delete_table(JOURNAL)?;
     open_state_tables(transaction)

@@ -13,10 +13,10 @@ use crate::state::State;
 use crate::state::journal::Line;
 use crate::store::schema::records::{Damage, Records};
 use crate::store::schema::tables::{
-    DELTAS, FORMAT, IMAGES, JOURNAL, META, NETWORK, NODES, PARTS, POLICIES, SIGNATURES, SNIDS,
-    SOURCES, TOKENS,
+    DELTAS, FORMAT, IDENTITIES, IMAGES, JOURNAL, META, NETWORK, NODES, PARTS, POLICIES, SIGNATURES,
+    SNIDS, SOURCES, TOKENS,
 };
-use crate::store::schema::{deltas, network};
+use crate::store::schema::{deltas, identities, network};
 
 /// Bytes that are sent to another server at once, but for a frame: openraft gives each message the time until the next sign of
 /// life, which is a second. So a line of 1 Mbit/s will do, however much there is to be sent.
@@ -124,6 +124,9 @@ impl StateSnapshot {
         if network::table(transaction)?.is_some() {
             table!(12, NETWORK, short, same);
         }
+        if identities::table(transaction)?.is_some() {
+            table!(13, IDENTITIES, long, same);
+        }
         write(&[&[0]])?;
         pieces.flush().map_err(redb::Error::Io)
     }
@@ -169,6 +172,7 @@ impl Received {
                     bases.insert(version, delta.base_version);
                 }
                 Row::Network(key, value) => drop(records.network.insert(key, value)),
+                Row::Identity(key, value) => drop(records.identities.insert(key, value)),
                 Row::Part(..) => {}
                 // In their order, as they were sent: the last one stays.
                 Row::Entry(number, text) => records.journal = Some(Line::kept(number, &text)),
@@ -233,6 +237,7 @@ enum Row {
     Entry(u64, Vec<u8>),
     Delta(u64, Vec<u8>),
     Network(u32, Vec<u8>),
+    Identity(u64, Vec<u8>),
 }
 
 impl<'a> Rows<'a> {
@@ -272,6 +277,7 @@ impl<'a> Rows<'a> {
             (10, _, _, Ok(key)) => Row::Entry(key, value),
             (11, _, _, Ok(key)) => Row::Delta(key, value),
             (12, _, Some(key), _) => Row::Network(key, value),
+            (13, _, _, Ok(key)) => Row::Identity(key, value),
             _ => return Err(ImageError::Row(table)),
         };
         Ok(Some(row))
@@ -321,6 +327,7 @@ impl Row {
             Self::Entry(key, value) => drop(to.open_table(JOURNAL)?.insert(key, &value[..])?),
             Self::Delta(key, value) => deltas::put_delta(to, *key, value)?,
             Self::Network(key, value) => network::put_row(to, *key, Some(value))?,
+            Self::Identity(key, value) => identities::put_row(to, *key, Some(value))?,
         }
         Ok(())
     }

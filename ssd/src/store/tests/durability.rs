@@ -811,6 +811,7 @@ async fn no_delta_is_kept_of_a_short_policy_nor_before_every_server_takes_them()
         outcome: None,
         takes_deltas,
         takes_network: false,
+        takes_identities: false,
     };
     assert!(!change(&store, 1, LONG).await);
     assert!(!change(&store, 2, LONG).await, "it has said nothing");

@@ -1,0 +1,128 @@
+//! `Manager.CertifyZones`: issues a node's CAs for the zones that it hosts, and records them before it gets them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsi_api::v1::ZoneCa;
+use dsi_pki::zone::CaRequest;
+use tonic::Status;
+
+use super::identities::compute;
+use super::node_certificates::{CallingNode, NodeCertificates};
+use super::status::{invalid, status_of};
+use crate::config::identity::IdentitySettings;
+use crate::distribution::context::Context;
+use crate::identity::zone_roots;
+use crate::metrics::Metrics;
+use crate::state::identities::{Holder, IdentityCommand, NodeCa, Zone};
+use crate::state::{Command, Rejection};
+use crate::store::ProposeError;
+
+/// A node that has this many CAs on record gets only short-lived ones. With the rate limit, this bounds its record and
+/// its share of the CRLs.
+const MANY: usize = 128;
+
+/// The lifetime of those.
+const SHORT: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// Issues the nodes' CAs.
+pub struct ZoneCas {
+    /// The state.
+    pub context: Context,
+    /// Counts them.
+    pub metrics: Arc<Metrics>,
+    /// Their lifetime and constraints.
+    pub settings: IdentitySettings,
+}
+
+/// Whether the node's newest CAs cover its zones under their issuing roots.
+fn is_covered(holder: &Holder, zones: &[(u32, Arc<Zone>)]) -> bool {
+    let roots = zones.iter().filter_map(|(_, zone)| zone.root.issues_since);
+    let changed = roots.fold(holder.since, u64::max);
+    holder.cas.iter().any(|ca| ca.epoch >= changed)
+}
+
+impl ZoneCas {
+    /// One CA for each zone that the caller hosts.
+    ///
+    /// # Errors
+    /// See [`NodeCertificates::admit`]; or the request is invalid, or the node has had too many CAs that it did not need.
+    pub async fn certify(
+        &self,
+        certificates: &NodeCertificates,
+        caller: &CallingNode,
+        request_der: &[u8],
+    ) -> Result<Vec<ZoneCa>, Status> {
+        // It repeats only if an administrator's change has overtaken it.
+        loop {
+            certificates.admit(caller).await?;
+            if let Some(cas) = self.attempt(certificates, caller, request_der).await? {
+                return Ok(cas);
+            }
+        }
+    }
+
+    /// None if the node's zones changed meanwhile.
+    async fn attempt(
+        &self,
+        certificates: &NodeCertificates,
+        caller: &CallingNode,
+        request_der: &[u8],
+    ) -> Result<Option<Vec<ZoneCa>>, Status> {
+        let (context, snid) = (&self.context, caller.snid);
+        let _own_turn = certificates.zone_turn(snid).await;
+        let mut request = CaRequest::new(snid, request_der).map_err(invalid)?;
+        let (cluster, epoch, holder, zones) = {
+            let state = context.store.state();
+            let identities = state.identities();
+            let Some(holder) = identities.holders.get(&snid).cloned() else {
+                return Ok(Some(Vec::new()));
+            };
+            let zone = |scid: &u32| Some((*scid, identities.zones.get(scid)?.clone()));
+            let zones: Vec<_> = holder.scids.iter().filter_map(zone).collect();
+            let cluster = state.cluster().name.clone();
+            (cluster, identities.epoch, holder, zones)
+        };
+        // What a change of policy or root makes necessary is never refused.
+        if is_covered(&holder, &zones) {
+            certificates.spend_zone_cas(snid)?;
+        }
+        request.uri_constraints = self.settings.uri_constraints;
+        request.valid_for = match holder.cas.len() < MANY {
+            true => self.settings.ca_lifetime,
+            false => self.settings.ca_lifetime.min(SHORT),
+        };
+        let (now, issued) = (context.clock.now(), context.clock.unix_ms() / 1000);
+        let record = NodeCa {
+            serial: request.serial,
+            issued,
+            expires: issued + request.valid_for.as_secs().cast_signed(),
+            epoch,
+        };
+        let turn = context.turns.zone_cas.acquire().await;
+        let cas = compute(move || {
+            let certify = |(scid, zone): (u32, Arc<Zone>)| {
+                let certificate_der = zone_roots::certify(&cluster, &zone, &request, now)?;
+                Ok(ZoneCa {
+                    scid,
+                    certificate_der,
+                })
+            };
+            zones.into_iter().map(certify).collect()
+        });
+        let cas: Vec<_> = cas.await?;
+        drop(turn);
+        let _turn = context.turns.store.acquire().await;
+        let command = Command::Identity(IdentityCommand::Certify(snid, record));
+        match context.store.propose(command, None).await {
+            Ok(_) => {
+                self.metrics.identity_cas_issued.inc_by(cas.len() as u64);
+                let (zones, from) = (cas.len(), &caller.from);
+                tracing::info!(snid, zones, from, "zone CAs issued");
+                Ok(Some(cas))
+            }
+            Err(ProposeError::Rejected(Rejection::HostingChanged)) => Ok(None),
+            Err(error) => Err(status_of(&error)),
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Chooses the next command that brings the identities closer to what is wanted.
+
+use std::collections::BTreeMap;
+use std::time::SystemTime;
+
+use dsi_pki::{BACKDATE, PkiError};
+
+use super::wanted::Wanted;
+use crate::config::identity::IdentitySettings;
+use crate::identity::zone_roots;
+use crate::state::SnId;
+use crate::state::identities::{Identities, IdentityCommand, Root, Zone};
+
+/// New keys in one command. An administrator's command waits behind at most one.
+const KEYS: usize = 32;
+
+/// Nodes in one command.
+const NODES: usize = 128;
+
+/// A root with more withdrawn CAs is rotated, which empties the CRL that every manager gets.
+const MAX_WITHDRAWN: usize = 1000;
+
+/// An expired CA is remembered for at least a day, for verifiers whose clocks are behind.
+const DAY: i64 = 24 * 60 * 60;
+
+/// The longest time between two checks, in seconds.
+const LOOK: i64 = 60;
+
+/// The timers of this leader. A new leader starts them again, because nodes cannot follow a rotation while no server
+/// answers.
+#[derive(Default)]
+pub(super) struct Planner {
+    /// When each step of a rotation was first seen, by [`Zone::stepped`].
+    steps: BTreeMap<u64, i64>,
+    /// The times between which nothing is due.
+    idle: std::ops::Range<i64>,
+}
+
+impl Planner {
+    /// Whether time alone may have made a command due.
+    pub(super) fn is_due(&self, now: i64) -> bool {
+        !self.idle.contains(&now)
+    }
+
+    /// The next command; none if nothing is left to do.
+    ///
+    /// Zones are dropped before hosts change, and created after it, so that no node is ever the holder of a zone that it
+    /// has not hosted.
+    pub(super) fn next(
+        &mut self,
+        cluster: &str,
+        wanted: &Wanted,
+        current: &Identities,
+        settings: &IdentitySettings,
+        time: SystemTime,
+    ) -> Result<Option<IdentityCommand>, PkiError> {
+        let since_1970 = time.duration_since(SystemTime::UNIX_EPOCH);
+        let now = since_1970.unwrap_or_default().as_secs().cast_signed();
+        let zones = || current.zones.iter().map(|(scid, zone)| (*scid, &**zone));
+        let select = |is_selected: &dyn Fn(&Zone) -> bool| -> Vec<_> {
+            let selected = zones().filter(|(_, zone)| is_selected(zone)).take(KEYS);
+            selected.map(|(scid, it)| (scid, it.name.clone())).collect()
+        };
+        let create = |zones| zone_roots::create(cluster, zones, time, settings.root_lifetime);
+
+        let gone = zones().filter(|(scid, zone)| wanted.zones.get(scid) != Some(&zone.name));
+        if let Some(scids) = any(gone.map(|(scid, _)| scid)) {
+            tracing::info!(?scids, "deleting the identities of zones");
+            return Ok(Some(IdentityCommand::Drop(scids)));
+        }
+        if let Some(nodes) = any(host_changes(wanted, current).take(NODES)) {
+            return Ok(Some(IdentityCommand::Host(nodes)));
+        }
+        let missing = wanted.zones.iter();
+        let missing = missing.filter(|(scid, _)| !current.zones.contains_key(scid));
+        if let Some(zones) = any(missing.take(KEYS).map(|(scid, it)| (*scid, it.clone()))) {
+            tracing::info!(?zones, "creating the identities of zones");
+            return Ok(Some(IdentityCommand::Create(create(zones)?)));
+        }
+        if let Some(zones) = any(select(&|zone| zone.roots().any(|root| root.exposed))) {
+            tracing::info!(?zones, "replacing token keys that a former host has");
+            let key = |(scid, _)| Ok((scid, zone_roots::token_key()?));
+            let keys: Result<_, PkiError> = zones.into_iter().map(key).collect();
+            return Ok(Some(IdentityCommand::ReplaceTokenKeys(keys?)));
+        }
+        if let Some(zones) = any(select(&|zone| !zone.roots().any(|it| is_valid(it, now)))) {
+            tracing::warn!(?zones, "replacing roots that are not valid at this time");
+            return Ok(Some(IdentityCommand::Replace(create(zones)?)));
+        }
+        let is_worn = |zone: &Zone| zone.other.is_none() && is_worn(&zone.root, now);
+        if let Some(zones) = any(select(&is_worn)) {
+            tracing::info!(?zones, "starting to rotate the roots of zones");
+            return Ok(Some(IdentityCommand::Rotate(create(zones)?)));
+        }
+        if let Some(steps) = any(self.due_steps(current, settings, now)) {
+            tracing::info!(zones = steps.len(), "taking the next step of a rotation");
+            return Ok(Some(IdentityCommand::Advance(steps)));
+        }
+        // Once a day, because each changed CRL goes to all managers.
+        let before = (now / DAY - 1) * DAY;
+        let prune = current.has_expired(before);
+        Ok(prune.then_some(IdentityCommand::Prune(before)))
+    }
+
+    /// The rotations whose step has lasted long enough. It also sets the time of the next check.
+    fn due_steps(
+        &mut self,
+        current: &Identities,
+        settings: &IdentitySettings,
+        now: i64,
+    ) -> Vec<(u32, u64)> {
+        let (former, mut due) = (std::mem::take(&mut self.steps), Vec::new());
+        self.idle = now..now + LOOK;
+        for (&scid, zone) in current.zones.iter().filter(|(_, it)| it.other.is_some()) {
+            let began = former.get(&zone.stepped).map_or(now, |at| now.min(*at));
+            self.steps.insert(zone.stepped, began);
+            let delay = match zone.has_next_root() {
+                true => settings.trust_delay,
+                false => settings.retire_delay,
+            };
+            // Both steps must fit into the last third of a root's life.
+            let longest = (zone.root.expires - zone.root.created) / 8;
+            let delay = delay.as_secs().cast_signed().min(longest);
+            // A second more, because `began` is rounded down.
+            let ends = (began + delay + 1).min(zone.root.expires);
+            self.idle.end = self.idle.end.min(ends);
+            due.extend((ends <= now).then_some((scid, zone.stepped)));
+        }
+        due
+    }
+}
+
+/// The items, unless there are none.
+fn any<T>(items: impl IntoIterator<Item = T>) -> Option<Vec<T>> {
+    Some(Vec::from_iter(items)).filter(|items| !items.is_empty())
+}
+
+/// The nodes whose zones differ from the wanted ones.
+fn host_changes<'a>(
+    wanted: &'a Wanted,
+    current: &'a Identities,
+) -> impl Iterator<Item = (SnId, Vec<u32>)> + 'a {
+    let held = |snid| current.holders.get(snid).map_or(&[][..], |it| &it.scids);
+    let nodes = wanted.nodes.iter();
+    let changed = nodes.filter(move |(snid, (_, scids))| held(snid) != scids);
+    // Without zones, no node is evaluated.
+    let holders = current.holders.keys();
+    let idle = holders.filter(|_| wanted.zones.is_empty());
+    changed
+        .map(|(snid, (_, scids))| (*snid, scids.clone()))
+        .chain(idle.map(|snid| (*snid, Vec::new())))
+}
+
+fn is_valid(root: &Root, now: i64) -> bool {
+    (root.created - BACKDATE.as_secs().cast_signed()..root.expires).contains(&now)
+}
+
+/// Whether two thirds of its life have passed, or its CRL is too long.
+fn is_worn(root: &Root, now: i64) -> bool {
+    let left = root.expires - now;
+    left <= (root.expires - root.created) / 3 || root.withdrawn.len() > MAX_WITHDRAWN
+}

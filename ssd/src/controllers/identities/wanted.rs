@@ -1,0 +1,101 @@
+//! The zones that the active policy gives an identity, and those that each node may host. Both are evaluated again only
+//! when the policy changes, one of its rules expires, or a node is new or in another phase.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use dsi_engine::{Image, Moment, Phase, Policy, PolicyMeta};
+use tokio::task::spawn_blocking;
+
+use super::UpdateError;
+use crate::distribution::policy_check::PolicyChecker;
+use crate::identity::zone_policy::{self, MAX_ZONES};
+use crate::state::SnId;
+use crate::state::identities::Identities;
+use crate::store::{PolicyFiles, Store};
+
+/// What the identities should be.
+#[derive(Default)]
+pub(super) struct Wanted {
+    /// The zones' names by ScID.
+    pub(super) zones: BTreeMap<u32, String>,
+    /// The number of further zones that exceed [`MAX_ZONES`].
+    pub(super) left_out: usize,
+    /// The admitted nodes: the phase in which each was evaluated, and its ScIDs.
+    pub(super) nodes: BTreeMap<SnId, (Phase, Vec<u32>)>,
+    version: u64,
+    /// The policy, if it has any such zone.
+    policy: Option<(Arc<PolicyFiles>, PolicyMeta)>,
+    /// When its next rule expires, in seconds since 1970.
+    until: Option<u64>,
+}
+
+impl Wanted {
+    /// Whether a rule has expired since the policy was evaluated.
+    pub(super) fn has_expired(&self, now: i64) -> bool {
+        self.until.is_some_and(|until| until <= now.unsigned_abs())
+    }
+
+    /// Evaluates what has changed.
+    pub(super) async fn refresh(
+        &mut self,
+        store: &Arc<dyn Store>,
+        checker: &Arc<PolicyChecker>,
+        now: i64,
+    ) -> Result<(), UpdateError> {
+        let (version, time) = (store.state().newest_policy(), now.unsigned_abs());
+        if version != self.version || self.has_expired(now) {
+            let files = store.policy_files(version).await?;
+            let (files, checker) = (files.ok_or(UpdateError::Source)?, checker.clone());
+            let current = store.state().identities().clone();
+            let read = move || Self::read(version, files, &checker, &current, time);
+            *self = spawn_blocking(read).await??;
+        }
+        let Some((files, meta)) = self.policy.clone() else {
+            return Ok(());
+        };
+        let phases: BTreeMap<SnId, Phase> = {
+            let state = store.state();
+            state.admitted().map(|it| (it.snid, it.phase)).collect()
+        };
+        let nodes = &mut self.nodes;
+        nodes.retain(|snid, (phase, _)| phases.get(snid) == Some(phase));
+        let new = phases.into_iter();
+        let new: Vec<_> = new.filter(|(snid, _)| !nodes.contains_key(snid)).collect();
+        let scids: Vec<u32> = self.zones.keys().copied().collect();
+        let evaluate = move |(snid, phase)| {
+            let policy = Policy::from_validated(&files.image, &meta).at(Moment { phase, time });
+            let hosted = zone_policy::hosted(&policy, scids.iter().copied(), snid);
+            (snid, (phase, hosted))
+        };
+        let evaluated = spawn_blocking(move || new.into_iter().map(evaluate).collect::<Vec<_>>());
+        nodes.extend(evaluated.await?);
+        Ok(())
+    }
+
+    fn read(
+        version: u64,
+        files: Arc<PolicyFiles>,
+        checker: &PolicyChecker,
+        current: &Identities,
+        time: u64,
+    ) -> Result<Self, UpdateError> {
+        let image = Image::validate(&files.image).map_err(UpdateError::Image)?;
+        let named = || checker.inspect(&files, zone_policy::named);
+        let zones = zone_policy::eligible(&image, time, || named().ok_or(UpdateError::Source));
+        let mut zones = zones?;
+        // At the limit, a zone that has an identity keeps it.
+        zones.sort_by_key(|(scid, name)| current.zones.get(scid).is_none_or(|it| it.name != *name));
+        let left_out = zones.len().saturating_sub(MAX_ZONES);
+        zones.truncate(MAX_ZONES);
+        let (meta, until) = (*image.policy().meta(), image.policy().next_end(time));
+        Ok(Self {
+            policy: (!zones.is_empty()).then_some((files, meta)),
+            zones: zones.into_iter().collect(),
+            left_out,
+            nodes: BTreeMap::new(),
+            version,
+            until,
+        })
+    }
+}

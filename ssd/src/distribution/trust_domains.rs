@@ -1,0 +1,166 @@
+//! Sends the zones' trust domains to the managers. Each domain is encoded twice for all of them, with and without its
+//! token key, and a manager's message is made of slices of those two buffers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use dsi_api::v1;
+use dsi_pki::PkiError;
+use prost::Message as _;
+use prost::bytes::Bytes;
+use tokio::sync::{mpsc, watch};
+use tonic::Status;
+use zeroize::{Zeroize as _, Zeroizing};
+
+use super::encode::Encoded;
+use crate::identity::zone_roots;
+use crate::state::SnId;
+use crate::state::identities::{Holder, Identities, Zone};
+
+/// What the leader distributes now. None on other servers, and in a cluster that has never had an identity.
+pub type Publisher = watch::Sender<Option<Arc<Published>>>;
+
+/// The trust domains and their holders, as they were in one state.
+pub struct Published {
+    /// That state's [`Identities::epoch`].
+    pub epoch: u64,
+    domains: Arc<Domains>,
+    holders: BTreeMap<SnId, Arc<Holder>>,
+}
+
+/// All trust domains, encoded as the content of `TrustDomains`.
+struct Domains {
+    zones: BTreeMap<u32, Arc<Zone>>,
+    /// Their messages, so that an unchanged zone keeps its CRLs.
+    described: BTreeMap<u32, v1::TrustDomain>,
+    /// For other nodes, and for those that host the zone.
+    buffers: [Bytes; 2],
+    /// Each zone's ScID, and where it ends in the two buffers.
+    ends: Vec<(u32, [usize; 2])>,
+}
+
+impl Domains {
+    fn new(
+        cluster: &str,
+        zones: BTreeMap<u32, Arc<Zone>>,
+        former: Option<&Self>,
+        now: SystemTime,
+    ) -> Result<Self, PkiError> {
+        let (mut described, mut ends) = (BTreeMap::new(), Vec::new());
+        let (mut public, mut hosted) = (Vec::new(), Vec::new());
+        let mut end = [0; 2];
+        for (&scid, zone) in &zones {
+            let unchanged = former.filter(|former| former.zones.get(&scid) == Some(zone));
+            let domain = match unchanged {
+                Some(former) => former.described[&scid].clone(),
+                None => zone_roots::describe(cluster, (scid, zone), now)?,
+            };
+            let mut message = v1::TrustDomains {
+                domains: vec![domain.clone()],
+            };
+            public.extend(message.encode_to_vec());
+            message.domains[0].hosted = true;
+            message.domains[0].token_keys[0].private_key = zone.root.token_key.0.clone();
+            hosted.push(Zeroizing::new(message.encode_to_vec()));
+            end = [public.len(), end[1] + message.encoded_len()];
+            message.domains[0].token_keys[0].private_key.zeroize();
+            described.insert(scid, domain);
+            ends.push((scid, end));
+        }
+        // Allocated once, because growing it would leave copies of the keys behind.
+        let mut secret = Zeroizing::new(Vec::with_capacity(end[1]));
+        hosted.iter().for_each(|it| secret.extend_from_slice(it));
+        Ok(Self {
+            zones,
+            described,
+            buffers: [public.into(), Bytes::from_owner(secret)],
+            ends,
+        })
+    }
+
+    /// The message for a node that hosts these zones: one slice for each run of zones that it hosts or does not host.
+    fn message(&self, scids: &[u32]) -> Encoded {
+        let buffer = |scid: &u32| usize::from(scids.binary_search(scid).is_ok());
+        let mut start = [0; 2];
+        let runs = self.ends.chunk_by(|a, b| buffer(&a.0) == buffer(&b.0));
+        let slices = runs.map(|run| {
+            let (scid, end) = run[run.len() - 1];
+            let (at, start) = (buffer(&scid), std::mem::replace(&mut start, end));
+            self.buffers[at].slice(start[at]..end[at])
+        });
+        Encoded::trust_domains(slices.collect())
+    }
+}
+
+impl Published {
+    /// Encodes the identities, and reuses what is unchanged since `former`.
+    ///
+    /// # Errors
+    /// A stored key cannot be used.
+    pub fn new(
+        cluster: &str,
+        Identities {
+            epoch,
+            zones,
+            holders,
+        }: Identities,
+        former: Option<&Self>,
+        now: SystemTime,
+    ) -> Result<Self, PkiError> {
+        let domains = match former.map(|former| &former.domains) {
+            Some(former) if former.zones == zones => former.clone(),
+            former => Arc::new(Domains::new(cluster, zones, former.map(|it| &**it), now)?),
+        };
+        Ok(Self {
+            epoch,
+            domains,
+            holders,
+        })
+    }
+
+    fn hosted(&self, snid: SnId) -> &[u32] {
+        self.holders.get(&snid).map_or(&[], |holder| &holder.scids)
+    }
+}
+
+/// Follows the publisher for one manager.
+pub struct Feed {
+    snid: SnId,
+    published: watch::Receiver<Option<Arc<Published>>>,
+    /// What it was last sent, and for which zones.
+    sent: Option<(Arc<Domains>, Option<Arc<Holder>>)>,
+}
+
+impl Feed {
+    /// For a manager that has just connected.
+    pub fn new(publisher: &Publisher, snid: SnId) -> Self {
+        Self {
+            snid,
+            published: publisher.subscribe(),
+            sent: None,
+        }
+    }
+
+    /// Waits until the manager lacks something and its queue is empty, and sends the newest message. It is safe to
+    /// cancel, so a policy that becomes due meanwhile goes first. None: the stream or the server is ending.
+    pub async fn send(&mut self, outgoing: &mpsc::Sender<Result<Encoded, Status>>) -> Option<()> {
+        let is_due = |published: &Option<Arc<Published>>| match (published, &self.sent) {
+            (Some(new), Some((domains, holder))) => {
+                let hosted = holder.as_ref().map_or(&[][..], |holder| &holder.scids);
+                !Arc::ptr_eq(&new.domains, domains) || new.hosted(self.snid) != hosted
+            }
+            (published, _) => published.is_some(),
+        };
+        drop(self.published.wait_for(is_due).await.ok()?);
+        let mut room = outgoing.reserve_many(outgoing.max_capacity()).await.ok()?;
+        let newest = self.published.borrow().clone();
+        if let Some(newest) = newest {
+            let message = newest.domains.message(newest.hosted(self.snid));
+            room.next()?.send(Ok(message));
+            let holder = newest.holders.get(&self.snid).cloned();
+            self.sent = Some((newest.domains.clone(), holder));
+        }
+        Some(())
+    }
+}

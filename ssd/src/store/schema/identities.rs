@@ -1,0 +1,60 @@
+//! Rows of the identities table. The first one raises the format version.
+
+use std::sync::Arc;
+
+use redb::{ReadOnlyTable, ReadTransaction, WriteTransaction};
+
+use super::records::{Damage, record};
+use super::tables::{self, FORMAT_WITH_IDENTITIES, IDENTITIES, json};
+use crate::state::identities::Record;
+
+/// The kinds of rows. A key has its kind in the upper half, and the ScID or SnID in the lower.
+const EPOCH: u64 = 0;
+const ZONE: u64 = 1;
+const HOLDER: u64 = 2;
+
+/// Stores or deletes a record.
+pub(crate) fn put(to: &WriteTransaction, record: &Record) -> Result<(), redb::Error> {
+    let (kind, id, value) = match record {
+        Record::Epoch(epoch) => (EPOCH, 0, Some(json(epoch))),
+        Record::Zone(scid, zone) => (ZONE, *scid, zone.as_deref().map(json)),
+        Record::Holder(snid, holder) => (HOLDER, *snid, holder.as_deref().map(json)),
+    };
+    put_row(to, kind << 32 | u64::from(id), value.as_deref())
+}
+
+/// Stores or deletes a row. Releases without this table refuse the file from then on.
+pub(crate) fn put_row(
+    to: &WriteTransaction,
+    key: u64,
+    value: Option<&[u8]>,
+) -> Result<(), redb::Error> {
+    let mut table = to.open_table(IDENTITIES)?;
+    match value {
+        Some(value) => table.insert(key, value)?,
+        None => table.remove(key)?,
+    };
+    tables::raise_format(to, FORMAT_WITH_IDENTITIES)
+}
+
+/// Reads a row.
+pub(crate) fn read(key: u64, bytes: &[u8]) -> Result<Record, Damage> {
+    let (table, id) = ("identities", key as u32);
+    Ok(match key >> 32 {
+        EPOCH => Record::Epoch(record(table, key, bytes)?),
+        ZONE => Record::Zone(id, Some(Arc::new(record(table, key, bytes)?))),
+        HOLDER => Record::Holder(id, Some(Arc::new(record(table, key, bytes)?))),
+        _ => return Err(Damage::new(table, key, "unknown kind of record")),
+    })
+}
+
+/// The table, if it exists.
+pub(crate) fn table(
+    from: &ReadTransaction,
+) -> Result<Option<ReadOnlyTable<u64, &'static [u8]>>, redb::Error> {
+    match from.open_table(IDENTITIES) {
+        Ok(table) => Ok(Some(table)),
+        Err(redb::TableError::TableDoesNotExist(_)) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
