@@ -10,6 +10,7 @@ use ipnet::IpNet;
 use serde::Deserialize;
 
 use crate::cluster::relay::Upstream;
+use crate::workload::IdentitySettings;
 
 /// The configuration, in the manager's directory.
 pub const CONFIG: &str = "smd.toml";
@@ -87,6 +88,8 @@ struct File {
     /// Interfaces whose addresses are not reported, such as `["eth2", "tailscale*"]`. A final `*` matches any ending.
     /// Default: `[]`.
     exclude_interfaces: Vec<InterfacePattern>,
+    /// A table with the settings of the zones' identities, whose keys follow below.
+    identity: IdentitySettings,
 }
 
 /// A network in CIDR notation, without host bits.
@@ -166,6 +169,8 @@ pub struct Config {
     pub relay: Option<Upstream>,
     /// Which addresses and networks this node reports.
     pub addresses: AddressSettings,
+    /// The settings of the zones' identities.
+    pub identity: IdentitySettings,
 }
 
 impl Config {
@@ -191,6 +196,7 @@ impl Config {
             servers: settings.servers,
             relay_listen: settings.relay_listen,
             relay: settings.relay,
+            identity: settings.identity,
             addresses: AddressSettings {
                 private_networks: networks(settings.private_networks),
                 routed_networks: networks(settings.routed_networks),
@@ -235,6 +241,9 @@ mod tests {
             "private_networks = [\"::/0\"]",
             "routed_networks = [\"10.244.1.0\"]",
             "exclude_interfaces = [\"*0\"]",
+            "identity.certificate_lifetime = \"1s\"",
+            "identity.token_lifetime = \"soon\"",
+            "identity.lifetime = \"1h\"",
         ] {
             let error = load(bad).unwrap_err().to_string();
             assert!(error.contains("smd.toml"), "{error}");

@@ -32,6 +32,7 @@ pub mod store;
 pub mod supervisor;
 pub mod time;
 mod units;
+pub mod workload;
 
 #[doc(hidden)]
 pub use self::compat::*;

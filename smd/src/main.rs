@@ -292,8 +292,17 @@ mod tests {
         let settings = [
             dsi_reference::settings(include_str!("config.rs"), "", "File"),
             dsi_reference::settings(include_str!("cluster/relay.rs"), "relay.", "Upstream"),
+            dsi_reference::settings(
+                include_str!("workload/settings.rs"),
+                "identity.",
+                "IdentitySettings",
+            ),
         ];
-        let sources = [include_str!("metrics.rs"), include_str!("mesh/metrics.rs")];
+        let sources = [
+            include_str!("metrics.rs"),
+            include_str!("mesh/metrics.rs"),
+            include_str!("workload/metrics.rs"),
+        ];
         // A module's comment is valid only at the start of a file.
         let metrics = dsi_reference::metrics(&sources.concat().replace("//!", "//"), "dsi_smd");
         dsi_reference::check_daemon(

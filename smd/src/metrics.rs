@@ -9,6 +9,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
 use crate::mesh::MeshMetrics;
+use crate::workload::IdentityMetrics;
 
 /// The label of the metrics of an internal service.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -53,6 +54,7 @@ pub struct Metrics {
     /// How often each has died.
     pub service_deaths: Family<ServiceLabel, Counter>,
     pub(crate) mesh: MeshMetrics,
+    pub(crate) identity: IdentityMetrics,
     pub(crate) counters: Family<KernelCounter, Gauge>,
 }
 
@@ -162,6 +164,7 @@ impl Metrics {
             metrics.service_deaths.clone(),
         );
         metrics.mesh.register(&mut registry);
+        metrics.identity.register(&mut registry);
         (metrics, registry)
     }
 }

@@ -29,6 +29,7 @@ use crate::service_link::ServiceLinks;
 use crate::store::directory::Directory;
 use crate::supervisor::{Service, ServiceHandle};
 use crate::time::Now;
+use crate::workload::Workload;
 
 /// The state machine, and everything that it gets events from or acts on.
 pub(super) struct Driver<F> {
@@ -60,6 +61,7 @@ pub(super) struct Driver<F> {
     pub(super) link: Option<Connection>,
     pub(super) links: ServiceLinks,
     pub(super) inspector: Inspector,
+    pub(super) workload: Workload,
     pub(super) address_settings: watch::Sender<AddressSettings>,
     pub(super) address_changes: mpsc::Receiver<AddressChange>,
     pub(super) _watching: ServiceHandle,
@@ -161,6 +163,10 @@ impl<F: FnOnce()> Driver<F> {
                     requests.take(request, &self.inspector, server);
                     return None;
                 }
+                Some(ConnectionEvent::Message(ToManager { body: Some(Body::TrustDomains(domains)) })) => {
+                    self.workload.receive(domains);
+                    return None;
+                }
                 Some(ConnectionEvent::Connected) => Event::Connected,
                 Some(ConnectionEvent::Message(message)) => Event::Received(message),
                 Some(ConnectionEvent::Ended(why)) => Event::Disconnected(why),
@@ -210,7 +216,8 @@ impl<F: FnOnce()> Driver<F> {
                 self.roots.send_replace(Roots::default());
             }
             let actions = self.machine.on(event, Now::read());
-            // Before systemd learns that this service is ready, and starts the guard.
+            // Before systemd learns that this service is ready, and starts the guard and the zones' services.
+            self.workload.follow(&self.machine, &self.config.identity);
             self.create_marker();
             for action in actions {
                 events.extend(self.act(action));

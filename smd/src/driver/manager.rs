@@ -27,6 +27,7 @@ use crate::service_link::ServiceLinks;
 use crate::store::directory::{Directory, Identity, PersistError};
 use crate::supervisor::{Service, ServiceHandle};
 use crate::time::{Clock, Now, Timing};
+use crate::workload::{Surroundings, Workload};
 
 /// Why a manager could not start.
 #[derive(Debug, thiserror::Error)]
@@ -192,6 +193,16 @@ impl Manager {
             true => announce("addresses").keep(move || watcher.clone().run()),
             false => ServiceHandle::default(),
         };
+        let workload = Workload::start(Surroundings {
+            snid,
+            directory: &self.directory,
+            access: self.access.clone(),
+            servers: servers.subscribe(),
+            links: &links,
+            clock: self.clock.clone(),
+            timing: timing.clone(),
+            metrics: metrics.clone(),
+        });
         let machine = Machine::new(
             identity.clone(),
             boot_id(),
@@ -225,6 +236,7 @@ impl Manager {
             link: None,
             links,
             inspector: Inspector::new(self.access.clone()),
+            workload,
             address_settings,
             address_changes,
             _watching: watching,

@@ -125,6 +125,7 @@ impl<F: FnOnce()> Driver<F> {
         if new.metrics != old.metrics {
             self.start_metrics();
         }
+        self.workload.follow(&self.machine, &new.identity);
         self.address_settings.send_replace(new.addresses);
         let anew = new.servers != old.servers || new.relay.is_some() != old.relay.is_some();
         if new.servers != old.servers {

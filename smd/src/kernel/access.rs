@@ -1,6 +1,7 @@
 //! The commands that the manager sends to dsm.ko, as traits and over netlink. Tests substitute a fake kernel here.
 
 use std::net::IpAddr;
+use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
 use dsi_daemon::label::MANAGEMENT;
@@ -61,6 +62,10 @@ pub trait Kernel: Send {
     /// Sets the option number of labels, and whether only verified nodes get labels while no policy is enforced.
     fn set_transport(&mut self, _label_option: u8, _probing: bool) -> Result<(), NetlinkError> {
         Err(unsupported("transport-set"))
+    }
+    /// The zone that made the other end of an accepted AF_UNIX connection.
+    fn peer_scid(&mut self, _connection: BorrowedFd<'_>) -> Result<u32, NetlinkError> {
+        Err(unsupported("task-get"))
     }
     /// Takes a node out of the map.
     fn delete_node(&mut self, snid: u32) -> Result<(), NetlinkError>;
@@ -205,6 +210,10 @@ impl Kernel for Netlink {
 
     fn set_transport(&mut self, label_option: u8, probing: bool) -> Result<(), NetlinkError> {
         self.transport_set(label_option, probing)
+    }
+
+    fn peer_scid(&mut self, connection: BorrowedFd<'_>) -> Result<u32, NetlinkError> {
+        Netlink::peer_scid(self, connection)
     }
 
     fn delete_node(&mut self, snid: u32) -> Result<(), NetlinkError> {

@@ -44,7 +44,7 @@ impl Machine {
                 image_format: 0,
                 // The connection handles these.
                 inspects: true,
-                takes_trust_domains: false,
+                takes_trust_domains: true,
                 answers_heartbeats: true,
                 peers: Some(self.stored_peers.tag.clone()),
             }));

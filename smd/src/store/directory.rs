@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use dsi_api::v1::{AuditBatch, PolicyBundle, SignerChanges};
+use dsi_api::v1::{AuditBatch, PolicyBundle, SignerChanges, TrustDomains};
 use dsi_bundle::policy;
 use dsi_pki::{Authority, PkiError, PrivateKey};
 use dsi_storage::files::{self, FileError};
@@ -32,6 +32,10 @@ const CERTIFICATE: &str = "node.pem";
 const KEY: &str = "node.key";
 /// The same of its secondary CA.
 const SECONDARY: &str = "secondary.key";
+/// The key of its CAs for the zones' identities, followed by their certificates.
+const ZONE_CAS: &str = "zones.key";
+/// The zones' roots, CRLs and token keys.
+const TRUST_DOMAINS: &str = "trust-domains.bin";
 /// The key of a node that is about to join, behind a line that says with which token.
 const JOINING: &str = "joining.key";
 const ANCHOR: &str = "anchor.der";
@@ -49,6 +53,9 @@ const MAX_SMALL: u64 = 64 << 10;
 
 /// Largest file of peers: 65,535 nodes with 16 addresses each.
 const MAX_PEERS: u64 = 64 << 20;
+
+/// Largest file of trust domains, or of CAs for them.
+const MAX_IDENTITIES: u64 = 64 << 20;
 
 /// Largest file of changes of the signers.
 const MAX_SIGNERS: u64 = 64 << 20;
@@ -134,7 +141,15 @@ impl Directory {
     pub fn seal_up(&self) -> Result<(), FileError> {
         secrets::seal_up(
             &self.0,
-            &[KEY, PEERS, SECONDARY, JOINING, TUNNEL_KEY],
+            &[
+                KEY,
+                PEERS,
+                SECONDARY,
+                JOINING,
+                TUNNEL_KEY,
+                ZONE_CAS,
+                TRUST_DOMAINS,
+            ],
             MAX_PEERS,
         )
     }
@@ -154,9 +169,11 @@ impl Directory {
         self.save_credentials(credentials)?;
         self.save_roots(&credentials.ca_der)?;
         files::write_public(&self.0.join(ANCHOR), &identity.anchor_der)?;
-        // Who joins again may have been robbed of it.
-        if self.0.join(SECONDARY).exists() {
-            files::remove(&self.0.join(SECONDARY))?;
+        // A node may be joining again because these keys were stolen.
+        for name in [SECONDARY, ZONE_CAS, TRUST_DOMAINS] {
+            if self.0.join(name).exists() {
+                files::remove(&self.0.join(name))?;
+            }
         }
         self.save_node(&identity.node)?;
         // Left over, it does no harm.
@@ -189,6 +206,44 @@ impl Directory {
         let pem = secrets::read(&path, MAX_SMALL)?;
         let read = || Authority::load(dsi_pki::chain_from_pem(&pem)?, PrivateKey::from_pem(&pem)?);
         read().map_err(|source| PersistError::Credential { path, source })
+    }
+
+    /// Stores the node's CAs for the zones' identities, which share one key.
+    pub(crate) fn save_zone_cas(&self, cas: &[&Authority]) -> Result<(), FileError> {
+        let path = self.0.join(ZONE_CAS);
+        let Some(first) = cas.first() else {
+            return match path.exists() {
+                true => files::remove(&path),
+                false => Ok(()),
+            };
+        };
+        let all: Vec<_> = cas.iter().map(|ca| ca.certificate_der()).collect();
+        secrets::write(&path, first.key().to_pem_with(&all.concat()).as_bytes())
+    }
+
+    /// The node's CAs for the zones' identities. They may have expired or been withdrawn.
+    pub(crate) fn zone_cas(&self) -> Result<Vec<Authority>, Box<dyn std::error::Error>> {
+        let pem = match secrets::read(&self.0.join(ZONE_CAS), MAX_IDENTITIES) {
+            Err(error) if error.is_not_found() => return Ok(Vec::new()),
+            other => other?,
+        };
+        let key = PrivateKey::from_pem(&pem)?;
+        let all = dsi_pki::split(&dsi_pki::chain_from_pem(&pem)?)?;
+        let cas = all
+            .iter()
+            .map(|der| Authority::load(der.to_vec(), key.clone()));
+        Ok(cas.collect::<Result<_, _>>()?)
+    }
+
+    /// Stores the trust domains, which include private token keys.
+    pub(crate) fn save_trust_domains(&self, domains: &TrustDomains) -> Result<(), FileError> {
+        let bytes = Zeroizing::new(domains.encode_to_vec());
+        secrets::write(&self.0.join(TRUST_DOMAINS), &bytes)
+    }
+
+    /// The trust domains that a server has sent last.
+    pub(crate) fn trust_domains(&self) -> Result<Option<TrustDomains>, PersistError> {
+        self.load(TRUST_DOMAINS, MAX_IDENTITIES)
     }
 
     /// Keeps the cluster's roots.

@@ -24,4 +24,5 @@ mod roots;
 mod servers;
 mod services;
 mod signers;
+mod workload;
 mod zones;

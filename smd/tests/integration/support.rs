@@ -2,6 +2,7 @@
 
 mod inspection;
 pub mod kernel;
+pub mod workload;
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -344,6 +345,7 @@ impl Cluster {
                 relay_listen: None,
                 relay: None,
                 addresses: smd::config::AddressSettings::default(),
+                identity: smd::workload::IdentitySettings::default(),
             }),
             manager: None,
         };

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
+use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -342,6 +343,13 @@ impl Kernel for Handle {
         } else {
             FORMAT
         })
+    }
+
+    fn peer_scid(&mut self, connection: BorrowedFd<'_>) -> Result<u32, NetlinkError> {
+        match self.kernel.shared.0.lock().is_old {
+            true => Err(refused("task-get", 22, "unknown attribute")),
+            false => Ok(super::workload::zone_of(connection)),
+        }
     }
 
     fn claim_management(&mut self) -> Result<bool, NetlinkError> {

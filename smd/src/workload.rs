@@ -1,0 +1,27 @@
+//! The zones' identities (docs/identity.md): the SPIFFE Workload API and the PKCS #11 token, on one socket.
+//!
+//! ```text
+//!  server ──▶ keeper ──material──▶ Issuer ◀──policy── driver
+//!                                    ▲
+//!  client ──▶ listener ──▶ its zone's thread ──▶ Workload API or token
+//! ```
+
+mod api;
+mod authority_filter;
+mod grpc;
+mod issuer;
+mod keeper;
+mod limits;
+mod listener;
+mod material;
+mod metrics;
+mod refusal;
+mod service;
+mod settings;
+mod zone;
+
+pub use self::issuer::{Issuer, Svid};
+pub(crate) use self::metrics::IdentityMetrics;
+pub use self::refusal::Refusal;
+pub(crate) use self::service::{Surroundings, Workload};
+pub use self::settings::IdentitySettings;
