@@ -19,7 +19,7 @@ mod rollback;
 mod show;
 mod sign;
 mod unused;
-mod validate;
+pub(super) mod validate;
 
 use std::path::Path;
 
@@ -66,7 +66,7 @@ pub enum PolicyCommand {
     Apply(PolicyApply),
     /// Sign a policy that needs several signatures; the last required signature applies it
     ///
-    /// Prints the changes before signing.
+    /// Prints the changes before signing. A boot policy is only signed, not applied.
     #[command(
         after_help = "Examples:\n  dsictl policy sign policy-7.unsigned --show\n  dsictl policy sign policy-7.unsigned"
     )]

@@ -246,6 +246,9 @@ struct LocalStatus {
 #[derive(Serialize)]
 struct LocalDetails {
     policy_version: u64,
+    /// Whether the active policy is the boot policy, which has version 0.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    boot_policy: bool,
     policy_epoch: u64,
     snid: u32,
     cluster: Option<String>,
@@ -280,6 +283,7 @@ impl Report for LocalStatus {
 impl LocalDetails {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         match self.policy_version {
+            0 if self.boot_policy => writeln!(out, "policy   boot policy, no cluster policy yet")?,
             0 => writeln!(out, "policy   none")?,
             version => writeln!(
                 out,
@@ -332,6 +336,7 @@ pub fn local(output: &Output) -> Result<(), Failure> {
         mode: status.mode.to_string(),
         details: status.is_whole.then(|| LocalDetails {
             policy_version: status.policy_version,
+            boot_policy: status.policy_version == 0 && status.policy_epoch > 0,
             policy_epoch: status.policy_epoch,
             snid: status.snid,
             cluster: status

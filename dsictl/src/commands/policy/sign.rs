@@ -11,7 +11,7 @@ use std::{
 use clap::Args;
 use dsi_advisor::{policy::NamedPolicy, text::printable};
 use dsi_api::v1;
-use dsi_bundle::{policy::MAX_TRIAL, signers::add_signature};
+use dsi_bundle::{boot::BootPolicy, policy::MAX_TRIAL, signers::add_signature};
 use prost::Message as _;
 use serde::Serialize;
 
@@ -25,6 +25,7 @@ use crate::{
         policies::{in_force, status},
         session::Session,
     },
+    commands::boot,
     failure::Failure,
     input::{
         self,
@@ -34,10 +35,13 @@ use crate::{
     output::{Output, Report},
 };
 
+const MISMATCH: &str =
+    "the image does not match its source, as this release of dsictl compiles it for this cluster";
+
 /// `dsictl policy sign`
 #[derive(Debug, Args)]
 pub struct PolicySign {
-    /// The file with the policy, written by another signer's `dsictl policy` command
+    /// The file with the policy, written by another signer's `dsictl policy` command, or the directory of a boot policy
     pub file: PathBuf,
     /// Show the changes, as `policy diff` does, without signing
     #[arg(long, conflicts_with = "force")]
@@ -99,9 +103,48 @@ fn empty() -> Result<NamedPolicy, Failure> {
     Ok(NamedPolicy::unsigned(NAME, source.into_bytes(), document)?)
 }
 
+/// Shows all that a boot policy allows, and signs it.
+fn sign_boot_policy(
+    arguments: &PolicySign,
+    profile: &Path,
+    output: &Output,
+) -> Result<(), Failure> {
+    const NAME: &str = "the boot policy";
+    let nothing = |detail: String| Failure::NothingToSign {
+        path: arguments.file.clone(),
+        detail,
+    };
+    let policy = BootPolicy::read(&arguments.file)
+        .map_err(|error| nothing(format!("not written by `dsictl boot policy`: {error}")))?;
+    let name = Path::new(NAME);
+    let document = parse(name, &policy.source)?;
+    let cluster = Session::open(profile)?.profile.cluster.uuid;
+    if boot::image(name, &document, cluster)? != policy.image {
+        return Err(nothing(MISMATCH.to_owned()));
+    }
+    let shown = NamedPolicy::unsigned(NAME, policy.source.clone(), document.clone())?;
+    if arguments.show || !output.is_json() {
+        output.line(&differs(&empty()?, &shown))?;
+    }
+    if arguments.show {
+        return Ok(());
+    }
+    boot::sign(
+        name,
+        policy.source,
+        &document,
+        &arguments.file,
+        profile,
+        output,
+    )
+}
+
 /// `dsictl policy sign`
 pub fn sign(arguments: &PolicySign, profile: &Path, output: &Output) -> Result<(), Failure> {
     let file = arguments.file.as_path();
+    if file.is_dir() {
+        return sign_boot_policy(arguments, profile, output);
+    }
     let nothing = |detail: &str| Failure::NothingToSign {
         path: file.to_owned(),
         detail: detail.to_owned(),
@@ -118,9 +161,7 @@ pub fn sign(arguments: &PolicySign, profile: &Path, output: &Output) -> Result<(
             let document = parse(Path::new(&name), &bundle.source)?;
             let cluster = session.profile.cluster.uuid;
             if image(Path::new(&name), &document, bundle.version, cluster)? != bundle.image {
-                return Err(nothing(
-                    "the image does not match its source, as this release of dsictl compiles it for this cluster",
-                ));
+                return Err(nothing(MISMATCH));
             }
             Ok(Content {
                 name,

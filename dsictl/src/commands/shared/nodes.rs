@@ -148,7 +148,10 @@ pub fn node_table(out: &mut dyn Write, nodes: &[NodeReport]) -> io::Result<()> {
                 node.snid.to_string(),
                 node.name.clone(),
                 state.to_owned(),
-                node.policy_version.to_string(),
+                match (node.policy_version, node.mode.as_str()) {
+                    (0, "enforcing" | "permissive") => "boot".to_owned(),
+                    (version, _) => version.to_string(),
+                },
                 or_dash(&node.mode),
                 node.key_epoch.to_string(),
                 node.phase.clone(),
