@@ -11,13 +11,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use dsi_engine::Image;
+use dsi_netlink::{Mode, Netlink};
 
 use crate::scan::label_of;
 use crate::store::directory::{Directory, PersistError};
 use crate::store::selectors::Selector;
 use crate::units::{is_within, unit_of};
 
-/// Exists once the kernel has had a policy in this boot.
+/// Exists once the kernel has had a cluster policy in this boot. A boot policy does not count.
 pub const MARKER: &str = "/run/dsi/policy-in-force";
 
 const OWN_UNITS: [&str; 3] = ["smd.service", "ssd.service", "dsi-guard.service"];
@@ -168,9 +169,9 @@ fn selected(selectors: &BTreeSet<Selector>, services: &[Service]) -> BTreeSet<St
 /// [`GuardError::Held`] if there are such units, so that the guard's own unit fails and shows the advice.
 pub fn hold(directory: &Directory) -> Result<(), GuardError> {
     let mut selectors = stored(directory)?;
-    let closed = std::fs::read("/sys/module/dsm/parameters/enrolled").ok();
-    if closed.as_deref() == Some(b"Y\n") {
-        // This module refuses to execute labelled programs until it has a policy.
+    let status = Netlink::open().and_then(|mut module| module.status());
+    if status.is_ok_and(|status| status.mode == Mode::Closed) {
+        // This module refuses to execute labelled programs until it has a policy. A boot policy may allow them.
         selectors.retain(|selector| selector.label.is_none());
     }
     if selectors.is_empty() {
@@ -184,7 +185,7 @@ pub fn hold(directory: &Directory) -> Result<(), GuardError> {
     if units.is_empty() {
         return Ok(());
     }
-    let advice = advice(closed.is_some());
+    let advice = advice(Path::new("/sys/module/dsm").exists());
     let failures: BTreeMap<_, _> = units
         .iter()
         .map(|unit| Path::new(RUNTIME_UNITS).join(format!("{unit}.d")))
@@ -221,7 +222,7 @@ fn stored(directory: &Directory) -> Result<BTreeSet<Selector>, GuardError> {
 
 fn advice(has_module: bool) -> String {
     let cause = match has_module {
-        true => "the kernel has no DSI policy, because smd has failed or could not install the stored one. See `journalctl -b -u smd`; \
+        true => "the kernel has no DSI policy of the cluster, because smd has failed or could not install the stored one. See `journalctl -b -u smd`; \
                  a running smd fetches the policy from a server."
             .to_owned(),
         false => {

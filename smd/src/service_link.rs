@@ -55,6 +55,8 @@ pub enum LinkEvent {
 pub(crate) struct ServiceLinks {
     pub(crate) state: watch::Sender<NodeState>,
     pub(crate) private_networks: watch::Sender<Vec<IpNet>>,
+    /// The version of the policy that the kernel has accepted and the disk holds; 0 for none.
+    pub(crate) stored_version: watch::Sender<u64>,
     connection: watch::Sender<bool>,
     /// The reports that wait for the connection.
     pub(crate) reports: watch::Sender<VecDeque<from_manager::Body>>,
@@ -69,6 +71,7 @@ impl Default for ServiceLinks {
         Self {
             state: watch::Sender::default(),
             private_networks: watch::Sender::default(),
+            stored_version: watch::Sender::default(),
             connection: watch::Sender::default(),
             reports: watch::Sender::default(),
             path_checks: broadcast::Sender::new(PATH_CHECKS),

@@ -74,7 +74,8 @@ fn ask(device: &str, pcrs: &[u32], qualifying: &[u8; 32]) -> Result<(Vec<u8>, Ev
     Ok((fs::read(scratch.join("key"))?, evidence))
 }
 
-fn run(device: &str, directory: &Path, words: &str) -> Result<(), TpmError> {
+/// Runs a command of tpm2-tools in a directory.
+pub(crate) fn run(device: &str, directory: &Path, words: &str) -> Result<(), TpmError> {
     let output = Command::new("tpm2")
         .args(words.split(' '))
         .args(["--quiet", "--tcti", device])

@@ -47,6 +47,16 @@ impl Machine {
         }
     }
 
+    /// The version of the policy that the kernel has accepted and the disk holds; 0 for none.
+    pub(crate) fn stored_version(&self) -> u64 {
+        let active = self.status().map_or(0, |status| status.policy_version);
+        let good = self.good.as_ref().map_or(0, |policy| policy.version());
+        match good <= active && !self.storage.lacks(StateFile::Policy) {
+            true => good,
+            false => 0,
+        }
+    }
+
     /// Has something stored as it is now.
     pub(super) fn store(&mut self, kept: StateFile, actions: &mut Vec<Action>) {
         let action = match kept {

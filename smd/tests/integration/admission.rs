@@ -24,15 +24,17 @@ fn sh(directory: &Path, script: &str) {
     assert!(output.status.success(), "{script}: {output:?}");
 }
 
-struct Swtpm(Child, TempDir);
+pub struct Swtpm(Child, TempDir);
 
 impl Swtpm {
-    async fn start() -> Self {
+    pub async fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let words = "socket --tpm2 --tpmstate dir=. --server type=unixio,path=tpm --ctrl type=unixio,path=tpm.ctrl --flags not-need-init,startup-clear";
         let child = Command::new("swtpm")
             .args(words.split(' '))
             .current_dir(&directory)
+            // It logs every connection.
+            .stderr(std::process::Stdio::null())
             .spawn();
         let swtpm = Self(child.expect("swtpm is installed: make setup"), directory);
         until("the TPM answers", async || {
@@ -42,11 +44,11 @@ impl Swtpm {
         swtpm
     }
 
-    fn name(&self) -> String {
+    pub fn name(&self) -> String {
         format!("swtpm:path={}/tpm", self.1.path().display())
     }
 
-    fn run(&self, words: &str) {
+    pub fn run(&self, words: &str) {
         sh(
             self.1.path(),
             &format!("tpm2 {words} --tcti {}", self.name()),
