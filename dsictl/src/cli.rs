@@ -10,11 +10,13 @@ use crate::{
         admin::{self, AdminCommand},
         alarms::{self, Alarms},
         audit::{self, AuditCommand},
+        boot::{self, BootCommand},
         ca::{self, CaCommand},
         capture::{self, Capture},
         cluster::{self, ClusterCommand},
         explain::{self, Explain},
         flows::{self, Flows},
+        identity::{self, IdentityCommand},
         journal::{self, JournalCommand},
         key::{self, KeyCommand},
         label::{self, LabelCommand},
@@ -22,6 +24,7 @@ use crate::{
         node::{self, NodeCommand},
         phase::{self, PhaseCommand},
         policy::{self, PolicyCommand},
+        program::{self, ProgramCommand},
         ps::{self, Ps},
         run::{self, Run},
         server::{self, ServerCommand},
@@ -110,15 +113,24 @@ pub enum Command {
     /// Rotate the keys that authenticate packet labels
     #[command(subcommand)]
     Key(KeyCommand),
+    /// Show and rotate the roots of the zones' SPIFFE identities
+    #[command(subcommand)]
+    Identity(IdentityCommand),
     /// Manage policy signers and the number of signatures that a policy needs
     #[command(subcommand)]
     Signer(SignerCommand),
     /// Manage the ScID labels of executables (security.dsi)
     #[command(subcommand)]
     Label(LabelCommand),
+    /// Pin and sign the programs that a zone may execute
+    #[command(subcommand)]
+    Program(ProgramCommand),
     /// Validate, analyse, sign, apply and roll back policies
     #[command(subcommand)]
     Policy(PolicyCommand),
+    /// Prepare the trusted boot of nodes
+    #[command(subcommand)]
+    Boot(BootCommand),
     /// Run a program under a ScID
     #[command(
         after_help = "Examples:\n  dsictl run --scid 10 -- ./PhoneManiaEP -p 8800\n  dsictl run --scid phonemania --policy telecom.xml -- ./PhoneManiaEP"
@@ -203,9 +215,11 @@ impl Cli {
             Command::Node(command) => node::run(command, profile, output)?,
             Command::Net(command) => net::run(command, profile, output)?,
             Command::Server(command) => server::run(command, profile, output)?,
+            Command::Boot(command) => boot::run(command, profile, output)?,
             Command::Ca(command) => ca::run(command, profile, output)?,
             Command::Admin(command) => admin::run(command, profile, output)?,
             Command::Phase(command) => phase::run(command, profile, output)?,
+            Command::Identity(command) => identity::run(command, profile, output)?,
             Command::Key(command) => key::run(command, profile, output)?,
             Command::Signer(command) => signer::run(command, profile, output)?,
             Command::Audit(command) => audit::run(command, profile, output)?,
@@ -213,6 +227,7 @@ impl Cli {
             Command::Alarms(arguments) => alarms::run(arguments, profile, output)?,
             Command::Journal(command) => journal::run(command, profile, output)?,
             Command::Label(command) => label::run(command, output)?,
+            Command::Program(command) => program::run(command, output)?,
             Command::Run(arguments) => run::run(&arguments)?,
             Command::Explain(arguments) => explain::explain(&arguments, profile, output)?,
             Command::Status(arguments) if arguments.local => status::local(output)?,

@@ -465,6 +465,12 @@ pub enum Failure {
         /// The name.
         name: String,
     },
+    /// A zone that is not among those with an identity.
+    #[error("no zone `{name}` has an identity")]
+    NoIdentity {
+        /// Its name or ScID.
+        name: String,
+    },
     /// A name that the policy does not give.
     #[error("{} declares no zone `{name}`", policy.display())]
     UnknownName {

@@ -11,7 +11,7 @@ use dsi_advisor::time;
 use dsi_api::v1::{
     self, admin_client::AdminClient, alarms_client::AlarmsClient,
     enrolment_client::EnrolmentClient, flows_client::FlowsClient,
-    inspection_client::InspectionClient,
+    identities_client::IdentitiesClient, inspection_client::InspectionClient,
 };
 use dsi_bundle::{
     policy::{MAX_MESSAGE, MAX_TRIAL},
@@ -152,6 +152,11 @@ impl Session {
     /// The client of the `Alarms` service. Call it only inside [`Self::talk`].
     pub fn alarms(&self) -> AlarmsClient<Channel> {
         AlarmsClient::new(self.channel()).max_decoding_message_size(MAX_MESSAGE)
+    }
+
+    /// The client of the `Identities` service. Call it only inside [`Self::talk`].
+    pub fn identities(&self) -> IdentitiesClient<Channel> {
+        IdentitiesClient::new(self.channel()).max_decoding_message_size(MAX_MESSAGE)
     }
 
     /// The client of the `Inspection` service. Call it only inside [`Self::talk`].

@@ -108,6 +108,7 @@ impl Failure {
             | Self::KeysNotInUse { .. }
             | Self::Proposal { .. }
             | Self::UnknownNode { .. }
+            | Self::NoIdentity { .. }
             | Self::System { .. }
             | Self::Infer(_)
             | Self::JoinToken(_)

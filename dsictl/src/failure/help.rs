@@ -175,6 +175,7 @@ impl Failure {
                  or skip it with `dsictl key rotate --force`"
                     .to_owned()
             }
+            Self::NoIdentity { .. } => "`dsictl identity list` lists the zones that have one".to_owned(),
             Self::UnknownNode { .. } => "`dsictl node list` lists the nodes".to_owned(),
             Self::NameWithoutPolicy { .. } => "use the numeric ScID, or pass the policy with --policy FILE".to_owned(),
             Self::UnknownName { known, .. } if known.is_empty() => "the policy declares no zones".to_owned(),

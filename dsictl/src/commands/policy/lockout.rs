@@ -18,6 +18,7 @@ use crate::{
         policies::{fetch_from, status},
         session::{Client, Session},
     },
+    commands::identity,
     failure::Failure,
     load_policy,
     output::Output,
@@ -80,6 +81,9 @@ pub async fn check(
     let lifeline = lifeline.map(|it| it.with_fail_safe_ports(&ports));
     let lifeline = lifeline.filter(|it| it.is_denied_by(asked));
     for warning in addresses::warnings(asked, &nodes) {
+        output.warn(warning);
+    }
+    if let Some(warning) = identity::limit_warning(&asked.policy) {
         output.warn(warning);
     }
     // The policy in force is fetched only if the new one denies something that matters.
