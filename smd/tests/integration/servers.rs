@@ -601,7 +601,7 @@ async fn survivor_goes_on_alone_only_when_the_others_are_lost() {
 }
 
 /// Makes a backup as `dsictl server backup` does.
-async fn back_up(cluster: &Cluster, path: &Path) {
+pub async fn back_up(cluster: &Cluster, path: &Path) {
     let mut admin = cluster.admin().await;
     let mut parts = admin
         .back_up(v1::BackUpRequest {})

@@ -4,6 +4,7 @@ use std::io::Write as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use dsi_api::peers;
 use dsi_bundle::delta;
@@ -12,6 +13,8 @@ use redb::{Database, ReadableDatabase as _, ReadableTable as _, TableDefinition}
 use uuid::Uuid;
 
 use crate::error::StoreError;
+use crate::identity::zone_roots;
+use crate::state::identities::IdentityCommand;
 use crate::state::journal::{Act, Head};
 use crate::state::network::NetworkCommand;
 use crate::state::servers::{FIRST_SERVER, NewToken, Server, ServersCommand};
@@ -876,6 +879,43 @@ async fn network_state_waits_for_every_server_and_is_in_a_table_that_old_release
     for store in [&store, &other] {
         assert!(store.state().network().is_some());
         assert_eq!(format_of(store), b"4");
+    }
+}
+
+#[tokio::test]
+async fn identities_wait_for_every_server_and_are_in_a_table_that_old_releases_refuse() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
+    create(&path("a.redb")).unwrap();
+    let store = open(&path("a.redb")).await.unwrap();
+    add_server(&store).await;
+    for takes_identities in [false, true] {
+        let answer = peers::AppendResponse {
+            takes_network: true,
+            takes_identities,
+            ..peers::AppendResponse::default()
+        };
+        store.network.note(2, &answer);
+        store.network.heard(2);
+        assert_eq!(store.all_take_identities(), takes_identities);
+    }
+    assert_eq!(format_of(&store), b"2");
+
+    let (zones, life) = ([(10, "web".to_owned())], Duration::from_secs(3600));
+    let roots = zone_roots::create("test", zones, SystemTime::now(), life).unwrap();
+    let create = Command::Identity(IdentityCommand::Create(roots));
+    store.propose(create, None).await.unwrap();
+    let stored = store.state().identities().clone();
+    assert_eq!(stored.zones[&10].name, "web");
+    let store = reopen(store, &path("a.redb")).await;
+    let (meta, pieces) = sent(&store);
+    GroupStore::create_joined(&path("b.redb"), &cluster(), 2).unwrap();
+    let other = open(&path("b.redb")).await.unwrap();
+    let image = received(&other, &pieces.concat()).unwrap();
+    other.disk.import(&meta, image).unwrap();
+    for store in [&store, &other] {
+        assert_eq!(*store.state().identities(), stored);
+        assert_eq!(format_of(store), b"5");
     }
 }
 
