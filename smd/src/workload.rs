@@ -18,6 +18,7 @@ mod metrics;
 mod refusal;
 mod service;
 mod settings;
+mod token;
 mod zone;
 
 pub use self::issuer::{Issuer, Svid};

@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 
 use super::api::Caller;
 use super::limits::{Admission, NodeLimit, SEND_BUFFER, ZoneLimits};
+use super::token::{self, Token};
 use super::{Issuer, Refusal, grpc};
 use crate::metrics::Metrics;
 
@@ -40,6 +41,7 @@ pub(super) fn spawn_runtime(
 /// A zone's thread. Dropping this closes the zone's connections.
 pub(super) struct ZoneThread {
     limits: Arc<ZoneLimits>,
+    token: Arc<Token>,
     /// Bounded by the admissions.
     connections: mpsc::UnboundedSender<(UnixStream, Result<u32, Refusal>, Admission)>,
 }
@@ -48,8 +50,10 @@ impl ZoneThread {
     pub(super) fn start(scid: u32, issuer: &Issuer, metrics: &Arc<Metrics>) -> io::Result<Self> {
         let (connections, mut accepted) = mpsc::unbounded_channel();
         let limits = Arc::new(ZoneLimits::new(scid, metrics.clone()));
+        let token = Token::new(scid, issuer, metrics);
         let zone = Self {
             limits: limits.clone(),
+            token: token.clone(),
             connections,
         };
         let (issuer, metrics) = (issuer.clone(), metrics.clone());
@@ -61,8 +65,9 @@ impl ZoneThread {
                     limits: limits.clone(),
                     metrics: metrics.clone(),
                 };
+                let token = token.clone();
                 tokio::spawn(async move {
-                    if let Err(error) = serve(stream, caller).await {
+                    if let Err(error) = serve(stream, caller, &token).await {
                         tracing::debug!(%error, "a connection to the workload socket failed");
                     }
                     drop(admission);
@@ -87,12 +92,12 @@ impl ZoneThread {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.limits.open_connections() == 0
+        self.limits.open_connections() == 0 && !self.token.is_active()
     }
 }
 
 /// Serves one connection, in the protocol that its first byte indicates.
-async fn serve(stream: UnixStream, caller: Caller) -> io::Result<()> {
+async fn serve(stream: UnixStream, caller: Caller, token: &Arc<Token>) -> io::Result<()> {
     SockRef::from(&stream).set_send_buffer_size(SEND_BUFFER)?;
     let stream = tokio::net::UnixStream::from_std(stream)?;
     let mut first = [0];
@@ -100,6 +105,6 @@ async fn serve(stream: UnixStream, caller: Caller) -> io::Result<()> {
     stream.async_io(Interest::READABLE, peek).await?;
     match first {
         [HTTP2] => grpc::serve(stream, caller).await,
-        _ => Ok(()),
+        _ => token::serve(stream, token, &caller.limits).await,
     }
 }
