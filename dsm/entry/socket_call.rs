@@ -80,7 +80,8 @@ unsafe fn on_other_message(sock: *const bindings::socket) -> c_int {
     }
     // On the rt flavour the socket's lock sleeps: unloading waits for a reader.
     // SAFETY: by the caller's promise.
-    ptrmap::read(|_| match unsafe { (net::sock_of(sock), net::unix_peer(sock)) } {
+    let own = unsafe { net::sock_of(sock) };
+    ptrmap::read(|_| match (own, own.and_then(|own| own.unix_peer())) {
         (Some(own), Some(peer)) => errno(unix::go_on(own, peer.sock(), HOOK), EACCES),
         (own, _) => {
             // SAFETY: by the caller's promise.

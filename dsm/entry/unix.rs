@@ -12,13 +12,13 @@ use kernel::prelude::*;
 
 entries! {
     fn dsm_hook_unix_stream_connect(
-        _sock: *mut bindings::sock,
+        sock: *mut bindings::sock,
         other: *mut bindings::sock,
         newsk: *mut bindings::sock,
     ) -> c_int {
         // SAFETY: the hook's arguments; the new socket is not shown to anybody yet.
-        let (other, newsk) = unsafe { (SockRef::from_raw(other), SockRef::from_raw(newsk)) };
-        errno(unix::connect(other, newsk), EACCES)
+        let [sock, other, newsk] = [sock, other, newsk].map(|sk| unsafe { SockRef::from_raw(sk) });
+        errno(unix::connect(sock, other, newsk), EACCES)
     }
 
     fn dsm_hook_unix_may_send(

@@ -7,7 +7,7 @@
 //! Process context, that of who sends; some under spinlocks, so nothing here sleeps. Without a policy
 //! everything goes ahead, on an enrolled node only what stays within a zone, and the management's.
 
-use super::{carry_out, is_open, process, recorded, workload, Object, Question, Refused, Verdict};
+use super::{carry_out, identity, is_open, process, recorded, workload, Object, Question, Refused, Verdict};
 use crate::engine::{Decision, ProcessPermission, ScId};
 use crate::state::{self, nodes, policy, sockets, tasks};
 use crate::sys::net::SockRef;
@@ -88,9 +88,12 @@ fn ask_by_name(
 
 /// May the process connect to a socket that waits for connections? The other end of the connection
 /// is then whose that one is.
-pub(crate) fn connect(listener: SockRef<'_>, end: SockRef<'_>) -> Verdict {
+pub(crate) fn connect(client: SockRef<'_>, listener: SockRef<'_>, end: SockRef<'_>) -> Verdict {
     let owner = ptrmap::read(|held| sockets::owner(listener, held));
     ask_by_name((listener, owner), ProcessPermission::UnixConnect, "unix_stream_connect")?;
+    if owner == Some(ScId::MANAGEMENT) && identity::is_workload_socket(listener) {
+        identity::check_client(client)?;
+    }
     let owner = owner.unwrap_or(ScId::DEFAULT);
     sockets::own(end, owner, Context::Atomic).map_err(|_| Refused)
 }

@@ -3,7 +3,7 @@
 //! Sockets of this node: AF_UNIX names, and what it takes to give a socket to another zone.
 
 use super::bindings;
-use super::net::SockRef;
+use super::net::{HeldSock, SockRef};
 use crate::engine::instance::{MAX_LEVELS, MAX_PATH};
 
 /// The name that an AF_UNIX socket is bound to.
@@ -32,6 +32,20 @@ impl SockRef<'_> {
     pub(crate) fn is_connected_to(self, other: SockRef<'_>) -> bool {
         // SAFETY: the socket is not freed meanwhile, by the type's promise.
         unsafe { bindings::dsm_unix_is_connected(self.as_raw(), other.as_raw()) }
+    }
+
+    /// The other end of its AF_UNIX connection. Process context.
+    pub(crate) fn unix_peer(self) -> Option<HeldSock> {
+        // SAFETY: the socket is not freed meanwhile, by the type's promise.
+        let peer = unsafe { bindings::dsm_unix_peer(self.as_raw()) };
+        // SAFETY: the shim has taken a reference for the caller.
+        (!peer.is_null()).then(|| unsafe { HeldSock::from_raw(peer) })
+    }
+
+    /// Shuts this end of an AF_UNIX connection down.
+    pub(crate) fn unix_shut_down(self) {
+        // SAFETY: the socket is not freed meanwhile, by the type's promise.
+        unsafe { bindings::dsm_unix_shut_down(self.as_raw()) };
     }
 
     /// Whether PID 1 set up this AF_UNIX listener, or the one that this client has connected to.

@@ -172,18 +172,6 @@ pub(crate) unsafe fn sock_of<'a>(socket: *const bindings::socket) -> Option<Sock
     (!sk.is_null()).then(|| unsafe { SockRef::from_raw(sk) })
 }
 
-/// The other end of the AF_UNIX connection that a system call is on.
-///
-/// # Safety
-///
-/// The socket is that of a hook that is running, in process context.
-pub(crate) unsafe fn unix_peer(socket: *const bindings::socket) -> Option<HeldSock> {
-    // SAFETY: by the caller's promise.
-    let peer = unsafe { bindings::dsm_unix_peer(socket) };
-    // SAFETY: the shim gives its reference away.
-    (!peer.is_null()).then(|| unsafe { HeldSock::from_raw(peer) })
-}
-
 /// Whether a socket of a call is one that takes the permission for what cannot be labelled.
 ///
 /// # Safety

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 /*
  * What Rust asks about sockets of this node: the name of an AF_UNIX socket, whether systemd listens on it, which socket
- * sent a packet over loopback, and whether a socket can change its zone. Reads only; never sleeps.
+ * sent a packet over loopback, and whether a socket can change its zone. It can also shut a connection down. Never sleeps.
  */
 #include <linux/pid.h>
 #include <linux/sched.h>
@@ -46,6 +46,35 @@ size_t dsm_unix_name(const struct sock *sk, u8 *name)
 bool dsm_unix_is_connected(const struct sock *sk, const struct sock *to)
 {
 	return sk->sk_family == AF_UNIX && READ_ONCE(unix_sk(sk)->peer) == to;
+}
+
+/* The other end of an AF_UNIX connection, with a reference; NULL if there is none. */
+struct sock *dsm_unix_peer(const struct sock *csk)
+{
+	struct sock *sk = (struct sock *)csk;
+	struct sock *peer;
+
+	if (sk->sk_family != AF_UNIX || sk->sk_type == SOCK_DGRAM)
+		return NULL;
+	unix_state_lock(sk);
+	peer = unix_peer(sk);
+	if (peer)
+		sock_hold(peer);
+	unix_state_unlock(sk);
+	return peer;
+}
+
+/* What shutdown(2) does to one end of an AF_UNIX stream. It needs no struct socket, which may be gone. */
+void dsm_unix_shut_down(const struct sock *csk)
+{
+	struct sock *sk = (struct sock *)csk;
+
+	if (sk->sk_family != AF_UNIX)
+		return;
+	unix_state_lock(sk);
+	WRITE_ONCE(sk->sk_shutdown, SHUTDOWN_MASK);
+	unix_state_unlock(sk);
+	sk->sk_state_change(sk);
 }
 
 /* Whether PID 1 called listen() on this AF_UNIX listener, or on the one that this client has connected to. */

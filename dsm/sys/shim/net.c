@@ -569,22 +569,6 @@ bool dsm_is_message(const struct sock *sk, const struct sk_buff *skb)
 	return sk->sk_family == AF_NETLINK && NETLINK_CB(skb).portid;
 }
 
-/* The other end of an AF_UNIX connection, with a reference; NULL if there is none. */
-struct sock *dsm_unix_peer(const struct socket *socket)
-{
-	struct sock *sk = socket->sk;
-	struct sock *peer;
-
-	if (!sk || sk->sk_family != AF_UNIX || sk->sk_type == SOCK_DGRAM)
-		return NULL;
-	unix_state_lock(sk);
-	peer = unix_peer(sk);
-	if (peer)
-		sock_hold(peer);
-	unix_state_unlock(sk);
-	return peer;
-}
-
 /*
  * Whether a connection is, or is offered as, a part of another socket: its processes see only that. The whole is
  * cloned through the same hook, and is too short for the field that says so of a TCP socket.

@@ -140,7 +140,6 @@ void dsm_reject(struct sk_buff *skb);	/* reject.c */
 bool dsm_is_part(const struct sock *child);
 u32 dsm_request_peer(const struct sock *child, const struct request_sock *req, u8 *address);
 bool dsm_is_message(const struct sock *sk, const struct sk_buff *skb);
-struct sock *dsm_unix_peer(const struct socket *socket);
 struct sock *dsm_sock_get(const struct sock *sk);
 void dsm_sock_put(struct sock *sk);
 void dsm_sock_lose(struct sock *sk);
@@ -153,6 +152,8 @@ void dsm_out_unregister(void);
 /* local.c */
 #define DSM_UNIX_PATH 108
 size_t dsm_unix_name(const struct sock *sk, u8 *name);
+struct sock *dsm_unix_peer(const struct sock *sk);
+void dsm_unix_shut_down(const struct sock *sk);
 bool dsm_unix_is_connected(const struct sock *sk, const struct sock *to);
 bool dsm_init_listens(const struct sock *sk);
 bool dsm_sock_movable(const struct sock *sk);

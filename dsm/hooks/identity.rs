@@ -1,0 +1,44 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Connections to the manager's workload socket (docs/identity.md). The manager takes the owner of the client's socket
+//! for the caller's zone, so a process must not connect with, or keep, another zone's socket.
+
+use super::{carry_out, process, Verdict};
+use crate::engine::identity::WORKLOAD_SOCKET;
+use crate::engine::{Decision, ProcessPermission, Reason, ScId};
+use crate::state::{sockets, tasks};
+use crate::sys::net::SockRef;
+use crate::sys::revoke::{self, Holders};
+use crate::sys::sync::ptrmap;
+use crate::sys::task::TaskRef;
+
+/// Whether this is the workload socket, or the manager's end of a connection to it. Does not sleep.
+#[inline(never)] // The name takes room on the stack.
+pub(super) fn is_workload_socket(server: SockRef<'_>) -> bool {
+    sockets::owner_now(server) == Some(ScId::MANAGEMENT) && server.unix_name().as_bytes() == WORKLOAD_SOCKET
+}
+
+/// Refuses a client whose socket belongs to another zone than the running process, in permissive mode too. Does not sleep.
+pub(super) fn check_client(client: SockRef<'_>) -> Verdict {
+    let (subject, owner) = ptrmap::read(|held| (tasks::current(held), sockets::owner(client, held)));
+    if owner == Some(subject) {
+        return Ok(());
+    }
+    let ends = (subject, owner.unwrap_or(ScId::DEFAULT));
+    let question = process::question(ends, ProcessPermission::UseFd, "unix_stream_connect");
+    carry_out(Decision::refused(Reason::NoPermission, 0), &question).map(drop)
+}
+
+/// Shuts down the connections that a process has made in an earlier zone. Sleeps.
+pub(crate) fn leave(task: TaskRef<'_>, zone: ScId) {
+    revoke::for_each_socket(task, Holders::Any, |held| {
+        let client = held.sock();
+        let Some(server) = client.unix_peer().filter(|server| is_workload_socket(server.sock())) else {
+            return;
+        };
+        if sockets::owner_now(client) != Some(zone) {
+            client.unix_shut_down();
+            server.sock().unix_shut_down();
+        }
+    });
+}
