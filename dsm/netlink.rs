@@ -10,7 +10,7 @@ pub(crate) mod transfer;
 
 use crate::audit;
 use crate::engine::{network, Mode, Phase, ScId, SnId};
-use crate::hooks::{revoke, workload};
+use crate::hooks::{identity, revoke, workload};
 use crate::refusal::Refusal;
 use crate::state::{
     self,
@@ -18,7 +18,7 @@ use crate::state::{
     launch,
     networks::{Kind, List},
     nodes::{self, Map, NodeSet, Shown, MOST_ADDRESSES},
-    policy, signers, sockets, tasks, transport,
+    policy, program_signer, signers, sockets, tasks, transport,
 };
 use crate::sys::{
     addrs, cms,
@@ -47,6 +47,7 @@ impl Drop for Shared {
     fn drop(&mut self) {
         policy::clear();
         signers::clear();
+        program_signer::clear();
         let map = {
             let mut map = nodes::MAP.lock();
             if let Some(map) = map.as_mut() {
@@ -61,30 +62,35 @@ impl Drop for Shared {
 }
 
 impl State {
-    /// Sets it up, and reads the anchor if the module was given one.
+    /// Sets it up, and reads the certificates that the module was given.
     pub(crate) fn new() -> Result<Self> {
         lock::init();
         audit::init();
         let map = Map::new()?;
         *nodes::MAP.lock() = Some(map);
         let shared = Shared;
-        if let Some(path) = params::anchor() {
-            let taken = cms::read(path, |der| {
-                signers::set_anchor(der).map_err(|refusal| refusal.errno())
-            });
-            if let Err(error) = taken.and_then(|taken| taken) {
-                pr_err!(
-                    "cannot load anchor={path} (error {}): specify a readable X.509 certificate in DER\n",
-                    -error.to_errno()
-                );
-                return Err(error);
-            }
-        }
+        load_certificate("anchor", params::anchor(), |der| {
+            signers::set_anchor(der).map_err(|refusal| refusal.errno())
+        })?;
+        load_certificate("program_signer", params::program_signer(), program_signer::set)?;
         Ok(Self {
             _addresses: addrs::Watch::new()?,
             _shared: shared,
         })
     }
+}
+
+/// Reads the certificate that a parameter names.
+fn load_certificate(parameter: &str, path: Option<&CStr>, set: impl FnOnce(&[u8]) -> Result) -> Result {
+    let Some(path) = path else {
+        return Ok(());
+    };
+    cms::read(path, set).and_then(|set| set).inspect_err(|error| {
+        pr_err!(
+            "cannot load {parameter}={path} (error {}): specify a readable X.509 certificate in DER\n",
+            -error.to_errno()
+        );
+    })
 }
 
 /// The registered family: commands come in. The last thing at load, the first to go at unload.
@@ -398,6 +404,11 @@ pub(crate) fn task_get(task: TaskRef<'_>) -> ScId {
     ptrmap::read(|held| tasks::scid(task, held))
 }
 
+/// `task-get` with `peer-of`: the zone that owns the other end of an AF_UNIX connection.
+pub(crate) fn peer_get(sock: net::SockRef<'_>) -> Option<ScId> {
+    sockets::owner_now(sock.unix_peer()?.sock())
+}
+
 /// `task-set`: all threads of the task's process. With `adopt` it has to be in the default zone, and its sockets follow.
 pub(crate) fn task_set(task: TaskRef<'_>, scid: ScId, adopt: bool) -> Result {
     if adopt && (task_get(task) != ScId::DEFAULT || workload::holds_mptcp(task)) {
@@ -405,6 +416,7 @@ pub(crate) fn task_set(task: TaskRef<'_>, scid: ScId, adopt: bool) -> Result {
     }
     tasks::set_process(task, scid)?;
     launch::forget(task);
+    identity::leave(task, scid);
     let adopted = match adopt {
         true => workload::adopt_sockets(task, scid),
         false => Ok(()),

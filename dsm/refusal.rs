@@ -70,6 +70,15 @@ pub(crate) enum Refusal {
     OtherCluster { found: [u8; 16] },
     /// The policy is not newer than the one in force.
     VersionNotRising { found: u64, in_force: u64 },
+    /// The policy is older than the parameter `min_version`.
+    Superseded { found: u64, least: u64 },
+
+    /// A process's program cannot be measured.
+    Unmeasured { error: i32 },
+    /// A program without a management signature asks for the management zone.
+    UnsignedManager,
+    /// The zone does not permit the program of the process to be adopted.
+    UnverifiedProgram,
 
     /// The map has as many nodes as it may have.
     Nodes { most: usize },
@@ -131,14 +140,19 @@ impl Refusal {
             Self::NoAnchor | Self::SignatureForeign | Self::SignaturesFew { .. } => {
                 Error::from_errno(-ENOKEY)
             }
-            Self::SignatureWrong | Self::OtherCluster { .. } => Error::from_errno(-EKEYREJECTED),
+            Self::SignatureWrong
+            | Self::OtherCluster { .. }
+            | Self::Unmeasured { .. }
+            | Self::UnsignedManager
+            | Self::UnverifiedProgram => Error::from_errno(-EKEYREJECTED),
             Self::SignatureUnreadable { .. }
             | Self::SignatureBrings
             | Self::Image { .. }
             | Self::Signers { .. } => errors::bad_message(),
-            Self::VersionNotRising { .. } | Self::SignersNotNext { .. } | Self::EpochOld { .. } => {
-                Error::from_errno(-ESTALE)
-            }
+            Self::VersionNotRising { .. }
+            | Self::Superseded { .. }
+            | Self::SignersNotNext { .. }
+            | Self::EpochOld { .. } => Error::from_errno(-ESTALE),
             Self::AddressTaken { .. } | Self::EpochClash { .. } => EEXIST,
             Self::AddressLength { .. } => Error::from_errno(-EAFNOSUPPORT),
             _ => EINVAL,
@@ -299,6 +313,23 @@ impl fmt::Display for Refusal {
             Self::VersionNotRising { found, in_force } => write!(
                 f,
                 "policy version {found} is not above active version {in_force}: increase it"
+            ),
+            Self::Superseded { found, least } => write!(
+                f,
+                "policy {found} is older than {least}, which this node has had: get it from a server"
+            ),
+
+            Self::Unmeasured { error } => write!(
+                f,
+                "IMA cannot measure the program (error {error}): boot with ima_hash=sha256"
+            ),
+            Self::UnsignedManager => write!(
+                f,
+                "the program is changed or not signed: reinstall the signed package dsi"
+            ),
+            Self::UnverifiedProgram => write!(
+                f,
+                "the program is neither signed nor pinned for this zone: sign or pin it"
             ),
 
             Self::Nodes { most } => {

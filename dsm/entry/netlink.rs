@@ -6,10 +6,12 @@
 use super::define::entries;
 use crate::counters;
 use crate::engine::ScId;
+use crate::hooks::programs;
 use crate::netlink::{self, transfer::Port};
 use crate::refusal::Refusal;
 use crate::sys::audit;
 use crate::sys::bindings::{self, dsm_nl_blob, dsm_nl_fault, dsm_nl_port, dsm_nl_u32};
+use crate::sys::net::SockRef;
 use crate::sys::task::TaskRef;
 use crate::text::Text;
 use kernel::{ffi::c_int, prelude::*};
@@ -263,6 +265,27 @@ entries! {
     fn dsm_nl_on_task_get(task: *const bindings::task_struct) -> u32 {
         // SAFETY: as promised.
         netlink::task_get(unsafe { TaskRef::from_raw(task) }).0
+    }
+
+    /// # Safety
+    ///
+    /// The socket is not freed during the call.
+    fn dsm_nl_on_peer_get(sk: *mut bindings::sock) -> u32 {
+        // SAFETY: as promised.
+        netlink::peer_get(unsafe { SockRef::from_raw(sk) }).map_or(0, |zone| zone.0)
+    }
+
+    fn dsm_nl_on_may_manage() -> bool {
+        programs::may_manage()
+    }
+
+    /// # Safety
+    ///
+    /// The caller holds a reference on the task, and `fault` is valid for the call.
+    fn dsm_nl_on_may_move(task: *const bindings::task_struct, scid: u32, adopt: bool, fault: *mut dsm_nl_fault) -> c_int {
+        // SAFETY: as promised.
+        let (task, fault) = unsafe { (TaskRef::from_raw(task), &mut *fault) };
+        answer(programs::may_move(task, ScId(scid), adopt), "task-set", fault)
     }
 
     /// # Safety

@@ -8,7 +8,7 @@
 //! that counts, never a script's: what a script's interpreter reads can be changed on its way.
 
 use super::workload::{self, Match};
-use super::{carry_out, recorded, refuse, Object, Question, Refused, Verdict};
+use super::{carry_out, identity, programs, recorded, refuse, Object, Question, Refused, Verdict};
 use crate::engine::instance::MAX_PATH;
 use crate::engine::{
     xattr, Class, Decision, Peer, Policy, Reason, ScId, SystemPermission, Transition,
@@ -66,6 +66,13 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
         transition.decision = policy::with(|policy, _| refuse(policy, Reason::UnsafeExec));
     }
     conclude(transition.decision, (parent, target), HOOK)?;
+    if transition.scid == ScId::MANAGEMENT && !programs::keeps_management(&program.image()) {
+        transition.scid = ScId::DEFAULT;
+    }
+    let verified = programs::may_execute(transition.scid, &program.image());
+    if !verified.is_by_right() {
+        conclude_for(verified, (parent, transition.scid), HOOK, Object::Path(program.path()))?;
+    }
     // A service keeps the environment that its unit gives it, LD_LIBRARY_PATH and the like too.
     let keeps_environment = selected.is_some_and(|by| by == Match::Process || is_command);
     if changes && !keeps_environment {
@@ -145,7 +152,11 @@ fn transition(policy: &Policy<'_>, parent: ScId, binary: ScId) -> Transition {
     }
 }
 
-fn conclude(decision: Decision, (from, to): (ScId, ScId), hook: &'static str) -> Verdict {
+fn conclude(decision: Decision, ends: (ScId, ScId), hook: &'static str) -> Verdict {
+    conclude_for(decision, ends, hook, Object::None)
+}
+
+fn conclude_for(decision: Decision, (from, to): (ScId, ScId), hook: &'static str, object: Object<'_>) -> Verdict {
     let own = nodes::own();
     let peer = |scid| Peer { scid, snid: own };
     carry_out(
@@ -156,7 +167,7 @@ fn conclude(decision: Decision, (from, to): (ScId, ScId), hook: &'static str) ->
             hook,
             source: peer(from),
             target: peer(to),
-            object: Object::None,
+            object,
         },
     )
     .map(drop)
@@ -188,6 +199,9 @@ pub(crate) fn executed(image: &Image<'_>) {
         return;
     }
     launch::forget(task);
+    if from != ScId::DEFAULT {
+        identity::leave(task, to);
+    }
     if !(from == ScId::DEFAULT && (is_command || task::is_root())) {
         task::drop_core();
     }

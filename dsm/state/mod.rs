@@ -11,6 +11,7 @@ pub(crate) mod networks;
 pub(crate) mod nodes;
 pub(crate) mod owners;
 pub(crate) mod policy;
+pub(crate) mod program_signer;
 pub(crate) mod recent;
 pub(crate) mod records;
 pub(crate) mod replies;

@@ -150,7 +150,7 @@ pub(crate) fn mode() -> Mode {
     })
 }
 
-/// Version of the policy in force, 0 without one. Any context.
+/// Version of the policy in force, 0 without one and for a boot policy. Any context.
 pub(crate) fn version() -> u64 {
     with(|policy, _| policy.map_or(0, |policy| policy.meta().version()))
 }
@@ -160,7 +160,7 @@ pub(crate) fn install(image: KVVec<u8>, signature: &[u8]) -> Result<u64, Refusal
     let signers = signers::SIGNERS.lock();
     let believed = signers.as_ref().ok_or(Refusal::NoAnchor)?;
     believed.verify(&image, signature)?;
-    let meta = Image::validate(&image)
+    let meta = Image::validate_for_boot(&image)
         .map_err(|fault| Refusal::Image {
             offset: fault.offset,
             expected: fault.expected,
@@ -180,10 +180,18 @@ pub(crate) fn install(image: KVVec<u8>, signature: &[u8]) -> Result<u64, Refusal
         });
     }
     let in_force = version();
-    if meta.version() <= in_force {
+    // A boot policy has version 0, and can only be the first.
+    let is_boot_policy = meta.version() == 0 && epoch() == 0;
+    if meta.version() <= in_force && !is_boot_policy {
         return Err(Refusal::VersionNotRising {
             found: meta.version(),
             in_force,
+        });
+    }
+    if meta.version() < params::min_version() && !is_boot_policy {
+        return Err(Refusal::Superseded {
+            found: meta.version(),
+            least: params::min_version(),
         });
     }
     // With `hooks_only`, nothing would unregister these hooks at unload.

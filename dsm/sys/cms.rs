@@ -52,17 +52,30 @@ impl Drop for Signer {
 
 /// Shows the content of a file to `f`. For the module's init.
 pub(crate) fn read<R>(path: &CStr, f: impl FnOnce(&[u8]) -> R) -> Result<R> {
-    let mut der = ptr::null_mut();
-    // SAFETY: a terminated string, and room for a pointer.
-    let len = unsafe { bindings::dsm_cms_read(path.as_char_ptr(), &mut der) };
+    let mut data = ptr::null_mut();
+    // SAFETY: a terminated string, and room for a pointer; what the shim returns is passed on unchanged.
+    unsafe { show(bindings::dsm_cms_read(path.as_char_ptr(), &mut data), data, f) }
+}
+
+/// The same for a path in PID 1's root directory. Process context.
+pub(crate) fn read_in_init<R>(path: &CStr, f: impl FnOnce(&[u8]) -> R) -> Result<R> {
+    let mut data = ptr::null_mut();
+    // SAFETY: as in `read`.
+    unsafe { show(bindings::dsm_read_in_init(path.as_char_ptr(), &mut data), data, f) }
+}
+
+/// # Safety
+///
+/// `len` is an errno, or the length of `data`, which the shim has allocated and the caller gives away.
+unsafe fn show<R>(len: isize, data: *mut kernel::ffi::c_void, f: impl FnOnce(&[u8]) -> R) -> Result<R> {
     let len = usize::try_from(len).map_err(|_| Error::from_errno(len as i32))?;
-    if der.is_null() {
+    if data.is_null() {
         return Err(EINVAL);
     }
-    // SAFETY: the kernel has read `len` bytes to there, which are ours until they are given back.
-    let result = f(unsafe { core::slice::from_raw_parts(der.cast::<u8>(), len) });
-    // SAFETY: from `dsm_cms_read`, and used no more.
-    unsafe { bindings::dsm_cms_free(der) };
+    // SAFETY: by the caller's promise.
+    let result = f(unsafe { core::slice::from_raw_parts(data.cast::<u8>(), len) });
+    // SAFETY: by the caller's promise; it is used no more.
+    unsafe { bindings::dsm_cms_free(data) };
     Ok(result)
 }
 

@@ -22,6 +22,7 @@ pub(crate) mod errors;
 pub(crate) mod genl;
 pub(crate) mod local;
 pub(crate) mod lsm;
+pub(crate) mod measure;
 pub(crate) mod net;
 pub(crate) mod params;
 pub(crate) mod prf;

@@ -29,13 +29,28 @@ pub(crate) fn sockets() -> u32 {
     unsafe { bindings::dsm_param_sockets }
 }
 
+/// Cluster policies below this version are refused.
+pub(crate) fn min_version() -> u64 {
+    // SAFETY: as in `hooks_only`.
+    unsafe { bindings::dsm_param_min_version }
+}
+
 /// The path of the policy signers' certificate, if one was given.
 pub(crate) fn anchor() -> Option<&'static CStr> {
-    // SAFETY: as in `hooks_only`.
-    let path = unsafe { bindings::dsm_param_anchor };
-    if path.is_null() {
-        return None;
-    }
-    // SAFETY: a charp parameter is a NUL-terminated string that lives as long as the module.
-    Some(unsafe { CStr::from_char_ptr(path) })
+    // SAFETY: as in `hooks_only`; it is a charp parameter.
+    unsafe { text(bindings::dsm_param_anchor) }
+}
+
+/// The path of the certificate that signs programs, if one was given.
+pub(crate) fn program_signer() -> Option<&'static CStr> {
+    // SAFETY: as in `anchor`.
+    unsafe { text(bindings::dsm_param_program_signer) }
+}
+
+/// # Safety
+///
+/// It is the value of a charp parameter.
+unsafe fn text(value: *const kernel::ffi::c_char) -> Option<&'static CStr> {
+    // SAFETY: such a value is null, or a NUL-terminated string that lives as long as the module.
+    (!value.is_null()).then(|| unsafe { CStr::from_char_ptr(value) })
 }

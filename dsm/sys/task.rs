@@ -289,6 +289,11 @@ impl Image<'_> {
         Self(bprm, PhantomData)
     }
 
+    /// For the shim.
+    pub(super) fn as_raw(&self) -> *const bindings::linux_binprm {
+        self.0
+    }
+
     /// Its name, or as much of it as fits.
     pub(crate) fn name<'b>(&self, buffer: &'b mut [u8]) -> &'b [u8] {
         // SAFETY: the parameters hold the file while the hook runs; the buffer is as long as it says.

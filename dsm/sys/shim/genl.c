@@ -113,6 +113,18 @@ static int pre_admin(const struct genl_split_ops *ops, struct sk_buff *skb,
 	return check_admin(skb, info->extack);
 }
 
+/* For commands that change the policy, keys, nodes or settings. */
+static int pre_manager(const struct genl_split_ops *ops, struct sk_buff *skb,
+		       struct genl_info *info)
+{
+	const int ret = check_admin(skb, info->extack);
+
+	if (ret || dsm_nl_on_may_manage())
+		return ret;
+	NL_SET_ERR_MSG(info->extack, "only a signed smd may manage this node: reinstall the signed package dsi");
+	return -EPERM;
+}
+
 int dsm_nl_start_admin(struct netlink_callback *cb)
 {
 	return check_admin(cb->skb, cb->extack);
@@ -478,6 +490,7 @@ static const struct nla_policy task_policy[] = {
 	[DSI_A_TASK_PID] = { .type = NLA_U32 },
 	[DSI_A_TASK_SCID] = { .type = NLA_U32 },
 	[DSI_A_TASK_ADOPT] = NLA_POLICY_MAX(NLA_U8, 1),
+	[DSI_A_TASK_PEER_OF] = { .type = NLA_U32 },
 };
 
 #define DEFAULT_SCID 2
@@ -512,36 +525,77 @@ static int put_task(struct sk_buff *skb, u32 pid, u32 scid)
 		       0;
 }
 
-static int do_task_get(struct sk_buff *skb, struct genl_info *info)
+static int reply_task(struct genl_info *info, u32 pid, u32 scid)
 {
-	struct task_struct *task = get_task(info);
-	struct sk_buff *reply;
+	struct sk_buff *reply = genlmsg_new(NLMSG_DEFAULT_SIZE, GFP_KERNEL);
 	void *header;
-	int ret;
 
-	if (!task)
-		return -ESRCH;
-	reply = genlmsg_new(NLMSG_DEFAULT_SIZE, GFP_KERNEL);
-	if (!reply) {
-		put_task_struct(task);
+	if (!reply)
 		return -ENOMEM;
-	}
 	header = genlmsg_put_reply(reply, info, &family, 0, DSI_CMD_TASK_GET);
-	ret = header ? put_task(reply, task_pid_nr_ns(task, task_active_pid_ns(current)),
-				dsm_nl_on_task_get(task)) :
-		       -EMSGSIZE;
-	put_task_struct(task);
-	if (ret) {
+	if (!header || put_task(reply, pid, scid)) {
 		nlmsg_free(reply);
-		return ret;
+		return -EMSGSIZE;
 	}
 	genlmsg_end(reply, header);
 	return genlmsg_reply(reply, info);
 }
 
+/* A command runs in the context of its sender, so the descriptor is the sender's. */
+static int do_peer_get(struct genl_info *info, const struct nlattr *fd)
+{
+	int ret;
+	struct socket *socket = sockfd_lookup(nla_get_u32(fd), &ret);
+	u32 scid = 0;
+
+	if (socket) {
+		if (socket->sk)
+			scid = dsm_nl_on_peer_get(socket->sk);
+		sockfd_put(socket);
+	}
+	if (scid)
+		return reply_task(info, 0, scid);
+	NL_SET_ERR_MSG_ATTR(info->extack, fd, "peer-of is not a connected AF_UNIX stream socket");
+	return -ENOTCONN;
+}
+
+static int do_task_get(struct sk_buff *skb, struct genl_info *info)
+{
+	struct task_struct *task;
+	int ret;
+
+	if (info->attrs[DSI_A_TASK_PEER_OF])
+		return do_peer_get(info, info->attrs[DSI_A_TASK_PEER_OF]);
+	task = get_task(info);
+	if (!task)
+		return -ESRCH;
+	ret = reply_task(info, task_pid_nr_ns(task, task_active_pid_ns(current)), dsm_nl_on_task_get(task));
+	put_task_struct(task);
+	return ret;
+}
+
+static int move_task(struct genl_info *info, struct task_struct *task, u32 scid, bool adopt)
+{
+	const int ret = dsm_nl_on_task_set(task, scid, adopt);
+
+	if (ret == -ENOMEM)
+		NL_SET_ERR_MSG(info->extack, "out of memory for the task's entry: try again");
+	else if (ret == -EBUSY && dsm_shares_memory(task))
+		NL_SET_ERR_MSG(info->extack,
+			       "another process shares its memory (vfork): terminate that process first");
+	else if (ret == -EBUSY && adopt && !dsm_watched(task))
+		NL_SET_ERR_MSG(info->extack,
+			       "only a process in the default zone without MPTCP sockets can be adopted");
+	else if (ret == -EBUSY)
+		NL_SET_ERR_MSG(info->extack,
+			       "the process is being traced or profiled: detach strace, gdb or perf first");
+	return ret;
+}
+
 static int do_task_set(struct sk_buff *skb, struct genl_info *info)
 {
 	const bool adopt = nla_get_u8_default(info->attrs[DSI_A_TASK_ADOPT], 0);
+	struct dsm_nl_fault fault = {};
 	struct task_struct *task;
 	u32 scid;
 	int ret;
@@ -565,18 +619,8 @@ static int do_task_set(struct sk_buff *skb, struct genl_info *info)
 		NL_SET_BAD_ATTR(info->extack, info->attrs[DSI_A_TASK_PID]);
 		ret = -EINVAL;
 	} else {
-		ret = dsm_nl_on_task_set(task, scid, adopt);
-		if (ret == -ENOMEM)
-			NL_SET_ERR_MSG(info->extack, "out of memory for the task's entry: try again");
-		else if (ret == -EBUSY && dsm_shares_memory(task))
-			NL_SET_ERR_MSG(info->extack,
-				       "another process shares its memory (vfork): terminate that process first");
-		else if (ret == -EBUSY && adopt && !dsm_watched(task))
-			NL_SET_ERR_MSG(info->extack,
-				       "only a process in the default zone without MPTCP sockets can be adopted");
-		else if (ret == -EBUSY)
-			NL_SET_ERR_MSG(info->extack,
-				       "the process is being traced or profiled: detach strace, gdb or perf first");
+		ret = answer(info, dsm_nl_on_may_move(task, scid, adopt, &fault), &fault) ?:
+			      move_task(info, task, scid, adopt);
 	}
 	put_task_struct(task);
 	return ret;
@@ -751,15 +795,18 @@ int dsm_nl_send_policy_changed(const struct dsm_nl_event *event)
 
 /* The family ----------------------------------------------------------------------------- */
 
-#define ADMIN_DO(_cmd, _doit, _policy)						\
+#define CHECKED_DO(_check, _cmd, _doit, _policy)				\
 	{									\
 		.cmd = (_cmd),							\
-		.pre_doit = pre_admin,						\
+		.pre_doit = (_check),						\
 		.doit = (_doit),						\
 		.policy = (_policy),						\
 		.maxattr = ARRAY_SIZE(_policy) - 1,				\
 		.flags = GENL_CMD_CAP_DO,					\
 	}
+
+#define ADMIN_DO(...) CHECKED_DO(pre_admin, __VA_ARGS__)
+#define MANAGER_DO(...) CHECKED_DO(pre_manager, __VA_ARGS__)
 
 #define RECORDS_DUMP(_cmd)							\
 	{									\
@@ -787,25 +834,25 @@ static const struct genl_split_ops ops[] = {
 		.doit = do_status_get,
 		.flags = GENL_CMD_CAP_DO,
 	},
-	ADMIN_DO(DSI_CMD_CONFIG_SET, do_config_set, config_policy),
-	ADMIN_DO(DSI_CMD_POLICY_BEGIN, do_policy_begin, policy_policy),
-	ADMIN_DO(DSI_CMD_POLICY_DATA, do_policy_data, policy_policy),
-	ADMIN_DO(DSI_CMD_POLICY_COMMIT, do_policy_commit, policy_policy),
+	MANAGER_DO(DSI_CMD_CONFIG_SET, do_config_set, config_policy),
+	MANAGER_DO(DSI_CMD_POLICY_BEGIN, do_policy_begin, policy_policy),
+	MANAGER_DO(DSI_CMD_POLICY_DATA, do_policy_data, policy_policy),
+	MANAGER_DO(DSI_CMD_POLICY_COMMIT, do_policy_commit, policy_policy),
 	{
 		.cmd = DSI_CMD_POLICY_ABORT,
 		.pre_doit = pre_admin,
 		.doit = do_policy_abort,
 		.flags = GENL_CMD_CAP_DO,
 	},
-	ADMIN_DO(DSI_CMD_NODE_SET, do_node_set, node_policy),
-	ADMIN_DO(DSI_CMD_NODE_DEL, do_node_del, node_policy),
+	MANAGER_DO(DSI_CMD_NODE_SET, do_node_set, node_policy),
+	MANAGER_DO(DSI_CMD_NODE_DEL, do_node_del, node_policy),
 	{
 		.cmd = DSI_CMD_NODE_GET,
 		.start = dsm_nl_start_admin,
 		.dumpit = dump_nodes,
 		.flags = GENL_CMD_CAP_DUMP,
 	},
-	ADMIN_DO(DSI_CMD_KEY_SET, do_key_set, key_policy),
+	MANAGER_DO(DSI_CMD_KEY_SET, do_key_set, key_policy),
 	ADMIN_DO(DSI_CMD_TASK_GET, do_task_get, task_policy),
 	{
 		.cmd = DSI_CMD_TASK_GET,
@@ -815,13 +862,13 @@ static const struct genl_split_ops ops[] = {
 		.flags = GENL_CMD_CAP_DUMP,
 	},
 	ADMIN_DO(DSI_CMD_TASK_SET, do_task_set, task_policy),
-	ADMIN_DO(DSI_CMD_SIGNERS_SET, do_signers_set, policy_policy),
-	ADMIN_DO(DSI_CMD_NETWORKS_SET, do_networks_set, networks_policy),
-	ADMIN_DO(DSI_CMD_TRANSPORT_SET, do_transport_set, transport_policy),
+	MANAGER_DO(DSI_CMD_SIGNERS_SET, do_signers_set, policy_policy),
+	MANAGER_DO(DSI_CMD_NETWORKS_SET, do_networks_set, networks_policy),
+	MANAGER_DO(DSI_CMD_TRANSPORT_SET, do_transport_set, transport_policy),
 	RECORDS_DUMP(DSI_CMD_RECORDS_TAKE),
 	RECORDS_DUMP(DSI_CMD_SOCKET_GET),
-	ADMIN_DO(DSI_CMD_LEVELS_SET, dsm_levels_set, levels_policy),
-	ADMIN_DO(DSI_CMD_CAPTURE_START, dsm_capture_start, capture_policy),
+	MANAGER_DO(DSI_CMD_LEVELS_SET, dsm_levels_set, levels_policy),
+	MANAGER_DO(DSI_CMD_CAPTURE_START, dsm_capture_start, capture_policy),
 };
 
 static const struct genl_multicast_group groups[] = {

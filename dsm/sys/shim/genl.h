@@ -111,6 +111,7 @@ enum { /* dsi_a_task */
 	DSI_A_TASK_PID = 1,
 	DSI_A_TASK_SCID,
 	DSI_A_TASK_ADOPT,
+	DSI_A_TASK_PEER_OF,
 };
 
 enum { /* dsi_a_records */
@@ -167,6 +168,7 @@ enum { /* dsi_a_event */
 
 struct key;
 struct net;
+struct sock;
 struct task_struct;
 
 /* Why a request was refused. */
@@ -349,6 +351,12 @@ int dsm_nl_on_transport_set(const struct dsm_nl_transport *request, struct dsm_n
 int dsm_nl_on_key_set(const struct dsm_nl_key *request, struct dsm_nl_fault *fault);
 /* May be called under rcu_read_lock. */
 u32 dsm_nl_on_task_get(const struct task_struct *task);
+/* The ScID that owns the peer of an AF_UNIX stream socket; 0 if there is none. */
+u32 dsm_nl_on_peer_get(struct sock *sk);
+/* Whether the running process, which is privileged, may change the module's state. */
+bool dsm_nl_on_may_manage(void);
+/* Whether the task's program may run under this ScID. Sleeps. */
+int dsm_nl_on_may_move(const struct task_struct *task, u32 scid, bool adopt, struct dsm_nl_fault *fault);
 /* Sets it for all threads of the task's process; the caller holds a reference on the task. */
 int dsm_nl_on_task_set(const struct task_struct *task, u32 scid, bool adopt);
 /* An IPv4 address, in host order, came to or went from an interface of the initial netns. */

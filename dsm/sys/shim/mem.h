@@ -33,7 +33,7 @@ enum dsm_counter {
 	DSM_COUNT_CAPTURE_LOST,
 	DSM_COUNT_C_END,
 };
-#define DSM_COUNTERS 64
+#define DSM_COUNTERS 72
 
 /* mem.c */
 void dsm_mem_init(void);
@@ -95,6 +95,7 @@ u64 dsm_sandbox(void);
 const char *dsm_bprm_filename(const struct linux_binprm *bprm);
 const char *dsm_bprm_interpreter(const struct linux_binprm *bprm);
 size_t dsm_bprm_name(const struct linux_binprm *bprm, u8 *name, size_t size);
+ssize_t dsm_read_in_init(const char *path, void **data);		/* sleeps */
 int dsm_bprm_is(const struct linux_binprm *bprm, const char *path);	/* sleeps */
 
 /* cgroup.c */

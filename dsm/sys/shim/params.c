@@ -20,6 +20,14 @@ char *dsm_param_anchor;
 module_param_named(anchor, dsm_param_anchor, charp, 0444);
 MODULE_PARM_DESC(anchor, "path of the anchor, the first policy signer's certificate (DER)");
 
+char *dsm_param_program_signer;
+module_param_named(program_signer, dsm_param_program_signer, charp, 0444);
+MODULE_PARM_DESC(program_signer, "path of the certificate (DER) that signs programs; only signed ones can then manage the node");
+
+unsigned long long dsm_param_min_version;
+module_param_named(min_version, dsm_param_min_version, ullong, 0444);
+MODULE_PARM_DESC(min_version, "refuse cluster policies below this version");
+
 bool dsm_param_unload;
 module_param_named(unload, dsm_param_unload, bool, 0444);
 MODULE_PARM_DESC(unload, "allow unloading even if the active policy forbids it");

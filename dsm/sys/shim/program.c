@@ -6,13 +6,16 @@
 #include <linux/binfmts.h>
 #include <linux/cred.h>
 #include <linux/dcache.h>
+#include <linux/file.h>
 #include <linux/fs.h>
 #include <linux/fs_struct.h>
+#include <linux/kernel_read_file.h>
 #include <linux/namei.h>
 #include <linux/pid.h>
 #include <linux/pid_namespace.h>
 #include <linux/sched.h>
 #include <linux/sched/task.h>
+#include <linux/sizes.h>
 #include <linux/string.h>
 #include <linux/user_namespace.h>
 
@@ -140,4 +143,32 @@ int dsm_bprm_is(const struct linux_binprm *bprm, const char *path)
 	}
 	path_put(&wanted);
 	return same;
+}
+
+/*
+ * Reads a small regular file in PID 1's root directory, with the kernel's credentials. Returns its length or an errno;
+ * the caller frees the data with dsm_cms_free(). Sleeps.
+ */
+ssize_t dsm_read_in_init(const char *path, void **data)
+{
+	const struct cred *caller;
+	struct file *file;
+	struct path root;
+	ssize_t len;
+
+	*data = NULL;
+	if (!get_init_root(&root))
+		return -ESRCH;
+	caller = override_creds(rcu_access_pointer(init_task.cred));
+	/* Opening a named pipe must not wait. */
+	file = file_open_root(&root, path, O_RDONLY | O_NONBLOCK, 0);
+	len = PTR_ERR_OR_ZERO(file);
+	if (!len) {
+		/* There is no kind for a signature, and IPE warns about READING_UNKNOWN. */
+		len = kernel_read_file(file, 0, data, SZ_64K, NULL, READING_X509_CERTIFICATE);
+		fput(file);
+	}
+	revert_creds(caller);
+	path_put(&root);
+	return len;
 }

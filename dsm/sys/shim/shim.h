@@ -23,9 +23,15 @@
 extern bool dsm_param_hooks_only;
 extern bool dsm_param_enrolled;
 extern char *dsm_param_anchor;
+extern char *dsm_param_program_signer;
+extern unsigned long long dsm_param_min_version;
 extern bool dsm_param_unload;
 extern unsigned int dsm_param_sockets;
 extern unsigned int dsm_param_log_lines;
+
+/* measure.c: the SHA-256 of a program, by IMA. They sleep. */
+int dsm_bprm_measure(const struct linux_binprm *bprm, u8 *sha256);
+int dsm_task_measure(const struct task_struct *task, u8 *sha256);
 
 /* slots.c: vacant LSM slots, claimed and given back. */
 int dsm_slots_find(const char **missing);

@@ -2,7 +2,7 @@
 
 //! The locks that commands take: what each guards, and in which order. The packet path takes none.
 //!
-//! Order: [`SIGNERS`] before [`INSTALL`] before [`NODES`]; [`TRANSFERS`], [`SWEEP`] and [`RECORDS`] alone. The kernel's rtnl may be held when
+//! Order: [`SIGNERS`] before [`INSTALL`] before [`NODES`]; [`TRANSFERS`], [`SWEEP`], [`RECORDS`] and [`PROGRAMS`] alone. The kernel's rtnl may be held when
 //! [`NODES`] is taken, so it must never be taken under one of these.
 //!
 //! The data lives with its owner, in a [`Guarded`] that names its lock.
@@ -50,6 +50,12 @@ kernel::sync::global_lock! {
     pub(crate) unsafe(uninit) static RECORDS: Mutex<()> = ();
 }
 
+kernel::sync::global_lock! {
+    /// The key that signs programs. An exec takes it to verify a signature.
+    // SAFETY: as for `NODES`.
+    pub(crate) unsafe(uninit) static PROGRAMS: Mutex<()> = ();
+}
+
 /// Makes the locks usable. Only the first call does anything.
 pub(crate) fn init() {
     static DONE: AtomicBool = AtomicBool::new(false);
@@ -64,6 +70,7 @@ pub(crate) fn init() {
         TRANSFERS.init();
         SWEEP.init();
         RECORDS.init();
+        PROGRAMS.init();
     }
 }
 

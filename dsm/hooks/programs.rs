@@ -1,0 +1,100 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Which programs may run in the management zone, and in zones that require signed or pinned ones (docs/programs.md).
+//!
+//! IMA measures a program, and the kernel's PKCS #7 code verifies the signature. Process context; sleeps.
+
+use super::recorded;
+use crate::engine::{Decision, Policy, Reason, ScId};
+use crate::refusal::Refusal;
+use crate::state::{policy, program_signer, tasks};
+use crate::sys::measure::{self, Digest};
+use crate::sys::sync::ptrmap;
+use crate::sys::task::{Image, TaskRef};
+use crate::sys::{cms, params};
+use crate::text::Text;
+use core::fmt;
+use kernel::prelude::*;
+
+/// Where signatures are, in PID 1's root directory: those of packages, and those of operators.
+const DIRECTORIES: [&str; 2] = ["/usr/lib/dsi/signatures", "/etc/dsi/signatures"];
+
+/// What a signature permits. A zone's program is thus never accepted as the manager.
+const ZONE: &str = "dsi-program";
+const MANAGEMENT: &str = "dsi-management";
+
+struct Hex<'a>(&'a Digest);
+
+impl fmt::Display for Hex<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+    }
+}
+
+#[inline(never)] // The texts take room on the stack.
+fn is_signed(purpose: &str, digest: &Digest) -> bool {
+    if params::program_signer().is_none() {
+        return false;
+    }
+    let statement = Text::<96>::of(&format_args!("{purpose}:sha256:{}", Hex(digest)));
+    DIRECTORIES.iter().any(|directory| {
+        let path = Text::<96>::of(&format_args!("{directory}/{}.p7s\0", Hex(digest)));
+        let Ok(path) = CStr::from_bytes_with_nul(path.as_bytes()) else {
+            return false;
+        };
+        let verify = |signature: &[u8]| program_signer::verify(statement.as_bytes(), signature);
+        matches!(cms::read_in_init(path, verify), Ok(Ok(())))
+    })
+}
+
+/// Whether a zone may run the program that `measure` measures. It is not called for a zone that may run any.
+fn check(zone: ScId, measure: impl FnOnce() -> Result<Digest>) -> Decision {
+    let rule = || policy::with(|policy, _| policy?.programs(zone));
+    let Some(signed) = rule().map(|rule| rule.signed) else {
+        return Decision::PERMIT;
+    };
+    let is_pinned = |digest| policy::with(|policy, _| policy.is_some_and(|policy| policy.is_pinned(zone, digest)));
+    let digest = measure();
+    if digest.as_ref().is_ok_and(|digest| is_pinned(digest) || signed && is_signed(ZONE, digest)) {
+        return Decision::PERMIT;
+    }
+    // Measuring sleeps, so the policy may have changed.
+    policy::with(|policy, _| {
+        let refusal = |policy: &Policy<'_>| {
+            let rule = policy.programs(zone)?.rule;
+            Some(recorded(policy, Decision { rule, ..policy.refuse(Reason::UnverifiedProgram) }))
+        };
+        policy.and_then(refusal).unwrap_or(Decision::PERMIT)
+    })
+}
+
+/// Whether a zone may execute this file.
+pub(super) fn may_execute(zone: ScId, image: &Image<'_>) -> Decision {
+    check(zone, || measure::of_image(image))
+}
+
+/// Whether a management process that executes this file stays in the management zone.
+pub(super) fn keeps_management(image: &Image<'_>) -> bool {
+    params::program_signer().is_none() || measure::of_image(image).is_ok_and(|digest| is_signed(MANAGEMENT, &digest))
+}
+
+/// Whether a running process may be moved into a zone. A process that is not adopted sets its zone before it executes
+/// the zone's program, which is checked then.
+pub(crate) fn may_move(task: TaskRef<'_>, zone: ScId, adopt: bool) -> Result<(), Refusal> {
+    if zone == ScId::MANAGEMENT && params::program_signer().is_some() {
+        let digest = measure::of_task(task).map_err(|error| Refusal::Unmeasured { error: -error.to_errno() })?;
+        if !is_signed(MANAGEMENT, &digest) {
+            pr_err!("no valid management signature for the program with SHA-256 {}\n", Text::<64>::of(&Hex(&digest)).as_str());
+            return Err(Refusal::UnsignedManager);
+        }
+    }
+    if adopt && !check(zone, || measure::of_task(task)).permit {
+        return Err(Refusal::UnverifiedProgram);
+    }
+    Ok(())
+}
+
+/// Whether the running process may change the module's policy, keys and configuration, given that it is privileged.
+pub(crate) fn may_manage() -> bool {
+    params::program_signer().is_none() || ptrmap::read(tasks::current) == ScId::MANAGEMENT
+}

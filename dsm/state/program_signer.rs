@@ -1,0 +1,30 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! The key that signs programs (docs/programs.md). It is set when the module is loaded, and never changes.
+
+use crate::engine::signers::brings_certificates;
+use crate::sys::sync::lock::{self, Guarded};
+use crate::sys::{cms, errors};
+use kernel::prelude::*;
+
+static SIGNER: Guarded<lock::PROGRAMS, Option<cms::Signer>> = Guarded::new(&lock::PROGRAMS, None);
+
+/// Sets the key from an X.509 certificate in DER.
+pub(crate) fn set(certificate: &[u8]) -> Result {
+    *SIGNER.lock() = Some(cms::Signer::new(certificate)?);
+    Ok(())
+}
+
+/// Verifies a detached CMS signature. Sleeps.
+pub(crate) fn verify(data: &[u8], signature: &[u8]) -> Result {
+    // The kernel would trust a certificate in the message that the key has issued.
+    if brings_certificates(signature) != Some(false) {
+        return Err(errors::bad_message());
+    }
+    SIGNER.lock().as_ref().ok_or(EINVAL)?.verify(data, signature)
+}
+
+/// Drops the key, when no hook and no command runs any more.
+pub(crate) fn clear() {
+    *SIGNER.lock() = None;
+}
