@@ -21,6 +21,7 @@ pub const ALL: &[Suite] = &[
     harness::SUITE,
     installed::SUITE,
     administration::SUITE,
+    identity::SUITE,
     trust::SUITE,
     mesh::SUITE,
     nat::SUITE,
@@ -49,17 +50,22 @@ pub const ALL: &[Suite] = &[
     outside::SUITE,
     label::SUITE,
     unix::SUITE,
+    verified::SUITE,
     policy_load::SUITE,
 ];
 
 /// Slow tests of [`ALL`], which `make check` leaves to `make check-all`.
 pub const SLOW: &[&str] = &[
+    "installed/nginx-serves-through-the-token-after-reloads-and-a-crash-of-smd-ok",
     "installed/upgrade-loses-no-request-ok",
     "installed/node-whose-policy-is-damaged-starts-no-zone-until-a-server-gives-it-anew-ok",
     "installed/node-without-its-manager-enforces-denied",
     "addresses/devices-and-temporary-addresses-app-ok-other-denied",
     "addresses/reloaded-module-gets-networks-back-app-ok-other-denied",
     "attack/flood-through-a-tunnel-denied-copies-ok",
+    "identity/flooding-zone-is-limited-another-ok",
+    "identity/mutual-tls-through-a-new-cluster-root-ok",
+    "identity/uri-constraints-in-a-merged-store-another-zone-denied-own-ok",
     "memory/keys-wiped-by-unloading-ok",
     "memory/keys-of-a-retired-epoch-wiped-those-in-use-found-ok",
     "mesh/blocked-tunnel-cuts-nothing-off-and-repaired-link-is-direct-again-ok",
@@ -71,6 +77,7 @@ pub const SLOW: &[&str] = &[
 
 /// Suites that take long: they run only if the filter begins with their name.
 pub const LONG: &[Suite] = &[
+    boot::SUITE,
     docker::SUITE,
     failover::SUITE,
     failover::UPGRADE,

@@ -15,4 +15,5 @@ pub mod routes;
 pub mod sockets;
 pub mod twins;
 pub mod unix;
+pub mod verified;
 pub mod workloads;
