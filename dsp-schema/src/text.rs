@@ -65,6 +65,22 @@ pub(crate) fn rfc3339(second: u128) -> String {
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(second)).to_string()
 }
 
+/// A text as the value of an attribute. What XML cannot hold, or nobody sees, is shown as a question mark.
+pub(crate) fn attribute(text: &str) -> String {
+    let mut value = String::with_capacity(text.len());
+    for c in text.chars() {
+        match c {
+            '&' => value += "&amp;",
+            '<' => value += "&lt;",
+            '>' => value += "&gt;",
+            '"' => value += "&quot;",
+            c if is_unprintable(c) => value.push('?'),
+            c => value.push(c),
+        }
+    }
+    value
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -7,9 +7,10 @@ use super::allow::{self, Traffic};
 use super::answer::{Finding, Step};
 use super::compiled::Compiled;
 use super::operation::Operation;
+use super::paths::WORKLOAD_SOCKET;
 use super::question::{End, Question};
 use crate::model::{RuleBody, Whose, is_of_init};
-use crate::text::is_unprintable;
+use crate::text::attribute;
 use dsi_engine::instance::ANY_USER;
 use dsi_engine::{NetworkPermission, Reason, ScId, SnId, SystemPermission};
 use std::collections::BTreeSet;
@@ -130,22 +131,6 @@ impl Grant {
     }
 }
 
-/// A text as the value of an attribute. What XML cannot hold, or nobody sees, is shown as a question mark.
-fn attribute(text: &str) -> String {
-    let mut value = String::with_capacity(text.len());
-    for c in text.chars() {
-        match c {
-            '&' => value += "&amp;",
-            '<' => value += "&lt;",
-            '>' => value += "&gt;",
-            '"' => value += "&quot;",
-            c if is_unprintable(c) => value.push('?'),
-            c => value.push(c),
-        }
-    }
-    value
-}
-
 /// An address, or a network, as rules spell it.
 fn network((address, bits): (IpAddr, u8)) -> String {
     match bits == if address.is_ipv4() { 32 } else { 128 } {
@@ -236,12 +221,13 @@ impl Compiled {
                     target: End::of(target.scid, target.node),
                 }
             }
+            // Only a module that knows paths has the workload socket.
             Question::Unix {
                 permission,
                 source,
                 target,
-                ..
-            } if !self.short_form => Question::Permission {
+                path,
+            } if !self.short_form && path.as_str() != WORKLOAD_SOCKET => Question::Permission {
                 deed: Operation::Process(permission),
                 receive: false,
                 source,
@@ -430,12 +416,14 @@ impl Compiled {
                     question.as_a_rule_says_it()
                 }
                 (_, Reason::DeniedByRule, _) => return Err(Obstacle::Denied { rule }),
-                (Step::SourceHosting, Reason::NotHosted, Question::Permission { source, .. }) => {
-                    Question::Host {
-                        node: source.node,
-                        scid: source.scid,
-                    }
-                }
+                (
+                    Step::SourceHosting,
+                    Reason::NotHosted,
+                    Question::Permission { source, .. } | Question::Unix { source, .. },
+                ) => Question::Host {
+                    node: source.node,
+                    scid: source.scid,
+                },
                 (Step::TargetHosting, Reason::NotHosted, Question::Permission { target, .. }) => {
                     Question::Host {
                         node: target.node,

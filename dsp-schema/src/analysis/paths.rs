@@ -4,9 +4,16 @@
 use super::operation::Operation;
 use super::partition::Held;
 use crate::model::short_form::is_socket_path;
+use dsi_engine::identity;
 use dsi_engine::unix::{MAX_SOCKET_PATH, canonical};
 use std::collections::BTreeMap;
 use std::fmt;
+
+/// The manager's socket for identities, which rules treat as the default zone's.
+pub(super) const WORKLOAD_SOCKET: &str = match str::from_utf8(identity::WORKLOAD_SOCKET) {
+    Ok(path) => path,
+    Err(_) => panic!("the path is ASCII"),
+};
 
 /// The name of an AF_UNIX socket as rules spell it: an absolute path, `@` and an abstract name, or `/dir/*` for all below
 /// a directory. Stored inline, so that a [`Question`](super::Question) can be copied.

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The digest by which a `<program>` pins a program.
 
+use crate::text::attribute;
 use sha2::{Digest, Sha256};
 use std::fmt;
 use std::io::{self, Read};
@@ -19,6 +20,14 @@ impl ProgramDigest {
                 len => hasher.update(&block[..len]),
             }
         }
+    }
+
+    /// The `<program>` that pins it.
+    pub fn xml(&self, comment: &str) -> String {
+        format!(
+            "<program sha256=\"{self}\" comment=\"{}\"/>",
+            attribute(comment)
+        )
     }
 
     /// Reads 64 hexadecimal digits in either case.
