@@ -242,6 +242,7 @@ impl Compiled {
             _ if source == ScId::OUTSIDE || target == ScId::OUTSIDE => &[],
             Operation::Datagram | Operation::Reply => &both[..1],
             Operation::Connection => &both[..],
+            _ if matter.asks_identity(path) => &both[..1],
             _ => &[],
         };
         // They decide nothing here, and cut the space at the nodes that hosting rules name.

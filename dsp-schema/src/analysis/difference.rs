@@ -10,7 +10,7 @@ use super::compiled::Compiled;
 use super::operation::{AccessRequest, Family, Operation, Outcome};
 use super::pairs::{Pairing, Pairs, Targets, classes, unite};
 use super::partition::{Held, Parts, agree, survey};
-use super::paths::ByPath;
+use super::paths::{ByPath, WORKLOAD_SOCKET};
 use super::processes::{conditions, jobs, told};
 use super::set::{Ranges, Set};
 use super::space::Space;
@@ -265,7 +265,11 @@ impl Comparison<'_> {
                 changes.push(change(what, rules));
             }
             let mut alike: BTreeMap<([Outcome; 2], Space, Rules), Vec<String>> = BTreeMap::new();
-            for path in claims.paths() {
+            // A zone needs no rule for its identity, so a wider deny changes it where nothing else changes.
+            let identity = matter
+                .asks_identity(WORKLOAD_SOCKET)
+                .then_some(WORKLOAD_SOCKET);
+            for path in claims.paths().chain(identity).collect::<BTreeSet<_>>() {
                 for part in self.parts(matter, path, &claims.at(path)) {
                     alike.entry(part).or_default().push(path.to_owned());
                 }

@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The operations that the engine decides, access requests between two zones, and their outcomes.
 
+use super::paths::WORKLOAD_SOCKET;
 use super::set::Set;
 use super::space::{ADDRESS, OWN_PORT, Point, REMOTE_PORT, SOURCE_NODE, Space, TARGET_NODE};
 use dsi_engine::permission::{CHROOT, REQUEST};
 use dsi_engine::{
-    Condition, Decision, NetworkPermission, Peer, Phase, Policy, ProcessPermission, Remote, ScId,
-    SnId, SocketPermission, SystemPermission,
+    Condition, Decision, NetworkPermission, Peer, Phase, Policy, ProcessPermission, Reason, Remote,
+    ScId, SnId, SocketPermission, SystemPermission,
 };
 use std::hash::Hash;
 
@@ -224,6 +225,14 @@ impl AccessRequest {
         }
     }
 
+    /// Whether a zone asks for its identity when it does this with the socket of this name.
+    pub(super) fn asks_identity(&self, path: &str) -> bool {
+        self.deed == Operation::Process(ProcessPermission::UnixConnect)
+            && self.target == ScId::DEFAULT
+            && self.source != ScId::DEFAULT
+            && path == WORKLOAD_SOCKET
+    }
+
     /// Asks the engine.
     pub fn ask(&self, policy: &Policy<'_>, at: &Point) -> Decision {
         self.ask_of_path(policy, at, "")
@@ -248,6 +257,17 @@ impl AccessRequest {
         match self.deed {
             Operation::Socket(permission) => {
                 policy.socket(self.source, at.source_node, self.target, permission)
+            }
+            Operation::Process(permission) if self.asks_identity(path) => {
+                let (zone, node) = (self.source, at.source_node);
+                let identity = policy.identity(zone, node);
+                let by_rule = policy.unix(zone, node, self.target, permission, path.as_bytes());
+                // Hosting is a question of its own, as for packets. The engine checks it last.
+                match identity.reason {
+                    Reason::NotHosted if by_rule.is_refusal() => Decision::PERMIT,
+                    Reason::NotHosted => by_rule,
+                    _ => identity,
+                }
             }
             Operation::Process(permission) if !path.is_empty() => {
                 let path = path.as_bytes();

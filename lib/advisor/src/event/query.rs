@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use dsi_engine::{
     NetworkPermission, ProcessPermission, Reason, ScId, SnId, SocketPermission, SystemPermission,
+    identity::WORKLOAD_SOCKET,
 };
 use dsp_schema::{
     RuleBody,
@@ -115,11 +116,16 @@ fn question(refusal: &Denial, direction: Direction<'_>) -> Option<Query> {
                         }
                         _ => None,
                     };
+                    // The manager owns the workload socket, and rules treat it as the default zone's.
+                    let is_identity = target == ScId::MANAGEMENT
+                        && permission == ProcessPermission::UnixConnect
+                        && path.as_str().as_bytes() == WORKLOAD_SOCKET;
+                    let owner = if is_identity { ScId::DEFAULT } else { target };
                     Some(Query {
                         question: Question::Unix {
                             permission,
                             source: End::of(source, source_node),
-                            target: service.unwrap_or(target),
+                            target: service.unwrap_or(owner),
                             path,
                         },
                         taken: service.map(
