@@ -138,7 +138,7 @@ impl Report for Event {
             )?;
         }
         if !it.path.is_empty() {
-            write!(out, ", socket {}", printable(&it.path))?;
+            write!(out, ", {} {}", it.path_kind(), printable(&it.path))?;
         }
         match &it.source_process {
             Some(process) => write!(out, ", {process}")?,

@@ -4,11 +4,12 @@
 //!
 //! Where a fact is unknown, the explanation says so.
 
+mod program;
 mod report;
 
 use std::collections::BTreeMap;
 
-use dsi_engine::Phase;
+use dsi_engine::{Phase, Reason};
 use dsp_schema::{
     Names,
     analysis::{Answer, Case, Finding, Obstacle, ProposalError, Question, Step, When},
@@ -114,6 +115,7 @@ pub fn explain_denial(refusal: Denial, policies: &Context) -> Explanation {
         now,
         allow,
         no_rule,
+        fix: program::fix(&refusal, newest.or(by)),
         event: refusal,
     }
 }
@@ -212,6 +214,7 @@ fn ends(refusal: &Denial, names: Option<&Names>, node: impl Fn(u32) -> String) -
         match refusal.class.as_str() {
             "socket" => "sockets of ",
             "process" => "processes of ",
+            "transition" if refusal.cause() == Some(Reason::UnverifiedProgram) => "",
             "transition" => "a binary labelled ",
             _ => "",
         },
@@ -340,7 +343,6 @@ fn ask(refusal: &Denial, end: &End, port: u32) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dsi_engine::Reason;
 
     /// Shop, that speaks for itself on node 1 alone and serves port 443 but for one network; rules by their order.
     const POLICY: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">

@@ -62,7 +62,7 @@ pub struct Denial {
     pub hook: String,
     /// Phase of the node's life when it decided; empty if nobody said.
     pub phase: String,
-    /// Name of the AF_UNIX socket, with `\` and bytes outside of `!` to `~` as `\xNN`; empty if there is none.
+    /// Name of the AF_UNIX socket or path of the program, with `\` and bytes outside of `!` to `~` as `\xNN`; empty if there is none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub path: String,
     /// The process that acts or sends, if it is known.
@@ -128,6 +128,14 @@ impl Denial {
     /// Whether it was decided when a packet arrived. Its `pid` is then unrelated to both ends.
     pub fn is_arrival(&self) -> bool {
         self.hook == "socket_sock_rcv_skb"
+    }
+
+    /// What [`Self::path`] is the path of.
+    pub fn path_kind(&self) -> &'static str {
+        match self.class.as_str() {
+            "transition" => "program",
+            _ => "socket",
+        }
     }
 
     /// The name of the AF_UNIX socket without its escapes; `None` if it is not UTF-8.

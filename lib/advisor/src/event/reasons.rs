@@ -208,9 +208,8 @@ pub fn meaning(refusal: &Denial) -> Meaning {
         Reason::UnverifiedProgram => (
             "the zone executes only signed or pinned programs, and this one is neither",
             Some(
-                "whether a package upgrade changed the program. If it is trusted, add the line from `dsictl program \
-                 pin FILE` to the <zone>; or, with programs=\"signed\", run `dsictl program sign FILE` and copy the \
-                 signature to /etc/dsi/signatures on the node, whose module needs the parameter program_signer",
+                "whether a package upgrade changed the program, which then needs `dsictl program pin` or `dsictl \
+                 program sign` again; signatures count only if the node's module has the parameter program_signer",
             ),
         ),
         Reason::StagedDeny => (

@@ -29,7 +29,7 @@ pub(super) struct End {
     /// Its program, unit and user.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) process: Option<Process>,
-    /// Name of its AF_UNIX socket, with `\xNN` escapes.
+    /// Name of its AF_UNIX socket or path of the program, with `\xNN` escapes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) path: Option<String>,
     /// How to find the process, if its node has not reported it.
@@ -41,7 +41,7 @@ pub(super) struct End {
 }
 
 impl End {
-    fn text(&self, out: &mut dyn Write) -> io::Result<()> {
+    fn text(&self, out: &mut dyn Write, path_kind: &str) -> io::Result<()> {
         write!(out, "{}", self.of)?;
         match &self.context {
             Some(name) if self.scid == ScId::OUTSIDE.0 => write!(out, "{}", printable(name))?,
@@ -55,7 +55,7 @@ impl End {
             write!(out, ", {address}")?;
         }
         if let Some(path) = &self.path {
-            write!(out, ", socket {}", printable(path))?;
+            write!(out, ", {path_kind} {}", printable(path))?;
         }
         if let (Some(pid), Some(binary)) = (self.pid, &self.binary) {
             write!(out, ", process {pid} ({})", printable(binary))?;
@@ -137,6 +137,9 @@ pub struct Explanation {
     /// Why no rule would.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) no_rule: Option<String>,
+    /// How to allow a program that is neither signed nor pinned.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) fix: Option<String>,
     pub(super) event: Denial,
 }
 
@@ -159,7 +162,7 @@ impl Explanation {
             phase.map_or_else(String::new, |phase| format!(", {phase}")),
         )?;
         write!(out, "  who    ")?;
-        self.who.text(out)?;
+        self.who.text(out, self.event.path_kind())?;
         write!(
             out,
             "  what   {} {}",
@@ -171,7 +174,7 @@ impl Explanation {
             protocol => writeln!(out, ", {}", printable(protocol))?,
         }
         write!(out, "  whom   ")?;
-        self.whom.text(out)?;
+        self.whom.text(out, self.event.path_kind())?;
         writeln!(
             out,
             "  why    {} [{}]",
@@ -217,6 +220,9 @@ impl Explanation {
         }
         if let Some(why) = &self.no_rule {
             writeln!(out, "  allow  no rule can be proposed: {why}")?;
+        }
+        if let Some(fix) = &self.fix {
+            writeln!(out, "  allow  {fix}")?;
         }
         Ok(())
     }

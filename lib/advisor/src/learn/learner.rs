@@ -99,6 +99,11 @@ impl<'p> Learner<'p> {
             self.account.enforced += 1;
             return;
         }
+        if refusal.cause() == Some(dsi_engine::Reason::UnverifiedProgram) {
+            let why = "neither signed nor pinned; if you trust the program, use `dsictl program pin` or `dsictl \
+                       program sign`";
+            return self.leave_out(self.what(refusal), why.to_owned(), 1);
+        }
         if !is_for_the_rules(refusal) {
             let why = format!(
                 "{}: not caused by a missing rule",

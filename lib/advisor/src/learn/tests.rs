@@ -209,7 +209,8 @@ fn what_a_rule_denies_and_what_proves_nothing_is_named_and_not_proposed() {
         1
     );
     assert_eq!(why("`<hosting>` explicitly excludes"), 1);
-    assert_eq!(why("not caused by a missing rule"), technical);
+    assert_eq!(why("neither signed nor pinned"), 1);
+    assert_eq!(why("not caused by a missing rule"), technical - 1);
 }
 
 #[test]
