@@ -2,6 +2,7 @@
 
 mod counting;
 mod identifiers;
+mod identity;
 mod instance;
 mod label;
 mod outside;
