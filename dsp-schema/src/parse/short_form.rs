@@ -44,9 +44,10 @@ impl Reader<'_> {
     }
 
     pub(super) fn zone(&mut self, node: Node<'_, '_>) -> Option<RuleBody> {
-        let signed = self
-            .keyword_attribute(node, "programs", &["signed"])
-            .is_some();
+        let signed = self.attribute(node, "programs").is_some_and(|value| {
+            self.keyword(&value, "value of programs", &["signed"])
+                .is_some()
+        });
         let nodes = match self.attribute(node, "nodes") {
             Some(list) => self.node_list(&list)?,
             None => Nodes::any(),

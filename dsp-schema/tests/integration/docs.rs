@@ -13,6 +13,7 @@ fn every_policy_of_the_documentation_compiles() {
         include_str!("../../../docs/dsp.md"),
         include_str!("../../../docs/zones.md"),
         include_str!("../../../docs/perimeter.md"),
+        include_str!("../../../docs/programs.md"),
     ];
     let mut blocks = 0;
     for block in pages.iter().flat_map(|page| page.split("```xml\n").skip(1)) {

@@ -12,6 +12,7 @@ mod input;
 mod lockout;
 mod network;
 mod parts;
+mod programs;
 mod properties;
 mod short_form;
 mod support;

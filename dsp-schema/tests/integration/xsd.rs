@@ -521,6 +521,23 @@ fn documents() -> Vec<String> {
     ] {
         documents.push(document("").replace("<rules>", &format!("{short}<rules>")));
     }
+    let pin = format!("<program sha256='{}'/>", "0a".repeat(32));
+    for (attributes, children) in [
+        ("programs='signed'", String::new()),
+        ("programs='Signed'", pin.replace("0a", "0A")),
+        ("programs='any'", String::new()),
+        (
+            "",
+            format!("{pin}<workload user='0'/>{}", pin.replace("0a", "0b")),
+        ),
+        ("", pin.repeat(2)),
+        ("", pin.replace("0a", "0")),
+        ("", pin.replace("0a", "0g")),
+        ("", "<program/>".to_owned()),
+    ] {
+        let zone = format!("<zone name='z' ScID='3' {attributes}>{children}</zone><rules>");
+        documents.push(document("").replace("<rules>", &zone));
+    }
     documents.extend([
         root("mode='enforcing' kernel_sockets='default'", ""),
         root("mode='enforcing' kernel_sockets='kernel'", ""),

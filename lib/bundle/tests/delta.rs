@@ -195,6 +195,26 @@ fn sections_come_and_go_with_the_format() {
     }
 }
 
+#[test]
+fn pins_come_change_and_go() {
+    let with = |version, pins: &[u8]| {
+        let pins = pins.iter().map(|n| format!("<program sha256='{n:064x}'/>"));
+        let zone = format!(
+            "<zone name='z' ScID='5000'>{}</zone><rules>",
+            pins.collect::<String>()
+        );
+        policy(
+            version,
+            &with_zones(&pairs(100)).replacen("<rules>", &zone, 1),
+        )
+    };
+    let versions = [with(1, &[]), with(2, &[1]), with(3, &[2, 1]), with(4, &[])];
+    assert_eq!(versions.each_ref().map(|it| it.image[7]), [6, 8, 8, 6]);
+    for pair in versions.windows(2) {
+        assert!(delta(&pair[0], &pair[1]).encoded_len() < pair[1].image.len());
+    }
+}
+
 /// The same with one section more, of a kind that nobody knows yet.
 fn with_unknown_section(policy: &PolicyBundle, section: &[u8]) -> PolicyBundle {
     let mut image = policy.image.clone();
