@@ -240,13 +240,16 @@ async fn policy_is_refused_until_every_node_can_enforce_it() {
         "cannot enforce it: colby;",
     );
     let encrypted = ZONES.replace("mode=", "encryption='required' mode=");
-    assert_refused(
-        cluster
-            .apply(bundle(&cluster.signer, cluster.uuid(), 1, &encrypted))
-            .await,
-        Code::FailedPrecondition,
-        "needs image version 7; these nodes cannot enforce it: colby;",
-    );
+    let signed = ZONES.replacen("<zone ", "<zone programs='signed' ", 1);
+    for (policy, format) in [(encrypted, 7), (signed, 8)] {
+        assert_refused(
+            cluster
+                .apply(bundle(&cluster.signer, cluster.uuid(), 1, &policy))
+                .await,
+            Code::FailedPrecondition,
+            &format!("needs image version {format}; these nodes cannot enforce it: colby;"),
+        );
+    }
     assert_eq!(munster.kernel.state().policy_version, 0);
     assert_eq!(cluster.apply(cluster.policy(1)).await.unwrap().enforcing, 2);
 
