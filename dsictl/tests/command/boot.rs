@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl boot policy`, with one signer and with two.
+//! `dsictl boot policy`, with one signer and with two, and the signatures of the packaged programs.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, process::Command};
 
 use dsi_bundle::boot::BootPolicy;
 
 use crate::{
-    common::{example, world::World},
+    common::{Run, example, world::World},
     signer::{Person, says},
 };
 
@@ -67,4 +67,40 @@ fn second_signer_completes_a_boot_policy_that_matches_its_source() {
     let run = bert.dsictl(&["policy", "sign", &out]).ends(0);
     says(&run, "signed by first, bert");
     assert_eq!(read(&out).verify().unwrap().version(), 0);
+}
+
+#[test]
+fn packaged_programs_are_signed_only_with_a_key_and_its_certificate() {
+    let directory = tempfile::tempdir().unwrap();
+    let sh = |script: &str| -> Run {
+        let sign = concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/sign-package");
+        let mut command = Command::new("sh");
+        command.args(["-ec", script]).env("sign", sign);
+        command.current_dir(&directory).output().unwrap().into()
+    };
+    sh("for name in own other; do
+          openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=$name -keyout $name.key -out $name.pem
+        done
+        mkdir -p usr/sbin usr/bin
+        for program in sbin/smd sbin/ssd bin/dsictl; do echo $program >usr/$program; done")
+    .ends(0);
+    for (key, certificate, words) in [
+        ("own.key", "", "without SIGNING_CERTIFICATE"),
+        ("own.pem", "own.pem", "not a private key"),
+        ("own.key", "other.pem", "not the certificate of own.key"),
+    ] {
+        let check = format!(r#"SIGNING_KEY={key} SIGNING_CERTIFICATE={certificate} "$sign" check"#);
+        says(&sh(&check).ends(1), words);
+    }
+    sh(r#"export SIGNING_KEY=own.key SIGNING_CERTIFICATE=own.pem
+        "$sign" check
+        "$sign" programs .
+        openssl x509 -in usr/lib/dsi/program-signer.der -out shipped.pem
+        for program in usr/sbin/* usr/bin/*; do
+          hash=$(sha256sum <$program | cut -c1-64)
+          printf dsi-management:sha256:$hash >statement
+          openssl cms -verify -binary -inform DER -in usr/lib/dsi/signatures/$hash.p7s -content statement \
+            -certfile shipped.pem -CAfile own.pem -purpose any
+        done"#)
+    .ends(0);
 }
