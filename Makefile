@@ -13,7 +13,7 @@ LONG = QEMU_LIMIT=43200 TEST_LIMIT=43200
 export DSI_CACHE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo check check-all check-host check-qemu check-attack check-docker check-faults check-programs check-schedules check-selftests check-services check-tutorial check-upgrade check-kernels check-debug soak fuzz build package module guest bench-history bench-kernel bench-policy bench-scale bench-wire kernels reference fmt clean
+.PHONY: help setup demo check check-all check-host check-qemu check-attack check-boot check-docker check-faults check-programs check-schedules check-selftests check-services check-tutorial check-upgrade check-kernels check-debug soak fuzz build package module guest bench-history bench-identity bench-kernel bench-policy bench-scale bench-wire kernels reference fmt clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -26,8 +26,8 @@ check: setup ## run the standard checks: formatting, lints, host tests, module b
 	@scripts/check
 
 # Continues after a failure. check-faults, soak and check-kernels take hours each, so they are not included.
-check-all: setup ## run check, its slow tests, and the long suites: services, docker, tutorial, programs, failover, upgrade, selftests
-	@failed=; for target in check-host check-qemu check-services check-docker check-tutorial check-programs 'check-qemu FILTER=failover/' check-upgrade check-selftests; do \
+check-all: setup ## run check, its slow tests, and the long suites: services, docker, boot, tutorial, programs, failover, upgrade, selftests
+	@failed=; for target in check-host check-qemu check-services check-docker check-boot check-tutorial check-programs 'check-qemu FILTER=failover/' check-upgrade check-selftests; do \
 	  $(MAKE) --no-print-directory $$target || failed="$$failed '$$target'"; \
 	done; [ -z "$$failed" ] || { echo "FAILED:$$failed"; exit 1; }
 
@@ -61,6 +61,9 @@ check-services: setup ## run Debian's services with their stock units on full ma
 check-docker: setup ## run Docker on full machines: its DNS, NAT and published ports, with the tunnel, the perimeter and firewalld
 	@$(LONG) FILTER=docker/ scripts/check qemu
 
+check-boot: setup ## boot a machine with UEFI Secure Boot and a TPM: signed packages, the boot policy, and what must fail closed
+	@$(LONG) FILTER=boot/ scripts/check qemu
+
 check-tutorial: setup ## build the release packages, check them with lintian, and run the tutorial with them
 	@scripts/package --lint
 	@DSI_RELEASE_PACKAGES=1 $(LONG) FILTER=tutorial/ scripts/check qemu
@@ -83,7 +86,7 @@ fuzz: setup ## run coverage-guided fuzzing of the parsers of untrusted input for
 build: setup ## build smd, ssd and dsictl into target/release
 	@cargo build --locked --release --workspace --exclude dsi-qemu-tests --exclude dsi-demo
 
-package: setup ## build the Debian packages of DSI, and of the module for KERNEL (docs/install.md)
+package: setup ## build the Debian packages of DSI, and of the module for KERNEL (docs/install.md); SIGNING_KEY and SIGNING_CERTIFICATE sign them (docs/boot.md)
 	@scripts/package $(KERNEL)
 
 module: setup ## build dsm.ko for KERNEL into target/module/<release>
@@ -94,6 +97,9 @@ guest: setup ## build the disk images of the test nodes
 
 bench-history: setup ## measure two servers that store and query ten million flow records; writes target/bench/history.json
 	@scripts/bench-scale --flows 10000000
+
+bench-identity: setup ## measure the Workload API with 1,000 clients; writes target/bench/identity.json
+	@scripts/bench-identity
 
 bench-kernel: setup ## measure instructions per operation, compared with other systems; writes target/bench/kernel.json
 	@scripts/bench-kernel
