@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 
 pub mod audit;
+pub mod boot;
 pub mod boot_guard;
 pub mod cluster;
 mod compat;

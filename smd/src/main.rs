@@ -8,12 +8,14 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Parser, Subcommand};
+use dsi_bundle::boot::BootPolicy;
 use dsi_daemon::logs::{self, LogFormat};
 use dsi_daemon::{label, service};
 use dsi_enrolment::attestation;
 use dsi_enrolment::token::{JoinToken, Joining};
 use dsi_storage::{files, secrets};
 use dsi_transport::resolve;
+use smd::boot::{self, TrustedBoot};
 use smd::boot_guard;
 use smd::config::{Config, DEFAULT_DIRECTORY};
 use smd::driver::Manager;
@@ -73,7 +75,29 @@ enum Command {
         #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
         dir: PathBuf,
     },
+    /// Give the module the anchor, the signers and the boot policy; the initramfs runs this
+    #[command(after_help = "Example:\n  smd boot --check")]
+    Boot(Boot),
     Manual(dsi_manual::Manual),
+}
+
+#[derive(Debug, Args)]
+struct Boot {
+    /// Only check that the boot policy is signed and belongs to this node's cluster
+    #[arg(long)]
+    check: bool,
+    /// Only print the policy version that the TPM has recorded for the boot policy's cluster
+    #[arg(long, conflicts_with = "check")]
+    min_version: bool,
+    /// The directory that `dsictl boot policy` wrote
+    #[arg(long, value_name = "DIR", default_value = boot::DIRECTORY)]
+    policy: PathBuf,
+    /// The node's directory, for --check
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
+    dir: PathBuf,
+    /// The TPM, in the TCTI syntax of tpm2-tools
+    #[arg(long, value_name = "TCTI", default_value = tpm::DEVICE)]
+    tpm_device: String,
 }
 
 #[derive(Debug, Args)]
@@ -145,6 +169,14 @@ fn main() -> ExitCode {
     logs::start(arguments.log_format);
     // Before any socket and any other thread.
     if let Err(error) = label::claim() {
+        // The other commands, above all the guard, still work without it.
+        if let (Command::Run(_), Some(message)) =
+            (&arguments.command, boot::unsigned_program(&error))
+        {
+            tracing::error!("{message}");
+            boot::log_to_console(&message);
+            return ExitCode::FAILURE;
+        }
         tracing::warn!(%error, "cannot take the management ScID; a policy may block this process");
     }
     let done = match &arguments.command {
@@ -152,6 +184,7 @@ fn main() -> ExitCode {
         Command::Run(arguments) => run_manager(arguments),
         Command::Certify(arguments) => run_certify(arguments),
         Command::Tpm(arguments) => run_tpm(arguments),
+        Command::Boot(arguments) => run_boot(arguments),
         Command::Seal { dir } => run_seal(dir),
         Command::Manual(manual) => manual.write::<Arguments>("smd").map_err(Failure::from),
         Command::Guard { dir } => boot_guard::hold(&Directory::new(dir)).map_err(Failure::from),
@@ -188,6 +221,26 @@ fn run_certify(arguments: &Certify) -> Result<(), Failure> {
     )?;
     let name = dsi_pki::program_name(node.cluster, node.snid, arguments.scid);
     Ok(writeln!(std::io::stdout(), "{name}")?)
+}
+
+fn run_boot(arguments: &Boot) -> Result<(), Failure> {
+    if arguments.check {
+        return Ok(boot::check(
+            &arguments.policy,
+            &Directory::new(&arguments.dir),
+        )?);
+    }
+    let result = match arguments.min_version {
+        true => {
+            let cluster = BootPolicy::read(&arguments.policy)?.cluster;
+            boot::record::read(&arguments.tpm_device, cluster)?.to_string()
+        }
+        false => format!(
+            "the boot policy is active, {}",
+            boot::install(&arguments.policy)?
+        ),
+    };
+    Ok(writeln!(std::io::stdout(), "{result}")?)
 }
 
 fn run_seal(directory: &Path) -> Result<(), Failure> {
@@ -261,6 +314,7 @@ fn run_manager(arguments: &Run) -> Result<(), Failure> {
         let mut hangups = signal(SignalKind::hangup())?;
         let manager = Manager::build(&config, Arc::new(RunningKernel), Timing::default()).await?;
         let manager = manager.with_marker(Path::new(boot_guard::MARKER)).with_mesh();
+        let manager = manager.with_boot(TrustedBoot::default());
         let node = manager.identity().node.clone();
         tracing::info!(node = node.name, snid = node.snid, cluster = %node.cluster, metrics = ?config.metrics, "starting smd");
         tokio::spawn(service::watchdog(shutdown.clone()));

@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::audit::{Collector, Listener};
+use crate::boot::TrustedBoot;
 use crate::cluster::connection::{Connection, ConnectionEvent};
 use crate::cluster::gossip::{Gossip, GossipState};
 use crate::cluster::relay::RelayState;
@@ -54,6 +55,7 @@ pub(super) struct Driver<F> {
     pub(super) scanner: Scanner,
     /// The file that is still to be created once the kernel has a policy.
     pub(super) marker: Option<PathBuf>,
+    pub(super) boot: Option<TrustedBoot>,
     /// Resolves the names of the other servers.
     pub(super) prefetching: JoinSet<()>,
     pub(super) listener: Listener,
@@ -77,7 +79,10 @@ impl<F: FnOnce()> Driver<F> {
         shutdown: CancellationToken,
         mut reloads: watch::Receiver<Config>,
     ) {
-        let stored = self.read_stored();
+        let mut stored = self.read_stored();
+        if let Some(boot) = &self.boot {
+            boot.discard_old(&mut stored, &self.links.link("boot").server);
+        }
         self.take(Event::Started(stored));
         // An earlier release has stored none.
         if let Some(Err(error)) = self.machine.policy().map(|it| self.save_selectors(it)) {

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::event_loop::Driver;
 use crate::audit::{Collector, Listener};
+use crate::boot::TrustedBoot;
 use crate::cluster::gossip::Gossip;
 use crate::config::Config;
 use crate::identity::renewal::Renewal;
@@ -49,6 +50,7 @@ pub struct Manager {
     timing: Timing,
     clock: Clock,
     marker: Option<PathBuf>,
+    boot: Option<TrustedBoot>,
     mesh: bool,
 }
 
@@ -77,6 +79,7 @@ impl Manager {
             timing,
             clock: Arc::new(SystemTime::now),
             marker: None,
+            boot: None,
             mesh: false,
         })
     }
@@ -90,6 +93,12 @@ impl Manager {
     pub fn with_marker(self, marker: &Path) -> Self {
         let marker = Some(marker.to_owned());
         Self { marker, ..self }
+    }
+
+    /// Makes it continue a trusted boot, and record the stored policy's version in the TPM; see [`crate::boot`].
+    pub fn with_boot(self, boot: TrustedBoot) -> Self {
+        let boot = Some(boot);
+        Self { boot, ..self }
     }
 
     /// Makes it probe the paths to other nodes and maintain the tunnel. This needs the real module, and changes the
@@ -133,6 +142,7 @@ impl Manager {
         let renewing = Service::announce("authentication", &driver.metrics)
             .keep(move || renewal.clone().keep());
         let _levels = driver.start_audit_levels();
+        let _boot = driver.start_boot_follower();
         let _perimeter = driver.start_perimeter();
         let _mesh = self
             .mesh
@@ -230,6 +240,7 @@ impl Manager {
             image_format,
             scanner,
             marker: self.marker.clone(),
+            boot: self.boot.clone(),
             prefetching: JoinSet::new(),
             listener,
             collector: Collector::new(notices, recording),

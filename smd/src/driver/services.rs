@@ -7,6 +7,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::event_loop::Driver;
+use crate::boot::Follower;
 use crate::cluster::gossip::Gossip;
 use crate::cluster::relay::{Relay, RelayState};
 use crate::config::Config;
@@ -58,6 +59,19 @@ impl<F: FnOnce()> Driver<F> {
             poll: self.gossip.pause,
         };
         Service::announce("perimeter", &self.metrics).keep(move || perimeter.clone().run())
+    }
+
+    pub(super) fn start_boot_follower(&self) -> Option<ServiceHandle> {
+        let follower = Follower {
+            boot: self.boot.clone()?,
+            cluster: self.gossip.node.cluster,
+            node_directory: self.directory.path().to_owned(),
+            stored: self.links.stored_version.subscribe(),
+            policy_link: self.links.link("boot").server,
+            initramfs_link: self.links.link("initramfs").server,
+            poll: self.gossip.pause,
+        };
+        Some(Service::announce("boot", &self.metrics).keep(move || follower.clone().run()))
     }
 
     pub(super) fn start_audit_levels(&self) -> ServiceHandle {
@@ -146,6 +160,10 @@ impl<F: FnOnce()> Driver<F> {
         let open_ports = self.open_ports();
         if *self.open_ports.borrow() != open_ports {
             self.open_ports.send_replace(open_ports);
+        }
+        if *self.links.stored_version.borrow() != machine.stored_version() {
+            let stored = &self.links.stored_version;
+            stored.send_replace(machine.stored_version());
         }
         self.links.set_connected(machine.server_accepts_reports());
         let state = NodeState {

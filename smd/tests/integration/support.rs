@@ -347,6 +347,7 @@ impl Cluster {
                 addresses: smd::config::AddressSettings::default(),
                 identity: smd::workload::IdentitySettings::default(),
             }),
+            boot: None,
             manager: None,
         };
         node.start().await;
@@ -454,6 +455,8 @@ pub struct Node {
     pub clock: time::Clock,
     /// Changed, it is read anew.
     pub config: watch::Sender<ManagerConfig>,
+    /// Where its manager finds the state of a trusted boot, from its next start on.
+    pub boot: Option<smd::boot::TrustedBoot>,
     manager: Option<Running>,
 }
 
@@ -470,6 +473,10 @@ impl Node {
             .await
             .unwrap()
             .by_clock(self.clock.clone());
+        let manager = match self.boot.clone() {
+            Some(boot) => manager.with_boot(boot),
+            None => manager,
+        };
         self.config = manager.reloads();
         self.manager = Some(Running::start(|shutdown| async {
             manager.run(shutdown, || {}).await.unwrap()
