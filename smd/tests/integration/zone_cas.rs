@@ -263,6 +263,9 @@ async fn quarantine_removal_and_a_narrowed_rule_withdraw_the_ca_and_replace_the_
             assert_says(check(&after, ca), "certificate revoked");
         }
         assert_says(check(&after, &kept_ca), ": OK");
+        // As the manual says, a node's CA has no CRL of its own.
+        let leaf = openssl(&after, &svid(&kept_ca, WEB_ID), &["-crl_check"]);
+        assert_says(leaf, "unable to get certificate CRL");
         if cause == "quarantine" {
             let mut restored = Node::connect(&[cluster.address], node.credentials).await;
             let new = until("the restored node gets a CA", async || {
