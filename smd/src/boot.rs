@@ -100,7 +100,7 @@ pub fn unsigned_program(error: &NetlinkError) -> Option<String> {
     [Errno::KEYREJECTED, Errno::NOKEY].contains(&errno).then(|| {
         format!(
             "this smd is not signed, or was changed, so it cannot manage the node ({error}). To recover, reinstall the \
-             signed package dsi"
+             signed package dsi, or reboot if the signing key has changed"
         )
     })
 }

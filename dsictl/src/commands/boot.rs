@@ -31,7 +31,7 @@ use crate::{
 pub enum BootCommand {
     /// Compile and sign the boot policy, which a node enforces from its initramfs until it has the cluster's policy
     ///
-    /// Copy the directory to /etc/dsi/boot on each node, and run `update-initramfs -u` there. If the cluster requires
+    /// Copy the directory to /etc/dsi/boot on each node, and run `update-initramfs -u -k all` there. If the cluster requires
     /// several signatures, the other signers first add theirs with `dsictl policy sign DIR`. Repeat this after a signer
     /// is revoked.
     #[command(
@@ -82,7 +82,7 @@ impl Report for Written {
             ),
             false => writeln!(
                 out,
-                "copy it to /etc/dsi/boot on each node, and run `update-initramfs -u` there"
+                "copy it to /etc/dsi/boot on each node, and run `update-initramfs -u -k all` there"
             ),
         }
     }
