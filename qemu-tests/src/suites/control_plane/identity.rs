@@ -4,6 +4,7 @@
 mod access;
 mod outage;
 mod tls;
+mod token;
 mod verifiers;
 
 use crate::support::deployment::{Control, Families, insmod, start_smd, start_ssd};
@@ -29,6 +30,11 @@ pub const SUITE: Suite = Suite {
         "openssl-and-go-with-own-bundle-ok-another-denied" => verifiers::openssl_and_go,
         "cryptography-and-pyjwt-with-own-bundle-ok-another-denied" => verifiers::python,
         "node-ca-signing-for-another-zone-denied-its-own-ok" => verifiers::forged,
+        "token-serves-tls-without-the-key-in-memory-and-wipes-it-ok" => token::tls,
+        "token-twin-key-from-a-file-is-found-in-memory-ok" => token::key_file,
+        "token-of-another-zone-denied-its-own-ok" => token::own_key,
+        "token-under-a-deny-rule-denied-before-it-ok" => token::denial,
+        "token-key-is-wiped-by-a-change-of-zone-ok" => token::zone_change,
         // These disturb the cluster, and restore it.
         "mutual-tls-through-renewal-and-new-roots-ok-third-zone-denied" => tls::renewal_and_rotation,
         "mutual-tls-through-a-new-cluster-root-ok" => tls::cluster_root,

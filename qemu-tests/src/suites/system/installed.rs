@@ -40,6 +40,7 @@ pub const SUITE: Suite = Suite {
         "whole-policy-goes-around-a-relay-that-is-gone-ok" => not_relayed,
         "manager-that-is-killed-comes-back-ok" => |c| killed(c, "colby", "smd"),
         "server-that-is-killed-comes-back-ok" => |c| killed(c, "munster", "ssd"),
+        "nginx-serves-through-the-token-after-reloads-and-a-crash-of-smd-ok" => |c| super::nginx_token::recipe(c, POLICY),
         "upgrade-loses-no-request-ok" => upgraded,
         "node-that-starts-without-a-server-enforces-before-its-services-begin-ok" => started_alone,
         "node-whose-policy-is-damaged-starts-no-zone-until-a-server-gives-it-anew-ok" => damaged,
