@@ -185,7 +185,7 @@ impl Failure {
             }
             Self::Execute { source, .. } if source.kind() == io::ErrorKind::PermissionDenied => {
                 "if the file is executable, the policy may not allow this ScID to execute its label; check `dsictl \
-                 label get` and the policy's transitions"
+                 label get`, the policy's transitions, and whether the zone requires signed or pinned programs"
                     .to_owned()
             }
             _ => return None,
