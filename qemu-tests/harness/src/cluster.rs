@@ -75,6 +75,8 @@ pub struct NodeSpec {
     pub tpm: bool,
     /// Whether it is a machine as others have them: systemd starts its services, and all that it writes is on its disk.
     pub installed: bool,
+    /// Whether it boots from its own disks through UEFI firmware ([`crate::firmware`]). It is off until its suite powers it on.
+    pub secure_boot: bool,
     /// Words added to the kernel's command line.
     pub kernel_args: &'static [&'static str],
     /// Words added to QEMU's command line.
@@ -93,6 +95,7 @@ impl NodeSpec {
             disk: false,
             tpm: false,
             installed: false,
+            secure_boot: false,
             kernel_args: &[],
             qemu_args: &[],
         }
@@ -139,6 +142,12 @@ impl NodeSpec {
     pub const fn installed(mut self) -> Self {
         self.installed = true;
         self.disk()
+    }
+
+    /// The same with UEFI firmware, Secure Boot, a TPM and a disk.
+    pub const fn secure_boot(mut self) -> Self {
+        self.secure_boot = true;
+        self.tpm().disk()
     }
 
     /// The same with words added to QEMU's command line.
@@ -195,7 +204,7 @@ fn are_right(nodes: &[Node], started: Instant, tries: &mut u32) -> Result<bool, 
         what: "the guests' clocks".into(),
         detail,
     };
-    for node in nodes {
+    for node in nodes.iter().filter(|node| node.phase() == Phase::Ready) {
         let text = node
             .read("/proc/uptime")
             .map_err(|failure| fault(failure.to_string()))?;
@@ -257,12 +266,23 @@ impl Cluster {
                 let started = Instant::now();
                 let (vm, control) = Vm::start(spec, &self.images, &self.payload, &self.dir)?;
                 node.restart(vm, control)?;
-                node.wait_ready(started + BOOT_PATIENCE)?;
+                // Firmware, a full initramfs and udev take several times as long.
+                node.wait_ready(started + BOOT_PATIENCE * if spec.secure_boot { 3 } else { 1 })?;
                 if are_right(std::slice::from_ref(node), started, &mut tries)? {
                     break;
                 }
                 node.power_off();
             }
+        }
+        Ok(())
+    }
+
+    /// Powers a node on and returns at once, for a boot that may stop before the agent runs.
+    pub fn start(&mut self, name: &str) -> Result<(), Fault> {
+        let nodes = self.nodes.iter_mut().zip(&self.specs);
+        for (node, spec) in nodes.filter(|(node, _)| node.name == name) {
+            let (vm, control) = Vm::start(spec, &self.images, &self.payload, &self.dir)?;
+            node.restart(vm, control)?;
         }
         Ok(())
     }
@@ -315,6 +335,7 @@ impl Cluster {
                 readable_memory: spec.readable_memory,
                 disk: spec.disk,
                 tpm: spec.tpm,
+                secure_boot: spec.secure_boot,
                 kernel_args: spec
                     .kernel_args
                     .iter()
@@ -325,19 +346,27 @@ impl Cluster {
                 qemu_args: spec.qemu_args.iter().map(|arg| (*arg).to_owned()).collect(),
                 hosts: hosts.clone(),
             };
-            if spec.disk {
+            if spec.disk && !spec.secure_boot {
                 make_disk(
                     &dir.join(spec.name),
                     if spec.installed { ROOT_DISK } else { DISK },
                 )?;
             }
-            let (vm, control) = Vm::start(&vm_spec, images, payload, dir)?;
+            let (vm, control) = if spec.secure_boot {
+                Vm::off(&vm_spec, dir)?
+            } else {
+                Vm::start(&vm_spec, images, payload, dir)?
+            };
             nodes.push(Node::new(&vm_spec, vm, control, dir)?);
             vm_specs.push(vm_spec);
         }
         let deadline = Instant::now() + BOOT_PATIENCE;
-        for node in &mut nodes {
-            node.wait_ready(deadline)?;
+        for (node, spec) in nodes.iter_mut().zip(specs) {
+            if spec.secure_boot {
+                node.power_off();
+            } else {
+                node.wait_ready(deadline)?;
+            }
         }
         Ok(Self {
             nodes,

@@ -8,6 +8,7 @@ pub mod agent;
 pub mod cluster;
 pub mod console;
 pub mod fault;
+pub mod firmware;
 pub mod images;
 pub mod leaks;
 pub mod netlink;

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use crate::fault::Fault;
+use crate::firmware;
 use crate::images::Images;
 use crate::protocol::PORT;
 use crate::switch::{node_end, switch_end};
@@ -48,6 +49,8 @@ pub struct VmSpec {
     pub disk: bool,
     /// Has a TPM.
     pub tpm: bool,
+    /// Boots from its own disks through UEFI firmware.
+    pub secure_boot: bool,
     /// Words added to the kernel's command line.
     pub kernel_args: Vec<String>,
     /// Words added to QEMU's command line.
@@ -60,7 +63,8 @@ pub struct VmSpec {
 #[derive(Debug)]
 pub struct Vm {
     name: String,
-    child: Child,
+    /// `None` for a guest that has never been powered on.
+    child: Option<Child>,
     tpm: Option<Tpm>,
     log: PathBuf,
     killed: bool,
@@ -114,6 +118,33 @@ impl Vm {
         };
         let disk = |id: &str, image: &Path| drive(id, image, "on");
         let tpm = spec.tpm.then(|| Tpm::start(&node_dir)).transpose()?;
+        let (boot, shared_disks) = if spec.secure_boot {
+            (firmware::qemu_args(name), Vec::new())
+        } else {
+            let kernel = if spec.kaslr {
+                &images.vmlinuz
+            } else {
+                &images.vmlinux
+            };
+            let boot = [
+                "-kernel",
+                &kernel.to_string_lossy(),
+                "-initrd",
+                &images.initramfs.to_string_lossy(),
+                "-append",
+                append.trim(),
+                "-chardev",
+                &format!("file,id=console,path={name}/console.log,append=on"),
+            ]
+            .map(String::from);
+            let mut disks = vec![
+                disk("base", &images.base),
+                disk("kernel", &images.kernel),
+                disk("payload", payload),
+            ];
+            disks.extend(images.programs.iter().map(|image| disk("programs", image)));
+            (boot.to_vec(), disks.concat())
+        };
         let mut command = Command::new("setpriv");
         command
             .args(["--pdeathsig", "KILL", "--", "qemu-system-x86_64"])
@@ -142,21 +173,8 @@ impl Vm {
                 "-m",
                 &spec.memory_mib.to_string(),
             ])
-            .arg("-kernel")
-            .arg(if spec.kaslr {
-                &images.vmlinuz
-            } else {
-                &images.vmlinux
-            })
-            .arg("-initrd")
-            .arg(&images.initramfs)
-            .args(["-append", append.trim()])
-            .args([
-                "-chardev",
-                &format!("file,id=console,path={name}/console.log,append=on"),
-                "-serial",
-                "chardev:console",
-            ])
+            .args(boot)
+            .args(["-serial", "chardev:console"])
             .args([
                 "-chardev",
                 "socket,id=control,fd=0",
@@ -167,15 +185,7 @@ impl Vm {
                 "-device",
                 &format!("virtserialport,chardev=control,name={PORT}"),
             ])
-            .args(disk("base", &images.base))
-            .args(disk("kernel", &images.kernel))
-            .args(disk("payload", payload))
-            .args(
-                images
-                    .programs
-                    .iter()
-                    .flat_map(|image| disk("programs", image)),
-            )
+            .args(shared_disks)
             .args(
                 spec.disk
                     .then(|| drive(OWN_DISK, &disk_of(&node_dir), "off"))
@@ -213,7 +223,7 @@ impl Vm {
         Ok((
             Self {
                 name: name.clone(),
-                child,
+                child: Some(child),
                 tpm,
                 log,
                 killed: false,
@@ -222,9 +232,28 @@ impl Vm {
         ))
     }
 
+    /// A guest that is not powered on yet, and a control socket that leads nowhere.
+    pub fn off(spec: &VmSpec, dir: &Path) -> Result<(Self, UnixStream), Fault> {
+        let node_dir = dir.join(&spec.name);
+        std::fs::create_dir_all(&node_dir).map_err(Fault::host("create", &node_dir))?;
+        let (control, _) =
+            UnixStream::pair().map_err(Fault::host("make the control socket of", &node_dir))?;
+        let vm = Self {
+            name: spec.name.clone(),
+            child: None,
+            tpm: None,
+            log: node_dir.join("qemu.log"),
+            killed: true,
+        };
+        Ok((vm, control))
+    }
+
     /// Fails if QEMU has ended.
     pub fn check_alive(&mut self) -> Result<(), Fault> {
-        match self.child.try_wait() {
+        let Some(child) = &mut self.child else {
+            return Err(self.ended("it was never started"));
+        };
+        match child.try_wait() {
             Ok(None) => Ok(()),
             Ok(Some(status)) => Err(self.ended(&status.to_string())),
             Err(error) => Err(self.ended(&error.to_string())),
@@ -239,9 +268,9 @@ impl Vm {
         }
     }
 
-    /// QEMU's process id on the host.
+    /// QEMU's process id on the host, or 0 if it was never started.
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        self.child.as_ref().map_or(0, Child::id)
     }
 
     /// Ends the guest at once, as a power cut does.
@@ -250,9 +279,11 @@ impl Vm {
         if std::mem::replace(&mut self.killed, true) {
             return;
         }
-        // It may have ended by itself.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        if let Some(child) = &mut self.child {
+            // It may have ended by itself.
+            let _ = child.kill();
+            let _ = child.wait();
+        }
         self.tpm = None;
         // Few have one.
         let _ = std::fs::remove_file(self.log.with_file_name(MEMORY));
