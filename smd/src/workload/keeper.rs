@@ -198,6 +198,7 @@ impl Keeper {
         metrics.ca_expires.set(seconds.cast_signed());
         let without = refusals().count().try_into();
         metrics.zones_without_ca.set(without.unwrap_or(i64::MAX));
+        metrics.crls_left_out.set(material.crls_left_out.into());
         let expired = refusals().find(|refusal| matches!(refusal, Refusal::ExpiredCa(..)));
         self.server
             .set_error(expired.map(Refusal::to_string).unwrap_or_default());

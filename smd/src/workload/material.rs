@@ -1,6 +1,6 @@
 //! What this node issues identities from: the zones' trust domains and its CAs, parsed and encoded once for all clients.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -13,6 +13,24 @@ use prost::Message as _;
 use prost::bytes::Bytes;
 
 use super::refusal::Refusal;
+
+/// Room for bundles and CRLs in a response: gRPC clients accept 4 MiB, and the SVID needs some of that.
+const ROOM: usize = (4 << 20) - (64 << 10);
+
+/// The zones whose CRLs do not fit into a response: those with the longest ones.
+fn without_room(domains: &[TrustDomain]) -> BTreeSet<u32> {
+    // Each field also has a tag and a length.
+    let size = |all: &[Vec<u8>]| all.iter().map(|der| der.len() + 8).sum::<usize>();
+    let bundle = |it: &TrustDomain| it.spiffe_id.len() + 8 + size(&it.roots_der);
+    let mut used: usize = domains.iter().map(bundle).sum();
+    let mut crls = Vec::from_iter(domains.iter().map(|it| (size(&it.crls_der), it.scid)));
+    crls.sort_unstable();
+    let excess = crls.into_iter().filter_map(|(size, scid)| {
+        used += size;
+        (used > ROOM).then_some(scid)
+    });
+    excess.collect()
+}
 
 /// This node's CA for one zone.
 #[derive(Debug)]
@@ -105,12 +123,14 @@ impl Domain {
 pub(super) struct Material {
     is_received: bool,
     domains: BTreeMap<u32, Arc<Domain>>,
-    /// An `X509SVIDResponse` with every CRL and bundle, and no SVID.
+    /// An `X509SVIDResponse` with the CRLs and bundles, and no SVID.
     federation: Bytes,
     /// An `X509BundlesResponse`.
     pub(super) x509_bundles: Bytes,
     /// A `JWTBundlesResponse`.
     pub(super) jwt_bundles: Bytes,
+    /// The number of zones whose CRLs are missing from the responses.
+    pub(super) crls_left_out: u32,
 }
 
 impl Material {
@@ -118,13 +138,22 @@ impl Material {
         // Concatenated protobuf messages merge. One message for each domain keeps the order, and so the bytes, stable.
         let [mut federation, mut x509_bundles, mut jwt_bundles] = [const { Vec::new() }; 3];
         let mut domains = BTreeMap::new();
+        let left_out = without_room(&received.domains);
+        if !left_out.is_empty() {
+            tracing::warn!(
+                scids = ?left_out,
+                "programs do not get the CRLs of these zones, because a response would exceed 4 MiB; wait for the \
+                 rotation of their roots, or run `dsictl identity rotate --now`"
+            );
+        }
         for domain in &received.domains {
             let Some(name) = zone::trust_domain_of(&domain.spiffe_id) else {
                 tracing::warn!(scid = domain.scid, "ignoring an invalid SPIFFE ID");
                 continue;
             };
             let bundle = |content| HashMap::from([(format!("spiffe://{name}"), content)]);
-            let (crl, bundles) = (domain.crls_der.clone(), bundle(domain.roots_der.concat()));
+            let crl = (!left_out.contains(&domain.scid)).then(|| domain.crls_der.clone());
+            let (crl, bundles) = (crl.unwrap_or_default(), bundle(domain.roots_der.concat()));
             let mut part = X509svidResponse::default();
             part.crl.clone_from(&crl);
             federation.extend(part.encode_to_vec());
@@ -148,6 +177,7 @@ impl Material {
             federation: federation.into(),
             x509_bundles: x509_bundles.into(),
             jwt_bundles: jwt_bundles.into(),
+            crls_left_out: left_out.len().try_into().unwrap_or(u32::MAX),
         }
     }
 
@@ -180,5 +210,31 @@ impl Material {
     pub(super) fn cas(&self, now: SystemTime) -> impl Iterator<Item = Result<SystemTime, Refusal>> {
         let hosted = self.domains.values().filter(|domain| domain.hosted);
         hosted.map(move |domain| Ok(domain.ca_at(now)?.expires))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn longest_crls_are_left_out_only_if_a_response_would_exceed_the_clients_limit() {
+        for (length, fits) in [(2000, true), (4000, false)] {
+            let domain = |scid: u32| TrustDomain {
+                scid,
+                spiffe_id: zone::spiffe_id("test", &format!("z{scid}")),
+                roots_der: vec![vec![0; 600]; 2],
+                crls_der: vec![vec![0; if scid == 1033 { 200 } else { length }]],
+                ..TrustDomain::default()
+            };
+            let domains = (10..1034).map(domain).collect();
+            let material = Material::new(&TrustDomains { domains }, &[]);
+            assert!(material.federation.len().max(material.x509_bundles.len()) <= ROOM);
+            assert_eq!(material.crls_left_out == 0, fits);
+            let sent = X509BundlesResponse::decode(material.x509_bundles).unwrap();
+            assert_eq!(sent.bundles.len(), 1024);
+            assert_eq!(sent.crl.len(), 1024 - material.crls_left_out as usize);
+            assert!(sent.crl.iter().any(|crl| crl.len() == 200));
+        }
     }
 }

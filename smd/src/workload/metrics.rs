@@ -22,6 +22,7 @@ pub(crate) struct IdentityMetrics {
     pub(super) limited: Family<LimitLabels, Counter>,
     pub(super) ca_expires: Gauge,
     pub(super) zones_without_ca: Gauge,
+    pub(super) crls_left_out: Gauge,
     pub(super) ca_requests_failed: Counter,
     pub(super) pkcs11_keys: Gauge,
     pub(super) pkcs11_signatures: Counter,
@@ -68,6 +69,11 @@ impl IdentityMetrics {
             "identity_zones_without_ca",
             "Hosted zones for which this node has no valid CA, and so issues no certificates",
             self.zones_without_ca.clone(),
+        );
+        registry.register(
+            "identity_crls_left_out",
+            "Zones whose CRLs the Workload API leaves out, because a response would exceed 4 MiB",
+            self.crls_left_out.clone(),
         );
         registry.register(
             "identity_ca_requests_failed",

@@ -20,6 +20,9 @@ const NODES: usize = 128;
 /// A root with more withdrawn CAs is rotated, which empties the CRL that every manager gets.
 const MAX_WITHDRAWN: usize = 1000;
 
+/// The same for all issuing roots together, because a program gets every CRL in one message. About 700 KB.
+const MAX_WITHDRAWN_IN_ALL: usize = 20_000;
+
 /// An expired CA is remembered for at least a day, for verifiers whose clocks are behind.
 const DAY: i64 = 24 * 60 * 60;
 
@@ -87,7 +90,12 @@ impl Planner {
             tracing::warn!(?zones, "replacing roots that are not valid at this time");
             return Ok(Some(IdentityCommand::Replace(create(zones)?)));
         }
-        let is_worn = |zone: &Zone| zone.other.is_none() && is_worn(&zone.root, now);
+        let most = match zones().map(|(_, zone)| zone.root.withdrawn.len()).sum() {
+            ..=MAX_WITHDRAWN_IN_ALL => MAX_WITHDRAWN,
+            // Every CRL of at least average length.
+            total => MAX_WITHDRAWN.min(total / current.zones.len() - 1),
+        };
+        let is_worn = |zone: &Zone| zone.other.is_none() && is_worn(&zone.root, now, most);
         if let Some(zones) = any(select(&is_worn)) {
             tracing::info!(?zones, "starting to rotate the roots of zones");
             return Ok(Some(IdentityCommand::Rotate(create(zones)?)));
@@ -155,8 +163,71 @@ fn is_valid(root: &Root, now: i64) -> bool {
     (root.created - BACKDATE.as_secs().cast_signed()..root.expires).contains(&now)
 }
 
-/// Whether two thirds of its life have passed, or its CRL is too long.
-fn is_worn(root: &Root, now: i64) -> bool {
+/// Whether two thirds of its life have passed, or its CRL has more than `most` entries.
+fn is_worn(root: &Root, now: i64, most: usize) -> bool {
     let left = root.expires - now;
-    left <= (root.expires - root.created) / 3 || root.withdrawn.len() > MAX_WITHDRAWN
+    left <= (root.expires - root.created) / 3 || root.withdrawn.len() > most
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::{Duration, UNIX_EPOCH};
+
+    use super::*;
+    use crate::state::identities::NodeCa;
+
+    const START: i64 = 20_000 * DAY;
+
+    fn time(day: i64) -> SystemTime {
+        UNIX_EPOCH + Duration::from_secs((START + day * DAY).unsigned_abs())
+    }
+
+    fn ca(day: i64) -> NodeCa {
+        NodeCa {
+            serial: Default::default(),
+            issued: START + day * DAY,
+            expires: START + (day + 28) * DAY,
+            epoch: 1,
+        }
+    }
+
+    /// Zones that were created on day 0, with CRLs of these lengths.
+    fn zones(lengths: &[usize]) -> Identities {
+        let lifetime = IdentitySettings::default().root_lifetime;
+        let new = zone_roots::create("test", [(0, "z".into())], time(0), lifetime).unwrap();
+        let zone = |length: &usize| {
+            let mut root = new[0].root.clone();
+            root.withdrawn = vec![ca(0); *length];
+            Arc::new(Zone {
+                name: "z".into(),
+                root,
+                other: None,
+                stepped: 1,
+            })
+        };
+        Identities {
+            zones: (0..).zip(lengths.iter().map(zone)).collect(),
+            ..Identities::default()
+        }
+    }
+
+    fn next(current: &Identities, day: i64) -> Option<IdentityCommand> {
+        let (mut wanted, settings) = (Wanted::default(), IdentitySettings::default());
+        let scids = current.zones.keys();
+        wanted.zones = scids.map(|scid| (*scid, "z".into())).collect();
+        let next = Planner::default().next("test", &wanted, current, &settings, time(day));
+        next.unwrap()
+    }
+
+    #[test]
+    fn long_crls_are_rotated_when_all_together_are_too_long() {
+        let mut lengths = vec![1000; 20];
+        assert_eq!(next(&zones(&lengths), 0), None);
+        lengths.push(1);
+        let Some(IdentityCommand::Rotate(roots)) = next(&zones(&lengths), 0) else {
+            panic!("no rotation");
+        };
+        assert!(roots.iter().map(|root| root.scid).eq(0..20));
+    }
 }
