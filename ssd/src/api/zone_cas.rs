@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use dsi_api::v1::ZoneCa;
 use dsi_pki::zone::CaRequest;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
 use tonic::Status;
 
 use super::identities::compute;
@@ -25,6 +27,9 @@ const MANY: usize = 128;
 /// The lifetime of those.
 const SHORT: Duration = Duration::from_secs(24 * 60 * 60);
 
+/// The longest wait for a turn to sign. A manager gives up after 60 seconds, and must still be there for the result.
+const PATIENCE: Duration = Duration::from_secs(20);
+
 /// Issues the nodes' CAs.
 pub struct ZoneCas {
     /// The state.
@@ -42,11 +47,20 @@ fn is_covered(holder: &Holder, zones: &[(u32, Arc<Zone>)]) -> bool {
     holder.cas.iter().any(|ca| ca.epoch >= changed)
 }
 
+/// Waits for a turn to sign, or refuses.
+async fn signing_turn(turns: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Status> {
+    let turn = timeout(PATIENCE, turns.clone().acquire_owned()).await;
+    turn.ok().and_then(Result::ok).ok_or_else(|| {
+        Status::resource_exhausted("the server is busy signing the CAs of other nodes; try again")
+    })
+}
+
 impl ZoneCas {
     /// One CA for each zone that the caller hosts.
     ///
     /// # Errors
-    /// See [`NodeCertificates::admit`]; or the request is invalid, or the node has had too many CAs that it did not need.
+    /// See [`NodeCertificates::admit`]; or the request is invalid, the server is busy, or the node has had too many CAs
+    /// that it did not need.
     pub async fn certify(
         &self,
         certificates: &NodeCertificates,
@@ -72,6 +86,8 @@ impl ZoneCas {
         let (context, snid) = (&self.context, caller.snid);
         let _own_turn = certificates.zone_turn(snid).await;
         let mut request = CaRequest::new(snid, request_der).map_err(invalid)?;
+        // Before the quota is charged, so that a refusal costs the node nothing.
+        let turn = signing_turn(&context.turns.zone_cas).await?;
         let (cluster, epoch, holder, zones) = {
             let state = context.store.state();
             let identities = state.identities();
@@ -99,8 +115,9 @@ impl ZoneCas {
             expires: issued + request.valid_for.as_secs().cast_signed(),
             epoch,
         };
-        let turn = context.turns.zone_cas.acquire().await;
         let cas = compute(move || {
+            // The signing continues if the request is cancelled.
+            let _turn = turn;
             let certify = |(scid, zone): (u32, Arc<Zone>)| {
                 let certificate_der = zone_roots::certify(&cluster, &zone, &request, now)?;
                 Ok(ZoneCa {
@@ -111,7 +128,6 @@ impl ZoneCas {
             zones.into_iter().map(certify).collect()
         });
         let cas: Vec<_> = cas.await?;
-        drop(turn);
         let _turn = context.turns.store.acquire().await;
         let command = Command::Identity(IdentityCommand::Certify(snid, record));
         match context.store.propose(command, None).await {
@@ -124,5 +140,20 @@ impl ZoneCas {
             Err(ProposeError::Rejected(Rejection::HostingChanged)) => Ok(None),
             Err(error) => Err(status_of(&error)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn request_is_refused_if_no_turn_becomes_free() {
+        let turns = Arc::new(Semaphore::new(1));
+        let first = signing_turn(&turns).await.unwrap();
+        let refused = signing_turn(&turns).await.unwrap_err();
+        assert_eq!(refused.code(), tonic::Code::ResourceExhausted);
+        drop(first);
+        assert!(signing_turn(&turns).await.is_ok());
     }
 }
