@@ -225,7 +225,7 @@ async fn node_gets_cas_and_token_keys_only_for_the_zones_that_it_hosts() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn quarantine_removal_and_a_narrowed_rule_withdraw_the_ca_and_replace_the_token_key() {
-    let cluster = Cluster::start().await;
+    let cluster = start_with("ca_lifetime = \"1d\"").await;
     apply(&cluster, 1, WEB).await;
     let mut kept = Node::join(&cluster, 1).await;
     let kept_ca = kept.ca().await;
@@ -275,10 +275,13 @@ async fn quarantine_removal_and_a_narrowed_rule_withdraw_the_ca_and_replace_the_
         }
     }
 
-    cluster.advance(DAY * 31);
+    cluster.advance(DAY * 4);
     let is_pruned = |it: &TrustDomain| it.crls_der[0].len() < 250;
     let full = kept.until("the CRL", |_| true).await;
     assert!(!is_pruned(&full));
+    kept.ca().await;
+    // The servers look for expired CAs once a minute.
+    cluster.advance(HOUR);
     kept.until("expired CAs leave the CRL", is_pruned).await;
 }
 

@@ -86,8 +86,8 @@ impl Planner {
             let keys: Result<_, PkiError> = zones.into_iter().map(key).collect();
             return Ok(Some(IdentityCommand::ReplaceTokenKeys(keys?)));
         }
-        if let Some(zones) = any(select(&|zone| !zone.roots().any(|it| is_valid(it, now)))) {
-            tracing::warn!(?zones, "replacing roots that are not valid at this time");
+        if let Some(zones) = any(select(&|zone| zone.roots().all(|it| it.expires <= now))) {
+            tracing::warn!(?zones, "replacing roots that have expired");
             return Ok(Some(IdentityCommand::Replace(create(zones)?)));
         }
         let most = match zones().map(|(_, zone)| zone.root.withdrawn.len()).sum() {
@@ -104,8 +104,17 @@ impl Planner {
             tracing::info!(zones = steps.len(), "taking the next step of a rotation");
             return Ok(Some(IdentityCommand::Advance(steps)));
         }
+        if let Some(zones) = any(select(&|zone| zone.roots().any(|it| is_early(it, now)))) {
+            tracing::warn!(
+                ?zones,
+                "roots are not valid yet; correct this server's clock, or run `dsictl identity rotate --now` if it is right"
+            );
+        }
+        // Nodes renew by their own clocks, so a jump of this server's clock alone forgets nothing.
+        let cas = current.holders.values().flat_map(|holder| &holder.cas);
+        let reached = cas.map(|ca| ca.issued).max().unwrap_or(0).min(now);
         // Once a day, because each changed CRL goes to all managers.
-        let before = (now / DAY - 1) * DAY;
+        let before = (reached / DAY - 1) * DAY;
         let prune = current.has_expired(before);
         Ok(prune.then_some(IdentityCommand::Prune(before)))
     }
@@ -159,8 +168,8 @@ fn host_changes<'a>(
         .chain(idle.map(|snid| (*snid, Vec::new())))
 }
 
-fn is_valid(root: &Root, now: i64) -> bool {
-    (root.created - BACKDATE.as_secs().cast_signed()..root.expires).contains(&now)
+fn is_early(root: &Root, now: i64) -> bool {
+    now < root.created - BACKDATE.as_secs().cast_signed()
 }
 
 /// Whether two thirds of its life have passed, or its CRL has more than `most` entries.
@@ -175,7 +184,7 @@ mod tests {
     use std::time::{Duration, UNIX_EPOCH};
 
     use super::*;
-    use crate::state::identities::NodeCa;
+    use crate::state::identities::{Holder, NodeCa};
 
     const START: i64 = 20_000 * DAY;
 
@@ -216,6 +225,10 @@ mod tests {
         let (mut wanted, settings) = (Wanted::default(), IdentitySettings::default());
         let scids = current.zones.keys();
         wanted.zones = scids.map(|scid| (*scid, "z".into())).collect();
+        for (snid, holder) in &current.holders {
+            let hosted = (dsi_engine::Phase::Execution, holder.scids.clone());
+            wanted.nodes.insert(*snid, hosted);
+        }
         let next = Planner::default().next("test", &wanted, current, &settings, time(day));
         next.unwrap()
     }
@@ -229,5 +242,24 @@ mod tests {
             panic!("no rotation");
         };
         assert!(roots.iter().map(|root| root.scid).eq(0..20));
+    }
+
+    #[test]
+    fn root_is_replaced_when_it_has_expired_but_not_before_it_is_valid() {
+        assert_eq!(next(&zones(&[0]), -365), None);
+        let expired = next(&zones(&[0]), 3650);
+        assert!(matches!(expired, Some(IdentityCommand::Replace(_))));
+    }
+
+    #[test]
+    fn expired_cas_are_forgotten_only_after_a_node_has_renewed() {
+        let mut current = zones(&[1]);
+        for (cas, is_pruned) in [(vec![ca(0)], false), (vec![ca(0), ca(30)], true)] {
+            let (scids, since) = (vec![0], 1);
+            let holder = Arc::new(Holder { scids, since, cas });
+            current.holders.insert(1, holder);
+            let prune = IdentityCommand::Prune(START + 29 * DAY);
+            assert_eq!(next(&current, 365), is_pruned.then_some(prune));
+        }
     }
 }
