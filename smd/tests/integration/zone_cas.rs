@@ -28,11 +28,15 @@ const WEB: &str = r#"<zone name="web" ScID="10"/>"#;
 const WEB_ON_1: &str = r#"<zone name="web" ScID="10" nodes="1"/>"#;
 const WEB_ID: &str = "spiffe://web.test.dsi.internal/web";
 
-async fn apply(cluster: &Cluster, version: u64, zones: &str) {
+fn policy(cluster: &Cluster, version: u64, zones: &str) -> v1::PolicyBundle {
     let source =
         format!(r#"<DSP xmlns="urn:dsi:dsp:1" mode="permissive" default="deny">{zones}</DSP>"#);
+    bundle(&cluster.signer, cluster.uuid(), version, &source)
+}
+
+async fn apply(cluster: &Cluster, version: u64, zones: &str) {
     let request = v1::ApplyPolicyRequest {
-        policy: Some(bundle(&cluster.signer, cluster.uuid(), version, &source)),
+        policy: Some(policy(cluster, version, zones)),
         ..v1::ApplyPolicyRequest::default()
     };
     cluster.request(request).await.unwrap();
@@ -303,6 +307,38 @@ async fn name_or_scid_that_changes_hands_gets_new_roots() {
     }
     apply(&cluster, 5, "").await;
     node.until_domains("no zone is left", <[_]>::is_empty).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unconfirmed_policy_deletes_no_roots() {
+    let cluster = Cluster::start().await;
+    let mut node = Node::join(&cluster, 1).await;
+    apply(&cluster, 1, WEB).await;
+    let old = node.until("the zone", |it| it.hosted).await;
+    let swapped = r#"<zone name="db" ScID="10"/><zone name="web" ScID="11"/>"#;
+    for (version, zones) in [(2, ""), (4, swapped)] {
+        let mut request = v1::ApplyPolicyRequest {
+            policy: Some(policy(&cluster, version, zones)),
+            way_back: Some(policy(&cluster, version + 1, WEB)),
+            confirm_within_ms: 60 * 60 * 1000,
+            ..v1::ApplyPolicyRequest::default()
+        };
+        cluster.request(request).await.unwrap();
+        let all = node.until_domains("no host", |all| all.iter().all(|it| !it.hosted));
+        let roots = Vec::from_iter(all.await.into_iter().flat_map(|it| it.roots_der));
+        assert_eq!(roots, old.roots_der);
+        if zones.is_empty() {
+            cluster.advance(HOUR * 2);
+            let back = node.until("the rollback", |it| it.hosted).await;
+            assert_eq!(back.roots_der, old.roots_der);
+        } else {
+            request = v1::ApplyPolicyRequest::default();
+            (request.policy, request.confirms) = (Some(policy(&cluster, 6, zones)), version);
+            cluster.request(request).await.unwrap();
+        }
+    }
+    let new = node.until_domains("both zones", |all| all.len() == 2).await;
+    assert!(new.iter().all(|it| it.roots_der != old.roots_der));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -67,7 +67,9 @@ impl Planner {
         let create = |zones| zone_roots::create(cluster, zones, time, settings.root_lifetime);
 
         let gone = zones().filter(|(scid, zone)| wanted.zones.get(scid) != Some(&zone.name));
-        if let Some(scids) = any(gone.map(|(scid, _)| scid)) {
+        if let Some(scids) = any(gone.map(|(scid, _)| scid))
+            && !wanted.is_unconfirmed
+        {
             tracing::info!(?scids, "deleting the identities of zones");
             return Ok(Some(IdentityCommand::Drop(scids)));
         }

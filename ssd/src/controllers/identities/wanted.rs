@@ -1,7 +1,7 @@
 //! The zones that the active policy gives an identity, and those that each node may host. Both are evaluated again only
 //! when the policy changes, one of its rules expires, or a node is new or in another phase.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dsi_engine::{Image, Moment, Phase, Policy, PolicyMeta};
@@ -21,6 +21,8 @@ pub(super) struct Wanted {
     pub(super) zones: BTreeMap<u32, String>,
     /// The number of further zones that exceed [`MAX_ZONES`].
     pub(super) left_out: usize,
+    /// Whether the policy may still be rolled back. Other zones then keep their roots, but no node hosts them.
+    pub(super) is_unconfirmed: bool,
     /// The admitted nodes: the phase in which each was evaluated, and its ScIDs.
     pub(super) nodes: BTreeMap<SnId, (Phase, Vec<u32>)>,
     version: u64,
@@ -43,12 +45,16 @@ impl Wanted {
         checker: &Arc<PolicyChecker>,
         now: i64,
     ) -> Result<(), UpdateError> {
-        let (version, time) = (store.state().newest_policy(), now.unsigned_abs());
+        let (policy @ (version, _), time) = {
+            let state = store.state();
+            let policy = (state.newest_policy(), state.pending().is_some());
+            (policy, now.unsigned_abs())
+        };
         if version != self.version || self.has_expired(now) {
             let files = store.policy_files(version).await?;
             let (files, checker) = (files.ok_or(UpdateError::Source)?, checker.clone());
             let current = store.state().identities().clone();
-            let read = move || Self::read(version, files, &checker, &current, time);
+            let read = move || Self::read(policy, files, &checker, &current, time);
             *self = spawn_blocking(read).await??;
         }
         let Some((files, meta)) = self.policy.clone() else {
@@ -74,7 +80,7 @@ impl Wanted {
     }
 
     fn read(
-        version: u64,
+        (version, is_unconfirmed): (u64, bool),
         files: Arc<PolicyFiles>,
         checker: &PolicyChecker,
         current: &Identities,
@@ -84,15 +90,25 @@ impl Wanted {
         let named = || checker.inspect(&files, zone_policy::named);
         let zones = zone_policy::eligible(&image, time, || named().ok_or(UpdateError::Source));
         let mut zones = zones?;
+        let mut room = MAX_ZONES;
+        if is_unconfirmed {
+            let mut kept = BTreeMap::from_iter(current.zones.iter().map(|(s, it)| (&it.name, *s)));
+            kept.retain(|name, scid| !zones.iter().any(|it| it.0 == *scid && it.1 == **name));
+            // A new zone waits until its name and its ScID are free.
+            let scids = BTreeSet::from_iter(kept.values());
+            zones.retain(|(scid, name)| !scids.contains(scid) && !kept.contains_key(name));
+            room = room.saturating_sub(kept.len());
+        }
         // At the limit, a zone that has an identity keeps it.
         zones.sort_by_key(|(scid, name)| current.zones.get(scid).is_none_or(|it| it.name != *name));
-        let left_out = zones.len().saturating_sub(MAX_ZONES);
-        zones.truncate(MAX_ZONES);
+        let left_out = zones.len().saturating_sub(room);
+        zones.truncate(room);
         let (meta, until) = (*image.policy().meta(), image.policy().next_end(time));
         Ok(Self {
             policy: (!zones.is_empty()).then_some((files, meta)),
             zones: zones.into_iter().collect(),
             left_out,
+            is_unconfirmed,
             nodes: BTreeMap::new(),
             version,
             until,
