@@ -290,6 +290,24 @@ async fn quarantine_removal_and_a_narrowed_rule_withdraw_the_ca_and_replace_the_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn joining_again_withdraws_the_cas_and_replaces_the_token_key() {
+    let cluster = Cluster::start().await;
+    apply(&cluster, 1, WEB).await;
+    let mut old = Node::join(&cluster, 1).await;
+    let old_ca = old.ca().await;
+    let before = old.until("the domain", |_| true).await;
+    let token = cluster.make_token("n1", true).await;
+    cluster.join(&token, "new", "192.0.2.1").await.unwrap();
+    assert!(old.certify().await.is_err());
+    let directory = Directory::new(&cluster.node_directory("new"));
+    let mut new = Node::connect(&[cluster.address], directory.credentials().unwrap()).await;
+    let is_done = |it: &TrustDomain| it.hosted && is_withdrawn(&old_ca, it);
+    let after = new.until("the withdrawal", is_done).await;
+    assert_ne!(after.token_keys[0].id, before.token_keys[0].id);
+    assert!(!is_withdrawn(&new.ca().await, &after));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn name_or_scid_that_changes_hands_gets_new_roots() {
     let cluster = Cluster::start().await;
     let mut node = Node::join(&cluster, 1).await;

@@ -99,6 +99,8 @@ impl ZoneCas {
             let cluster = state.cluster().name.clone();
             (cluster, identities.epoch, holder, zones)
         };
+        // The node may have joined again while this waited. If it does so later, the state rejects the record.
+        certificates.admit(caller).await?;
         // What a change of policy or root makes necessary is never refused.
         if is_covered(&holder, &zones) {
             certificates.spend_zone_cas(snid)?;

@@ -54,7 +54,8 @@ impl State {
                 let secrets = [secret, next_secret];
                 let known = (*snid, *certificate);
                 let joined = self.join(name, hash, known, addresses, secrets, *now_unix_ms)?;
-                Ok(self.with_network_changes(joined))
+                // A member that joins again may have lost its disk to a thief.
+                Ok(self.with_withdrawal(name, self.with_network_changes(joined)))
             }
             Command::UseCertificate { snid, certificate } => {
                 self.use_certificate(*snid, certificate)

@@ -372,7 +372,8 @@ impl State {
         Ok((Outcome::Noted, vec![Change::Identity(record)]))
     }
 
-    /// Adds to a node's removal or quarantine the withdrawal of all that it holds.
+    /// Adds to a node's removal, quarantine or re-enrolment the withdrawal of all that it holds. Replicas agree on this,
+    /// because there are no holders while a server of an older release is a member.
     pub(super) fn with_withdrawal(
         &self,
         name: &str,

@@ -128,7 +128,7 @@ impl State {
             if certificate.is_some() && made(node.certificate) >= made(certificate) {
                 return Err(Rejection::NodesChanged);
             }
-            // A member keeps all that it has: only the certificates that it had are worthless.
+            // A member keeps its record. Its certificates become invalid, and the caller withdraws its zones' CAs.
             let (name, node) = (name.to_owned(), node.clone());
             let node = Node {
                 certificate,
