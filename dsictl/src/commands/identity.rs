@@ -42,8 +42,8 @@ pub enum IdentityCommand {
     /// Replace the roots and token keys of zones
     ///
     /// The command returns once the rotation has started. The servers distribute the new root, then issue under it, and
-    /// then drop the old one, which takes three hours by default. A zone that is already rotating continues its rotation.
-    /// This needs the role security-officer.
+    /// then drop the old one, which takes three hours by default. A zone in the step `trusting` continues its rotation. If
+    /// one is in the step `issuing`, the command fails without --now. This needs the role security-officer.
     #[command(
         after_help = "Examples:\n  dsictl identity rotate\n  dsictl identity rotate web db\n  dsictl identity rotate web --now"
     )]

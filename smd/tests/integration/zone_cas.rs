@@ -403,6 +403,8 @@ async fn root_is_trusted_then_issues_then_replaces_the_old_one_on_request_and_by
         assert_eq!(issuing.roots_der[1], old.roots_der[0]);
         assert_eq!(issuing.token_keys[1].id, old.token_keys[0].id);
         assert!(is_under_first_root(&node.ca().await, &issuing));
+        let again = rotate(&cluster, &[], false).await;
+        assert_refused(again, Code::FailedPrecondition, "`issuing` for web;");
 
         cluster.advance(HOUR * 2 + HOUR / 60);
         let done = node.until("one root", |it| it.roots_der.len() == 1).await;

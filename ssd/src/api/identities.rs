@@ -99,6 +99,16 @@ impl Identities for IdentityService {
                 "no zone has an identity; declare a <zone> in the policy",
             ));
         }
+        let issuing = zones.values();
+        let issuing = issuing.filter(|zone| zone.other.is_some() && !zone.has_next_root());
+        let issuing: Vec<_> = issuing.map(|zone| zone.name.clone()).collect();
+        if !now && !issuing.is_empty() {
+            return Err(Status::failed_precondition(format!(
+                "no rotation was started, because the previous one is in its step `issuing` for {}; wait until it ends, \
+                 or replace the roots at once with --now",
+                listed(&issuing, "`dsictl identity list`")
+            )));
+        }
         let (time, lifetime) = (self.context.clock.now(), self.settings.root_lifetime);
         let zones = zones.into_keys().zip(names);
         let roots = compute(move || zone_roots::create(&cluster, zones, time, lifetime)).await?;
