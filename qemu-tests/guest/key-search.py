@@ -36,7 +36,8 @@ def public_x(scalar: int) -> int:
 def regions(pid: str) -> Iterator[bytes]:
     """Everything that the process can have written."""
     with open(f"/proc/{pid}/maps") as maps, open(f"/proc/{pid}/mem", "rb", buffering=0) as memory:
-        for line in maps.readlines():
+        lines = maps.readlines()
+        for line in lines:
             span, mode = line.split()[:2]
             if mode.startswith("rw"):
                 start, end = (int(address, 16) for address in span.split("-"))

@@ -85,7 +85,8 @@ pub fn recipe(cluster: &Cluster, restored: &str) -> TestResult {
     colby.sh(&format!("kill -KILL {manager}"))?.ok()?;
     wait_for("a new key after smd has crashed", &|new| new.1 != key)?;
 
-    let remove = "systemctl disable --now nginx nginx-renew.timer && systemctl reset-failed";
+    let remove = "systemctl stop nginx nginx-renew.timer &&
+         rm -r /etc/systemd/system/nginx.service.d /etc/nginx/conf.d/token.conf";
     colby.sh(remove)?.ok()?;
     apply(restored).map(drop)
 }

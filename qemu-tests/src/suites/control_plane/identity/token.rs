@@ -111,13 +111,17 @@ pub fn own_key(cluster: &mut Cluster) -> TestResult {
         let script = format!("p11tool --provider {MODULE} {options}");
         shell(zone, colby, &script).run()
     };
+    fetch(colby, MAIL)?;
     let web = public_key(WEB, colby)?;
     check!(public_key(MAIL, colby)? != web, "two zones have one key");
     let list = p11tool(MAIL, "--list-all")?.ok()?;
     check_eq!(list.stdout.matches("Private key").count(), 1, "keys");
     list.says("CKA_NEVER_EXTRACTABLE; CKA_SENSITIVE")?;
     let sign = |zone, owner: Zone| {
-        let key = format!("'pkcs11:serial={};object=identity;type=private'", owner.scid);
+        let key = format!(
+            "'pkcs11:serial={};object=identity;type=private'",
+            owner.scid
+        );
         p11tool(zone, &format!("--test-sign {key}"))
     };
     sign(MAIL, MAIL)?.ok()?.says("in the token... ok")?;
