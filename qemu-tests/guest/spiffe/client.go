@@ -17,9 +17,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"path/filepath"
-	"sync"
+	"runtime"
+	"strings"
 	"time"
 
 	"github.com/spiffe/go-spiffe/v2/proto/spiffe/workload"
@@ -154,7 +156,12 @@ func peer(listen, address, peer string) {
 	source := must(workloadapi.NewX509Source(ctx))
 	authorizer := tlsconfig.AuthorizeID(spiffeid.RequireFromString(peer))
 	listener := must(tls.Listen("tcp", listen, tlsconfig.MTLSServerConfig(source, source, authorizer)))
-	fmt.Println("listening")
+	go func() {
+		for range source.Updated() {
+			bundle := must(source.GetX509BundleForTrustDomain(spiffeid.RequireFromString(peer).TrustDomain()))
+			fmt.Println("trusts", len(bundle.X509Authorities()))
+		}
+	}()
 	go func() {
 		for {
 			report(dial(source, address, peer))
@@ -167,31 +174,29 @@ func peer(listen, address, peer string) {
 	}
 }
 
-// flood prints "limited" at the first refusal, and continues.
+// flood prints "limited" when smd closes a connection, and continues.
 func flood() {
-	var once sync.Once
-	report := func(err error) {
-		if err != nil {
-			once.Do(func() { fmt.Println("limited:", err) })
-			time.Sleep(10 * time.Millisecond)
-		}
-	}
-	for range 8 {
+	for range 4 {
 		raw, withHeader := rawClient()
-		go func() {
-			for range 64 {
-				_, err := raw.FetchX509SVID(withHeader, &workload.X509SVIDRequest{})
-				report(err)
-			}
-		}()
+		for range 32 {
+			must(raw.FetchX509SVID(withHeader, &workload.X509SVIDRequest{}))
+		}
 		go func() {
 			for {
-				_, err := raw.FetchJWTSVID(withHeader, &workload.JWTSVIDRequest{Audience: []string{audience}})
-				report(err)
+				must(raw.FetchJWTSVID(withHeader, &workload.JWTSVIDRequest{Audience: []string{audience}}))
 			}
 		}()
 	}
-	select {}
+	address, _ := workloadapi.GetDefaultAddress()
+	// Together with those above, these exceed a zone's limit.
+	idle := make([]net.Conn, 2048)
+	for i := range idle {
+		idle[i] = must(net.Dial("unix", strings.TrimPrefix(address, "unix://")))
+	}
+	_, err := idle[len(idle)-1].Read(make([]byte, 1))
+	fmt.Println("limited:", err)
+	time.Sleep(time.Hour)
+	runtime.KeepAlive(idle)
 }
 
 func main() {

@@ -4,6 +4,7 @@ verify OTHER_DOMAIN        print what cryptography and PyJWT say of its SVIDs, w
 peer LISTEN ADDRESS PEER   accept connections from the SPIFFE ID PEER, and connect to it repeatedly
 """
 
+import logging
 import socket
 import sys
 import threading
@@ -15,10 +16,7 @@ from cryptography import x509
 from cryptography.x509.verification import PolicyBuilder, Store, VerificationError
 from OpenSSL import SSL
 from spiffe import SpiffeId, TrustDomain, WorkloadApiClient, X509Source
-from spiffetls.errors import TLSConnectionError
 from spiffetls.tlsconfig.authorize import authorize_id
-
-FAILURES = (OSError, SSL.Error, TLSConnectionError)
 
 
 def say(line):
@@ -73,29 +71,45 @@ def exchange(side, connection):
 def peer(listen, address, peer_id):
     source = X509Source()
     authorize = authorize_id(SpiffeId(peer_id))
+    current = {}
+
+    # pyOpenSSL refuses to change a context that has been used, so each update needs a new one. spiffe-tls still tries to
+    # change the old ones, and logs a traceback for each.
+    def renew():
+        current["context"] = spiffetls.create_ssl_context(SSL.TLS_METHOD, source, authorize)
+        bundle = source.get_bundle_for_trust_domain(SpiffeId(peer_id).trust_domain)
+        say(f"trusts {len(bundle.x509_authorities)}")
+
+    logging.getLogger("spiffe.workloadapi.x509_source").disabled = True
+    source.subscribe_for_updates(renew)
+    renew()
 
     def dial():
         while True:
             try:
-                exchange("dialed", spiffetls.dial(address, source, authorize_fn=authorize))
-            except FAILURES as error:
+                connection = SSL.Connection(current["context"], socket.create_connection(split(address)))
+                connection.set_connect_state()
+                exchange("dialed", connection)
+            except (OSError, SSL.Error) as error:
                 say(f"failure: {error!r}")
             time.sleep(0.5)
 
-    host, port = listen.split(":")
-    listener = socket.create_server((host, int(port)))
+    listener = socket.create_server(split(listen))
     say("listening")
     threading.Thread(target=dial, daemon=True).start()
     while True:
-        connection, _ = listener.accept()
+        accepted, _ = listener.accept()
         try:
-            # pyOpenSSL refuses to change a context that has been used, so spiffetls.listen() keeps its first certificate.
-            context = spiffetls.create_ssl_context(SSL.TLS_SERVER_METHOD, source, authorize)
-            connection = SSL.Connection(context, connection)
+            connection = SSL.Connection(current["context"], accepted)
             connection.set_accept_state()
             exchange("accepted", connection)
-        except FAILURES as error:
+        except (OSError, SSL.Error) as error:
             say(f"failure: {error!r}")
+
+
+def split(address):
+    host, port = address.split(":")
+    return host, int(port)
 
 
 if __name__ == "__main__":

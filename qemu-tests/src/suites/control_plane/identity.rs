@@ -7,11 +7,13 @@ mod tls;
 mod token;
 mod verifiers;
 
+use std::time::Duration;
+
 use crate::support::deployment::{Control, Families, insmod, start_smd, start_ssd};
 use crate::support::policies::{kept, until};
 use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Failure;
-use dsi_harness::node::{CommandOn, Node, Output};
+use dsi_harness::node::{CommandOn, Node, Output, PATIENCE};
 use dsi_harness::suite::{Need, Suite, TestResult};
 use dsi_harness::tests;
 
@@ -49,6 +51,8 @@ pub const SUITE: Suite = Suite {
 const GO: &str = "/opt/spiffe/client";
 /// The client that uses PyPI's packages.
 const PYTHON: &str = "/opt/spiffe/client.py";
+/// Emulated Python takes long to load them.
+const PYTHON_PATIENCE: Duration = PATIENCE.saturating_mul(3);
 const SOCKET: &str = "/run/dsi/workload.sock";
 
 /// A zone of the suite's policy. An unprivileged user selects its processes.
@@ -125,7 +129,6 @@ fn setup(cluster: &mut Cluster) -> TestResult {
         node.sh(&homes)?.ok()?;
         write_smd_settings(node, "1h")?;
     }
-    write_ssd_settings(cluster.node("munster")?, "")?;
     let members = [("munster", 1), ("colby", 2)];
     let control = Control::start_direct(cluster, "munster", &members, Families::Found)?;
     cluster.kept = Some(Box::new(control));
@@ -193,9 +196,12 @@ fn write_smd_settings(node: &Node, certificate_lifetime: &str) -> TestResult {
     node.write("/etc/dsi/smd.toml", settings)
 }
 
-fn write_ssd_settings(node: &Node, more: &str) -> TestResult {
-    let settings = format!("[identity]\ntrust_delay = '3s'\nretire_delay = '3s'\n{more}\n");
-    node.write("/etc/dsi/ssd.toml", settings)
+/// Restarts the server with these settings of `[identity]`.
+fn restart_server(cluster: &mut Cluster, settings: &str) -> TestResult {
+    let munster = cluster.node("munster")?;
+    munster.write("/etc/dsi/ssd.toml", format!("[identity]\n{settings}\n"))?;
+    control(cluster)?.ssd.stop()?;
+    resume_server(cluster)
 }
 
 /// Starts the server, which has been stopped, and waits for the managers.

@@ -34,10 +34,12 @@ pub fn own_identity(cluster: &mut Cluster) -> TestResult {
 
 pub fn default_zone(cluster: &mut Cluster) -> TestResult {
     let [_, colby] = nodes(cluster)?;
-    DEFAULT.go(colby, &["fetch", "."])?.exits_with(1)?;
+    let refusal = "PermissionDenied desc = this process is not in a zone";
+    let as_user = DEFAULT.go(colby, &["fetch", "."])?;
+    as_user.exits_with(1)?.says(refusal)?;
     let as_root = colby.command(&[GO, "fetch", "/root"]);
     let as_root = as_root.env("SPIFFE_ENDPOINT_SOCKET", &format!("unix://{SOCKET}"));
-    as_root.run()?.exits_with(1)?.says("denied")?;
+    as_root.run()?.exits_with(1)?.says(refusal)?;
     fetch(colby, WEB)
 }
 

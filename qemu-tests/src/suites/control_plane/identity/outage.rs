@@ -11,7 +11,7 @@ use dsi_harness::suite::TestResult;
 pub fn flood(cluster: &mut Cluster) -> TestResult {
     let [_, colby] = nodes(cluster)?;
     let flood = MAIL.command(colby, &[GO, "flood"]).spawn("flood")?;
-    flood.wait_line("limited:")?;
+    flood.wait_line("limited: EOF")?;
     // At the first attempt.
     DB.go(colby, &["fetch", "."])?.ok()?.says(&DB.id())?;
     apply(cluster, "<allow from='mail' to='db' tcp='25'/>")?;

@@ -3,7 +3,10 @@
 
 use serde_json::Value;
 
-use super::{DB, GO, MAIL, PYTHON, WEB, control, fetch, nodes, write_smd_settings};
+use super::{
+    DB, GO, MAIL, PYTHON, PYTHON_PATIENCE, WEB, control, fetch, nodes, restart_server,
+    write_smd_settings,
+};
 use crate::support::policies::until;
 use dsi_harness::check_eq;
 use dsi_harness::cluster::Cluster;
@@ -31,10 +34,12 @@ impl Peers {
         let [web, db] = [munster, colby].map(|node| format!("{}:8443", node.ip));
         let python = ["python3", PYTHON, "peer", &web, &db, &DB.id()];
         let python = WEB.command(munster, &python).spawn(name)?;
-        python.wait_line("listening")?;
+        python.wait_line_for("listening", PYTHON_PATIENCE)?;
         let go = DB.command(colby, &[GO, "peer", &db, &web, &WEB.id()]);
         let go = go.spawn(name)?;
-        Ok(Self { python, go })
+        let peers = Self { python, go };
+        peers.wait("the first exchanges", &[], |seen| &seen.serial)?;
+        Ok(peers)
     }
 
     /// What each program saw in its latest exchange as a client and as a server.
@@ -72,30 +77,41 @@ impl Peers {
         Ok(now)
     }
 
-    fn first(&self) -> Result<Vec<Seen>, Failure> {
-        self.wait("the first exchanges", &[], |seen| &seen.serial)
-    }
-
     fn renewed(&self, before: &[Seen]) -> Result<Vec<Seen>, Failure> {
         self.wait("renewed certificates", before, |seen| &seen.serial)
     }
 
-    /// Rotates the roots of both zones, and waits for exchanges after the old ones are gone.
-    fn rotate(&self, cluster: &Cluster, before: &[Seen]) -> TestResult {
-        let [munster, colby] = nodes(cluster)?;
+    /// How many lines of each program start with `head`.
+    fn count(&self, head: &str) -> Result<[usize; 2], Failure> {
+        let count = |text: String| text.lines().filter(|line| line.starts_with(head)).count();
+        Ok([count(self.python.output()?), count(self.go.output()?)])
+    }
+
+    /// Waits until both programs trust so many roots of their peer, and have connected since.
+    fn wait_roots(&self, roots: usize) -> TestResult {
+        for process in [&self.python, &self.go] {
+            process.wait_line(&format!("trusts {roots}"))?;
+        }
+        let before = self.count("dialed")?;
+        until("further exchanges", || {
+            let now = self.count("dialed")?;
+            Ok(now[0] > before[0] + 1 && now[1] > before[1] + 1)
+        })
+    }
+
+    /// Rotates the roots of both zones, and checks that no connection fails. A step lasts until the server is restarted
+    /// with a short delay for it, so the result does not depend on the machine's speed.
+    fn rotate(&self, cluster: &mut Cluster) -> Result<Vec<Seen>, Failure> {
+        let (before, failures) = (self.latest()?, self.count("failure")?);
         let rotate = ["identity", "rotate", "web", "db"];
         control(cluster)?.dsictl(cluster, &rotate)?.ok()?;
-        self.wait("certificates under new roots", before, |seen| &seen.root)?;
-        for (node, zone, peer) in [(munster, WEB, DB), (colby, DB, WEB)] {
-            until("the old root to be dropped", || {
-                fetch(node, zone)?;
-                let roots = zone.read(node, &format!("{}.pem", peer.dns()))?;
-                Ok(roots.matches("BEGIN").count() == 1)
-            })?;
-        }
-        let count = || Ok::<_, Failure>(self.go.output()?.matches("dialed").count());
-        let so_far = count()?;
-        until("another exchange", || Ok(count()? > so_far + 1))
+        self.wait_roots(2)?;
+        restart_server(cluster, "trust_delay = '1s'")?;
+        let after = self.wait("certificates under new roots", &before, |seen| &seen.root)?;
+        restart_server(cluster, "retire_delay = '1s'")?;
+        self.wait_roots(1)?;
+        check_eq!(self.count("failure")?, failures, "failed connections");
+        Ok(after)
     }
 }
 
@@ -108,36 +124,36 @@ fn set_lifetime(cluster: &Cluster, lifetime: &str) -> TestResult {
 }
 
 pub fn renewal_and_rotation(cluster: &mut Cluster) -> TestResult {
-    let [munster, colby] = nodes(cluster)?;
     let peers = Peers::start(cluster, "peer")?;
-    let first = peers.first()?;
+    let [_, colby] = nodes(cluster)?;
+    fetch(colby, DB)?;
+    colby.write("/home/db/old.pem", DB.read(colby, "svid.pem")?)?;
+    let rotated = peers.rotate(cluster)?;
+    let [munster, colby] = nodes(cluster)?;
+    fetch(colby, DB)?;
+    DB.go(colby, &["verify", "svid.pem"])?.ok()?;
+    DB.go(colby, &["verify", "old.pem"])?.exits_with(1)?;
 
     // The third zone may connect and has a valid identity, but not the one that the server expects.
     let db = format!("{}:8443", colby.ip);
-    WEB.go(munster, &["dial", &db, &DB.id()])?.ok()?;
     MAIL.go(munster, &["dial", &db, &DB.id()])?.exits_with(1)?;
     let refusal = format!("unexpected ID \"{}\"", MAIL.id());
     peers.go.wait_line(&refusal)?;
 
-    set_lifetime(cluster, "10s")?;
-    let short = peers.renewed(&first)?;
-    // Nothing but time causes this one.
-    let renewed = peers.renewed(&short)?;
+    set_lifetime(cluster, "20s")?;
+    // The new setting causes the first renewal, and only time the second.
+    let renewed = peers.renewed(&rotated).and_then(|it| peers.renewed(&it));
     set_lifetime(cluster, "1h")?;
-
-    fetch(colby, DB)?;
-    colby.write("/home/db/old.pem", DB.read(colby, "svid.pem")?)?;
-    peers.rotate(cluster, &renewed)?;
-    DB.go(colby, &["verify", "svid.pem"])?.ok()?;
-    DB.go(colby, &["verify", "old.pem"])?.exits_with(1)?;
-    Ok(())
+    renewed.map(drop)
 }
 
 /// The zones' roots do not depend on the cluster's.
 pub fn cluster_root(cluster: &mut Cluster) -> TestResult {
+    // An earlier test may have left a short delay.
+    restart_server(cluster, "")?;
     let [munster, _] = nodes(cluster)?;
     let peers = Peers::start(cluster, "peer-with-new-cluster-root")?;
-    let first = peers.first()?;
+    let (first, failures) = (peers.latest()?, peers.count("failure")?);
     let steps = "set -e; cd /root; dsictl ca create root; dsictl ca add root/root.pem; ssd issuer request >a.csr
                  dsictl ca sign a.csr --root root --out a.pem; ssd issuer install a.pem";
     munster.sh(steps)?.ok()?;
@@ -149,10 +165,11 @@ pub fn cluster_root(cluster: &mut Cluster) -> TestResult {
     })?;
     let retire = format!("dsictl ca retire {}", roots[0]["id"]);
     munster.sh(&retire)?.ok()?;
-    let after = peers.latest()?;
-    for (before, after) in first.iter().zip(&after) {
+    for (before, after) in first.iter().zip(peers.latest()?) {
         check_eq!(after.root, before.root, "a zone's root");
     }
     // The nodes get new CAs with their new certificates.
-    peers.rotate(cluster, &after)
+    peers.rotate(cluster)?;
+    check_eq!(peers.count("failure")?, failures, "failed connections");
+    Ok(())
 }

@@ -1,8 +1,6 @@
 //! What standard verifiers accept, and that they bound what a node's CA can sign.
 
-use super::{
-    DB, PYTHON, VAULT, WEB, Zone, control, fetch, nodes, resume_server, write_ssd_settings,
-};
+use super::{DB, PYTHON, PYTHON_PATIENCE, VAULT, WEB, Zone, control, fetch, nodes, restart_server};
 use crate::support::policies::until;
 use dsi_harness::cluster::Cluster;
 use dsi_harness::fault::Failure;
@@ -45,7 +43,7 @@ pub fn python(cluster: &mut Cluster) -> TestResult {
     let [_, colby] = nodes(cluster)?;
     let (id, own, other) = (WEB.id(), WEB.dns(), DB.dns());
     let verify = WEB.command(colby, &["python3", PYTHON, "verify", &other]);
-    let mut output = verify.run()?.ok()?;
+    let mut output = verify.timeout(PYTHON_PATIENCE).run()?.ok()?;
     for role in ["client", "server"] {
         output = output
             .says(&format!("cryptography accepts {id} as a {role} with {own}"))?
@@ -103,9 +101,7 @@ pub fn forged(cluster: &mut Cluster) -> TestResult {
 
 /// Restarts the server with the setting, and waits until colby's CA for web follows it.
 fn set_uri_constraints(cluster: &mut Cluster, on: bool) -> TestResult {
-    write_ssd_settings(cluster.node("munster")?, &format!("uri_constraints = {on}"))?;
-    control(cluster)?.ssd.stop()?;
-    resume_server(cluster)?;
+    restart_server(cluster, &format!("uri_constraints = {on}"))?;
     let rotate = ["identity", "rotate", "--now"];
     control(cluster)?.dsictl(cluster, &rotate)?.ok()?;
     let show = "sed '1,/END CERTIFICATE/d' svid.pem | openssl x509 -noout -ext nameConstraints";
