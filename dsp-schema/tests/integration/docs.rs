@@ -12,6 +12,7 @@ fn every_policy_of_the_documentation_compiles() {
     let pages = [
         include_str!("../../../docs/dsp.md"),
         include_str!("../../../docs/zones.md"),
+        include_str!("../../../docs/identity.md"),
         include_str!("../../../docs/perimeter.md"),
         include_str!("../../../docs/programs.md"),
     ];
