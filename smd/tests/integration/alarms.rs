@@ -115,6 +115,7 @@ fn rules_and_dashboard_name_only_metrics_that_exist() {
     let manager = [
         include_str!("../../src/metrics.rs"),
         include_str!("../../src/mesh/metrics.rs"),
+        include_str!("../../src/workload/metrics.rs"),
     ];
     let reference = [
         dsi_reference::metrics(include_str!("../../../ssd/src/metrics.rs"), "dsi_ssd"),

@@ -126,7 +126,7 @@ pub async fn until_vote(cluster: &Cluster, known: &[SocketAddr], votes: usize) -
 }
 
 /// Applies a policy as often as it takes: who is refused for its version has applied it before without hearing so.
-async fn apply(cluster: &Cluster, known: &[SocketAddr], policy: PolicyBundle) {
+pub async fn apply(cluster: &Cluster, known: &[SocketAddr], policy: PolicyBundle) {
     until("the policy is stored", async || {
         let mut admin = admin(cluster, known).await?;
         let request = v1::ApplyPolicyRequest {

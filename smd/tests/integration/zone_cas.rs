@@ -506,6 +506,9 @@ async fn next_leader_continues_a_rotation_and_withdraws_what_the_last_one_issued
     }
     let known = [cluster.address, others[0].address, others[1].address];
     until_vote(&cluster, &known, 3).await;
+    // The new servers are listed as voters in Raft's joint configuration, which still needs the first one.
+    crate::servers::apply(&cluster, &known, policy(&cluster, 2, WEB)).await;
+    until_vote(&cluster, &known, 3).await;
     drop((kept.stream, lost));
     cluster.stop_server().await;
 
