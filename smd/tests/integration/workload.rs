@@ -92,7 +92,7 @@ impl Site {
         Ok(response.into_inner().svids.remove(0).svid)
     }
 
-    /// The subject of a token, if `db` is told that it is valid.
+    /// The subject of a token, if the API validates it for `db`.
     async fn validate(&self, token: &str, audience: &str) -> Result<String, Status> {
         let request = marked(ValidateJwtsvidRequest {
             audience: audience.to_owned(),
