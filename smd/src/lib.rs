@@ -17,6 +17,7 @@ pub mod boot_guard;
 pub mod cluster;
 mod compat;
 pub mod config;
+pub mod containers;
 pub mod driver;
 pub mod identity;
 pub mod inspection;
