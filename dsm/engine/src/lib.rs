@@ -8,6 +8,7 @@
 extern crate alloc;
 
 mod compat;
+pub mod container;
 mod engine;
 pub mod table;
 

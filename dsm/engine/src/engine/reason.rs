@@ -96,6 +96,8 @@ named_enum! {
         Plaintext = "plaintext",
         /// The zone executes only signed or pinned programs, and this one is neither.
         UnverifiedProgram = "unverified-program",
+        /// The policy has container selectors, and the manager has not assigned this container a zone.
+        UnclassifiedContainer = "unclassified-container",
     }
 }
 

@@ -33,6 +33,8 @@ pub struct Selected<'a> {
     pub path: &'a [u8],
     /// Whether it has no other condition than the path, so that it matches whoever executes the program.
     pub by_path_alone: bool,
+    /// Whether it names a unit or a cgroup.
+    pub has_cgroup: bool,
     /// Its precedence among the selectors that match this process: the highest wins.
     pub rank: u32,
 }

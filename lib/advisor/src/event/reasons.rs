@@ -212,6 +212,13 @@ pub fn meaning(refusal: &Denial) -> Meaning {
                  program sign` again; signatures count only if the node's module has the parameter program_signer",
             ),
         ),
+        Reason::UnclassifiedContainer => (
+            "the policy has container selectors, and the manager did not assign this container a zone",
+            Some(
+                "that smd is running on the node. Its log says why it refused a container, for example because \
+                 equally specific selectors of two zones match it",
+            ),
+        ),
         Reason::StagedDeny => (
             "it was allowed, and a staged deny would deny it",
             Some(

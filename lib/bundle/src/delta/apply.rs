@@ -194,7 +194,8 @@ impl Descriptor {
             | Kind::PortPermission
             | Kind::Workload
             | Kind::UnixPermission
-            | Kind::Program => {
+            | Kind::Program
+            | Kind::Container => {
                 return Err(NOT_WHOLE);
             }
         };

@@ -13,8 +13,10 @@ pub const MAGIC_WORKLOADS: [u8; 8] = *b"DSIPOL\0\x06";
 pub const MAGIC_NETWORK: [u8; 8] = *b"DSIPOL\0\x07";
 /// The same of one that restricts the programs of a zone.
 pub const MAGIC_PROGRAMS: [u8; 8] = *b"DSIPOL\0\x08";
+/// The same of one that has container selectors.
+pub const MAGIC_CONTAINERS: [u8; 8] = *b"DSIPOL\0\x09";
 /// The newest version of the format that this release reads.
-pub const FORMAT: u32 = 8;
+pub const FORMAT: u32 = 9;
 /// Bytes of the header.
 pub const HEADER_LEN: usize = 128;
 /// Bytes of one section descriptor.
@@ -71,6 +73,8 @@ pub enum Kind {
     UnixPermission = 14,
     /// zone → which programs it may execute; (zone, SHA-256): it pins that program.
     Program = 16,
+    /// (zone, position) → a container selector.
+    Container = 17,
 }
 
 impl Kind {

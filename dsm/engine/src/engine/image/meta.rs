@@ -31,6 +31,7 @@ pub struct PolicyMeta {
     /// Where the texts of workloads and socket paths start.
     pub(in super::super) texts: u32,
     pub(in super::super) programs: Table,
+    pub(in super::super) containers: Table,
     pub(in super::super) format: u8,
     /// Whether some entry has the bit [`REQUEST`](super::super::permission::REQUEST).
     pub(in super::super) requests: bool,
@@ -65,6 +66,7 @@ pub(crate) static REFUSE_ALL: PolicyMeta = PolicyMeta {
     unix: Table::EMPTY,
     texts: 0,
     programs: Table::EMPTY,
+    containers: Table::EMPTY,
     format: 3,
     requests: false,
     zone_denies: false,
@@ -138,6 +140,11 @@ impl PolicyMeta {
     /// Whether the policy selects processes for zones by itself.
     pub const fn has_workloads(&self) -> bool {
         self.workloads.count != 0
+    }
+
+    /// Whether the policy has container selectors. They do not count as [workloads](Self::has_workloads).
+    pub const fn has_containers(&self) -> bool {
+        self.containers.count != 0
     }
 
     /// Whether some permission between two zones depends on ports.

@@ -54,6 +54,7 @@ impl<'a> Image<'a> {
             Kind::Workload => self.meta.workloads,
             Kind::UnixPermission => self.meta.unix,
             Kind::Program => self.meta.programs,
+            Kind::Container => self.meta.containers,
         };
         (0..table.count).map(move |n| E::read(bytes, entry_at::<E>(&table, n)))
     }

@@ -2,6 +2,7 @@
 //! Look-ups in a validated image, each in one bucket. They report which rules match; `decide` turns that into a
 //! decision.
 
+mod container;
 mod program;
 mod unix;
 mod workload;

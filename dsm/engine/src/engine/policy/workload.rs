@@ -52,6 +52,7 @@ impl<'a> Policy<'a> {
                         rule: e.rule,
                         path,
                         by_path_alone: e.name.len == 0 && e.user == ANY_USER,
+                        has_cgroup: e.name.len != 0,
                         rank,
                     });
                     rank = rank.wrapping_add(1);

@@ -3,6 +3,7 @@
 
 mod access;
 mod condition;
+mod container;
 mod entry;
 mod hosting;
 mod network;
@@ -14,6 +15,7 @@ mod workload;
 
 pub use access::{AccessEntry, ProcessEntry, SocketEntry, SystemEntry};
 pub use condition::ConditionEntry;
+pub use container::ContainerEntry;
 pub use entry::{Entry, Text};
 pub use hosting::HostingEntry;
 pub use network::{NetworkEntry, OutsideEntry, PortEntry};
@@ -45,6 +47,7 @@ impl Kind {
             Self::Workload => WorkloadEntry::LEN,
             Self::UnixPermission => UnixEntry::LEN,
             Self::Program => ProgramEntry::LEN,
+            Self::Container => ContainerEntry::LEN,
         }
     }
 }

@@ -8,8 +8,8 @@ use super::super::super::outside::Prefixes;
 use super::super::super::permission::{CHROOT, ENCRYPT, REQUEST};
 use super::super::super::policy::Policy;
 use super::super::entries::{
-    ConditionEntry, Entry, HostingEntry, NetworkEntry, OutsideEntry, PortEntry, ProcessEntry,
-    ProgramEntry, SocketEntry, SocketLabelEntry, SystemEntry, UnixEntry,
+    ConditionEntry, ContainerEntry, Entry, HostingEntry, NetworkEntry, OutsideEntry, PortEntry,
+    ProcessEntry, ProgramEntry, SocketEntry, SocketLabelEntry, SystemEntry, UnixEntry,
 };
 use super::super::error::ImageError;
 use super::super::header::{self, flags};
@@ -212,6 +212,23 @@ pub(super) fn check_programs(bytes: &[u8], meta: &PolicyMeta) -> Result<(), Imag
             at,
             "a restriction for each zone that pins a program",
             e.zone.0 as u64,
+        )
+    })
+}
+
+/// Checks that the container selectors of each zone are numbered from 0, in the order of their rules.
+pub(super) fn check_containers(bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageError> {
+    let policy = Policy::from_validated(bytes, meta);
+    each(bytes, &meta.containers, |at, e: ContainerEntry| {
+        let follows = |position| {
+            let before = policy.find_container(e.zone, position);
+            before.is_some_and(|before| before.rule < e.rule)
+        };
+        check(
+            e.position.checked_sub(1).is_none_or(follows),
+            at.wrapping_add(4),
+            "a zone's container selectors numbered from 0 in the order of their rules",
+            e.position as u64,
         )
     })
 }

@@ -22,6 +22,7 @@ pub(super) fn validate(bytes: &[u8], for_boot: bool) -> Result<PolicyMeta, Image
     consistency::check_port_prefixes(&meta, &summary)?;
     consistency::check_hostings(bytes, &meta)?;
     consistency::check_programs(bytes, &meta)?;
+    consistency::check_containers(bytes, &meta)?;
     if header.has_conditions() {
         consistency::check_conditions(bytes, &meta)?;
     }

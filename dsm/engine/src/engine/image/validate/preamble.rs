@@ -6,15 +6,15 @@ use super::super::super::condition::CONDITIONAL;
 use super::super::error::ImageError;
 use super::super::header::{self, flags};
 use super::super::layout::{
-    body, Kind, HEADER_LEN, MAGIC, MAGIC_CONDITIONS, MAGIC_INSTANCES, MAGIC_NETWORK,
-    MAGIC_PROGRAMS, MAGIC_WORKLOADS, MAX_LEN, SECTIONS, TEXTS,
+    body, Kind, HEADER_LEN, MAGIC, MAGIC_CONDITIONS, MAGIC_CONTAINERS, MAGIC_INSTANCES,
+    MAGIC_NETWORK, MAGIC_PROGRAMS, MAGIC_WORKLOADS, MAX_LEN, SECTIONS, TEXTS,
 };
 use super::check::{check, zeros};
 
 /// The checked fields of the header.
 #[derive(Clone, Copy)]
 pub(super) struct Header {
-    /// Version of the format, 3 to 8.
+    /// Version of the format, 3 to 9.
     pub(super) format: u8,
     pub(super) total_len: u32,
     /// Version of the policy.
@@ -72,6 +72,11 @@ impl Header {
     pub(super) const fn has_programs(&self) -> bool {
         self.format >= 8
     }
+
+    /// Whether the format has the section of container selectors.
+    pub(super) const fn has_containers(&self) -> bool {
+        self.format >= 9
+    }
 }
 
 fn check_size(bytes: &[u8]) -> Result<(), ImageError> {
@@ -90,10 +95,11 @@ fn read_format(bytes: &[u8]) -> Result<u8, ImageError> {
             MAGIC_WORKLOADS,
             MAGIC_NETWORK,
             MAGIC_PROGRAMS,
+            MAGIC_CONTAINERS,
         ]
         .contains(&magic),
         header::MAGIC,
-        "the magic of a DSI policy image, version 3 to 8",
+        "the magic of a DSI policy image, version 3 to 9",
         u64_at(bytes, header::MAGIC),
     )?;
     Ok(magic[7])
@@ -156,7 +162,8 @@ fn read_flags(bytes: &[u8], format: u8) -> Result<u32, ImageError> {
 fn read_section_count(bytes: &[u8], format: u8) -> Result<usize, ImageError> {
     let sections = u32_at(bytes, header::SECTIONS) as usize;
     let expected = match format {
-        8.. => (Kind::Program as usize, "16 sections in version 8"),
+        9.. => (Kind::Container as usize, "17 sections in version 9"),
+        8 => (Kind::Program as usize, "16 sections in version 8"),
         6 | 7 => (TEXTS as usize, "15 sections in versions 6 and 7"),
         5 => (SECTIONS.wrapping_add(3), "11 sections in version 5"),
         4 => (SECTIONS.wrapping_add(1), "9 sections in version 4"),

@@ -5,9 +5,9 @@ use super::super::super::bytes::{array_at, u32_at, u64_at};
 use super::super::super::condition::CONDITIONAL;
 use super::super::super::instance::Name;
 use super::super::entries::{
-    name_of, ConditionEntry, Entry, HostingEntry, InstanceEntry, NetworkEntry, OutsideEntry,
-    PortEntry, ProcessEntry, ProgramEntry, SocketEntry, SocketLabelEntry, SystemEntry, Text,
-    TransitionEntry, UnixEntry, WorkloadEntry,
+    name_of, ConditionEntry, ContainerEntry, Entry, HostingEntry, InstanceEntry, NetworkEntry,
+    OutsideEntry, PortEntry, ProcessEntry, ProgramEntry, SocketEntry, SocketLabelEntry,
+    SystemEntry, Text, TransitionEntry, UnixEntry, WorkloadEntry,
 };
 use super::super::error::ImageError;
 use super::super::header;
@@ -66,11 +66,16 @@ pub(super) fn read(bytes: &[u8], header: &Header) -> Result<PolicyMeta, ImageErr
     if header.has_programs() {
         meta.programs = reader.section::<ProgramEntry>(15)?;
         check(
-            meta.programs.count > 0,
+            meta.programs.count > 0 || header.has_containers(),
             header::MAGIC,
             "version 3 to 7 for a policy that restricts no zone's programs",
             u64_at(bytes, header::MAGIC),
         )?;
+    }
+    if header.has_containers() {
+        meta.containers = reader.section::<ContainerEntry>(16)?;
+        check_container_count(bytes, &meta)?;
+        check_container_texts(bytes, &meta)?;
     }
     reader.finish()?;
     Ok(meta)
@@ -92,6 +97,40 @@ fn check_needs_version_5(bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageErr
         "version 3 or 4 for a policy without conditional transitions",
         u64_at(bytes, header::MAGIC),
     )
+}
+
+fn check_container_count(bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageError> {
+    let (at, count) = descriptor_field(bytes, 16, 2);
+    check(
+        meta.has_containers(),
+        header::MAGIC,
+        "version 3 to 8 for a policy without container selectors",
+        u64_at(bytes, header::MAGIC),
+    )?;
+    check(
+        count <= ContainerEntry::MAX_COUNT,
+        at,
+        "at most 65536 container selectors",
+        count as u64,
+    )
+}
+
+fn check_container_texts(bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageError> {
+    let (_, len) = descriptor_field(bytes, 14, 2);
+    each(bytes, &meta.containers, |at, e: ContainerEntry| {
+        for (field, text) in e.texts() {
+            let at = at.wrapping_add(field);
+            let end = (text.offset as u64).wrapping_add(text.len as u64);
+            check(end <= len as u64, at, "a string within its section", end)?;
+            let is_canonical = text.len != 0 || text.offset == 0;
+            check(is_canonical, at, "offset 0 for an empty string", end)?;
+            for byte in text.within(bytes, meta.texts) {
+                let is_printable = byte.is_ascii_graphic();
+                check(is_printable, at, "printable ASCII", *byte as u64)?;
+            }
+        }
+        Ok(())
+    })
 }
 
 /// The offset and value of a field in the descriptor of the `n`th section.
