@@ -28,11 +28,18 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             "dsi.v1.SignerChange",
             "#[derive(serde::Serialize, serde::Deserialize)]",
         )
+        // In the audit file and in JSON output, under the names of its fields.
+        .type_attribute(
+            "dsi.v1.Container",
+            "#[derive(serde::Serialize, serde::Deserialize)] #[serde(default)]",
+        )
         // One goes to thousands of managers: its copies share what is long.
         .bytes(".dsi.v1.PolicyDelta")
         .bytes(".dsi.v1.SectionDelta")
         .bytes(".dsi.v1.Peers.nodes")
         .boxed(".dsi.v1.HistoryRecord.body.event")
+        .boxed(".dsi.v1.ProcessContext.container")
+        .boxed(".dsi.v1.UnconfinedUnit.container")
         .compile_fds(descriptors)?;
     Ok(())
 }

@@ -205,6 +205,7 @@ fn status_names_unconfined_units_with_their_zones_and_the_fix() {
         processes: 2,
         cause: v1::UnconfinedCause::Connected.into(),
         rule: 1,
+        container: None,
     };
     let state = Body::State(v1::State {
         policy_version: 1,

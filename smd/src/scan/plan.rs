@@ -248,6 +248,7 @@ impl Unit<'_> {
             current_scid: oldest.process.zone.0,
             rule: oldest.rule,
             cause: cause.into(),
+            container: None,
         })
     }
 }

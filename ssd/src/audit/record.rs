@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use dsi_api::v1::{AuditEvent, ProcessContext};
+use dsi_api::v1::{AuditEvent, Container, ProcessContext};
 use serde::{Deserialize, Serialize};
 
 /// One line of the audit file.
@@ -62,6 +62,8 @@ struct ProcessRecord<'a> {
     uid: u32,
     user: Cow<'a, str>,
     scid: u32,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    container: Option<Cow<'a, Container>>,
 }
 
 impl<'a> From<&'a ProcessContext> for ProcessRecord<'a> {
@@ -74,6 +76,7 @@ impl<'a> From<&'a ProcessContext> for ProcessRecord<'a> {
             uid: process.uid,
             user: process.user.as_str().into(),
             scid: process.scid,
+            container: process.container.as_deref().map(Cow::Borrowed),
         }
     }
 }
@@ -89,6 +92,7 @@ impl From<ProcessRecord<'_>> for ProcessContext {
             user: process.user.into_owned(),
             scid: process.scid,
             command: String::new(),
+            container: process.container.map(|it| Box::new(it.into_owned())),
         }
     }
 }

@@ -96,6 +96,9 @@ pub(super) fn tame_process(process: &mut ProcessContext) {
     tame(&mut process.user, MAX_TEXT);
     tame(&mut process.program, MAX_NAME);
     tame(&mut process.unit, MAX_NAME);
+    for text in process.container.iter_mut().flat_map(|it| it.texts_mut()) {
+        tame(text, MAX_NAME);
+    }
     process.command = String::new();
 }
 

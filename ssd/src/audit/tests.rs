@@ -298,6 +298,7 @@ fn line_of_the_file_is_the_event() {
             user: "www-data".into(),
             scid: 10,
             command: String::new(),
+            container: None,
         }),
         target_process: None,
     };

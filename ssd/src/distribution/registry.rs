@@ -431,6 +431,12 @@ fn bounded(scan: &v1::ProcessScan) -> v1::ProcessScan {
     let units = units.map(|unit| v1::UnconfinedUnit {
         unit: one_line(&unit.unit, MAX_UNIT),
         comm: one_line(&unit.comm, MAX_COMM),
+        container: unit.container.clone().map(|mut container| {
+            for text in container.texts_mut() {
+                *text = one_line(text, MAX_UNIT);
+            }
+            container
+        }),
         ..*unit
     });
     v1::ProcessScan {

@@ -28,6 +28,8 @@ pub struct Unconfined {
 struct Unit {
     /// Empty for processes outside of any unit.
     unit: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    container: Option<v1::Container>,
     /// Of the oldest process.
     pid: u32,
     comm: String,
@@ -64,6 +66,7 @@ impl Unconfined {
             };
             let units = scan.units.iter().map(|unit| Unit {
                 unit: unit.unit.clone(),
+                container: unit.container.as_deref().cloned(),
                 pid: unit.pid,
                 comm: unit.comm.clone(),
                 processes: unit.processes,
@@ -78,6 +81,8 @@ impl Unconfined {
                     UnconfinedCause::OtherName | UnconfinedCause::AfterExec => {
                         "select the unit by the name shown here".to_owned()
                     }
+                    _ if unit.container.is_some() => restart(unit.container.as_deref()),
+                    UnconfinedCause::Container => restart(None),
                     _ => fix(&unit.unit),
                 },
             });
@@ -109,7 +114,9 @@ impl Unconfined {
             if unit.processes > 1 {
                 who = format!("{who} and {} more", unit.processes - 1);
             }
-            if !unit.unit.is_empty() {
+            if let Some(container) = &unit.container {
+                who = format!("{container} ({who})");
+            } else if !unit.unit.is_empty() {
                 who = format!("{} ({who})", unit.unit);
             }
             let line = format!(
@@ -141,16 +148,30 @@ fn why(cause: UnconfinedCause) -> &'static str {
             "the policy names the unit by another name, which selects nothing"
         }
         UnconfinedCause::AfterExec => "it changes its user or loads its script after the exec",
+        UnconfinedCause::Container => "a container enters its zone only when it starts",
         UnconfinedCause::Unspecified => "it was not moved",
     }
 }
 
-/// The node chooses the unit's name. It appears in a command only if it is safe to paste into a shell.
-fn fix(unit: &str) -> String {
+/// The node chooses the names. One appears in a command only if it is safe to paste into a shell.
+fn is_safe(name: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "@:._-".contains(c);
-    let is_safe = unit.chars().all(is_plain) && !unit.starts_with('-');
+    !name.is_empty() && name.chars().all(is_plain) && !name.starts_with('-')
+}
+
+fn restart(container: Option<&v1::Container>) -> String {
+    match container {
+        Some(it) if !it.namespace.is_empty() => "recreate the pod".to_owned(),
+        Some(it) if ["docker", "podman"].contains(&&*it.runtime) && is_safe(&it.name) => {
+            format!("run `{} restart {}`", it.runtime, it.name)
+        }
+        _ => "restart the container".to_owned(),
+    }
+}
+
+fn fix(unit: &str) -> String {
     match unit.ends_with(".service") && !unit.starts_with("user@") {
-        true if is_safe => format!("run `systemctl restart {unit}`"),
+        true if is_safe(unit) => format!("run `systemctl restart {unit}`"),
         true => "restart the unit".to_owned(),
         false => "restart the process".to_owned(),
     }
@@ -166,5 +187,21 @@ mod tests {
         assert_eq!(fix("a;reboot;.service"), "restart the unit");
         assert_eq!(fix("-Hhost.service"), "restart the unit");
         assert_eq!(fix("session-3.scope"), "restart the process");
+    }
+
+    #[test]
+    fn only_a_plain_container_name_appears_in_a_command() {
+        let fix = |runtime: &str, name: &str, namespace: &str| {
+            restart(Some(&v1::Container {
+                runtime: runtime.into(),
+                name: name.into(),
+                namespace: namespace.into(),
+                ..v1::Container::default()
+            }))
+        };
+        assert_eq!(fix("podman", "web", ""), "run `podman restart web`");
+        assert_eq!(fix("docker", "a;reboot", ""), "restart the container");
+        assert_eq!(fix("reboot;", "web", ""), "restart the container");
+        assert_eq!(fix("containerd", "web", "shop"), "recreate the pod");
     }
 }
