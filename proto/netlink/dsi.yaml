@@ -45,6 +45,7 @@ definitions:
       - staged-grant
       - plaintext
       - unverified-program
+      - unclassified-container
   -
     type: enum
     name: phase
@@ -149,6 +150,14 @@ attribute-sets:
       - {name: length, type: u32, doc: "Length of the whole packet"}
       - {name: data, type: binary, doc: "The packet, from its IP header on"}
   -
+    name: container
+    attributes:
+      - {name: id, type: u64, doc: "Identifies a question, also when it is repeated"}
+      - {name: pid, type: u32, doc: "The waiting process, in the initial PID namespace"}
+      - {name: cgroup, type: binary, doc: "The path of its cgroup in the unified hierarchy"}
+      - {name: policy-version, type: u64, doc: "The policy that the answer follows; ESTALE if it is not the active one"}
+      - {name: scid, type: u32, doc: "A zone with a container selector, or 2 for none; without it the exec is refused"}
+  -
     name: event
     attributes:
       - {name: id, type: u64, doc: "Serial number of the event since the module was loaded"}
@@ -202,7 +211,10 @@ operations:
     - {name: levels-set, doc: "Set which flows are recorded", attribute-set: levels, do: {request: {attributes: [level, zones]}}}
     - {name: capture-start, doc: "Copy the packets of a zone's TCP and UDP sockets to a port, until it or the caller's socket is closed; one capture at a time", attribute-set: capture, do: {request: {attributes: [scid, snap-length, port]}}}
     - {name: packet, doc: "A captured packet, sent to the capture's port only", attribute-set: capture, event: {attributes: [time-ns, outgoing, length, data]}}
+    - {name: container-question, doc: "A container runtime executes a container's program under a policy with container selectors; repeated every 250 ms until it is answered", attribute-set: container, event: {attributes: [id, pid, cgroup]}, mcgrp: containers}
+    - {name: container-answer, doc: "Let that exec continue in a zone, or refuse it", attribute-set: container, do: {request: {attributes: [id, policy-version, scid]}}}
 
 mcast-groups:
   list:
     - {name: audit, flags: [admin-perm]}
+    - {name: containers, flags: [admin-perm]}

@@ -107,10 +107,6 @@ impl AuditSubscription {
     pub(crate) fn open() -> Result<Self, NetlinkError> {
         let mut channel = Channel::open()?;
         let family = channel.resolve()?;
-        let group = family.audit.ok_or_else(|| NetlinkError::Protocol {
-            operation: OPERATION,
-            detail: "the module has no audit group".to_owned(),
-        })?;
         let fail = |source| NetlinkError::Socket {
             operation: OPERATION,
             source,
@@ -119,16 +115,7 @@ impl AuditSubscription {
             .socket()
             .set_rx_buf_sz(RECEIVE_BUFFER)
             .map_err(fail)?;
-        channel.socket().add_membership(group).map_err(|source| {
-            if source.raw_os_error() == Some(Errno::PERM.raw_os_error()) {
-                NetlinkError::Permission {
-                    operation: OPERATION,
-                    message: None,
-                }
-            } else {
-                fail(source)
-            }
-        })?;
+        channel.subscribe(OPERATION, family.audit)?;
         Ok(Self {
             channel,
             waiting: VecDeque::new(),

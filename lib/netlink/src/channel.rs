@@ -41,6 +41,8 @@ pub(crate) struct Family {
     pub(crate) id: u16,
     /// Number of the multicast group `audit`.
     pub(crate) audit: Option<u32>,
+    /// Number of the multicast group `containers`.
+    pub(crate) containers: Option<u32>,
 }
 
 /// One socket with its count of requests.
@@ -83,13 +85,11 @@ impl Channel {
         };
         let attributes = answers.into_iter().flat_map(|answer| answer.nlas);
         let mut id = None;
-        let mut audit = None;
+        let mut groups = Vec::new();
         for attribute in attributes {
             match attribute {
                 GenlCtrlAttrs::FamilyId(number) => id = Some(number),
-                GenlCtrlAttrs::McastGroups(groups) => {
-                    audit = groups.iter().find_map(|group| audit_group(group))
-                }
+                GenlCtrlAttrs::McastGroups(list) => groups = list,
                 _ => {}
             }
         }
@@ -97,7 +97,32 @@ impl Channel {
             operation: "get-family",
             detail: "the kernel's reply has no family id".to_owned(),
         })?;
-        Ok(Family { id, audit })
+        let group = |name| groups.iter().find_map(|group| number_of(group, name));
+        Ok(Family {
+            id,
+            audit: group(spec::GROUP_AUDIT),
+            containers: group(spec::GROUP_CONTAINERS),
+        })
+    }
+
+    /// Joins one of the family's multicast groups.
+    pub(crate) fn subscribe(
+        &self,
+        operation: &'static str,
+        group: Option<u32>,
+    ) -> Result<(), NetlinkError> {
+        let group = group.ok_or_else(|| NetlinkError::Protocol {
+            operation,
+            detail: "the module has no such multicast group".to_owned(),
+        })?;
+        self.socket.add_membership(group).map_err(|source| {
+            if source.raw_os_error() == Some(Errno::PERM.raw_os_error()) {
+                let message = None;
+                NetlinkError::Permission { operation, message }
+            } else {
+                NetlinkError::Socket { operation, source }
+            }
+        })
     }
 
     /// Sends one request and returns the answers that came before its acknowledgement.
@@ -182,11 +207,11 @@ impl Channel {
     }
 }
 
-/// The number of the audit group, if this is its entry.
-fn audit_group(group: &[McastGrpAttrs]) -> Option<u32> {
+/// The number of a multicast group, if it has this name.
+fn number_of(group: &[McastGrpAttrs], wanted: &str) -> Option<u32> {
     let named = group
         .iter()
-        .any(|a| matches!(a, McastGrpAttrs::Name(name) if name == spec::GROUP_AUDIT));
+        .any(|a| matches!(a, McastGrpAttrs::Name(name) if name == wanted));
     group.iter().find_map(|a| match a {
         McastGrpAttrs::Id(id) if named => Some(*id),
         _ => None,

@@ -8,6 +8,7 @@ mod audit;
 mod capture;
 mod channel;
 mod client;
+mod containers;
 mod error;
 mod message;
 mod records;
@@ -21,6 +22,7 @@ pub use self::{
     audit::{AuditSubscription, Event, Notice},
     capture::{Capture, CapturedPacket, MAX_SNAP_LENGTH},
     client::{Netlink, TxKey, UNREPORTED_IMAGE_FORMAT},
+    containers::{ContainerQuestion, ContainerQuestions},
     error::NetlinkError,
     records::{
         FlowRecord, Level, MAX_ZONE_LEVELS, PortRecord, ProcessRecord, Records, SocketEntry,

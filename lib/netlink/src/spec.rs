@@ -10,6 +10,8 @@ pub const FAMILY: &str = "dsi";
 pub const FAMILY_VERSION: u8 = 1;
 /// Multicast group on which refusals are published.
 pub const GROUP_AUDIT: &str = "audit";
+/// Multicast group on which the module asks about containers.
+pub const GROUP_CONTAINERS: &str = "containers";
 
 /// Declares an attribute set or the operations: constants, and for the test the table of their names.
 macro_rules! numbers {
@@ -117,6 +119,8 @@ enumeration! {
         Plaintext = 19 "plaintext",
         /// The zone executes only signed or pinned programs, and this one is neither.
         UnverifiedProgram = 20 "unverified-program",
+        /// The policy selects containers, and the manager has not said which zone this one is in.
+        UnclassifiedContainer = 21 "unclassified-container",
     }
 }
 
@@ -161,6 +165,8 @@ numbers! {
         LEVELS_SET = 20 "levels-set",
         CAPTURE_START = 21 "capture-start",
         PACKET = 22 "packet",
+        CONTAINER_QUESTION = 23 "container-question",
+        CONTAINER_ANSWER = 24 "container-answer",
     }
 }
 
@@ -281,6 +287,16 @@ numbers! {
 }
 
 numbers! {
+    container: u16 {
+        ID = 1 "id",
+        PID = 2 "pid",
+        CGROUP = 3 "cgroup",
+        POLICY_VERSION = 4 "policy-version",
+        SCID = 5 "scid",
+    }
+}
+
+numbers! {
     event: u16 {
         ID = 1 "id",
         TIME_NS = 2 "time-ns",
@@ -394,6 +410,7 @@ mod tests {
             ("records", records::TABLE),
             ("levels", levels::TABLE),
             ("capture", capture::TABLE),
+            ("container", container::TABLE),
             ("event", event::TABLE),
         ];
         let spec = spec();
@@ -428,7 +445,7 @@ mod tests {
                 .iter()
                 .map(|g| g.name.as_str())
                 .collect::<Vec<_>>(),
-            [GROUP_AUDIT]
+            [GROUP_AUDIT, GROUP_CONTAINERS]
         );
     }
 
