@@ -46,5 +46,6 @@ pub const LIMITS: &[(&str, usize)] = &[
         "ranges in all groups, including nested groups",
         language::MAX_GROUPED,
     ),
+    ("container selectors", check::MAX_SELECTORS),
     ("bytes of the compiled image", dsi_engine::image::MAX_LEN),
 ];

@@ -8,7 +8,7 @@ use super::programs::Programs;
 use super::question::Question;
 use super::set::Set;
 use super::space::Space;
-use crate::model::ProgramDigest;
+use crate::model::{ContainerSelector, ProgramDigest};
 use dsi_engine::{ScId, SnId};
 use std::collections::BTreeSet;
 
@@ -94,6 +94,15 @@ pub enum ChangeKind {
         /// The zone that they get.
         after: Option<ScId>,
     },
+    /// The zone that has a container selector; `None` if none has.
+    Container {
+        /// The selector.
+        selector: ContainerSelector,
+        /// In the policy before.
+        before: Option<ScId>,
+        /// In the policy after.
+        after: Option<ScId>,
+    },
     /// Whether rules require the tunnel for the traffic of some zones.
     Encryption {
         /// The zones.
@@ -156,6 +165,7 @@ impl ChangeKind {
             Self::Group { what, .. } => what.ends(),
             Self::SocketLabel { .. }
             | Self::Workload { .. }
+            | Self::Container { .. }
             | Self::Encryption { .. }
             | Self::Programs { .. }
             | Self::Pin { .. } => None,
@@ -188,6 +198,7 @@ impl ChangeKind {
             Self::Group { what, .. } => return what.between(source, target),
             Self::SocketLabel { .. }
             | Self::Workload { .. }
+            | Self::Container { .. }
             | Self::Encryption { .. }
             | Self::Programs { .. }
             | Self::Pin { .. } => {}

@@ -14,7 +14,7 @@ use super::paths::{ByPath, WORKLOAD_SOCKET};
 use super::processes::{conditions, jobs, told};
 use super::set::{Ranges, Set};
 use super::space::Space;
-use super::{programs, workloads};
+use super::{containers, programs, workloads};
 use crate::model::Whose;
 use dsi_engine::condition::CONDITIONAL;
 use dsi_engine::image::{Image, SocketLabelEntry, SystemEntry, port_mask};
@@ -43,6 +43,7 @@ pub fn difference(before: &Compiled, after: &Compiled) -> Difference {
         incomplete: Cell::new(false),
     };
     let mut changes = workloads::changes(before, after);
+    changes.extend(containers::changes(before, after));
     for family in [
         Family::Socket,
         Family::Process,
@@ -90,6 +91,11 @@ fn settings(before: &Compiled, after: &Compiled) -> Vec<Setting> {
                 word(meta.encrypts_all(), "required", "optional"),
             ),
             ("perimeter", word(meta.has_perimeter(), "closed", "open")),
+            // No attribute, but the first container selector changes how every container starts.
+            (
+                "container_start",
+                word(meta.has_containers(), "checked", "unchecked"),
+            ),
         ]
     };
     of(before)

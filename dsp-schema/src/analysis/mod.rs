@@ -11,6 +11,7 @@ mod answer;
 mod change;
 mod claims;
 mod compiled;
+mod containers;
 mod describe;
 mod difference;
 mod explain;

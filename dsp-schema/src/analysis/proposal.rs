@@ -186,6 +186,7 @@ impl Compiled {
             ChangeKind::Transition { .. }
             | ChangeKind::SocketLabel { .. }
             | ChangeKind::Workload { .. }
+            | ChangeKind::Container { .. }
             | ChangeKind::Encryption { .. }
             | ChangeKind::Programs { .. }
             | ChangeKind::Pin { .. }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Finds rules that contradict each other. Each error is reported at the later rule and points to the earlier one.
 
-use super::workloads;
+use super::{containers, workloads};
 use crate::diagnostics::{Collector, Diagnostic, DiagnosticKind};
 use crate::model::members::Zones;
 use crate::model::{Permissions, Rule, RuleBody};
@@ -19,7 +19,10 @@ pub(crate) fn topic(body: &RuleBody) -> (u64, u64) {
     match body {
         RuleBody::SocketLabel { .. } => (0, 0),
         RuleBody::Transition { .. } => (0, 1),
-        RuleBody::Zone { .. } | RuleBody::Workload { .. } | RuleBody::Program { .. } => (0, 7),
+        RuleBody::Zone { .. }
+        | RuleBody::Workload { .. }
+        | RuleBody::Container { .. }
+        | RuleBody::Program { .. } => (0, 7),
         RuleBody::Access(_) | RuleBody::NetworkPermission { place: Some(_), .. } => (0, 8),
         RuleBody::Hosting { zones, .. } => (first(zones), 2),
         RuleBody::SystemPermission { source, .. } => (first(source), 3),
@@ -43,6 +46,7 @@ pub(super) fn contradictions(rules: &[&Rule], faults: &mut Collector) {
     transitions(rules, faults);
     labels(rules, faults);
     workloads::ties(rules, faults);
+    containers::ties(rules, faults);
     accesses(rules, faults);
 
     let of_sockets = rules.iter().filter_map(|&rule| match &rule.body {

@@ -76,8 +76,8 @@ fn beyond(given: &Zones, part: &Part, body: &RuleBody) -> Option<DiagnosticKind>
         RuleBody::NetworkPermission {
             ends, permissions, ..
         } => between(given, part, &ends.source, &ends.target, permissions, true),
-        // A part declares only its own zones, and `workloads` checks their selectors.
-        RuleBody::Workload { .. } | RuleBody::Program { .. } => None,
+        // A part declares only its own zones, and `workloads` and `containers` check their selectors.
+        RuleBody::Workload { .. } | RuleBody::Container { .. } | RuleBody::Program { .. } => None,
         RuleBody::Zone { nodes, .. } => (!nodes.is_any()).then(|| DiagnosticKind::NotDelegated {
             what: "the nodes attribute of a <zone>".to_owned(),
         }),

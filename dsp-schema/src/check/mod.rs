@@ -3,6 +3,7 @@
 
 mod conflicts;
 mod consent;
+mod containers;
 mod delegation;
 mod policy;
 mod size;
@@ -11,6 +12,7 @@ mod workloads;
 
 pub(crate) use conflicts::topic;
 pub(crate) use consent::Sides;
+pub(crate) use containers::{MAX_SELECTORS, exclude_each_other};
 pub(crate) use policy::{expanded, policy};
 pub(crate) use size::Size;
 pub use warnings::warnings;

@@ -4,7 +4,7 @@
 use super::conflicts::contradictions;
 use super::consent::Sides;
 use super::size::{Size, crowded};
-use super::{delegation, workloads};
+use super::{containers, delegation, workloads};
 use crate::diagnostics::Collector;
 use crate::model::{Dsp, Rule};
 
@@ -34,6 +34,7 @@ pub(crate) fn expanded<'d>(
     if !dsp.parts.is_empty() {
         delegation::faults(dsp, faults);
         workloads::delegated(dsp, faults);
+        containers::delegated(dsp, faults);
         let (sides, mut size) = (Sides::of(dsp), Size::default());
         for rule in &dsp.rules {
             let mut overflow = None;

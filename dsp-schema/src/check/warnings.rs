@@ -3,7 +3,7 @@
 //! warning never rejects a policy, and a rule that does what it says causes none.
 
 use super::consent::Sides;
-use super::workloads;
+use super::{containers, workloads};
 use crate::diagnostics::{Collector, Diagnostic, DiagnosticKind, Diagnostics, Source};
 use crate::input::{encoding, files};
 use crate::model::members::{Nodes, Zones};
@@ -30,6 +30,7 @@ pub fn warnings(name: &str, bytes: &[u8], dsp: &Dsp, now: u64) -> Option<Diagnos
     unused(dsp, &mut found);
     idle(dsp, &mut found);
     workloads::repeated(dsp, &mut found);
+    containers::repeated(dsp, &mut found);
     unhosted(dsp, &mut found);
     across(dsp, &mut found);
     unanswered(dsp, &mut found);

@@ -2,7 +2,7 @@
 //! Builds the tables of an image from rules. A rule about groups becomes one entry for each combination, and each entry
 //! carries the rule's number.
 
-use super::image::{Contents, Extensions, Named, UnixRule, Workload};
+use super::image::{ContainerRule, Contents, Extensions, Named, UnixRule, Workload};
 use crate::bloom;
 use crate::check::Sides;
 use crate::model::expand::{Merged, Placed, accesses, tuples};
@@ -154,8 +154,8 @@ impl<'d> Tables<'d> {
             }
             // They arrive as their pieces.
             RuleBody::Zone { .. } | RuleBody::Access(_) => {}
-            // See `programs`.
-            RuleBody::Program { .. } => {}
+            // See `programs` and `containers`.
+            RuleBody::Program { .. } | RuleBody::Container { .. } => {}
         }
     }
 
@@ -264,6 +264,7 @@ impl<'d> Tables<'d> {
             unix: self.unix.rules(),
             kernel_as_default: dsp.kernel_as_default,
             programs: programs(&dsp.rules),
+            containers: containers(&dsp.rules),
         };
         let contents = Contents {
             version: input.version,
@@ -344,6 +345,20 @@ fn programs(rules: &[Rule]) -> Vec<ProgramEntry> {
         }
     }
     entries
+}
+
+/// The container selectors, without repetitions.
+fn containers(rules: &[Rule]) -> Vec<ContainerRule> {
+    let mut seen = BTreeSet::new();
+    let selectors = rules.iter().filter_map(|rule| match &rule.body {
+        RuleBody::Container { zone, selector } if seen.insert(selector) => Some(ContainerRule {
+            zone: *zone,
+            selector: (**selector).clone(),
+            rule: rule.id,
+        }),
+        _ => None,
+    });
+    selectors.collect()
 }
 
 /// Extends a grant to the socket while systemd holds it for a service that has not started. The socket belongs to `default`

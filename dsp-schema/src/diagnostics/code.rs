@@ -80,6 +80,7 @@ impl DiagnosticKind {
             Self::BadNetmask { .. } | Self::LoneNetmask { .. } => "bad-netmask",
             Self::EmptyList { .. } => "empty",
             Self::BadZone { .. } => "bad-zone",
+            Self::Container(error) => error.code(),
             Self::EmptyWorkload => "empty-workload",
             Self::BadPath { .. } => "bad-path",
             Self::BadDigest { .. } => "bad-digest",

@@ -204,6 +204,7 @@ impl DiagnosticKind {
             Self::EmptyList { attribute } => format!("list at least one item in {attribute}"),
             Self::BadZone { range: true } => "write a <zone> for each ScID, or declare the range with a <context>".into(),
             Self::BadZone { .. } => "choose a ScID of 3 or higher".into(),
+            Self::Container(error) => error.help(),
             Self::EmptyWorkload => "specify which processes it selects: <workload unit=\"shop.service\"/>".into(),
             Self::BadPath { socket: true, .. } => {
                 "write /run/shop/socket, /run/shop/* for everything below a directory, or @name for an abstract \

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Every kind of error and warning, with the values that its message needs.
 
+use super::container::ContainerError;
 use dsi_engine::SnId;
 use std::net::Ipv4Addr;
 
@@ -478,6 +479,8 @@ pub enum DiagnosticKind {
     },
     /// A `<workload>` without a selector.
     EmptyWorkload,
+    /// An error in a container selector or in its delegation.
+    Container(ContainerError),
     /// Not the path of a program, or not the name of an AF_UNIX socket.
     BadPath {
         /// What it is.

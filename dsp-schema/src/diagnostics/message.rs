@@ -212,7 +212,8 @@ impl DiagnosticKind {
             Self::EmptyList { attribute } => format!("the list {attribute} is empty"),
             Self::BadZone { range: true } => "a <zone> has one ScID, not a range".into(),
             Self::BadZone { .. } => "ScID 2 is default, which cannot be a <zone>".into(),
-            Self::EmptyWorkload => "the <workload> has no unit, cgroup, user or path".into(),
+            Self::Container(error) => error.message(),
+            Self::EmptyWorkload => "the <workload> has no unit, cgroup, user or path, and no container, image or k8s_namespace".into(),
             Self::BadPath {
                 found,
                 socket: true,

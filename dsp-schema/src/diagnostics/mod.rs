@@ -4,6 +4,7 @@
 //! A new one needs a variant in `kind`, and an arm in each of `code`, `message` and `help`.
 
 mod code;
+mod container;
 mod diagnostic;
 mod help;
 mod json;
@@ -13,6 +14,7 @@ mod source;
 mod suggest;
 mod terminal;
 
+pub use container::ContainerError;
 pub(crate) use diagnostic::Collector;
 pub use diagnostic::{Diagnostic, Diagnostics, MAX_FAULTS, Related};
 pub(crate) use kind::NAMESPACES;

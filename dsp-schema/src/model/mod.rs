@@ -2,6 +2,7 @@
 //! The model of a checked policy: names are resolved, values are in range, and no rule contradicts another. Only the
 //! parser creates one.
 
+mod container;
 pub(crate) mod expand;
 pub(crate) mod lower;
 pub mod members;
@@ -13,6 +14,7 @@ mod rule;
 pub mod short_form;
 mod size;
 
+pub use container::ContainerSelector;
 pub use policy::{Context, Delegated, Dsp, Group, Node, Part};
 pub use process::Whose;
 pub(crate) use process::is_of_init;

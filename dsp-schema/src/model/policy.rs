@@ -103,13 +103,17 @@ pub struct Part {
     pub span: Range<usize>,
 }
 
-/// The processes that an `<include>` delegates to its part.
+/// The processes and containers that an `<include>` delegates to its part.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delegated {
     /// Units, templates and cgroups.
     pub names: Vec<String>,
     /// Ranges of uids, sorted and disjoint.
     pub users: Vec<(u32, u32)>,
+    /// Patterns of the names of containers outside pods.
+    pub containers: Vec<String>,
+    /// Patterns of Kubernetes namespaces.
+    pub namespaces: Vec<String>,
 }
 
 impl Delegated {

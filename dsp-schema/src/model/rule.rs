@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Rules and their components: permissions, endpoints, addresses and ports.
 
+use super::container::ContainerSelector;
 use super::members::{Nodes, Zones};
 use super::process::Whose;
 use super::program::ProgramDigest;
@@ -190,6 +191,13 @@ pub enum RuleBody {
         /// The processes.
         selector: Box<Selector>,
     },
+    /// A `<workload>` that selects containers.
+    Container {
+        /// The zone.
+        zone: ScId,
+        /// The containers.
+        selector: Box<ContainerSelector>,
+    },
     /// An `<allow>` or a `<deny>`.
     Access(Box<Access>),
 }
@@ -206,7 +214,7 @@ impl RuleBody {
             Self::Transition { .. } => "transition",
             Self::Hosting { .. } => "hosting",
             Self::Zone { .. } => "zone",
-            Self::Workload { .. } => "workload",
+            Self::Workload { .. } | Self::Container { .. } => "workload",
             Self::Program { .. } => "program",
             Self::Access(access) if access.allow => "allow",
             Self::Access(_) => "deny",
@@ -217,7 +225,11 @@ impl RuleBody {
     pub const fn is_short(&self) -> bool {
         matches!(
             self,
-            Self::Zone { .. } | Self::Workload { .. } | Self::Program { .. } | Self::Access(_)
+            Self::Zone { .. }
+                | Self::Workload { .. }
+                | Self::Container { .. }
+                | Self::Program { .. }
+                | Self::Access(_)
         )
     }
 }

@@ -9,8 +9,8 @@ use dsi_engine::image::PortEntry;
 use dsi_engine::image::UnixEntry;
 use dsi_engine::image::WorkloadEntry;
 use dsi_engine::image::{
-    Entry, HostingEntry, NetworkEntry, ProgramEntry, SocketEntry, SocketLabelEntry, SystemEntry,
-    TransitionEntry,
+    ContainerEntry, Entry, HostingEntry, NetworkEntry, ProgramEntry, SocketEntry, SocketLabelEntry,
+    SystemEntry, TransitionEntry,
 };
 
 impl RuleBody {
@@ -34,6 +34,10 @@ impl RuleBody {
             Self::Workload { selector, .. } => {
                 let texts = selector.whose.name.len() + selector.path.len();
                 ([1; 4], 1, WorkloadEntry::LEN + texts)
+            }
+            Self::Container { selector, .. } => {
+                let texts: usize = selector.texts().map(str::len).iter().sum();
+                ([1; 4], 1, ContainerEntry::LEN + texts)
             }
             // No group is in it, and there are not more ports than fit.
             Self::SocketLabel { .. } => ([1; 4], 0, SocketLabelEntry::LEN),

@@ -40,7 +40,15 @@ impl Reader<'_> {
             self.attributes(
                 node,
                 &[
-                    "href", "contexts", "reach", "name", "units", "cgroups", "users",
+                    "href",
+                    "contexts",
+                    "reach",
+                    "name",
+                    "units",
+                    "cgroups",
+                    "users",
+                    "containers",
+                    "k8s_namespaces",
                 ],
             );
             self.children::<0>(node, &[], []);
@@ -91,16 +99,23 @@ impl Reader<'_> {
         includes
     }
 
-    /// The processes that an `<include>` delegates.
+    /// The processes and containers that an `<include>` delegates.
     fn delegated(&mut self, node: Node<'_, '_>) -> Delegated {
-        let [units, cgroups, users] =
-            ["units", "cgroups", "users"].map(|name| self.attribute(node, name));
+        let [units, cgroups, users, containers, namespaces] =
+            ["units", "cgroups", "users", "containers", "k8s_namespaces"]
+                .map(|name| self.attribute(node, name));
         let units = units.and_then(|list| self.items("units", &list, Self::unit));
         let cgroups = cgroups.and_then(|list| self.items("cgroups", &list, Self::cgroup));
         let users = users.and_then(|list| self.items("users", &list, Self::users));
+        let containers =
+            containers.and_then(|list| self.items("containers", &list, Self::container_name));
+        let namespaces =
+            namespaces.and_then(|list| self.items("k8s_namespaces", &list, Self::namespace));
         Delegated {
             names: units.into_iter().chain(cgroups).flatten().collect(),
             users: join(users.unwrap_or_default()),
+            containers: containers.unwrap_or_default(),
+            namespaces: namespaces.unwrap_or_default(),
         }
     }
 

@@ -5,6 +5,7 @@
 //! Nesting needs no limit of its own. Neither the XML parser nor this reader recurses, and an element below a rule's
 //! values is an unknown element, which is not entered.
 
+mod containers;
 mod declarations;
 mod document;
 mod elements;

@@ -29,7 +29,18 @@ const TRANSITION_ATTRIBUTES: &[&str] = &[
 ];
 const ZONE_ATTRIBUTES: &[&str] = &["name", "ScID", "nodes", "programs", "id", "comment"];
 const PROGRAM_ATTRIBUTES: &[&str] = &["sha256", "id", "comment"];
-const WORKLOAD_ATTRIBUTES: &[&str] = &["unit", "cgroup", "user", "path", "id", "comment"];
+const WORKLOAD_ATTRIBUTES: &[&str] = &[
+    "unit",
+    "cgroup",
+    "user",
+    "path",
+    "container",
+    "image",
+    "k8s_namespace",
+    "k8s_labels",
+    "id",
+    "comment",
+];
 const ACCESS_ATTRIBUTES: &[&str] = &[
     "from",
     "to",

@@ -9,7 +9,7 @@ use crate::diagnostics::{DiagnosticKind, Id, shown};
 use crate::language::MAX_GROUPED;
 use crate::model::members::{Nodes, Zones, join};
 use crate::model::short_form::{Access, Peers, Selector, Traffic, is_program_path, is_socket_path};
-use crate::model::{Context, ProgramDigest, RuleBody};
+use crate::model::{ContainerSelector, Context, ProgramDigest, RuleBody};
 use dsi_engine::ScId;
 use roxmltree::Node;
 use std::collections::HashSet;
@@ -80,6 +80,14 @@ impl Reader<'_> {
     /// A `<workload>` of a zone, which is `None` if it was faulty.
     pub(super) fn workload(&mut self, node: Node<'_, '_>, zone: Option<ScId>) -> Option<RuleBody> {
         self.children::<0>(node, &[], []);
+        let mut attributes = ContainerSelector::ATTRIBUTES.into_iter();
+        if let Some(first) = attributes.find(|name| node.has_attribute(*name)) {
+            let selector = Box::new(self.container_selector(node, first)?);
+            return Some(RuleBody::Container {
+                zone: zone?,
+                selector,
+            });
+        }
         let whose = self.whose(node);
         let path = match self.attribute(node, "path") {
             Some(path) if is_program_path(&path.text) => path.text,

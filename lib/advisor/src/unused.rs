@@ -26,6 +26,7 @@ fn is_observable(document: &Dsp, rule: &Rule) -> bool {
         RuleBody::Hosting { .. }
             | RuleBody::SocketLabel { .. }
             | RuleBody::Workload { .. }
+            | RuleBody::Container { .. }
             | RuleBody::Program { .. }
     );
     !never_decides && !rule.encrypted && !is_between_parts(document, rule)

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The input of the image writer: settings and the entries of each table.
 
+use crate::model::ContainerSelector;
 use dsi_engine::ScId;
 use dsi_engine::image::ConditionEntry;
 use dsi_engine::image::OutsideEntry;
@@ -70,7 +71,7 @@ pub struct Named {
     pub rule: u32,
 }
 
-/// What versions 6 and 8 add to [`Contents`].
+/// What versions 6, 8 and 9 add to [`Contents`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Extensions {
     /// Network permissions between zones for some ports.
@@ -83,6 +84,8 @@ pub struct Extensions {
     pub kernel_as_default: bool,
     /// Restrictions of programs and pins, none twice; for each zone with a pin also a restriction. They need version 8.
     pub programs: Vec<ProgramEntry>,
+    /// Container selectors in the order of their rules, one for each rule at most. They need version 9.
+    pub containers: Vec<ContainerRule>,
 }
 
 /// The settings that version 7 adds to [`Contents`].
@@ -105,6 +108,17 @@ pub struct Workload {
     pub name: String,
     /// The absolute path of their program, of at most 512 bytes; empty for any.
     pub path: String,
+    /// Rule id.
+    pub rule: u32,
+}
+
+/// A container selector.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ContainerRule {
+    /// The zone of the containers that it selects.
+    pub zone: ScId,
+    /// Its conditions.
+    pub selector: ContainerSelector,
     /// Rule id.
     pub rule: u32,
 }

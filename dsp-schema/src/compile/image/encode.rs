@@ -9,8 +9,8 @@ use dsi_engine::image::PortEntry;
 use dsi_engine::image::UnixEntry;
 use dsi_engine::image::WorkloadEntry;
 use dsi_engine::image::{
-    AccessEntry, Entry, HostingEntry, NetworkEntry, ProgramEntry, SocketLabelEntry, SystemEntry,
-    TransitionEntry,
+    AccessEntry, ContainerEntry, Entry, HostingEntry, NetworkEntry, ProgramEntry, SocketLabelEntry,
+    SystemEntry, TransitionEntry,
 };
 
 /// What is left of the bytes of an entry in an image.
@@ -184,6 +184,18 @@ impl Write for ProgramEntry {
         out.put(self.zone.0.to_le_bytes());
         out.put(self.role.to_le_bytes());
         out.put(self.sha256);
+        out.put(self.rule.to_le_bytes());
+    }
+}
+
+impl Write for ContainerEntry {
+    fn write(&self, out: &mut Place<'_>) {
+        out.put(self.zone.0.to_le_bytes());
+        out.put(self.position.to_le_bytes());
+        for text in [self.name, self.image, self.namespace, self.labels] {
+            out.put(text.offset.to_le_bytes());
+            out.put(text.len.to_le_bytes());
+        }
         out.put(self.rule.to_le_bytes());
     }
 }

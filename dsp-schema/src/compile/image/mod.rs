@@ -6,5 +6,7 @@ mod contents;
 mod encode;
 mod write;
 
-pub use contents::{Contents, Extensions, Named, NetworkSettings, UnixRule, Workload};
+pub use contents::{
+    ContainerRule, Contents, Extensions, Named, NetworkSettings, UnixRule, Workload,
+};
 pub use write::WriteError;

@@ -5,9 +5,9 @@ use super::contents::{Contents, Extensions, Named, NetworkSettings};
 use super::encode::{Place, Write};
 use dsi_engine::image::WorkloadEntry;
 use dsi_engine::image::{
-    DESCRIPTOR_LEN, Entry, HEADER_LEN, Kind, MAGIC, MAGIC_CONDITIONS, MAGIC_INSTANCES,
-    MAGIC_NETWORK, MAGIC_PROGRAMS, MAGIC_WORKLOADS, MAX_BUCKET_BITS, MAX_BUCKET_LEN, MAX_LEN,
-    NAMES, SECTIONS, TEXTS, Text, body, flags, header,
+    ContainerEntry, DESCRIPTOR_LEN, Entry, HEADER_LEN, Kind, MAGIC, MAGIC_CONDITIONS,
+    MAGIC_CONTAINERS, MAGIC_INSTANCES, MAGIC_NETWORK, MAGIC_PROGRAMS, MAGIC_WORKLOADS,
+    MAX_BUCKET_BITS, MAX_BUCKET_LEN, MAX_LEN, NAMES, SECTIONS, TEXTS, Text, body, flags, header,
 };
 use dsi_engine::permission::{CHROOT, ENCRYPT, REQUEST};
 use dsi_engine::table::{self, bucket_of};
@@ -24,6 +24,7 @@ const SEEDS: u32 = 64;
 struct Texts {
     workloads: Vec<WorkloadEntry>,
     unix: Vec<UnixEntry>,
+    containers: Vec<ContainerEntry>,
     bytes: Vec<u8>,
 }
 
@@ -61,9 +62,26 @@ impl Texts {
             }
         });
         let unix = unix.collect();
+        let mut counts = HashMap::new();
+        let containers = extensions.containers.iter().map(|one| {
+            let [name, image, namespace, labels] =
+                one.selector.texts().map(|it| text(it.as_bytes()));
+            let position = *counts.entry(one.zone).and_modify(|n| *n += 1).or_insert(0);
+            ContainerEntry {
+                zone: one.zone,
+                position,
+                name,
+                image,
+                namespace,
+                labels,
+                rule: one.rule,
+            }
+        });
+        let containers = containers.collect();
         Self {
             workloads,
             unix,
+            containers,
             bytes,
         }
     }
@@ -132,8 +150,10 @@ impl Contents {
         let instances: Vec<(InstanceEntry, &str)> = self.instances.iter().map(named).collect();
         let seed = self.seed(&instances, extensions, &texts)?;
         let has_programs = !extensions.programs.is_empty();
+        let has_containers = !extensions.containers.is_empty();
         let conditional = !self.conditions.is_empty();
         let (magic, sections) = match (instances.is_empty(), conditional) {
+            _ if has_containers => (MAGIC_CONTAINERS, Kind::Container as usize),
             _ if has_programs => (MAGIC_PROGRAMS, Kind::Program as usize),
             _ if needs_version_7 => (MAGIC_NETWORK, TEXTS as usize),
             _ if extended => (MAGIC_WORKLOADS, TEXTS as usize),
@@ -166,8 +186,11 @@ impl Contents {
             out.add(&texts.unix);
             out.add_plain(TEXTS, texts.bytes);
         }
-        if has_programs {
+        if has_programs || has_containers {
             out.add(&extensions.programs);
+        }
+        if has_containers {
+            out.add(&texts.containers);
         }
 
         let len = out.image.len();
@@ -267,6 +290,7 @@ impl Contents {
                 .max(fullest(&extensions.ports, seed))
                 .max(fullest(&extensions.programs, seed))
                 .max(fullest(&texts.workloads, seed))
+                .max(fullest(&texts.containers, seed))
                 .max(fullest(&texts.unix, seed));
             best = best.min((len, seed));
             if len <= GOOD_BUCKET_LEN {

@@ -110,6 +110,15 @@ impl Pair<'_> {
                 sha256: sha256.to_string(),
                 now: if *pinned { "pinned" } else { "unpinned" },
             },
+            ChangeKind::Container {
+                selector,
+                before,
+                after,
+            } => About::Container {
+                selector: selector.clone(),
+                was: before.map(|scid| self.end(scid)),
+                now: after.map(|scid| self.end(scid)),
+            },
             ChangeKind::Workload {
                 path,
                 jobs,

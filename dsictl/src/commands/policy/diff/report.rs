@@ -99,6 +99,12 @@ pub enum About {
         /// `pinned` or `unpinned`.
         now: &'static str,
     },
+    Container {
+        selector: dsp_schema::model::ContainerSelector,
+        /// The zone that had the selector, if any.
+        was: Option<End>,
+        now: Option<End>,
+    },
     Workload {
         #[serde(skip_serializing_if = "Option::is_none")]
         path: Option<String>,
@@ -263,6 +269,10 @@ fn meaning(name: &str, after: &str) -> &'static str {
         ("encryption", _) => ": only rules can require the tunnel",
         ("perimeter", "closed") => ": non-members reach only what a rule for outside allows",
         ("perimeter", _) => ": packets from non-members reach the sockets' checks",
+        ("container_start", "checked") => {
+            ": a container starts only after smd has assigned its zone"
+        }
+        ("container_start", _) => ": containers start in default without waiting for smd",
         _ => "",
     }
 }

@@ -94,6 +94,19 @@ pub fn other(words: &Describer<'_>, what: &ChangeKind, [source, target]: [String
                 zone(before)
             )
         }
+        ChangeKind::Container {
+            selector,
+            before,
+            after,
+        } => {
+            let [before, after] = [before, after].map(|zone| zone.map(|zone| words.zone(zone)));
+            let who = match (before, after) {
+                (Some(before), Some(after)) => format!("{after} instead of {before} now selects"),
+                (None, Some(after)) => format!("{after} now selects"),
+                (before, None) => format!("{} no longer selects", before.unwrap_or_default()),
+            };
+            format!("~ {who} containers with {selector} (workload)")
+        }
         ChangeKind::Transition {
             parent,
             before,

@@ -1,0 +1,171 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Checks of container selectors against each other: ties, their number, and what a part may select.
+//!
+//! A selector's *scope* is its namespace, or else its container name. A part's selectors must have a scope within its
+//! delegation, and delegations are disjoint, so selectors of two parts never match the same container. A selector of
+//! the main document whose scope lies within a delegation keeps its containers: the part cannot outrank or tie it.
+
+use crate::diagnostics::{Collector, ContainerError, Diagnostic, DiagnosticKind, shown};
+use crate::model::{ContainerSelector, Dsp, Part, Rule, RuleBody};
+use dsi_engine::ScId;
+use dsi_engine::container::pattern::{matches, overlap};
+use dsi_engine::container::{Requirement, Selector};
+use dsi_engine::image::ContainerEntry;
+use std::collections::HashMap;
+use std::ops::Range;
+
+/// Most container selectors in a policy.
+pub(crate) const MAX_SELECTORS: usize = ContainerEntry::MAX_COUNT as usize;
+/// Most patterns in all `containers` lists, and in all `k8s_namespaces` lists. Each is compared with each.
+const MAX_DELEGATED: usize = 4096;
+
+fn selector(rule: &Rule) -> Option<(&Rule, ScId, &ContainerSelector)> {
+    match &rule.body {
+        RuleBody::Container { zone, selector } => Some((rule, *zone, selector)),
+        _ => None,
+    }
+}
+
+fn error(error: ContainerError, span: &Range<usize>) -> Diagnostic {
+    Diagnostic::new(DiagnosticKind::Container(error), span.clone())
+}
+
+/// Reports identical selectors in two zones, and the first selector beyond the limit.
+pub(super) fn ties(rules: &[&Rule], faults: &mut Collector) {
+    let mut seen = HashMap::new();
+    for (rule, zone, selector) in rules.iter().filter_map(|rule| selector(rule)) {
+        let (other, first) = *seen.entry(selector).or_insert((zone, rule));
+        if other != zone {
+            let tie = error(ContainerError::Tie, &rule.span);
+            faults.push(tie.with(first.span.clone(), "the other workload"));
+        }
+        if seen.len() > MAX_SELECTORS {
+            let (what, most) = ("container selectors", MAX_SELECTORS);
+            return faults.push(error(ContainerError::TooMany { what, most }, &rule.span));
+        }
+    }
+}
+
+/// Warns of a selector that its zone already has.
+pub(super) fn repeated(dsp: &Dsp, found: &mut Collector) {
+    let mut seen = HashMap::new();
+    for (rule, _, selector) in dsp.rules.iter().filter_map(selector) {
+        let first = *seen.entry(selector).or_insert(rule);
+        if first.id != rule.id {
+            let warning = Diagnostic::new(DiagnosticKind::Repeated, rule.span.clone());
+            found.push(warning.with(first.span.clone(), "the earlier rule"));
+        }
+    }
+}
+
+/// Reports what is delegated to two parts, and selectors of a part beyond what is delegated to it.
+pub(super) fn delegated(dsp: &Dsp, faults: &mut Collector) {
+    let names = are_disjoint(dsp, "containers", |it| &it.workloads.containers, faults);
+    let namespaces = are_disjoint(dsp, "k8s_namespaces", |it| &it.workloads.namespaces, faults);
+    if !names || !namespaces {
+        return;
+    }
+    let all: Vec<_> = dsp.rules.iter().filter_map(selector).collect();
+    // The main document's rules come first, and those of each part are adjacent.
+    let (main, others) = all.split_at(all.partition_point(|(rule, ..)| rule.part == 0));
+    for own in others.chunk_by(|a, b| a.0.part == b.0.part) {
+        let Some(part) = dsp.part(own[0].0) else {
+            continue;
+        };
+        let kept = main.iter().filter(|(.., it)| is_within(it, part));
+        let kept: Vec<_> = kept
+            .map(|(rule, _, it)| (rule, it.view(), it.view().rank()))
+            .collect();
+        for (rule, _, selector) in own {
+            let view = selector.view();
+            let rank = view.rank();
+            if !is_within(selector, part) {
+                let kind = ContainerError::NotDelegated {
+                    found: scope(selector),
+                    part: part.name.clone(),
+                };
+                let beyond = error(kind, &rule.span);
+                faults.push(beyond.with(part.span.clone(), "the part's delegation"));
+            } else if let Some((other, ..)) = kept
+                .iter()
+                .find(|(_, other, its)| rank >= *its && may_overlap(&view, other))
+            {
+                let part = part.name.clone();
+                let outranks = error(ContainerError::Outranks { part }, &rule.span);
+                faults.push(outranks.with(other.span.clone(), "the main document's workload"));
+            }
+        }
+    }
+}
+
+/// Whether no name matches patterns of two parts in one attribute of their `<include>`s. Reports those that overlap.
+fn are_disjoint(
+    dsp: &Dsp,
+    attribute: &'static str,
+    patterns: fn(&Part) -> &Vec<String>,
+    faults: &mut Collector,
+) -> bool {
+    let mut earlier: Vec<(&String, &Part)> = Vec::new();
+    let mut are_disjoint = true;
+    for part in &dsp.parts {
+        if earlier.len() + patterns(part).len() > MAX_DELEGATED {
+            let (what, most) = ("delegated patterns of one kind", MAX_DELEGATED);
+            faults.push(error(ContainerError::TooMany { what, most }, &part.span));
+            return false;
+        }
+        for own in patterns(part) {
+            if let Some((theirs, other)) = earlier.iter().find(|(theirs, _)| overlap(own, theirs)) {
+                let patterns = [shown(theirs), shown(own)];
+                let kind = ContainerError::DelegatedTwice {
+                    attribute,
+                    patterns,
+                };
+                faults.push(error(kind, &part.span).with(other.span.clone(), "the other part"));
+                are_disjoint = false;
+            }
+        }
+        earlier.extend(patterns(part).iter().map(|pattern| (pattern, part)));
+    }
+    are_disjoint
+}
+
+/// Whether every container that a selector matches is delegated to a part.
+fn is_within(selector: &ContainerSelector, part: &Part) -> bool {
+    let (scope, delegated) = match selector.namespace.is_empty() {
+        true => (&selector.name, &part.workloads.containers),
+        false => (&selector.namespace, &part.workloads.namespaces),
+    };
+    !scope.is_empty() && delegated.iter().any(|pattern| matches(pattern, scope))
+}
+
+/// A selector's scope, for a message.
+fn scope(selector: &ContainerSelector) -> String {
+    match (selector.namespace.as_str(), selector.name.as_str()) {
+        ("", "") => "an image alone".to_owned(),
+        ("", name) => format!("the name {name}"),
+        (namespace, _) => format!("the namespace {namespace}"),
+    }
+}
+
+/// Whether one container may match both selectors. Images are not compared, because one image has many names.
+fn may_overlap(a: &Selector<'_>, b: &Selector<'_>) -> bool {
+    a.namespace.is_empty() == b.namespace.is_empty()
+        && overlap(a.namespace, b.namespace)
+        && (a.name.is_empty() || b.name.is_empty() || overlap(a.name, b.name))
+        && !a.requirements().any(|one| {
+            b.requirements()
+                .any(|other| exclude_each_other(&one, &other))
+        })
+}
+
+/// Whether no pod meets both requirements.
+pub(crate) fn exclude_each_other(a: &Requirement<'_>, b: &Requirement<'_>) -> bool {
+    let [of_a, of_b] = [a, b].map(|it| it.value.unwrap_or("*"));
+    a.key == b.key
+        && match (a.negated, b.negated) {
+            (false, false) => !overlap(of_a, of_b),
+            (true, false) => matches(of_a, of_b),
+            (false, true) => matches(of_b, of_a),
+            (true, true) => false,
+        }
+}
