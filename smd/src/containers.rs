@@ -1,14 +1,67 @@
 //! Containers: which container a process belongs to, and the answers to the module's questions about their zones.
+//!
+//! The module holds the exec that leaves a container runtime. The process's ancestors then show its containerd shim or conmon
+//! (`monitor`), whose arguments lead to the engine's record (`docker`, `podman`, `containerd`). The policy's selectors are
+//! matched against that record, and never against anything that an image can set.
 
-use std::sync::Arc;
+use std::io;
+use std::sync::{Arc, LazyLock};
+use std::time::Instant;
 
+use self::classifier::{Classifier, RunningModule};
+use self::host::Host;
+use self::identify::Identifier;
+use crate::metrics::Metrics;
+use crate::service_link::ServiceLink;
+use crate::supervisor::Service;
+
+mod cache;
+mod cgroup;
+mod classifier;
+mod containerd;
 mod description;
+mod docker;
+mod error;
+mod host;
+mod identify;
+mod metrics;
+mod monitor;
+mod podman;
 
-pub use self::description::{Description, Pod, Runtime};
+pub use self::description::{Description, Found, Pod, Runtime};
+pub use self::error::Unclassified;
+pub use self::identify::Membership;
+pub(crate) use self::metrics::ContainerMetrics;
+
+static THIS_NODE: LazyLock<Arc<Identifier>> = LazyLock::new(|| {
+    Arc::new(Identifier::new(Host {
+        proc: "/proc".into(),
+        cgroups: "/sys/fs/cgroup".into(),
+    }))
+});
 
 /// The container of the process `pid`, whose cgroup is `cgroup`; `None` if it is in none, or the container cannot be identified.
 ///
 /// It blocks, but is cached, and cheap for processes outside containers. It also works shortly after the process has exited.
-pub fn describe(_pid: u32, _cgroup: &str) -> Option<Arc<Description>> {
-    None
+pub fn describe(pid: u32, cgroup: &str) -> Option<Arc<Description>> {
+    let found = THIS_NODE.running(pid, cgroup, Instant::now()).ok()??;
+    Some(found.description)
+}
+
+/// Where a running process is, for the process scan.
+pub(crate) fn membership(pid: u32, cgroup: &str) -> Membership {
+    THIS_NODE.membership(pid, cgroup)
+}
+
+/// Starts answering the running module's questions, until the link's other end is dropped.
+pub(crate) fn start(link: ServiceLink, metrics: &Arc<Metrics>) -> io::Result<()> {
+    let classifier = Classifier {
+        module: Arc::new(RunningModule),
+        identifier: THIS_NODE.clone(),
+        link,
+        metrics: metrics.containers.clone(),
+        service: Service::announce("containers", metrics),
+        state: Default::default(),
+    };
+    classifier.start().map(drop)
 }

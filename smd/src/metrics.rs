@@ -8,6 +8,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
+use crate::containers::ContainerMetrics;
 use crate::mesh::MeshMetrics;
 use crate::workload::IdentityMetrics;
 
@@ -55,6 +56,7 @@ pub struct Metrics {
     pub service_deaths: Family<ServiceLabel, Counter>,
     pub(crate) mesh: MeshMetrics,
     pub(crate) identity: IdentityMetrics,
+    pub(crate) containers: ContainerMetrics,
     pub(crate) counters: Family<KernelCounter, Gauge>,
 }
 
@@ -165,6 +167,7 @@ impl Metrics {
         );
         metrics.mesh.register(&mut registry);
         metrics.identity.register(&mut registry);
+        metrics.containers.register(&mut registry);
         (metrics, registry)
     }
 }

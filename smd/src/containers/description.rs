@@ -2,6 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
+
+use dsi_engine::Image;
+use dsi_engine::ScId;
+use dsi_engine::container::{self, Placement, Reference, normalise_image};
+use dsi_engine::image::ContainerEntry;
+
+use super::error::{Cause, Unclassified};
 
 /// The engine that manages a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -46,6 +54,8 @@ pub struct Description {
     pub digests: Vec<String>,
     /// Its Kubernetes pod.
     pub pod: Option<Pod>,
+    /// Its Compose project and service under Docker. They are labels, which an image can set, so they select nothing.
+    pub compose: Option<(String, String)>,
 }
 
 /// A Kubernetes pod.
@@ -57,4 +67,85 @@ pub struct Pod {
     pub name: String,
     /// Its labels when its sandbox was created.
     pub labels: BTreeMap<String, String>,
+}
+
+/// The normalised form of a reference to the image with this ID; empty if it is the ID or the start of it.
+pub(super) fn reference(given: &str, id: &str) -> String {
+    let is_id = id.trim_start_matches("sha256:").starts_with(given);
+    let reference = normalise_image(given);
+    match is_id || reference.starts_with("sha256:") {
+        true => String::new(),
+        false => reference,
+    }
+}
+
+/// An identified container.
+#[derive(Clone, Debug)]
+pub struct Found {
+    pub(super) description: Arc<Description>,
+    /// False if the engine no longer knows the digests of its image.
+    pub(super) has_digests: bool,
+}
+
+impl Found {
+    pub(super) fn new(mut description: Description, has_digests: bool) -> Self {
+        description.digests.sort_unstable();
+        description.digests.dedup();
+        Self {
+            description: Arc::new(description),
+            has_digests,
+        }
+    }
+
+    /// What its engine has recorded.
+    pub fn description(&self) -> &Arc<Description> {
+        &self.description
+    }
+
+    /// Its zone under a policy and the rule that selects it; `None` if no selector matches.
+    ///
+    /// # Errors
+    /// Selectors of different zones tie, or the answer depends on a digest that is unknown.
+    pub fn place(&self, policy: &Image<'_>) -> Result<Option<(ScId, u32)>, Unclassified> {
+        let own = &*self.description;
+        let digests: Vec<&str> = own.digests.iter().map(String::as_str).collect();
+        let labels = own.pod.iter().flat_map(|pod| &pod.labels);
+        let labels: Vec<(&str, &str)> = labels.map(|(key, it)| (&**key, &**it)).collect();
+        let container = container::Container {
+            name: &own.name,
+            image: &own.image,
+            digests: &digests,
+            pod: own.pod.as_ref().map(|pod| container::Pod {
+                namespace: &pod.namespace,
+                labels: &labels,
+            }),
+        };
+        let needs_digest = |entry| {
+            let selector = policy.selector(&entry);
+            let digests = &[Reference::split(selector.image).digest];
+            !digests[0].is_empty()
+                && selector.matches(&container::Container {
+                    digests,
+                    ..container
+                })
+        };
+        let refused = |cause: Cause| match &own.pod {
+            Some(pod) => cause.of(&format!("{}/{}/{}", pod.namespace, pod.name, own.name)),
+            None => cause.of(&own.name),
+        };
+        if !self.has_digests && policy.entries::<ContainerEntry>().any(needs_digest) {
+            return Err(refused(Cause::UnknownDigest));
+        }
+        match policy.place(&container) {
+            Placement::Unselected => Ok(None),
+            Placement::Zone { zone, rule } => Ok(Some((zone, rule))),
+            Placement::Tie { rules } => Err(refused(Cause::Tie(rules))),
+        }
+    }
+}
+
+impl From<Description> for Found {
+    fn from(description: Description) -> Self {
+        Self::new(description, true)
+    }
 }

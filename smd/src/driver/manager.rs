@@ -166,6 +166,9 @@ impl Manager {
         let open = Box::new(move || access.processes());
         let scanner = Scanner::start(open, snid, timing.poll, announce("process-scan"))?;
         let links = ServiceLinks::default();
+        if self.access.is_local() {
+            crate::containers::start(links.link("containers"), &metrics)?;
+        }
         let operator = Executor::new(self.access.clone(), identity.clone())
             .reporting_to(links.link("access-control").server);
         let image_format = operator.image_format();

@@ -1,0 +1,201 @@
+//! Answers the module's questions about containers, each on a thread of its own, so that a slow engine delays no other.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+use dsi_engine::ScId;
+use dsi_netlink::{ContainerQuestion, ContainerQuestions, Netlink, NetlinkError};
+use rustix::io::Errno;
+
+use super::error::{Cause, Unclassified};
+use super::identify::Identifier;
+use super::metrics::{ContainerMetrics, ResultLabel};
+use crate::service_link::ServiceLink;
+use crate::supervisor::{self, Service};
+
+/// Most questions that are worked on at once. The module repeats the others.
+const MAX_OPEN: usize = 128;
+
+/// How often the listening thread checks for a new module, or tries to subscribe.
+const POLL: Duration = Duration::from_millis(250);
+
+const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How long the node's status shows a refusal.
+pub(super) const REFUSAL_SHOWN: Duration = Duration::from_secs(300);
+
+/// Waits at most this long for the next question.
+pub(super) type Questions =
+    Box<dyn FnMut(Duration) -> Result<Option<ContainerQuestion>, NetlinkError>>;
+
+/// The module. Tests replace it.
+pub(super) trait Module: Send + Sync {
+    fn subscribe(&self) -> Result<Questions, NetlinkError>;
+    fn answer(&self, id: u64, version: u64, zone: Option<u32>) -> Result<(), NetlinkError>;
+}
+
+pub(super) struct RunningModule;
+
+impl Module for RunningModule {
+    fn subscribe(&self) -> Result<Questions, NetlinkError> {
+        let mut questions = ContainerQuestions::open()?;
+        Ok(Box::new(move |timeout| questions.next(timeout)))
+    }
+
+    fn answer(&self, id: u64, version: u64, zone: Option<u32>) -> Result<(), NetlinkError> {
+        Netlink::open()?.answer_container(id, version, zone)
+    }
+}
+
+pub(super) struct Classifier {
+    pub module: Arc<dyn Module>,
+    pub identifier: Arc<Identifier>,
+    pub link: ServiceLink,
+    pub metrics: ContainerMetrics,
+    pub service: Service,
+    pub state: Mutex<State>,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    /// The questions that are being worked on.
+    open: BTreeSet<u64>,
+    /// When the last container was refused, while the status shows that.
+    refused: Option<Instant>,
+}
+
+impl Classifier {
+    /// Starts the listening thread, which ends with the manager's driver.
+    pub fn start(self) -> io::Result<Arc<Self>> {
+        let shared = Arc::new(self);
+        let this = shared.clone();
+        let thread = thread::Builder::new().name("containers".into());
+        thread.spawn(move || {
+            while this.service.guard(|| this.listen()).is_none() {
+                thread::sleep(supervisor::PAUSE);
+            }
+        })?;
+        Ok(shared)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn listen(self: &Arc<Self>) {
+        let (mut questions, mut module, mut has_warned) = (None, None, false);
+        let mut swept = Instant::now();
+        while self.link.state.has_changed().is_ok() {
+            if swept.elapsed() >= SWEEP_INTERVAL {
+                swept = Instant::now();
+                self.expire(swept);
+            }
+            let (current, is_needed) = {
+                let state = self.link.state.borrow();
+                let policy = state.policy.as_ref();
+                let is_needed = policy.is_some_and(|it| it.image().meta().has_containers());
+                (state.module, is_needed)
+            };
+            // A subscription ends silently with its module.
+            if std::mem::replace(&mut module, current) != current {
+                questions = None;
+            }
+            let next = match questions.take().map_or_else(|| self.module.subscribe(), Ok) {
+                Ok(subscribed) => questions.insert(subscribed)(POLL),
+                Err(error) => Err(error),
+            };
+            match next {
+                Ok(question) => {
+                    has_warned = false;
+                    question.into_iter().for_each(|it| self.dispatch(it));
+                }
+                Err(error) => {
+                    // An old module has no questions, and refuses the policies that would need them.
+                    if is_needed && current.is_some() && !std::mem::replace(&mut has_warned, true) {
+                        tracing::error!(%error, "cannot receive the module's questions; containers will not start");
+                    }
+                    questions = None;
+                    thread::sleep(POLL);
+                }
+            }
+        }
+    }
+
+    /// Drops what is no longer needed at this time.
+    pub fn expire(&self, now: Instant) {
+        let cached = self.identifier.sweep(now);
+        self.metrics.cached.set(cached as i64);
+        let mut state = self.state();
+        let is_old = |refused: &mut Instant| now >= *refused + REFUSAL_SHOWN;
+        if state.refused.take_if(is_old).is_some() {
+            self.link.server.set_error("");
+        }
+    }
+
+    fn dispatch(self: &Arc<Self>, question: ContainerQuestion) {
+        let (id, asked) = (question.id, Instant::now());
+        let mut state = self.state();
+        if state.open.len() >= MAX_OPEN || !state.open.insert(id) {
+            return;
+        }
+        drop(state);
+        let this = self.clone();
+        let started = thread::Builder::new().spawn(move || {
+            this.service.guard(|| this.answer(&question, asked));
+            this.state().open.remove(&id);
+        });
+        if let Err(error) = started {
+            tracing::warn!(%error, "cannot start a thread to classify a container");
+            self.state().open.remove(&id);
+        }
+    }
+
+    /// Without an answer, the module asks again until its time limit and then refuses.
+    fn answer(&self, question: &ContainerQuestion, asked: Instant) {
+        let ContainerQuestion { id, pid, cgroup } = question;
+        let found = self.identifier.starting(*pid, cgroup);
+        let Some(policy) = self.link.state.borrow().policy.clone() else {
+            return;
+        };
+        let placed = match &found {
+            Ok(Some(found)) => found.place(&policy.image()),
+            Ok(None) => Ok(None),
+            Err(error) => Err(error.clone()),
+        };
+        let (zone, result) = match &placed {
+            Ok(Some((zone, _))) => (Some(zone.0), "zone"),
+            Ok(None) => (Some(ScId::DEFAULT.0), "default"),
+            Err(error) if error.cause == Cause::Busy => return,
+            Err(_) => (None, "refused"),
+        };
+        if let Err(error) = self.module.answer(*id, policy.version(), zone) {
+            let errno = error.errno().map(Errno::from_raw_os_error);
+            if !matches!(errno, Some(Errno::NOENT | Errno::STALE)) {
+                tracing::error!(%error, pid, "cannot answer the module's question about a container");
+            }
+            return;
+        }
+        self.metrics.seconds.observe(asked.elapsed().as_secs_f64());
+        let label = ResultLabel { result };
+        self.metrics.answers.get_or_create(&label).inc();
+        match (placed, found) {
+            (Err(error), _) => self.report(*pid, &error),
+            (_, Ok(Some(found))) => {
+                let (name, image) = (&found.description.name, &found.description.image);
+                tracing::debug!(pid, ?name, ?image, zone, "classified a container");
+            }
+            _ => tracing::debug!(pid, ?cgroup, "the process belongs to no container engine"),
+        }
+    }
+
+    fn report(&self, pid: u32, error: &Unclassified) {
+        tracing::error!(pid, "cannot classify {error}");
+        let mut state = self.state();
+        state.refused = Some(Instant::now());
+        self.link
+            .server
+            .set_error(format!("cannot classify {error}"));
+    }
+}

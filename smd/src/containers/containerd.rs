@@ -1,0 +1,193 @@
+//! Gets containerd's record of a container that ctr, nerdctl or the kubelet has created.
+//!
+//! A container's labels include its image's, so they are not trusted. A pod's data come from the record's extensions, in
+//! which the CRI plugin keeps the kubelet's request.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use tonic::Status;
+
+use self::api::{Client, Container};
+use super::description::{Description, Found, Pod, Runtime, reference};
+use super::error::Cause;
+use super::monitor::Shim;
+
+pub(super) mod api;
+
+pub(super) const SANDBOX: &str = "io.cri-containerd.sandbox.metadata";
+pub(super) const POD_CONTAINER: &str = "io.cri-containerd.container.metadata";
+const NERDCTL_NAME: &str = "nerdctl/name";
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Extension {
+    metadata: Metadata,
+}
+
+/// What the CRI plugin keeps about a sandbox or a container.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Metadata {
+    #[serde(default, rename = "SandboxID")]
+    sandbox_id: String,
+    /// The image's ID.
+    #[serde(default)]
+    image_ref: String,
+    config: Request,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Request {
+    metadata: Names,
+    image: ImageSpec,
+    labels: BTreeMap<String, String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Names {
+    name: String,
+    namespace: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ImageSpec {
+    user_specified_image: String,
+}
+
+#[derive(Deserialize)]
+struct Spec {
+    #[serde(default)]
+    annotations: BTreeMap<String, String>,
+}
+
+enum Failure {
+    Call(Status),
+    Other(Cause),
+}
+
+impl From<Status> for Failure {
+    fn from(status: Status) -> Self {
+        Self::Call(status)
+    }
+}
+
+/// The container `id` under the shim that was started for `first`. They differ only in a pod, whose sandbox is the first.
+pub(super) fn describe(
+    shim: &Shim,
+    first: &str,
+    id: &str,
+    timeout: Duration,
+) -> Result<Found, Cause> {
+    let failed = |why: String| Cause::Containerd {
+        address: shim.address.clone(),
+        why,
+    };
+    let run = || {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime.enable_all().build().map_err(|_| Cause::Busy)?;
+        let lookup = async { tokio::time::timeout(timeout, look_up(shim, first, id)).await };
+        match runtime.block_on(lookup) {
+            Ok(Ok(found)) => Ok(found),
+            Ok(Err(Failure::Other(cause))) => Err(cause),
+            Ok(Err(Failure::Call(status))) => Err(failed(status.message().to_owned())),
+            Err(_) => Err(failed(format!("no answer within {timeout:?}"))),
+        }
+    };
+    // Runtimes do not nest, and the caller may be in one.
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().spawn_scoped(scope, run);
+        let result = thread.map_err(|_| Cause::Busy)?.join();
+        result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
+async fn look_up(shim: &Shim, first: &str, id: &str) -> Result<Found, Failure> {
+    let mut client = Client::new(&shim.address, &shim.namespace)?;
+    let no_record = || Failure::Other(Cause::NoRecord("containerd"));
+    let record = client.container(id).await?.ok_or_else(no_record)?;
+    let mut description = Description {
+        runtime: Runtime::Containerd,
+        id: id.to_owned(),
+        name: String::new(),
+        image: reference(&record.image, ""),
+        digests: Vec::new(),
+        pod: None,
+        compose: None,
+    };
+    let mut has_digests = true;
+    if let Some(own) = extension(&record, POD_CONTAINER)? {
+        if own.sandbox_id != first {
+            return Err(Failure::Other(Cause::NotInPod));
+        }
+        let sandbox = client.container(first).await?.ok_or_else(no_record)?;
+        description.pod = Some(pod(extension(&sandbox, SANDBOX)?.ok_or_else(no_record)?));
+        description.name = own.config.metadata.name;
+        // The record has just one of the image's names. Kubelets before 1.28 do not send the pod's.
+        if !own.config.image.user_specified_image.is_empty() {
+            description.image = reference(&own.config.image.user_specified_image, &own.image_ref);
+        }
+        let image = client.image(&own.image_ref).await?;
+        let manifest = image.and_then(|image| Some(image.target?.digest));
+        description.digests = manifest.into_iter().chain([own.image_ref]).collect();
+    } else if id != first {
+        return Err(Failure::Other(Cause::NotInPod));
+    } else if let Some(sandbox) = extension(&record, SANDBOX)? {
+        description.pod = Some(pod(sandbox));
+    } else {
+        description.name = nerdctl_name(&record)?.unwrap_or_else(|| id.to_owned());
+        if !record.image.is_empty() {
+            // The record has only the image's name, which may have been given to another image since.
+            let time = |it: Option<prost_types::Timestamp>| it.map(|it| (it.seconds, it.nanos));
+            let image = client.image(&record.image).await?;
+            let image = image.filter(|image| time(image.updated_at) <= time(record.created_at));
+            let manifest = image.and_then(|image| Some(image.target?.digest));
+            has_digests = manifest.is_some();
+            description.digests.extend(manifest);
+        }
+    }
+    Ok(Found::new(description, has_digests))
+}
+
+fn json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure> {
+    let invalid = |error| Status::internal(format!("invalid record: {error}")).into();
+    serde_json::from_slice(bytes).map_err(invalid)
+}
+
+fn extension(record: &Container, name: &str) -> Result<Option<Metadata>, Failure> {
+    let extension = record.extensions.get(name);
+    let metadata = extension.map(|it| json(&it.value).map(|it: Extension| it.metadata));
+    metadata.transpose()
+}
+
+fn pod(sandbox: Metadata) -> Pod {
+    let Request {
+        metadata: Names { name, namespace },
+        mut labels,
+        ..
+    } = sandbox.config;
+    // The kubelet adds these to the pod's own.
+    for key in ["name", "namespace", "uid"] {
+        labels.remove(&format!("io.kubernetes.pod.{key}"));
+    }
+    Pod {
+        namespace,
+        name,
+        labels,
+    }
+}
+
+/// nerdctl sets both a label and an annotation, and a rename changes the label. An image can supply only the label.
+fn nerdctl_name(record: &Container) -> Result<Option<String>, Failure> {
+    let (Some(name), Some(spec)) = (record.labels.get(NERDCTL_NAME), &record.spec) else {
+        return Ok(None);
+    };
+    let spec: Spec = json(&spec.value)?;
+    let is_nerdctl = spec.annotations.contains_key(NERDCTL_NAME);
+    Ok(is_nerdctl.then(|| name.clone()))
+}

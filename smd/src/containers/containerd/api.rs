@@ -1,0 +1,112 @@
+//! The two calls of containerd's gRPC API that are needed, with the fields that are read.
+
+use std::collections::BTreeMap;
+
+use prost::Message;
+use prost_types::{Any, Timestamp};
+use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Request, Status};
+use tonic_prost::ProstCodec;
+
+pub const GET_CONTAINER: &str = "/containerd.services.containers.v1.Containers/Get";
+pub const GET_IMAGE: &str = "/containerd.services.images.v1.Images/Get";
+pub const NAMESPACE_HEADER: &str = "containerd-namespace";
+
+/// The request of both calls.
+#[derive(Message)]
+pub struct Get {
+    #[prost(string, tag = "1")]
+    pub key: String,
+}
+
+#[derive(Message)]
+pub struct ContainerReply {
+    #[prost(message, optional, tag = "1")]
+    pub container: Option<Container>,
+}
+
+#[derive(Clone, Message)]
+pub struct Container {
+    /// They include the labels of its image.
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub labels: BTreeMap<String, String>,
+    #[prost(string, tag = "3")]
+    pub image: String,
+    /// The runtime's `config.json`.
+    #[prost(message, optional, tag = "5")]
+    pub spec: Option<Any>,
+    #[prost(message, optional, tag = "8")]
+    pub created_at: Option<Timestamp>,
+    #[prost(btree_map = "string, message", tag = "10")]
+    pub extensions: BTreeMap<String, Any>,
+}
+
+#[derive(Message)]
+pub struct ImageReply {
+    #[prost(message, optional, tag = "1")]
+    pub image: Option<Image>,
+}
+
+#[derive(Clone, Message)]
+pub struct Image {
+    #[prost(message, optional, tag = "3")]
+    pub target: Option<Descriptor>,
+    #[prost(message, optional, tag = "8")]
+    pub updated_at: Option<Timestamp>,
+}
+
+#[derive(Clone, Message)]
+pub struct Descriptor {
+    #[prost(string, tag = "2")]
+    pub digest: String,
+}
+
+/// A connection to one of containerd's namespaces.
+pub struct Client<'a> {
+    grpc: Grpc<Channel>,
+    namespace: &'a str,
+}
+
+impl<'a> Client<'a> {
+    /// It connects at the first call.
+    pub fn new(socket: &str, namespace: &'a str) -> Result<Self, Status> {
+        let socket = socket.strip_prefix("unix://").unwrap_or(socket);
+        let endpoint = Endpoint::from_shared(format!("unix://{socket}"));
+        let endpoint = endpoint.map_err(|error| Status::from_error(error.into()))?;
+        let grpc = Grpc::new(endpoint.connect_lazy());
+        Ok(Self { grpc, namespace })
+    }
+
+    pub async fn container(&mut self, id: &str) -> Result<Option<Container>, Status> {
+        let reply: ContainerReply = self.get(GET_CONTAINER, id).await?;
+        Ok(reply.container)
+    }
+
+    pub async fn image(&mut self, name: &str) -> Result<Option<Image>, Status> {
+        let reply: ImageReply = self.get(GET_IMAGE, name).await?;
+        Ok(reply.image)
+    }
+
+    /// The reply is empty if there is no such object.
+    async fn get<T>(&mut self, method: &'static str, key: &str) -> Result<T, Status>
+    where
+        T: Message + Default + 'static,
+    {
+        let key = key.to_owned();
+        let mut request = Request::new(Get { key });
+        let namespace = self.namespace.parse();
+        let namespace = namespace.map_err(|_| Status::invalid_argument("invalid namespace"))?;
+        request.metadata_mut().insert(NAMESPACE_HEADER, namespace);
+        let ready = self.grpc.ready().await;
+        ready.map_err(|error| Status::from_error(error.into()))?;
+        let method = PathAndQuery::from_static(method);
+        let reply = self.grpc.unary(request, method, ProstCodec::default());
+        match reply.await {
+            Ok(reply) => Ok(reply.into_inner()),
+            Err(status) if status.code() == Code::NotFound => Ok(T::default()),
+            Err(status) => Err(status),
+        }
+    }
+}

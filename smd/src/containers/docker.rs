@@ -1,0 +1,109 @@
+//! Reads Docker's record of a container from its data directory. Docker's API would wait for the container's lock, which
+//! is held until the container has started.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use serde::Deserialize;
+
+use super::description::{Description, Runtime, reference};
+use super::error::Cause;
+use super::host::Host;
+use super::monitor::Monitor;
+
+/// The runtime's `config.json`.
+#[derive(Deserialize)]
+struct Spec {
+    root: Root,
+    mounts: Option<Vec<Mount>>,
+}
+
+#[derive(Deserialize)]
+struct Root {
+    path: PathBuf,
+}
+
+#[derive(Deserialize)]
+struct Mount {
+    #[serde(default)]
+    source: PathBuf,
+}
+
+/// `config.v2.json`.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Record {
+    name: String,
+    /// The image's ID.
+    image: String,
+    /// Only with the containerd image store.
+    image_manifest: Option<Manifest>,
+    driver: String,
+    config: Config,
+}
+
+#[derive(Deserialize)]
+struct Manifest {
+    digest: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Config {
+    /// As the user gave it: a reference, an ID or the start of one.
+    image: String,
+    labels: Option<BTreeMap<String, String>>,
+}
+
+/// `repositories.json`: the image ID of each reference, by repository.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct References {
+    repositories: BTreeMap<String, BTreeMap<String, String>>,
+}
+
+/// Whether a namespace of containerd is Docker's by default. `userns-remap` adds the remapped user to its name.
+pub(super) fn owns(namespace: &str) -> bool {
+    namespace == "moby" || namespace.starts_with("moby-")
+}
+
+/// The container of a shim; `None` if Docker has no record of it.
+pub(super) fn describe(host: &Host, shim: &Monitor) -> Result<Option<Description>, Cause> {
+    let Some(spec) = host.state_of::<Spec>(shim.pid, "config.json")? else {
+        return Ok(None);
+    };
+    let own = Path::new("containers").join(&shim.id);
+    // The data directory has the container's /etc/hostname, unless the user has replaced it, and its root file system.
+    let hostname = own.join("hostname");
+    let sources = spec.mounts.iter().flatten().map(|mount| &mount.source);
+    let by_mount = sources.filter(|source| source.ends_with(&hostname));
+    let by_mount = by_mount.filter_map(|source| source.ancestors().nth(3));
+    let by_root = spec.root.path.ancestors().skip(2).take(2);
+    for data in by_root.chain(by_mount).filter(|it| it.is_absolute()) {
+        if let Some(record) = host.state(&data.join(&own).join("config.v2.json"))? {
+            return description(host, data, &shim.id, record).map(Some);
+        }
+    }
+    Ok(None)
+}
+
+fn description(host: &Host, data: &Path, id: &str, record: Record) -> Result<Description, Cause> {
+    let path = data.join("image").join(&record.driver);
+    let references = host.state::<References>(&path.join("repositories.json"))?;
+    let references = references.iter().flat_map(|it| it.repositories.values());
+    let pulled = references.flatten().filter(|(_, id)| **id == record.image);
+    let mut digests = vec![record.image.clone()];
+    digests.extend(record.image_manifest.map(|manifest| manifest.digest));
+    digests.extend(pulled.filter_map(|(name, _)| Some(name.split_once('@')?.1.to_owned())));
+    let labels = record.config.labels.unwrap_or_default();
+    let compose = |key| labels.get(&format!("com.docker.compose.{key}")).cloned();
+    Ok(Description {
+        runtime: Runtime::Docker,
+        id: id.to_owned(),
+        name: record.name.trim_start_matches('/').to_owned(),
+        image: reference(&record.config.image, &record.image),
+        digests,
+        pod: None,
+        compose: compose("project").zip(compose("service")),
+    })
+}

@@ -1,0 +1,56 @@
+//! Why a container cannot be classified. Each message has the cause and the fix.
+
+use std::path::Path;
+
+/// A container that cannot be classified.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("container {container:?}: {cause}")]
+pub struct Unclassified {
+    /// Its name or, failing that, its ID or cgroup.
+    pub(super) container: String,
+    pub(super) cause: Cause,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Cause {
+    #[error("cannot read {path:?}: {why}; repair the file or recreate the container")]
+    File { path: String, why: String },
+    #[error("{0} has no record of it; recreate the container")]
+    NoRecord(&'static str),
+    #[error("containerd at {address:?}: {why}; check that containerd is running")]
+    Containerd { address: String, why: String },
+    #[error(
+        "{0} is not supported; use Docker, podman or containerd, or remove the policy's container selectors"
+    )]
+    Unsupported(&'static str),
+    #[error("its conmon or containerd shim is not running; restart the container")]
+    NoMonitor,
+    #[error("its cgroup does not name a container of its pod; use cgroup v2")]
+    NotInPod,
+    #[error(
+        "the policy selects by digest, and its image was replaced or removed; recreate the container"
+    )]
+    UnknownDigest,
+    #[error("rules {} and {} select it for different zones; make one of them more specific", .0[0], .0[1])]
+    Tie([u32; 2]),
+    /// Another attempt may succeed, so this refuses nothing.
+    #[error("too many containers are starting at once")]
+    Busy,
+}
+
+impl Cause {
+    pub(super) fn file(path: &Path, why: impl ToString) -> Self {
+        Self::File {
+            path: path.display().to_string(),
+            why: why.to_string(),
+        }
+    }
+
+    pub(super) fn of(self, container: &str) -> Unclassified {
+        Unclassified {
+            // Whoever starts a container chooses its name, and the node's status has little room.
+            container: container.chars().take(128).collect(),
+            cause: self,
+        }
+    }
+}

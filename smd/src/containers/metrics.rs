@@ -1,0 +1,55 @@
+//! The Prometheus metrics of the answers about containers.
+
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::registry::Registry;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub(super) struct ResultLabel {
+    pub(super) result: &'static str,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct ContainerMetrics {
+    pub(super) answers: Family<ResultLabel, Counter>,
+    pub(super) seconds: Histogram,
+    pub(super) cached: Gauge,
+}
+
+impl Default for ContainerMetrics {
+    fn default() -> Self {
+        let answers = Family::<ResultLabel, Counter>::default();
+        // So that the first refusal is seen as a rise.
+        for result in ["zone", "default", "refused"] {
+            answers.get_or_create(&ResultLabel { result }).inc_by(0);
+        }
+        Self {
+            answers,
+            seconds: Histogram::new(exponential_buckets(0.001, 4.0, 8)),
+            cached: Gauge::default(),
+        }
+    }
+}
+
+impl ContainerMetrics {
+    pub(crate) fn register(&self, registry: &mut Registry) {
+        registry.register(
+            "container_answers",
+            "Container starts, exec sessions and health checks that were classified, by `result`: `zone`, `default` or `refused`",
+            self.answers.clone(),
+        );
+        registry.register(
+            "container_answer_seconds",
+            "Time from the module's question about a container to the answer",
+            self.seconds.clone(),
+        );
+        registry.register(
+            "containers_cached",
+            "Containers in the manager's cache",
+            self.cached.clone(),
+        );
+    }
+}

@@ -1,0 +1,123 @@
+//! Finds the monitor of a process's container: the containerd shim or conmon among its ancestors.
+//!
+//! A monitor adopts its container's orphans, so no process can leave it. Its arguments name the container and the engine's
+//! socket or storage, which is why nothing has to be configured.
+
+use std::io;
+use std::path::PathBuf;
+
+use super::error::Cause;
+use super::host::{Host, is_gone};
+
+/// Ancestors that are examined.
+const MAX_DEPTH: usize = 1024;
+
+/// A monitor that root runs outside any container.
+#[derive(Clone, Debug)]
+pub(super) struct Monitor {
+    pub pid: u32,
+    /// The ID of its container or, for a pod's shim, of the sandbox.
+    pub id: String,
+    pub kind: Kind,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Kind {
+    Shim(Shim),
+    Conmon(Conmon),
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Shim {
+    /// containerd's socket.
+    pub address: String,
+    /// containerd's namespace.
+    pub namespace: String,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Conmon {
+    /// The directory of the container or of an `exec` session.
+    pub bundle: PathBuf,
+    /// podman's `--root`, if conmon has it among the arguments for the clean-up.
+    pub storage: Option<PathBuf>,
+}
+
+impl Monitor {
+    /// The outermost monitor above a process. Any further down belongs to an engine inside that container.
+    pub fn above(host: &Host, pid: u32) -> Result<Option<Self>, Cause> {
+        // `runc exec` exits while its child starts. The child then has a new parent.
+        for _ in 0..8 {
+            match outermost(host, pid) {
+                Ok(None) => return Ok(None),
+                Ok(Some((pid, arguments))) => return Self::new(host, pid, &arguments).map(Some),
+                Err(error) if is_gone(&error) => {}
+                Err(error) => return Err(Cause::file(&host.entry(pid, ""), error)),
+            }
+        }
+        Err(Cause::Busy)
+    }
+
+    /// Whether it serves all containers of a pod.
+    pub fn is_shared(&self) -> bool {
+        matches!(&self.kind, Kind::Shim(shim) if shim.namespace == "k8s.io")
+    }
+
+    fn new(host: &Host, pid: u32, arguments: &str) -> Result<Self, Cause> {
+        match host.has_own(pid, "root") {
+            Ok(false) => {}
+            Ok(true) => return Err(Cause::Unsupported("an engine in a snap or a chroot")),
+            Err(error) => return Err(Cause::file(&host.entry(pid, "root"), error)),
+        }
+        let arguments: Vec<&str> = arguments.split('\0').collect();
+        let after = |option: &str, distance: usize| {
+            let position = arguments.iter().position(|it| *it == option)?;
+            Some((*arguments.get(position + distance)?).to_owned())
+        };
+        let shim = || {
+            let (address, namespace) = (after("-address", 1)?, after("-namespace", 1)?);
+            Some((after("-id", 1)?, Kind::Shim(Shim { address, namespace })))
+        };
+        let conmon = || {
+            let bundle = after("-b", 1)?.into();
+            // Each word is preceded by --exit-command-arg.
+            let storage = after("--root", 2).map(PathBuf::from);
+            Some((after("-c", 1)?, Kind::Conmon(Conmon { bundle, storage })))
+        };
+        let unknown = Cause::Unsupported("this version of conmon or of containerd's shim");
+        let (id, kind) = shim().or_else(conmon).ok_or(unknown)?;
+        Ok(Self { pid, id, kind })
+    }
+}
+
+/// The outermost monitor's pid and arguments.
+fn outermost(host: &Host, mut pid: u32) -> io::Result<Option<(u32, String)>> {
+    let mut found = None;
+    for depth in 0..MAX_DEPTH {
+        let status = host.read(pid, "status")?;
+        let field = |name| {
+            let value = status.lines().find_map(|line| line.strip_prefix(name));
+            value.unwrap_or_default().split_ascii_whitespace()
+        };
+        let is_candidate = depth > 0
+            && field("Name:").next().is_some_and(is_monitor)
+            && field("Uid:").eq(["0"; 4])
+            && field("NSpid:").count() == 1;
+        // A process chooses its own name, but not its program's.
+        if is_candidate {
+            let program = std::fs::read_link(host.entry(pid, "exe"))?;
+            if is_monitor(&program.file_name().unwrap_or_default().to_string_lossy()) {
+                found = Some((pid, host.read(pid, "cmdline")?));
+            }
+        }
+        match field("PPid:").next().and_then(|it| it.parse().ok()) {
+            Some(parent) if parent > 1 => pid = parent,
+            _ => break,
+        }
+    }
+    Ok(found)
+}
+
+fn is_monitor(name: &str) -> bool {
+    name.starts_with("containerd-shim") || name.starts_with("conmon")
+}
