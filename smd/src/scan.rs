@@ -4,6 +4,7 @@
 //! The kernel assigns zones at exec, so a process that is older than the policy is in the wrong one. The scan runs on a thread
 //! and a netlink socket of its own: reading `/proc` can block on a dead file server, and must not delay the next policy.
 
+mod containers;
 mod plan;
 mod process;
 mod scanner;

@@ -1,6 +1,7 @@
 //! Decides which processes are in the wrong zone, and whether it is safe to move them.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 
 use dsi_api::v1::{UnconfinedCause, UnconfinedUnit};
 use dsi_engine::image::TransitionEntry;
@@ -11,7 +12,9 @@ use dsi_engine::{
 };
 use dsi_engine::{image::WorkloadEntry, workload::Selected};
 
+use super::containers::Contained;
 use super::process::{Process, Processes, ScanError};
+use crate::containers::Description;
 use crate::units::unit_of;
 
 /// The parts of a policy that put processes into zones.
@@ -38,7 +41,7 @@ pub(super) struct Misplaced<'p> {
 /// What selects a process for its zone.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Basis {
-    /// Its unit or cgroup.
+    /// Its unit, cgroup or container.
     Unit,
     /// Its user.
     User,
@@ -50,10 +53,11 @@ enum Basis {
     Label,
 }
 
-/// A unit with misplaced processes. Outside of units, a process and its descendants count as one.
+/// A unit or container with misplaced processes. Outside of units, a process and its descendants count as one.
 #[derive(Default)]
 pub(super) struct Unit<'p> {
     name: &'p str,
+    container: Option<&'p Arc<Description>>,
     /// Oldest first.
     pub misplaced: Vec<Misplaced<'p>>,
     /// Some of its processes belong in `default`.
@@ -63,7 +67,8 @@ pub(super) struct Unit<'p> {
 impl<'a> Selectors<'a> {
     /// Whether a policy has any workload or transition.
     pub fn exist_in(image: &Image<'_>) -> bool {
-        image.entries::<WorkloadEntry>().next().is_some()
+        image.meta().has_containers()
+            || image.entries::<WorkloadEntry>().next().is_some()
             || image.entries::<TransitionEntry>().next().is_some()
             || image.entries::<InstanceEntry>().next().is_some()
     }
@@ -81,15 +86,27 @@ impl<'a> Selectors<'a> {
     }
 
     /// The units that have misplaced processes, by name.
-    pub fn misplaced<'p>(&self, processes: &'p [Process], system: &dyn Processes) -> Vec<Unit<'p>> {
+    pub fn misplaced<'p>(
+        &self,
+        processes: &'p [Process],
+        contained: &'p HashMap<u32, Contained>,
+        system: &dyn Processes,
+    ) -> Vec<Unit<'p>> {
         let mut oldest_first: Vec<_> = processes.iter().collect();
         oldest_first.sort_by_key(|process| (process.started, process.pid));
         let running: BTreeSet<&str> = processes.iter().map(|it| unit_of(&it.cgroup)).collect();
         // By pid: where a process belongs, and the oldest ancestor from which it inherits that.
         let mut wanted = HashMap::<u32, (Misplaced<'p>, u32)>::new();
-        let mut units = BTreeMap::<(&str, u32), Unit<'p>>::new();
+        let mut units = BTreeMap::<(&str, &str, u32), Unit<'p>>::new();
         for process in oldest_first {
             let name = unit_of(&process.cgroup);
+            let contained = contained.get(&process.pid);
+            let container = match contained {
+                Some(Contained::Undecided) => continue,
+                Some(Contained::Selected { container, .. }) => Some(container),
+                Some(Contained::Unselected(container)) => container.as_ref(),
+                None => None,
+            };
             // Had the parent started in its zone, the child would have stayed there, whatever it executes.
             let parent = wanted
                 .get(&process.parent)
@@ -100,15 +117,20 @@ impl<'a> Selectors<'a> {
             };
             let parent = parent
                 .filter(|(parent, _)| parent.process.zone == process.zone || was_left(parent));
-            let place = match parent {
+            let is_selected = matches!(contained, Some(Contained::Selected { .. }));
+            let place = match parent.filter(|_| !is_selected) {
                 Some((parent, root)) => Some((Misplaced { process, ..*parent }, *root)),
                 None => self
-                    .select(process, &running, system)
+                    .select(process, contained, &running, system)
                     .map(|it| (it, process.pid)),
             };
-            let root = place.filter(|_| name.is_empty()).map_or(0, |it| it.1);
-            let unit = units.entry((name, root)).or_default();
-            unit.name = name;
+            // A service that the policy selects as a whole is moved together with its container.
+            let container = container.filter(|_| is_selected || !name.ends_with(".service"));
+            let id = container.map_or("", |container| &container.id);
+            let is_loose = name.is_empty() && container.is_none();
+            let root = place.filter(|_| is_loose).map_or(0, |it| it.1);
+            let unit = units.entry((name, id, root)).or_default();
+            (unit.name, unit.container) = (name, container);
             match place {
                 Some((it, _)) if it.zone != process.zone => unit.misplaced.push(it),
                 Some(_) => {}
@@ -124,6 +146,7 @@ impl<'a> Selectors<'a> {
     fn select<'p>(
         &self,
         process: &'p Process,
+        contained: Option<&Contained>,
         running: &BTreeSet<&str>,
         system: &dyn Processes,
     ) -> Option<Misplaced<'p>> {
@@ -141,7 +164,13 @@ impl<'a> Selectors<'a> {
         if process.zone != ScId::DEFAULT && self.targets.contains(&process.zone) {
             return None;
         }
+        if let Some(Contained::Selected { zone, rule, .. }) = contained {
+            return Some(place(*zone, *rule, Basis::Unit));
+        }
+        // An image's author chooses its labels, users and paths.
+        let is_on_host = contained.is_none();
         if process.zone == ScId::DEFAULT
+            && is_on_host
             && !self.targets.is_empty()
             && let Some(label) = system.label(process)
         {
@@ -158,7 +187,12 @@ impl<'a> Selectors<'a> {
         };
         let names: Vec<&[u8]> = names.iter().map(Vec::as_slice).collect();
         let runs = |path: &[u8]| system.runs(process, path);
-        let Some(selected) = self.policy.workload(&who, &names, runs) else {
+        let below = |rank| self.policy.workload_below(&who, &names, rank);
+        let mut candidates = std::iter::successors(below(u32::MAX), |it| below(it.rank));
+        let applies = |it: &Selected<'_>| {
+            (is_on_host || it.has_cgroup) && (it.path.is_empty() || runs(it.path))
+        };
+        let Some(selected) = candidates.find(applies) else {
             let meant = self.meant_for(process, running)?;
             return Some(place(meant.zone, meant.rule, Basis::OtherName));
         };
@@ -248,7 +282,7 @@ impl Unit<'_> {
             current_scid: oldest.process.zone.0,
             rule: oldest.rule,
             cause: cause.into(),
-            container: None,
+            container: self.container.map(|it| Box::new((&**it).into())),
         })
     }
 }

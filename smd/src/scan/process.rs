@@ -3,6 +3,8 @@
 use dsi_engine::ScId;
 use dsi_netlink::NetlinkError;
 
+use crate::containers::Membership;
+
 /// Why the processes cannot be inspected.
 #[derive(Debug, thiserror::Error)]
 pub enum ScanError {
@@ -46,6 +48,10 @@ pub trait Processes: Send {
     /// The aliases of the node's units: each with the unit that it stands for.
     fn aliases(&self) -> Vec<(String, String)> {
         Vec::new()
+    }
+    /// The container of a process.
+    fn membership(&self, _process: &Process) -> Membership {
+        Membership::Host
     }
     /// The file label of a process's executable.
     fn label(&self, process: &Process) -> Option<ScId>;

@@ -17,6 +17,7 @@ use procfs::{FromBufRead as _, ProcError, ProcResult, ProcessCGroups};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
 use super::process::{Process, Processes, ScanError};
+use crate::containers::{self, Membership};
 
 /// What the kernel appends to the path of an executable that was removed or replaced.
 const DELETED: &[u8] = b" (deleted)";
@@ -57,6 +58,10 @@ impl Processes for ProcFs {
         directories
             .flat_map(|it| aliases_in(Path::new(it)))
             .collect()
+    }
+
+    fn membership(&self, process: &Process) -> Membership {
+        containers::membership(process.pid, &process.cgroup)
     }
 
     fn label(&self, process: &Process) -> Option<ScId> {

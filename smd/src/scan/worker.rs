@@ -13,6 +13,7 @@ use dsi_engine::Image;
 use dsi_netlink::NetlinkError;
 use tokio::sync::mpsc;
 
+use super::containers::Containers;
 use super::plan::{Misplaced, Selectors};
 use super::process::{Process, Processes, ScanError};
 use crate::supervisor::Service;
@@ -78,6 +79,7 @@ pub(super) struct Worker {
     alarmed: BTreeSet<(String, u32)>,
     /// The version and module of the last policy, and when the youngest process of its first scan started.
     since: Option<((u64, u64), u64)>,
+    containers: Containers,
 }
 
 impl Worker {
@@ -88,6 +90,7 @@ impl Worker {
             poll,
             alarmed: BTreeSet::new(),
             since: None,
+            containers: Containers::default(),
         }
     }
 
@@ -116,10 +119,12 @@ impl Worker {
             scanned.report.policy_version = version;
             if scanned.report.error.is_empty() {
                 scanned.alarms = self.alarms(&scanned.report);
+                scanned.report.error = self.containers.finish().unwrap_or_default();
             }
             if Selectors::exist_in(&image) {
                 // Sooner while something is wrong, so that `status` soon shows a restart's effect.
-                let polls = if scanned.report.is_clean() { 6 } else { 1 };
+                let is_clean = scanned.report.is_clean() && !self.containers.has_failed();
+                let polls = if is_clean { 6 } else { 1 };
                 let busy = began.elapsed().saturating_sub(SETTLE);
                 pause = (self.poll * polls).max((busy * DUTY).min(LONGEST_PAUSE));
             }
@@ -145,7 +150,8 @@ impl Worker {
             let since = self.since(subject, &processes);
             let adopted_before = scanned.adopted;
             let (mut found, mut units) = (BTreeSet::new(), Vec::new());
-            for mut unit in selectors.misplaced(&processes, system.as_ref()) {
+            let contained = self.containers.find(image, &processes, system.as_ref());
+            for mut unit in selectors.misplaced(&processes, &contained, system.as_ref()) {
                 let cause = match unit.obstacle(subject.unconfirmed, since, system.as_ref())? {
                     Some(cause) => cause,
                     None => {
@@ -183,9 +189,10 @@ impl Worker {
 
     /// The alarms for units that the last report did not name.
     fn alarms(&mut self, report: &ProcessScan) -> Vec<AuditEvent> {
-        let key = |unit: &UnconfinedUnit| match unit.unit.as_str() {
-            "" => (unit.comm.clone(), unit.scid),
-            name => (name.to_owned(), unit.scid),
+        let key = |unit: &UnconfinedUnit| match (&unit.container, unit.unit.as_str()) {
+            (Some(container), _) => (container.id.clone(), unit.scid),
+            (None, "") => (unit.comm.clone(), unit.scid),
+            (None, name) => (name.to_owned(), unit.scid),
         };
         let alarmed = std::mem::replace(&mut self.alarmed, report.units.iter().map(key).collect());
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
@@ -195,6 +202,7 @@ impl Worker {
         new.map(|unit| {
             tracing::warn!(
                 unit = unit.unit,
+                container = unit.container.as_ref().map(|it| it.label()),
                 pid = unit.pid,
                 comm = unit.comm,
                 zone = unit.scid,
