@@ -8,6 +8,11 @@ use dsi_engine::{Image, ScId};
 use dsi_engine::{image::InstanceEntry, instance::ANY_USER};
 use serde::{Deserialize, Serialize};
 
+/// Container selectors are stored as these units, and as root's services that run these programs, such as Quadlet's. Every
+/// release of the boot guard then holds the engines back.
+const ENGINE_UNITS: [&str; 2] = ["containerd.service", "docker.service"];
+const ENGINE_PROGRAMS: [&str; 6] = ["crio", "k0s", "k3s", "podman", "podman-compose", "rke2"];
+
 /// One way from `default` into a zone. They are stored beside the policy, so that they survive damage to it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Selector {
@@ -42,6 +47,15 @@ impl Selector {
             .entries::<InstanceEntry>()
             .filter(|it| it.parent == ScId::DEFAULT && is_zone(it.new))
             .map(|it| new(image.name(&it), it.user, b"", Some(it.binary)));
-        workloads.chain(plain).chain(conditional).collect()
+        let mut all: BTreeSet<_> = workloads.chain(plain).chain(conditional).collect();
+        if image.meta().has_containers() {
+            let units = ENGINE_UNITS.map(|unit| new(unit.as_bytes(), ANY_USER, b"", None));
+            let paths = ["/usr/bin", "/usr/local/bin"]
+                .iter()
+                .flat_map(|directory| ENGINE_PROGRAMS.map(|name| format!("{directory}/{name}")));
+            all.extend(units);
+            all.extend(paths.map(|path| new(b"", 0, path.as_bytes(), None)));
+        }
+        all
     }
 }
