@@ -2,6 +2,7 @@
 //! What must hold for any bytes, one function a boundary that bytes of others cross. The fuzz targets call them, and
 //! `tests/fuzz.rs` does with the committed corpus, so that every `cargo test` replays what fuzzing has found.
 
+use dsi_engine::container::{Container, Placement, Pod};
 use dsi_engine::header6;
 use dsi_engine::image::Image;
 use dsi_engine::label::{find, locate, OPTION_LEN};
@@ -41,6 +42,21 @@ pub fn image(bytes: &[u8]) {
         return;
     };
     asked(&image.policy());
+    let pod = Pod {
+        namespace: "wiki",
+        labels: &[("app", "db")],
+    };
+    for pod in [None, Some(pod)] {
+        let container = Container {
+            name: "shop-web-1",
+            image: "docker.io/library/nginx:1",
+            digests: &[],
+            pod,
+        };
+        if let Placement::Zone { zone, .. } = image.place(&container) {
+            assert!(image.policy().is_container_zone(zone));
+        }
+    }
     if let Some(time) = image.policy().next_end(0) {
         let phase = Phase::Installation;
         asked(&image.policy().at(Moment { phase, time }));

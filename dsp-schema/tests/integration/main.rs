@@ -3,6 +3,7 @@
 
 mod analysis;
 mod analysis_short_form;
+mod containers;
 mod diagnostics;
 mod docs;
 mod examples;

@@ -196,6 +196,33 @@ fn sections_come_and_go_with_the_format() {
 }
 
 #[test]
+fn container_selectors_come_change_and_go() {
+    let with = |version, names: &[&str]| {
+        let selectors = names
+            .iter()
+            .map(|it| format!("<workload container='{it}'/>"));
+        let zone = format!(
+            "<zone name='z' ScID='5000'>{}</zone><rules>",
+            selectors.collect::<String>()
+        );
+        policy(
+            version,
+            &with_zones(&pairs(100)).replacen("<rules>", &zone, 1),
+        )
+    };
+    let versions = [
+        with(1, &[]),
+        with(2, &["a"]),
+        with(3, &["b", "a"]),
+        with(4, &[]),
+    ];
+    assert_eq!(versions.each_ref().map(|it| it.image[7]), [6, 9, 9, 6]);
+    for pair in versions.windows(2) {
+        assert!(delta(&pair[0], &pair[1]).encoded_len() < pair[1].image.len());
+    }
+}
+
+#[test]
 fn pins_come_change_and_go() {
     let with = |version, pins: &[u8]| {
         let pins = pins.iter().map(|n| format!("<program sha256='{n:064x}'/>"));

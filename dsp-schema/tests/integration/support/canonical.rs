@@ -43,7 +43,7 @@ fn value(name: &str, text: &str) -> Option<String> {
     let spaced = text.replace(NO_BREAK_SPACES, " ");
     let new = match name {
         "comment" | "version_label" => return None,
-        "cgroup" | "path" => spaced,
+        "cgroup" | "path" | "container" | "image" | "k8s_namespace" | "k8s_labels" => spaced,
         "mode" | "default" | "refusal" | "unload" | "tcp_labels" | "copied_key"
         | "kernel_sockets" | "encryption" | "perimeter" | "stage" | "phase" | "icmp"
         | "programs" | "sha256" | "protocol" | "grant" | "deny" => {
