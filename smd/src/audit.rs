@@ -10,6 +10,7 @@ mod event;
 mod listener;
 pub(crate) mod open_ports;
 mod owners;
+mod ports;
 mod queue;
 mod recent;
 mod recorder;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use dsi_netlink::NetlinkError;
 use tokio::sync::Semaphore;
 
-pub use self::lists::{processes, sockets};
+pub use self::lists::{processes, processes_and_containers, sockets};
 pub use self::module::{Inspect, Packets};
 pub(crate) use self::requests::Requests;
 

@@ -1,14 +1,15 @@
-//! Describes a process: its program, unit and user. All texts are bounded, because processes choose them.
+//! Describes a process: its program, unit, container and user. All texts are bounded, because processes choose them.
 
 use std::io::Read as _;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use dsi_api::v1::ProcessContext;
+use dsi_api::v1::{Container, ProcessContext};
 use procfs::process::{Process, Status};
 use procfs::{FromBufRead as _, ProcessCGroups};
 
 use super::users::Users;
+use crate::containers::{Description, describe};
 use crate::units::unit_of;
 
 /// The most bytes of a text.
@@ -44,7 +45,7 @@ pub(super) fn with_user(context: ProcessContext, deadline: Instant) -> ProcessCo
     ProcessContext { user, ..context }
 }
 
-/// A context without the user's name.
+/// A context without the user's name. Blocks if the process is in a container that is not cached.
 pub(super) fn new(
     (pid, uid, scid): (u32, u32, u32),
     [comm, program, cgroup]: [&str; 3],
@@ -56,8 +57,30 @@ pub(super) fn new(
         comm: bounded(comm),
         program: bounded(program),
         unit: bounded(unit_of(cgroup)),
+        container: describe(pid, cgroup).map(|it| Box::new(Container::from(&*it))),
         ..ProcessContext::default()
     }
+}
+
+impl From<&Description> for Container {
+    fn from(description: &Description) -> Self {
+        let pod = description.pod.as_ref();
+        Self {
+            runtime: description.runtime.to_string(),
+            id: bounded(&description.id),
+            name: bounded(&description.name),
+            image: bounded(&description.image),
+            namespace: pod.map(|it| bounded(&it.namespace)).unwrap_or_default(),
+            pod: pod.map(|it| bounded(&it.name)).unwrap_or_default(),
+        }
+    }
+}
+
+/// The path of a process's cgroup in the unified hierarchy, from the text of its file `cgroup`.
+pub(crate) fn unified_cgroup(text: &[u8]) -> String {
+    let cgroups = ProcessCGroups::from_buf_read(text);
+    let unified = cgroups.into_iter().flatten().find(|it| it.hierarchy == 0);
+    unified.map(|it| it.pathname).unwrap_or_default()
 }
 
 /// The context of a live process, without the user's name.
@@ -70,9 +93,7 @@ pub(super) fn read(pid: u32, scid: u32) -> Option<ProcessContext> {
         Some(String::from_utf8_lossy(&bytes).into_owned())
     };
     let status = Status::from_buf_read(text("status")?.as_bytes()).ok()?;
-    let cgroups = ProcessCGroups::from_buf_read(text("cgroup")?.as_bytes());
-    let unified = cgroups.into_iter().flatten().find(|it| it.hierarchy == 0);
-    let cgroup = unified.map(|it| it.pathname).unwrap_or_default();
+    let cgroup = unified_cgroup(text("cgroup")?.as_bytes());
     // Kernel threads and zombies have none.
     let program = process.exe().unwrap_or_default();
     let comm = text("comm")?;

@@ -1,7 +1,7 @@
 //! Remembers processes and the ports that they have used, so that an event can name a process that has exited.
 
 use std::collections::{BTreeMap, HashSet};
-use std::path::Path;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,15 +11,13 @@ use dsi_netlink::{Class, Event, PortRecord, ProcessRecord, Reason};
 
 use super::context::{self, NAME_WAIT};
 use super::open_ports::listeners;
+use super::ports::{Port, Ports, Proc, is_alive};
 use super::recent::Recent;
 
 pub(super) const TCP: u8 = 6;
 pub(super) const UDP: u8 = 17;
 
 const PROCESSES: usize = 4096;
-const PORTS: usize = 32_768;
-/// Network namespaces share port numbers, so a port has an owner for each of this many zones.
-const ZONES_PER_PORT: usize = 4;
 /// The most ports in one [`PortOwner`].
 const PORTS_PER_OWNER: usize = 256;
 /// The pause after a search of `/proc`, and its least multiple of the search's duration.
@@ -42,8 +40,8 @@ pub(super) type ZoneOf<'a> = &'a mut dyn FnMut(u32) -> Option<u32>;
 pub(super) struct Owners {
     /// Without user names, which are added when a context is used.
     processes: Recent<u32, Arc<ProcessContext>, PROCESSES>,
-    /// By protocol and port; the newest owner is last.
-    ports: Recent<(u8, u16), Vec<Arc<ProcessContext>>, PORTS>,
+    ports: Ports,
+    proc: Proc,
     next_search: Option<Instant>,
 }
 
@@ -56,6 +54,7 @@ impl Owners {
         unix_ms: i64,
         zone_of: ZoneOf<'_>,
     ) -> Vec<PortOwner> {
+        (self.ports.now_ms, self.proc) = (unix_ms, Proc::default());
         let mut seen = HashSet::new();
         for it in processes {
             // An exec or setuid adds a record, and their order is arbitrary. A zombie has no program.
@@ -72,7 +71,7 @@ impl Owners {
             let Some(process) = cached.or_else(|| self.read(pid, zone_of)) else {
                 continue;
             };
-            self.assign(&ports, &process);
+            self.ports.assign(&ports, &process);
             let process = context::with_user((*process).clone(), deadline);
             published.extend(ports.chunks(PORTS_PER_OWNER).map(|ports| {
                 let of = |protocol| ports.iter().filter(move |it| it.0 == protocol);
@@ -91,16 +90,6 @@ impl Owners {
         let process = Arc::new(context::read(pid, zone_of(pid)?)?);
         self.processes.insert(pid, process.clone());
         Some(process)
-    }
-
-    fn assign(&mut self, ports: &[(u8, u16)], process: &Arc<ProcessContext>) {
-        for port in ports {
-            let earlier = self.ports.get(port).into_iter().flatten();
-            let others = earlier.filter(|it| it.scid != process.scid);
-            let mut owners: Vec<_> = others.chain([process]).cloned().collect();
-            owners.drain(..owners.len().saturating_sub(ZONES_PER_PORT));
-            self.ports.insert(*port, owners);
-        }
     }
 
     /// The processes of an event on node `own`. It waits for user names until `deadline`.
@@ -129,12 +118,12 @@ impl Owners {
         }
         if source.is_none() && is_packet && event.ssnid == own && !is_claim {
             let port = (event.protocol, event.source_port);
-            source = self.owner(port, event.sscid);
+            source = self.owner((port, event.source), event.sscid);
         }
         let is_received = is_packet && event.tsnid == own && event.tscid != ScId::OUTSIDE.0;
         let port = (event.protocol, event.target_port);
         let target = (is_received && [TCP, UDP].contains(&port.0) && port.1 != 0)
-            .then(|| self.receiver(port, event.tscid, zone_of))
+            .then(|| self.receiver((port, event.target), event.tscid, zone_of))
             .flatten();
         let named = |it: Arc<ProcessContext>| context::with_user((*it).clone(), deadline);
         Ends {
@@ -149,26 +138,25 @@ impl Owners {
         cached.or_else(|| self.read(pid, zone_of).filter(is_in_zone))
     }
 
-    fn owner(&self, port: (u8, u16), scid: u32) -> Option<Arc<ProcessContext>> {
-        let mut owners = self.ports.get(&port)?.iter();
-        owners.find(|it| it.scid == scid).cloned()
+    fn owner(&mut self, at: (Port, Option<IpAddr>), scid: u32) -> Option<Arc<ProcessContext>> {
+        self.ports.owner(at, |it| it.scid == scid, &mut self.proc)
     }
 
     /// `scid` is the zone of the socket's owner, or the label of its port.
     fn receiver(
         &mut self,
-        port: (u8, u16),
+        at: (Port, Option<IpAddr>),
         scid: u32,
         zone_of: ZoneOf<'_>,
     ) -> Option<Arc<ProcessContext>> {
-        let is_alive = |it: &Arc<ProcessContext>| Path::new(&format!("/proc/{}", it.pid)).exists();
-        if !self.owner(port, scid).is_some_and(|it| is_alive(&it)) {
+        // Before the first search, an idle listener may share the port with a known one.
+        if self.next_search.is_none() || !self.owner(at, scid).is_some_and(|it| is_alive(it.pid)) {
             self.search(zone_of);
         }
-        self.owner(port, scid).or_else(|| {
-            let mut alive = self.ports.get(&port)?.iter().filter(|it| is_alive(it));
-            alive.next().filter(|_| alive.next().is_none()).cloned()
-        })
+        match self.ports.has_owner_in(at.0, scid) {
+            true => self.owner(at, scid),
+            false => self.ports.owner(at, |it| is_alive(it.pid), &mut self.proc),
+        }
     }
 
     /// Adds the listeners in `/proc`, unless it has done so lately.
@@ -179,7 +167,7 @@ impl Owners {
         }
         for (pid, ports) in by_pid(&listeners()) {
             if let Some(process) = self.read(pid, zone_of) {
-                self.assign(&ports, &process);
+                self.ports.assign(&ports, &process);
             }
         }
         let pause = SEARCH_PAUSE.max(start.elapsed() * SEARCH_PAUSE_FACTOR);
@@ -203,6 +191,7 @@ fn by_pid(ports: &[PortRecord]) -> BTreeMap<u32, Vec<(u8, u16)>> {
 #[cfg(test)]
 mod tests {
     use std::net::{TcpListener, UdpSocket};
+    use std::path::Path;
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! Lists the node's processes and sockets, from the module and `/proc`. `dsictl` uses this for its local forms too.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs;
 
 use dsi_api::v1::{ProcessContext, SocketInfo};
@@ -8,8 +8,9 @@ use dsi_engine::ScId;
 use dsi_netlink::NetlinkError;
 
 use super::Inspect;
-use crate::audit::context::of_pid;
+use crate::audit::context::{of_pid, unified_cgroup};
 use crate::audit::open_ports::holders;
+use crate::containers::describe;
 
 /// The kernel's TCP states from 1 on, as `ss` names them.
 const STATES: [&str; 11] = [
@@ -34,13 +35,42 @@ pub fn processes(module: &mut dyn Inspect) -> Result<Vec<ProcessContext>, Netlin
     let mut tasks = module.tasks()?;
     tasks.sort_by_key(|task| task.pid);
     tasks.dedup();
-    let processes = tasks.iter().map(|task| ProcessContext {
-        pid: task.pid,
-        scid: task.scid,
-        command: command_line(task.pid),
-        ..of_pid(task.pid, task.scid).unwrap_or_default()
+    Ok(tasks.iter().map(|it| listed(it.pid, it.scid)).collect())
+}
+
+/// The same as [`processes`], and also those of containers in the default zone.
+///
+/// # Errors
+/// The module does not list them.
+pub fn processes_and_containers(
+    module: &mut dyn Inspect,
+) -> Result<Vec<ProcessContext>, NetlinkError> {
+    // First, so that a container that starts meanwhile is not taken to be in the default zone.
+    let all = procfs::process::all_processes().into_iter().flatten();
+    let pids = all.flatten().map(|it| it.pid.unsigned_abs());
+    let contained = pids.filter(|pid| {
+        let cgroup = fs::read(format!("/proc/{pid}/cgroup"));
+        cgroup.is_ok_and(|text| describe(*pid, &unified_cgroup(&text)).is_some())
     });
-    Ok(processes.collect())
+    let mut contained: BTreeSet<_> = contained.collect();
+    let mut processes = processes(module)?;
+    for process in &processes {
+        contained.remove(&process.pid);
+    }
+    let others = contained.iter().map(|pid| listed(*pid, ScId::DEFAULT.0));
+    // One that has exited may have been in a zone, and has no program.
+    processes.extend(others.filter(|it| it.container.is_some() && !it.program.is_empty()));
+    processes.sort_by_key(|it| it.pid);
+    Ok(processes)
+}
+
+fn listed(pid: u32, scid: u32) -> ProcessContext {
+    ProcessContext {
+        pid,
+        scid,
+        command: command_line(pid),
+        ..of_pid(pid, scid).unwrap_or_default()
+    }
 }
 
 /// The TCP and UDP sockets, in order of protocol and address, each with a process that holds it.

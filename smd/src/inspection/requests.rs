@@ -144,7 +144,7 @@ impl Replies {
 type Queue = mpsc::Sender<reply::Body>;
 
 fn send_processes(module: &mut dyn Inspect, queue: &Queue) -> Result<(), InspectError> {
-    let mut processes = lists::processes(module)?;
+    let mut processes = lists::processes_and_containers(module)?;
     for v1::ProcessContext { command, .. } in &mut processes {
         if let Some(end) = (MAX_COMMAND..command.len()).find(|at| command.is_char_boundary(*at)) {
             command.replace_range(end.., "…");
