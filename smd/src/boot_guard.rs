@@ -334,6 +334,31 @@ mod tests {
     }
 
     #[test]
+    fn container_selectors_hold_the_engines_and_roots_podman_services() {
+        let services = [("web", ""), ("rootless", "1000")].map(|(name, user)| {
+            Service::parse(&format!(
+                "Id={name}.service\nUser={user}\nExecStart={{ path=/usr/bin/podman ; }}"
+            ))
+        });
+        let held = |selector: &str| {
+            let source = format!(
+                r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing"><zone name="a" ScID="10"><workload {selector}/></zone></DSP>"#
+            );
+            let document = dsp_schema::parse("policy.xml", source.as_bytes()).unwrap();
+            let input = dsp_schema::CompileInput {
+                cluster_uuid: [7; 16],
+                version: 1,
+            };
+            let image = dsp_schema::compile(&document, &input).unwrap();
+            let selectors = Selector::all(&Image::validate(&image).unwrap());
+            Vec::from_iter(selected(&selectors, &services)).join(" ")
+        };
+        let engines = "containerd.service docker.service web.service";
+        assert_eq!(held(r#"image="nginx""#), engines);
+        assert_eq!(held(r#"unit="a.service""#), "a.service");
+    }
+
+    #[test]
     fn units_are_held_by_slice_user_and_program() {
         assert_eq!(
             held("/shop.slice", None, ""),

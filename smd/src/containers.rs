@@ -27,6 +27,8 @@ mod identify;
 mod metrics;
 mod monitor;
 mod podman;
+#[cfg(test)]
+mod tests;
 
 pub use self::description::{Description, Found, Pod, Runtime};
 pub use self::error::Unclassified;

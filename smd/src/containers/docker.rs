@@ -78,7 +78,7 @@ pub(super) fn describe(host: &Host, shim: &Monitor) -> Result<Option<Description
     let sources = spec.mounts.iter().flatten().map(|mount| &mount.source);
     let by_mount = sources.filter(|source| source.ends_with(&hostname));
     let by_mount = by_mount.filter_map(|source| source.ancestors().nth(3));
-    let by_root = spec.root.path.ancestors().skip(2).take(2);
+    let by_root = spec.root.path.ancestors().nth(3).into_iter();
     for data in by_root.chain(by_mount).filter(|it| it.is_absolute()) {
         if let Some(record) = host.state(&data.join(&own).join("config.v2.json"))? {
             return description(host, data, &shim.id, record).map(Some);

@@ -5,7 +5,7 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Mode, OFlags, ResolveFlags};
+use rustix::fs::{AtFlags, CWD, Mode, OFlags, ResolveFlags, StatxFlags, statx};
 use rustix::io::Errno;
 use serde::de::DeserializeOwned;
 
@@ -65,7 +65,6 @@ impl Host {
     /// Whether a process runs a program that none of its mounts has, as a runtime does until the container starts.
     pub fn runs_foreign_program(&self, pid: u32) -> bool {
         let check = || {
-            use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
             let exe = self.entry(pid, "exe");
             let program = statx(CWD, exe, AtFlags::STATX_DONT_SYNC, StatxFlags::MNT_ID).ok()?;
             let start = format!("{} ", program.stx_mnt_id);

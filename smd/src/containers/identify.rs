@@ -28,7 +28,7 @@ pub enum Membership {
     Host,
     /// In a container of no supported engine, such as a rootless one or one of systemd-nspawn.
     Unmanaged,
-    /// It is a runtime that has yet to start the container's program.
+    /// It is a runtime that has yet to start the container's program, or must be checked again for another reason.
     Starting,
     /// In this container.
     Container(Found),
@@ -123,6 +123,7 @@ impl Identifier {
             Ok(None) => Membership::Unmanaged,
             _ if self.host.runs_foreign_program(pid) => Membership::Starting,
             Ok(Some(found)) => Membership::Container(found),
+            Err(error) if error.cause == Cause::Busy => Membership::Starting,
             Err(error) => Membership::Unknown(error),
         }
     }

@@ -2,6 +2,7 @@
 
 use dsi_api::v1::{self, PolicyBundle, UnconfinedCause as Cause};
 use dsi_engine::ScId;
+use smd::containers::{Description, Membership, Runtime};
 use smd::scan::Process;
 use smd::store::directory::Directory;
 use tonic::Code;
@@ -38,6 +39,7 @@ fn process(pid: u32, unit: &str) -> FakeProcess {
         program: "/bin/other",
         label: None,
         connected: false,
+        membership: Membership::Host,
     }
 }
 
@@ -288,4 +290,65 @@ async fn offline_node_holds_up_the_first_new_policy_and_is_shown_when_it_returns
     cluster
         .until_node("munster", "it catches up", is_well)
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn containers_are_moved_or_reported_by_name_and_their_images_choose_no_zone() {
+    let (cluster, node) = started().await;
+    let container = |pid, name: &str, change: fn(&mut FakeProcess)| {
+        let description = Description {
+            runtime: Runtime::Docker,
+            id: format!("id-{name}"),
+            name: name.to_owned(),
+            image: String::new(),
+            digests: Vec::new(),
+            pod: None,
+            compose: None,
+        };
+        start(&node, pid, &format!("docker-{name}.scope"), |it| {
+            it.membership = Membership::Container(description.into());
+            change(it);
+        });
+    };
+    container(10, "shop-idle", |_| {});
+    container(11, "shop-idle", |it| it.process.user = 70);
+    container(12, "shop-placed", |it| it.process.zone = ScId(40));
+    container(13, "shop-placed", |it| it.membership = Membership::Starting);
+    container(20, "shop-busy", |it| it.connected = true);
+    container(21, "shop-moved", |it| it.process.zone = ScId(20));
+    container(30, "by-user", |it| it.process.user = 70);
+    container(31, "by-path", |it| it.program = "/usr/bin/httpd");
+    container(32, "by-label", |it| it.label = Some(ScId(30)));
+    container(33, "by-unit", |it| {
+        it.process.cgroup = "/system.slice/sql.service/payload".into()
+    });
+    start(&node, 34, "machine-a.scope", |it| {
+        (it.membership, it.process.user) = (Membership::Unmanaged, 70)
+    });
+    let apply = async |version, more: &str| {
+        let shop = r#"<zone name="shop" ScID="40"><workload container="shop-*"/></zone>"#;
+        let source = ZONES.replace("<rules>", &format!("{shop}{more}<rules>"));
+        let policy = bundle(&cluster.signer, cluster.uuid(), version, &source);
+        cluster.apply(policy).await.unwrap();
+    };
+    let scan = async || cluster.nodes().await.remove(0).scan.unwrap();
+    apply(1, "").await;
+
+    let units = scan().await.units.into_iter();
+    let named = units.map(|it| (it.cause(), it.scid, it.container.unwrap().name));
+    let expected = [
+        (Cause::Connected, 40, "shop-busy".to_owned()),
+        (Cause::OtherZone, 40, "shop-moved".to_owned()),
+    ];
+    assert_eq!(Vec::from_iter(named), expected);
+    let zones = [10, 11, 13, 20, 30, 31, 32, 33, 34].map(|pid| zone_of(&node, pid));
+    assert_eq!(zones, [40, 40, 2, 2, 2, 2, 2, 20, 2]);
+
+    let tie = r#"<zone name="busy" ScID="41"><workload container="*-busy"/></zone>"#;
+    apply(2, tie).await;
+    until("the tie is reported", async || {
+        let error = scan().await.error;
+        error.contains("\"shop-busy\": rules").then_some(())
+    })
+    .await;
 }

@@ -13,6 +13,7 @@ use dsi_engine::{Image, ScId};
 use dsi_netlink::{Event, Mode, NetlinkError, NodeEntry, Notice, Phase, Status, TxKey};
 use ipnet::IpNet;
 use parking_lot::{Condvar, Mutex};
+use smd::containers::Membership;
 use smd::inspection::Inspect;
 use smd::kernel::{Events, Kernel, KernelAccess};
 use smd::scan::{Process, Processes, ScanError};
@@ -98,6 +99,7 @@ pub struct FakeProcess {
     pub program: &'static str,
     pub label: Option<ScId>,
     pub connected: bool,
+    pub membership: Membership,
 }
 
 #[derive(Default)]
@@ -256,6 +258,11 @@ impl Processes for FakeKernel {
     fn runs(&self, process: &Process, path: &[u8]) -> bool {
         self.find(process)
             .is_some_and(|it| it.program.as_bytes() == path)
+    }
+
+    fn membership(&self, process: &Process) -> Membership {
+        self.find(process)
+            .map_or(Membership::Host, |it| it.membership)
     }
 
     fn label(&self, process: &Process) -> Option<ScId> {

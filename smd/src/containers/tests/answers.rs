@@ -1,0 +1,157 @@
+//! The service that answers the module.
+
+use std::os::unix::net::UnixListener;
+use std::sync::{Arc, mpsc};
+use std::time::{Duration, Instant};
+
+use dsi_netlink::{ContainerQuestion, NetlinkError};
+use parking_lot::Mutex;
+
+use super::node::{Node, contained, policy, scope};
+use crate::containers::classifier::{Classifier, Module, Questions, REFUSAL_SHOWN};
+use crate::containers::metrics::ResultLabel;
+use crate::metrics::Metrics;
+use crate::service_link::ServiceLinks;
+use crate::supervisor::Service;
+
+const DEADLINE: Duration = Duration::from_secs(120);
+
+const ZONES: &str = r#"<zone name="web" ScID="10"><workload container="web*"/></zone>
+    <zone name="old" ScID="11"><workload container="*old"/></zone>"#;
+
+/// A question's id, the policy's version and the zone.
+type Answer = (u64, u64, Option<u32>);
+
+struct FakeModule {
+    subscriptions: mpsc::Sender<mpsc::Sender<ContainerQuestion>>,
+    answers: mpsc::Sender<Answer>,
+}
+
+impl Module for FakeModule {
+    fn subscribe(&self) -> Result<Questions, NetlinkError> {
+        let (sender, questions) = mpsc::channel();
+        let _ = self.subscriptions.send(sender.clone());
+        Ok(Box::new(move |timeout| {
+            let _never_closed = &sender;
+            Ok(questions.recv_timeout(timeout).ok())
+        }))
+    }
+
+    fn answer(&self, id: u64, version: u64, zone: Option<u32>) -> Result<(), NetlinkError> {
+        let _ = self.answers.send((id, version, zone));
+        Ok(())
+    }
+}
+
+struct Manager {
+    node: Node,
+    links: ServiceLinks,
+    classifier: Arc<Classifier>,
+    subscriptions: mpsc::Receiver<mpsc::Sender<ContainerQuestion>>,
+    questions: Mutex<mpsc::Sender<ContainerQuestion>>,
+    answers: mpsc::Receiver<Answer>,
+}
+
+impl Manager {
+    fn start() -> Self {
+        let (node, links) = (Node::new(), ServiceLinks::default());
+        let policy = Some(policy(7, ZONES));
+        links.state.send_modify(|state| state.policy = policy);
+        let (subscribed, subscriptions) = mpsc::channel();
+        let (answered, answers) = mpsc::channel();
+        let metrics = Arc::<Metrics>::default();
+        let classifier = Classifier {
+            module: Arc::new(FakeModule {
+                subscriptions: subscribed,
+                answers: answered,
+            }),
+            identifier: node.identifier.clone(),
+            link: links.link("containers"),
+            metrics: metrics.containers.clone(),
+            service: Service::announce("containers", &metrics),
+            state: Default::default(),
+        };
+        Self {
+            classifier: classifier.start().unwrap(),
+            questions: Mutex::new(subscriptions.recv_timeout(DEADLINE).unwrap()),
+            node,
+            links,
+            subscriptions,
+            answers,
+        }
+    }
+
+    fn ask(&self, pid: u32, cgroup: &str) {
+        let (id, cgroup) = (pid.into(), cgroup.to_owned());
+        let question = ContainerQuestion { id, pid, cgroup };
+        self.questions.lock().send(question).unwrap();
+    }
+
+    fn answer(&self) -> Answer {
+        self.answers.recv_timeout(DEADLINE).unwrap()
+    }
+
+    /// Starts a Docker container whose process is `number + 100`.
+    fn run(&self, number: u32, name: &str) -> Answer {
+        let cgroup = scope("docker", number);
+        self.node.docker(number, "/data", name, "nginx");
+        self.node.spawn(number + 100, contained(number, &cgroup));
+        self.ask(number + 100, &cgroup);
+        self.answer()
+    }
+
+    fn error(&self) -> String {
+        self.links.errors.borrow().values().cloned().collect()
+    }
+}
+
+fn until(condition: impl Fn() -> bool) {
+    let start = Instant::now();
+    while !condition() {
+        assert!(start.elapsed() < DEADLINE);
+        std::thread::sleep(Duration::from_millis(5));
+    }
+}
+
+#[test]
+fn container_gets_its_zone_or_default_and_a_tie_is_refused_and_reported() {
+    let manager = Manager::start();
+    assert_eq!(manager.run(10, "web-1"), (110, 7, Some(10)));
+    assert_eq!(manager.run(11, "db"), (111, 7, Some(2)));
+    assert_eq!(manager.error(), "");
+    assert_eq!(manager.run(12, "web-old"), (112, 7, None));
+    until(|| !manager.error().is_empty());
+    let error = manager.error();
+    assert!(error.contains("\"web-old\": rules "), "{error}");
+    let answers = &manager.classifier.metrics.answers;
+    let count = |result| answers.get_or_create(&ResultLabel { result }).get();
+    until(|| ["zone", "default", "refused"].map(count) == [1; 3]);
+    manager.classifier.expire(Instant::now() + REFUSAL_SHOWN);
+    assert_eq!(manager.error(), "");
+}
+
+#[test]
+fn answers_follow_a_new_policy_and_a_reloaded_module() {
+    let manager = Manager::start();
+    manager.links.state.send_modify(|state| {
+        state.policy = Some(policy(8, &ZONES.replace("10", "12")));
+        state.module = Some(2);
+    });
+    *manager.questions.lock() = manager.subscriptions.recv_timeout(DEADLINE).unwrap();
+    assert_eq!(manager.run(10, "web"), (110, 8, Some(12)));
+}
+
+#[test]
+fn engine_that_hangs_is_asked_once_and_delays_no_other() {
+    let manager = Manager::start();
+    let hanging = UnixListener::bind(manager.node.path("hanging.sock")).unwrap();
+    manager.node.shim(10, "default", "web", "hanging.sock");
+    manager.node.spawn(20, contained(10, "/default/web"));
+    (0..5).for_each(|_| manager.ask(20, "/default/web"));
+    let connection = hanging.accept().unwrap();
+    assert_eq!(manager.run(11, "web"), (111, 7, Some(10)));
+    hanging.set_nonblocking(true).unwrap();
+    assert!(hanging.accept().is_err());
+    drop((connection, hanging));
+    assert_eq!(manager.answer(), (20, 7, None));
+}

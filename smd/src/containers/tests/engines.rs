@@ -1,0 +1,243 @@
+//! Docker and podman, and what is no engine's container.
+
+use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+use serde_json::json;
+
+use super::node::{DAEMON, Node, Process, SHIM, contained, digest, docker_record, id, scope};
+use crate::containers::{Membership, Runtime};
+
+const DATA: &str = "/var/lib/docker";
+const STORAGE: &str = "/var/lib/containers/storage";
+
+fn conmon(node: &Node, pid: u32, container: u32, storage: &str, more: &str, user: u32) {
+    let id = id(container);
+    let arguments = format!(
+        "--api-version 1 -c {id} -u {id} -b {storage}/overlay-containers/{id}/userdata{more}"
+    );
+    let conmon = Process {
+        program: "/usr/bin/conmon (deleted)",
+        arguments: &arguments,
+        user,
+        ..DAEMON
+    };
+    node.spawn(pid, conmon);
+}
+
+fn podman_list(node: &Node, storage: &str, list: &str, container: u32, name: &str) {
+    let metadata = json!({"image-name": "localhost/shop:1", "name": "first-name"});
+    let records = json!([
+        {"id": id(0xFF), "names": ["other"], "image": "", "metadata": "{}"},
+        {"id": id(container), "names": [name], "image": id(0xA), "metadata": metadata.to_string()},
+    ]);
+    node.write(&format!("host{storage}/overlay-containers/{list}"), records);
+}
+
+#[test]
+fn docker_is_read_from_its_data_directory_with_any_cgroup_driver() {
+    let node = Node::new();
+    node.docker(10, "/home/docker/100000.100000", "web", "nginx");
+    let references = json!({"Repositories": {"nginx": {
+        "nginx:latest": digest(0xA),
+        format!("nginx@{}", digest(0xB)): digest(0xA),
+        format!("nginx@{}", digest(0xC)): digest(0xD),
+    }}});
+    let path = "host/home/docker/100000.100000/image/overlay2/repositories.json";
+    node.write(path, references);
+    let cgroups = [
+        scope("docker", 10),
+        format!("{}/container", scope("docker", 10)),
+        format!("/docker/{}", id(10)),
+        format!("/docker/{}/{}", id(99), id(10)),
+    ];
+    for (pid, cgroup) in (20..).zip(cgroups) {
+        let web = node.container(pid, 10, &cgroup);
+        assert_eq!((web.runtime, web.id), (Runtime::Docker, id(10)));
+        assert_eq!(web.name, "web");
+        assert_eq!(web.image, "docker.io/library/nginx:latest");
+        assert_eq!(web.digests, [digest(0xA), digest(0xB)]);
+    }
+}
+
+#[test]
+fn docker_with_the_containerd_store_is_found_by_its_mounts_and_labels_name_nothing() {
+    let node = Node::new();
+    node.shim(10, "custom", &id(10), "absent.sock");
+    let hostname = format!("/srv/containers/{}/hostname", id(10));
+    let spec = json!({"root": {"path": "rootfs"}, "mounts": [{}, {"source": hostname}]});
+    node.write("proc/10/cwd/config.json", spec);
+    let mut record = docker_record("shop-web-1", "registry.example/web:2");
+    record["ImageManifest"] = json!({"digest": digest(0xB)});
+    record["Config"]["Labels"] = json!({
+        "com.docker.compose.project": "shop",
+        "com.docker.compose.service": "web",
+        "io.kubernetes.pod.namespace": "kube-system",
+    });
+    node.docker_record(10, "/srv", &record);
+    let web = node.container(20, 10, &scope("docker", 10));
+    assert_eq!((&*web.name, web.pod), ("shop-web-1", None));
+    assert_eq!(web.digests, [digest(0xA), digest(0xB)]);
+    assert_eq!(web.compose, Some(("shop".into(), "web".into())));
+}
+
+#[test]
+fn image_id_is_not_taken_for_a_name() {
+    let node = Node::new();
+    for (number, image) in (10..).zip([digest(0xA), id(0xA), id(0xA)[..12].to_owned()]) {
+        node.docker(number, DATA, "web", &image);
+        let web = node.container(number + 10, number, &scope("docker", number));
+        assert_eq!((&*web.image, web.digests), ("", vec![digest(0xA)]));
+    }
+}
+
+#[test]
+fn damaged_or_missing_record_refuses_and_names_the_container() {
+    let node = Node::new();
+    let cgroup = scope("docker", 10);
+    node.docker(10, DATA, "web", "nginx");
+    node.docker_record(10, DATA, &"{\n\"Name\": ");
+    node.assert_refused(20, 10, &cgroup, "config.v2.json\": EOF while parsing");
+    let path = node.path(&format!("host{DATA}/containers/{}/config.v2.json", id(10)));
+    let file = std::fs::File::create(path).unwrap();
+    file.set_len(65 << 20).unwrap();
+    node.assert_refused(21, 10, &cgroup, "at most 64 MiB");
+    node.remove("host/var");
+    node.assert_refused(22, 10, &cgroup, "Docker has no record");
+    conmon(&node, 11, 11, STORAGE, "", 0);
+    let words = format!("\"{}\": podman has no record", id(11));
+    node.assert_refused(23, 11, &scope("libpod", 11), &words);
+}
+
+#[test]
+fn podman_is_read_for_containers_and_exec_sessions_in_any_cgroup() {
+    let node = Node::new();
+    podman_list(&node, STORAGE, "containers.json", 10, "renamed");
+    let data = json!({"manifest-x": digest(0xC), "signature": digest(0xD)});
+    let images = json!([{"id": id(0xA), "digest": digest(0xB), "big-data-digests": data}]);
+    node.write(&format!("host{STORAGE}/overlay-images/images.json"), images);
+    conmon(&node, 10, 10, STORAGE, "", 0);
+    conmon(&node, 11, 10, STORAGE, &format!("/{}", id(0xE)), 0);
+    let in_pod = format!("/libpod_parent/{}/libpod-{}", id(99), id(10));
+    let split = format!("/system.slice/web.service/libpod-payload-{}", id(10));
+    let cgroups = [&scope("libpod", 10), &in_pod, &split, DAEMON.cgroup];
+    for (pid, cgroup) in (20..).zip(cgroups) {
+        let web = node.container(pid, 10 + pid % 2, cgroup);
+        assert_eq!((web.runtime, &*web.name), (Runtime::Podman, "renamed"));
+        assert_eq!(web.image, "localhost/shop:1");
+        assert_eq!(web.digests, [0xA, 0xB, 0xC].map(digest));
+    }
+
+    // --rm and --transient-store.
+    podman_list(&node, "/run/storage", "volatile-containers.json", 12, "job");
+    let root = format!(" --exit-command-arg --root --exit-command-arg {STORAGE}");
+    conmon(&node, 12, 12, "/run/storage", &root, 0);
+    let job = node.container(30, 12, &scope("libpod", 12));
+    assert_eq!((&*job.name, job.digests.len()), ("job", 3));
+}
+
+#[test]
+fn only_the_outermost_monitor_counts() {
+    let node = Node::new();
+    node.docker(10, DATA, "ci", "docker");
+    node.docker(11, DATA, "vault", "vault");
+    let (cgroup, arguments) = (
+        format!("{}/docker-{}.scope", scope("docker", 10), id(11)),
+        format!("-namespace moby -id {} -address /run/c.sock", id(11)),
+    );
+    let inner = Process {
+        program: SHIM,
+        arguments: &arguments,
+        own_pids: false,
+        ..contained(10, &cgroup)
+    };
+    node.spawn(20, inner);
+    assert_eq!(node.container(21, 20, &cgroup).name, "ci");
+}
+
+#[test]
+fn process_without_its_monitor_takes_that_of_its_cgroup_or_is_refused() {
+    let node = Node::new();
+    node.docker(10, DATA, "web", "nginx");
+    node.docker(11, DATA, "debug", "busybox");
+    node.assert_refused(20, 1, &scope("docker", 11), "shim is not running");
+    node.spawn(21, contained(11, &scope("docker", 11)));
+    // `runc exec` by hand, and an orphan under `--pid container:web`.
+    assert_eq!(node.container(22, 1, &scope("docker", 11)).name, "debug");
+    assert_eq!(node.container(23, 10, &scope("docker", 11)).name, "debug");
+}
+
+#[test]
+fn builds_rootless_containers_and_machines_belong_to_no_engine() {
+    let node = Node::new();
+    podman_list(&node, STORAGE, "containers.json", 10, "vault");
+    conmon(&node, 10, 10, STORAGE, "", 1000);
+    let arguments = format!("-namespace moby -id {} -address /run/c.sock", id(10));
+    let nested = Process {
+        program: SHIM,
+        arguments: &arguments,
+        ..contained(1, "/machine.slice/machine-a.scope")
+    };
+    node.spawn(11, nested);
+    let rootless = format!("/user.slice/user@1000.service/libpod-{}.scope", id(10));
+    let in_machine = format!("/machine.slice/machine-a.scope{}", scope("docker", 10));
+    let others = [
+        (10, &*rootless),
+        (11, &in_machine),
+        (
+            1,
+            "/system.slice/system.slice:docker:yrhf9d4mq5raojq1eyt6baq6s",
+        ),
+        (1, "/docker/buildkit/yrhf9d4mq5raojq1eyt6baq6s"),
+        (1, "/system.slice/crun-buildah-buildah193046652.scope"),
+    ];
+    for (pid, (parent, cgroup)) in (20..).zip(others) {
+        assert_eq!(node.ask(pid, contained(parent, cgroup)), Ok(None));
+        let membership = node.identifier.membership(pid, cgroup);
+        assert!(matches!(membership, Membership::Unmanaged), "{cgroup}");
+    }
+    let with_root_directory = Process {
+        own_root: true,
+        ..DAEMON
+    };
+    node.spawn(30, with_root_directory);
+    for pid in [10, 30] {
+        let membership = node.identifier.membership(pid, DAEMON.cgroup);
+        assert!(matches!(membership, Membership::Host));
+    }
+}
+
+#[test]
+fn unsupported_engines_are_refused() {
+    let node = Node::new();
+    podman_list(&node, STORAGE, "containers.json", 10, "k8s_web");
+    conmon(&node, 10, 10, STORAGE, "", 0);
+    node.assert_refused(20, 10, &scope("crio", 10), "CRI-O is not supported");
+    node.docker(11, DATA, "k8s_web_pod_shop_1_0", "nginx");
+    let cgroup = format!("/kubepods/pod1/{}", id(11));
+    node.assert_refused(21, 11, &cgroup, "cri-dockerd is not supported");
+    let snap = Process {
+        program: SHIM,
+        own_root: true,
+        ..DAEMON
+    };
+    node.spawn(12, snap);
+    node.assert_refused(22, 12, &scope("docker", 12), "snap");
+}
+
+#[test]
+fn runtime_that_has_not_started_the_program_is_not_scanned() {
+    let node = Node::new();
+    node.docker(10, DATA, "web", "nginx");
+    let cgroup = scope("docker", 10);
+    let process = Process {
+        program: "/proc/self/exe",
+        ..contained(10, &cgroup)
+    };
+    node.spawn(20, process);
+    node.write("proc/20/mountinfo", "4000000000 0 0:46 / / rw\n");
+    let membership = || node.identifier.membership(20, &cgroup);
+    assert!(matches!(membership(), Membership::Starting));
+    let program = statx(CWD, process.program, AtFlags::empty(), StatxFlags::MNT_ID).unwrap();
+    let mount = format!("{} 0 0:46 / / rw\n", program.stx_mnt_id);
+    node.write("proc/20/mountinfo", mount);
+    assert!(matches!(membership(), Membership::Container(_)));
+}
