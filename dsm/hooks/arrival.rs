@@ -6,10 +6,10 @@
 //! sure. Without a policy everything is delivered, on an enrolled node only what is for the
 //! management.
 
-use super::{carry_out, decide, flows, is_open, plaintext, refuse, reply, seal, unmapped, Object, Question, Verdict};
+use super::{carry_out, decide, flows, is_open, plaintext, refuse, reply, resolver, seal, unmapped, Object, Question, Verdict};
 use crate::counters::{self, Event};
 use crate::engine::seal::Seal;
-use crate::engine::{Class, Decision, Peer, Policy, Reason, Remote, ScId, Start};
+use crate::engine::{Class, Decision, Flow, Peer, Policy, Reason, Remote, ScId, Start};
 use crate::state::recent::{self, Asked, Handshake, Shown};
 use crate::state::sockets::{self, Proof, Role, Socket, Turn};
 use crate::state::{self, nodes, policy};
@@ -130,10 +130,9 @@ fn raw(
     let (decision, target) = weigh_raw(policy.as_ref(), packet, &shown, owner);
     // A copy of a TCP or UDP packet is counted at its own socket.
     if !matches!(packet.protocol(), TCP | UDP) {
-        flows::arrived(policy.as_ref(), decision, (shown.verified(), target.scid), None, packet, held);
+        flows::arrived(policy.as_ref(), decision, (shown.verified(), target.scid), None, (packet, false), held);
     }
-    let (decision, source) = shown.told_as(decision);
-    told(decision, packet, source, target)
+    told(decision, packet, shown, target)
 }
 
 /// The decision on it, and about whom. `owner`: `None` if that could not be kept.
@@ -180,7 +179,7 @@ pub(crate) fn may_stay(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) 
     {
         return true;
     }
-    let shown = sender(packet, None, held, || None);
+    let mut shown = sender(packet, None, held, || None);
     let policy = policy::get(held);
     let policy = policy.as_ref();
     let decision = match owner {
@@ -190,7 +189,7 @@ pub(crate) fn may_stay(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) 
                 Some(socket) => socket.scid(policy, generation, protocol, port),
                 None => sockets::scid_of_port(policy, owner, protocol, port),
             };
-            weigh(policy, socket, packet, &shown, [scid, owner], generation)
+            by_rules(policy, (sock, socket), packet, &mut shown, [scid, owner], generation)
         }
         owner => weigh_raw(policy, packet, &shown, owner).0,
     };
@@ -216,7 +215,8 @@ fn datagram(
 }
 
 /// Carries out the decision on a packet.
-fn told(decision: Decision, packet: &Packet<'_>, source: Peer, target: Peer) -> Verdict {
+fn told(decision: Decision, packet: &Packet<'_>, shown: Sender, target: Peer) -> Verdict {
+    let (decision, source) = shown.told_as(decision);
     carry_out(
         decision,
         &Question {
@@ -229,7 +229,7 @@ fn told(decision: Decision, packet: &Packet<'_>, source: Peer, target: Peer) -> 
             hook: HOOK,
             source,
             target,
-            object: Object::Flow(&packet.flow()),
+            object: Object::Flow(&shown.flow(packet)),
         },
     )
     .map(drop)
@@ -328,6 +328,8 @@ struct Sender {
     unmapped: Option<Peer>,
     /// Its own port if NAT shows it under another; otherwise 0.
     port: u16,
+    /// Whether it has addressed Docker's resolver.
+    to_resolver: bool,
 }
 
 impl Sender {
@@ -337,7 +339,28 @@ impl Sender {
         proof: Proof::None,
         unmapped: None,
         port: 0,
+        to_resolver: false,
     };
+
+    /// Itself as rules see it, if one end of its packet is Docker's resolver.
+    #[inline(always)]
+    fn with_resolver(self, sock: SockRef<'_>, owner: ScId, packet: &Packet<'_>) -> Option<Self> {
+        if resolver::is_query(sock, owner, packet) {
+            Some(Self { to_resolver: true, ..self })
+        } else {
+            (self.port != 0 && resolver::is_answer(self.peer.scid, packet)).then_some(Self { port: 0, ..self })
+        }
+    }
+
+    /// The flow of its packet, with the destination port that rules name.
+    #[inline(always)]
+    fn flow(self, packet: &Packet<'_>) -> Flow {
+        let flow = packet.flow();
+        Flow {
+            dport: if self.to_resolver { resolver::PORT } else { flow.dport },
+            ..flow
+        }
+    }
 
     /// Notes a fault if the packet had to use the tunnel and did not.
     #[inline(always)]
@@ -535,9 +558,9 @@ fn judge(
         // Its label covers no starts: with it, and a SYN that he has seen, a stranger would have a connection.
         refuse(policy, Reason::NotBound)
     } else {
-        weigh(policy, socket, packet, &shown, [scid, owner], generation)
+        by_rules(policy, (sock, socket), packet, &mut shown, [scid, owner], generation)
     };
-    let by_rules = decision;
+    let ruled = decision;
     let decision = match source {
         Peer::OUTSIDE if !decision.is_by_right() && !lost && shown.fault.is_none() => {
             unlabelled(decision, policy, (socket, owner), packet, held, incoming)
@@ -576,18 +599,17 @@ fn judge(
         return Ok(());
     }
     // What the management sends on its own node is not counted.
-    if decision == by_rules || decision.is_refusal() {
-        flows::arrived(policy, decision, (shown.verified(), owner), socket, packet, held);
+    if decision == ruled || decision.is_refusal() {
+        flows::arrived(policy, decision, (shown.verified(), owner), socket, (packet, shown.to_resolver), held);
     }
     if by_right {
         return Ok(());
     }
-    let (decision, source) = shown.told_as(decision);
     let target = Peer {
         scid,
         snid: nodes::own(),
     };
-    told(decision, packet, source, target)
+    told(decision, packet, shown, target)
 }
 
 /// The final decision on a packet without a label, of which the rules for outside have said `decision`.
@@ -704,7 +726,28 @@ fn is_stray(packet: &Packet<'_>, shown: Sender, held: &Held<'_>, incoming: &Inco
     stray
 }
 
-/// The decision on a packet for a socket of one ScID, owned by a process of another or the same.
+/// The decision on a packet for a socket of one ScID, owned by a process of another or the same. For Docker's resolver,
+/// rules for port 53 decide, and where there is none, those for its real port.
+#[inline(always)]
+fn by_rules(
+    policy: Option<&Policy<'_>>,
+    (sock, socket): (SockRef<'_>, Option<&Socket>),
+    packet: &Packet<'_>,
+    shown: &mut Sender,
+    targets @ [_, owner]: [ScId; 2],
+    generation: u64,
+) -> Decision {
+    if let Some(resolved) = shown.with_resolver(sock, owner, packet) {
+        shown.to_resolver = resolved.to_resolver;
+        let decision = weigh(policy, socket, packet, &resolved, targets, generation);
+        if decision.reason != Reason::NoPermission {
+            return decision;
+        }
+    }
+    weigh(policy, socket, packet, &Sender { to_resolver: false, ..*shown }, targets, generation)
+}
+
+/// The same, for the ports that `shown` has.
 fn weigh(
     policy: Option<&Policy<'_>>,
     socket: Option<&Socket>,
@@ -731,7 +774,8 @@ fn weigh(
         0 => packet.ports(),
         port => u32::from(port) << 16 | packet.ports() & 0xFFFF,
     };
-    let sport = (ports >> 16) as u16;
+    let ports = if shown.to_resolver { ports & !0xFFFF | u32::from(resolver::PORT) } else { ports };
+    let (sport, dport) = ((ports >> 16) as u16, ports as u16);
     // Only the server's port of a connection counts, so clients share an entry of the cache.
     let ports = match role {
         _ if !policy.is_some_and(|policy| policy.meta().has_port_rules()) => 0,
@@ -751,6 +795,7 @@ fn weigh(
         let ends = packet.flow();
         let remote = Remote {
             port: sport,
+            own_port: dport,
             ..Remote::sender_of(&ends)
         };
         let ask = |source| {

@@ -6,6 +6,7 @@
 //! it, or the sender's if it leaves the cluster. Later packets take the fast path, until the next period invalidates the
 //! caches: the flow is then recorded as still active, with a count of 0.
 
+use super::resolver;
 use super::socket::{may_leave, peer, Way};
 use crate::audit;
 use crate::engine::counting::{Age, Seen};
@@ -134,7 +135,7 @@ pub(super) fn arrived(
     decision: Decision,
     (source, owner): (Peer, ScId),
     socket: Option<&Socket>,
-    packet: &Packet<'_>,
+    (packet, to_resolver): (&Packet<'_>, bool),
     held: &Held<'_>,
 ) {
     let is_segment = packet.protocol() == TCP && !packet.opens();
@@ -143,7 +144,7 @@ pub(super) fn arrived(
         socket.is_due(records::period(), || !packet.is_listening() && !is_client(socket, packet.ports().rotate_left(16)))
     };
     if !is_segment || !decision.permit || socket.is_some_and(is_due) {
-        count_arrival(policy, decision, (source, owner), socket, packet, held);
+        count_arrival(policy, decision, (source, owner), socket, (packet, to_resolver), held);
     }
 }
 
@@ -153,14 +154,17 @@ fn count_arrival(
     decision: Decision,
     (source, owner): (Peer, ScId),
     socket: Option<&Socket>,
-    packet: &Packet<'_>,
+    (packet, to_resolver): (&Packet<'_>, bool),
     held: &Held<'_>,
 ) {
     let flow = packet.flow();
     let packets = Packets {
         source,
         target: peer(owner),
-        flow: &flow,
+        flow: &Flow {
+            dport: if to_resolver { resolver::PORT } else { flow.dport },
+            ..flow
+        },
         remote: Address::of(flow.saddr),
         reply: match flow.protocol {
             TCP => !packet.is_listening() && socket.is_some_and(|socket| is_client(socket, packet.ports().rotate_left(16))),

@@ -19,6 +19,7 @@ pub(crate) mod plaintext;
 pub(crate) mod process;
 pub(crate) mod programs;
 mod reply;
+mod resolver;
 pub(crate) mod revoke;
 mod seal;
 pub(crate) mod socket;

@@ -5,6 +5,7 @@
 use super::bindings;
 use super::net::{HeldSock, SockRef};
 use crate::engine::instance::{MAX_LEVELS, MAX_PATH};
+use core::net::Ipv4Addr;
 
 /// The name that an AF_UNIX socket is bound to.
 pub(crate) struct UnixName {
@@ -64,6 +65,12 @@ impl SockRef<'_> {
     pub(crate) fn is_mptcp(self) -> bool {
         // SAFETY: the socket is not freed meanwhile, by the type's promise.
         unsafe { bindings::dsm_sock_is_mptcp(self.as_raw()) }
+    }
+
+    /// Whether it is bound to this address, in another network namespace than the initial one.
+    pub(crate) fn is_bound_in_namespace(self, address: Ipv4Addr) -> bool {
+        // SAFETY: the socket is not freed meanwhile, by the type's promise.
+        unsafe { bindings::dsm_sock_bound_in_netns(self.as_raw(), address.to_bits()) }
     }
 
     /// Whether the kernel made it for its own use, even before the module was loaded.

@@ -153,3 +153,9 @@ unsigned long dsm_local_sender(const struct sock *sk, const struct sk_buff *skb)
 	sock_gen_put(found);
 	return (unsigned long)sender;
 }
+
+/* Whether an IP socket outside the initial network namespace is bound to this IPv4 address, in host order. */
+bool dsm_sock_bound_in_netns(const struct sock *sk, u32 address)
+{
+	return READ_ONCE(sk->sk_rcv_saddr) == htonl(address) && !net_eq(sock_net(sk), &init_net);
+}

@@ -158,6 +158,7 @@ bool dsm_unix_is_connected(const struct sock *sk, const struct sock *to);
 bool dsm_init_listens(const struct sock *sk);
 bool dsm_sock_movable(const struct sock *sk);
 bool dsm_sock_is_mptcp(const struct sock *sk);
+bool dsm_sock_bound_in_netns(const struct sock *sk, u32 address);
 bool dsm_sock_is_kernels(const struct sock *sk);
 unsigned long dsm_local_sender(const struct sock *sk, const struct sk_buff *skb);
 
