@@ -4,7 +4,7 @@
 
 obj-m := dsm.o
 dsm-y := dsm/main.o
-dsm-y += $(addprefix dsm/sys/shim/,addrs.o audit.o capture.o cgroup.o clock.o cms.o describe.o drops.o genl.o known.o local.o measure.o mem.o net.o net6.o params.o program.o queue.o records.o reject.o revoke.o slots.o stream.o system.o task.o transit.o)
+dsm-y += $(addprefix dsm/sys/shim/,addrs.o audit.o capture.o cgroup.o clock.o cms.o container.o describe.o drops.o genl.o known.o local.o measure.o mem.o net.o net6.o params.o program.o queue.o records.o reject.o revoke.o slots.o stream.o system.o task.o transit.o)
 
 # The C shim is declared once, in dsm/sys/shim/shim.h; Rust sees it through bindgen. The header names
 # kernel types only as opaque ones, so the kernel's include path is all that clang needs.

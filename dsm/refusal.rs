@@ -79,6 +79,10 @@ pub(crate) enum Refusal {
     UnsignedManager,
     /// The zone does not permit the program of the process to be adopted.
     UnverifiedProgram,
+    /// An answer about a container follows another policy than the active one.
+    OtherPolicy { found: u64, active: u64 },
+    /// It names a zone that has no container selector.
+    NoContainerZone { found: u32 },
 
     /// The map has as many nodes as it may have.
     Nodes { most: usize },
@@ -151,6 +155,7 @@ impl Refusal {
             | Self::Signers { .. } => errors::bad_message(),
             Self::VersionNotRising { .. }
             | Self::Superseded { .. }
+            | Self::OtherPolicy { .. }
             | Self::SignersNotNext { .. }
             | Self::EpochOld { .. } => Error::from_errno(-ESTALE),
             Self::AddressTaken { .. } | Self::EpochClash { .. } => EEXIST,
@@ -327,6 +332,8 @@ impl fmt::Display for Refusal {
                 f,
                 "the program is changed or not signed: reinstall the signed package dsi"
             ),
+            Self::OtherPolicy { found, active } => write!(f, "the answer follows policy {found}, but {active} is active"),
+            Self::NoContainerZone { found } => write!(f, "the policy selects no container for ScID {found}"),
             Self::UnverifiedProgram => write!(
                 f,
                 "the program is neither signed nor pinned for this zone: sign or pin it"

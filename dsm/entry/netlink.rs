@@ -6,7 +6,7 @@
 use super::define::entries;
 use crate::counters;
 use crate::engine::ScId;
-use crate::hooks::programs;
+use crate::hooks::{containers, programs};
 use crate::netlink::{self, transfer::Port};
 use crate::refusal::Refusal;
 use crate::sys::audit;
@@ -273,6 +273,14 @@ entries! {
     fn dsm_nl_on_peer_get(sk: *mut bindings::sock) -> u32 {
         // SAFETY: as promised.
         netlink::peer_get(unsafe { SockRef::from_raw(sk) }).map_or(0, |zone| zone.0)
+    }
+
+    /// # Safety
+    ///
+    /// `fault` is valid for the call.
+    fn dsm_nl_on_container_answer(version: u64, scid: u32, fault: *mut dsm_nl_fault) -> c_int {
+        // SAFETY: as promised.
+        answer(containers::check_answer(version, ScId(scid)), "container-answer", unsafe { &mut *fault })
     }
 
     fn dsm_nl_on_may_manage() -> bool {

@@ -8,13 +8,14 @@
 //! that counts, never a script's: what a script's interpreter reads can be changed on its way.
 
 use super::workload::{self, Match};
-use super::{carry_out, identity, programs, recorded, refuse, Object, Question, Refused, Verdict};
+use super::{carry_out, containers, identity, programs, recorded, refuse, Object, Question, Refused, Verdict};
 use crate::engine::instance::MAX_PATH;
 use crate::engine::{
     xattr, Class, Decision, Peer, Policy, Reason, ScId, SystemPermission, Transition,
 };
 use crate::state::launch::{self, Launch};
 use crate::state::{nodes, owners, policy, tasks};
+use crate::sys::container::Containment;
 use crate::sys::net::Sleeper;
 use crate::sys::params;
 use crate::sys::sync::ptrmap::{self, Context};
@@ -31,8 +32,8 @@ const EXECUTOR: &[u8] = b"systemd-executor";
 /// what it is; on an enrolled node that has none yet, labelled binaries are refused, other than
 /// the management's.
 pub(crate) fn execute(program: &Program<'_>) -> Verdict {
-    // Reading the attribute may wait for a disk.
-    let _inside = ptrmap::read(|_| Sleeper::enter());
+    // Reading the attribute may wait for a disk, and a container for the manager.
+    let inside = ptrmap::read(|_| Sleeper::enter());
     let Some(task) = task::current() else {
         // A kernel thread becomes a user helper: of the default zone, like all it starts.
         return Ok(());
@@ -53,16 +54,24 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
     let stays_launcher = is_command && is_executor(&program.image());
     let is_undecided = transition.decision.rule == 0
         && matches!(transition.decision.reason, Reason::None | Reason::NoTransition);
+    // A unit with RootDirectory= is no container.
+    let place = if is_command { Containment::Host } else { containers::containment(&inside) };
+    let in_container = place != Containment::Host;
+    let mut found = None;
+    if parent == ScId::DEFAULT && place == Containment::Runtime {
+        found = container_zone(task, &inside)?.map(|zone| (zone, Match::Process));
+    }
     let may_be_selected = parent == ScId::DEFAULT && is_undecided && !stays_launcher;
-    let mut selected = None;
-    if may_be_selected && workload::are_selected() && !task::is_init() {
-        if let Some((zone, by)) = workload::select(program) {
-            (transition.decision, transition.scid) = (Decision::PERMIT, zone);
-            (target, selected) = (zone, Some(by));
-        }
+    if found.is_none() && may_be_selected && workload::are_selected() && !task::is_init() {
+        found = workload::select(program, in_container);
+    }
+    let selected = found.map(|(_, by)| by);
+    if let Some((zone, _)) = found {
+        (transition.decision, transition.scid, target) = (Decision::PERMIT, zone, zone);
     }
     let changes = transition.decision.permit && transition.scid != parent;
-    if changes && is_unsafe(program, parent, launch, selected) {
+    // An image's author chooses its files' labels.
+    if changes && (in_container && selected.is_none() || is_unsafe(program, parent, launch, selected)) {
         transition.decision = policy::with(|policy, _| refuse(policy, Reason::UnsafeExec));
     }
     conclude(transition.decision, (parent, target), HOOK)?;
@@ -82,6 +91,17 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
         .try_set(program.credentials().key(), transition.scid, Context::Process)
         .and_then(|()| tasks::prepare(task, parent, transition.scid))
         .map_err(|_| Refused)
+}
+
+/// The zone that a container selector has for the running task, which leaves a runtime. Sleeps.
+#[cold]
+fn container_zone(task: TaskRef<'_>, inside: &Sleeper) -> core::result::Result<Option<ScId>, Refused> {
+    let zone = containers::classify(task, inside);
+    if zone.is_none() {
+        let decision = policy::with(|policy, _| refuse(policy, Reason::UnclassifiedContainer));
+        conclude(decision, (ScId::DEFAULT, ScId::DEFAULT), HOOK)?;
+    }
+    Ok(zone.filter(|zone| *zone != ScId::DEFAULT))
 }
 
 fn is_executor(image: &Image<'_>) -> bool {

@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 pub(crate) mod arrival;
+pub(crate) mod containers;
 mod contexts;
 pub(crate) mod cred;
 pub(crate) mod departure;

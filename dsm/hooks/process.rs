@@ -8,7 +8,7 @@
 //! kernel itself does, and the node's first process, which has to be able to end every service,
 //! goes ahead. Without a policy everything does; on an enrolled node zones are left to themselves.
 
-use super::{carry_out, carry_out_to, is_open, recorded, refuse, unless_told, workload, Object, Question, Refused, Verdict};
+use super::{carry_out, carry_out_to, containers, is_open, recorded, refuse, unless_told, workload, Object, Question, Refused, Verdict};
 use crate::engine::{decide, Class, Decision, Peer, ProcessPermission, Reason, ScId, Told};
 use crate::state::{self, nodes, owners, policy, tasks};
 use crate::sys::params;
@@ -151,6 +151,11 @@ pub(crate) fn trace(target: TaskRef<'_>, look: Look) -> Verdict {
     let ends = ptrmap::read(|held| (tasks::current(held), scid(target, held)));
     let mut decision = decide(ends, ProcessPermission::Trace);
     let lacks_rule = matches!(decision.reason, Reason::NoPermission | Reason::NoPolicy);
+    // A runtime enters a container's namespaces through /proc, for `exec` sessions and health checks.
+    let is_runtime = || ends.0 == ScId::DEFAULT && task::is_root() && containers::are_in(ends.1);
+    if lacks_rule && matches!(look, Look::Reading) && is_runtime() {
+        return Ok(());
+    }
     match look {
         Look::Unasked => decision.audit = false,
         // journald, logind and `ps` look at every process, and do without what they are refused.

@@ -16,7 +16,7 @@ use kernel::prelude::*;
 /// What a selector has matched a process by.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Match {
-    /// Its unit, cgroup or user. Whatever it executes is in the zone, so steering one program gains nothing.
+    /// Its container, unit, cgroup or user. Whatever it executes is in the zone, so steering one program gains nothing.
     Process,
     /// These, and its program.
     ProcessAndProgram,
@@ -32,9 +32,10 @@ pub(super) fn are_selected() -> bool {
     policy::with(|policy, _| policy.is_some_and(|policy| policy.meta().has_workloads()))
 }
 
-/// The zone that the policy selects the running process for, if it executes this program.
+/// The zone that the policy selects the running process for, if it executes this program. In a container, the image's
+/// author chooses the user and the program, so these alone select nothing there.
 #[inline(never)] // The paths take room on the stack.
-pub(super) fn select(program: &Program<'_>) -> Option<(ScId, Match)> {
+pub(super) fn select(program: &Program<'_>, in_container: bool) -> Option<(ScId, Match)> {
     let (mut cgroup, mut name) = ([0; MAX_PATH], [0; NAME_MAX]);
     let who = task::whose(&mut cgroup);
     // A script's own path takes precedence over its interpreter's.
@@ -47,7 +48,7 @@ pub(super) fn select(program: &Program<'_>) -> Option<(ScId, Match)> {
     // Resolving a path sleeps, so the policy is asked for one candidate at a time. Ranks fall, or the policy is new.
     loop {
         let mut path = [0; MAX_NAME + 1];
-        let (zone, by_path_alone) = policy::with(|policy, now| {
+        let (zone, by_path_alone, has_cgroup) = policy::with(|policy, now| {
             if core::mem::replace(&mut epoch, now) != now {
                 below = u32::MAX;
             }
@@ -56,8 +57,11 @@ pub(super) fn select(program: &Program<'_>) -> Option<(ScId, Match)> {
             for (to, from) in path.iter_mut().zip(selected.path) {
                 *to = *from;
             }
-            Some((selected.zone, selected.by_path_alone))
+            Some((selected.zone, selected.by_path_alone, selected.has_cgroup))
         })?;
+        if in_container && !has_cgroup {
+            continue;
+        }
         let path = core::ffi::CStr::from_bytes_until_nul(&path).ok()?;
         if path.is_empty() {
             return Some((zone, Match::Process));

@@ -17,6 +17,7 @@ pub(crate) mod addrs;
 pub(crate) mod audit;
 pub(crate) mod clock;
 pub(crate) mod cms;
+pub(crate) mod container;
 pub(crate) mod count;
 pub(crate) mod errors;
 pub(crate) mod genl;

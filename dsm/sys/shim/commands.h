@@ -7,6 +7,10 @@
 
 /* genl.c */
 int dsm_nl_start_admin(struct netlink_callback *cb);
+int dsm_nl_send_question(u64 id, const u8 *cgroup, size_t len);
+
+/* container.c */
+bool dsm_container_answer(u64 id, u32 scid);
 
 /* records.c */
 int dsm_records_start(struct netlink_callback *cb);

@@ -23,6 +23,8 @@
 #include "genl.h"
 #include "shim.h"
 
+enum { GROUP_AUDIT, GROUP_CONTAINERS };
+
 static struct genl_family family;
 /* Whether the family may be used for sending; cleared, and a grace period awaited, first. */
 static bool registered;
@@ -713,7 +715,7 @@ bool dsm_nl_listening(void)
 	bool heard;
 
 	rcu_read_lock();
-	heard = READ_ONCE(registered) && genl_has_listeners(&family, &init_net, 0);
+	heard = READ_ONCE(registered) && genl_has_listeners(&family, &init_net, GROUP_AUDIT);
 	rcu_read_unlock();
 	return heard;
 }
@@ -779,7 +781,7 @@ static int send_event(u8 cmd, const struct dsm_nl_event *event,
 		return -EMSGSIZE;
 	}
 	genlmsg_end(skb, header);
-	return genlmsg_multicast(&family, skb, 0, 0, GFP_ATOMIC);
+	return genlmsg_multicast(&family, skb, 0, GROUP_AUDIT, GFP_ATOMIC);
 }
 
 /* Any context. */
@@ -791,6 +793,53 @@ int dsm_nl_send_denial(const struct dsm_nl_event *event)
 int dsm_nl_send_policy_changed(const struct dsm_nl_event *event)
 {
 	return send_event(DSI_CMD_POLICY_CHANGED, event, put_policy_changed);
+}
+
+/* Containers ----------------------------------------------------------------------------- */
+
+/* Asks about the running process. -ESRCH if nobody listens, -ENODEV while the module loads or unloads. Sleeps. */
+int dsm_nl_send_question(u64 id, const u8 *cgroup, size_t len)
+{
+	struct sk_buff *skb = genlmsg_new(NLMSG_DEFAULT_SIZE, GFP_KERNEL);
+	void *header;
+
+	if (!skb)
+		return -ENOMEM;
+	/* For the family. */
+	guard(rcu)();
+	header = READ_ONCE(registered) ? genlmsg_put(skb, 0, 0, &family, 0, DSI_CMD_CONTAINER_QUESTION) : NULL;
+	if (!header || put_u64(skb, DSI_A_CONTAINER_ID, id) ||
+	    nla_put_u32(skb, DSI_A_CONTAINER_PID, task_tgid_nr(current)) ||
+	    nla_put(skb, DSI_A_CONTAINER_CGROUP, len, cgroup)) {
+		nlmsg_free(skb);
+		return header ? -EMSGSIZE : -ENODEV;
+	}
+	genlmsg_end(skb, header);
+	return genlmsg_multicast(&family, skb, 0, GROUP_CONTAINERS, GFP_ATOMIC);
+}
+
+static const struct nla_policy container_policy[] = {
+	[DSI_A_CONTAINER_ID] = { .type = NLA_U64 },
+	[DSI_A_CONTAINER_POLICY_VERSION] = { .type = NLA_U64 },
+	[DSI_A_CONTAINER_SCID] = { .type = NLA_U32 },
+};
+
+static int do_container_answer(struct sk_buff *skb, struct genl_info *info)
+{
+	const u32 scid = get_u32(info, DSI_A_CONTAINER_SCID).value;
+	struct dsm_nl_fault fault = {};
+	int ret;
+
+	if (GENL_REQ_ATTR_CHECK(info, DSI_A_CONTAINER_ID) ||
+	    GENL_REQ_ATTR_CHECK(info, DSI_A_CONTAINER_POLICY_VERSION)) {
+		NL_SET_ERR_MSG(info->extack, "missing required attribute id or policy-version");
+		return -EINVAL;
+	}
+	ret = dsm_nl_on_container_answer(nla_get_u64(info->attrs[DSI_A_CONTAINER_POLICY_VERSION]), scid, &fault);
+	if (ret || dsm_container_answer(nla_get_u64(info->attrs[DSI_A_CONTAINER_ID]), scid))
+		return answer(info, ret, &fault);
+	NL_SET_ERR_MSG_ATTR(info->extack, info->attrs[DSI_A_CONTAINER_ID], "no process waits for this answer");
+	return -ENOENT;
 }
 
 /* The family ----------------------------------------------------------------------------- */
@@ -869,11 +918,13 @@ static const struct genl_split_ops ops[] = {
 	RECORDS_DUMP(DSI_CMD_SOCKET_GET),
 	MANAGER_DO(DSI_CMD_LEVELS_SET, dsm_levels_set, levels_policy),
 	MANAGER_DO(DSI_CMD_CAPTURE_START, dsm_capture_start, capture_policy),
+	MANAGER_DO(DSI_CMD_CONTAINER_ANSWER, do_container_answer, container_policy),
 };
 
 static const struct genl_multicast_group groups[] = {
 	/* The netlink core knows no CAP_MAC_ADMIN here; this is the strongest it knows. */
-	{ .name = DSM_NL_GROUP_AUDIT, .flags = GENL_MCAST_CAP_SYS_ADMIN },
+	[GROUP_AUDIT] = { .name = DSM_NL_GROUP_AUDIT, .flags = GENL_MCAST_CAP_SYS_ADMIN },
+	[GROUP_CONTAINERS] = { .name = DSM_NL_GROUP_CONTAINERS, .flags = GENL_MCAST_CAP_SYS_ADMIN },
 };
 
 static struct genl_family family __ro_after_init = {

@@ -14,6 +14,7 @@
 #define DSM_NL_FAMILY "dsi"
 #define DSM_NL_VERSION 1
 #define DSM_NL_GROUP_AUDIT "audit"
+#define DSM_NL_GROUP_CONTAINERS "containers"
 
 /* Commands and attributes: append only. */
 enum { /* dsi_cmd */
@@ -39,6 +40,8 @@ enum { /* dsi_cmd */
 	DSI_CMD_LEVELS_SET,
 	DSI_CMD_CAPTURE_START,
 	DSI_CMD_PACKET,
+	DSI_CMD_CONTAINER_QUESTION,
+	DSI_CMD_CONTAINER_ANSWER,
 };
 
 enum { /* dsi_a_status */
@@ -131,6 +134,14 @@ enum { /* dsi_a_capture */
 	DSI_A_CAPTURE_OUTGOING,
 	DSI_A_CAPTURE_LENGTH,
 	DSI_A_CAPTURE_DATA,
+};
+
+enum { /* dsi_a_container */
+	DSI_A_CONTAINER_ID = 1,
+	DSI_A_CONTAINER_PID,
+	DSI_A_CONTAINER_CGROUP,
+	DSI_A_CONTAINER_POLICY_VERSION,
+	DSI_A_CONTAINER_SCID,
 };
 
 enum { /* dsi_a_event */
@@ -359,6 +370,8 @@ bool dsm_nl_on_may_manage(void);
 int dsm_nl_on_may_move(const struct task_struct *task, u32 scid, bool adopt, struct dsm_nl_fault *fault);
 /* Sets it for all threads of the task's process; the caller holds a reference on the task. */
 int dsm_nl_on_task_set(const struct task_struct *task, u32 scid, bool adopt);
+/* Whether a container may be given this ScID under the policy of this version; 0 refuses it. */
+int dsm_nl_on_container_answer(u64 version, u32 scid, struct dsm_nl_fault *fault);
 /* An IPv4 address, in host order, came to or went from an interface of the initial netns. */
 void dsm_addrs_on_change(u32 address, bool here);
 /* All IPv6 addresses, 16 bytes each, of the interfaces of the initial netns as they are now. */

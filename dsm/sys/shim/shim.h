@@ -33,6 +33,12 @@ extern unsigned int dsm_param_log_lines;
 int dsm_bprm_measure(const struct linux_binprm *bprm, u8 *sha256);
 int dsm_task_measure(const struct task_struct *task, u8 *sha256);
 
+/* container.c. They sleep. */
+#define DSM_CONTAINED 1
+#define DSM_CONTAINED_RUNTIME 2 /* root made the container, and the running program is outside it */
+u32 dsm_containment(void);
+u32 dsm_container_ask(const u8 *cgroup, size_t len);
+
 /* slots.c: vacant LSM slots, claimed and given back. */
 int dsm_slots_find(const char **missing);
 void dsm_slots_claim(void);
