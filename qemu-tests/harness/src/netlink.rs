@@ -8,8 +8,11 @@ mod records;
 
 use std::fmt;
 use std::net::IpAddr;
+use std::time::Duration;
 
-use dsi_netlink::{Netlink, NetlinkError, NodeEntry, Phase, Status, TaskEntry, TxKey};
+use dsi_netlink::{
+    ContainerQuestions, Netlink, NetlinkError, NodeEntry, Phase, Status, TaskEntry, TxKey,
+};
 use ipnet::IpNet;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -175,6 +178,14 @@ struct Task {
     scid: Option<u32>,
 }
 
+/// For whichever question comes next.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+struct ContainerAnswer {
+    policy_version: u64,
+    scid: Option<u32>,
+}
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Nothing {}
@@ -259,6 +270,13 @@ fn answer(module: &mut Netlink, request: &Value) -> Result<Value, Error> {
             let task: Task = read(attributes)?;
             let scid = task.scid.ok_or_else(|| Error::Request("no scid".into()))?;
             module.task_set(Some(task.pid), scid)?;
+        }
+        ("container-answer", None) => {
+            let answer: ContainerAnswer = read(attributes)?;
+            let question = ContainerQuestions::open()?.next(Duration::from_secs(50))?;
+            let question = question.ok_or_else(|| Error::Request("nothing has asked".into()))?;
+            module.answer_container(question.id, answer.policy_version, answer.scid)?;
+            return Ok(json!({"pid": question.pid, "cgroup": question.cgroup}));
         }
         ("records-take", Some("dump")) => return Ok(records::take(module)?),
         ("socket-get", Some("dump")) => return Ok(records::sockets(module)?),

@@ -2,6 +2,7 @@
 
 pub mod calls;
 pub mod conditions;
+pub mod contained;
 pub mod devices;
 pub mod flows;
 pub mod handshake;
