@@ -119,6 +119,45 @@ fn pins_make_a_valid_zone_and_show_in_a_difference() {
 }
 
 #[test]
+fn a_difference_shows_container_selectors() {
+    let work = Work::new();
+    let zones = |web: &str, db: &str| {
+        format!("<zone name='web' ScID='10'>{web}</zone><zone name='db' ScID='11'>{db}</zone>")
+    };
+    let (nginx, pods) = ("<workload image='nginx'/>", "<workload k8s_namespace='a'/>");
+    work.policy("none.xml", &zones("", ""));
+    work.policy("both.xml", &zones(nginx, pods));
+    work.policy("moved.xml", &zones(pods, ""));
+    let added = work.dsictl("policy diff none.xml both.xml").ends(1).stdout;
+    has(&added, "! container_start is checked, was unchecked: ");
+    has(
+        &added,
+        "~ db now selects containers with k8s_namespace=\"a\"",
+    );
+    let moved = work.dsictl("policy diff both.xml moved.xml").ends(1).stdout;
+    has(
+        &moved,
+        "~ web instead of db now selects containers with k8s_",
+    );
+    has(&moved, "~ web no longer selects containers with image=");
+    let json = work
+        .dsictl("--json policy diff none.xml both.xml")
+        .ends(1)
+        .json();
+    let change = &json["changes"][1];
+    assert_eq!(
+        json!([
+            change["kind"],
+            change["selector"],
+            change["was"],
+            change["now"]["name"]
+        ]),
+        json!(["container", {"image": "docker.io/library/nginx"}, null, "web"])
+    );
+    work.dsictl("policy diff both.xml both.xml").ends(0);
+}
+
+#[test]
 fn a_bad_file_gives_no_pins_and_a_script_gives_a_note() {
     let work = Work::new();
     for (file, error) in [
