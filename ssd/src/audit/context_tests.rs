@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Waker};
 
 use dsi_api::v1::{
-    AuditBatch, AuditEvent, FlowReport, PortOwner, ProcessContext, TailAuditRequest,
+    AuditBatch, AuditEvent, Container, FlowReport, PortOwner, ProcessContext, TailAuditRequest,
 };
 use tokio::time::Instant;
 
@@ -30,6 +30,17 @@ fn owner(process: ProcessContext, port: u32, age_ms: i64) -> PortOwner {
         unix_ms: NOW_MS - age_ms,
         tcp_ports: vec![port],
         udp_ports: Vec::new(),
+    }
+}
+
+fn contained(pid: u32, name: &str) -> ProcessContext {
+    let container = Container {
+        name: name.into(),
+        ..Container::default()
+    };
+    ProcessContext {
+        container: Some(container.into()),
+        ..process(pid, 10)
     }
 }
 
@@ -82,7 +93,7 @@ async fn event_waits_for_its_sender_and_only_the_senders_node_names_it() {
     };
     let mut events = vec![claimed(denial(40_000)), claimed(denial(40_001))];
     events[1].reason = "bad-mac".into();
-    let mut sender = process(1, 10);
+    let mut sender = contained(1, &"\x1b".repeat(1000));
     (sender.comm, sender.command) = ("a\nb".into(), "curl -u secret".into());
     let owners = [40_000, 40_001].map(|port| owner(sender.clone(), port, 0));
     let (denied, reported) = tokio::join!(
@@ -94,6 +105,7 @@ async fn event_waits_for_its_sender_and_only_the_senders_node_names_it() {
 
     let [verified, forged] = [(); 2].map(|()| tail.try_recv().unwrap());
     (sender.comm, sender.command) = ("a\u{fffd}b".into(), String::new());
+    sender.container = contained(1, &"\u{fffd}".repeat(256)).container;
     assert_eq!(verified.source_process, Some(sender));
     assert_eq!(verified.target_process, Some(process(2, 20)));
     assert_eq!(forged.source_process, None);
@@ -128,4 +140,24 @@ async fn owner_must_match_in_zone_protocol_and_time_and_the_wait_ends() {
     owners.complete(&mut events, deadline).await;
     let pids = events.map(|event| Some(event.source_process?.pid));
     assert_eq!(pids, [Some(1), None, None, None, None]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn port_that_two_containers_have_used_lately_names_neither() {
+    let owners = Owners::default();
+    let known = [
+        ("a", 1, 9000),
+        ("b", 1, 5000),
+        ("b", 1, 0),
+        ("a", 2, 600_000),
+        ("b", 2, 0),
+        ("a", 3, 9000),
+        ("a", 3, 0),
+    ];
+    let known = known.map(|(name, port, age_ms)| owner(contained(1, name), port, age_ms));
+    owners.insert(1, known.into());
+    let mut events = [1, 2, 3].map(denial);
+    owners.complete(&mut events, Instant::now() + WAIT).await;
+    let names = events.map(|event| Some(event.source_process?.container?.name));
+    assert_eq!(names, [None, Some("b".into()), Some("a".into())]);
 }

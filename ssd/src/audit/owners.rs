@@ -28,7 +28,7 @@ const BYTES: usize = 16 << 20;
 const NODE_BYTES: (usize, usize) = (8 << 10, 1 << 20);
 
 /// The memory of a port's entry, and of a process without its texts.
-const PORT_BYTES: usize = 48;
+const PORT_BYTES: usize = 64;
 const PROCESS_BYTES: usize = 256;
 
 /// The reasons for which the kernel has verified the sender's label.
@@ -45,7 +45,15 @@ enum Port {
     Udp(u32),
 }
 
-type Generation = HashMap<Port, (Arc<ProcessContext>, i64)>;
+/// The newest use of a port.
+struct Use {
+    process: Arc<ProcessContext>,
+    unix_ms: i64,
+    /// When another container of the zone last used the port. Each has its own ports, so either may be a packet's sender.
+    shared_ms: Option<i64>,
+}
+
+type Generation = HashMap<Port, Use>;
 
 /// The ports of one node. When the new generation is full, it replaces the old one.
 #[derive(Default)]
@@ -56,6 +64,10 @@ struct Ports {
 }
 
 impl Ports {
+    fn get(&self, port: Port) -> Option<&Use> {
+        self.new.get(&port).or_else(|| self.old.get(&port))
+    }
+
     fn insert(&mut self, owner: PortOwner, room: usize) {
         let Some(process) = owner.process.map(Arc::new) else {
             return;
@@ -63,10 +75,21 @@ impl Ports {
         self.bytes += PROCESS_BYTES + process.encoded_len();
         let tcp = owner.tcp_ports.into_iter().map(Port::Tcp);
         for port in tcp.chain(owner.udp_ports.into_iter().map(Port::Udp)) {
+            let earlier = self.get(port).filter(|it| it.process.scid == process.scid);
+            let shared_ms =
+                earlier.and_then(|it| match it.process.container == process.container {
+                    true => it.shared_ms,
+                    false => Some(it.unix_ms),
+                });
             if self.bytes > room {
                 (self.old, self.bytes) = (std::mem::take(&mut self.new), 0);
             }
-            self.new.insert(port, (process.clone(), owner.unix_ms));
+            let newest = Use {
+                process: process.clone(),
+                unix_ms: owner.unix_ms,
+                shared_ms,
+            };
+            self.new.insert(port, newest);
             self.bytes += PORT_BYTES;
         }
     }
@@ -121,13 +144,15 @@ fn name_sender(nodes: &HashMap<SnId, Ports>, port: Port, event: &mut AuditEvent)
     let Some(ports) = nodes.get(&event.ssnid) else {
         return true;
     };
-    let Some((process, unix_ms)) = ports.new.get(&port).or_else(|| ports.old.get(&port)) else {
+    let Some(used) = ports.get(port) else {
         return false;
     };
-    let age_ms = (event.time_unix_ns / 1_000_000).saturating_sub(*unix_ms);
-    if process.scid != event.sscid || !NEAR_MS.contains(&age_ms) {
+    let age_ms = |unix_ms| (event.time_unix_ns / 1_000_000).saturating_sub(unix_ms);
+    if used.process.scid != event.sscid || !NEAR_MS.contains(&age_ms(used.unix_ms)) {
         return false;
     }
-    event.source_process = Some(ProcessContext::clone(process));
-    age_ms <= FRESH_MS
+    let is_shared = (used.shared_ms).is_some_and(|it| NEAR_MS.contains(&age_ms(it)));
+    let is_final = is_shared || age_ms(used.unix_ms) <= FRESH_MS;
+    event.source_process = (!is_shared).then(|| ProcessContext::clone(&used.process));
+    is_final
 }

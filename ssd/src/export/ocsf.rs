@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::net::IpAddr;
 
 use dsi_api::v1::history_record::Body;
-use dsi_api::v1::{Alarm, AuditEvent, Flow, FlowVerdict, ProcessContext};
+use dsi_api::v1::{Alarm, AuditEvent, Container, Flow, FlowVerdict, ProcessContext};
 use dsi_engine::ScId;
 use dsp_schema::text::printable;
 use serde_json::{Value, json};
@@ -160,6 +160,10 @@ impl<'a> End<'a> {
         }
     }
 
+    fn container(&self) -> Option<&'a Container> {
+        self.process?.container.as_deref()
+    }
+
     fn endpoint(&self) -> Value {
         json!({
             "uid": self.snid.to_string(),
@@ -181,6 +185,7 @@ impl<'a> End<'a> {
             "address": self.address,
             "unit": self.process.map(|process| &process.unit),
             "process": self.process.map(process),
+            "container": self.container(),
         })
     }
 
@@ -190,7 +195,8 @@ impl<'a> End<'a> {
             let _ = write!(text, " on {node}");
         }
         if let Some(process) = self.process {
-            let _ = write!(text, " ({})", process.comm);
+            let within = self.container().map(|it| format!(" in {}", it.label()));
+            let _ = write!(text, " ({}{})", process.comm, within.unwrap_or_default());
         }
         if !self.address.is_empty() {
             let _ = write!(text, " at {}", self.address);

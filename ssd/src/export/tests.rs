@@ -199,6 +199,10 @@ fn records() -> Vec<Record> {
         comm: MARKUP.into(),
         program: "/usr/bin/x".into(),
         unit: "x.service".into(),
+        container: Some(Box::new(dsi_api::v1::Container {
+            name: MARKUP.into(),
+            ..Default::default()
+        })),
         ..ProcessContext::default()
     };
     let denial = AuditEvent {
