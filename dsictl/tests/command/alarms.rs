@@ -94,6 +94,7 @@ fn scan_raises_one_alarm_until_it_is_acknowledged() {
     );
     let text = world.dsictl(&["alarms"]).ends(0).stdout;
     assert!(text.contains("phonemania@colby"), "{text}");
+    assert!(text.contains("zone phonemania on node colby"), "{text}");
     scan(&world, &colby, 2);
     assert_eq!(await_alarm(&world, "port-scan", 2)["id"], first["id"]);
 

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use dsi_api::v1::{Alarm, Severity};
 use dsi_engine::ScId;
+use dsp_schema::Names;
 
 use crate::state::{SnId, State};
 
@@ -41,7 +42,7 @@ pub struct Finding {
 }
 
 impl Finding {
-    pub fn into_alarm(self, state: &State) -> Alarm {
+    pub fn into_alarm(self, state: &State, names: Option<&Names>) -> Alarm {
         let node = |snid| match state.nodes().get(&snid) {
             Some(node) => format!("node {}", node.name),
             None => format!("node {snid}"),
@@ -59,7 +60,10 @@ impl Finding {
             }
             Subject::Zone(snid, scid) => {
                 (alarm.snid, alarm.scid) = (snid, scid);
-                format!("zone {scid} on {}", node(snid))
+                match names.and_then(|it| it.context(scid)) {
+                    Some(name) => format!("zone {name} on {}", node(snid)),
+                    None => format!("zone {scid} on {}", node(snid)),
+                }
             }
             Subject::Outside(Some(address)) => {
                 alarm.address = address.to_string();

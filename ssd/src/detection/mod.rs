@@ -21,12 +21,13 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{Instant, sleep};
 
 use self::denials::Denials;
-use self::finding::Finding;
+use self::finding::{Finding, Subject};
 use self::nodes::Nodes;
 use self::scans::Scans;
 pub use self::store::{AlarmError, AlarmStore};
 use crate::config::detection::DetectionSettings;
 use crate::distribution::context::Context;
+use crate::export::NameCache;
 use crate::metrics::Metrics;
 
 /// How often the nodes are checked and new alarms are stored.
@@ -70,9 +71,17 @@ pub async fn run(
     let _term = alarms.begin_term();
     // First, so that a finding continues the previous leader's alarm.
     let mut is_failing = store(alarms, false).await;
-    let raise = |found: Vec<Finding>| {
+    let cache = NameCache::default();
+    let raise = async |found: Vec<Finding>| {
+        let has_zone = found
+            .iter()
+            .any(|it| matches!(it.subject, Subject::Zone(..)));
+        let names = match has_zone {
+            true => cache.newest(&*context.store).await,
+            false => None,
+        };
         for finding in found {
-            let alarm = finding.into_alarm(&context.store.state());
+            let alarm = finding.into_alarm(&context.store.state(), names.as_deref());
             alarms.raise(alarm);
         }
     };
@@ -80,7 +89,7 @@ pub async fn run(
         let mut detectors = Detectors::new(settings);
         loop {
             match records.recv().await {
-                Ok(group) => raise(detectors.observe(&group, context.clock.unix_ms())),
+                Ok(group) => raise(detectors.observe(&group, context.clock.unix_ms())).await,
                 Err(RecvError::Lagged(groups)) => drop(metrics.detection_skipped.inc_by(groups)),
                 Err(RecvError::Closed) => return,
             }
@@ -96,7 +105,7 @@ pub async fn run(
                 let members = state.admitted().map(|it| (it.snid, it.verifies_epoch > 0));
                 nodes.observe(members, &health, began.elapsed())
             };
-            raise(found);
+            raise(found).await;
             is_failing = store(alarms, is_failing).await;
             alarms.update_metrics();
             sleep(TICK).await;

@@ -19,3 +19,4 @@ mod syslog;
 mod tests;
 
 pub use exporter::Exporter;
+pub(crate) use names::NameCache;

@@ -47,7 +47,7 @@ impl BatchNames {
 
 /// The names in recent policies. All exporters share it, because parsing a large policy is expensive.
 #[derive(Default)]
-pub(super) struct NameCache(Mutex<BTreeMap<u64, Arc<Names>>>);
+pub(crate) struct NameCache(Mutex<BTreeMap<u64, Arc<Names>>>);
 
 impl NameCache {
     pub(super) async fn for_batch(&self, store: &dyn Store, records: &[Record]) -> BatchNames {
@@ -71,6 +71,12 @@ impl NameCache {
             names.policies.extend(policy.map(|it| (version, it)));
         }
         names
+    }
+
+    /// The names in the newest policy, if there is one.
+    pub(crate) async fn newest(&self, store: &dyn Store) -> Option<Arc<Names>> {
+        let version = store.state().newest_policy();
+        self.policy(store, version).await
     }
 
     async fn policy(&self, store: &dyn Store, version: u64) -> Option<Arc<Names>> {
