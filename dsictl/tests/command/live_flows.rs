@@ -542,7 +542,7 @@ fn unused_follows_rules_across_versions_and_lists_only_those_that_can_decide() {
     });
     let after = scene
         .world
-        .poll(&unused("30d"), |run| run.json()["used"] == 2)
+        .poll(&unused("30d"), |run| run.json()["used"] == 1)
         .json();
     let texts = after["unused"].as_array().unwrap().iter();
     assert_eq!(

@@ -23,13 +23,20 @@ use crate::{
 fn is_observable(document: &Dsp, rule: &Rule) -> bool {
     let never_decides = matches!(
         rule.body,
-        RuleBody::Hosting { .. }
-            | RuleBody::SocketLabel { .. }
+        RuleBody::Hosting { .. } | RuleBody::SocketLabel { .. }
+    );
+    !never_decides && !rule.encrypted && !is_between_parts(document, rule)
+}
+
+/// Whether it is a `<zone>` or one of its children. They have rule numbers, but an author does not count them as rules.
+fn declares_zone(rule: &Rule) -> bool {
+    matches!(
+        rule.body,
+        RuleBody::Zone { .. }
             | RuleBody::Workload { .. }
             | RuleBody::Container { .. }
             | RuleBody::Program { .. }
-    );
-    !never_decides && !rule.encrypted && !is_between_parts(document, rule)
+    )
 }
 
 /// Whether an included file grants something on the zones of another. Both must grant it, and only one rule is recorded.
@@ -143,7 +150,10 @@ impl<'p> RuleUsage<'p> {
             policy: self.active.name.clone(),
             unused: Vec::new(),
             idle_zones: Vec::new(),
-            used: self.used.len(),
+            used: (self.used.iter())
+                .filter_map(|id| self.active.policy.rule(*id))
+                .filter(|rule| !declares_zone(rule))
+                .count(),
             not_observable: 0,
             staged_deny_used: (self.used.iter())
                 .filter_map(|id| self.active.policy.rule(*id))
@@ -153,11 +163,13 @@ impl<'p> RuleUsage<'p> {
         };
         let rules = self.active.policy.document().rules.iter();
         for rule in rules.filter(|rule| !self.used.contains(&rule.id)) {
-            if !is_observable(self.active.policy.document(), rule) {
-                report.not_observable += 1;
-            } else if let RuleBody::Zone { zone, .. } = rule.body {
+            if let RuleBody::Zone { zone, .. } = rule.body {
                 let names = self.active.policy.names();
                 report.idle_zones.push(names.spell_context(zone.0));
+            } else if declares_zone(rule) {
+                continue;
+            } else if !is_observable(self.active.policy.document(), rule) {
+                report.not_observable += 1;
             } else if let Some(place) = self.active.rule(rule.id) {
                 let added_ms = self.added_ms.get(&rule.id).copied();
                 let added_ms = added_ms.unwrap_or(self.oldest_ms);
