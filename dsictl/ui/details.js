@@ -169,7 +169,8 @@ function explanation(flow, answer) {
 
 function eventRow(event) {
   const end = (label, process) => process && text([
-    `${label} ${process.comm} (PID ${process.pid})`, process.program, process.unit, process.user && `user ${process.user}`,
+    `${label} ${process.comm} (PID ${process.pid})`, process.container,
+    process.program, process.unit, process.user && `user ${process.user}`,
   ].filter(Boolean).join(" · "));
   return h("div.event",
     text(`${arrow(event)} · ${event.access}`),

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Resolves the numbers in events to names: zones by the policy of the event's version, and nodes by the cluster's list.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use dsi_api::v1::{self, admin_client::AdminClient};
-use dsp_schema::Names;
+use dsp_schema::{Names, RuleBody};
 use tonic::transport::Channel;
 
 use crate::failure::Failure;
@@ -13,6 +13,8 @@ use crate::failure::Failure;
 pub struct NameCache {
     client: AdminClient<Channel>,
     policies: HashMap<u64, Names>,
+    /// The zones that have a container selector, each with the version of its policy.
+    container_zones: HashSet<(u64, u32)>,
     nodes: HashMap<u32, String>,
 }
 
@@ -32,6 +34,7 @@ impl NameCache {
         Ok(Self {
             client,
             policies: HashMap::new(),
+            container_zones: HashSet::new(),
             nodes,
         })
     }
@@ -48,6 +51,16 @@ impl NameCache {
                 .ok()
                 .filter(|snid| self.nodes.contains_key(snid))
         })
+    }
+
+    /// The numbers of all nodes.
+    pub fn node_numbers(&self) -> impl Iterator<Item = u32> {
+        self.nodes.keys().copied()
+    }
+
+    /// Whether a zone has a container selector in a policy that [`Self::policy`] has fetched.
+    pub fn is_container_zone(&self, version: u64, scid: u32) -> bool {
+        self.container_zones.contains(&(version, scid))
     }
 
     /// The name of a node.
@@ -82,9 +95,14 @@ impl NameCache {
             .ok()
             .and_then(|answer| answer.into_inner().policy)
             .map(|policy| policy.source);
-        source
-            .and_then(|source| dsp_schema::parse("policy", &source).ok())
-            .map(|document| Names::of(&document))
-            .unwrap_or_default()
+        let Some(document) = source.and_then(|it| dsp_schema::parse("policy", &it).ok()) else {
+            return Names::default();
+        };
+        for rule in &document.rules {
+            if let RuleBody::Container { zone, .. } = rule.body {
+                self.container_zones.insert((version, zone.0));
+            }
+        }
+        Names::of(&document)
     }
 }

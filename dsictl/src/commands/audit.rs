@@ -299,6 +299,7 @@ mod tests {
             uid: 7,
             user: user.to_owned(),
             scid: 10,
+            container: None,
         };
         let mut event = event();
         event.refusal.source_process = Some(process(5, "", ""));

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! `dsictl flows`: shows who connects to whom, from the servers' history or live.
 
+mod containers;
+
 use std::{
     io::{self, Write},
     path::Path,
@@ -16,6 +18,7 @@ use dsi_engine::ScId;
 use dsp_schema::Names;
 use serde::Serialize;
 
+use self::containers::{Legend, Selection};
 use super::shared::flows::{self, Gaps, Loss, NamedFlow, parse_time, verdict_name};
 use crate::{
     client::{names::NameCache, session::Session},
@@ -38,6 +41,12 @@ pub struct Flows {
     /// Only flows with this node at either end, by name or SnID
     #[arg(long, value_delimiter = ',', value_name = "NODE")]
     pub node: Vec<String>,
+    /// Only flows of the zone and node in which this container or pod runs now; `*` matches any characters
+    #[arg(long, value_delimiter = ',', value_name = "NAME", conflicts_with_all = ["zone", "by_zone"])]
+    pub container: Vec<String>,
+    /// Only flows of the zones and nodes in which a container of this image runs now
+    #[arg(long, value_delimiter = ',', value_name = "IMAGE", conflicts_with_all = ["zone", "by_zone"])]
+    pub image: Vec<String>,
     /// Only flows to this server port
     #[arg(long, value_delimiter = ',', value_name = "PORT")]
     pub port: Vec<u16>,
@@ -127,8 +136,9 @@ impl Flows {
         })
     }
 
-    fn shows(&self, flow: &v1::Flow) -> bool {
-        self.replies || !flow.reply || flow.verdict() != FlowVerdict::Allowed
+    fn shows(&self, flow: &v1::Flow, selection: Option<&Selection>) -> bool {
+        (self.replies || !flow.reply || flow.verdict() != FlowVerdict::Allowed)
+            && selection.is_none_or(|it| it.has(flow))
     }
 }
 
@@ -172,6 +182,8 @@ struct History {
     flows: Vec<NamedFlow>,
     #[serde(flatten)]
     gaps: Gaps,
+    #[serde(flatten)]
+    legend: Legend,
 }
 
 impl Report for History {
@@ -181,7 +193,8 @@ impl Report for History {
             true => writeln!(out, "no recorded flow matches")?,
             false => table(out, &HEADS, &rows)?,
         }
-        let mut gaps = self.gaps.sentences().into_iter();
+        self.legend.text(out)?;
+        let mut gaps = (self.gaps.sentences().into_iter()).chain(self.legend.note.clone());
         gaps.try_for_each(|gap| writeln!(out, "note: {}", printable(&gap)))
     }
 }
@@ -223,9 +236,11 @@ pub fn flows(arguments: &Flows, profile: &Path, output: &Output) -> Result<(), F
     let session = Session::open(profile)?;
     session.talk(async |client| {
         let mut cache = NameCache::fetch(client).await?;
-        let filter = arguments.filter(&mut cache).await?;
+        let mut filter = arguments.filter(&mut cache).await?;
+        let selection = Selection::of(arguments, &mut filter, (&session, &cache), output).await?;
+        let shows = |flow: &v1::Flow| arguments.shows(flow, selection.as_ref());
         if arguments.follow {
-            return follow(arguments, &session, filter, &mut cache, output).await;
+            return follow(shows, &session, filter, &mut cache, output).await;
         }
         let request = v1::QueryFlowsRequest {
             filter: Some(filter),
@@ -234,19 +249,22 @@ pub fn flows(arguments: &Flows, profile: &Path, output: &Output) -> Result<(), F
             merge_addresses: arguments.by_zone,
         };
         let response = flows::query(&session, request).await?;
-        let mut history = History {
-            flows: Vec::new(),
-            gaps: Gaps::new(&response, arguments.since, &cache),
-        };
-        for flow in response.flows.into_iter().filter(|it| arguments.shows(it)) {
-            history.flows.push(NamedFlow::new(flow, &mut cache).await);
+        let gaps = Gaps::new(&response, arguments.since, &cache);
+        let mut flows = Vec::new();
+        for flow in response.flows.into_iter().filter(shows) {
+            flows.push(NamedFlow::new(flow, &mut cache).await);
         }
-        output.report(&history)
+        let legend = Legend::of(&flows, selection, &session, &cache).await;
+        output.report(&History {
+            flows,
+            gaps,
+            legend,
+        })
     })
 }
 
 async fn follow(
-    arguments: &Flows,
+    shows: impl Fn(&v1::Flow) -> bool,
     session: &Session,
     filter: v1::FlowFilter,
     cache: &mut NameCache,
@@ -263,7 +281,7 @@ async fn follow(
         for loss in &response.losses {
             output.line(&Line::Loss(Loss::new(loss, cache)))?;
         }
-        for flow in response.flows.into_iter().filter(|it| arguments.shows(it)) {
+        for flow in response.flows.into_iter().filter(&shows) {
             output.line(&Line::Flow(Box::new(NamedFlow::new(flow, cache).await)))?;
         }
     }

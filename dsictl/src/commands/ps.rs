@@ -9,6 +9,7 @@ use std::{
 use clap::Args;
 use dsi_advisor::text::printable;
 use dsi_api::v1;
+use dsi_engine::ScId;
 use dsi_netlink::Netlink;
 use serde::Serialize;
 
@@ -28,6 +29,9 @@ pub struct Ps {
     /// Policy file from which to take zone names. Default: the policy stored on this node, or the server's with --node
     #[arg(long, value_name = "FILE")]
     pub policy: Option<PathBuf>,
+    /// List only the processes in containers, including those in the default zone
+    #[arg(long)]
+    pub containers: bool,
 }
 
 #[derive(Serialize)]
@@ -48,15 +52,21 @@ struct Processes {
 
 impl Report for Processes {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
+        let has_containers = self.processes.iter().any(|it| it.owner.container.is_some());
         let row = |process: &Process| {
             let name = process.name.clone().unwrap_or_else(|| "-".to_owned());
             let mut row = vec![process.pid.to_string(), process.scid.to_string(), name];
-            row.extend(process.owner.cells());
+            row.extend(process.owner.cells(has_containers));
             row.push(process.command.clone());
             row
         };
         let rows: Vec<_> = self.processes.iter().map(row).collect();
-        let heads = ["PID", "ScID", "NAME", "USER", "UNIT", "PROGRAM", "COMMAND"];
+        let heads = [
+            &["PID", "ScID", "NAME"],
+            Owner::heads(has_containers),
+            &["COMMAND"],
+        ]
+        .concat();
         output::table(out, &heads, &rows)
     }
 }
@@ -67,7 +77,7 @@ pub fn ps(arguments: &Ps, profile: &Path, output: &Output) -> Result<(), Failure
     let (names, processes) = match &arguments.node {
         None => (
             local_names(policy)?,
-            smd::inspection::processes(&mut Netlink::open()?)?,
+            smd::inspection::processes_and_containers(&mut Netlink::open()?)?,
         ),
         Some(node) => {
             let session = Session::open(profile)?;
@@ -90,6 +100,10 @@ pub fn ps(arguments: &Ps, profile: &Path, output: &Output) -> Result<(), Failure
         command: printable(&process.command),
         owner: Owner::of(process),
     };
-    let processes = processes.iter().map(describe).collect();
+    let listed = processes.iter().filter(|it| match arguments.containers {
+        true => it.container.is_some(),
+        false => it.scid != ScId::DEFAULT.0,
+    });
+    let processes = listed.map(describe).collect();
     output.report(&Processes { processes })
 }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! What several commands have in common.
 
+pub mod containers;
 pub mod flows;
 pub mod inspection;
 pub mod join_token;

@@ -92,7 +92,7 @@ impl Socket {
         }
     }
 
-    fn row(&self) -> Vec<String> {
+    fn row(&self, has_containers: bool) -> Vec<String> {
         let none = || "-".to_owned();
         let (peer, process) = (self.peer.as_ref(), self.process.as_ref());
         let mut row = vec![
@@ -104,7 +104,12 @@ impl Socket {
             peer.map_or_else(none, |peer| peer.end.text()),
             process.map_or_else(none, |process| process.pid.to_string()),
         ];
-        row.extend(process.map_or_else(|| [none(), none(), none()], |it| it.owner.cells()));
+        let unknown = Owner::default();
+        row.extend(
+            process
+                .map_or(&unknown, |it| &it.owner)
+                .cells(has_containers),
+        );
         row
     }
 }
@@ -124,11 +129,15 @@ impl Report for SocketList {
             "PEER",
             "PEER-ZONE",
             "PID",
-            "USER",
-            "UNIT",
-            "PROGRAM",
         ];
-        let rows: Vec<_> = self.sockets.iter().map(Socket::row).collect();
+        let mut processes = self.sockets.iter().flat_map(|it| &it.process);
+        let has_containers = processes.any(|it| it.owner.container.is_some());
+        let heads = [&heads, Owner::heads(has_containers)].concat();
+        let rows: Vec<_> = self
+            .sockets
+            .iter()
+            .map(|it| it.row(has_containers))
+            .collect();
         output::table(out, &heads, &rows)
     }
 }

@@ -11,6 +11,7 @@ mod checks;
 mod cli;
 mod cluster;
 mod common;
+mod containers;
 mod flows;
 mod foreign;
 mod hostile;

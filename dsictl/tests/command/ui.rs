@@ -247,6 +247,7 @@ fn page_explains_flows_and_keeps_untrusted_text_as_text() {
             "From <b>\"a'",
             "b</b> (PID 810)",
             "To <i>server</i>",
+            "container <i>server</i>, image nginx:1",
             MARKUP,
         ],
     );

@@ -4,6 +4,7 @@
 //!
 //! Where a fact is unknown, the explanation says so.
 
+mod container;
 mod program;
 mod report;
 
@@ -116,6 +117,7 @@ pub fn explain_denial(refusal: Denial, policies: &Context) -> Explanation {
         allow,
         no_rule,
         fix: program::fix(&refusal, newest.or(by)),
+        hints: container::hints(&refusal, by, newest),
         event: refusal,
     }
 }
@@ -215,6 +217,9 @@ fn ends(refusal: &Denial, names: Option<&Names>, node: impl Fn(u32) -> String) -
             "socket" => "sockets of ",
             "process" => "processes of ",
             "transition" if refusal.cause() == Some(Reason::UnverifiedProgram) => "",
+            _ if refusal.cause() == Some(Reason::UnclassifiedContainer) => {
+                "a container's first program, in "
+            }
             "transition" => "a binary labelled ",
             _ => "",
         },

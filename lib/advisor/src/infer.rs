@@ -7,9 +7,12 @@
 //!      ─ports────▶ listeners ─────────┴─propose─▶ zones, rules ─document─▶ a new policy, or an extended one
 //! ```
 //!
+//! Running containers get their zones after those of the services (`containers`).
+//!
 //! It only reads, and uses neither the service manager nor the network. The same installation gives the same text:
 //! versions, process IDs and ephemeral ports are left out.
 
+mod containers;
 mod document;
 mod error;
 mod existing;
@@ -30,6 +33,7 @@ use dsp_schema::analysis::Compiled;
 use self::{existing::Existing, packages::Packages, root::Root};
 
 pub use self::{
+    containers::Describe,
     document::{Written, written},
     error::InferError,
     labels::labels,
@@ -45,10 +49,24 @@ pub fn infer(
     base: u32,
     label_of: fn(&Path) -> Option<ScId>,
 ) -> Result<Proposal, InferError> {
+    infer_with_containers(root, existing, base, label_of, &|_, _| None)
+}
+
+/// The same as [`infer`], with zones for the running containers that `describe` finds.
+pub fn infer_with_containers(
+    root: &Path,
+    existing: Option<&Compiled>,
+    base: u32,
+    label_of: fn(&Path) -> Option<ScId>,
+    describe: Describe<'_>,
+) -> Result<Proposal, InferError> {
     let root = Root::open(root)?;
     let packages = Packages::read(&root)?;
     let services = units::services(&root, &packages)?;
     let listening = ports::listening(&root);
     let existing = existing.map(|policy| Existing::new(policy, &root, label_of));
-    propose::propose(services, &listening, existing.as_ref(), base)
+    let mut proposal = propose::propose(services, &listening, existing.as_ref(), base)?;
+    let running = containers::running(&root, describe);
+    containers::propose(&mut proposal, running, existing.as_ref(), base)?;
+    Ok(proposal)
 }

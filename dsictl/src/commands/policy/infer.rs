@@ -7,10 +7,14 @@ use std::{
 };
 
 use clap::Args;
-use dsi_advisor::infer::{self, Left, Zone};
+use dsi_advisor::{
+    container::Container,
+    infer::{self, Left, Zone},
+};
 use dsi_storage::files;
 use dsp_schema::input::encoding;
 use serde::Serialize;
+use smd::containers::Runtime;
 
 use crate::{
     failure::Failure,
@@ -22,7 +26,7 @@ use crate::{
 /// `dsictl policy infer`
 #[derive(Debug, Args)]
 pub struct PolicyInfer {
-    /// Root directory of the system to inspect. The listening ports of running services are read only for /
+    /// Root directory of the system to inspect. Containers, and the listening ports of running services, are read only for /
     #[arg(long, default_value = "/", value_name = "DIR")]
     pub root: PathBuf,
     /// Existing policy file (XML) to extend
@@ -52,6 +56,18 @@ impl Report for Inferred {
     }
 }
 
+fn container(pid: u32, cgroup: &str) -> Option<Container> {
+    let found = smd::containers::describe(pid, cgroup)?;
+    let labels = found.pod.as_ref().map(|pod| pod.labels.clone());
+    Some(Container {
+        names: (&*found).into(),
+        digests: found.digests.clone(),
+        labels: labels.unwrap_or_default(),
+        // Only Docker's Compose labels are read.
+        is_standalone: found.runtime == Runtime::Docker && found.compose.is_none(),
+    })
+}
+
 /// `dsictl policy infer`
 pub fn infer(arguments: &PolicyInfer, output: &Output) -> Result<(), Failure> {
     let file = arguments.existing.as_deref();
@@ -63,7 +79,10 @@ pub fn infer(arguments: &PolicyInfer, output: &Output) -> Result<(), Failure> {
             .and_then(|file| file.get())
             .ok()
     };
-    let proposal = infer::infer(&arguments.root, policy, arguments.base, label_of)?;
+    let root = &arguments.root;
+    let is_this_machine = root.canonicalize().is_ok_and(|it| it == Path::new("/"));
+    let describe = |pid, cgroup: &str| is_this_machine.then(|| container(pid, cgroup)).flatten();
+    let proposal = infer::infer_with_containers(root, policy, arguments.base, label_of, &describe)?;
     let invalid = |faults| Failure::Diagnostics(Box::new(faults));
     // Of several files the main one is added to. The parser has accepted them, so they unpack.
     let mut parts = existing.as_ref().map_or_else(Vec::new, |asked| {

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use dsi_advisor::event::process::shown_unit;
 use dsi_api::v1::{self, PolicyBundle};
 use dsi_bundle::policy::MAX_MESSAGE;
 use dsi_storage::files;
@@ -85,7 +86,7 @@ fn stored_names(file: &Path) -> Option<Names> {
 }
 
 /// What runs as a process, and for whom. A field is null if it is not known. The texts are not escaped.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 pub struct Owner {
     /// The path of its executable.
     pub program: Option<String>,
@@ -95,6 +96,9 @@ pub struct Owner {
     pub uid: Option<u32>,
     /// That user's name.
     pub user: Option<String>,
+    /// Its container. The key is absent without one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub container: Option<v1::Container>,
 }
 
 impl Owner {
@@ -108,13 +112,31 @@ impl Owner {
             unit: known(&process.unit),
             uid: Some(process.uid).filter(|_| !has_exited),
             user: known(&process.user),
+            container: process.container.as_deref().cloned(),
         }
     }
 
-    /// The cells for the columns USER, UNIT and PROGRAM.
-    pub fn cells(&self) -> [String; 3] {
+    /// The heads of its columns. Those for containers appear only in a table that has one.
+    pub fn heads(has_containers: bool) -> &'static [&'static str] {
+        match has_containers {
+            true => &["USER", "UNIT", "CONTAINER", "IMAGE", "PROGRAM"],
+            false => &["USER", "UNIT", "PROGRAM"],
+        }
+    }
+
+    /// The cells under [`Self::heads`].
+    pub fn cells(&self, has_containers: bool) -> Vec<String> {
+        let container = self.container.as_ref();
         let user = self.user.clone().or(self.uid.map(|uid| uid.to_string()));
-        [user, self.unit.clone(), self.program.clone()].map(|cell| cell.unwrap_or("-".into()))
+        let unit = (self.unit.as_ref()).map(|it| shown_unit(it, container.is_some()).to_owned());
+        let mut cells = vec![user, unit];
+        if has_containers {
+            cells.push(container.map(v1::Container::label));
+            cells.push(container.map(|it| it.short_image().to_owned()));
+        }
+        cells.push(self.program.clone());
+        let cells = cells.into_iter().map(|it| it.filter(|it| !it.is_empty()));
+        cells.map(|it| it.unwrap_or("-".into())).collect()
     }
 }
 

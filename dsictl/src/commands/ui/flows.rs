@@ -250,7 +250,11 @@ pub async fn events(client: &mut Client, selection: &Selection) -> Result<Value,
 }
 
 fn event(event: &v1::AuditEvent) -> Value {
-    let process = |it: &v1::ProcessContext| json!({ "pid": it.pid, "comm": it.comm, "program": it.program, "unit": it.unit, "user": it.user });
+    let process = |it: &v1::ProcessContext| {
+        let container = it.container.as_ref().map(ToString::to_string);
+        let unit = dsi_advisor::event::process::shown_unit(&it.unit, container.is_some());
+        json!({ "pid": it.pid, "comm": it.comm, "container": container, "program": it.program, "unit": unit, "user": it.user })
+    };
     // When a packet arrives, the running process is unrelated to it.
     let caller = (event.pid != 0 && event.hook != "socket_sock_rcv_skb")
         .then(|| json!({ "pid": event.pid, "comm": event.comm }));

@@ -187,11 +187,14 @@ pub enum Temper {
     Willing,
     Refusing,
     Silent,
+    /// It is willing, and lists [`Manager::processes`].
+    Inspected,
 }
 
 /// A played manager's stream; dropped, the node is away.
 pub struct Manager {
     pub out: mpsc::Sender<FromManager>,
+    pub processes: watch::Sender<Vec<v1::ProcessContext>>,
     stop: CancellationToken,
     batches: AtomicU64,
     map: watch::Receiver<v1::NodeMap>,
@@ -269,6 +272,7 @@ impl Manager {
         let hello = v1::Hello {
             protocol: dsi_api::PROTOCOL,
             image_format,
+            inspects: temper == Temper::Inspected,
             ..v1::Hello::default()
         };
         out.send(FromManager {
@@ -286,6 +290,7 @@ impl Manager {
         let (answers, stopped) = (out.clone(), stop.clone());
         let (mapped, map) = watch::channel(v1::NodeMap::default());
         let (checked, checks) = std::sync::mpsc::channel();
+        let (processes, running) = watch::channel(Vec::new());
         tokio::spawn(async move {
             let mut state = v1::State::default();
             loop {
@@ -299,6 +304,17 @@ impl Manager {
                 match &order {
                     to_manager::Body::Nodes(map) => drop(mapped.send_replace(map.clone())),
                     to_manager::Body::PathCheck(check) => drop(checked.send(check.clone())),
+                    to_manager::Body::Inspection(request) => {
+                        let processes = running.borrow().clone();
+                        let list = v1::ProcessList { processes };
+                        let body = Some(Body::Inspection(v1::InspectionReply {
+                            id: request.id,
+                            last: true,
+                            error: String::new(),
+                            body: Some(v1::inspection_reply::Body::Processes(list)),
+                        }));
+                        let _ = answers.send(FromManager { body }).await;
+                    }
                     _ => {}
                 }
                 if temper.takes(order, &mut state) {
@@ -309,6 +325,7 @@ impl Manager {
         });
         Self {
             out,
+            processes,
             stop,
             batches: AtomicU64::new(0),
             map,
@@ -380,6 +397,7 @@ impl Temper {
     /// What becomes of the node's state; whether it is told.
     fn takes(self, order: to_manager::Body, state: &mut v1::State) -> bool {
         match (self, order) {
+            (Self::Inspected, order) => return Self::Willing.takes(order, state),
             (_, to_manager::Body::AuditLevels(_) | to_manager::Body::Inspection(_)) => {}
             (_, to_manager::Body::TrustDomains(_)) => {}
             (Self::Silent, _)

@@ -147,6 +147,11 @@ impl Scene {
             comm: comm.to_owned(),
             program: program.to_owned(),
             user: zone.to_owned(),
+            container: Some(Box::new(v1::Container {
+                name: comm.to_owned(),
+                image: "docker.io/library/nginx:1".to_owned(),
+                ..v1::Container::default()
+            })),
             ..v1::ProcessContext::default()
         });
         let event = v1::AuditEvent {

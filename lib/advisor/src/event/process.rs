@@ -26,6 +26,9 @@ pub struct Process {
     pub user: String,
     /// Its zone.
     pub scid: u32,
+    /// Its container.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub container: Option<v1::Container>,
 }
 
 impl From<v1::ProcessContext> for Process {
@@ -38,22 +41,33 @@ impl From<v1::ProcessContext> for Process {
             uid: it.uid,
             user: it.user,
             scid: it.scid,
+            container: it.container.map(|container| *container),
         }
     }
 }
 
 impl Process {
-    /// Its program, unit and user, escaped: `program /usr/sbin/nginx, unit nginx.service, user www-data`.
+    /// Its container, program, unit and user, escaped: `program /usr/sbin/nginx, unit nginx.service, user www-data`.
     pub fn details(&self) -> String {
         let uid = self.uid.to_string();
         let user = match self.user.is_empty() {
             true => ("uid", &uid),
             false => ("user", &self.user),
         };
-        let parts = [("program", &self.program), ("unit", &self.unit), user];
+        let unit = shown_unit(&self.unit, self.container.is_some()).to_owned();
+        let parts = [("program", &self.program), ("unit", &unit), user];
         let known = parts.iter().filter(|it| !it.1.is_empty());
-        let parts: Vec<_> = known.map(|(what, it)| format!("{what} {it}")).collect();
+        let mut parts = Vec::from_iter(self.container.as_ref().map(ToString::to_string));
+        parts.extend(known.map(|(what, it)| format!("{what} {it}")));
         printable(&parts.join(", "))
+    }
+}
+
+/// A unit as text output shows it. A container's scope is left out, because it only repeats the container's ID.
+pub fn shown_unit(unit: &str, is_container: bool) -> &str {
+    match is_container && unit.ends_with(".scope") {
+        true => "",
+        false => unit,
     }
 }
 

@@ -26,7 +26,7 @@ pub(super) struct End {
     pub(super) pid: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) binary: Option<String>,
-    /// Its program, unit and user.
+    /// Its program, unit, container and user.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) process: Option<Process>,
     /// Name of its AF_UNIX socket or path of the program, with `\xNN` escapes.
@@ -140,6 +140,9 @@ pub struct Explanation {
     /// How to allow a program that is neither signed nor pinned.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) fix: Option<String>,
+    /// Advice about the containers involved. It is not escaped.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) hints: Vec<String>,
     pub(super) event: Denial,
 }
 
@@ -197,6 +200,9 @@ impl Explanation {
                 (false, _) => "would still deny it",
             };
             writeln!(out, "  now    {} {still}: {}", said.policy, said.text)?;
+        }
+        for hint in &self.hints {
+            writeln!(out, "  hint   {}", printable(hint))?;
         }
         if let Some(allow) = &self.allow {
             let (these, say) = match allow.rules.len() {

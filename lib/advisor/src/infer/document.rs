@@ -137,16 +137,20 @@ fn end_of(text: &str, node: Node<'_, '_>, more: &str) -> (Range<usize>, String) 
 
 /// A `<zone>`, after a comment that says where it comes from.
 fn declaration(zone: &Zone) -> String {
+    let images: Vec<&str> = zone.images.iter().map(String::as_str).collect();
+    let program = zone.program.display();
     let mut about = match &zone.packages[..] {
-        [] => "No package".to_owned(),
-        packages => format!("Package {}", packages.join(", ")),
+        _ if !images.is_empty() => format!("Containers of {}", images.join(", ")),
+        _ if zone.workload.is_some() => "Containers".to_owned(),
+        [] => format!("No package: {program}"),
+        packages => format!("Package {}: {program}", packages.join(", ")),
     };
-    let _ = write!(about, ": {}", zone.program.display());
     for remark in &zone.remarks {
         let _ = write!(about, "; {remark}");
     }
     let workloads: String = (zone.units.iter().chain(&zone.socket_units))
         .map(|unit| format!("<workload unit=\"{}\"/>", selector(unit)))
+        .chain(zone.workload.clone())
         .collect();
     format!(
         "\n{}  <zone name=\"{}\" ScID=\"{}\">{workloads}</zone>\n",

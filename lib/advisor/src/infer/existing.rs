@@ -64,6 +64,20 @@ impl<'a> Existing<'a> {
         }
     }
 
+    /// The policy.
+    pub fn compiled(&self) -> &'a Compiled {
+        self.policy
+    }
+
+    /// A zone that a workload selects.
+    pub fn selected(&self, scid: ScId) -> Known {
+        Known {
+            name: self.policy.names().spell_context(scid.0),
+            scid,
+            entered: Entered::ByWorkload,
+        }
+    }
+
     fn document(&self) -> &'a Dsp {
         self.policy.document()
     }
@@ -88,9 +102,8 @@ impl<'a> Existing<'a> {
         };
         let (entered, scid) = matches.min().or_else(by_place)?;
         Some(Known {
-            name: self.policy.names().spell_context(scid.0),
-            scid,
             entered,
+            ..self.selected(scid)
         })
     }
 

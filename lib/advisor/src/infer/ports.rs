@@ -95,12 +95,16 @@ impl Listeners {
     }
 }
 
+/// Whether the root is another system's, and its /proc shows the processes and the network of this machine.
+pub fn is_foreign(root: &Root) -> bool {
+    root.path() != Path::new("/") && root.is_procfs(Path::new("/proc"))
+}
+
 /// What each running unit listens on.
 pub fn listening(root: &Root) -> BTreeMap<String, Listeners> {
     let mut units: BTreeMap<String, Listeners> = BTreeMap::new();
     let proc = Path::new("/proc");
-    // A /proc that is mounted in another root tells of the processes and the network of this machine.
-    if root.path() != Path::new("/") && root.is_procfs(proc) {
+    if is_foreign(root) {
         return units;
     }
     let (sockets, unix) = (sockets(root, proc), unix_sockets(root, proc));
@@ -113,13 +117,7 @@ pub fn listening(root: &Root) -> BTreeMap<String, Listeners> {
         let Some(unit) = unit_of(root, &process) else {
             continue;
         };
-        let descriptors = process.join("fd");
-        for descriptor in root.names(&descriptors).unwrap_or_default() {
-            let target = root.link(&descriptors.join(descriptor)).ok().flatten();
-            let target = target.and_then(|target| target.to_str()?.parse().ok());
-            let Some(FDTarget::Socket(inode)) = target else {
-                continue;
-            };
+        for inode in socket_inodes(root, &process) {
             let listeners = units.entry(unit.clone()).or_default();
             if let Some((port, loopback)) = sockets.get(&inode) {
                 listeners.add_port(*port, *loopback);
@@ -131,9 +129,24 @@ pub fn listening(root: &Root) -> BTreeMap<String, Listeners> {
     units
 }
 
-/// The sockets that wait for anybody, by inode.
-fn sockets(root: &Root, proc: &Path) -> HashMap<u64, (Port, bool)> {
-    let ephemeral = ephemeral(root, proc);
+/// The inodes of a process's sockets.
+pub fn socket_inodes(root: &Root, process: &Path) -> Vec<u64> {
+    let descriptors = process.join("fd");
+    let inode = |descriptor| {
+        let target = root.link(&descriptors.join(descriptor)).ok()??;
+        match target.to_str()?.parse() {
+            Ok(FDTarget::Socket(inode)) => Some(inode),
+            _ => None,
+        }
+    };
+    let names = root.names(&descriptors).unwrap_or_default();
+    names.into_iter().filter_map(inode).collect()
+}
+
+/// The listening sockets by inode, each with whether it is bound to loopback. `proc` is /proc, or /proc/PID for that
+/// process's network namespace.
+pub fn sockets(root: &Root, proc: &Path) -> HashMap<u64, (Port, bool)> {
+    let ephemeral = ephemeral(root, Path::new("/proc"));
     let table = |name: &str| {
         root.read(&proc.join(name))
             .ok()

@@ -6,6 +6,7 @@ use std::{
     path::PathBuf,
 };
 
+use dsi_api::v1;
 use dsi_engine::{ScId, SystemPermission};
 use serde::Serialize;
 
@@ -23,7 +24,7 @@ const MAX_NAME: usize = 40;
 /// The result of the inference.
 #[derive(Debug)]
 pub struct Proposal {
-    /// The zones, by name.
+    /// The zones of services by name, and then those of containers.
     pub zones: Vec<Zone>,
     /// The services that stay in the default zone.
     pub left: Vec<Left>,
@@ -32,13 +33,13 @@ pub struct Proposal {
 /// A service that stays in the default zone.
 #[derive(Clone, Debug, Serialize)]
 pub struct Left {
-    /// Its unit.
+    /// Its unit, or else the container or the pods.
     pub unit: String,
     /// Why.
     pub reason: String,
 }
 
-/// The zone of a service, and of the template of the same name.
+/// The zone of a service and the template of the same name, or of containers.
 #[derive(Debug, Serialize)]
 pub struct Zone {
     /// Its ScID.
@@ -53,6 +54,15 @@ pub struct Zone {
     pub packages: Vec<String>,
     /// What the first of them executes.
     pub program: PathBuf,
+    /// Its running containers.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub containers: Vec<v1::Container>,
+    /// The names of their images.
+    #[serde(skip)]
+    pub images: BTreeSet<String>,
+    /// The `<workload>` that selects them, if the zone is new.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub workload: Option<String>,
     /// Why the existing policy has the zone and does not put the service in it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held_back: Option<String>,
@@ -154,7 +164,7 @@ pub fn propose(
 }
 
 /// A zone without rules.
-fn zone(scid: ScId, name: String, services: &[Service]) -> Zone {
+pub fn zone(scid: ScId, name: String, services: &[Service]) -> Zone {
     let packages = services.iter().filter_map(|it| it.package.clone());
     let first = services.first();
     Zone {
@@ -164,6 +174,9 @@ fn zone(scid: ScId, name: String, services: &[Service]) -> Zone {
         units: services.iter().map(|it| it.unit.clone()).collect(),
         packages: packages.collect::<BTreeSet<_>>().into_iter().collect(),
         program: first.map(|it| it.program.clone()).unwrap_or_default(),
+        containers: Vec::new(),
+        images: BTreeSet::new(),
+        workload: None,
         held_back: None,
         remarks: Vec::new(),
         socket_units: Vec::new(),
@@ -200,7 +213,12 @@ fn fill_new(zone: &mut Zone, services: &[Service], listeners: Listeners) {
 }
 
 /// Gives a zone of the existing policy the ports and sockets that no rule mentions.
-fn extend_known(zone: &mut Zone, known: Known, mut listeners: Listeners, policy: &Existing<'_>) {
+pub fn extend_known(
+    zone: &mut Zone,
+    known: Known,
+    mut listeners: Listeners,
+    policy: &Existing<'_>,
+) {
     zone.known = true;
     match known.entered {
         Entered::ByWorkload => {}
@@ -229,7 +247,11 @@ fn extend_known(zone: &mut Zone, known: Known, mut listeners: Listeners, policy:
 }
 
 /// The rules that let clients reach a zone: `default` everywhere, and `outside` where it listens on more than loopback.
-fn inbound(zone: &str, listeners: Listeners, wanted: impl Fn(ScId, Port) -> bool) -> Vec<Allow> {
+pub fn inbound(
+    zone: &str,
+    listeners: Listeners,
+    wanted: impl Fn(ScId, Port) -> bool,
+) -> Vec<Allow> {
     let mut rules = ["default outside", "outside", "default"].map(|from| Allow {
         from: from.to_owned(),
         to: zone.to_owned(),
@@ -260,8 +282,13 @@ pub fn selector(unit: &str) -> String {
 
 /// A valid zone name from the name of a unit.
 fn zone_name(unit: &str) -> String {
+    valid_name(stem(unit))
+}
+
+/// A valid zone name from any text.
+pub fn valid_name(text: &str) -> String {
     let valid = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
-    let characters = stem(unit).chars().take(MAX_NAME);
+    let characters = text.chars().take(MAX_NAME);
     let mut name: String = characters.map(|c| if valid(c) { c } else { '_' }).collect();
     if !name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_') {
         name.insert(0, '_');

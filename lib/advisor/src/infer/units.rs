@@ -47,6 +47,10 @@ const INFRASTRUCTURE: [&str; 14] = [
     "rpcbind",
 ];
 
+/// Programs that start containers. Only a runtime in `default` can put a container into its own zone.
+const CONTAINER_PROGRAMS: &str =
+    "containerd ctr docker docker-compose dockerd k3s kubelet nerdctl podman podman-compose";
+
 /// A unit file's settings, in order, as (section, name, value).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Unit(Vec<(String, String, String)>);
@@ -179,8 +183,14 @@ pub fn services(root: &Root, packages: &Packages) -> Result<Vec<Service>, InferE
         };
         let (socket_units, listeners) = sockets.get(&name).cloned().unwrap_or_default();
         let program = program(root, &unit)?;
+        let reason = match &program {
+            Ok(path) if CONTAINER_PROGRAMS.split(' ').any(|it| path.ends_with(it)) => {
+                Some("it starts containers, which get their own zones".to_owned())
+            }
+            other => other.clone().err(),
+        };
         services.push(Service {
-            stays: stays(root, &name, &unit, package)?.or(program.clone().err()),
+            stays: stays(root, &name, &unit, package)?.or(reason),
             program: program.unwrap_or_default(),
             cgroup: cgroup(&name, &unit),
             user: user(&unit, &passwd),

@@ -1,0 +1,217 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! From running containers to zones and rules: a zone for each selector that [`Container::workload`] gives.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
+
+use dsi_engine::{ScId, container::Placement, instance::Instance};
+use procfs::{FromRead, ProcessCGroups, process::Status};
+
+use super::{
+    error::InferError,
+    existing::{Existing, Known},
+    ports::{self, Listeners, Port, socket_inodes, sockets},
+    propose::{Allow, Left, Proposal, Zone, extend_known, inbound, valid_name, zone},
+    root::Root,
+};
+use crate::container::{Container, Workload};
+
+/// The namespaces of Kubernetes itself and of common network plugins. Their pods configure the node and serve DNS.
+const SYSTEM_NAMESPACES: [&str; 7] = [
+    "calico-apiserver",
+    "calico-system",
+    "cilium",
+    "kube-flannel",
+    "kube-system",
+    "metallb-system",
+    "tigera-operator",
+];
+
+/// Finds the container of a process, by its PID and cgroup.
+pub type Describe<'a> = &'a dyn Fn(u32, &str) -> Option<Container>;
+
+/// A running container.
+pub struct Running {
+    container: Container,
+    /// The cgroup and user of one of its processes.
+    cgroup: String,
+    user: u32,
+    /// The listening sockets of its network namespace, by inode.
+    sockets: BTreeMap<u64, (Port, bool)>,
+    listeners: Listeners,
+}
+
+/// The containers that have a process in the root's /proc.
+pub fn running(root: &Root, describe: Describe<'_>) -> Vec<Running> {
+    let proc = Path::new("/proc");
+    if ports::is_foreign(root) {
+        return Vec::new();
+    }
+    let network = |process: &Path| root.link(&process.join("ns/net")).ok().flatten();
+    let host = network(&proc.join("1"));
+    let mut all = BTreeMap::new();
+    let names = root.names(proc).unwrap_or_default();
+    let pids: BTreeSet<u32> = names.iter().filter_map(|it| it.parse().ok()).collect();
+    for pid in pids {
+        let process = proc.join(pid.to_string());
+        let text = |name| root.read(&process.join(name)).ok().flatten();
+        let groups = text("cgroup").and_then(|it| ProcessCGroups::from_read(it.as_bytes()).ok());
+        let unified = groups.into_iter().flatten().find(|it| it.hierarchy == 0);
+        let cgroup = unified.map(|it| it.pathname).unwrap_or_default();
+        let Some(container) = describe(pid, &cgroup) else {
+            continue;
+        };
+        let running = all.entry(container.names.id.clone()).or_insert_with(|| {
+            let status = text("status").and_then(|it| Status::from_read(it.as_bytes()).ok());
+            // Nothing outside a container reaches its own loopback interface.
+            let is_on_host = network(&process) == host;
+            let sockets = sockets(root, &process).into_iter();
+            let sockets = sockets.filter(|(_, (_, is_loopback))| is_on_host || !is_loopback);
+            Running {
+                container,
+                cgroup,
+                user: status.map_or(0, |it| it.ruid),
+                sockets: sockets.collect(),
+                listeners: Listeners::default(),
+            }
+        });
+        for inode in socket_inodes(root, &process) {
+            if let Some((port, is_loopback)) = running.sockets.get(&inode) {
+                running.listeners.add_port(*port, *is_loopback);
+            }
+        }
+    }
+    all.into_values().collect()
+}
+
+/// The zone of a group of containers.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Group {
+    Known(Known),
+    New(Workload),
+}
+
+/// A container's zone, or why it stays in `default`.
+fn group(running: &Running, existing: Option<&Existing<'_>>) -> Result<Group, &'static str> {
+    let container = &running.container;
+    if let Some(existing) = existing {
+        let policy = existing.compiled();
+        let zone = match container.placement(policy) {
+            Placement::Zone { zone, .. } => Some(zone),
+            Placement::Tie { .. } => {
+                return Err("equally specific selectors of two zones match it, so it cannot start");
+            }
+            Placement::Unselected => {
+                let who = Instance {
+                    cgroup: running.cgroup.as_bytes(),
+                    user: running.user,
+                };
+                let selected = policy.policy().workload(&who, &[], |_| false);
+                selected.filter(|it| it.has_cgroup).map(|it| it.zone)
+            }
+        };
+        if let Some(zone) = zone {
+            return Ok(Group::Known(existing.selected(zone)));
+        }
+    }
+    if SYSTEM_NAMESPACES.contains(&&*container.names.namespace) {
+        return Err("they are part of Kubernetes or its network");
+    }
+    let workload = container.workload().map(Group::New);
+    workload.ok_or("it has neither a lasting name nor a known image")
+}
+
+/// Adds the containers' zones to those of the services.
+pub fn propose(
+    proposal: &mut Proposal,
+    running: Vec<Running>,
+    existing: Option<&Existing<'_>>,
+    base: u32,
+) -> Result<(), InferError> {
+    let mut groups = BTreeMap::<Group, Vec<Running>>::new();
+    let mut left = BTreeSet::new();
+    for running in running {
+        let names = &running.container.names;
+        match group(&running, existing) {
+            Ok(group) => groups.entry(group).or_default().push(running),
+            Err(reason) if SYSTEM_NAMESPACES.contains(&&*names.namespace) => {
+                left.insert((format!("pods in {}", names.namespace), reason));
+            }
+            Err(reason) => drop(left.insert((format!("container {}", names.label()), reason))),
+        }
+    }
+    proposal.left.extend(left.into_iter().map(|(unit, reason)| {
+        let reason = reason.to_owned();
+        Left { unit, reason }
+    }));
+    for (group, members) in groups {
+        let mut listeners = Listeners::default();
+        for member in &members {
+            listeners.extend(&member.listeners);
+        }
+        let mut zone = match (group, existing) {
+            (Group::Known(known), Some(policy)) => {
+                let mut zone = zone(known.scid, known.name.clone(), &[]);
+                extend_known(&mut zone, known, listeners, policy);
+                zone
+            }
+            (Group::Known(_), None) => continue,
+            (Group::New(workload), _) => new_zone(proposal, workload, listeners, existing, base)?,
+        };
+        let containers = members.iter().map(|it| it.container.names.clone());
+        zone.containers = containers.collect();
+        // A pod's sandbox runs the same image everywhere.
+        let images = members.iter().map(|it| &it.container);
+        let images = images.filter(|it| !(it.is_pod() && it.names.name.is_empty()));
+        let images = images
+            .map(Container::image_name)
+            .filter(|it| !it.is_empty());
+        zone.images = images.map(str::to_owned).collect();
+        proposal.zones.push(zone);
+    }
+    Ok(())
+}
+
+fn new_zone(
+    proposal: &Proposal,
+    workload: Workload,
+    listeners: Listeners,
+    existing: Option<&Existing<'_>>,
+    base: u32,
+) -> Result<Zone, InferError> {
+    let new = proposal.zones.iter().filter(|it| !it.known);
+    let next = new.map(|it| it.scid + 1).max().unwrap_or(base);
+    let scid = ScId(existing.map_or(next, |policy| policy.free_scid(next)));
+    if scid == ScId::OUTSIDE {
+        return Err(InferError::NoScid { base });
+    }
+    let is_taken = |name: &str| {
+        proposal.zones.iter().any(|it| it.name == name)
+            || existing.is_some_and(|policy| policy.has_name(name))
+    };
+    let stem = valid_name(&workload.name);
+    let (mut name, mut number) = (stem.clone(), 1);
+    while is_taken(&name) {
+        number += 1;
+        name = format!("{stem}-{number}");
+    }
+    let mut zone = zone(scid, name, &[]);
+    if listeners.ports.is_empty() {
+        zone.remarks.push("no listening socket found".to_owned());
+    }
+    zone.workload = Some(workload.element);
+    zone.allows = inbound(&zone.name, listeners, |_, _| true);
+    // The runtime's resolver, or the cluster's DNS pods.
+    zone.allows.push(Allow {
+        from: zone.name.clone(),
+        to: "default".to_owned(),
+        ports: vec![Port::tcp(53), Port::udp(53)],
+        ..Allow::default()
+    });
+    Ok(zone)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,134 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Infers policies from a made-up /proc, compiles them, and checks where they put each container.
+
+use std::{fs, os::unix::fs::symlink};
+
+use dsp_schema::analysis::Compiled;
+
+use super::*;
+use crate::container::tests::{container, pod};
+use crate::infer::{infer_with_containers, written};
+
+const ANY: &str = "00000000";
+const LOOPBACK: &str = "0100007F";
+
+/// A container, and the address and port on which it listens.
+type Server = (Container, &'static str, u16);
+
+fn compile(text: &str) -> Compiled {
+    Compiled::new(dsp_schema::parse("policy", text.as_bytes()).unwrap()).unwrap()
+}
+
+/// The inferred policy of a node that also has the service `web`.
+fn inferred(servers: &[Server], existing: Option<&str>) -> (String, Proposal) {
+    let root = tempfile::tempdir().unwrap();
+    let parent = |path: &str| {
+        let path = root.path().join(path);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        path
+    };
+    let write = |path: &str, text: &str| fs::write(parent(path), text).unwrap();
+    write("var/lib/dpkg/status", "");
+    for (unit, program) in [("web", "web"), ("db", "podman")] {
+        write(&format!("usr/bin/{program}"), "\x7fELF");
+        let text = format!("[Service]\nExecStart=/usr/bin/{program}\n");
+        write(&format!("etc/systemd/system/{unit}.service"), &text);
+    }
+    symlink("net:[1]", parent("proc/1/ns/net")).unwrap();
+    for (pid, (_, address, port)) in (100..).zip(servers) {
+        let cgroup = format!("0::/system.slice/docker-{pid}.scope\n");
+        write(&format!("proc/{pid}/cgroup"), &cgroup);
+        symlink("net:[2]", parent(&format!("proc/{pid}/ns/net"))).unwrap();
+        symlink("socket:[7]", parent(&format!("proc/{pid}/fd/3"))).unwrap();
+        let line = |port: u16, inode| {
+            format!(
+                "0: {address}:{port:04X} {ANY}:0000 0A 00000000:00000000 00:00000000 00000000 0 0 {inode} 1 0 100 0 0 10 0\n"
+            )
+        };
+        // The second socket belongs to another process in the same network namespace.
+        let table = format!("head\n{}{}", line(*port, 7), line(9999, 8));
+        write(&format!("proc/{pid}/net/tcp"), &table);
+    }
+    let describe = |pid: u32, _: &str| Some(servers.get(pid.checked_sub(100)? as usize)?.0.clone());
+    let policy = existing.map(compile);
+    let proposal = infer_with_containers(root.path(), policy.as_ref(), 1000, |_| None, &describe);
+    let proposal = proposal.unwrap();
+    let existing = existing.map(|text| (Path::new("old.xml"), text));
+    (written(&proposal, existing).unwrap().text, proposal)
+}
+
+fn zones(text: &str, servers: &[Server]) -> Vec<String> {
+    let policy = compile(text);
+    let zone = |(container, ..): &Server| match container.placement(&policy) {
+        Placement::Zone { zone, .. } => policy.names().spell_context(zone.0),
+        other => format!("{other:?}"),
+    };
+    servers.iter().map(zone).collect()
+}
+
+#[test]
+fn each_container_gets_the_zone_of_its_kind_with_its_ports_and_dns() {
+    let (servers, expected): (Vec<Server>, Vec<&str>) = [
+        (container("web", "nginx"), ANY, 80, "web-2"),
+        (container("shop-api-1", "api:1"), ANY, 8080, "shop-api"),
+        (container("shop-api-2", "api:2"), ANY, 8081, "shop-api"),
+        (container("shop-api-v2-1", "api"), ANY, 81, "shop-api-v2"),
+        (container("zen_noether", "redis:7"), LOOPBACK, 6379, "redis"),
+        (container("default", "a--><b"), ANY, 82, "default-service"),
+        (container("", ""), ANY, 83, "Unselected"),
+        (pod("shop", "app=a,pod-template-hash=1"), ANY, 84, "shop-a"),
+        (pod("shop", "app=a,pod-template-hash=2"), ANY, 84, "shop-a"),
+        (pod("shop", "app=a,run=b"), ANY, 85, "shop-a-b"),
+        (pod("shop", "run=b"), ANY, 86, "shop-b"),
+        (pod("shop", ""), ANY, 87, "shop"),
+        (pod("kube-system", "k8s-app=dns"), ANY, 53, "Unselected"),
+    ]
+    .into_iter()
+    .map(|(container, address, port, zone)| ((container, address, port), zone))
+    .unzip();
+    let (text, proposal) = inferred(&servers, None);
+    assert_eq!(zones(&text, &servers), expected, "{text}");
+    for line in [
+        "<!-- Containers of api -->",
+        r#"<allow from="default outside" to="shop-api" tcp="8080 8081"/>"#,
+        r#"<allow from="shop-api" to="default" tcp="53" udp="53"/>"#,
+        r#"<zone name="web" ScID="1000"><workload unit="web.service"/></zone>"#,
+    ] {
+        assert!(text.contains(line), "{line}: {text}");
+    }
+    for word in ["6379", "9999", "noether", "hash", ".scope"] {
+        assert!(!text.contains(word), "{word}: {text}");
+    }
+    let left: Vec<_> = proposal.left.iter().map(|it| &it.unit).collect();
+    assert_eq!(
+        left,
+        ["db.service", "container 3fa9c", "pods in kube-system"]
+    );
+
+    let reversed: Vec<_> = servers.iter().rev().cloned().collect();
+    assert_eq!(inferred(&reversed, None).0, text);
+    assert_eq!(inferred(&servers, Some(&text)).0, text);
+}
+
+#[test]
+fn existing_policy_keeps_its_containers_and_gets_their_new_ports() {
+    let existing = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
+  <zone name="front" ScID="1001"><workload image="nginx"/></zone>
+  <zone name="batch" ScID="11"><workload cgroup="/system.slice/docker-102.scope"/></zone>
+</DSP>"#;
+    let servers = [
+        (container("proxy", "nginx:1"), ANY, 443),
+        (container("front", "caddy"), ANY, 80),
+        (container("job", "job"), ANY, 81),
+    ];
+    let (text, _) = inferred(&servers, Some(existing));
+    let expected = ["front", "front-2", "Unselected"];
+    assert_eq!(zones(&text, &servers), expected, "{text}");
+    for part in [
+        r#"to="front" tcp="443""#,
+        r#"to="batch" tcp="81""#,
+        r#"name="front-2" ScID="1002""#,
+    ] {
+        assert!(text.contains(part), "{part}: {text}");
+    }
+}
