@@ -6,7 +6,9 @@ mod help;
 
 use std::{io, net::IpAddr, path::PathBuf};
 
-use dsi_advisor::{event::denial::EventError, infer::InferError, policy::AnalysisError};
+use dsi_advisor::{
+    event::denial::EventError, import::ImportError, infer::InferError, policy::AnalysisError,
+};
 use dsi_bundle::{
     policy::PolicyError,
     signature::SignatureError,
@@ -484,6 +486,9 @@ pub enum Failure {
     /// No policy can be inferred.
     #[error(transparent)]
     Infer(#[from] InferError),
+    /// NetworkPolicy files cannot be translated.
+    #[error(transparent)]
+    Import(#[from] ImportError),
     /// A file cannot be read or written.
     #[error(transparent)]
     File(#[from] FileError),

@@ -10,6 +10,7 @@ mod delivery;
 mod diff;
 mod expectations;
 pub(super) mod history;
+mod import;
 mod infer;
 mod learn;
 mod live;
@@ -32,6 +33,7 @@ use self::{
     confirm::PolicyConfirm,
     diff::PolicyDiff,
     expectations::PolicyTest,
+    import::PolicyImport,
     infer::PolicyInfer,
     learn::PolicyLearn,
     rollback::{PolicyAbandon, PolicyRollback},
@@ -177,6 +179,15 @@ pub enum PolicyCommand {
         after_help = "Examples:\n  dsictl policy infer > policy.xml\n  dsictl policy infer --existing policy.xml > more.xml\n  dsictl policy infer --root /srv/image > image.xml\n  dsictl --json policy infer | jq '.left'"
     )]
     Infer(PolicyInfer),
+    /// Translate Kubernetes NetworkPolicy into a policy, without a cluster
+    ///
+    /// Prints an enforcing policy with zones for all pods. It allows nothing that a NetworkPolicy denies, unless an
+    /// --allow option asks for it. Whatever it cannot express is listed on standard error and in comments. Most clusters
+    /// need both --allow options. Nothing is applied.
+    #[command(
+        after_help = "Exits with 0 if it printed a policy, and 2 or more if not. With --strict, exits with 1 if the policy does not express everything.\n\nExamples:\n  kubectl get networkpolicy,namespace -A -o yaml |\n    dsictl policy import --allow-from-nodes --allow-within-zones - > pods.xml\n  dsictl policy import --namespace shop policies/*.yaml > shop.xml\n  dsictl --json policy import policies.yaml | jq '.not_expressed'"
+    )]
+    Import(PolicyImport),
     /// List the policies stored on the server, newest first
     #[command(after_help = "Examples:\n  dsictl policy history")]
     History,
@@ -195,6 +206,9 @@ pub fn run(command: PolicyCommand, profile: &Path, output: &Output) -> Result<Ex
         }
         PolicyCommand::Diff(arguments) => {
             return diff::diff(&arguments, profile, output).map_err(unanswered);
+        }
+        PolicyCommand::Import(arguments) => {
+            return import::import(&arguments, output).map_err(unanswered);
         }
         PolicyCommand::Validate(arguments) => validate::validate(&arguments, output)?,
         PolicyCommand::Compile(arguments) => compile::compile(&arguments, profile, output)?,

@@ -47,6 +47,7 @@ impl Failure {
             | Self::IncludeOutside { .. }
             | Self::Compile { .. }
             | Self::Analysis(_)
+            | Self::Import(_)
             | Self::NoLongerCompiles { .. } => Exit::InvalidPolicy,
             Self::Unanswered(cause) => match cause.exit() {
                 Exit::Failed => Exit::Usage,

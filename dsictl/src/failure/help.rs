@@ -99,6 +99,7 @@ impl Failure {
             }
             Self::Label(error) => return error.help(),
             Self::Infer(error) => error.help()?.to_owned(),
+            Self::Import(error) => error.help()?.to_owned(),
             Self::Unanswered(cause) => return cause.help(),
             Self::NoLongerCompiles { version, .. } => format!(
                 "run `dsictl policy show {version} --xml > {version}.xml`, fix the errors, then run `dsictl policy \

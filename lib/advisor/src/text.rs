@@ -36,6 +36,18 @@ pub fn printable(text: &str) -> String {
         .collect()
 }
 
+/// A line with an XML comment, which cannot hold two hyphens in a row. It is ASCII, so that any encoding can hold it.
+pub(crate) fn xml_comment(line: &str) -> String {
+    let mut text = String::new();
+    for c in line.chars() {
+        if c == '-' && text.ends_with('-') {
+            text.push(' ');
+        }
+        text.push(if matches!(c, ' '..='~') { c } else { '?' });
+    }
+    format!("  <!-- {text} -->\n")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

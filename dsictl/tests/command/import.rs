@@ -1,0 +1,133 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! `dsictl policy import`, without a cluster.
+
+use std::{fs, path::Path};
+
+use crate::common::{Run, command, dsictl};
+
+const DB: &str = "\
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: db
+spec:
+  podSelector:
+    matchLabels: {app: db}
+  ingress:
+  - from:
+    - podSelector:
+        matchLabels: {app: web}
+    ports:
+    - port: 5432
+";
+
+fn write(directory: &Path, name: &str, content: impl AsRef<[u8]>) -> String {
+    let path = directory.join(name);
+    fs::write(&path, content).unwrap();
+    path.display().to_string()
+}
+
+#[test]
+fn the_printed_policy_is_valid_and_gives_the_verdicts_of_its_input() {
+    let directory = tempfile::tempdir().unwrap();
+    let input = write(directory.path(), "db.yaml", DB);
+    let run = dsictl(&["policy", "import", "-n", "shop", &input]).ends(0);
+    assert!(run.stderr.contains("warning[own-node]: "), "{run:?}");
+    assert!(
+        run.stdout.contains("<!-- Not expressed (localhost): "),
+        "{run:?}"
+    );
+    let policy = write(directory.path(), "db.xml", &run.stdout);
+    assert_eq!(dsictl(&["policy", "validate", &policy]).ends(0).stderr, "");
+    for (client, port, code) in [
+        ("shop.web", "5432", 0),
+        ("shop.web", "5433", 1),
+        ("shop.other", "5432", 1),
+        ("default", "5432", 1),
+    ] {
+        dsictl(&[
+            "policy",
+            "can",
+            "--policy",
+            &policy,
+            client,
+            "network:connect",
+            "shop.db",
+            "--port",
+            port,
+        ])
+        .ends(code);
+    }
+
+    // As PowerShell saves it, on standard input.
+    let text = format!("\u{feff}{}", DB.replace('\n', "\r\n"));
+    let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let stdin = fs::File::open(write(directory.path(), "utf16.yaml", utf16)).unwrap();
+    let piped = command(&["policy", "import", "-n", "shop", "-"])
+        .stdin(stdin)
+        .output();
+    assert_eq!(Run::from(piped.unwrap()).ends(0).stdout, run.stdout);
+}
+
+#[test]
+fn scripts_can_tell_whether_everything_was_expressed() {
+    let directory = tempfile::tempdir().unwrap();
+    let strict = |text: &str, options: &[&str]| {
+        let input = write(directory.path(), "in.yaml", text);
+        dsictl(&[&["--json", "policy", "import", "--strict", &input], options].concat())
+    };
+    let options = ["--allow-from-nodes", "--allow-within-zones"];
+    assert_eq!(strict(DB, &[]).ends(1).json()["exact"], false);
+    let widened = strict(DB, &options).ends(0).json();
+    assert_eq!(
+        (
+            &widened["exact"],
+            widened["widened"].as_array().unwrap().len()
+        ),
+        (&false.into(), 2)
+    );
+
+    let named = strict(&DB.replace("5432", "sql"), &options).ends(1);
+    let gap = &named.json()["not_expressed"][0];
+    assert_eq!(
+        (&gap["code"], &gap["line"]),
+        (&"named-port".into(), &13.into())
+    );
+    assert_eq!(named.stderr, "");
+
+    let open = format!("{DB}  - {{}}\n");
+    assert_eq!(strict(&open, &[]).ends(0).json()["exact"], true);
+}
+
+#[test]
+fn bad_input_prints_no_policy() {
+    let directory = tempfile::tempdir().unwrap();
+    let good = write(directory.path(), "good.yaml", DB);
+    let bad = write(
+        directory.path(),
+        "bad.yaml",
+        DB.replace("    ports:", "   ports:"),
+    );
+    let run = dsictl(&["policy", "import", &good, &bad]).ends(4);
+    assert!(
+        run.stderr
+            .starts_with(&format!("error: {bad}:12: invalid YAML: ")),
+        "{run:?}"
+    );
+    assert_eq!(run.stdout, "");
+    dsictl(&["policy", "import", &good, "/nonexistent.yaml"]).ends(2);
+    dsictl(&["policy", "import", &good, "--namespace", "*"]).ends(2);
+}
+
+#[test]
+fn the_name_of_a_file_stays_text() {
+    let directory = tempfile::tempdir().unwrap();
+    let input = write(
+        directory.path(),
+        "--><x>\u{1b}[2J\n.yaml",
+        DB.replace("5432", "sql"),
+    );
+    let run = dsictl(&["policy", "import", &input]).ends(0);
+    assert!(run.stderr.contains("--><x>?[2J?.yaml:13: "), "{run:?}");
+    assert!(run.stdout.contains("- -><x>?[2J?.yaml:13: "), "{run:?}");
+}

@@ -1,0 +1,169 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Translates Kubernetes NetworkPolicy into the short form (docs/network-policy.md).
+//!
+//! ```text
+//! files ─yaml, objects─▶ policies ─classes─▶ pods that no selector tells apart ─traffic─▶ ports for each pair
+//!       ─zones─▶ classes that behave alike ─rules, document─▶ XML
+//! ```
+//!
+//! **Invariant.** The document allows nothing that a NetworkPolicy denies, unless an [option](Options) asks for it. Whatever it
+//! denies beyond the input is listed as a [`Gap`].
+
+mod classes;
+mod document;
+mod error;
+mod labels;
+mod networks;
+mod objects;
+mod partition;
+mod ports;
+mod rules;
+mod spec;
+#[cfg(test)]
+mod tests;
+mod traffic;
+mod yaml;
+mod zones;
+
+use std::fmt;
+
+use dsp_schema::analysis::Compiled;
+use serde::Serialize;
+
+pub use self::{error::ImportError, labels::is_namespace_name, zones::Zone};
+
+/// Most bytes of all input files together.
+pub const MAX_INPUT: u64 = 16 << 20;
+
+/// A file of Kubernetes objects, in YAML or JSON.
+#[derive(Debug)]
+pub struct File {
+    /// Its name in messages.
+    pub name: String,
+    /// Its content.
+    pub bytes: Vec<u8>,
+}
+
+/// The choices that the input leaves open.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// The namespace of policies that name none, instead of `default`.
+    pub namespace: Option<String>,
+    /// Allow the processes of every node to reach every pod, which the kubelet's probes need.
+    pub allow_from_nodes: bool,
+    /// Allow all traffic within each zone, which a pod's connections to itself need.
+    pub allow_within_zones: bool,
+}
+
+/// A line of the input.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Location {
+    /// The file's name.
+    pub file: String,
+    /// The line, from 1.
+    pub line: u64,
+}
+
+impl fmt::Display for Location {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", crate::text::printable(&self.file), self.line)
+    }
+}
+
+/// Something in the input that the document does not express.
+#[derive(Clone, Debug, Serialize)]
+pub struct Gap {
+    /// Its kind, for scripts.
+    pub code: &'static str,
+    /// Where it is, unless it follows from all policies together.
+    #[serde(flatten)]
+    pub location: Option<Location>,
+    /// What differs.
+    pub message: String,
+    /// What to do about it.
+    pub help: &'static str,
+}
+
+impl fmt::Display for Gap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.location {
+            Some(location) => write!(f, "{location}: {}", self.message),
+            None => f.write_str(&self.message),
+        }
+    }
+}
+
+/// What the user has to know beside the document.
+#[derive(Debug, Default, Serialize)]
+pub struct Remarks {
+    /// What the document cannot express.
+    pub not_expressed: Vec<Gap>,
+    /// What it allows beyond the input, because an option asked for it.
+    pub widened: Vec<String>,
+    /// Assumptions, and objects that were skipped.
+    pub notes: Vec<String>,
+}
+
+/// The result of an import.
+#[derive(Debug, Serialize)]
+pub struct Imported {
+    /// The number of NetworkPolicy objects.
+    pub policies: usize,
+    /// The zones of the document.
+    pub zones: Vec<Zone>,
+    /// How it differs from the input.
+    #[serde(flatten)]
+    pub remarks: Remarks,
+    /// A complete, valid policy.
+    pub document: String,
+}
+
+/// Translates the NetworkPolicy objects of some files.
+pub fn import(files: &[File], options: &Options) -> Result<Imported, ImportError> {
+    let mut remarks = Remarks::default();
+    let budget = &mut error::Budget::default();
+    let input = objects::read(files, options, &mut remarks, budget)?;
+    let classes = classes::of(&input, &mut remarks, budget)?;
+    let mut traffic = traffic::Traffic::of(&input, &classes, budget)?;
+    let zones = zones::of(&input, &classes, &traffic, options, budget)?;
+    let rules = rules::Builder {
+        input: &input,
+        classes: &classes,
+        zones: &zones,
+        traffic: &mut traffic,
+        remarks: &mut remarks,
+        budget,
+    }
+    .build(options)?;
+    let document = document::write(&zones, &rules, &remarks);
+    check(&document)?;
+    Ok(Imported {
+        policies: input.policies.len(),
+        zones,
+        remarks,
+        document,
+    })
+}
+
+/// The language has limits of its own, such as the length of `k8s_labels`.
+fn check(document: &str) -> Result<(), ImportError> {
+    let parsed = dsp_schema::parse("", document.as_bytes()).map_err(|errors| {
+        let first = errors.iter().next().map(|error| error.kind.message());
+        ImportError::DoesNotCompile(first.unwrap_or_default())
+    })?;
+    match Compiled::new(parsed) {
+        Ok(_) => Ok(()),
+        Err(error) => Err(ImportError::DoesNotCompile(error.to_string())),
+    }
+}
+
+/// The first few of some names, for a message.
+fn some_of<T: AsRef<str>>(names: impl IntoIterator<Item = T>) -> String {
+    let mut names = names.into_iter();
+    let first: Vec<T> = names.by_ref().take(5).collect();
+    let first: Vec<&str> = first.iter().map(AsRef::as_ref).collect();
+    match names.count() {
+        0 => first.join(", "),
+        more => format!("{} and {more} more", first.join(", ")),
+    }
+}

@@ -1,0 +1,153 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Writes the imported policy as XML. Attributes need no escaping, because the syntax of all names and labels is checked.
+
+use std::fmt::Write;
+
+use dsp_schema::NAMESPACE;
+
+use super::{
+    Remarks, Zone,
+    ports::Ports,
+    rules::{Peer, Rules},
+    some_of,
+};
+use crate::text::xml_comment;
+
+/// The group of all zones. The name of a zone has a dot, or is much longer.
+const ALL: &str = "all_pods";
+
+const NODES: &str = r#"  <!-- NetworkPolicy does not restrict the nodes' own processes. -->
+  <allow from="default" to="default outside"/>
+  <allow from="outside" to="default"/>
+"#;
+
+pub(super) fn write(zones: &[Zone], rules: &Rules, remarks: &Remarks) -> String {
+    let mut xml = format!(
+        "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\
+         <!-- Translated from Kubernetes NetworkPolicy by `dsictl policy import`. Review it before you apply it. -->\n\
+         <DSP xmlns=\"{NAMESPACE}\" mode=\"enforcing\" default=\"deny\">\n"
+    );
+    for gap in &remarks.not_expressed {
+        xml += &xml_comment(&format!("Not expressed ({}): {gap}", gap.code));
+    }
+    for widened in &remarks.widened {
+        xml += &xml_comment(&format!("Wider than NetworkPolicy, on request: {widened}"));
+    }
+    if !remarks.not_expressed.is_empty() || !remarks.widened.is_empty() {
+        xml.push('\n');
+    }
+    xml += NODES;
+    xml += "\n  <!-- Of the workloads that match a pod, its own namespace's win, then the one with the most labels. -->\n";
+    xml.extend(zones.iter().map(zone));
+
+    let mut lists = Lists {
+        zones,
+        uses_group: false,
+    };
+    let mut body = String::from("\n");
+    for allow in &rules.allows {
+        let (from, to) = (lists.text(&allow.from), lists.text(&allow.to));
+        let (ports, comment) = (ports(&allow.ports), comment(&allow.policies));
+        let _ = writeln!(
+            body,
+            "  <allow from=\"{from}\" to=\"{to}\"{ports}{comment}/>"
+        );
+    }
+    if !rules.from_nodes.is_empty() {
+        let to = lists.text(&rules.from_nodes);
+        let _ = writeln!(
+            body,
+            "\n  <allow from=\"default\" to=\"{to}\" comment=\"the kubelet's probes\"/>"
+        );
+    }
+    if !rules.within.is_empty() {
+        body += "\n  <!-- A zone's processes may talk to each other unless denied. These rules also cover a pod's localhost. -->\n";
+    }
+    for (zone, denied) in &rules.within {
+        let name = &zones[*zone].name;
+        let _ = writeln!(
+            body,
+            "  <deny from=\"{name}\" to=\"{name}\"{}/>",
+            ports(denied)
+        );
+    }
+    if lists.uses_group {
+        let names: Vec<&str> = zones.iter().map(|zone| &*zone.name).collect();
+        let names = names.join(" ");
+        let _ = writeln!(
+            xml,
+            "  <contexts><group name=\"{ALL}\">{names}</group></contexts>"
+        );
+    }
+    xml + &body + "</DSP>\n"
+}
+
+fn zone(zone: &Zone) -> String {
+    let Zone {
+        name,
+        scid,
+        namespace,
+        ..
+    } = zone;
+    let comment = comment(&some_of(&zone.policies));
+    let mut xml = format!("  <zone name=\"{name}\" ScID=\"{scid}\"{comment}>\n");
+    for labels in &zone.labels {
+        let _ = write!(xml, "    <workload k8s_namespace=\"{namespace}\"");
+        if !labels.is_empty() {
+            let _ = write!(xml, " k8s_labels=\"{labels}\"");
+        }
+        xml += "/>\n";
+    }
+    xml + "  </zone>\n"
+}
+
+fn comment(policies: &str) -> String {
+    match policies {
+        "" => String::new(),
+        _ => format!(" comment=\"{policies}\""),
+    }
+}
+
+fn ports(ports: &Ports) -> String {
+    let mut xml = String::new();
+    if *ports == Ports::all() {
+        return xml;
+    }
+    for (protocol, ranges) in ["tcp", "udp"].into_iter().zip(&ports.0) {
+        let ranges = ranges.iter().map(|(first, last)| match first == last {
+            true => first.to_string(),
+            false => format!("{first}-{last}"),
+        });
+        let list = ranges.collect::<Vec<_>>().join(" ");
+        if !list.is_empty() {
+            let _ = write!(xml, " {protocol}=\"{list}\"");
+        }
+    }
+    xml
+}
+
+/// Writes lists of peers.
+struct Lists<'a> {
+    zones: &'a [Zone],
+    uses_group: bool,
+}
+
+impl Lists<'_> {
+    fn text(&mut self, mut peers: &[Peer]) -> String {
+        let mut items = Vec::new();
+        // The list is sorted, with the zones first.
+        let last = self.zones.len() - 1;
+        if peers.get(last) == Some(&Peer::Zone(last)) {
+            self.uses_group = true;
+            items.push(ALL.to_owned());
+            peers = &peers[last + 1..];
+        }
+        items.extend(peers.iter().map(|peer| match peer {
+            Peer::Zone(zone) => self.zones[*zone].name.clone(),
+            Peer::Default => "default".to_owned(),
+            Peer::Outside => "outside".to_owned(),
+            Peer::Network(network) => network.to_string(),
+        }));
+        items.join(" ")
+    }
+}

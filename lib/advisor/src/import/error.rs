@@ -1,0 +1,81 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The errors of an import, and the bound on its work.
+
+use super::Location;
+
+/// Why nothing was imported.
+#[derive(Debug, thiserror::Error)]
+pub enum ImportError {
+    /// The input is not YAML, or Kubernetes would reject it.
+    #[error("{location}: {message}")]
+    Invalid {
+        /// Where.
+        location: Location,
+        /// What is wrong.
+        message: String,
+    },
+    /// There is nothing to translate. A policy that allows everything would be the wrong answer to a wrong file.
+    #[error("the input has no NetworkPolicy")]
+    NoPolicy,
+    /// The selectors of a namespace combine in too many ways.
+    #[error(
+        "the selectors for namespace {namespace} distinguish more than {limit} combinations of labels"
+    )]
+    TooManyCombinations {
+        /// The namespace.
+        namespace: String,
+        /// The limit.
+        limit: usize,
+    },
+    /// The input exceeds another limit.
+    #[error("the policies need more than {limit} {what}")]
+    TooLarge {
+        /// What is counted.
+        what: &'static str,
+        /// The limit.
+        limit: usize,
+    },
+    /// The translation exceeds a limit of the policy language.
+    #[error("the translated policy does not compile: {0}")]
+    DoesNotCompile(String),
+}
+
+impl ImportError {
+    /// What to do about it, if the message does not say.
+    pub fn help(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::Invalid { .. } => return None,
+            Self::NoPolicy => {
+                "export a cluster's policies with `kubectl get networkpolicy,namespace -A -o yaml`"
+            }
+            Self::TooManyCombinations { .. } => {
+                "each label that is tested independently doubles the number; select pods by the values of one label"
+            }
+            Self::TooLarge { .. } | Self::DoesNotCompile(_) => {
+                "import fewer policies, or simplify their selectors and ports"
+            }
+        })
+    }
+}
+
+/// Counts the elementary steps of an import, because selectors, namespaces and rules multiply.
+#[derive(Debug, Default)]
+pub(super) struct Budget(usize);
+
+impl Budget {
+    const LIMIT: usize = 100_000_000;
+    /// What a step costs that allocates.
+    pub const ALLOCATION: usize = 20;
+
+    pub fn spend(&mut self, steps: usize) -> Result<(), ImportError> {
+        self.0 = self.0.saturating_add(steps);
+        at_most(self.0, Self::LIMIT, "steps to translate")
+    }
+}
+
+pub(super) fn at_most(count: usize, limit: usize, what: &'static str) -> Result<(), ImportError> {
+    match count <= limit {
+        true => Ok(()),
+        false => Err(ImportError::TooLarge { what, limit }),
+    }
+}

@@ -1,0 +1,365 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Tests of the import: examples, bad input and limits here, generated cases in [`agreement`].
+
+mod agreement;
+mod evaluator;
+mod generator;
+
+use dsp_schema::analysis::Compiled;
+
+use super::*;
+
+fn run(text: &str, options: &Options) -> Result<Imported, ImportError> {
+    let (name, bytes) = ("in.yaml".to_owned(), text.as_bytes().to_vec());
+    import(&[File { name, bytes }], options)
+}
+
+/// Requires a document without warnings.
+fn compile(imported: &Imported) -> Compiled {
+    let bytes = imported.document.as_bytes();
+    let document = dsp_schema::parse("out.xml", bytes).unwrap();
+    if let Some(warnings) = dsp_schema::warnings("out.xml", bytes, &document, 0) {
+        panic!("{warnings}\n{}", imported.document);
+    }
+    Compiled::new(document).unwrap()
+}
+
+fn translate(text: &str) -> Imported {
+    let imported = run(text, &Options::default()).unwrap();
+    compile(&imported);
+    imported
+}
+
+fn error(text: &str) -> String {
+    run(text, &Options::default()).unwrap_err().to_string()
+}
+
+/// A policy whose `spec` begins in line 5.
+fn policy(name: &str, spec: &str) -> String {
+    let (namespace, name) = name.split_once('/').unwrap();
+    format!(
+        "---\napiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {{namespace: {namespace}, name: {name}}}\n\
+         spec: {spec}\n"
+    )
+}
+
+/// Pods of an app accept another one on a port.
+fn accepts(server: &str, client: &str, port: &str) -> String {
+    let app = |name| format!("podSelector: {{matchLabels: {{app: {name}}}}}");
+    let spec = format!(
+        "{{{}, ingress: [{{from: [{{{}}}], ports: [{port}]}}]}}",
+        app(server),
+        app(client)
+    );
+    policy(&format!("shop/{server}"), &spec)
+}
+
+fn codes(imported: &Imported) -> Vec<&str> {
+    imported
+        .remarks
+        .not_expressed
+        .iter()
+        .map(|gap| gap.code)
+        .collect()
+}
+
+fn names(imported: &Imported) -> Vec<&str> {
+    imported.zones.iter().map(|zone| &*zone.name).collect()
+}
+
+#[test]
+fn zones_are_named_after_their_labels_and_need_no_negations() {
+    let imported = translate(
+        &(accepts("db", "web", "{port: 5432}") + &accepts("cache", "web", "{port: 6379}")),
+    );
+    let expected = [
+        "kube-system.pods",
+        "shop.cache",
+        "shop.db",
+        "shop.web",
+        "shop.other",
+        "other_namespaces.pods",
+    ];
+    assert_eq!(names(&imported), expected);
+    let labels: Vec<_> = imported
+        .zones
+        .iter()
+        .map(|zone| zone.labels.join(" | "))
+        .collect();
+    assert_eq!(labels, ["", "app=cache", "app=db", "app=web", "", ""]);
+    for line in [
+        r#"<allow from="shop.web" to="shop.db" tcp="5432" comment="shop/db"/>"#,
+        r#"<deny from="shop.db" to="shop.db"/>"#,
+    ] {
+        assert!(imported.document.contains(line), "{}", imported.document);
+    }
+    assert_eq!(codes(&imported), ["own-node", "localhost"]);
+}
+
+#[test]
+fn pods_that_behave_alike_share_a_zone_unless_that_would_connect_them() {
+    let text = accepts("a", "web", "{port: 80}") + &accepts("b", "web", "{port: 80}");
+    assert!(names(&translate(&text)).contains(&"shop.a_or_b"));
+    let options = Options {
+        allow_within_zones: true,
+        ..Options::default()
+    };
+    let imported = run(&text, &options).unwrap();
+    assert_eq!(names(&imported)[1..3], ["shop.a", "shop.b"]);
+    assert!(!imported.document.contains("<deny"));
+    assert_eq!(
+        (codes(&imported), imported.remarks.widened.len()),
+        (vec!["own-node"], 1)
+    );
+}
+
+#[test]
+fn a_zone_keeps_its_scid_when_policies_are_added_or_reordered() {
+    let (db, cache) = (
+        accepts("db", "web", "{port: 5432}"),
+        accepts("cache", "web", "{port: 6379}"),
+    );
+    let (before, after) = (translate(&db), translate(&format!("{db}{cache}")));
+    for zone in &before.zones {
+        assert!(
+            after
+                .zones
+                .iter()
+                .any(|new| (&new.name, new.scid) == (&zone.name, zone.scid)),
+            "{zone:?}"
+        );
+    }
+    assert_eq!(after.document, translate(&format!("{cache}{db}")).document);
+}
+
+#[test]
+fn long_and_equal_names_stay_distinct() {
+    let (namespace, value) = ("n".repeat(63), "v".repeat(63));
+    let spec = |key| {
+        format!(
+            "{{podSelector: {{matchLabels: {{{key}: {value}}}}}, ingress: [{{ports: [{{port: {}}}]}}]}}",
+            1 + str::len(key)
+        )
+    };
+    let text = policy(&format!("{namespace}/a"), &spec("a"))
+        + &policy(&format!("{namespace}/b"), &spec("bb"));
+    assert_eq!(translate(&text).zones.len(), 6);
+}
+
+#[test]
+fn inexpressible_ports_allow_nothing_and_are_listed_with_their_lines() {
+    let imported = translate(&policy(
+        "shop/a",
+        "\n  ingress:\n  - ports:\n    - port: http\n    - protocol: SCTP",
+    ));
+    let gaps = imported.remarks.not_expressed.iter();
+    let lines: Vec<_> = gaps
+        .filter_map(|gap| Some((gap.code, gap.location.as_ref()?.line)))
+        .collect();
+    assert_eq!(lines, [("named-port", 8), ("sctp", 9)]);
+    let mut allows = imported
+        .document
+        .lines()
+        .filter_map(|line| line.split_once("<allow")?.1.split_once(" to="));
+    assert!(allows.all(|(_, to)| !to.contains("shop.pods") && !to.contains("all_pods")));
+    assert!(
+        imported
+            .document
+            .contains("<!-- Not expressed (named-port): in.yaml:8: shop/a: ")
+    );
+}
+
+#[test]
+fn ports_beyond_the_limit_of_the_language_are_listed() {
+    let ports = |count: u16| {
+        (1..=count)
+            .map(|n| format!("{{port: {}}},", 2 * n))
+            .collect::<String>()
+    };
+    for (client, most) in [("web", 64), ("db", 31)] {
+        let is_cut = |count| {
+            codes(&translate(&accepts("db", client, &ports(count)))).contains(&"too-many-ports")
+        };
+        assert!(!is_cut(most) && is_cut(most + 1));
+    }
+}
+
+#[test]
+fn other_kinds_are_skipped_and_other_policies_are_listed() {
+    let text = policy("shop/a", "{ingress: [{}]}")
+        + "---\n---\n{apiVersion: v1, kind: ConfigMap, data: {1: .inf, a: !!binary YQ==, b: 99999999999999999999999}}\n";
+    let imported = translate(&text);
+    assert_eq!(
+        imported.remarks.notes,
+        ["skipped objects of other kinds: 1 `ConfigMap`"]
+    );
+    assert!(codes(&imported).is_empty());
+    for other in [
+        "cilium.io/v2, kind: CiliumNetworkPolicy",
+        "projectcalico.org/v3, kind: NetworkPolicy",
+    ] {
+        assert_eq!(
+            codes(&translate(&format!("{text}---\n{{apiVersion: {other}}}"))),
+            ["other-policy"]
+        );
+    }
+    assert_eq!(
+        error("{apiVersion: v1, kind: List, items: []}"),
+        "the input has no NetworkPolicy"
+    );
+}
+
+#[test]
+fn typed_lists_anchors_and_repeated_objects_are_read() {
+    let list = "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicyList, items: [
+        {metadata: {name: a}, spec: &spec {policyTypes: [Egress]}}, {metadata: {name: b}, spec: {<<: *spec}}]}";
+    assert_eq!(translate(list).policies, 2);
+    let one = policy("shop/a", "{}");
+    assert_eq!(translate(&one.repeat(2)).policies, 1);
+    assert_eq!(
+        error(&(one + &policy("shop/a", "{ingress: [{}]}"))),
+        "in.yaml:7: NetworkPolicy shop/a is defined differently at in.yaml:2; remove or rename one of them"
+    );
+}
+
+#[test]
+fn what_kubernetes_rejects_is_an_error_with_its_line() {
+    for (rule, expected) in [
+        (
+            "form: []",
+            "unknown field `form` in `ingress`; expected one of from, ports",
+        ),
+        ("to: []", "unknown field `to`"),
+        ("", "expected a mapping, found nothing"),
+        (
+            "from: {podSelector: {}}",
+            "`from`: expected a list, found a mapping",
+        ),
+        ("from: [{podSelector: }]", "a peer needs"),
+        ("from: [{podSelector: {app: a}}]", "unknown field `app`"),
+        (
+            "from: [{podSelector: {matchLabels: {a: yes}}}]",
+            "put it in quotes",
+        ),
+        (
+            "from: [{podSelector: {matchLabels: {a: '*'}}}]",
+            "`*` is not a label value",
+        ),
+        (
+            "from: [{podSelector: {matchLabels: {'a,b': c}}}]",
+            "`a,b` is not a label key",
+        ),
+        (
+            r#"from: [{podSelector: {matchLabels: {a: "\e[2J"}}}]"#,
+            "`?[2J` is not a label value",
+        ),
+        (
+            "from: [{podSelector: {matchExpressions: [{key: a, operator: In}]}}]",
+            "In needs `values`",
+        ),
+        (
+            "from: [{podSelector: {matchExpressions: [{key: a, operator: Exists, values: [b]}]}}]",
+            "takes no `values`",
+        ),
+        (
+            "from: [{podSelector: {matchExpressions: [{key: a, operator: Gt}]}}]",
+            "unknown operator `Gt`",
+        ),
+        (
+            "from: [{podSelector: {}, ipBlock: {cidr: 10.0.0.0/8}}]",
+            "cannot have a selector",
+        ),
+        ("from: [{ipBlock: {cidr: 10.0.0.1}}]", "is not a network"),
+        ("from: [{ipBlock: {cidr: 010.0.0.0/8}}]", "is not a network"),
+        (
+            "from: [{ipBlock: {cidr: '::ffff:10.0.0.0/104'}}]",
+            "is not a network",
+        ),
+        (
+            "from: [{ipBlock: {cidr: 10.0.0.0/8, except: [11.0.0.0/9]}}]",
+            "within 10.0.0.0/8",
+        ),
+        ("ports: [80]", "expected a mapping, found a number"),
+        ("ports: [{port: '80'}]", "a number without quotes"),
+        ("ports: [{port: 0}]", "between 1 and 65535"),
+        ("ports: [{port: 65536}]", "between 1 and 65535"),
+        ("ports: [{port: 80, endPort: 79}]", "less than"),
+        (
+            "ports: [{port: http, endPort: 90}]",
+            "needs a `port` that is a number",
+        ),
+        ("ports: [{endPort: 90}]", "needs a `port` that is a number"),
+        ("ports: [{protocol: tcp}]", "expected TCP, UDP or SCTP"),
+        ("ports: [{port: 1, port: 2}]", "invalid YAML"),
+        ("ports: a: b", "invalid YAML"),
+        ("ports: {{ .Values.ports }}", "helm template"),
+        ("ports: *nowhere", "invalid YAML"),
+    ] {
+        let message = error(&policy("shop/a", &format!("\n  ingress:\n  - {rule}")));
+        assert!(
+            message.starts_with("in.yaml:7: ") && message.contains(expected),
+            "{rule}: {message}"
+        );
+    }
+    let valid = policy("shop/a", "{podSelector: {}, policyTypes: [Ingress]}");
+    for (right, wrong, line) in [
+        ("NetworkPolicy", "NetworkPolcy", 2),
+        ("networking.k8s.io/v1", "v1", 2),
+        ("k8s.io", "k8.io", 2),
+        ("namespace:", "namspace:", 4),
+        ("shop", "'*'", 4),
+        ("name: a", "name: '\"/><allow'", 4),
+        ("spec", "specs", 5),
+        ("Ingress", "ingress", 5),
+        ("spec", "\0", 5),
+    ] {
+        let message = error(&valid.replace(right, wrong));
+        assert!(
+            message.starts_with(&format!("in.yaml:{line}: ")),
+            "{wrong}: {message}"
+        );
+    }
+}
+
+#[test]
+fn yaml_bombs_are_refused() {
+    let level = |n: usize| {
+        format!(
+            "a{}: &a{} [{}]\n",
+            n + 1,
+            n + 1,
+            format!("*a{n},").repeat(9)
+        )
+    };
+    let laughs = "a0: &a0 x\n".to_owned() + &(0..12).map(level).collect::<String>();
+    let long = format!(
+        "a: &a {}\nb: [{}]",
+        "x".repeat(1 << 20),
+        "*a,".repeat(10_000)
+    );
+    for bomb in [laughs, long, "[".repeat(100_000), "- ".repeat(100_000)] {
+        let message = error(&bomb);
+        assert!(message.contains("invalid YAML"), "{message}");
+    }
+}
+
+#[test]
+fn independent_labels_multiply_up_to_a_limit_but_alternatives_do_not() {
+    let peer = |n| format!("{{podSelector: {{matchLabels: {{client{n}: 'true'}}}}}}");
+    let peers: Vec<_> = (0..40).map(peer).collect();
+    let one_rule = policy(
+        "shop/a",
+        &format!("{{ingress: [{{from: [{}]}}]}}", peers.join(",")),
+    );
+    assert_eq!(translate(&one_rule).zones.len(), 4);
+    let policies = peers
+        .iter()
+        .enumerate()
+        .map(|(n, peer)| policy(&format!("shop/p{n}"), peer));
+    assert_eq!(
+        error(&policies.collect::<String>()),
+        "the selectors for namespace shop distinguish more than 1024 combinations of labels"
+    );
+    let namespaces = (0..4096).map(|n| policy(&format!("n{n}/a"), "{}"));
+    assert!(error(&namespaces.collect::<String>()).contains("more than 4096 combinations"));
+}

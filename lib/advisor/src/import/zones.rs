@@ -1,0 +1,165 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Merges the classes of a namespace that behave alike into zones, and gives each a name, a ScID and workloads.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+
+use dsp_schema::MAX_NAME;
+use serde::Serialize;
+
+use super::{
+    Options,
+    classes::{Class, OTHERS},
+    error::{Budget, ImportError},
+    objects::Input,
+    partition::{self, Cell},
+    ports::PortsId,
+    traffic::Traffic,
+};
+
+/// The ScIDs of imported zones, far above those that people choose.
+const SCIDS: std::ops::Range<u32> = 100_000_000..1_000_000_000;
+
+/// A zone of an imported policy.
+#[derive(Debug, Serialize)]
+pub struct Zone {
+    /// Its name.
+    pub name: String,
+    /// Its ScID.
+    pub scid: u32,
+    /// The namespace of its pods; `*` for all that have no zones of their own.
+    pub namespace: String,
+    /// The `k8s_labels` of each workload; empty for one without.
+    pub labels: Vec<String>,
+    /// The policies that select any of its pods, as `NAMESPACE/NAME`.
+    pub policies: BTreeSet<String>,
+    /// Its classes. The first stands for all.
+    #[serde(skip)]
+    pub(super) classes: Vec<usize>,
+}
+
+pub(super) fn of(
+    input: &Input,
+    classes: &[Class<'_>],
+    traffic: &Traffic,
+    options: &Options,
+    budget: &mut Budget,
+) -> Result<Vec<Zone>, ImportError> {
+    let (mut zones, mut names, mut scids) = (Vec::new(), HashSet::new(), HashSet::new());
+    let indexes: Vec<usize> = (0..classes.len()).collect();
+    for members in indexes.chunk_by(|a, b| classes[*a].namespace == classes[*b].namespace) {
+        let namespace = classes[members[0]].namespace;
+        let mut groups: Vec<_> = (merge(members, traffic, options).into_iter())
+            .map(|group| {
+                let mut cells: Vec<_> = group
+                    .iter()
+                    .flat_map(|class| &classes[*class].cells)
+                    .collect();
+                cells.sort_by_key(|cell| (cell.labels.len(), &cell.labels));
+                (group, cells)
+            })
+            .collect();
+        groups.sort_by_key(|(_, cells)| (cells[0].labels.is_empty(), &cells[0].labels));
+        let mut placed = Vec::new();
+        for (group, cells) in &groups {
+            placed.extend(cells.iter().map(|cell| (zones.len(), *cell)));
+            let policies = || group.iter().flat_map(|class| &classes[*class].policies);
+            budget.spend(policies().count() * Budget::ALLOCATION)?;
+            zones.push(Zone {
+                name: name(namespace, cells, groups.len() == 1, &mut names),
+                scid: scid(namespace, cells[0], &mut scids),
+                namespace: namespace.to_owned(),
+                labels: Vec::new(),
+                policies: policies()
+                    .map(|policy| input.policies[*policy].name.clone())
+                    .collect(),
+                classes: group.clone(),
+            });
+        }
+        for (zone, labels) in partition::workloads(placed, budget)? {
+            zones[zone].labels.push(labels);
+        }
+    }
+    Ok(zones)
+}
+
+/// Groups classes that have the same traffic with everything.
+fn merge(classes: &[usize], traffic: &Traffic, options: &Options) -> Vec<Vec<usize>> {
+    let mut groups = HashMap::<_, Vec<usize>>::new();
+    for &class in classes {
+        let outgoing = &traffic.between[class];
+        let incoming: Vec<_> = traffic.between.iter().map(|row| row[class]).collect();
+        // The option must not open traffic between pods that the policies tell apart.
+        let apart =
+            (options.allow_within_zones && outgoing[class] != PortsId::ALL).then_some(class);
+        let key = (outgoing, incoming, &traffic.external[class], apart);
+        groups.entry(key).or_default().push(class);
+    }
+    groups.into_values().collect()
+}
+
+/// `NAMESPACE.VALUES`. `cells` begins with those that have the fewest labels.
+fn name(
+    namespace: &str,
+    cells: &[&Cell<'_>],
+    is_alone: bool,
+    taken: &mut HashSet<String>,
+) -> String {
+    let simplest = cells
+        .iter()
+        .take_while(|cell| cell.labels.len() == cells[0].labels.len());
+    let words: Vec<String> = simplest.map(|cell| words(cell)).collect();
+    let pods = match &words[..] {
+        _ if is_alone => "pods".to_owned(),
+        [one] if one.is_empty() => "other".to_owned(),
+        [first, _, _, _, ..] => format!("{first}_etc"),
+        few => few.join("_or_"),
+    };
+    let mut stem = match namespace {
+        OTHERS => format!("other_namespaces.{pods}"),
+        _ if namespace.starts_with(|c: char| c.is_ascii_digit()) => format!("_{namespace}.{pods}"),
+        _ => format!("{namespace}.{pods}"),
+    };
+    // All of it is ASCII. The rest is room for a number.
+    stem.truncate(MAX_NAME - 5);
+    let mut name = stem.clone();
+    for number in 2.. {
+        if taken.insert(name.clone()) {
+            break;
+        }
+        name = format!("{stem}-{number}");
+    }
+    name
+}
+
+/// The values of a cell's labels, or the key where the value says little.
+fn words(cell: &Cell<'_>) -> String {
+    let mut words = Vec::new();
+    for (key, value) in &cell.labels {
+        let key = key.rsplit('/').next().unwrap_or(key);
+        let word = match value.unwrap_or_default() {
+            "" | "true" | "yes" => key.to_owned(),
+            value @ ("false" | "no") => format!("{key}-{value}"),
+            value if value.starts_with(|c: char| c.is_ascii_digit()) => format!("{key}-{value}"),
+            value => value.to_owned(),
+        };
+        if !words.contains(&word) {
+            words.push(word);
+        }
+    }
+    words.join(".")
+}
+
+/// A running pod keeps its ScID, so the next import must not give that number to other pods, as counting would. It is
+/// therefore a hash (FNV-1a) of the zone's simplest selector.
+fn scid(namespace: &str, cell: &Cell<'_>, taken: &mut HashSet<u32>) -> u32 {
+    let text = format!("{namespace}/{}", cell.selector(false));
+    let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+    let mut hash = text.bytes().fold(0x811c_9dc5, step);
+    loop {
+        let scid = SCIDS.start + hash % (SCIDS.end - SCIDS.start);
+        if taken.insert(scid) {
+            return scid;
+        }
+        hash = hash.wrapping_add(1);
+    }
+}
