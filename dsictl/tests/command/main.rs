@@ -16,6 +16,7 @@ mod flows;
 mod foreign;
 mod hostile;
 mod identity;
+mod import;
 mod infer;
 mod inspection;
 mod journal;

@@ -4,6 +4,7 @@
 //! | module | behind |
 //! |---|---|
 //! | [`infer`] | `dsictl policy infer` |
+//! | [`import`] | `dsictl policy import` |
 //! | [`learn`] | `dsictl policy learn` |
 //! | [`explain`] | `dsictl explain` |
 //! | [`impact`] | `dsictl policy diff --recorded` |
@@ -18,6 +19,7 @@ pub mod event;
 pub mod explain;
 pub mod flows;
 pub mod impact;
+pub mod import;
 pub mod infer;
 pub mod learn;
 pub mod lockout;
