@@ -10,6 +10,7 @@ use super::{
     error::InferError,
     propose::{Allow, Proposal, Zone, selector},
 };
+use crate::text::xml_comment;
 
 /// A document, and what it adds to the existing one.
 #[derive(Debug)]
@@ -154,22 +155,10 @@ fn declaration(zone: &Zone) -> String {
         .collect();
     format!(
         "\n{}  <zone name=\"{}\" ScID=\"{}\">{workloads}</zone>\n",
-        comment(&about),
+        xml_comment(&about),
         zone.name,
         zone.scid
     )
-}
-
-/// An XML comment, which cannot hold two hyphens in a row. It is ASCII, so that any encoding can hold it.
-fn comment(line: &str) -> String {
-    let mut text = String::new();
-    for c in line.chars() {
-        if c == '-' && text.ends_with('-') {
-            text.push(' ');
-        }
-        text.push(if matches!(c, ' '..='~') { c } else { '?' });
-    }
-    format!("  <!-- {text} -->\n")
 }
 
 fn allow(rule: &Allow) -> String {
@@ -236,6 +225,6 @@ mod tests {
 
     #[test]
     fn a_path_cannot_end_its_comment() {
-        assert_eq!(comment("a--->b\u{202e}\n"), "  <!-- a- - ->b?? -->\n");
+        assert_eq!(xml_comment("a--->b\u{202e}\n"), "  <!-- a- - ->b?? -->\n");
     }
 }
