@@ -27,6 +27,7 @@ mod identify;
 mod metrics;
 mod monitor;
 mod podman;
+mod starts;
 #[cfg(test)]
 mod tests;
 
@@ -35,10 +36,12 @@ pub use self::error::Unclassified;
 pub use self::identify::Membership;
 pub(crate) use self::metrics::ContainerMetrics;
 
+const CGROUPS: &str = "/sys/fs/cgroup";
+
 static THIS_NODE: LazyLock<Arc<Identifier>> = LazyLock::new(|| {
     Arc::new(Identifier::new(Host {
         proc: "/proc".into(),
-        cgroups: "/sys/fs/cgroup".into(),
+        cgroups: CGROUPS.into(),
     }))
 });
 
@@ -57,6 +60,7 @@ pub(crate) fn membership(pid: u32, cgroup: &str) -> Membership {
 
 /// Starts answering the running module's questions, until the link's other end is dropped.
 pub(crate) fn start(link: ServiceLink, metrics: &Arc<Metrics>) -> io::Result<()> {
+    starts::watch(THIS_NODE.clone(), CGROUPS.into(), link.state.clone());
     let classifier = Classifier {
         module: Arc::new(RunningModule),
         identifier: THIS_NODE.clone(),

@@ -5,3 +5,4 @@ mod cache;
 mod containerd;
 mod engines;
 mod node;
+mod starts;
