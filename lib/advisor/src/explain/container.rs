@@ -52,8 +52,8 @@ fn unclassified(denial: &Denial, policy: Option<&NamedPolicy>) -> String {
                  otherwise `journalctl -u smd` says why it refused the container"
             }
             Some(_) => {
-                "smd could not identify the container from its runtime's state files; `journalctl -u smd` on that node \
-                 says what it could not read"
+                "smd could not identify the container from its runtime's state files; `dsictl status` and \
+                 `journalctl -u smd` on that node say why"
             }
         }
         .to_owned();
