@@ -24,7 +24,6 @@ impl UnconfinedCause {
             Self::Refused => "refused",
             Self::OtherName => "other-name",
             Self::AfterExec => "after-exec",
-            Self::Container => "container",
         }
     }
 }

@@ -81,9 +81,10 @@ impl Unconfined {
                     UnconfinedCause::OtherName | UnconfinedCause::AfterExec => {
                         "select the unit by the name shown here".to_owned()
                     }
-                    _ if unit.container.is_some() => restart(unit.container.as_deref()),
-                    UnconfinedCause::Container => restart(None),
-                    _ => fix(&unit.unit),
+                    _ => unit
+                        .container
+                        .as_deref()
+                        .map_or_else(|| fix(&unit.unit), restart),
                 },
             });
             all.push(Self {
@@ -148,7 +149,6 @@ fn why(cause: UnconfinedCause) -> &'static str {
             "the policy names the unit by another name, which selects nothing"
         }
         UnconfinedCause::AfterExec => "it changes its user or loads its script after the exec",
-        UnconfinedCause::Container => "a container enters its zone only when it starts",
         UnconfinedCause::Unspecified => "it was not moved",
     }
 }
@@ -159,10 +159,10 @@ fn is_safe(name: &str) -> bool {
     !name.is_empty() && name.chars().all(is_plain) && !name.starts_with('-')
 }
 
-fn restart(container: Option<&v1::Container>) -> String {
+fn restart(container: &v1::Container) -> String {
     match container {
-        Some(it) if !it.namespace.is_empty() => "recreate the pod".to_owned(),
-        Some(it) if ["docker", "podman"].contains(&&*it.runtime) && is_safe(&it.name) => {
+        it if !it.namespace.is_empty() => "recreate the pod".to_owned(),
+        it if ["docker", "podman"].contains(&&*it.runtime) && is_safe(&it.name) => {
             format!("run `{} restart {}`", it.runtime, it.name)
         }
         _ => "restart the container".to_owned(),
@@ -192,12 +192,12 @@ mod tests {
     #[test]
     fn only_a_plain_container_name_appears_in_a_command() {
         let fix = |runtime: &str, name: &str, namespace: &str| {
-            restart(Some(&v1::Container {
+            restart(&v1::Container {
                 runtime: runtime.into(),
                 name: name.into(),
                 namespace: namespace.into(),
                 ..v1::Container::default()
-            }))
+            })
         };
         assert_eq!(fix("podman", "web", ""), "run `podman restart web`");
         assert_eq!(fix("docker", "a;reboot", ""), "restart the container");
