@@ -18,6 +18,19 @@ use std::ops::Range;
 pub(crate) const MAX_SELECTORS: usize = ContainerEntry::MAX_COUNT as usize;
 /// Most patterns in all `containers` lists, and in all `k8s_namespaces` lists. Each is compared with each.
 const MAX_DELEGATED: usize = 4096;
+/// The units of well-known container engines.
+const ENGINES: [&str; 10] = [
+    "containerd.service",
+    "docker.service",
+    "k0scontroller.service",
+    "k0sworker.service",
+    "k3s-agent.service",
+    "k3s.service",
+    "podman-restart.service",
+    "podman.service",
+    "rke2-agent.service",
+    "rke2-server.service",
+];
 
 fn selector(rule: &Rule) -> Option<(&Rule, ScId, &ContainerSelector)> {
     match &rule.body {
@@ -42,6 +55,21 @@ pub(super) fn ties(rules: &[&Rule], faults: &mut Collector) {
         if seen.len() > MAX_SELECTORS {
             let (what, most) = ("container selectors", MAX_SELECTORS);
             return faults.push(error(ContainerError::TooMany { what, most }, &rule.span));
+        }
+    }
+}
+
+/// Warns of a workload that selects an engine's unit, in a policy with container selectors.
+pub(super) fn engines(dsp: &Dsp, found: &mut Collector) {
+    if !dsp.rules.iter().any(|rule| selector(rule).is_some()) {
+        return;
+    }
+    for rule in &dsp.rules {
+        if let RuleBody::Workload { selector, .. } = &rule.body
+            && let name = selector.whose.name.trim_start_matches("/system.slice/")
+            && let Some(unit) = ENGINES.into_iter().find(|unit| *unit == name)
+        {
+            found.push(error(ContainerError::EngineInZone { unit }, &rule.span));
         }
     }
 }

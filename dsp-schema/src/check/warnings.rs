@@ -31,6 +31,7 @@ pub fn warnings(name: &str, bytes: &[u8], dsp: &Dsp, now: u64) -> Option<Diagnos
     idle(dsp, &mut found);
     workloads::repeated(dsp, &mut found);
     containers::repeated(dsp, &mut found);
+    containers::engines(dsp, &mut found);
     unhosted(dsp, &mut found);
     across(dsp, &mut found);
     unanswered(dsp, &mut found);

@@ -62,6 +62,11 @@ pub enum ContainerError {
         /// The limit.
         most: usize,
     },
+    /// A warning: a workload selects a container engine, whose containers then inherit its zone.
+    EngineInZone {
+        /// The engine's unit.
+        unit: &'static str,
+    },
 }
 
 impl ContainerError {
@@ -76,6 +81,7 @@ impl ContainerError {
             Self::NotDelegated { .. } | Self::Outranks { .. } => "not-delegated",
             Self::DelegatedTwice { .. } => "delegated-twice",
             Self::TooMany { .. } => "too-many",
+            Self::EngineInZone { .. } => "engine-in-zone",
         }
     }
 
@@ -102,6 +108,9 @@ impl ContainerError {
                 patterns: [a, b],
             } => format!("the {attribute} of two parts overlap: {a} and {b}"),
             Self::TooMany { what, most } => format!("the policy has more than {most} {what}"),
+            Self::EngineInZone { unit } => {
+                format!("containers that {unit} starts inherit this zone, whatever selects them")
+            }
         }
     }
 
@@ -127,6 +136,7 @@ impl ContainerError {
             Self::Outranks { .. } => "narrow this workload so that it excludes them, or remove the main document's".into(),
             Self::DelegatedTwice { .. } => "narrow the patterns so that no name matches both".into(),
             Self::TooMany { .. } => "merge them into patterns with *".into(),
+            Self::EngineInZone { .. } => "remove this workload; container selectors apply only if the engine runs in default".into(),
         }
     }
 }

@@ -409,6 +409,25 @@ fn spellings_of_one_selector_tie() {
 }
 
 #[test]
+fn an_engine_in_a_zone_causes_a_warning_beside_container_selectors() {
+    let codes = |workloads: &[&str]| {
+        let text = document(&zones(workloads));
+        let dsp = parse("policy.xml", text.as_bytes()).unwrap();
+        let found = warnings("policy.xml", text.as_bytes(), &dsp, 0);
+        let found = found.iter().flat_map(|found| found.iter());
+        Vec::from_iter(found.map(|warning| warning.kind.code()))
+    };
+    for engine in [
+        "unit='k3s.service'",
+        "cgroup='/system.slice/docker.service'",
+    ] {
+        assert_eq!(codes(&[engine, "image='*'"]), ["engine-in-zone"]);
+        assert!(codes(&[engine]).is_empty());
+    }
+    assert!(codes(&["unit='web.service'", "image='*'"]).is_empty());
+}
+
+#[test]
 fn the_example_separates_its_tenants_without_a_warning() {
     let text = include_bytes!("../../../examples/containers.xml");
     let dsp = parse("containers.xml", text).unwrap();
