@@ -115,7 +115,7 @@ async fn look_up(shim: &Shim, first: &str, id: &str) -> Result<Found, Failure> {
         runtime: Runtime::Containerd,
         id: id.to_owned(),
         name: String::new(),
-        image: reference(&record.image, ""),
+        image: reference(&record.image, None),
         digests: Vec::new(),
         pod: None,
         compose: None,
@@ -130,7 +130,7 @@ async fn look_up(shim: &Shim, first: &str, id: &str) -> Result<Found, Failure> {
         description.name = own.config.metadata.name;
         // The record has just one of the image's names. Kubelets before 1.28 do not send the pod's.
         if !own.config.image.user_specified_image.is_empty() {
-            description.image = reference(&own.config.image.user_specified_image, &own.image_ref);
+            description.image = reference(&own.config.image.user_specified_image, None);
         }
         let image = client.image(&own.image_ref).await?;
         let manifest = image.and_then(|image| Some(image.target?.digest));

@@ -69,9 +69,9 @@ pub struct Pod {
     pub labels: BTreeMap<String, String>,
 }
 
-/// The normalised form of a reference to the image with this ID; empty if it is the ID or the start of it.
-pub(super) fn reference(given: &str, id: &str) -> String {
-    let is_id = id.trim_start_matches("sha256:").starts_with(given);
+/// The normalised form of a reference to an image; empty if it is an ID. `id` is the image's, if `given` may abbreviate it.
+pub(super) fn reference(given: &str, id: Option<&str>) -> String {
+    let is_id = id.is_some_and(|id| id.trim_start_matches("sha256:").starts_with(given));
     let reference = normalise_image(given);
     match is_id || reference.starts_with("sha256:") {
         true => String::new(),
@@ -129,17 +129,26 @@ impl Found {
                     ..container
                 })
         };
-        let refused = |cause: Cause| match &own.pod {
-            Some(pod) => cause.of(&format!("{}/{}/{}", pod.namespace, pod.name, own.name)),
-            None => cause.of(&own.name),
-        };
         if !self.has_digests && policy.entries::<ContainerEntry>().any(needs_digest) {
-            return Err(refused(Cause::UnknownDigest));
+            return Err(self.error(Cause::UnknownDigest));
         }
         match policy.place(&container) {
             Placement::Unselected => Ok(None),
             Placement::Zone { zone, rule } => Ok(Some((zone, rule))),
-            Placement::Tie { rules } => Err(refused(Cause::Tie(rules))),
+            Placement::Tie { rules } => Err(self.error(Cause::Tie(rules))),
+        }
+    }
+
+    /// The error for a process of it that has made no exec, at which it would have got its zone.
+    pub(crate) fn without_exec(&self, pid: u32) -> Unclassified {
+        self.error(Cause::NoExec(pid))
+    }
+
+    fn error(&self, cause: Cause) -> Unclassified {
+        let own = &*self.description;
+        match &own.pod {
+            Some(pod) => cause.of(&format!("{}/{}/{}", pod.namespace, pod.name, own.name)),
+            None => cause.of(&own.name),
         }
     }
 }

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use super::description::{Description, Runtime, reference};
 use super::error::Cause;
 use super::host::Host;
-use super::monitor::Monitor;
+use super::monitor::{Kind, Monitor};
 
 /// The runtime's `config.json`.
 #[derive(Deserialize)]
@@ -67,6 +67,11 @@ pub(super) fn owns(namespace: &str) -> bool {
     namespace == "moby" || namespace.starts_with("moby-")
 }
 
+/// Whether a monitor runs one of Docker's plugins. These are part of the engine, and have no name or image.
+pub(super) fn is_plugin(monitor: &Monitor) -> bool {
+    matches!(&monitor.kind, Kind::Shim(shim) if shim.namespace.strip_prefix("plugins.").is_some_and(owns))
+}
+
 /// The container of a shim; `None` if Docker has no record of it.
 pub(super) fn describe(host: &Host, shim: &Monitor) -> Result<Option<Description>, Cause> {
     let Some(spec) = host.state_of::<Spec>(shim.pid, "config.json")? else {
@@ -90,6 +95,12 @@ pub(super) fn describe(host: &Host, shim: &Monitor) -> Result<Option<Description
 fn description(host: &Host, data: &Path, id: &str, record: Record) -> Result<Description, Cause> {
     let path = data.join("image").join(&record.driver);
     let references = host.state::<References>(&path.join("repositories.json"))?;
+    let given = &record.config.image;
+    // Docker prefers a name to the start of an ID. The containerd store has no such file, and needs four digits of an ID.
+    let is_name = references.as_ref().map_or(given.len() < 4, |it| {
+        let tags = it.repositories.get(given);
+        tags.is_some_and(|tags| tags.contains_key(&format!("{given}:latest")))
+    });
     let references = references.iter().flat_map(|it| it.repositories.values());
     let pulled = references.flatten().filter(|(_, id)| **id == record.image);
     let mut digests = vec![record.image.clone()];
@@ -101,7 +112,7 @@ fn description(host: &Host, data: &Path, id: &str, record: Record) -> Result<Des
         runtime: Runtime::Docker,
         id: id.to_owned(),
         name: record.name.trim_start_matches('/').to_owned(),
-        image: reference(&record.config.image, &record.image),
+        image: reference(given, (!is_name).then_some(&record.image)),
         digests,
         pod: None,
         compose: compose("project").zip(compose("service")),

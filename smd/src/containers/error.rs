@@ -33,6 +33,10 @@ pub(super) enum Cause {
     UnknownDigest,
     #[error("rules {} and {} select it for different zones; make one of them more specific", .0[0], .0[1])]
     Tie([u32; 2]),
+    #[error(
+        "its process {0} runs a program from outside the container, as under a WebAssembly handler; restart the container, or select it by unit or cgroup"
+    )]
+    NoExec(u32),
     /// Another attempt may succeed, so this refuses nothing.
     #[error("too many containers are starting at once")]
     Busy,

@@ -74,6 +74,15 @@ impl Host {
         check().unwrap_or(false)
     }
 
+    /// Whether a process of runc or crun waits for its container to be started. The start removes the FIFO.
+    pub fn awaits_start(&self, pid: u32) -> bool {
+        let descriptors = fs::read_dir(self.entry(pid, "fd")).into_iter().flatten();
+        let mut files = descriptors
+            .flatten()
+            .flat_map(|it| fs::read_link(it.path()));
+        files.any(|file| file.ends_with("exec.fifo"))
+    }
+
     fn cgroup_directory(&self, cgroup: &str) -> PathBuf {
         self.cgroups.join(cgroup.trim_start_matches('/'))
     }

@@ -28,8 +28,10 @@ pub enum Membership {
     Host,
     /// In a container of no supported engine, such as a rootless one or one of systemd-nspawn.
     Unmanaged,
-    /// It is a runtime that has yet to start the container's program, or must be checked again for another reason.
+    /// In a container that is created and not started, or must be checked again for another reason.
     Starting,
+    /// In this container, but it runs a program from outside: a runtime that is about to exec, or one that never will.
+    Foreign(Found),
     /// In this container.
     Container(Found),
     /// In a container that cannot be identified.
@@ -121,7 +123,12 @@ impl Identifier {
             // A unit with RootDirectory= is no container.
             Ok(None) if is_system_service && !has_own("ns/pid") => Membership::Host,
             Ok(None) => Membership::Unmanaged,
-            _ if self.host.runs_foreign_program(pid) => Membership::Starting,
+            Ok(Some(found)) if self.host.runs_foreign_program(pid) => {
+                match self.host.awaits_start(pid) {
+                    true => Membership::Starting,
+                    false => Membership::Foreign(found),
+                }
+            }
             Ok(Some(found)) => Membership::Container(found),
             Err(error) if error.cause == Cause::Busy => Membership::Starting,
             Err(error) => Membership::Unknown(error),
@@ -154,7 +161,7 @@ impl Identifier {
             let found = members.find_map(monitor_of);
             monitor = Some(found.ok_or_else(|| failed(Cause::NoMonitor))?);
         }
-        let Some(monitor) = monitor else {
+        let Some(monitor) = monitor.filter(|it| !docker::is_plugin(it)) else {
             return Ok(None);
         };
         let id = match first_id {

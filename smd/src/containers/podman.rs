@@ -57,7 +57,7 @@ pub(super) fn describe(host: &Host, id: &str, conmon: &Conmon) -> Result<Descrip
         return Ok(Description {
             runtime: Runtime::Podman,
             name: record.names.into_iter().next().unwrap_or_default(),
-            image: reference(&metadata.image_name, &record.image),
+            image: reference(&metadata.image_name, Some(&record.image)),
             digests: digests(host, directory, conmon, &record.image)?,
             id: record.id,
             pod: None,

@@ -46,9 +46,7 @@ impl Containers {
         if !image.meta().has_containers() {
             return HashMap::new();
         }
-        let is_proxy = |it: &Process| it.comm == "docker-proxy" && it.user == 0;
-        if !self.has_warned_of_proxy && processes.iter().any(is_proxy) {
-            self.has_warned_of_proxy = true;
+        if self.finds_first_proxy(processes) {
             tracing::warn!(
                 "docker-proxy is running, so some connections to published ports come from `default`; \
                  set \"userland-proxy\": false in /etc/docker/daemon.json"
@@ -57,23 +55,28 @@ impl Containers {
         let mut places = HashMap::new();
         let mut contained = HashMap::new();
         for process in processes {
-            let place = match system.membership(process) {
+            let membership = system.membership(process);
+            let lacks_exec =
+                matches!(membership, Membership::Foreign(_)) && process.zone == ScId::DEFAULT;
+            let place = match membership {
                 Membership::Host => continue,
                 Membership::Unmanaged => Ok(Contained::Unselected(None)),
                 Membership::Starting => Ok(Contained::Undecided),
                 Membership::Unknown(error) => Err(error),
-                Membership::Container(found) => {
+                Membership::Container(found) | Membership::Foreign(found) => {
                     let container = found.description().clone();
                     // IDs are unique only within a namespace of containerd.
                     let place = places.entry((container.id.clone(), &process.cgroup));
                     let place = place.or_insert_with(|| found.place(image)).clone();
-                    place.map(|place| match place {
-                        Some((zone, rule)) => Contained::Selected {
+                    place.and_then(|place| match place {
+                        // A move would break a runtime that is about to exec, and the next scan will not find that one.
+                        Some(_) if lacks_exec => Err(found.without_exec(process.pid)),
+                        Some((zone, rule)) => Ok(Contained::Selected {
                             container,
                             zone,
                             rule,
-                        },
-                        None => Contained::Unselected(Some(container)),
+                        }),
+                        None => Ok(Contained::Unselected(Some(container))),
                     })
                 }
             };
@@ -86,6 +89,12 @@ impl Containers {
             contained.insert(process.pid, place);
         }
         contained
+    }
+
+    /// Whether root runs `docker-proxy`, and no earlier call has found that.
+    fn finds_first_proxy(&mut self, processes: &[Process]) -> bool {
+        let is_proxy = |it: &Process| it.comm == "docker-proxy" && it.user == 0;
+        processes.iter().any(is_proxy) && !std::mem::replace(&mut self.has_warned_of_proxy, true)
     }
 
     /// Ends a scan, and returns why a container in `default` cannot be checked. One scan alone does not count, because it
@@ -104,5 +113,31 @@ impl Containers {
     /// Whether the last scan had a failure.
     pub fn has_failed(&self) -> bool {
         !self.failures[1].is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_first_docker_proxy_of_root_causes_a_warning() {
+        let mut containers = Containers::default();
+        let mut warns = |comm: &str, user| {
+            containers.finds_first_proxy(&[Process {
+                pid: 10,
+                parent: 1,
+                started: 0,
+                comm: comm.to_owned(),
+                cgroup: "/system.slice/docker.service".to_owned(),
+                user,
+                zone: ScId::DEFAULT,
+                traced: false,
+            }])
+        };
+        assert!(!warns("dockerd", 0));
+        assert!(!warns("docker-proxy", 1000));
+        assert!(warns("docker-proxy", 0));
+        assert!(!warns("docker-proxy", 0));
     }
 }

@@ -23,6 +23,8 @@ pub(super) struct Selectors<'a> {
     has_paths: bool,
     /// The zones that some transition leads to.
     targets: BTreeSet<ScId>,
+    /// The zones before and after each transition.
+    transitions: BTreeSet<(ScId, ScId)>,
     /// Each alias with its unit.
     aliases: Vec<(String, String)>,
 }
@@ -74,13 +76,19 @@ impl<'a> Selectors<'a> {
     }
 
     pub fn new(image: &'a Image<'a>, aliases: Vec<(String, String)>) -> Self {
-        let plain = image.entries::<TransitionEntry>().map(|entry| entry.new);
-        let conditional = image.entries::<InstanceEntry>().map(|entry| entry.new);
+        let plain = image
+            .entries::<TransitionEntry>()
+            .map(|it| (it.parent, it.new));
+        let conditional = image
+            .entries::<InstanceEntry>()
+            .map(|it| (it.parent, it.new));
+        let transitions: BTreeSet<_> = plain.chain(conditional).collect();
         let mut workloads = image.entries::<WorkloadEntry>();
         Self {
             policy: image.policy(),
             has_paths: workloads.any(|entry| !image.text(entry.path).is_empty()),
-            targets: plain.chain(conditional).collect(),
+            targets: transitions.iter().map(|(_, new)| *new).collect(),
+            transitions,
             aliases,
         }
     }
@@ -161,11 +169,14 @@ impl<'a> Selectors<'a> {
             basis,
             selected_at: process.started,
         };
-        if process.zone != ScId::DEFAULT && self.targets.contains(&process.zone) {
-            return None;
-        }
+        let is_target = process.zone != ScId::DEFAULT && self.targets.contains(&process.zone);
         if let Some(Contained::Selected { zone, rule, .. }) = contained {
-            return Some(place(*zone, *rule, Basis::Unit));
+            // Otherwise it may have inherited its zone from its engine.
+            let has_left = is_target && self.leads(*zone, process.zone);
+            return (!has_left).then(|| place(*zone, *rule, Basis::Unit));
+        }
+        if is_target {
+            return None;
         }
         // An image's author chooses its labels, users and paths.
         let is_on_host = contained.is_none();
@@ -206,6 +217,18 @@ impl<'a> Selectors<'a> {
             _ => Basis::Path,
         };
         (selected.zone != ScId::DEFAULT).then(|| place(selected.zone, selected.rule, basis))
+    }
+
+    /// Whether a chain of transitions leads from one zone to another.
+    fn leads(&self, from: ScId, to: ScId) -> bool {
+        let (mut reached, mut open) = (BTreeSet::new(), vec![from]);
+        while let Some(zone) = open.pop() {
+            let next = self
+                .transitions
+                .range((zone, ScId(0))..=(zone, ScId(u32::MAX)));
+            open.extend(next.map(|(_, new)| *new).filter(|new| reached.insert(*new)));
+        }
+        reached.contains(&to)
     }
 
     fn zone_of(&self, who: &Instance<'_>) -> Option<ScId> {

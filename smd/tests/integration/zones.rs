@@ -316,6 +316,9 @@ async fn containers_are_moved_or_reported_by_name_and_their_images_choose_no_zon
     container(13, "shop-placed", |it| it.membership = Membership::Starting);
     container(20, "shop-busy", |it| it.connected = true);
     container(21, "shop-moved", |it| it.process.zone = ScId(20));
+    // Its engine runs in the target of a transition from `default`. The next has made a transition of its own.
+    container(22, "shop-nested", |it| it.process.zone = ScId(30));
+    container(23, "shop-placed", |it| it.process.zone = ScId(42));
     container(30, "by-user", |it| it.process.user = 70);
     container(31, "by-path", |it| it.program = "/usr/bin/httpd");
     container(32, "by-label", |it| it.label = Some(ScId(30)));
@@ -327,7 +330,9 @@ async fn containers_are_moved_or_reported_by_name_and_their_images_choose_no_zon
     });
     let apply = async |version, more: &str| {
         let shop = r#"<zone name="shop" ScID="40"><workload container="shop-*"/></zone>"#;
-        let source = ZONES.replace("<rules>", &format!("{shop}{more}<rules>"));
+        let job = r#"<zone name="job" ScID="42"/><rules>
+          <transition><parent_ScID>40</parent_ScID><binary_ScID>30</binary_ScID><new_ScID>42</new_ScID></transition>"#;
+        let source = ZONES.replace("<rules>", &format!("{shop}{more}{job}"));
         let policy = bundle(&cluster.signer, cluster.uuid(), version, &source);
         cluster.apply(policy).await.unwrap();
     };
@@ -339,10 +344,27 @@ async fn containers_are_moved_or_reported_by_name_and_their_images_choose_no_zon
     let expected = [
         (Cause::Connected, 40, "shop-busy".to_owned()),
         (Cause::OtherZone, 40, "shop-moved".to_owned()),
+        (Cause::OtherZone, 40, "shop-nested".to_owned()),
     ];
     assert_eq!(Vec::from_iter(named), expected);
     let zones = [10, 11, 13, 20, 30, 31, 32, 33, 34].map(|pid| zone_of(&node, pid));
     assert_eq!(zones, [40, 40, 2, 2, 2, 2, 2, 20, 2]);
+
+    for (pid, name) in [(40, "other-wasm"), (41, "shop-wasm")] {
+        container(pid, name, |it| {
+            if let Membership::Container(found) = it.membership.clone() {
+                it.membership = Membership::Foreign(found);
+            }
+        });
+    }
+    until("the container without an exec is reported", async || {
+        let error = scan().await.error;
+        error
+            .contains("\"shop-wasm\": its process 41")
+            .then_some(())
+    })
+    .await;
+    assert_eq!(zone_of(&node, 41), 2);
 
     let tie = r#"<zone name="busy" ScID="41"><workload container="*-busy"/></zone>"#;
     apply(2, tie).await;

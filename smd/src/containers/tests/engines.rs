@@ -90,6 +90,41 @@ fn image_id_is_not_taken_for_a_name() {
 }
 
 #[test]
+fn image_name_that_begins_its_id_is_kept() {
+    let node = Node::new();
+    let image = |number, given| {
+        node.docker(number, DATA, "web", given);
+        let mut record = docker_record("web", given);
+        record["Image"] = json!(digest(0xDB00_0000));
+        node.docker_record(number, DATA, &record);
+        node.container(number + 10, number, &scope("docker", number))
+            .image
+    };
+    // The containerd store.
+    assert_eq!(image(10, "db"), "docker.io/library/db:latest");
+    assert_eq!(image(11, "db00"), "");
+    let references = json!({"Repositories": {"db": {"db:latest": digest(0xDB00_0000)}}});
+    node.write(
+        &format!("host{DATA}/image/overlay2/repositories.json"),
+        references,
+    );
+    assert_eq!(image(12, "db"), "docker.io/library/db:latest");
+    assert_eq!(image(13, "db0"), "");
+}
+
+#[test]
+fn plugins_of_docker_are_no_containers() {
+    let node = Node::new();
+    for (number, namespace) in [(10, "plugins.moby"), (11, "plugins.moby-100000.100000")] {
+        node.shim(number, namespace, &id(number), "absent.sock");
+        let cgroup = scope("docker", number);
+        assert_eq!(node.ask(number + 10, contained(number, &cgroup)), Ok(None));
+    }
+    node.shim(12, "plugins.other", &id(12), "absent.sock");
+    node.assert_refused(22, 12, &scope("docker", 12), "containerd");
+}
+
+#[test]
 fn damaged_or_missing_record_refuses_and_names_the_container() {
     let node = Node::new();
     let cgroup = scope("docker", 10);
@@ -224,7 +259,7 @@ fn unsupported_engines_are_refused() {
 }
 
 #[test]
-fn runtime_that_has_not_started_the_program_is_not_scanned() {
+fn runtime_is_starting_only_until_its_container_is_started() {
     let node = Node::new();
     node.docker(10, DATA, "web", "nginx");
     let cgroup = scope("docker", 10);
@@ -235,7 +270,11 @@ fn runtime_that_has_not_started_the_program_is_not_scanned() {
     node.spawn(20, process);
     node.write("proc/20/mountinfo", "4000000000 0 0:46 / / rw\n");
     let membership = || node.identifier.membership(20, &cgroup);
+    std::fs::create_dir(node.path("proc/20/fd")).unwrap();
+    std::os::unix::fs::symlink("/run/crun/web/exec.fifo", node.path("proc/20/fd/3")).unwrap();
     assert!(matches!(membership(), Membership::Starting));
+    node.remove("proc/20/fd");
+    assert!(matches!(membership(), Membership::Foreign(_)));
     let program = statx(CWD, process.program, AtFlags::empty(), StatxFlags::MNT_ID).unwrap();
     let mount = format!("{} 0 0:46 / / rw\n", program.stx_mnt_id);
     node.write("proc/20/mountinfo", mount);
