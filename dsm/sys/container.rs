@@ -9,7 +9,7 @@ use crate::engine::ScId;
 /// Where the running process is.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Containment {
-    /// It has PID 1's root directory or mounts, or has merely called `chroot`.
+    /// Its mount namespace has PID 1's root, even if it has called `chroot`.
     Host,
     /// It is in a container.
     Inside,
@@ -19,7 +19,7 @@ pub(crate) enum Containment {
 
 /// Where the running process is. Sleeps.
 pub(crate) fn containment(_inside: &Sleeper) -> Containment {
-    // SAFETY: called by a process that executes a program, and so has namespaces and a root directory.
+    // SAFETY: called by a process that executes a program, and so has a root directory.
     match unsafe { bindings::dsm_containment() } {
         bindings::DSM_CONTAINED => Containment::Inside,
         bindings::DSM_CONTAINED_RUNTIME => Containment::Runtime,

@@ -11,60 +11,73 @@
 #include <linux/list.h>
 #include <linux/mm_types.h>
 #include <linux/mount.h>
-#include <linux/nsproxy.h>
+#include <linux/namei.h>
 #include <linux/random.h>
-#include <linux/sched/task.h>
+#include <linux/sched.h>
 #include <linux/spinlock.h>
 #include <linux/user_namespace.h>
 
 #include "commands.h"
 #include "shim.h"
 
-static bool has_own_mounts(void)
+/*
+ * Whether the mount namespace of a directory has another root than PID 1, by pivot_root() or by a mount on top of "/".
+ * Unlike the process's own root, chroot() does not change that. Sleeps.
+ */
+static bool has_own_root(const struct path *directory)
 {
-	struct task_struct *init;
+	struct vfsmount *root = mntget(directory->mnt);
+	struct path above = *directory;
 	bool differs;
 
-	rcu_read_lock();
-	init = (struct task_struct *)dsm_init_task();
-	task_lock(init);
-	differs = !init->nsproxy || init->nsproxy->mnt_ns != current->nsproxy->mnt_ns;
-	task_unlock(init);
-	rcu_read_unlock();
+	path_get(&above);
+	while (follow_up(&above)) {
+		/* A mount on the root of another hides it. */
+		if (above.dentry != above.mnt->mnt_root) {
+			mntput(root);
+			root = mntget(above.mnt);
+		}
+		cond_resched();
+	}
+	differs = !dsm_is_init_root(root->mnt_root);
+	mntput(root);
+	path_put(&above);
 	return differs;
 }
 
-/* Whether a user other than root created the outermost user namespace of the running process. */
-static bool is_rootless(void)
+/*
+ * Whether root has made the container of the running process: it created the outermost user namespace, if there is one,
+ * or runs the parent. containerd creates a pod's namespace as the pod's user.
+ */
+static bool is_roots(void)
 {
 	const struct user_namespace *ns = current_user_ns();
 
 	while (ns->level > 1)
 		ns = ns->parent;
-	return !uid_eq(ns->owner, GLOBAL_ROOT_UID);
+	guard(rcu)();
+	return uid_eq(ns->owner, GLOBAL_ROOT_UID) ||
+	       uid_eq(task_uid(rcu_dereference(current->real_parent)), GLOBAL_ROOT_UID);
 }
 
-/* Whether the running process has its own mount namespace, with a mount as its root that is not PID 1's. Sleeps. */
+/* Whether the running process is in a container, and still runs the runtime's program. Sleeps. */
 u32 dsm_containment(void)
 {
-	u32 found = DSM_CONTAINED;
-	struct file *program;
+	struct file *program = NULL;
 	struct path root;
+	u32 found = 0;
 
-	if (!has_own_mounts() || !dsm_is_chrooted())
-		return 0;
-	if (is_rootless())
-		return DSM_CONTAINED;
 	get_fs_root(current->fs, &root);
-	rcu_read_lock();
-	program = current->mm ? get_file_rcu(&current->mm->exe_file) : NULL;
-	rcu_read_unlock();
-	if (root.dentry != root.mnt->mnt_root)
-		found = 0;
-	else if (program && !path_is_under(&program->f_path, &root))
-		found = DSM_CONTAINED_RUNTIME;
-	if (program)
+	if (has_own_root(&root)) {
+		found = DSM_CONTAINED;
+		scoped_guard(rcu)
+			program = current->mm ? get_file_rcu(&current->mm->exe_file) : NULL;
+	}
+	if (program) {
+		if (!path_is_under(&program->f_path, &root) && is_roots())
+			found = DSM_CONTAINED_RUNTIME;
 		fput(program);
+	}
 	path_put(&root);
 	return found;
 }

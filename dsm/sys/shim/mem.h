@@ -89,6 +89,7 @@ bool dsm_receives_many(void);
 
 /* program.c */
 const struct task_struct *dsm_init_task(void);
+bool dsm_is_init_root(const struct dentry *directory);	/* sleeps */
 bool dsm_is_chrooted(void);	/* sleeps */
 bool dsm_is_sandboxed(void);
 u64 dsm_sandbox(void);

@@ -44,19 +44,29 @@ static bool get_init_root(struct path *root)
 	return found;
 }
 
+/* Whether a directory is the root of PID 1, in whichever mount. Sleeps. */
+bool dsm_is_init_root(const struct dentry *directory)
+{
+	struct path init;
+	bool same;
+
+	if (!get_init_root(&init))
+		return false;
+	same = directory == init.dentry;
+	path_put(&init);
+	return same;
+}
+
 /* Whether the running process has another root directory than PID 1. Sleeps. */
 bool dsm_is_chrooted(void)
 {
-	struct path own, init;
-	bool differs;
+	struct path own;
+	bool same;
 
-	if (!get_init_root(&init))
-		return true;
 	get_fs_root(current->fs, &own);
-	differs = own.dentry != init.dentry;
+	same = dsm_is_init_root(own.dentry);
 	path_put(&own);
-	path_put(&init);
-	return differs;
+	return !same;
 }
 
 /* Whether it runs under no_new_privs, which lets it add seccomp filters, or in a user namespace. */

@@ -1,5 +1,5 @@
-//! Checks the module's part of container selectors. The test answers in place of the manager, and `unshare` and `chroot`
-//! start the containers. The suites `containers` and `kubernetes` use the real runtimes.
+//! Checks the module's part of container selectors. The test answers in place of the manager, and a script starts the
+//! containers. The suites `containers` and `kubernetes` use the real runtimes.
 
 use crate::support::enrol::{enrol, in_zone, load, status, tell};
 use crate::support::policies::kept;
@@ -35,6 +35,8 @@ const PROBE: &str = "/opt/dsi/bin/dsi-sock-probe";
 const DEFAULT: u32 = 2;
 const WEB: u32 = 10;
 const DB: u32 = 20;
+/// Runs a program with the image as the root of its mount namespace.
+const RUNTIME: &str = r#"mount --rbind /tmp/image /tmp/image && cd /tmp/image && mount --move . / && exec chroot . "$@""#;
 const ZONES: &str = r#"<zone name="web" ScID="10"><workload container="web"/></zone>
     <zone name="db" ScID="20"><workload user="900"/><workload path="/tmp/image/selected"/></zone>"#;
 
@@ -47,9 +49,11 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     node.sh(&format!(
         "mkdir /tmp/image && mount -t tmpfs -o mode=755 image /tmp/image && cd /tmp/image && mkdir usr opt &&
          mount --rbind /usr usr && mount --rbind /opt opt && cp -P /bin /lib /lib64 . &&
+         mkdir sub && cp /bin/busybox sub/chroot && cp /bin/busybox sub/true && setfattr -n security.dsi -v 30 sub/true &&
          cp {PROBE} selected && cp {PROBE} labelled && setfattr -n security.dsi -v 30 labelled"
     ))?
     .ok()?;
+    node.write("/tmp/runtime", RUNTIME)?;
     cluster.kept = Some(Box::new(signer));
     Ok(())
 }
@@ -81,10 +85,7 @@ fn start(node: &Node, command: &str) -> Result<Process, Failure> {
 }
 
 fn container(node: &Node, command: &str) -> Result<Process, Failure> {
-    start(
-        node,
-        &format!("unshare --mount chroot /tmp/image {command}"),
-    )
+    start(node, &format!("unshare --mount sh /tmp/runtime {command}"))
 }
 
 /// Waits for a question, and answers it.
@@ -114,9 +115,10 @@ fn classified(cluster: &mut Cluster) -> TestResult {
         (WEB, "unshare --mount"),
         (WEB, "setpriv --no-new-privs unshare --mount"),
         (WEB, "unshare --mount --map-root-user"),
+        (WEB, "setpriv --reuid 1000 unshare --mount --map-root-user"),
         (DEFAULT, "unshare --mount"),
     ] {
-        let process = start(node, &format!("{runtime} chroot /tmp/image env {PROBE}"))?;
+        let process = start(node, &format!("{runtime} sh /tmp/runtime env {PROBE}"))?;
         let question = answer(node, version(node)?, Some(zone))?.ok()?;
         question.says(&format!(r#""pid":{}"#, process.pid()))?;
         check_eq!(zone_of(node, &process)?, zone, "{runtime}");
@@ -151,8 +153,11 @@ fn wrong_answers(cluster: &mut Cluster) -> TestResult {
 
 fn not_held(cluster: &mut Cluster) -> TestResult {
     let node = enforce(cluster, ZONES)?;
-    for runtime in ["", "setpriv --reuid 1000 unshare --mount --map-root-user"] {
-        let process = start(node, &format!("{runtime} chroot /tmp/image {PROBE}"))?;
+    for runtime in [
+        "unshare --mount chroot /tmp/image",
+        "setpriv --reuid 1000 unshare --kill-child --mount --map-root-user sh /tmp/runtime",
+    ] {
+        let process = start(node, &format!("{runtime} {PROBE}"))?;
         check_eq!(zone_of(node, &process)?, DEFAULT, "'{runtime}'");
     }
     Ok(())
@@ -180,9 +185,12 @@ fn image_chooses_nothing(cluster: &mut Cluster) -> TestResult {
         answer(node, version(node)?, Some(zone))?.ok()?;
         check_eq!(zone_of(node, &process)?, zone, "{program}");
     }
-    let (mark, process) = (node.kernel_mark(), container(node, "env /labelled")?);
-    answer(node, version(node)?, Some(DEFAULT))?.ok()?;
-    is_refused(node, mark, &process, "unsafe-exec")
+    for command in ["env /labelled", "/sub/chroot /sub /true"] {
+        let (mark, process) = (node.kernel_mark(), container(node, command)?);
+        answer(node, version(node)?, Some(DEFAULT))?.ok()?;
+        is_refused(node, mark, &process, "unsafe-exec")?;
+    }
+    Ok(())
 }
 
 fn looking(cluster: &mut Cluster) -> TestResult {
