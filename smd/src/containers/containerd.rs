@@ -77,7 +77,7 @@ impl From<Status> for Failure {
     }
 }
 
-/// The container `id` under the shim that was started for `first`. They differ only in a pod, whose sandbox is the first.
+/// The container `id` under the shim that was started for `first`. They differ only in a pod.
 pub(super) fn describe(
     shim: &Shim,
     first: &str,
@@ -122,10 +122,16 @@ async fn look_up(shim: &Shim, first: &str, id: &str) -> Result<Found, Failure> {
     };
     let mut has_digests = true;
     if let Some(own) = extension(&record, POD_CONTAINER)? {
-        if own.sandbox_id != first {
+        // If a pod's shim is slow to respond, containerd starts another for the next container. Later containers may join
+        // that one, also after its first is removed.
+        if own.sandbox_id != first
+            && let Some(other) = client.container(first).await?
+            && extension(&other, POD_CONTAINER)?.is_none_or(|it| it.sandbox_id != own.sandbox_id)
+        {
             return Err(Failure::Other(Cause::NotInPod));
         }
-        let sandbox = client.container(first).await?.ok_or_else(no_record)?;
+        let sandbox = client.container(&own.sandbox_id).await?;
+        let sandbox = sandbox.ok_or_else(no_record)?;
         description.pod = Some(pod(extension(&sandbox, SANDBOX)?.ok_or_else(no_record)?));
         description.name = own.config.metadata.name;
         // The record has just one of the image's names. Kubelets before 1.28 do not send the pod's.

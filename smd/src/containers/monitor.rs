@@ -16,7 +16,7 @@ const MAX_DEPTH: usize = 1024;
 #[derive(Clone, Debug)]
 pub(super) struct Monitor {
     pub pid: u32,
-    /// The ID of its container or, for a pod's shim, of the sandbox.
+    /// The ID of its container or, for a pod's shim, of its first one: usually the sandbox.
     pub id: String,
     pub kind: Kind,
 }

@@ -216,6 +216,13 @@ fn pod_is_described_by_its_sandbox() {
     }
     node.assert_refused(30, 10, &cgroup(12), "a container of its pod");
     node.assert_refused(31, 10, "/", "a container of its pod");
+    // Further shims of the pod: for the container itself, and for one that is removed. The last is another pod's.
+    for (shim, first) in [(40, 11), (42, 13), (44, 12)] {
+        node.shim(shim, "k8s.io", &id(first), SOCKET);
+    }
+    assert_eq!(node.container(41, 40, &cgroup(11)).pod, pod);
+    assert_eq!(node.container(43, 42, &cgroup(11)).pod, pod);
+    node.assert_refused(45, 44, &cgroup(11), "a container of its pod");
     // A hook of the runtime.
     assert_eq!(node.ask(32, contained(10, DAEMON.cgroup)), Ok(None));
 }
