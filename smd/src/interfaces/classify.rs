@@ -11,6 +11,12 @@ use netlink_packet_route::address::AddressHeaderFlags;
 use super::rtnetlink::{Address, Link, Route, is_global};
 use crate::config::AddressSettings;
 
+/// The bridges of pods, as the CNI plugin `bridge` (also under flannel), kubenet and kube-router name them.
+const POD_BRIDGES: [&str; 3] = ["cni0", "cbr0", "kube-bridge"];
+
+/// The device on which kube-proxy in IPVS mode puts the address of every Service.
+const SERVICE_DEVICE: &str = "kube-ipvs0";
+
 /// What a device's addresses are to the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
@@ -46,7 +52,7 @@ impl Inventory {
                 "bridge" => bridge_role(ports),
                 "veth" | "netkit" if link.leaves_namespace && !is_bridge_port => Role::Private,
                 // kube-proxy and node-local-dns put the same addresses on every node, on a dummy that stays down.
-                "dummy" if !link.is_up || link.name == "kube-ipvs0" => Role::Private,
+                "dummy" if !link.is_up || link.name == SERVICE_DEVICE => Role::Private,
                 _ => Role::Reported,
             };
             (link.index, (link.clone(), role))
@@ -73,11 +79,17 @@ impl Inventory {
         links.map(|(link, _)| link.index).collect()
     }
 
-    /// The report and the private networks.
+    /// Whether a device has the addresses of Kubernetes' Services, so that they are private without a setting.
+    pub fn has_service_addresses(&self) -> bool {
+        (self.links.values()).any(|(link, _)| link.name == SERVICE_DEVICE)
+    }
+
+    /// The report and the private networks. `has_kubelet`: this is a node of Kubernetes.
     pub fn classify(
         mut self,
         routes: &[Route],
         settings: &AddressSettings,
+        has_kubelet: bool,
     ) -> (AddressReport, Vec<IpNet>) {
         let is_default = |it: &&Route| it.is_main_table && it.destination.prefix_len() == 0;
         for route in routes.iter().filter(is_default) {
@@ -85,30 +97,64 @@ impl Inventory {
                 *role = Role::Reported;
             }
         }
-        let reported = self.reported(settings);
+        let mut routed = settings.routed_networks.clone();
+        if has_kubelet {
+            routed.extend(self.pod_networks(routes, settings));
+        }
+        let reported = self.reported(settings, routed.len());
         let is_private = |index| matches!(self.links.get(&index), Some((_, Role::Private)));
-        let routes = routes.iter();
-        let routes = routes.filter(|it| is_private(it.interface) && !it.has_gateway);
+        let routes = self.private_routes(routes);
         let own: BTreeSet<IpAddr> = reported.iter().map(|it| it.address.addr()).collect();
         let addresses = self.addresses.iter().filter(|it| is_private(it.interface));
         let addresses = addresses.map(|it| it.address.addr());
         let private: Vec<IpNet> = (routes.map(|route| route.destination))
-            // A VPN's routes for half of all addresses are default routes.
-            .filter(|network| network.prefix_len() > 1 && is_global(network.addr()))
             .chain(addresses.filter(|it| !own.contains(it)).map(IpNet::from))
             .chain(settings.private_networks.iter().copied())
             .collect();
-        let routed = settings.routed_networks.iter();
         let report = AddressReport {
             addresses: reported.iter().map(|it| it.address.to_string()).collect(),
             interfaces: reported.iter().map(|it| it.interface).collect(),
-            routed: routed.map(ToString::to_string).collect(),
+            routed: routed.iter().map(ToString::to_string).collect(),
         };
         (report, IpNet::aggregate(&private))
     }
 
+    /// The routes that lead to this node's containers.
+    fn private_routes<'a>(&self, routes: &'a [Route]) -> impl Iterator<Item = &'a Route> {
+        routes.iter().filter(|route| {
+            matches!(self.links.get(&route.interface), Some((_, Role::Private)))
+                && !route.has_gateway
+                // A VPN's routes for half of all addresses are default routes.
+                && route.destination.prefix_len() > 1
+                && is_global(route.destination.addr())
+        })
+    }
+
+    /// The networks of pods that no setting covers. Kubernetes routes them between nodes without NAT, so they belong in the
+    /// node map. Reporting them also makes the server raise an alarm until they are accepted.
+    fn pod_networks(&self, routes: &[Route], settings: &AddressSettings) -> Vec<IpNet> {
+        let leads_to_pods = |route: &&Route| {
+            self.links.get(&route.interface).is_some_and(|(link, _)| {
+                let is_for_pods = match link.kind.as_str() {
+                    "bridge" => POD_BRIDGES.contains(&link.name.as_str()),
+                    kind => matches!(kind, "veth" | "netkit"),
+                };
+                is_for_pods && !settings.excludes(&link.name)
+            })
+        };
+        let configured = [&settings.private_networks[..], &settings.routed_networks].concat();
+        let found = self.private_routes(routes).filter(leads_to_pods);
+        let found: Vec<IpNet> = (found.map(|route| route.destination))
+            .filter(|network| !configured.iter().any(|it| it.contains(network)))
+            .collect();
+        let mut networks = IpNet::aggregate(&found);
+        // With the node's own address, this many already raise the alarm for the limit.
+        networks.truncate(MAX_NETWORKS);
+        networks
+    }
+
     /// Temporary addresses are reported because programs send from them. They come last, so that a limit drops them first.
-    fn reported(&self, settings: &AddressSettings) -> Vec<Address> {
+    fn reported(&self, settings: &AddressSettings, routed: usize) -> Vec<Address> {
         let is_reported = |address: &Address| {
             let Some((link, Role::Reported)) = self.links.get(&address.interface) else {
                 return false;
@@ -130,7 +176,7 @@ impl Inventory {
         let mut seen = BTreeSet::new();
         reported.retain(|it| seen.insert(it.address.addr()));
         // The server reads no more, and those beyond its limit for one node raise an alarm.
-        let room = (MAX_NETWORKS + MAX_UNLISTED).saturating_sub(settings.routed_networks.len());
+        let room = (MAX_NETWORKS + MAX_UNLISTED).saturating_sub(routed);
         reported.truncate(room);
         reported
     }

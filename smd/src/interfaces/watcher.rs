@@ -6,6 +6,7 @@ use std::convert::Infallible;
 use std::io;
 use std::mem::replace;
 use std::net::IpAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,6 +35,9 @@ const REST: u32 = 5;
 /// Pause after an error.
 const RETRY: Duration = Duration::from_secs(2);
 
+/// The kubelet creates one of these, depending on its cgroup driver, before it starts any pod.
+const POD_CGROUPS: [&str; 2] = ["/sys/fs/cgroup/kubepods.slice", "/sys/fs/cgroup/kubepods"];
+
 /// A change of addresses that affects the connection to the server.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AddressChange {
@@ -56,6 +60,8 @@ pub(crate) struct Watcher {
 struct Scan {
     report: AddressReport,
     private: Vec<IpNet>,
+    /// This node has pod networks, and nothing says which addresses are those of Services.
+    lacks_service_range: bool,
     /// The addresses that a connection can use, reported or not.
     routable: BTreeSet<IpAddr>,
     /// The devices whose routes matter.
@@ -116,8 +122,11 @@ impl Watcher {
                         self.link.server.set_error("");
                         loaded = None;
                     }
+                    if last.as_ref().is_some_and(|it| it.lacks_service_range != scan.lacks_service_range) {
+                        loaded = None;
+                    }
                     if module.is_some() && loaded != module {
-                        match self.load_private(&scan.private).await? {
+                        match self.load_private(&scan).await? {
                             true => loaded = module,
                             false => due = due.or(Some(earliest + RETRY)),
                         }
@@ -166,9 +175,10 @@ impl Watcher {
     }
 
     /// Loads the private networks into the module, and sets the error text. Returns false if a retry may help.
-    async fn load_private(&self, private: &[IpNet]) -> io::Result<bool> {
+    async fn load_private(&self, scan: &Scan) -> io::Result<bool> {
+        let private = &scan.private;
         // If there are too many, the largest are kept.
-        let mut networks = private.to_vec();
+        let mut networks = private.clone();
         networks.sort_by_key(|it| Reverse(it.max_prefix_len() - it.prefix_len()));
         networks.truncate(MAX_PRIVATE);
         let access = self.access.clone();
@@ -186,6 +196,12 @@ impl Watcher {
             }
             Err(_) if !private.is_empty() => (
                 "the kernel module is too old for private networks; upgrade dsm.ko".to_owned(),
+                true,
+            ),
+            Ok(()) if scan.lacks_service_range => (
+                "traffic from this node's pods to Kubernetes Services is treated as `outside`; list the cluster's \
+                 Service range in `private_networks` in smd.toml, and run `systemctl reload smd`"
+                    .to_owned(),
                 true,
             ),
             _ => (String::new(), true),
@@ -208,8 +224,13 @@ impl Scan {
         let routable = usable.map(|it| it.address.addr()).collect();
         let inventory = Inventory::new(rtnetlink::links()?, addresses, known);
         let devices = inventory.routed_devices();
-        let (report, private) = inventory.classify(&rtnetlink::routes(&devices)?, settings);
+        let has_kubelet = POD_CGROUPS.iter().any(|path| Path::new(path).exists());
+        let knows_services =
+            inventory.has_service_addresses() || !settings.private_networks.is_empty();
+        let routes = rtnetlink::routes(&devices)?;
+        let (report, private) = inventory.classify(&routes, settings, has_kubelet);
         Ok(Self {
+            lacks_service_range: has_kubelet && !report.routed.is_empty() && !knows_services,
             report,
             private,
             routable,

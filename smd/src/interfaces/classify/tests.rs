@@ -69,7 +69,7 @@ impl Host {
         let devices = inventory.routed_devices();
         let mut routes = self.routes.clone();
         routes.retain(|route| devices.contains(&route.interface));
-        let (report, found) = inventory.classify(&routes, &self.settings);
+        let (report, found) = inventory.classify(&routes, &self.settings, false);
         assert_eq!(report.addresses, [&["10.0.0.5/24"], reported].concat());
         assert_eq!(report.interfaces.len(), report.addresses.len());
         let found: Vec<_> = found.iter().map(ToString::to_string).collect();
@@ -156,4 +156,53 @@ fn temporary_addresses_come_last() {
     host.addresses[2].flags = AddressHeaderFlags::Secondary;
     host.addresses[3].flags = AddressHeaderFlags::Deprecated;
     host.has(&["fd01::3/64", "fd01::2/64", "fd01::1/64"], &[]);
+}
+
+/// A node with a pod bridge, Docker's bridge, and two pods on veths of their own.
+fn node_with_pods() -> Host {
+    let mut host = Host::new();
+    host.device("cni0", "bridge", &["10.244.1.1/24", "fd44:1::1/64"]);
+    host.device("docker0", "bridge", &["172.17.0.1/16"]);
+    host.device("kube-ipvs0", "dummy", &["10.96.0.1/32"]);
+    for pod in ["10.245.0.6/32", "10.245.0.7/32"] {
+        let veth = host.device("cali1", "veth", &[]).index;
+        host.route(veth, pod, false);
+        host.route(veth, "fe80::/64", false);
+    }
+    host
+}
+
+fn routed(host: &Host, has_kubelet: bool) -> Vec<String> {
+    let inventory = Inventory::new(host.links.clone(), host.addresses.clone(), &host.known);
+    let (report, _) = inventory.classify(&host.routes, &host.settings, has_kubelet);
+    assert_eq!(report.addresses, ["10.0.0.5/24"]);
+    report.routed
+}
+
+#[test]
+fn pod_networks_are_routed_only_on_a_node_with_a_kubelet() {
+    let host = node_with_pods();
+    let pods = ["10.244.1.0/24", "10.245.0.6/31", "fd44:1::/64"];
+    assert_eq!(routed(&host, true), pods);
+    assert!(routed(&host, false).is_empty());
+}
+
+#[test]
+fn settings_override_detected_pod_networks() {
+    let mut host = node_with_pods();
+    host.settings.routed_networks = vec!["10.245.0.0/26".parse().unwrap()];
+    host.settings.private_networks = vec!["10.244.0.0/16".parse().unwrap()];
+    assert_eq!(routed(&host, true), ["10.245.0.0/26", "fd44:1::/64"]);
+    host.settings.exclude_interfaces = vec!["cni*".into()];
+    assert_eq!(routed(&host, true), ["10.245.0.0/26"]);
+}
+
+#[test]
+fn many_pod_addresses_leave_room_for_the_node_s_own() {
+    let mut host = Host::new();
+    let veth = host.device("cali1", "veth", &[]).index;
+    for pod in 0..200 {
+        host.route(veth, &format!("10.245.{pod}.1/32"), false);
+    }
+    assert_eq!(routed(&host, true).len(), MAX_NETWORKS);
 }
