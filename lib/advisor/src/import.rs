@@ -135,6 +135,9 @@ pub fn import(files: &[File], options: &Options) -> Result<Imported, ImportError
         budget,
     }
     .build(options)?;
+    let note = "kube-proxy and other system pods are denied net_admin and sys_admin; before you apply the policy, \
+                uncomment the <system_permission> at its end (see docs/kubernetes.md#system-pods)";
+    remarks.notes.push(note.to_owned());
     let document = document::write(&zones, &rules, &remarks);
     check(&document)?;
     Ok(Imported {

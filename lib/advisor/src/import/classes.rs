@@ -15,7 +15,7 @@ use super::{
 /// Stands for every namespace that needs no zones of its own.
 pub(super) const OTHERS: &str = "*";
 /// Every cluster has this namespace. It always gets its own zones, because its pods need system permissions.
-const SYSTEM: &str = "kube-system";
+pub(super) const SYSTEM: &str = "kube-system";
 /// Most cells in all namespaces.
 const MAX_CELLS: usize = 4096;
 

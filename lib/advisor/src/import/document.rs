@@ -3,10 +3,12 @@
 
 use std::fmt::Write;
 
+use dsi_engine::container::{Container, Pod, Selector};
 use dsp_schema::NAMESPACE;
 
 use super::{
     Remarks, Zone,
+    classes::SYSTEM,
     ports::Ports,
     rules::{Peer, Rules},
     some_of,
@@ -79,7 +81,33 @@ pub(super) fn write(zones: &[Zone], rules: &Rules, remarks: &Remarks) -> String 
             "  <contexts><group name=\"{ALL}\">{names}</group></contexts>"
         );
     }
+    body += "\n  <!-- kube-proxy needs the following rule. It lets the zone's pods reconfigure their node. -->\n";
+    body += &xml_comment(&format!(
+        "<rules><system_permission><source_ScID>{}</source_ScID><grant>net_admin sys_admin</grant></system_permission></rules>",
+        zone_of_kube_proxy(zones).unwrap_or_default()
+    ));
     xml + &body + "</DSP>\n"
+}
+
+fn zone_of_kube_proxy(zones: &[Zone]) -> Option<&str> {
+    let proxy = Container {
+        pod: Some(Pod {
+            namespace: SYSTEM,
+            labels: &[("k8s-app", "kube-proxy")],
+        }),
+        ..Container::default()
+    };
+    let ranks = zones.iter().flat_map(|zone| {
+        zone.labels.iter().filter_map(|labels| {
+            let selector = Selector {
+                namespace: &zone.namespace,
+                labels,
+                ..Selector::default()
+            };
+            (selector.matches(&proxy)).then(|| (selector.rank(), &*zone.name))
+        })
+    });
+    Some(ranks.max()?.1)
 }
 
 fn zone(zone: &Zone) -> String {

@@ -146,7 +146,7 @@ impl Reader<'_> {
                         rule.direction,
                         "cluster-addresses",
                         format!("the ipBlock {cidr} matches no node or pod, only machines outside the cluster"),
-                        "if it is meant for nodes, such as the API server's, add an <allow> with `default`; select pods by their labels",
+                        "if it is meant for nodes, add an <allow> with `default`, and for an API server that runs as a pod (kubeadm) also with `kube-system.pods`; select pods by their labels",
                     );
                 }
                 rule.networks.extend(networks);

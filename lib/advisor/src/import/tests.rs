@@ -113,19 +113,86 @@ fn pods_that_behave_alike_share_a_zone_unless_that_would_connect_them() {
     );
 }
 
+/// A closed namespace, in which `web` and `admin` are the peers of one rule.
+fn two_clients() -> String {
+    let clients = "web}}}, {podSelector: {matchLabels: {app: admin";
+    policy("shop/deny", "{}") + &accepts("db", clients, "{port: 5432}")
+}
+
 #[test]
-fn a_zone_keeps_its_scid_when_policies_are_added_or_reordered() {
+fn peers_of_one_rule_are_not_connected_by_the_option() {
+    let options = Options {
+        allow_within_zones: true,
+        ..Options::default()
+    };
+    let imported = run(&two_clients(), &options).unwrap();
+    assert_eq!(
+        names(&imported)[1..4],
+        ["shop.admin", "shop.db", "shop.web"]
+    );
+    let allows = imported.document.lines().filter(|it| it.contains("<allow"));
+    let targets: String = allows.filter_map(|it| it.split(" to=").nth(1)).collect();
+    assert!(targets.contains("shop.db"), "{targets}");
+    assert!(!targets.contains("shop.admin"), "{targets}");
+}
+
+#[test]
+fn no_part_of_a_split_zone_inherits_its_scid() {
+    let db = accepts("db", "web", "{port: 5432}");
+    let canary = accepts("cache", "web, track: canary", "{port: 6379}");
+    let admin = accepts("admin", "db", "{port: 8443}");
+    for (text, more, name) in [
+        (two_clients(), admin, "shop.admin_or_web"),
+        (db, canary, "shop.web"),
+    ] {
+        let (before, after) = (translate(&text), translate(&(text + &more)));
+        let split = before.zones.iter().find(|it| it.name == name).unwrap();
+        assert!(after.zones.iter().all(|it| it.scid != split.scid), "{name}");
+    }
+}
+
+#[test]
+fn permissions_of_kube_proxy_only_need_to_be_uncommented() {
+    let spec = |app| format!("{{podSelector: {{matchLabels: {{k8s-app: {app}}}}}}}");
+    for (text, zone) in [
+        (policy("shop/a", "{}"), "pods"),
+        (policy("kube-system/a", &spec("kube-dns")), "other"),
+        (policy("kube-system/a", &spec("kube-proxy")), "kube-proxy"),
+    ] {
+        let mut imported = translate(&text);
+        assert!(imported.remarks.notes[0].contains("net_admin"));
+        let rule = format!(
+            "<rules><system_permission><source_ScID>kube-system.{zone}</source_ScID>\
+             <grant>net_admin sys_admin</grant></system_permission></rules>"
+        );
+        let comment = format!("<!-- {rule} -->");
+        assert!(imported.document.contains(&comment), "{zone}");
+        imported.document = imported.document.replace(&comment, &rule);
+        dsp_schema::parse("out.xml", imported.document.as_bytes()).unwrap();
+    }
+}
+
+#[test]
+fn advice_for_private_addresses_names_both_zones_of_the_api_server() {
+    let spec = "{egress: [{to: [{ipBlock: {cidr: 10.0.0.1/32}}]}]}";
+    let help = translate(&policy("shop/a", spec)).remarks.not_expressed[0].help;
+    assert!(help.contains("`default`") && help.contains("`kube-system.pods`"));
+}
+
+#[test]
+fn a_zone_with_the_same_pods_keeps_its_scid_when_policies_are_added_or_reordered() {
     let (db, cache) = (
         accepts("db", "web", "{port: 5432}"),
         accepts("cache", "web", "{port: 6379}"),
     );
     let (before, after) = (translate(&db), translate(&format!("{db}{cache}")));
     for zone in &before.zones {
-        assert!(
+        assert_eq!(
             after
                 .zones
                 .iter()
                 .any(|new| (&new.name, new.scid) == (&zone.name, zone.scid)),
+            zone.name != "shop.other",
             "{zone:?}"
         );
     }
@@ -190,8 +257,8 @@ fn other_kinds_are_skipped_and_other_policies_are_listed() {
         + "---\n---\n{apiVersion: v1, kind: ConfigMap, data: {1: .inf, a: !!binary YQ==, b: 99999999999999999999999}}\n";
     let imported = translate(&text);
     assert_eq!(
-        imported.remarks.notes,
-        ["skipped objects of other kinds: 1 `ConfigMap`"]
+        imported.remarks.notes[0],
+        "skipped objects of other kinds: 1 `ConfigMap`"
     );
     assert!(codes(&imported).is_empty());
     for other in [

@@ -49,13 +49,19 @@ pub(super) fn of(
     for members in indexes.chunk_by(|a, b| classes[*a].namespace == classes[*b].namespace) {
         let namespace = classes[members[0]].namespace;
         let mut groups: Vec<_> = (merge(members, traffic, options).into_iter())
-            .map(|group| {
+            .flat_map(|group| {
                 let mut cells: Vec<_> = group
                     .iter()
                     .flat_map(|class| &classes[*class].cells)
                     .collect();
                 cells.sort_by_key(|cell| (cell.labels.len(), &cell.labels));
-                (group, cells)
+                // A class can hold several applications, such as the peers of one rule.
+                let size = match is_opened(group[0], traffic, options) {
+                    true => 1,
+                    false => cells.len(),
+                };
+                let parts = cells.chunks(size).map(|it| (group.clone(), it.to_vec()));
+                parts.collect::<Vec<_>>()
             })
             .collect();
         groups.sort_by_key(|(_, cells)| (cells[0].labels.is_empty(), &cells[0].labels));
@@ -66,7 +72,7 @@ pub(super) fn of(
             budget.spend(policies().count() * Budget::ALLOCATION)?;
             zones.push(Zone {
                 name: name(namespace, cells, groups.len() == 1, &mut names),
-                scid: scid(namespace, cells[0], &mut scids),
+                scid: scid(namespace, cells, groups.len() == 1, &mut scids),
                 namespace: namespace.to_owned(),
                 labels: Vec::new(),
                 policies: policies()
@@ -82,15 +88,18 @@ pub(super) fn of(
     Ok(zones)
 }
 
+/// Whether an option allows more traffic within a class's zone than the policies do. Such a zone must have one cell.
+fn is_opened(class: usize, traffic: &Traffic, options: &Options) -> bool {
+    options.allow_within_zones && traffic.between[class][class] != PortsId::ALL
+}
+
 /// Groups classes that have the same traffic with everything.
 fn merge(classes: &[usize], traffic: &Traffic, options: &Options) -> Vec<Vec<usize>> {
     let mut groups = HashMap::<_, Vec<usize>>::new();
     for &class in classes {
         let outgoing = &traffic.between[class];
         let incoming: Vec<_> = traffic.between.iter().map(|row| row[class]).collect();
-        // The option must not open traffic between pods that the policies tell apart.
-        let apart =
-            (options.allow_within_zones && outgoing[class] != PortsId::ALL).then_some(class);
+        let apart = is_opened(class, traffic, options).then_some(class);
         let key = (outgoing, incoming, &traffic.external[class], apart);
         groups.entry(key).or_default().push(class);
     }
@@ -150,9 +159,11 @@ fn words(cell: &Cell<'_>) -> String {
 }
 
 /// A running pod keeps its ScID, so the next import must not give that number to other pods, as counting would. It is
-/// therefore a hash (FNV-1a) of the zone's simplest selector.
-fn scid(namespace: &str, cell: &Cell<'_>, taken: &mut HashSet<u32>) -> u32 {
-    let text = format!("{namespace}/{}", cell.selector(false));
+/// therefore a hash (FNV-1a) of the exact selectors of all the zone's cells, or of its namespace if it has all of that.
+fn scid(namespace: &str, cells: &[&Cell<'_>], is_alone: bool, taken: &mut HashSet<u32>) -> u32 {
+    let cells = cells.iter().filter(|_| !is_alone);
+    let selectors: Vec<_> = cells.map(|cell| cell.selector(true)).collect();
+    let text = format!("{namespace}/{}", selectors.join(" "));
     let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
     let mut hash = text.bytes().fold(0x811c_9dc5, step);
     loop {

@@ -115,7 +115,10 @@ fn compare(seed: u64) -> [usize; 2] {
         };
         let may_be_wider = is_widened
             && (options.allow_from_nodes && from_node
-                || options.allow_within_zones && between_pods && client.scid == server.scid);
+                || options.allow_within_zones
+                    && between_pods
+                    && client.scid == server.scid
+                    && (listed("namespace-labels") || !case.cluster.tells_apart([from, to])));
         let may_be_narrower = from == to && listed("localhost")
             || own_node && listed("own-node")
             || between_pods && listed("namespace-labels")

@@ -66,6 +66,30 @@ impl Cluster {
         leaves && enters
     }
 
+    /// Whether a policy selects only one of two pods, or a rule names either of them and no peer of it names both.
+    pub fn tells_apart(&self, ends: [&Endpoint; 2]) -> bool {
+        self.policies.iter().any(|policy| {
+            let spec = &policy["spec"];
+            let namespace = policy["metadata"]["namespace"].as_str().unwrap();
+            let own = serde_json::json!({"podSelector": spec["podSelector"]});
+            let mut lists = vec![std::slice::from_ref(&own)];
+            for (side, rules, peers) in [("Ingress", "ingress", "from"), ("Egress", "egress", "to")]
+            {
+                let rules = items(&spec[rules]).iter().filter(|_| has_type(spec, side));
+                lists.extend(rules.map(|rule| items(&rule[peers])));
+            }
+            lists.into_iter().any(|peers| {
+                let selectors = peers.iter().filter(|peer| peer["ipBlock"].is_null());
+                let named = |peer| {
+                    ends.iter()
+                        .filter(|it| self.is_peer(peer, namespace, it))
+                        .count()
+                };
+                selectors.map(named).max() == Some(1)
+            })
+        })
+    }
+
     fn side_allows(
         &self,
         pod: &Pod,
@@ -81,11 +105,7 @@ impl Cluster {
         let mut is_isolated = false;
         for policy in &self.policies {
             let spec = &policy["spec"];
-            let has_type = match items(&spec["policyTypes"]) {
-                [] => side == "Ingress" || !items(&spec["egress"]).is_empty(),
-                types => types.iter().any(|name| name == side),
-            };
-            if !has_type
+            if !has_type(spec, side)
                 || policy["metadata"]["namespace"] != *pod.namespace
                 || !selects(&spec["podSelector"], &pod.labels)
             {
@@ -123,6 +143,13 @@ impl Cluster {
             selector => selects(selector, &self.namespaces[&pod.namespace]),
         };
         in_namespace && selects(&peer["podSelector"], &pod.labels)
+    }
+}
+
+fn has_type(spec: &Value, side: &str) -> bool {
+    match items(&spec["policyTypes"]) {
+        [] => side == "Ingress" || !items(&spec["egress"]).is_empty(),
+        types => types.iter().any(|name| name == side),
     }
 }
 
