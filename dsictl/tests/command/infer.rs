@@ -753,7 +753,8 @@ fn a_command_in_the_name_of_an_images_directory_is_not_run() {
 #[test]
 fn this_machines_own_packages_give_a_policy() {
     assert!(Path::new("/var/lib/dpkg/status").exists());
-    let run = dsictl(&["policy", "infer"]).ends(0);
+    let run = dsictl(&["policy", "infer", "--no-containers"]).ends(0);
+    assert!(!run.stderr.contains("selects containers"), "{run:?}");
     assert!(
         run.stdout
             .contains("<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"permissive\"")

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use dsi_api::v1;
 use dsi_engine::{
     Image,
-    container::{self, Placement, Reference},
+    container::{self, Placement, Reference, Selector},
 };
-use dsp_schema::analysis::Compiled;
+use dsp_schema::{RuleBody, analysis::Compiled};
 
 /// The conventional labels that identify a pod's workload and do not change with its revision, sorted for its zone's name.
 /// A selector has all of these that its pod has, so no other selector made here can tie with it.
@@ -63,10 +63,32 @@ impl Container {
 
     /// Where a policy's container selectors put it.
     pub(crate) fn placement(&self, policy: &Compiled) -> Placement {
+        let image = Image::from_validated(policy.image(), *policy.policy().meta());
+        self.with_view(|view| image.place(view))
+    }
+
+    /// The selector that decides its zone, if that is a catch-all such as `image="*"`.
+    pub(crate) fn catch_all<'a>(&self, policy: &'a Compiled) -> Option<Selector<'a>> {
+        let selectors = (policy.document().rules.iter()).filter_map(|rule| match &rule.body {
+            RuleBody::Container { selector, .. } => Some(selector.view()),
+            _ => None,
+        });
+        let best = self.with_view(|view| {
+            selectors
+                .filter(|it| it.matches(view))
+                .max_by_key(Selector::rank)
+        })?;
+        let texts = [best.name, best.image, best.namespace, best.labels];
+        texts
+            .iter()
+            .all(|it| matches!(*it, "" | "*"))
+            .then_some(best)
+    }
+
+    fn with_view<T>(&self, ask: impl FnOnce(&container::Container<'_>) -> T) -> T {
         let digests: Vec<_> = self.digests.iter().map(String::as_str).collect();
         let labels: Vec<_> = (self.labels.iter().map(|(key, it)| (&**key, &**it))).collect();
-        let image = Image::from_validated(policy.image(), *policy.policy().meta());
-        image.place(&container::Container {
+        ask(&container::Container {
             name: &self.names.name,
             image: &self.names.image,
             digests: &digests,

@@ -38,6 +38,9 @@ pub struct PolicyInfer {
     /// Write a script that labels the programs for which the existing policy has transitions
     #[arg(long, value_name = "FILE")]
     pub labels: Option<PathBuf>,
+    /// Propose no zones for running containers
+    #[arg(long)]
+    pub no_containers: bool,
 }
 
 #[derive(Serialize)]
@@ -81,7 +84,8 @@ pub fn infer(arguments: &PolicyInfer, output: &Output) -> Result<(), Failure> {
     };
     let root = &arguments.root;
     let is_this_machine = root.canonicalize().is_ok_and(|it| it == Path::new("/"));
-    let describe = |pid, cgroup: &str| is_this_machine.then(|| container(pid, cgroup)).flatten();
+    let reads_containers = is_this_machine && !arguments.no_containers;
+    let describe = |pid, cgroup: &str| reads_containers.then(|| container(pid, cgroup)).flatten();
     let proposal = infer::infer_with_containers(root, policy, arguments.base, label_of, &describe)?;
     let invalid = |faults| Failure::Diagnostics(Box::new(faults));
     // Of several files the main one is added to. The parser has accepted them, so they unpack.
@@ -108,6 +112,9 @@ pub fn infer(arguments: &PolicyInfer, output: &Output) -> Result<(), Failure> {
     }
     for reason in proposal.zones.iter().flat_map(|zone| &zone.held_back) {
         output.note(reason);
+    }
+    if let Some(note) = proposal.container_note() {
+        output.note(note);
     }
     output.note(&format!(
         "added {} zones and {} rules; {} services stay in the default zone (--json lists them with the reason)",

@@ -96,7 +96,9 @@ enum Group {
 /// A container's zone, or why it stays in `default`.
 fn group(running: &Running, existing: Option<&Existing<'_>>) -> Result<Group, &'static str> {
     let container = &running.container;
-    if let Some(existing) = existing {
+    // A catch-all's zone is for unknown containers, so it must not get their ports.
+    let catch_all = existing.and_then(|it| container.catch_all(it.compiled()));
+    if let Some(existing) = existing.filter(|_| catch_all.is_none()) {
         let policy = existing.compiled();
         let zone = match container.placement(policy) {
             Placement::Zone { zone, .. } => Some(zone),
@@ -119,8 +121,25 @@ fn group(running: &Running, existing: Option<&Existing<'_>>) -> Result<Group, &'
     if SYSTEM_NAMESPACES.contains(&&*container.names.namespace) {
         return Err("they are part of Kubernetes or its network");
     }
-    let workload = container.workload().map(Group::New);
-    workload.ok_or("it has neither a lasting name nor a known image")
+    let workload = container.workload();
+    let mut workload = workload.ok_or("it has neither a lasting name nor a known image")?;
+    // An image alone does not outrank `container="*"`.
+    if catch_all.is_some_and(|it| !it.name.is_empty()) {
+        workload.element = (workload.element).replace(" image=", " container=\"*\" image=");
+    }
+    Ok(Group::New(workload))
+}
+
+impl Proposal {
+    /// What the user has to know if it adds container selectors.
+    pub fn container_note(&self) -> Option<&'static str> {
+        let note = "the policy selects containers, so nodes need a module that reads policy image version 9, and once it is \
+                    enforcing, containers start only while smd runs; --no-containers leaves them out";
+        self.zones
+            .iter()
+            .any(|it| it.workload.is_some())
+            .then_some(note)
+    }
 }
 
 /// Adds the containers' zones to those of the services.

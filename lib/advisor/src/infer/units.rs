@@ -48,8 +48,7 @@ const INFRASTRUCTURE: [&str; 14] = [
 ];
 
 /// Programs that start containers. Only a runtime in `default` can put a container into its own zone.
-const CONTAINER_PROGRAMS: &str =
-    "containerd ctr docker docker-compose dockerd k3s kubelet nerdctl podman podman-compose";
+const CONTAINER_PROGRAMS: &str = "containerd ctr docker docker-compose dockerd k0s k3s kubelet nerdctl podman podman-compose rke2";
 
 /// A unit file's settings, in order, as (section, name, value).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

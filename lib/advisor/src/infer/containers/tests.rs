@@ -29,7 +29,12 @@ fn inferred(servers: &[Server], existing: Option<&str>) -> (String, Proposal) {
     };
     let write = |path: &str, text: &str| fs::write(parent(path), text).unwrap();
     write("var/lib/dpkg/status", "");
-    for (unit, program) in [("web", "web"), ("db", "podman")] {
+    for (unit, program) in [
+        ("web", "web"),
+        ("db", "podman"),
+        ("k0s", "k0s"),
+        ("rke2", "rke2"),
+    ] {
         write(&format!("usr/bin/{program}"), "\x7fELF");
         let text = format!("[Service]\nExecStart=/usr/bin/{program}\n");
         write(&format!("etc/systemd/system/{unit}.service"), &text);
@@ -102,8 +107,16 @@ fn each_container_gets_the_zone_of_its_kind_with_its_ports_and_dns() {
     let left: Vec<_> = proposal.left.iter().map(|it| &it.unit).collect();
     assert_eq!(
         left,
-        ["db.service", "container 3fa9c", "pods in kube-system"]
+        [
+            "db.service",
+            "k0s.service",
+            "rke2.service",
+            "container 3fa9c",
+            "pods in kube-system"
+        ]
     );
+    assert!(proposal.container_note().is_some());
+    assert_eq!(inferred(&[], None).1.container_note(), None);
 
     let reversed: Vec<_> = servers.iter().rev().cloned().collect();
     assert_eq!(inferred(&reversed, None).0, text);
@@ -130,5 +143,25 @@ fn existing_policy_keeps_its_containers_and_gets_their_new_ports() {
         r#"name="front-2" ScID="1002""#,
     ] {
         assert!(text.contains(part), "{part}: {text}");
+    }
+}
+
+#[test]
+fn container_in_a_catch_all_gets_a_zone_that_outranks_it() {
+    let servers = [
+        (container("proxy", "nginx"), ANY, 443),
+        (container("zen_noether", "redis:7"), ANY, 6379),
+        (pod("shop", ""), ANY, 80),
+    ];
+    for catch_all in [r#"image="*""#, r#"container="*""#] {
+        let existing = format!(
+            r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
+  <zone name="unknown" ScID="10"><workload {catch_all}/><workload k8s_namespace="*"/></zone>
+</DSP>"#
+        );
+        let (text, _) = inferred(&servers, Some(&existing));
+        assert_eq!(zones(&text, &servers), ["proxy", "redis", "shop"], "{text}");
+        assert!(!text.contains(r#"to="unknown""#), "{text}");
+        assert_eq!(inferred(&servers, Some(&text)).0, text);
     }
 }
