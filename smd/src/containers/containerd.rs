@@ -96,7 +96,7 @@ pub(super) fn describe(
             Ok(Ok(found)) => Ok(found),
             Ok(Err(Failure::Other(cause))) => Err(cause),
             Ok(Err(Failure::Call(status))) => Err(failed(status.message().to_owned())),
-            Err(_) => Err(failed(format!("no answer within {timeout:?}"))),
+            Err(_) => Err(Cause::Silent(shim.address.clone())),
         }
     };
     // Runtimes do not nest, and the caller may be in one.

@@ -19,6 +19,8 @@ pub(super) enum Cause {
     NoRecord(&'static str),
     #[error("containerd at {address:?}: {why}; check that containerd is running")]
     Containerd { address: String, why: String },
+    #[error("containerd at {0:?} does not answer; check that containerd is running")]
+    Silent(String),
     #[error(
         "{0} is not supported; use Docker, podman or containerd, or remove the policy's container selectors"
     )]

@@ -1,5 +1,6 @@
 //! Finds the container of a process: first its monitor, and then the engine's record.
 
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -17,6 +18,9 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long it may take for a list, a scan or an audit event.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long those do not call a containerd after a timeout. They would wait for each of its containers in turn.
+const PAUSE: Duration = Duration::from_secs(30);
 
 /// Most concurrent calls of containerd. If it hangs, threads remain for the other engines.
 const MAX_CALLS: usize = 64;
@@ -43,6 +47,16 @@ pub(super) struct Identifier {
     host: Host,
     cache: Mutex<Cache>,
     calls: AtomicUsize,
+    /// The end of each containerd's [`PAUSE`], by its address.
+    paused: Mutex<HashMap<String, Instant>>,
+}
+
+/// Why a record is read.
+#[derive(Clone, Copy)]
+enum Purpose {
+    Start,
+    /// A list, a scan or an audit event, at this time.
+    List(Instant),
 }
 
 type Identified = Result<Option<Found>, Unclassified>;
@@ -53,6 +67,7 @@ impl Identifier {
             host,
             cache: Mutex::default(),
             calls: AtomicUsize::new(0),
+            paused: Mutex::default(),
         }
     }
 
@@ -63,7 +78,7 @@ impl Identifier {
     /// The container of a process that the module holds, from the engine's current record.
     pub fn starting(&self, pid: u32, cgroup: &str) -> Identified {
         match self.locate(pid, cgroup)? {
-            Some((monitor, id)) => self.read(&monitor, &id, cgroup, START_TIMEOUT).map(Some),
+            Some((monitor, id)) => self.read(&monitor, &id, cgroup, Purpose::Start).map(Some),
             None => Ok(None),
         }
     }
@@ -99,7 +114,7 @@ impl Identifier {
         if let Some(entry) = cached.as_ref().filter(|entry| entry.is_fresh(now)) {
             return entry.result.clone().map(Some);
         }
-        let result = self.read(&monitor, &id, cgroup, LIST_TIMEOUT);
+        let result = self.read(&monitor, &id, cgroup, Purpose::List(now));
         if result.is_ok() {
             return result.map(Some);
         }
@@ -183,9 +198,9 @@ impl Identifier {
         monitor: &Monitor,
         id: &str,
         cgroup: &str,
-        timeout: Duration,
+        purpose: Purpose,
     ) -> Result<Found, Unclassified> {
-        let found = self.record(monitor, id, cgroup, timeout);
+        let found = self.record(monitor, id, cgroup, purpose);
         let mut found = found.map_err(|cause| cause.of(id))?;
         let key = key(monitor, id, cgroup);
         let mut cache = self.cache();
@@ -209,7 +224,7 @@ impl Identifier {
         monitor: &Monitor,
         id: &str,
         cgroup: &str,
-        timeout: Duration,
+        purpose: Purpose,
     ) -> Result<Found, Cause> {
         let shim = match &monitor.kind {
             Kind::Conmon(_) if cgroup::is_crio(cgroup, id) => {
@@ -229,11 +244,24 @@ impl Identifier {
                 None => {}
             }
         }
+        let paused = || self.paused.lock().unwrap_or_else(PoisonError::into_inner);
+        let timeout = match purpose {
+            Purpose::Start => START_TIMEOUT,
+            Purpose::List(now) if paused().get(&shim.address).is_some_and(|end| now < *end) => {
+                return Err(Cause::Silent(shim.address.clone()));
+            }
+            Purpose::List(_) => LIST_TIMEOUT,
+        };
         let result = match self.calls.fetch_add(1, Ordering::Relaxed) {
             MAX_CALLS.. => Err(Cause::Busy),
             _ => containerd::describe(shim, &monitor.id, id, timeout),
         };
         self.calls.fetch_sub(1, Ordering::Relaxed);
+        if let Err(Cause::Silent(address)) = &result {
+            let (mut paused, now) = (paused(), Instant::now());
+            paused.retain(|_, end| now < *end);
+            paused.insert(address.clone(), now + PAUSE);
+        }
         result
     }
 }

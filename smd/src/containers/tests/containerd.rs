@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
@@ -148,6 +148,30 @@ fn ctr_names_a_container_by_its_id_and_nerdctl_by_its_name() {
     node.assert_refused(23, 10, "/team/web", "check that containerd is running");
     let listed = node.identifier.running(20, "/team/web", Instant::now());
     assert_eq!(listed.unwrap().unwrap().description.name, "web");
+}
+
+#[test]
+fn lists_do_not_call_containerd_for_a_while_after_a_timeout_but_starts_do() {
+    let (node, start) = (Node::new(), Instant::now());
+    for (shim, name) in [(10, "a"), (11, "b")] {
+        node.shim(shim, "team", name, SOCKET);
+        node.spawn(shim + 10, contained(shim, &format!("/team/{name}")));
+    }
+    let hung = std::os::unix::net::UnixListener::bind(node.path(SOCKET)).unwrap();
+    let error = node.identifier.running(20, "/team/a", start).unwrap_err();
+    assert!(error.to_string().contains("does not answer"), "{error}");
+    drop(hung);
+    std::fs::remove_file(node.path(SOCKET)).unwrap();
+
+    let containerd = Containerd::start(&node);
+    containerd.container("team", "a", |_| {});
+    containerd.container("team", "b", |_| {});
+    assert!(node.identifier.running(21, "/team/b", start).is_err());
+    assert!(node.identifier.starting(20, "/team/a").unwrap().is_some());
+    // On a busy machine, even the working containerd can time out.
+    let later = || Instant::now() + Duration::from_secs(30);
+    let is_listed = |_| matches!(node.identifier.running(21, "/team/b", later()), Ok(Some(_)));
+    assert!((0..60).any(is_listed));
 }
 
 #[test]
