@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 use std::fs;
+use std::io::Read as _;
 use std::net::{IpAddr, Ipv6Addr};
 use std::path::Path;
 use std::sync::Arc;
@@ -17,6 +18,8 @@ const OWNERS: [usize; 2] = [64, 4];
 const FIRST_EPHEMERAL: u16 = 32_768;
 /// An owner that has exited yields to any other this long after it was recorded.
 const STALE_MS: i64 = 10_000;
+/// The most bytes of a kernel table. A container can fill its own with routes.
+const MAX_TABLE: u64 = 1 << 20;
 
 /// A protocol and a port.
 pub(super) type Port = (u8, u16);
@@ -124,7 +127,9 @@ impl Processes for Proc {
             // The host's table can hold every route of a router, and its addresses distinguish no container.
             let namespace = |of: &str| fs::read_link(format!("/proc/{of}/ns/net")).ok();
             let is_own = namespace(&pid.to_string())? != namespace("self")?;
-            is_own.then(|| addresses(pid)).flatten()
+            is_own
+                .then(|| addresses(Path::new(&format!("/proc/{pid}/net"))))
+                .flatten()
         });
         Some(addresses.as_ref()?.contains(&address))
     }
@@ -134,12 +139,17 @@ pub(super) fn is_alive(pid: u32) -> bool {
     Path::new(&format!("/proc/{pid}")).exists()
 }
 
-/// The local and broadcast addresses of a process's network namespace.
-fn addresses(pid: u32) -> Option<Vec<IpAddr>> {
-    let table = |name| fs::read_to_string(format!("/proc/{pid}/net/{name}"));
+/// The local and broadcast addresses in a process's directory `net`; `None` if a table is too large.
+fn addresses(net: &Path) -> Option<Vec<IpAddr>> {
+    let table = |name| {
+        let mut text = String::new();
+        let mut file = fs::File::open(net.join(name)).ok()?.take(MAX_TABLE);
+        file.read_to_string(&mut text).ok()?;
+        (file.limit() > 0).then_some(text)
+    };
     let (mut addresses, mut leaf) = (Vec::new(), None);
     // A leaf of the routing trie is followed by its routes.
-    for line in table("fib_trie").ok()?.lines().map(str::trim) {
+    for line in table("fib_trie")?.lines().map(str::trim) {
         if let Some(address) = line.strip_prefix("|-- ") {
             leaf = address.parse::<IpAddr>().ok();
         } else if ["/32 host LOCAL", "/32 link BROADCAST"].contains(&line) {
@@ -147,7 +157,10 @@ fn addresses(pid: u32) -> Option<Vec<IpAddr>> {
         }
     }
     // The file is missing if IPv6 is disabled.
-    for line in table("if_inet6").unwrap_or_default().lines() {
+    if !net.join("if_inet6").exists() {
+        return Some(addresses);
+    }
+    for line in table("if_inet6")?.lines() {
         let bits = line
             .split(' ')
             .next()
@@ -226,12 +239,33 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_read_from_the_kernels_tables() {
-        let own = std::process::id();
-        let found = addresses(own).unwrap();
-        assert!(found.contains(&[127, 0, 0, 1].into()), "{found:?}");
-        assert!(!found.contains(&[127, 0, 0, 0].into()), "{found:?}");
-        let loopback = [127, 0, 0, 1].into();
+    fn addresses_are_read_from_tables_of_bounded_size() {
+        const TRIE: &str = "Local:
+  +-- 172.17.0.0/16 2 0 2
+     |-- 172.17.0.0
+        /16 link UNICAST
+     |-- 172.17.0.2
+        /32 host LOCAL
+     |-- 172.17.255.255
+        /32 link BROADCAST
+";
+        let net = tempfile::tempdir().unwrap();
+        let with = |name, text: &str| {
+            fs::write(net.path().join(name), text).unwrap();
+            addresses(net.path()).map(|found| format!("{found:?}"))
+        };
+        assert_eq!(
+            with("fib_trie", TRIE).unwrap(),
+            "[172.17.0.2, 172.17.255.255]"
+        );
+        let found = with(
+            "if_inet6",
+            "fd000000000000000000000000000002 02 40 00 80     eth0\n",
+        );
+        assert_eq!(found.unwrap(), "[172.17.0.2, 172.17.255.255, fd00::2]");
+        assert_eq!(with("fib_trie", &TRIE.repeat(10_000)), None);
+        // The manager's own namespace is never read.
+        let (own, loopback) = (std::process::id(), [127, 0, 0, 1].into());
         assert_eq!(Proc::default().has_address(own, loopback), None);
     }
 }
