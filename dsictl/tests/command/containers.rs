@@ -5,6 +5,7 @@ use std::time::UNIX_EPOCH;
 
 use dsi_api::v1::{self, from_manager::Body};
 
+use crate::common::Run;
 use crate::common::world::{Manager, Temper, World};
 
 const POLICY: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
@@ -105,17 +106,15 @@ fn ps_and_flows_name_containers_and_their_images() {
         ..v1::AuditBatch::default()
     };
     munster.send(&world, Body::Audit(batch));
-    let text = words(
-        &world
-            .poll(&["flows"], |run| run.stdout.contains("tcp/4"))
-            .stdout,
-    );
-    for expected in [
+    // A node that answers too late is left out, so everything that depends on an answer is polled for.
+    let expected = [
+        "tcp/4",
         "IMAGE web@colby front nginx:1.27 db@munster shop/db-0/main postgres:17 note:",
         "note: cannot list the containers of brie",
-    ] {
-        assert!(text.contains(expected), "{expected}: {text}");
-    }
+    ];
+    world.poll(&["flows"], |run| {
+        expected.iter().all(|it| words(&run.stdout).contains(it))
+    });
     let without = run("flows --port 4").ends(0).stdout;
     assert!(!without.to_lowercase().contains("container"), "{without}");
     for (filter, expected) in [
@@ -124,11 +123,18 @@ fn ps_and_flows_name_containers_and_their_images() {
         ("--container db-0", &[1, 2]),
         ("--container shop/* --image postgres:17 --port 2", &[2]),
     ] {
-        let found = run(&format!("--json flows {filter}")).ends(0).json();
-        let flows = found["flows"].as_array().unwrap().iter();
-        let ports: Vec<_> = flows.map(|it| it["port"].as_u64().unwrap()).collect();
-        assert_eq!(ports, expected, "{filter}");
-        assert_eq!(found["containers"][0]["container"]["runtime"], "docker");
+        let line = format!("--json flows {filter}");
+        let ports = |run: &Run| -> Vec<_> {
+            let found = run.json();
+            let flows = found["flows"].as_array().unwrap().iter();
+            flows.map(|it| it["port"].as_u64().unwrap()).collect()
+        };
+        let arguments: Vec<_> = line.split(' ').collect();
+        let found = world.poll(&arguments, |run| run.code == 0 && ports(run) == expected);
+        assert_eq!(
+            found.json()["containers"][0]["container"]["runtime"],
+            "docker"
+        );
     }
     for filter in ["--image nginx:2", "--container front --node munster"] {
         let error = run(&format!("flows {filter}")).ends(2).stderr;
