@@ -14,7 +14,7 @@ use crate::client::{names::NameCache, session::Session};
 
 /// The most nodes that are asked at once, and how long each may take.
 pub const AT_ONCE: usize = 16;
-const PATIENCE: Duration = Duration::from_secs(10);
+const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The running containers of some nodes.
 #[derive(Default)]
