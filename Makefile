@@ -13,7 +13,7 @@ LONG = QEMU_LIMIT=43200 TEST_LIMIT=43200
 export DSI_CACHE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo check check-all check-host check-qemu check-attack check-boot check-docker check-faults check-programs check-schedules check-selftests check-services check-tutorial check-upgrade check-kernels check-debug soak fuzz build package module guest bench-history bench-identity bench-kernel bench-policy bench-scale bench-wire kernels reference fmt clean
+.PHONY: help setup demo check check-all check-host check-qemu check-attack check-boot check-containers check-docker check-faults check-kubernetes check-programs check-schedules check-selftests check-services check-tutorial check-upgrade check-kernels check-debug soak fuzz build package module guest bench-containers bench-history bench-identity bench-kernel bench-policy bench-scale bench-wire kernels reference fmt clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -26,8 +26,8 @@ check: setup ## run the standard checks: formatting, lints, host tests, module b
 	@scripts/check
 
 # Continues after a failure. check-faults, soak and check-kernels take hours each, so they are not included.
-check-all: setup ## run check, its slow tests, and the long suites: services, docker, boot, tutorial, programs, failover, upgrade, selftests
-	@failed=; for target in check-host check-qemu check-services check-docker check-boot check-tutorial check-programs 'check-qemu FILTER=failover/' check-upgrade check-selftests; do \
+check-all: setup ## run check, its slow tests, and the long suites: services, containers, docker, kubernetes, boot, tutorial, programs, failover, upgrade, selftests
+	@failed=; for target in check-host check-qemu check-services check-containers check-docker check-kubernetes check-boot check-tutorial check-programs 'check-qemu FILTER=failover/' check-upgrade check-selftests; do \
 	  $(MAKE) --no-print-directory $$target || failed="$$failed '$$target'"; \
 	done; [ -z "$$failed" ] || { echo "FAILED:$$failed"; exit 1; }
 
@@ -58,8 +58,14 @@ check-selftests: setup ## run the kernel's network selftests with and without th
 check-services: setup ## run Debian's services with their stock units on full machines, confined by one short policy
 	@$(LONG) FILTER=services/ scripts/check qemu
 
+check-containers: setup ## run Docker, podman and containerd on full machines, with zones by container name and image
+	@$(LONG) FILTER=containers/ scripts/check qemu
+
 check-docker: setup ## run Docker on full machines: its DNS, NAT and published ports, with the tunnel, the perimeter and firewalld
 	@$(LONG) FILTER=docker/ scripts/check qemu
+
+check-kubernetes: setup ## run a kubelet, containerd, a CNI bridge and kube-proxy on two full machines, with zones by namespace and labels
+	@$(LONG) FILTER=kubernetes/ scripts/check qemu
 
 check-boot: setup ## boot a machine with UEFI Secure Boot and a TPM: signed packages, the boot policy, and what must fail closed
 	@$(LONG) FILTER=boot/ scripts/check qemu
@@ -94,6 +100,9 @@ module: setup ## build dsm.ko for KERNEL into target/module/<release>
 
 guest: setup ## build the disk images of the test nodes
 	@scripts/guest-image $(KERNEL)
+
+bench-containers: setup ## measure the time added to a container's start, and the memory after 1,000 starts; writes target/bench/container-*.json
+	@$(LONG) FILTER=container-starts/ scripts/check qemu
 
 bench-history: setup ## measure two servers that store and query ten million flow records; writes target/bench/history.json
 	@scripts/bench-scale --flows 10000000

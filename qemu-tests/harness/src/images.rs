@@ -246,6 +246,11 @@ impl Payload {
                 repository.join("qemu-tests/guest/spiffe/client.py"),
             );
         }
+        if needs.contains(&Need::Kubernetes) {
+            payload.add_dir("/opt/kubernetes/bin", &made_by("kubernetes", &[])?)?;
+            let files = repository.join("qemu-tests/guest/kubernetes");
+            payload.add_dir("/opt/kubernetes", &files)?;
+        }
         if needs.contains(&Need::Selftests) {
             payload.add_dir(GUEST_SELFTESTS, &made_by("selftests", &[release])?)?;
         }

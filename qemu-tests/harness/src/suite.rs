@@ -25,6 +25,8 @@ pub enum Need {
     Spiffe,
     /// A full Debian machine as every node's root filesystem, and the files of `qemu-tests/guest/services`.
     Machine,
+    /// The programs of Kubernetes and the files of `qemu-tests/guest/kubernetes`, in `/opt/kubernetes`.
+    Kubernetes,
 }
 
 /// A test. Its name ends in what happens: `...-ok`, `...-denied`.

@@ -51,6 +51,7 @@ pub const ALL: &[Suite] = &[
     label::SUITE,
     unix::SUITE,
     verified::SUITE,
+    contained::SUITE,
     policy_load::SUITE,
 ];
 
@@ -78,9 +79,12 @@ pub const SLOW: &[&str] = &[
 /// Suites that take long: they run only if the filter begins with their name.
 pub const LONG: &[Suite] = &[
     boot::SUITE,
+    containers::SUITE,
+    containers::starts::SUITE,
     docker::SUITE,
     failover::SUITE,
     failover::UPGRADE,
+    kubernetes::SUITE,
     programs::SUITE,
     selftests::SUITE,
     services::SUITE,

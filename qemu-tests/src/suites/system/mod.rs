@@ -1,9 +1,11 @@
 //! Suites for whole machines: packages, real services, loading the module, endurance and cost.
 
 pub mod boot;
+pub mod containers;
 pub mod docker;
 pub mod harness;
 pub mod installed;
+pub mod kubernetes;
 pub mod module;
 mod nginx_token;
 pub mod programs;

@@ -1,0 +1,152 @@
+//! Pod networks and Services change no verdict.
+
+use super::super::docker::clients::Client::Outside;
+use super::pods::{
+    BLOG_DB, BLOG_PRIVILEGED, BLOG_WEB, DNS, GUEST, SHOP_DB_FAR, SHOP_DB_NEAR, SHOP_WEB, is_denied,
+    logged,
+};
+use super::{ACCEPT_POD_NETWORK, LIST_SERVICE_RANGE, RULED, UNRULED, machines, run, under};
+use crate::support::policies::until;
+use dsi_harness::check;
+use dsi_harness::cluster::Cluster;
+use dsi_harness::node::Node;
+use dsi_harness::suite::TestResult;
+
+/// The Services of the three databases. Each leads to [`RULED`], as do its node ports.
+pub const SHOP_NEAR: &str = "10.96.0.21:80";
+pub const SHOP_FAR: &str = "10.96.0.22:80";
+pub const BLOG: &str = "10.96.0.32:80";
+
+/// A Service's port on a node.
+fn on(node: &Node, service: &str) -> String {
+    let number = service.trim_start_matches("10.96.0.").replace(":80", "");
+    format!("{}:300{number}", node.ip)
+}
+
+/// Each tenant reaches its own databases at these addresses, and not the other's.
+fn tenants_are_apart(cluster: &Cluster, [near, far, blog]: [&str; 3]) -> TestResult {
+    for (to, server) in [(near, SHOP_DB_NEAR), (far, SHOP_DB_FAR)] {
+        SHOP_WEB.reaches(cluster, to)?;
+        BLOG_WEB.is_denied(cluster, to, server)?;
+    }
+    BLOG_WEB.reaches(cluster, blog)?;
+    SHOP_WEB.is_denied(cluster, blog, BLOG_DB)?;
+    // From colby, whose kube-proxy has the other mode.
+    BLOG_PRIVILEGED.reaches(cluster, blog)?;
+    GUEST.is_denied(cluster, blog, BLOG_DB)?;
+    SHOP_DB_FAR.reaches(cluster, near)?;
+    BLOG_PRIVILEGED.is_denied(cluster, near, SHOP_DB_NEAR)
+}
+
+pub fn direct(cluster: &Cluster) -> TestResult {
+    let [near, far, blog] = [SHOP_DB_NEAR, SHOP_DB_FAR, BLOG_DB].map(|db| db.at(cluster, RULED));
+    tenants_are_apart(cluster, [&near?, &far?, &blog?])?;
+    SHOP_WEB.is_denied(cluster, &SHOP_DB_FAR.at(cluster, UNRULED)?, SHOP_DB_FAR)
+}
+
+pub fn cluster_ip(cluster: &Cluster) -> TestResult {
+    tenants_are_apart(cluster, [SHOP_NEAR, SHOP_FAR, BLOG])
+}
+
+/// A pod reaches itself through its Service.
+pub fn hairpin(cluster: &Cluster) -> TestResult {
+    let pods = [(SHOP_DB_NEAR, SHOP_NEAR), (SHOP_DB_FAR, SHOP_FAR)];
+    for (pod, service) in pods {
+        pod.reaches(cluster, service)?;
+    }
+    let deny = "<deny from='shop_db' to='shop_db'/></DSP>";
+    under(cluster, ("</DSP>", deny), || {
+        (pods.into_iter()).try_for_each(|(pod, service)| pod.is_denied(cluster, service, pod))
+    })
+}
+
+/// Each node's ports lead to backends on both nodes.
+pub fn node_port(cluster: &Cluster) -> TestResult {
+    let [munster, colby, _] = machines(cluster)?;
+    [munster, colby].into_iter().try_for_each(|node| {
+        let [near, far, blog] = [SHOP_NEAR, SHOP_FAR, BLOG].map(|service| on(node, service));
+        tenants_are_apart(cluster, [&near, &far, &blog])
+    })
+}
+
+/// kube-proxy gives a client the node's address, and it stays `outside`.
+pub fn outside(cluster: &Cluster) -> TestResult {
+    let [munster, colby, gateway] = machines(cluster)?;
+    for node in [munster, colby] {
+        Outside(gateway).reaches(&[on(node, BLOG)])?;
+        let shop = on(node, SHOP_FAR);
+        is_denied(Outside(gateway), &shop, colby, ["outside", "11"])?;
+    }
+    let upstream = format!("{}:{RULED}", gateway.ip);
+    SHOP_WEB.reaches(cluster, &upstream)?;
+    BLOG_WEB.is_kept_in(cluster, &upstream)
+}
+
+pub fn names(cluster: &Cluster) -> TestResult {
+    let (colby, query) = (
+        cluster.node(DNS.node)?,
+        "nslookup -type=a db.shop.svc.cluster.local.",
+    );
+    for pod in [SHOP_WEB, BLOG_PRIVILEGED] {
+        let client = pod.client(cluster)?;
+        until("an address", || {
+            Ok(client.sh(query)?.stdout.contains("10.96.0.22"))
+        })?;
+    }
+    let mark = colby.kernel_mark();
+    GUEST.client(cluster)?.sh(query)?.says_not("10.96.0.22")?;
+    logged(colby, mark, &[" sscid=40 ", " tscid=30 ", ":53 "]).map(drop)
+}
+
+/// The tunnel carries the pod networks too.
+pub fn encrypted(cluster: &Cluster) -> TestResult {
+    let in_the_clear = || {
+        let mark = cluster.switch.mark();
+        (SHOP_WEB.client(cluster)?).wait_for(&[SHOP_FAR.into()])?;
+        cluster_ip(cluster)?;
+        let frames = cluster.switch.frames_since(mark)?;
+        let mut ports = frames.iter().filter_map(|frame| frame.ipv4()?.ports());
+        Ok::<_, dsi_harness::fault::Failure>(ports.any(|(_, to)| to == RULED))
+    };
+    under(cluster, ("<DSP ", "<DSP encryption='required' "), || {
+        check!(!in_the_clear()?, "pods' packets are on the wire");
+        Ok(())
+    })?;
+    until("packets outside the tunnel", in_the_clear)
+}
+
+/// Waits until `dsictl status` has a text, or has it no more.
+fn wait_status(node: &Node, text: &str, is_there: bool) -> TestResult {
+    until(&format!("'{text}' in the status: {is_there}"), || {
+        let status = node.sh("dsictl status")?.stdout;
+        Ok(status.contains("colby") && status.contains(text) == is_there)
+    })
+}
+
+pub fn pod_network(cluster: &Cluster) -> TestResult {
+    let munster = cluster.node("munster")?;
+    let to = SHOP_DB_FAR.at(cluster, RULED)?;
+    run(munster, "dsictl net unaccept 10.244.0.0/16")?;
+    let forgotten = || {
+        wait_status(munster, "munster: ADDRESS REFUSED: 10.244.1.0/24", true)?;
+        wait_status(munster, "colby: ADDRESS REFUSED: 10.244.2.0/24", true)?;
+        SHOP_WEB.is_kept_in(cluster, &to)
+    };
+    let result = forgotten();
+    run(munster, ACCEPT_POD_NETWORK)?;
+    result?;
+    wait_status(munster, "ADDRESS REFUSED", false)?;
+    SHOP_WEB.reaches(cluster, &to)
+}
+
+pub fn service_range(cluster: &Cluster) -> TestResult {
+    let (munster, advice) = (cluster.node("munster")?, "Service range");
+    let remove = "sed -i /^private_networks/d /etc/dsi/smd.toml; systemctl reload smd";
+    run(munster, remove)?;
+    let result =
+        wait_status(munster, advice, true).and_then(|()| SHOP_WEB.is_kept_in(cluster, SHOP_FAR));
+    run(munster, LIST_SERVICE_RANGE)?;
+    result?;
+    wait_status(munster, advice, false)?;
+    SHOP_WEB.reaches(cluster, SHOP_FAR)
+}
