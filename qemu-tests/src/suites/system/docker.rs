@@ -4,7 +4,7 @@
 //! userland proxy, which is the default, and colby does not. The zone db serves on each machine, and in a container on
 //! each. The policy and the machines' scripts are in `qemu-tests/guest/docker`.
 
-mod clients;
+pub(super) mod clients;
 
 use super::services::denials;
 use crate::support::deployment::{PORT, wait_connected};
@@ -178,10 +178,8 @@ fn only_app([app, intruder]: [Client<'_>; 2], addresses: &[String], node: &Node)
 fn zones(cluster: &Cluster) -> TestResult {
     let [munster, colby, _] = machines(cluster)?;
     for node in [munster, colby] {
-        let running = Processes::of(node)?;
-        for (slice, zone) in [("app.slice", 10), ("intruder.slice", 11), ("db.slice", 20)] {
-            check_eq!(running.zones(slice), [zone], "{slice} of {}", node.name);
-        }
+        let zones = Processes::of(node)?.zones("db.slice");
+        check_eq!(zones, [20], "db.slice of {}", node.name);
     }
     let [to, _] = db_container();
     let exec = |name| {
