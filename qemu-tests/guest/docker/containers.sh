@@ -1,5 +1,5 @@
 # shellcheck shell=sh
-# Starts the named containers, and db's servers on the machine itself. A slice and a user select each one's zone.
+# Starts the named containers, and db's servers on the machine itself. A slice and a user select db's zone, and names the others.
 # shellcheck disable=SC2016 # The container's shell expands it.
 servers='for port in 5432 5433; do for kind in tcp udp; do dsi-traffic $kind-server --bind [::]:$port & done; done; wait'
 systemd-run --slice db.slice --uid 65534 --setenv PATH --expand-environment no sh -c "$servers"
@@ -16,9 +16,8 @@ client() {
 
 for name; do
   case $name in
-    app | intruder) client "$name" --network shop --cgroup-parent "$name.slice" ;;
-    app0 | intruder0) client "$name" --cgroup-parent "${name%0}.slice" ;;
-    plain) client "$name" --network shop ;;
+    app | intruder | plain) client "$name" --network shop ;;
+    app0 | intruder0) client "$name" ;;
     db)
       docker run --detach --name db --user 65534 --network shop --cgroup-parent db.slice --ip 172.18.1.1 --ip6 fd00:18::1:1 \
         --publish 8432:5432/tcp --publish 8432:5432/udp --publish 8433:5433/tcp traffic sh -c "$servers"
