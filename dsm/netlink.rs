@@ -10,7 +10,7 @@ pub(crate) mod transfer;
 
 use crate::audit;
 use crate::engine::{network, Mode, Phase, ScId, SnId};
-use crate::hooks::{identity, revoke, workload};
+use crate::hooks::{containers, identity, revoke, workload};
 use crate::refusal::Refusal;
 use crate::state::{
     self,
@@ -416,6 +416,7 @@ pub(crate) fn task_set(task: TaskRef<'_>, scid: ScId, adopt: bool) -> Result {
     }
     tasks::set_process(task, scid)?;
     launch::forget(task);
+    containers::entered(task, scid);
     identity::leave(task, scid);
     let adopted = match adopt {
         true => workload::adopt_sockets(task, scid),

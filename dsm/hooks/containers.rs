@@ -2,16 +2,17 @@
 
 //! Containers: the exec that leaves a runtime waits until the manager has named the container's zone.
 //!
-//! Only the runtimes know a container's name and image, so the manager matches the selectors. Nothing is kept here for a
-//! container: each first program, `exec` session and health check is asked about, and its children inherit the zone.
+//! Only the runtimes know a container's name and image, so the manager matches the selectors. No answer is kept:
+//! each first program, `exec` session and health check is asked about, and its children inherit the zone.
 
 use crate::engine::instance::MAX_PATH;
 use crate::engine::ScId;
 use crate::refusal::Refusal;
-use crate::state::policy;
+use crate::state::{policy, tasks};
 use crate::sys::container::{self, Containment};
 use crate::sys::net::Sleeper;
-use crate::sys::task::TaskRef;
+use crate::sys::sync::ptrmap;
+use crate::sys::task::{self, TaskRef};
 
 /// Where the running process is. Under a policy without container selectors, all count as on the host. Sleeps.
 #[inline]
@@ -29,8 +30,19 @@ pub(super) fn classify(task: TaskRef<'_>, inside: &Sleeper) -> Option<ScId> {
 }
 
 /// Whether the policy selects containers for a zone. Any context.
-pub(super) fn are_in(zone: ScId) -> bool {
+fn are_in(zone: ScId) -> bool {
     policy::with(|policy, _| policy.is_some_and(|policy| policy.is_container_zone(zone)))
+}
+
+/// A task has entered a zone. Any context.
+pub(crate) fn entered(task: TaskRef<'_>, zone: ScId) {
+    tasks::set_container(task, are_in(zone));
+}
+
+/// Whether the running process may be a runtime that manages this task. It must be able to enter the container, and to stop
+/// it even after a new policy has removed its zone. Any context.
+pub(super) fn manages((subject, zone): (ScId, ScId), target: TaskRef<'_>) -> bool {
+    subject == ScId::DEFAULT && task::is_root() && (are_in(zone) || ptrmap::read(|held| tasks::is_container(target, held)))
 }
 
 /// Checks the manager's answer against the active policy. The kernel's ScID refuses the container.

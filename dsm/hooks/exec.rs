@@ -219,6 +219,7 @@ pub(crate) fn executed(image: &Image<'_>) {
         return;
     }
     launch::forget(task);
+    containers::entered(task, to);
     if from != ScId::DEFAULT {
         identity::leave(task, to);
     }

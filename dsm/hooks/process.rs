@@ -88,6 +88,9 @@ pub(crate) fn signal(target: TaskRef<'_>) -> Verdict {
     {
         return Ok(());
     }
+    if decision.reason == Reason::NoPermission && containers::manages(ends, target) {
+        return Ok(());
+    }
     conclude(decision, ends, ProcessPermission::Signal, "task_kill")
 }
 
@@ -152,8 +155,7 @@ pub(crate) fn trace(target: TaskRef<'_>, look: Look) -> Verdict {
     let mut decision = decide(ends, ProcessPermission::Trace);
     let lacks_rule = matches!(decision.reason, Reason::NoPermission | Reason::NoPolicy);
     // A runtime enters a container's namespaces through /proc, for `exec` sessions and health checks.
-    let is_runtime = || ends.0 == ScId::DEFAULT && task::is_root() && containers::are_in(ends.1);
-    if lacks_rule && matches!(look, Look::Reading) && is_runtime() {
+    if lacks_rule && matches!(look, Look::Reading) && containers::manages(ends, target) {
         return Ok(());
     }
     match look {

@@ -6,13 +6,15 @@
 use crate::engine::ScId;
 use crate::sys::sync::ptrmap::{self, Context, Held, PtrMap};
 use crate::sys::task::{self, Hold, TaskRef};
-use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use kernel::prelude::*;
 
 struct Task {
     scid: AtomicU32,
     // What an exec under way leads to, behind what it led from; taken over when it can no longer fail.
     pending: AtomicU64,
+    // Whether its zone had a container selector when it entered. Later policies may not even have the zone.
+    is_container: AtomicBool,
 }
 
 impl Task {
@@ -20,6 +22,7 @@ impl Task {
         Self {
             scid: AtomicU32::new(scid.0),
             pending: AtomicU64::new(pending),
+            is_container: AtomicBool::new(false),
         }
     }
 }
@@ -110,11 +113,29 @@ pub(crate) fn inherit(child: TaskRef<'_>) -> Result {
     if TASKS.count() == 0 {
         return Ok(());
     }
-    let scid = ptrmap::read(current);
-    if scid == ScId::KERNEL {
+    let Some(parent) = task::current() else {
         return Ok(());
+    };
+    let (scid, is_container) = ptrmap::read(|held| (scid(parent, held), is_container(parent, held)));
+    set(child, scid, Context::Process)?;
+    if is_container {
+        set_container(child, true);
     }
-    set(child, scid, Context::Process)
+    Ok(())
+}
+
+/// Whether a task, or an ancestor, entered its zone while that had a container selector.
+pub(crate) fn is_container(task: TaskRef<'_>, held: &Held<'_>) -> bool {
+    TASKS.get(task.key(), held).is_some_and(|entry| entry.is_container.load(Ordering::Relaxed))
+}
+
+/// Records that for a task that has just entered a zone.
+pub(crate) fn set_container(task: TaskRef<'_>, is_container: bool) {
+    ptrmap::read(|held| {
+        if let Some(entry) = TASKS.get(task.key(), held) {
+            entry.is_container.store(is_container, Ordering::Relaxed);
+        }
+    });
 }
 
 /// A task is no more.

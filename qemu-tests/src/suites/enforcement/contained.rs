@@ -27,6 +27,7 @@ pub const SUITE: Suite = Suite {
         "rootless-container-and-chroot-are-not-held-ok" => not_held,
         "user-path-and-label-in-a-container-denied-on-the-host-ok" => image_chooses_nothing,
         "looking-into-a-unit-denied-a-container-ok" => looking,
+        "signal-into-a-removed-zone-denied-to-a-container-ok" => removed_zone,
         "resolver-without-a-rule-denied-port-53-ok" => resolver,
     },
 };
@@ -212,6 +213,22 @@ fn looking(cluster: &mut Cluster) -> TestResult {
         <deny>trace</deny></process_permission></rules>";
     enforce(cluster, &format!("{deny}{ZONES}"))?;
     look(&web)?.exits_with(1).map(drop)
+}
+
+fn removed_zone(cluster: &mut Cluster) -> TestResult {
+    let node = enforce(cluster, ZONES)?;
+    let web = container(node, &format!("timeout 1h {PROBE}"))?;
+    let db = start(node, "/tmp/image/selected")?;
+    answer(node, version(node)?, Some(WEB))?.ok()?;
+    let zones = [zone_of(node, &web)?, zone_of(node, &db)?];
+    check_eq!(zones, [WEB, DB], "zones");
+    enforce(cluster, "")?;
+    let (first, other) = (web.pid(), db.pid());
+    node.sh(&format!("kill -0 {other}"))?.exits_with(1)?;
+    let both = format!("child=$(pgrep -P {first}) && kill -0 {first} && kill -0 $child");
+    node.sh(&both)?.ok()?;
+    // The zones' processes can be stopped again.
+    enforce(cluster, ZONES).map(drop)
 }
 
 /// The namespace has the NAT rules that Docker gives a container.
