@@ -354,6 +354,7 @@ mod tests {
         ];
         let sources = [
             include_str!("metrics.rs"),
+            include_str!("containers/metrics.rs"),
             include_str!("mesh/metrics.rs"),
             include_str!("workload/metrics.rs"),
         ];

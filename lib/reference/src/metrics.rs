@@ -28,10 +28,16 @@ pub fn metrics(source: &str, prefix: &str) -> String {
         };
         let mut kind = Words::default();
         kind.visit_type(&field.ty);
-        match kind.identifiers.iter().any(|it| it == "Counter") {
-            true => row(&[&format!("`{prefix}_{name}_total`"), "counter", help]),
-            false => row(&[&format!("`{prefix}_{name}`"), "gauge", help]),
+        let is = |wanted: &str| kind.identifiers.iter().any(|it| it == wanted);
+        if is("Counter") {
+            return row(&[&format!("`{prefix}_{name}_total`"), "counter", help]);
         }
+        let kind = if is("Histogram") {
+            "histogram"
+        } else {
+            "gauge"
+        };
+        row(&[&format!("`{prefix}_{name}`"), kind, help])
     });
     let mut rows: Vec<String> = rows.collect();
     rows.sort();
