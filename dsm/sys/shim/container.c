@@ -20,6 +20,9 @@
 #include "commands.h"
 #include "shim.h"
 
+/* Mounts that are followed. A user can nest more, or keep adding some; such a process counts as in a container. */
+#define MAX_NESTING 1024
+
 /*
  * Whether the mount namespace of a directory has another root than PID 1, by pivot_root() or by a mount on top of "/".
  * Unlike the process's own root, chroot() does not change that. Sleeps.
@@ -28,10 +31,11 @@ static bool has_own_root(const struct path *directory)
 {
 	struct vfsmount *root = mntget(directory->mnt);
 	struct path above = *directory;
+	unsigned int depth;
 	bool differs;
 
 	path_get(&above);
-	while (follow_up(&above)) {
+	for (depth = 0; depth < MAX_NESTING && follow_up(&above); depth++) {
 		/* A mount on the root of another hides it. */
 		if (above.dentry != above.mnt->mnt_root) {
 			mntput(root);
@@ -39,7 +43,7 @@ static bool has_own_root(const struct path *directory)
 		}
 		cond_resched();
 	}
-	differs = !dsm_is_init_root(root->mnt_root);
+	differs = depth == MAX_NESTING || !dsm_is_init_root(root->mnt_root);
 	mntput(root);
 	path_put(&above);
 	return differs;
