@@ -1,7 +1,7 @@
 //! Checks the module's part of container selectors. The test answers in place of the manager, and a script starts the
 //! containers. The suites `containers` and `kubernetes` use the real runtimes.
 
-use crate::support::enrol::{enrol, in_zone, load, status, tell};
+use crate::support::enrol::{enrol, in_zone, load, status, tell, unload};
 use crate::support::policies::kept;
 use crate::support::signer::{Signer, anchor_request, cluster_uuid, install};
 use dsi_harness::cluster::{Cluster, NodeSpec};
@@ -29,6 +29,7 @@ pub const SUITE: Suite = Suite {
         "looking-into-a-unit-denied-a-container-ok" => looking,
         "signal-into-a-removed-zone-denied-to-a-container-ok" => removed_zone,
         "resolver-without-a-rule-denied-port-53-ok" => resolver,
+        "waiting-exec-at-unload-denied-afterwards-ok" => unloading,
     },
 };
 
@@ -65,7 +66,8 @@ fn version(node: &Node) -> Result<u64, Failure> {
 
 fn enforce<'a>(cluster: &'a Cluster, elements: &str) -> Result<&'a Node, Failure> {
     let node = cluster.node("munster")?;
-    let document = format!(r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">{elements}</DSP>"#);
+    let document =
+        format!(r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" unload="permit">{elements}</DSP>"#);
     let policy = parse("suite", document.as_bytes())
         .map_err(|errors| Failure::new(dsp_schema::diagnostics::render(&errors, false)))?;
     let input = CompileInput {
@@ -286,4 +288,16 @@ fn resolver(cluster: &mut Cluster) -> TestResult {
         }
     }
     Ok(())
+}
+
+/// It unloads the module, so it is the last test.
+fn unloading(cluster: &mut Cluster) -> TestResult {
+    let node = enforce(cluster, ZONES)?;
+    let (mark, process) = (node.kernel_mark(), container(node, PROBE)?);
+    // A refused answer shows that the exec is waiting.
+    answer(node, 0, Some(WEB))?.exits_with(1)?;
+    unload(node)?;
+    is_refused(node, mark, &process, "unclassified-container")?;
+    let later = container(node, PROBE)?;
+    later.wait_line("say ok ready").map(drop)
 }
