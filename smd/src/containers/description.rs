@@ -39,7 +39,7 @@ impl fmt::Display for Runtime {
     }
 }
 
-/// A container. Its texts are chosen by whoever started it.
+/// A container. Its texts are chosen by the user who started it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Description {
     /// Its engine.

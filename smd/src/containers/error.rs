@@ -54,7 +54,7 @@ impl Cause {
 
     pub(super) fn of(self, container: &str) -> Unclassified {
         Unclassified {
-            // Whoever starts a container chooses its name, and the node's status has little room.
+            // A user chooses a container's name, and the node's status has little room.
             container: container.chars().take(128).collect(),
             cause: self,
         }
