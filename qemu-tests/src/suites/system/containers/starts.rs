@@ -269,9 +269,9 @@ fn memory(cluster: &mut Cluster) -> TestResult {
 
     // The first starts fill caches. Figures after each quarter tell a leak from a cache that has reached its size.
     let quarter = setting("DSI_STARTS", 1000).div_ceil(4);
-    let [tasks_before, sockets_before] = tracked(node)?;
+    let mut warm = None;
     let mut figures = Vec::new();
-    for count in [10, quarter, quarter, quarter, quarter] {
+    for count in [0, 10, quarter, quarter, quarter, quarter] {
         let (before, starts) = (answers(node)?.0, start(count)?);
         check!(
             answers(node)?.0 >= before + count,
@@ -289,6 +289,7 @@ fn memory(cluster: &mut Cluster) -> TestResult {
             return Err(Failure::new(format!("expected three numbers: {output}")));
         };
         let [tasks, sockets] = tracked(node)?;
+        warm = warm.or((count > 0).then_some([tasks, sockets]));
         println!(
             "     after {starts} starts: {tasks} tasks and {sockets} sockets in the module; KiB of unreclaimable slab \
              {slab}, of kmalloc {kmalloc}, of the manager's heap {manager}"
@@ -299,7 +300,8 @@ fn memory(cluster: &mut Cluster) -> TestResult {
         }));
     }
     save(cluster, "container-memory.json", figures.into())?;
-    // The daemons' own sockets come and go.
+    // The daemons' own threads are tasks too, so the baseline follows the first starts. Their sockets come and go.
+    let [tasks_before, sockets_before] = warm.unwrap_or_default();
     until("the module to forget the containers", || {
         let [tasks, sockets] = tracked(node)?;
         Ok(tasks <= tasks_before && sockets <= sockets_before + 8)
