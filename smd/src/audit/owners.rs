@@ -1,6 +1,6 @@
 //! Remembers processes and the ports that they have used, so that an event can name a process that has exited.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,6 +20,8 @@ pub(super) const UDP: u8 = 17;
 const PROCESSES: usize = 4096;
 /// The most ports in one [`PortOwner`].
 const PORTS_PER_OWNER: usize = 256;
+/// The time between two checks for exited processes. One is forgotten when two checks in a row have missed it.
+const SWEEP_MS: u64 = 30_000;
 /// The pause after a search of `/proc`, and its least multiple of the search's duration.
 const SEARCH_PAUSE: Duration = Duration::from_secs(5);
 const SEARCH_PAUSE_FACTOR: u32 = 50;
@@ -43,6 +45,9 @@ pub(super) struct Owners {
     ports: Ports,
     proc: Proc,
     next_search: Option<Instant>,
+    /// The time of the last check for exited processes, and those that it found.
+    swept_ms: i64,
+    exited: HashSet<u32>,
 }
 
 impl Owners {
@@ -55,8 +60,12 @@ impl Owners {
         zone_of: ZoneOf<'_>,
     ) -> Vec<PortOwner> {
         (self.ports.now_ms, self.proc) = (unix_ms, Proc::default());
+        if unix_ms.abs_diff(self.swept_ms) >= SWEEP_MS {
+            self.sweep(unix_ms);
+        }
         let mut seen = HashSet::new();
         for it in processes {
+            self.exited.remove(&it.pid);
             // An exec or setuid adds a record, and their order is arbitrary. A zombie has no program.
             let live = (!seen.insert(it.pid)).then(|| context::read(it.pid, zone_of(it.pid)?));
             let live = live.flatten().filter(|live| !live.program.is_empty());
@@ -84,6 +93,19 @@ impl Owners {
             }));
         }
         published
+    }
+
+    /// Forgets the processes that had already exited at the previous check.
+    fn sweep(&mut self, unix_ms: i64) {
+        let earlier = std::mem::take(&mut self.exited);
+        let mut alive = HashMap::new();
+        let mut keep =
+            |pid| *alive.entry(pid).or_insert_with(|| is_alive(pid)) || !earlier.contains(&pid);
+        self.processes.retain(|pid, _| keep(*pid));
+        self.ports.retain(keep);
+        alive.retain(|pid, is_alive| !*is_alive && !earlier.contains(pid));
+        self.exited = alive.into_keys().collect();
+        self.swept_ms = unix_ms;
     }
 
     fn read(&mut self, pid: u32, zone_of: ZoneOf<'_>) -> Option<Arc<ProcessContext>> {
@@ -275,6 +297,37 @@ mod tests {
         assert_eq!(changed(|it| it.protocol = UDP), [None, None]);
         let caller = Some(EXITED + 3);
         assert_eq!(changed(|it| it.class = Class::Socket), [caller, None]);
+    }
+
+    #[test]
+    fn exited_process_is_forgotten_after_two_checks_and_a_live_one_is_kept() {
+        let all = [(EXITED, 40000), (std::process::id(), 40001)];
+        let processes = all.map(|(pid, _)| ProcessRecord {
+            pid,
+            uid: 0,
+            scid: 10,
+            comm: "a".to_owned(),
+            program: "/usr/bin/a".to_owned(),
+            cgroup: String::new(),
+        });
+        let ports = all.map(|(pid, port)| PortRecord {
+            protocol: TCP,
+            port,
+            pid,
+        });
+        let mut owners = Owners::default();
+        owners.record(&processes, &ports, 0, &mut |_| None);
+        let mut known_after = |checks: i64| {
+            owners.record(&[], &[], checks * SWEEP_MS as i64, &mut |_| None);
+            all.map(|(pid, port)| {
+                let has_port = owners.ports.has_owner_in((TCP, port), 10);
+                assert_eq!(owners.processes.get(&pid).is_some(), has_port);
+                has_port
+            })
+        };
+        assert_eq!(known_after(1), [true, true]);
+        assert_eq!(known_after(2), [false, true]);
+        assert_eq!(known_after(3), [false, true]);
     }
 
     #[test]

@@ -69,6 +69,14 @@ impl Ports {
         }
     }
 
+    /// Removes the owners whose pid `keep` rejects.
+    pub(super) fn retain(&mut self, mut keep: impl FnMut(u32) -> bool) {
+        self.owners.retain(|_, owners| {
+            owners.retain(|it| keep(it.process.pid));
+            !owners.is_empty()
+        });
+    }
+
     pub(super) fn has_owner_in(&self, port: Port, scid: u32) -> bool {
         let mut owners = self.owners.get(&port).into_iter().flatten();
         owners.any(|it| it.process.scid == scid)

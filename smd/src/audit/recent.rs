@@ -28,6 +28,14 @@ impl<K: Eq + Hash, V, const SIZE: usize> Recent<K, V, SIZE> {
         }
         self.new.insert(key, value);
     }
+
+    /// Removes the entries that `keep` rejects, and frees their memory.
+    pub(super) fn retain(&mut self, mut keep: impl FnMut(&K, &mut V) -> bool) {
+        for generation in [&mut self.new, &mut self.old] {
+            generation.retain(&mut keep);
+            generation.shrink_to(2 * generation.len());
+        }
+    }
 }
 
 #[cfg(test)]
