@@ -24,7 +24,7 @@ use dsi_harness::{check, check_eq, tests};
 /// The suite.
 pub const SUITE: Suite = Suite {
     name: "container-starts",
-    proves: "the time that container selectors add to a start is measured, and many starts leave no task or socket behind",
+    proves: "the time that container selectors add to a start is measured, and many starts leave no task, socket or memory behind",
     nodes: &[
         MUNSTER.qemu_args(&["-cpu", "qemu64,+rdrand", "-icount", "shift=0,sleep=on"]),
         COLBY,
@@ -237,9 +237,27 @@ fn tracked(node: &Node) -> Result<[u64; 2], Failure> {
     Ok([count("tasks")?, count("sockets")?])
 }
 
-/// Prints the memory in use, in KiB. Dropping the caches also frees the cgroups of removed containers.
+/// Runs the manager under glibc's memusage, which logs the allocated bytes in records of 24 bytes. Resident memory alone
+/// cannot tell a leak from the allocator's free space.
+const COUNT_ALLOCATIONS: &str = "
+mkdir -p /etc/systemd/system/smd.service.d
+cat >/etc/systemd/system/smd.service.d/memusage.conf <<END
+[Service]
+Environment=LD_PRELOAD=libmemusage.so MEMUSAGE_PROG_NAME=smd MEMUSAGE_OUTPUT=/run/dsi/heap
+Environment=MEMUSAGE_NO_TIMER=1 MEMUSAGE_BUFFER_SIZE=256
+END
+systemctl daemon-reload
+systemctl restart smd";
+
+/// How much more the manager may hold after all starts than after the first ten. Its queues grow once, by a block each.
+const SLACK_KIB: u64 = 64;
+
+/// Prints the memory in use, in KiB, after the minute for which the manager remembers exited processes. Dropping the caches
+/// also frees the cgroups of removed containers.
 const MEMORY: &str = "
-for pass in 1 2 3; do sync; echo 3 >/proc/sys/vm/drop_caches; sleep 5; done
+truncate --size 0 /run/dsi/heap
+for pass in 1 2 3; do sync; echo 3 >/proc/sys/vm/drop_caches; sleep 20; done
+tail -c 24000 /run/dsi/heap | od -An -v -w24 -tu8 | sort -n | awk 'NR == 1 {print int($1 / 1024)}'
 awk '/^SUnreclaim:/ {print $2}' /proc/meminfo
 awk '/^kmalloc-/ {bytes += $2 * $4} END {print int(bytes / 1024)}' /proc/slabinfo
 awk '/^RssAnon:/ {print $2}' /proc/$(systemctl show --value --property MainPID smd)/status";
@@ -247,6 +265,8 @@ awk '/^RssAnon:/ {print $2}' /proc/$(systemctl show --value --property MainPID s
 fn memory(cluster: &mut Cluster) -> TestResult {
     let [_, node] = machines(cluster)?;
     install(node)?;
+    run(node, COUNT_ALLOCATIONS)?;
+    wait_connected(node, &node.name)?;
     enforce(node, true)?;
     // Each container has a name of its own, and makes a socket and a second process.
     let program = "sh -c 'dsi-traffic udp-server --bind 0.0.0.0:1 --count 0; echo ran'";
@@ -269,9 +289,9 @@ fn memory(cluster: &mut Cluster) -> TestResult {
 
     // The first starts fill caches. Figures after each quarter tell a leak from a cache that has reached its size.
     let quarter = setting("DSI_STARTS", 1000).div_ceil(4);
-    let mut warm = None;
+    let (mut warm, mut heaps) = (None, Vec::new());
     let mut figures = Vec::new();
-    for count in [0, 10, quarter, quarter, quarter, quarter] {
+    for count in [10, quarter, quarter, quarter, quarter] {
         let (before, starts) = (answers(node)?.0, start(count)?);
         check!(
             answers(node)?.0 >= before + count,
@@ -285,21 +305,26 @@ fn memory(cluster: &mut Cluster) -> TestResult {
             .lines()
             .filter_map(|line| line.parse().ok())
             .collect();
-        let [slab, kmalloc, manager] = numbers[..] else {
-            return Err(Failure::new(format!("expected three numbers: {output}")));
+        let [heap, slab, kmalloc, manager] = numbers[..] else {
+            return Err(Failure::new(format!("expected four numbers: {output}")));
         };
         let [tasks, sockets] = tracked(node)?;
-        warm = warm.or((count > 0).then_some([tasks, sockets]));
+        warm = warm.or(Some([tasks, sockets]));
+        heaps.push(heap);
         println!(
             "     after {starts} starts: {tasks} tasks and {sockets} sockets in the module; KiB of unreclaimable slab \
-             {slab}, of kmalloc {kmalloc}, of the manager's heap {manager}"
+             {slab}, of kmalloc {kmalloc}, allocated by the manager {heap}, resident in it {manager}"
         );
         figures.push(json!({
             "starts": starts, "tasks": tasks, "sockets": sockets,
-            "slab-kib": slab, "kmalloc-kib": kmalloc, "manager-kib": manager,
+            "slab-kib": slab, "kmalloc-kib": kmalloc, "manager-allocated-kib": heap, "manager-kib": manager,
         }));
     }
     save(cluster, "container-memory.json", figures.into())?;
+    check!(
+        matches!(heaps[..], [first, .., last] if first > 0 && last <= first + SLACK_KIB),
+        "the manager's allocated memory grows, in KiB: {heaps:?}"
+    );
     // The daemons' own threads are tasks too, so the baseline follows the first starts. Their sockets come and go.
     let [tasks_before, sockets_before] = warm.unwrap_or_default();
     until("the module to forget the containers", || {
