@@ -59,6 +59,7 @@ pub const ALL: &[Suite] = &[
 pub const SLOW: &[&str] = &[
     "installed/nginx-serves-through-the-token-after-reloads-and-a-crash-of-smd-ok",
     "installed/upgrade-loses-no-request-ok",
+    "installed/node-that-starts-without-a-server-enforces-before-its-services-begin-ok",
     "installed/node-whose-policy-is-damaged-starts-no-zone-until-a-server-gives-it-anew-ok",
     "installed/node-without-its-manager-enforces-denied",
     "addresses/devices-and-temporary-addresses-app-ok-other-denied",
@@ -67,6 +68,7 @@ pub const SLOW: &[&str] = &[
     "identity/flooding-zone-is-limited-another-ok",
     "identity/mutual-tls-through-a-new-cluster-root-ok",
     "identity/uri-constraints-in-a-merged-store-another-zone-denied-own-ok",
+    "memory/keys-of-expelled-nodes-wiped-those-of-others-found-ok",
     "memory/keys-wiped-by-unloading-ok",
     "memory/keys-of-a-retired-epoch-wiped-those-in-use-found-ok",
     "mesh/blocked-tunnel-cuts-nothing-off-and-repaired-link-is-direct-again-ok",
