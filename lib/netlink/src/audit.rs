@@ -106,7 +106,6 @@ pub struct AuditSubscription {
 impl AuditSubscription {
     pub(crate) fn open() -> Result<Self, NetlinkError> {
         let mut channel = Channel::open()?;
-        let family = channel.resolve()?;
         let fail = |source| NetlinkError::Socket {
             operation: OPERATION,
             source,
@@ -115,7 +114,7 @@ impl AuditSubscription {
             .socket()
             .set_rx_buf_sz(RECEIVE_BUFFER)
             .map_err(fail)?;
-        channel.subscribe(OPERATION, family.audit)?;
+        channel.subscribe(OPERATION, |family| family.audit)?;
         Ok(Self {
             channel,
             waiting: VecDeque::new(),
@@ -159,7 +158,7 @@ impl AuditSubscription {
             if !channel::readable(self.channel.socket(), deadline).map_err(fail)? {
                 return Ok(None);
             }
-            match channel::receive(self.channel.socket()) {
+            match self.channel.notification() {
                 Ok(datagram) => self.waiting.extend(decode(&datagram)?),
                 Err(error) if error.raw_os_error() == Some(Errno::NOBUFS.raw_os_error()) => {
                     self.overruns += 1;

@@ -4,6 +4,8 @@ use std::{
     fmt::Debug,
     io,
     os::fd::AsFd,
+    path::Path,
+    thread,
     time::{Duration, Instant},
 };
 
@@ -34,6 +36,13 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 const EXTACK_MESSAGE: u16 = 1;
 /// Bytes of a netlink message header; what an extended acknowledgement echoes when capped.
 const HEADER: usize = 16;
+/// Exists while the module is being replaced (docs/replacement.md).
+const REPLACEMENT: &str = "/sys/module/dsm_next";
+/// How long a request waits for a replacement to end, and how often it is repeated meanwhile.
+const REPLACED_WITHIN: Duration = Duration::from_secs(15);
+const RETRY: Duration = Duration::from_millis(20);
+/// The number of the controller's family, and of its multicast group `notify`.
+const CONTROLLER: u16 = 0x10;
 
 /// Where the kernel has put the family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,10 +54,32 @@ pub(crate) struct Family {
     pub(crate) containers: Option<u32>,
 }
 
+/// Selects a multicast group.
+pub(crate) type Group = fn(Family) -> Option<u32>;
+
 /// One socket with its count of requests.
 pub(crate) struct Channel {
     socket: Socket,
     sequence: u32,
+    group: Option<Group>,
+}
+
+/// Repeats a request that fails because the module is being replaced.
+pub(crate) fn across_replacement<T>(
+    mut request: impl FnMut() -> Result<T, NetlinkError>,
+) -> Result<T, NetlinkError> {
+    let deadline = Instant::now() + REPLACED_WITHIN;
+    loop {
+        let result = request();
+        let is_transient = result.as_ref().is_err_and(|error| {
+            matches!(error, NetlinkError::ModuleNotLoaded)
+                || error.errno() == Some(Errno::AGAIN.raw_os_error())
+        });
+        if !is_transient || !Path::new(REPLACEMENT).exists() || Instant::now() >= deadline {
+            return result;
+        }
+        thread::sleep(RETRY);
+    }
 }
 
 impl Channel {
@@ -64,6 +95,7 @@ impl Channel {
         Ok(Self {
             socket,
             sequence: 0,
+            group: None,
         })
     }
 
@@ -73,6 +105,10 @@ impl Channel {
 
     /// Asks the kernel for the family's number and groups.
     pub(crate) fn resolve(&mut self) -> Result<Family, NetlinkError> {
+        across_replacement(|| self.get_family())
+    }
+
+    fn get_family(&mut self) -> Result<Family, NetlinkError> {
         let request = GenlCtrl {
             cmd: GenlCtrlCmd::GetFamily,
             nlas: vec![GenlCtrlAttrs::FamilyName(spec::FAMILY.to_owned())],
@@ -105,12 +141,35 @@ impl Channel {
         })
     }
 
-    /// Joins one of the family's multicast groups.
+    /// Joins one of the family's multicast groups. [`Self::notification`] joins it again when another module has registered
+    /// the family.
     pub(crate) fn subscribe(
-        &self,
+        &mut self,
         operation: &'static str,
-        group: Option<u32>,
+        group: Group,
     ) -> Result<(), NetlinkError> {
+        self.group = Some(group);
+        self.join(operation, Some(CONTROLLER.into()))?;
+        self.join(operation, group(Self::open()?.resolve()?))
+    }
+
+    /// Reads one datagram of a subscription. It is empty if it was the controller's.
+    pub(crate) fn notification(&self) -> io::Result<Vec<u8>> {
+        let datagram = receive(&self.socket)?;
+        if !NetlinkBuffer::new_checked(&datagram).is_ok_and(|it| it.message_type() == CONTROLLER) {
+            return Ok(datagram);
+        }
+        // The new family may be another one, while the module is not loaded.
+        if datagram.get(HEADER) == Some(&GenlCtrlCmd::NewFamily.into())
+            && let Ok(family) = Self::open().and_then(|mut it| it.get_family())
+            && let Some(group) = self.group.and_then(|group| group(family))
+        {
+            self.socket.add_membership(group)?;
+        }
+        Ok(Vec::new())
+    }
+
+    fn join(&self, operation: &'static str, group: Option<u32>) -> Result<(), NetlinkError> {
         let group = group.ok_or_else(|| NetlinkError::Protocol {
             operation,
             detail: "the module has no such multicast group".to_owned(),

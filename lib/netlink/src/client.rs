@@ -12,7 +12,7 @@ use rustix::io::Errno;
 use crate::{
     audit::AuditSubscription,
     capture::Capture,
-    channel::{Channel, Family},
+    channel::{Channel, Family, across_replacement},
     error::NetlinkError,
     message::{Attributes, Payload},
     records::{Level, Records, SocketEntry, read_records, read_sockets},
@@ -452,6 +452,10 @@ impl Netlink {
     }
 
     fn send(&mut self, request: Payload, flags: u16) -> Result<Vec<Payload>, NetlinkError> {
+        across_replacement(|| self.send_once(request.clone(), flags))
+    }
+
+    fn send_once(&mut self, request: Payload, flags: u16) -> Result<Vec<Payload>, NetlinkError> {
         let operation = operation_name(request.command);
         let known = self.family;
         let message = |payload, family: Family| {

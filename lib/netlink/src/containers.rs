@@ -28,7 +28,7 @@ pub struct ContainerQuestion {
     pub cgroup: String,
 }
 
-/// A subscription to the questions, on a socket of its own. It ends when the module is unloaded.
+/// A subscription to the questions, on a socket of its own.
 pub struct ContainerQuestions {
     channel: Channel,
     waiting: VecDeque<ContainerQuestion>,
@@ -41,8 +41,7 @@ impl ContainerQuestions {
     /// The module is not loaded or reads no image newer than version 8, or the caller lacks `CAP_SYS_ADMIN`.
     pub fn open() -> Result<Self, NetlinkError> {
         let mut channel = Channel::open()?;
-        let group = channel.resolve()?.containers;
-        channel.subscribe(OPERATION, group)?;
+        channel.subscribe(OPERATION, |family| family.containers)?;
         Ok(Self {
             channel,
             waiting: VecDeque::new(),
@@ -61,7 +60,7 @@ impl ContainerQuestions {
         };
         let socket = self.channel.socket();
         while self.waiting.is_empty() && channel::readable(socket, Some(deadline)).map_err(fail)? {
-            match channel::receive(socket) {
+            match self.channel.notification() {
                 Ok(datagram) => self.waiting.extend(decode(&datagram)?),
                 // The module repeats the questions that were lost.
                 Err(error) if error.raw_os_error() == Some(Errno::NOBUFS.raw_os_error()) => {}

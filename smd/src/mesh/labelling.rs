@@ -7,6 +7,8 @@ use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 
+use dsi_netlink::Netlink;
+
 use crate::peers::Peers;
 
 /// The node map and the keys that the module is known to have.
@@ -44,9 +46,22 @@ impl ModuleLoad {
         Self(File::open("/sys/module/dsm/initstate").ok())
     }
 
+    /// Whether the module is still loaded, or was replaced by one that continues this instance.
+    pub(super) fn continues(&mut self, instance: Option<u64>) -> bool {
+        if self.is_live() {
+            return true;
+        }
+        let status = Netlink::open().and_then(|mut module| module.status());
+        let is_replaced = status.is_ok_and(|it| Some(it.instance) == instance);
+        if is_replaced && let current @ Self(Some(_)) = Self::current() {
+            *self = current;
+        }
+        is_replaced
+    }
+
     /// The file reads `going` during an unload. Afterwards reads fail, even if the module is loaded again. Without sysfs
     /// the load counts as live.
-    pub(super) fn is_live(&self) -> bool {
+    fn is_live(&self) -> bool {
         let mut state = [0; 4];
         (self.0.as_ref())
             .is_none_or(|file| file.read_exact_at(&mut state, 0).is_ok() && state == *b"live")

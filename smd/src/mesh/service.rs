@@ -216,7 +216,7 @@ impl Session<'_> {
     }
 
     fn check_module(&mut self) {
-        if !self.load.is_live() {
+        if !self.load.continues(self.module) {
             self.paths.labelling.clear();
         }
     }
