@@ -2,9 +2,13 @@
 # dsm.ko: Rust from dsm/main.rs, the C shim in dsm/sys/shim. Built by scripts/build-module; holds no
 # paths of any machine and never downloads anything.
 
-obj-m := dsm.o
+obj-m := dsm.o dsm_next.o
 dsm-y := dsm/main.o
-dsm-y += $(addprefix dsm/sys/shim/,addrs.o audit.o capture.o cgroup.o clock.o cms.o container.o describe.o drops.o genl.o known.o local.o measure.o mem.o net.o net6.o params.o program.o queue.o records.o reject.o revoke.o slots.o stream.o system.o task.o transit.o)
+dsm-y += $(addprefix dsm/sys/shim/,addrs.o audit.o capture.o cgroup.o clock.o cms.o container.o describe.o drops.o gate.o genl.o handover.o known.o local.o measure.o mem.o net.o net6.o params.o program.o queue.o records.o reject.o revoke.o slots.o stream.o system.o task.o transit.o)
+
+# The kernel loads no two modules of one name, so a replacement passes through a copy (docs/replacement.md).
+$(obj)/dsm_next.o: $(obj)/dsm.o FORCE
+	$(call if_changed,copy)
 
 # The C shim is declared once, in dsm/sys/shim/shim.h; Rust sees it through bindgen. The header names
 # kernel types only as opaque ones, so the kernel's include path is all that clang needs.

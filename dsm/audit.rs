@@ -12,6 +12,8 @@ use crate::state::{nodes, policy};
 use crate::sys::audit::{self as sys, By, Channel, Origin};
 pub(crate) use crate::sys::audit::{current, Comm, Denial};
 use crate::text::Text;
+use crate::handover::kind;
+use crate::sys::handover::{Record, Sink};
 use core::fmt;
 use core::net::SocketAddr;
 use core::sync::atomic::{AtomicU64, Ordering};
@@ -30,6 +32,21 @@ static EVENTS_HELD: AtomicU64 = AtomicU64::new(0);
 /// Sets up the limits.
 pub(crate) fn init() {
     sys::init();
+}
+
+/// Passes on the instance and the last event's number, so that the events' ids continue.
+pub(crate) fn export(sink: &mut Sink) {
+    let [id, lines, events] = [&LAST_ID, &LINES_HELD, &EVENTS_HELD].map(|it| it.load(Ordering::Relaxed));
+    sink.put(kind::AUDIT, &[sys::instance(), id, lines, events], &[]);
+}
+
+/// Takes them.
+pub(crate) fn import(record: &Record<'_>) {
+    let [instance, id, lines, events] = record.first();
+    sys::inherit_instance(instance);
+    for (to, from) in [(&LAST_ID, id), (&LINES_HELD, lines), (&EVENTS_HELD, events)] {
+        to.store(from, Ordering::Relaxed);
+    }
 }
 
 /// Tells of a refusal. Softirq and process context.

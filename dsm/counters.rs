@@ -6,6 +6,9 @@
 
 use crate::engine::Reason;
 use crate::sys::count;
+use crate::text::Text;
+use crate::handover::kind;
+use crate::sys::handover::{Record, Sink};
 
 /// Something that is counted. What the C side counts comes first, some of it counted here, too.
 #[derive(Clone, Copy)]
@@ -107,4 +110,27 @@ pub(crate) fn name(index: u32) -> Option<(&'static str, &'static str)> {
 /// How often it has happened, on all CPUs.
 pub(crate) fn value(index: u32) -> u64 {
     count::sum(index)
+}
+
+/// All counters, each with its whole name.
+fn all() -> impl Iterator<Item = (u32, Text<64>)> {
+    (0..count::MOST).map_while(|index| {
+        let (prefix, rest) = name(index)?;
+        Some((index, Text::of(&format_args!("{prefix}{rest}"))))
+    })
+}
+
+/// Passes them on by name, because their numbers differ between releases.
+pub(crate) fn export(sink: &mut Sink) {
+    for (index, name) in all().filter(|(index, _)| value(*index) != 0) {
+        sink.put(kind::COUNTER, &[value(index)], name.as_bytes());
+    }
+}
+
+/// Takes one.
+pub(crate) fn import(record: &Record<'_>) {
+    let [value] = record.first();
+    if let Some((index, _)) = all().find(|(_, name)| name.as_bytes() == record.bytes) {
+        count::add_many(index, value);
+    }
 }

@@ -4,12 +4,14 @@
 //! the reverse one; it decides nothing.
 
 use kernel::prelude::*;
+use sys::handover::Predecessor;
 
 mod audit;
 mod counters;
 #[path = "engine/src/engine/mod.rs"]
 mod engine;
 mod entry;
+mod handover;
 mod hooks;
 mod netlink;
 mod refusal;
@@ -27,7 +29,7 @@ module! {
 
 /// The loaded module. Fields are dropped in their order, which is that of unloading.
 struct Dsm {
-    _family: netlink::Family,
+    _family: Option<netlink::Family>,
     _clock: sys::clock::Clock,
     _workers: sys::revoke::Workers,
     _drops: Option<sys::records::DropWatch>,
@@ -65,7 +67,7 @@ impl Drop for Tables {
 
 impl Hooks {
     /// Packets are labelled before any is refused for the lack of a label.
-    fn start() -> Result<Self> {
+    fn start(predecessor: Option<&Predecessor>) -> Result<Self> {
         let found = sys::lsm::find()?;
         let tables = Tables::new();
         let out = if sys::params::hooks_only() {
@@ -73,6 +75,11 @@ impl Hooks {
         } else {
             Some(sys::net::Out::register()?)
         };
+        if let (Some(predecessor), Some(out)) = (predecessor, &out) {
+            let taken = predecessor.take_over(&found, out);
+            handover::finish();
+            taken?;
+        }
         Ok(Self {
             claimed: Some(found.claim()),
             out,
@@ -87,7 +94,9 @@ impl Drop for Hooks {
         // labelled by insertion until nothing is refused any more. Labelling ends before sockets
         // can go without their entries being taken out: an entry never speaks for another socket.
         state::close();
-        state::sockets::unreserve_all();
+        if !sys::handover::is_retired() {
+            state::sockets::unreserve_all();
+        }
         let Some(claimed) = self.claimed.take() else {
             return;
         };
@@ -97,14 +106,39 @@ impl Drop for Hooks {
     }
 }
 
+/// Passes an error on, unless this module has taken over. Failing the load would then leave the node unprotected.
+fn unless_taken_over<T>(has_taken_over: bool, what: &str, result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if has_taken_over => {
+            pr_err!("cannot {what} (error {}): replace the module again\n", -error.to_errno());
+            Ok(None)
+        }
+        result => result.map(Some),
+    }
+}
+
 impl kernel::Module for Dsm {
     fn init(_module: &'static ThisModule) -> Result<Self> {
+        let predecessor = Predecessor::find()?;
+        let replaces = predecessor.is_some();
         let state = netlink::State::new()?;
-        let hooks = Hooks::start()?;
-        let drops = (!sys::params::hooks_only()).then(sys::records::DropWatch::new).transpose()?;
+        if !replaces {
+            netlink::load_certificates()?;
+        }
         let workers = sys::revoke::Workers::new()?;
         let clock = sys::clock::Clock::new()?;
-        let family = netlink::Family::register()?;
+        let hooks = Hooks::start(predecessor.as_ref())?;
+        let drops = match sys::params::hooks_only() {
+            true => None,
+            false => unless_taken_over(replaces, "watch dropped packets", sys::records::DropWatch::new())?,
+        };
+        drop(predecessor);
+        sys::handover::ready();
+        let family = unless_taken_over(replaces, "receive commands", netlink::Family::register())?;
+        if replaces {
+            // A rule may have expired while the clocks were stopped.
+            hooks::revoke::what_is_forbidden();
+        }
         pr_info!("loaded, {} hooks\n", sys::lsm::names().count());
         Ok(Self {
             _family: family,

@@ -62,22 +62,26 @@ impl Drop for Shared {
 }
 
 impl State {
-    /// Sets it up, and reads the certificates that the module was given.
+    /// Sets it up.
     pub(crate) fn new() -> Result<Self> {
         lock::init();
         audit::init();
         let map = Map::new()?;
         *nodes::MAP.lock() = Some(map);
         let shared = Shared;
-        load_certificate("anchor", params::anchor(), |der| {
-            signers::set_anchor(der).map_err(|refusal| refusal.errno())
-        })?;
-        load_certificate("program_signer", params::program_signer(), program_signer::set)?;
         Ok(Self {
             _addresses: addrs::Watch::new()?,
             _shared: shared,
         })
     }
+}
+
+/// Reads the certificates that the module was given.
+pub(crate) fn load_certificates() -> Result {
+    load_certificate("anchor", params::anchor(), |der| {
+        signers::set_anchor(der).map_err(|refusal| refusal.errno())
+    })?;
+    load_certificate("program_signer", params::program_signer(), program_signer::set)
 }
 
 /// Reads the certificate that a parameter names.

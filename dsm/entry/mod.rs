@@ -8,6 +8,7 @@ mod cred;
 mod define;
 mod errno;
 mod file;
+mod handover;
 mod machine;
 mod netlink;
 mod notifier;

@@ -111,3 +111,8 @@ impl Transfer {
         }
     }
 }
+
+/// Whether a policy is on its way in.
+pub(crate) fn is_any_open() -> bool {
+    TRANSFERS.lock().0.iter().any(Option::is_some)
+}

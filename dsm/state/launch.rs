@@ -6,6 +6,8 @@
 //! systemd built the sandbox. A parent's pid cannot prove that, because orphans are adopted by PID 1. So children of
 //! PID 1 are marked when they are created.
 
+use crate::handover::{Entry, Table};
+use crate::sys::handover::{Record, Sink};
 use crate::sys::sync::ptrmap::{self, Context, PtrMap};
 use crate::sys::task::{self, TaskRef};
 use core::sync::atomic::{AtomicU64, Ordering};
@@ -80,5 +82,19 @@ pub(crate) fn leave(task: TaskRef<'_>) {
 pub(crate) fn forget(task: TaskRef<'_>) {
     if TASKS.count() != 0 {
         TASKS.remove(task.key());
+    }
+}
+
+/// The table, for a successor.
+pub(crate) static TABLE: &dyn Table = &TASKS;
+
+impl Entry for AtomicU64 {
+    fn export(&self, kind: u32, object: u64, sink: &mut Sink) {
+        sink.put(kind, &[object, self.load(Ordering::Relaxed)], &[]);
+    }
+
+    fn import(record: &Record<'_>) -> Self {
+        let [_, mark] = record.first();
+        Self::new(mark)
     }
 }

@@ -4,6 +4,8 @@
 
 use crate::engine::records::{Level, MAX_ZONE_LEVELS};
 use crate::engine::ScId;
+use crate::handover::kind;
+use crate::sys::handover::{Record, Sink};
 use crate::sys::sync::lock;
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use kernel::prelude::*;
@@ -45,4 +47,22 @@ pub(crate) fn set(level: u32, zones: &[u8]) -> Result {
         zone.store(words.next().unwrap_or(0), Ordering::Relaxed);
     }
     Ok(())
+}
+
+/// Passes them on: the node's level, and then the zones'.
+pub(crate) fn export(sink: &mut Sink) {
+    let words: [u64; MAX_ZONE_LEVELS + 1] = core::array::from_fn(|at| match ZONES.get(at.wrapping_sub(1)) {
+        Some(zone) => zone.load(Ordering::Relaxed),
+        None => DEFAULT.load(Ordering::Relaxed).into(),
+    });
+    sink.put(kind::LEVELS, &words, &[]);
+}
+
+/// Takes them.
+pub(crate) fn import(record: &Record<'_>) {
+    let [level] = record.first();
+    DEFAULT.store(level as u32, Ordering::Relaxed);
+    for (zone, word) in ZONES.iter().zip(record.words.iter().skip(1)) {
+        zone.store(*word, Ordering::Relaxed);
+    }
 }

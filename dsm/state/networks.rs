@@ -5,6 +5,8 @@
 use crate::engine::network::{MAX_NETWORKS, MAX_PRIVATE, MAX_UNLISTED};
 use crate::engine::outside::{Address, IPV4_PREFIX, MAX_PREFIX};
 use crate::engine::SnId;
+use crate::handover;
+use crate::sys::handover::Sink;
 use crate::refusal::Refusal;
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::sync::rcu::{Prepared, RcuMap, Writer};
@@ -133,6 +135,26 @@ impl Networks {
             self.owners.put(entry);
         }
         Ok(self.replace(snid, list) || lost)
+    }
+
+    /// Passes on each node's networks as `networks-set` has them. A word says where the unlisted ones begin.
+    pub(super) fn export(&self, sink: &mut Sink) -> Result {
+        for (&snid, list) in self.lists.iter() {
+            let (mut bytes, mut listed) = (KVVec::new(), 0);
+            for &(kind, address, bits) in list.0.iter() {
+                // Another node may have taken it.
+                if self.owners.get(key(kind, address, bits)).is_some_and(|owner| owner.get() == snid) {
+                    for part in [&address.0.to_be_bytes()[..], &address.1.to_be_bytes(), &[bits]] {
+                        bytes.extend_from_slice(part, GFP_KERNEL)?;
+                    }
+                    if kind != Kind::Unlisted {
+                        listed = bytes.len() as u64;
+                    }
+                }
+            }
+            sink.put(handover::kind::NETWORKS, &[snid.into(), listed], &bytes);
+        }
+        Ok(())
     }
 
     /// Removes the networks of a node.

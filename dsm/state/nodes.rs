@@ -4,6 +4,8 @@
 //! The packet path only looks up, without lock or allocation; commands build whole new entries,
 //! and nothing becomes visible before all of a change has been allocated.
 
+pub(crate) mod handover;
+
 use crate::engine::{label, SnId};
 use crate::refusal::Refusal;
 use crate::state::keys::{Key, Keys, Ring};

@@ -5,6 +5,8 @@
 //! the name of whoever made them. What has no entry is older than the module, or the default zone's.
 
 use crate::engine::ScId;
+use crate::handover::{kind, Entry, Table};
+use crate::sys::handover::{Record, Sink};
 use crate::sys::sync::ptrmap::{self, Context, Held, PtrMap};
 use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use kernel::prelude::*;
@@ -73,4 +75,32 @@ impl<const BUCKETS: usize> Owners<BUCKETS> {
             self.zones.remove(object);
         }
     }
+}
+
+/// The files' table, for a successor.
+pub(crate) static FILE_TABLE: &dyn Table = &FILES.zones;
+/// The credentials' table, for a successor.
+pub(crate) static CRED_TABLE: &dyn Table = &CREDS.zones;
+
+impl Entry for AtomicU32 {
+    fn export(&self, kind: u32, object: u64, sink: &mut Sink) {
+        sink.put(kind, &[object, self.load(Ordering::Relaxed).into()], &[]);
+    }
+
+    fn import(record: &Record<'_>) -> Self {
+        let [_, scid] = record.first();
+        Self::new(scid as u32)
+    }
+}
+
+/// Passes on whether the tables have lost an entry.
+pub(crate) fn export(sink: &mut Sink) {
+    sink.put(kind::LOST_OWNERS, &[&FILES.lost, &CREDS.lost].map(|it| it.load(Ordering::Relaxed).into()), &[]);
+}
+
+/// Takes that.
+pub(crate) fn import(record: &Record<'_>) {
+    let [files, creds] = record.first();
+    FILES.lost.store(files != 0, Ordering::Relaxed);
+    CREDS.lost.store(creds != 0, Ordering::Relaxed);
 }

@@ -5,6 +5,8 @@
 
 use super::{nodes, signers};
 use crate::engine::{Image, Mode, Moment, Phase, Policy, PolicyMeta};
+use crate::handover::kind;
+use crate::sys::handover::{Record, Sink};
 use crate::refusal::Refusal;
 use crate::sys::sync::lock::{self, Guarded};
 use crate::sys::sync::{ptrmap::Held, rcu::RcuCell};
@@ -160,13 +162,7 @@ pub(crate) fn install(image: KVVec<u8>, signature: &[u8]) -> Result<u64, Refusal
     let signers = signers::SIGNERS.lock();
     let believed = signers.as_ref().ok_or(Refusal::NoAnchor)?;
     believed.verify(&image, signature)?;
-    let meta = Image::validate_for_boot(&image)
-        .map_err(|fault| Refusal::Image {
-            offset: fault.offset,
-            expected: fault.expected,
-            found: fault.found,
-        })?
-        .meta();
+    let meta = validate(&image)?;
     // From the comparison with what is in force to the swap nobody else may install.
     let mut stay = INSTALL.lock();
     let ours = nodes::MAP
@@ -194,6 +190,50 @@ pub(crate) fn install(image: KVVec<u8>, signature: &[u8]) -> Result<u64, Refusal
             least: params::min_version(),
         });
     }
+    activate(image, meta, epoch() + 1, &mut stay)
+}
+
+fn validate(image: &[u8]) -> Result<PolicyMeta, Refusal> {
+    let image = Image::validate_for_boot(image).map_err(|fault| Refusal::Image {
+        offset: fault.offset,
+        expected: fault.expected,
+        found: fault.found,
+    })?;
+    Ok(image.meta())
+}
+
+/// Passes on the phase, and the active policy with its epoch. Without one, the record has no bytes.
+pub(crate) fn export(sink: &mut Sink) {
+    let mut image = KVVec::new();
+    // The successor sleeps, which a reader must not. Commands are frozen, so both reads find the same policy.
+    let len = IN_FORCE.with(|active| active.map_or(0, |active| active.image.len()));
+    if image.resize(len, 0, GFP_KERNEL).is_err() {
+        return sink.fail(ENOMEM);
+    }
+    IN_FORCE.with(|active| image.iter_mut().zip(active.map_or(&[][..], |it| &it.image)).for_each(|(to, from)| *to = *from));
+    sink.put(kind::POLICY, &[phase().number().into(), epoch()], &image);
+}
+
+/// Takes them. The predecessor has verified the signatures.
+pub(crate) fn import(record: &Record<'_>) -> Result<(), Refusal> {
+    let [phase, epoch] = record.first();
+    PHASE.store(phase as u32, Ordering::Relaxed);
+    if record.bytes.is_empty() {
+        return Ok(());
+    }
+    let mut image = KVVec::new();
+    image.extend_from_slice(record.bytes, GFP_KERNEL)?;
+    let meta = validate(&image)?;
+    activate(image, meta, epoch, &mut INSTALL.lock()).map(drop)
+}
+
+/// A successor enforces the policy, or this module has failed to load.
+pub(crate) fn allow_unloading() {
+    *INSTALL.lock() = None;
+}
+
+/// Makes a validated image the active policy, and returns its version.
+fn activate(image: KVVec<u8>, meta: PolicyMeta, epoch: u64, stay: &mut Option<Stay>) -> Result<u64, Refusal> {
     // With `hooks_only`, nothing would unregister these hooks at unload.
     if meta.encrypts() && !params::hooks_only() {
         transit::prepare_encryption().map_err(|_| Refusal::NoMemory)?;
@@ -203,7 +243,6 @@ pub(crate) fn install(image: KVVec<u8>, signature: &[u8]) -> Result<u64, Refusal
         // None if the module is on its way out already: nothing keeps it then.
         *stay = Stay::new();
     }
-    let epoch = epoch() + 1;
     // INVARIANT: `meta` is of this very image, which nobody can change any more.
     let next = KBox::new(InForce { image, meta, epoch }, GFP_KERNEL)?;
     let now = clock::now();
@@ -250,6 +289,7 @@ pub(crate) fn set_cluster(cluster: &[u8; 16]) -> Result<(), Refusal> {
 
 /// Drops the policy; for unloading, when nothing asks any more.
 pub(crate) fn clear() {
+    allow_unloading();
     HANDSHAKE.store(false, Ordering::Relaxed);
     IN_FORCE.replace(None);
     EPOCH.store(0, Ordering::Release);

@@ -3,15 +3,20 @@
 //! The key that signs programs (docs/programs.md). It is set when the module is loaded, and never changes.
 
 use crate::engine::signers::brings_certificates;
+use crate::handover::kind;
+use crate::sys::handover::Sink;
 use crate::sys::sync::lock::{self, Guarded};
 use crate::sys::{cms, errors};
 use kernel::prelude::*;
 
-static SIGNER: Guarded<lock::PROGRAMS, Option<cms::Signer>> = Guarded::new(&lock::PROGRAMS, None);
+/// The key, and its certificate for a successor.
+static SIGNER: Guarded<lock::PROGRAMS, Option<(cms::Signer, KVec<u8>)>> = Guarded::new(&lock::PROGRAMS, None);
 
 /// Sets the key from an X.509 certificate in DER.
 pub(crate) fn set(certificate: &[u8]) -> Result {
-    *SIGNER.lock() = Some(cms::Signer::new(certificate)?);
+    let mut copy = KVec::new();
+    copy.extend_from_slice(certificate, GFP_KERNEL)?;
+    *SIGNER.lock() = Some((cms::Signer::new(certificate)?, copy));
     Ok(())
 }
 
@@ -21,10 +26,17 @@ pub(crate) fn verify(data: &[u8], signature: &[u8]) -> Result {
     if brings_certificates(signature) != Some(false) {
         return Err(errors::bad_message());
     }
-    SIGNER.lock().as_ref().ok_or(EINVAL)?.verify(data, signature)
+    SIGNER.lock().as_ref().ok_or(EINVAL)?.0.verify(data, signature)
 }
 
 /// Drops the key, when no hook and no command runs any more.
 pub(crate) fn clear() {
     *SIGNER.lock() = None;
+}
+
+/// Passes the certificate on.
+pub(crate) fn export(sink: &mut Sink) {
+    if let Some((_, certificate)) = SIGNER.lock().as_ref() {
+        sink.put(kind::PROGRAM_SIGNER, &[], certificate);
+    }
 }

@@ -9,6 +9,8 @@
 
 use crate::engine::outside::Address;
 use crate::engine::Prf;
+use crate::handover::kind;
+use crate::sys::handover::{Record, Sink};
 use crate::sys::prf::{self, KernelPrf};
 use core::sync::atomic::{AtomicU64, AtomicU8, Ordering};
 
@@ -132,4 +134,35 @@ pub(crate) fn age(now: u64) {
     if SENT.expire(tick) | RECEIVED.expire(tick) {
         super::changed();
     }
+}
+
+/// Passes on the key and the entries. The hash and the tables' size are thus part of the format.
+pub(crate) fn export(sink: &mut Sink) {
+    let [low, high, ticked] = [&KEY[0], &KEY[1], &TICKED].map(|word| word.load(Ordering::Relaxed));
+    sink.put(kind::REPLY_KEY, &[low, high, ticked, TICK.load(Ordering::Relaxed).into()], &[]);
+    for (is_received, flows) in [(0, &SENT), (1, &RECEIVED)] {
+        for (index, slot) in (0..).zip(flows.0.as_flattened()) {
+            let entry = slot.load(Ordering::Relaxed);
+            if entry != 0 {
+                sink.put(kind::REPLY, &[is_received, index, entry], &[]);
+            }
+        }
+    }
+}
+
+/// Takes one of these records.
+pub(crate) fn import(record: &Record<'_>) {
+    if record.kind == kind::REPLY {
+        let [is_received, index, entry] = record.first();
+        let flows = if is_received != 0 { &RECEIVED } else { &SENT };
+        if let Some(slot) = flows.0.as_flattened().get(index as usize) {
+            slot.store(entry, Ordering::Relaxed);
+        }
+        return;
+    }
+    let [low, high, ticked, tick] = record.first();
+    for (to, from) in [(&KEY[0], low), (&KEY[1], high), (&TICKED, ticked)] {
+        to.store(from, Ordering::Relaxed);
+    }
+    TICK.store(tick as u8, Ordering::Relaxed);
 }

@@ -6,11 +6,13 @@
 
 use super::nodes;
 use crate::engine::signers::{brings_certificates, signatures, SignerSet, MAX_SIGNERS};
+use crate::handover::kind;
+use crate::sys::handover::Sink;
 use crate::refusal::{errno, Refusal};
 use crate::sys::cms;
 use crate::sys::sync::lock::{self, Guarded};
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use kernel::{alloc::KVec, prelude::*};
+use kernel::{alloc::{KVVec, KVec}, prelude::*};
 
 /// Who signs policies; none without an anchor.
 pub(super) static SIGNERS: Guarded<lock::SIGNERS, Option<Signers>> =
@@ -32,6 +34,8 @@ pub(crate) struct Signers {
     keeps: Option<[u8; 32]>,
     /// As it came, so that giving the same one again is no fault.
     anchor: KVec<u8>,
+    /// The last change, for a successor; empty before the first.
+    set: KVVec<u8>,
 }
 
 /// Whether there is an anchor.
@@ -68,6 +72,7 @@ pub(crate) fn set_anchor(der: &[u8]) -> Result<(), Refusal> {
         version: 0,
         keeps: None,
         anchor,
+        set: KVVec::new(),
     });
     ANCHORED.store(true, Ordering::Release);
     Ok(())
@@ -83,10 +88,7 @@ fn key(certificate: &[u8]) -> Result<cms::Signer, Refusal> {
 /// Takes the next set of signers: those in force have signed it, and so have those whom it names. What either of them
 /// signed before stays in force.
 pub(crate) fn change(set: &[u8], signature: &[u8]) -> Result<(), Refusal> {
-    let next = SignerSet::parse(set).map_err(|fault| Refusal::Signers {
-        offset: fault.offset,
-        expected: fault.expected,
-    })?;
+    let next = parse(set)?;
     let mut in_force = SIGNERS.lock();
     let in_force = in_force.as_mut().ok_or(Refusal::NoAnchor)?;
     let cluster = nodes::MAP
@@ -103,17 +105,10 @@ pub(crate) fn change(set: &[u8], signature: &[u8]) -> Result<(), Refusal> {
             in_force: in_force.version,
         });
     }
-    let mut keys = KVec::new();
-    for signer in next.signers() {
-        keys.push(key(signer.certificate)?, GFP_KERNEL)?;
-    }
+    let keys = keys_of(&next)?;
     signed(&in_force.keys, in_force.needed, set, signature)?;
     signed(&keys, next.needed(), set, signature)?;
-    in_force.keys = keys;
-    in_force.needed = next.needed();
-    in_force.version = next.version();
-    in_force.keeps = next.keeps();
-    VERSION.store(next.version(), Ordering::Release);
+    in_force.adopt(set, &next, keys)?;
     pr_notice!(
         "policy signers changed: version {}, {} signers, {} signatures required\n",
         in_force.version,
@@ -123,7 +118,50 @@ pub(crate) fn change(set: &[u8], signature: &[u8]) -> Result<(), Refusal> {
     Ok(())
 }
 
+fn parse(set: &[u8]) -> Result<SignerSet<'_>, Refusal> {
+    SignerSet::parse(set).map_err(|fault| Refusal::Signers {
+        offset: fault.offset,
+        expected: fault.expected,
+    })
+}
+
+fn keys_of(set: &SignerSet<'_>) -> Result<KVec<cms::Signer>, Refusal> {
+    let mut keys = KVec::new();
+    for signer in set.signers() {
+        keys.push(key(signer.certificate)?, GFP_KERNEL)?;
+    }
+    Ok(keys)
+}
+
+/// Passes on the anchor, and the current signers.
+pub(crate) fn export(sink: &mut Sink) {
+    if let Some(signers) = SIGNERS.lock().as_ref() {
+        sink.put(kind::ANCHOR, &[], &signers.anchor);
+        if !signers.set.is_empty() {
+            sink.put(kind::SIGNERS, &[], &signers.set);
+        }
+    }
+}
+
+/// Takes a set that the predecessor has verified.
+pub(crate) fn import(set: &[u8]) -> Result<(), Refusal> {
+    let next = parse(set)?;
+    SIGNERS.lock().as_mut().ok_or(Refusal::NoAnchor)?.adopt(set, &next, keys_of(&next)?)
+}
+
 impl Signers {
+    fn adopt(&mut self, set: &[u8], next: &SignerSet<'_>, keys: KVec<cms::Signer>) -> Result<(), Refusal> {
+        let mut copy = KVVec::new();
+        copy.extend_from_slice(set, GFP_KERNEL)?;
+        self.set = copy;
+        self.keys = keys;
+        self.needed = next.needed();
+        self.version = next.version();
+        self.keeps = next.keeps();
+        VERSION.store(next.version(), Ordering::Release);
+        Ok(())
+    }
+
     /// Verifies the signatures over a policy's image.
     pub(crate) fn verify(&self, image: &[u8], signature: &[u8]) -> Result<(), Refusal> {
         let signed = signed(&self.keys, self.needed, image, signature);

@@ -3,6 +3,8 @@
 //! What is known of each TCP and UDP socket: whose it is, what it is to the policy, and what was
 //! decided last. A socket without an entry is older than the module and of the default zone.
 
+pub(crate) mod handover;
+
 use crate::counters::{self, Event};
 use super::{policy, records};
 use crate::engine::{Peer, Policy, ScId, SnId};

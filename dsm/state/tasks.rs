@@ -4,6 +4,8 @@
 //! ScID 0. Entries are made at exec, clone or by a manager's command, and go with their task.
 
 use crate::engine::ScId;
+use crate::handover::{Entry, Table};
+use crate::sys::handover::{Record, Sink};
 use crate::sys::sync::ptrmap::{self, Context, Held, PtrMap};
 use crate::sys::task::{self, Hold, TaskRef};
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -177,4 +179,22 @@ pub(crate) fn commit(task: TaskRef<'_>) -> [ScId; 2] {
             Err(now) => [ScId(now); 2],
         }
     })
+}
+
+/// The table, for a successor.
+pub(crate) static TABLE: &dyn Table = &TASKS;
+
+impl Entry for Task {
+    fn export(&self, kind: u32, object: u64, sink: &mut Sink) {
+        let (scid, pending) = (self.scid.load(Ordering::Relaxed), self.pending.load(Ordering::Relaxed));
+        sink.put(kind, &[object, scid.into(), pending, self.is_container.load(Ordering::Relaxed).into()], &[]);
+    }
+
+    fn import(record: &Record<'_>) -> Self {
+        let [_, scid, pending, is_container] = record.first();
+        Self {
+            is_container: AtomicBool::new(is_container != 0),
+            ..Self::new(ScId(scid as u32), pending)
+        }
+    }
 }

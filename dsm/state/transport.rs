@@ -5,6 +5,9 @@
 
 use super::{nodes, policy};
 use crate::engine::{Mode, SnId};
+use crate::handover::kind;
+use crate::sys::handover::{Record, Sink};
+use crate::sys::net;
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// Whether the manager verifies paths. Otherwise all count as verified.
@@ -38,4 +41,23 @@ pub(crate) fn carries_labels(snid: SnId) -> bool {
         || snid == nodes::own()
         || bit(snid).is_some_and(|(word, bit)| word.load(Ordering::Relaxed) & bit != 0)
         || policy::mode() == Mode::Enforcing
+}
+
+/// Passes on the label's option number, and the verified paths.
+pub(crate) fn export(sink: &mut Sink) {
+    sink.put(kind::TRANSPORT, &[net::label_option().into(), PROBING.load(Ordering::Relaxed).into()], &[]);
+    for (index, word) in (0..).zip(&VERIFIED) {
+        sink.put(kind::VERIFIED, &[index, word.load(Ordering::Relaxed)], &[]);
+    }
+}
+
+/// Takes one of these records.
+pub(crate) fn import(record: &Record<'_>) {
+    let [first, second] = record.first();
+    if record.kind == kind::TRANSPORT {
+        net::set_label_option(first as u8);
+        set_probing(second != 0);
+    } else if let Some(word) = VERIFIED.get(first as usize) {
+        word.store(second, Ordering::Relaxed);
+    }
 }

@@ -196,3 +196,9 @@ pub(crate) fn send_policy_changed(id: u64, mode: u32, version: u64) {
     // SAFETY: the event is valid for the call.
     let _ = unsafe { bindings::dsm_nl_send_policy_changed(&event) };
 }
+
+/// Continues a predecessor's instance.
+pub(crate) fn inherit_instance(instance: u64) {
+    // SAFETY: called during the module's init, before any hook or command reads it.
+    unsafe { bindings::dsm_nl_inherit_instance(instance) };
+}

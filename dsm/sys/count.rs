@@ -33,3 +33,9 @@ pub(crate) fn sum(counter: u32) -> u64 {
     // SAFETY: as above.
     unsafe { bindings::dsm_count_sum(counter) }
 }
+
+/// Adds a predecessor's count. Any context.
+pub(crate) fn add_many(counter: u32, count: u64) {
+    // SAFETY: as above.
+    unsafe { bindings::dsm_count_many(counter, count) };
+}

@@ -21,6 +21,7 @@ pub(crate) mod container;
 pub(crate) mod count;
 pub(crate) mod errors;
 pub(crate) mod genl;
+pub(crate) mod handover;
 pub(crate) mod local;
 pub(crate) mod lsm;
 pub(crate) mod measure;

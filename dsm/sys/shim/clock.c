@@ -6,13 +6,19 @@
 #include <linux/timekeeping.h>
 #include <linux/workqueue.h>
 
+#include "gate.h"
 #include "shim.h"
 
 static struct workqueue_struct *worker;
 
 static void wake(struct work_struct *work)
 {
-	dsm_clock_on_wake();
+	if (dsm_command_enter()) {
+		dsm_clock_on_wake();
+		dsm_command_leave();
+	} else {
+		dsm_clock_wake_in(1);
+	}
 }
 
 static DECLARE_DELAYED_WORK(waking, wake);

@@ -6,6 +6,7 @@
 #include <net/genetlink.h>
 
 /* genl.c */
+int dsm_nl_enter(struct netlink_ext_ack *extack);
 int dsm_nl_start_admin(struct netlink_callback *cb);
 int dsm_nl_send_question(u64 id, const u8 *cgroup, size_t len);
 

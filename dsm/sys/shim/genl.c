@@ -20,6 +20,7 @@
 #include <net/genetlink.h>
 
 #include "commands.h"
+#include "gate.h"
 #include "genl.h"
 #include "shim.h"
 
@@ -28,6 +29,8 @@ enum { GROUP_AUDIT, GROUP_CONTAINERS };
 static struct genl_family family;
 /* Whether the family may be used for sending; cleared, and a grace period awaited, first. */
 static bool registered;
+/* Set when it was unregistered. Before the registration, a successor already handles the hooks. */
+static bool is_closed;
 /* Tells one load of the module from another; what is told of a load names it. */
 static u64 instance;
 
@@ -37,6 +40,12 @@ void dsm_nl_draw_instance(void)
 	do
 		instance = get_random_u64();
 	while (!instance);
+}
+
+/* Continues a predecessor's. For the module's init. */
+void dsm_nl_inherit_instance(u64 inherited)
+{
+	instance = inherited;
 }
 
 /* Any context. */
@@ -109,15 +118,29 @@ static bool is_admin(const struct sk_buff *skb)
 	return ns_capable_noaudit(&init_user_ns, CAP_MAC_ADMIN) && netlink_capable(skb, CAP_MAC_ADMIN);
 }
 
+/* After success, the caller owes dsm_command_leave(). */
+int dsm_nl_enter(struct netlink_ext_ack *extack)
+{
+	if (dsm_command_enter())
+		return 0;
+	NL_SET_ERR_MSG(extack, "the module is being replaced: try again");
+	return -EAGAIN;
+}
+
 static int pre_admin(const struct genl_split_ops *ops, struct sk_buff *skb,
 		     struct genl_info *info)
 {
-	return check_admin(skb, info->extack);
+	return check_admin(skb, info->extack) ?: dsm_nl_enter(info->extack);
+}
+
+static void post_command(const struct genl_split_ops *ops, struct sk_buff *skb, struct genl_info *info)
+{
+	dsm_command_leave();
 }
 
 /* For commands that change the policy, keys, nodes or settings. */
-static int pre_manager(const struct genl_split_ops *ops, struct sk_buff *skb,
-		       struct genl_info *info)
+static int check_manager(const struct genl_split_ops *ops, struct sk_buff *skb,
+			 struct genl_info *info)
 {
 	const int ret = check_admin(skb, info->extack);
 
@@ -125,6 +148,11 @@ static int pre_manager(const struct genl_split_ops *ops, struct sk_buff *skb,
 		return ret;
 	NL_SET_ERR_MSG(info->extack, "only a signed smd may manage this node: reinstall the signed package dsi");
 	return -EPERM;
+}
+
+static int pre_manager(const struct genl_split_ops *ops, struct sk_buff *skb, struct genl_info *info)
+{
+	return check_manager(ops, skb, info) ?: dsm_nl_enter(info->extack);
 }
 
 int dsm_nl_start_admin(struct netlink_callback *cb)
@@ -812,7 +840,7 @@ int dsm_nl_send_question(u64 id, const u8 *cgroup, size_t len)
 	    nla_put_u32(skb, DSI_A_CONTAINER_PID, task_tgid_nr(current)) ||
 	    nla_put(skb, DSI_A_CONTAINER_CGROUP, len, cgroup)) {
 		nlmsg_free(skb);
-		return header ? -EMSGSIZE : -ENODEV;
+		return header ? -EMSGSIZE : READ_ONCE(is_closed) ? -ENODEV : -ESRCH;
 	}
 	genlmsg_end(skb, header);
 	return genlmsg_multicast(&family, skb, 0, GROUP_CONTAINERS, GFP_ATOMIC);
@@ -844,18 +872,19 @@ static int do_container_answer(struct sk_buff *skb, struct genl_info *info)
 
 /* The family ----------------------------------------------------------------------------- */
 
-#define CHECKED_DO(_check, _cmd, _doit, _policy)				\
+#define CHECKED_DO(_check, _post, _cmd, _doit, _policy)				\
 	{									\
 		.cmd = (_cmd),							\
 		.pre_doit = (_check),						\
 		.doit = (_doit),						\
+		.post_doit = (_post),						\
 		.policy = (_policy),						\
 		.maxattr = ARRAY_SIZE(_policy) - 1,				\
 		.flags = GENL_CMD_CAP_DO,					\
 	}
 
-#define ADMIN_DO(...) CHECKED_DO(pre_admin, __VA_ARGS__)
-#define MANAGER_DO(...) CHECKED_DO(pre_manager, __VA_ARGS__)
+#define ADMIN_DO(...) CHECKED_DO(pre_admin, post_command, __VA_ARGS__)
+#define MANAGER_DO(...) CHECKED_DO(pre_manager, post_command, __VA_ARGS__)
 
 #define RECORDS_DUMP(_cmd)							\
 	{									\
@@ -891,6 +920,7 @@ static const struct genl_split_ops ops[] = {
 		.cmd = DSI_CMD_POLICY_ABORT,
 		.pre_doit = pre_admin,
 		.doit = do_policy_abort,
+		.post_doit = post_command,
 		.flags = GENL_CMD_CAP_DO,
 	},
 	MANAGER_DO(DSI_CMD_NODE_SET, do_node_set, node_policy),
@@ -918,7 +948,8 @@ static const struct genl_split_ops ops[] = {
 	RECORDS_DUMP(DSI_CMD_SOCKET_GET),
 	MANAGER_DO(DSI_CMD_LEVELS_SET, dsm_levels_set, levels_policy),
 	MANAGER_DO(DSI_CMD_CAPTURE_START, dsm_capture_start, capture_policy),
-	MANAGER_DO(DSI_CMD_CONTAINER_ANSWER, do_container_answer, container_policy),
+	/* It is not frozen: a replacement waits for the hook that has asked. */
+	CHECKED_DO(check_manager, NULL, DSI_CMD_CONTAINER_ANSWER, do_container_answer, container_policy),
 };
 
 static const struct genl_multicast_group groups[] = {
@@ -958,6 +989,9 @@ int dsm_nl_register(void)
 /* From here on none comes in, none is running, and no event is being sent. */
 void dsm_nl_unregister(void)
 {
+	if (is_closed)
+		return;
+	WRITE_ONCE(is_closed, true);
 	WRITE_ONCE(registered, false);
 	synchronize_rcu();
 	genl_unregister_family(&family);

@@ -306,6 +306,7 @@ struct dsm_nl_event {
 
 /* genl.c */
 void dsm_nl_draw_instance(void);
+void dsm_nl_inherit_instance(u64 inherited);
 u64 dsm_nl_instance(void);
 int dsm_nl_register(void);
 void dsm_nl_unregister(void);

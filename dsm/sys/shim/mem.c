@@ -15,6 +15,7 @@
 #include <linux/wait.h>
 
 #include "count.h"
+#include "gate.h"
 #include "shim.h"
 
 #define LOCKS 64
@@ -111,6 +112,12 @@ void dsm_count(u32 counter)
 		this_cpu_inc(dsm_counters[counter]);
 }
 
+void dsm_count_many(u32 counter, u64 count)
+{
+	if (counter < DSM_COUNTERS)
+		this_cpu_add(dsm_counters[counter], count);
+}
+
 u64 dsm_count_sum(u32 counter)
 {
 	u64 sum = 0;
@@ -133,6 +140,11 @@ void dsm_sleeper_leave(void)
 	/* The barrier is that of the count's change. */
 	if (atomic_dec_and_test(&sleepers) && waitqueue_active(&no_sleeper))
 		wake_up_all(&no_sleeper);
+}
+
+bool dsm_has_sleepers(void)
+{
+	return atomic_read(&sleepers);
 }
 
 void dsm_sleepers_wait(void)

@@ -48,6 +48,7 @@ void dsm_synchronize(void);	/* sleeps */
 void dsm_barrier(void);		/* sleeps */
 void dsm_resched(void);		/* sleeps */
 void dsm_count(u32 counter);
+void dsm_count_many(u32 counter, u64 count);
 u32 dsm_processor(void);
 u64 dsm_count_sum(u32 counter);
 u64 dsm_random(void);

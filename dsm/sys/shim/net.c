@@ -30,6 +30,7 @@
 #include <net/udp.h>
 
 #include "count.h"
+#include "gate.h"
 #include "known.h"
 #include "net6.h"
 #include "shim.h"
@@ -1088,8 +1089,7 @@ u32 dsm_before_nat(const struct sk_buff *skb, u8 *address, u16 *port)
 }
 
 /* LOCAL_OUT, last in line. Only source NAT follows, and transit.c seals the label again after it. */
-static unsigned int on_local_out(void *priv, struct sk_buff *skb,
-				 const struct nf_hook_state *state)
+unsigned int dsm_on_local_out(void *priv, struct sk_buff *skb, const struct nf_hook_state *state)
 {
 	const struct iphdr *iph = ip_hdr(skb);
 
@@ -1102,6 +1102,11 @@ static unsigned int on_local_out(void *priv, struct sk_buff *skb,
 	return departs(skb, state);
 }
 
+DSM_NF_HOOK(on_local_out, DSM_NF_OUT4, dsm_on_local_out)
+#if IS_ENABLED(CONFIG_IPV6)
+DSM_NF_HOOK(on_local_out6, DSM_NF_OUT6, dsm_on_local_out6)
+#endif
+
 static const struct nf_hook_ops out_ops[] = {
 	{
 		.hook = on_local_out,
@@ -1111,7 +1116,7 @@ static const struct nf_hook_ops out_ops[] = {
 	},
 #if IS_ENABLED(CONFIG_IPV6)
 	{
-		.hook = dsm_on_local_out6,
+		.hook = on_local_out6,
 		.pf = NFPROTO_IPV6,
 		.hooknum = NF_INET_LOCAL_OUT,
 		.priority = NF_IP6_PRI_LAST,

@@ -39,3 +39,12 @@ MODULE_PARM_DESC(sockets, "maximum number of tracked sockets; creating more fail
 unsigned int dsm_param_log_lines = 100;
 module_param_named(log_lines, dsm_param_log_lines, uint, 0444);
 MODULE_PARM_DESC(log_lines, "maximum denials in the kernel log per five seconds, 10 to 1000000; all are counted");
+
+/* Only shown: a value that insmod passes is refused. */
+static int refuse(const char *value, const struct kernel_param *parameter)
+{
+	return -EPERM;
+}
+
+module_param_call(retired, refuse, param_get_bool, &dsm_param_retired, 0444);
+MODULE_PARM_DESC(retired, "read-only: another module has taken over, and this one can be unloaded");

@@ -3,6 +3,7 @@
 #include <linux/slab.h>
 
 #include "commands.h"
+#include "gate.h"
 #include "shim.h"
 
 /* Fits into the smallest buffer of a dump. */
@@ -21,8 +22,11 @@ int dsm_records_start(struct netlink_callback *cb)
 	ssize_t len = dsm_nl_start_admin(cb);
 
 	NL_ASSERT_CTX_FITS(struct records_dump);
-	if (!len)
+	len = len ?: dsm_nl_enter(cb->extack);
+	if (!len) {
 		len = sockets ? dsm_nl_on_sockets(&dump->bytes) : dsm_nl_on_records(&dump->bytes);
+		dsm_command_leave();
+	}
 	if (len < 0)
 		return len;
 	dump->len = len;

@@ -11,6 +11,7 @@
 
 #include "clock.h"
 #include "genl.h"
+#include "handover.h"
 #include "hooks.h"
 #include "mem.h"
 #include "net.h"

@@ -8,27 +8,58 @@
 #include <linux/jump_label.h>
 #include <linux/kprobes.h>
 #include <linux/lsm_hooks.h>
+#include <linux/module.h>
 #include <linux/rcupdate.h>
 #include <linux/static_call.h>
 
+#include "gate.h"
 #include "shim.h"
 
 struct dsm_slot {
 	const char *name;
 	size_t offset;			/* of the hook's slots in the kernel's table */
 	void *entry;
+	void *gate;			/* takes its place during a replacement */
+	void *inherited;		/* the predecessor's entry, if it has this hook */
 	struct lsm_static_call *claimed;
 	unsigned int index;		/* of the claimed one */
 };
+
+/* Every hook takes at most six integers or pointers, in registers, and returns an int or nothing. */
+#define WORDS(W) W a, W b, W c, W d, W e, W f
+typedef int (*any_hook)(WORDS(unsigned long));
+
+#define DSM_INDEX(NAME) SLOT_##NAME,
+enum { DSM_HOOKS(DSM_INDEX) SLOTS };
+static struct dsm_slot dsm_slots[SLOTS];
+
+static noinline __nocfi int pass(WORDS(unsigned long), const struct dsm_slot *slot)
+{
+	int verdict;
+
+	if (!dsm_gate_enter())
+		return ((any_hook)slot->entry)(WORDS());
+	verdict = slot->inherited ? ((any_hook)slot->inherited)(WORDS()) : 0;
+	dsm_gate_leave();
+	return verdict;
+}
+
+#define DSM_GATE(NAME)							\
+	static int gate_##NAME(WORDS(unsigned long))			\
+	{								\
+		return pass(WORDS(), &dsm_slots[SLOT_##NAME]);		\
+	}
+DSM_HOOKS(DSM_GATE)
 
 #define DSM_SLOT(NAME)							\
 	{								\
 		.name = #NAME,						\
 		.offset = offsetof(struct lsm_static_calls_table, NAME), \
 		.entry = dsm_hook_##NAME,				\
+		.gate = gate_##NAME,					\
 	},
 
-static struct dsm_slot dsm_slots[] = { DSM_HOOKS(DSM_SLOT) };
+static struct dsm_slot dsm_slots[SLOTS] = { DSM_HOOKS(DSM_SLOT) };
 
 /* A hook whose prototype differs from the kernel's does not build. */
 #define DSM_CHECK(NAME)							\
@@ -47,18 +78,31 @@ static unsigned long dsm_no_lookup(const char *name)
 }
 DEFINE_STATIC_CALL(dsm_lookup, dsm_no_lookup);
 
-static struct lsm_static_calls_table *dsm_find_table(void)
+/* The address of a symbol, or 0. `hold` may take a reference on its module, which cannot be freed meanwhile. */
+unsigned long dsm_find_symbol(const char *name, bool (*hold)(unsigned long address))
 {
 	struct kprobe probe = { .symbol_name = "kallsyms_lookup_name" };
-	struct lsm_static_calls_table *table;
+	unsigned long address;
 
 	if (register_kprobe(&probe))
-		return NULL;
+		return 0;
 	static_call_update(dsm_lookup, (unsigned long (*)(const char *))probe.addr);
 	unregister_kprobe(&probe);
-	table = (void *)static_call(dsm_lookup)("static_calls_table");
+	scoped_guard(rcu) {
+		address = static_call(dsm_lookup)(name);
+		if (address && hold && !hold(address))
+			address = 0;
+	}
 	static_call_update(dsm_lookup, &dsm_no_lookup);
-	return table;
+	return address;
+}
+
+static struct module *predecessor;
+
+/* dsm_slots_find() then chooses this module's slots. */
+void dsm_slots_inherit(struct module *module)
+{
+	predecessor = module;
 }
 
 /*
@@ -67,7 +111,7 @@ static struct lsm_static_calls_table *dsm_find_table(void)
  */
 int dsm_slots_find(const char **missing)
 {
-	struct lsm_static_calls_table *table = dsm_find_table();
+	struct lsm_static_calls_table *table = (void *)dsm_find_symbol("static_calls_table", NULL);
 	unsigned int i, j;
 
 	*missing = NULL;
@@ -77,6 +121,12 @@ int dsm_slots_find(const char **missing)
 		struct lsm_static_call *calls = (void *)table + dsm_slots[i].offset;
 
 		dsm_slots[i].claimed = NULL;
+		for (j = 0; predecessor && j < MAX_LSM_COUNT; j++) {
+			if (within_module((unsigned long)calls[j].key->func, predecessor)) {
+				dsm_slots[i].claimed = &calls[j];
+				dsm_slots[i].inherited = calls[j].key->func;
+			}
+		}
 		for (j = 0; j < MAX_LSM_COUNT && !dsm_slots[i].claimed; j++)
 			if (!calls[j].hl && !static_key_enabled(&calls[j].active->key) &&
 			    !READ_ONCE(calls[j].key->func))
@@ -94,6 +144,32 @@ int dsm_slots_find(const char **missing)
 static int dsm_idle(void)
 {
 	return 0;
+}
+
+/* Sends the calls of the hooks through the gate, or back to the predecessor. */
+void dsm_slots_intercept(bool intercept)
+{
+	for (const struct dsm_slot *it = dsm_slots; it < dsm_slots + SLOTS; it++) {
+		if (!intercept && !it->inherited)
+			static_key_disable(&it->claimed->active->key);
+	}
+	if (!intercept)
+		dsm_slots_quiesce();
+	for (const struct dsm_slot *it = dsm_slots; it < dsm_slots + SLOTS; it++) {
+		__static_call_update(it->claimed->key, it->claimed->trampoline, intercept ? it->gate : it->inherited);
+		if (intercept)
+			static_key_enable(&it->claimed->active->key);
+	}
+}
+
+/* Forgets the slots that a successor has taken, and disables the others. */
+void dsm_slots_disown(void)
+{
+	for (struct dsm_slot *it = dsm_slots; it < dsm_slots + SLOTS; it++) {
+		if (it->claimed->key->func != it->entry)
+			it->claimed = NULL;
+	}
+	dsm_slots_disable();
 }
 
 /* Takes the slots that dsm_slots_find chose, in the order of the list. */
@@ -118,7 +194,8 @@ void dsm_slots_claim(void)
  */
 void dsm_slots_disable_receive(void)
 {
-	static_key_disable(&dsm_slots[ARRAY_SIZE(dsm_slots) - 1].claimed->active->key);
+	if (dsm_slots[SLOTS - 1].claimed)
+		static_key_disable(&dsm_slots[SLOTS - 1].claimed->active->key);
 }
 
 void dsm_slots_disable(void)
@@ -126,7 +203,8 @@ void dsm_slots_disable(void)
 	unsigned int i;
 
 	for (i = ARRAY_SIZE(dsm_slots); i--;)
-		static_key_disable(&dsm_slots[i].claimed->active->key);
+		if (dsm_slots[i].claimed)
+			static_key_disable(&dsm_slots[i].claimed->active->key);
 }
 
 /*
@@ -146,7 +224,8 @@ void dsm_slots_release(void)
 	for (i = ARRAY_SIZE(dsm_slots); i--;) {
 		struct lsm_static_call *slot = dsm_slots[i].claimed;
 
-		__static_call_update(slot->key, slot->trampoline, NULL);
+		if (slot)
+			__static_call_update(slot->key, slot->trampoline, NULL);
 		dsm_slots[i].claimed = NULL;
 	}
 }

@@ -18,6 +18,7 @@
 #include <net/rtnetlink.h>
 #include <net/tcp.h>
 
+#include "gate.h"
 #include "net6.h"
 #include "shim.h"
 
@@ -282,7 +283,7 @@ static __always_inline bool may_reseal(const struct sk_buff *skb, const struct n
 	return translating(skb, &info) || dsm_by_ipvs(skb);
 }
 
-static unsigned int on_local_in(void *priv, struct sk_buff *skb, const struct nf_hook_state *state)
+unsigned int dsm_on_local_in(void *priv, struct sk_buff *skb, const struct nf_hook_state *state)
 {
 	/* Over loopback, it was sealed on its way out. */
 	if (skb->skb_iif == LOOPBACK_IFINDEX || !may_reseal(skb, state))
@@ -307,7 +308,7 @@ static noinline bool may_be_plaintext(const struct sk_buff *skb, const struct nf
 	return !bare_datagram || !sk || !dsm_is_exempt_datagram(sk);
 }
 
-static unsigned int on_post_routing(void *priv, struct sk_buff *skb, const struct nf_hook_state *state)
+unsigned int dsm_on_post_routing(void *priv, struct sk_buff *skb, const struct nf_hook_state *state)
 {
 	const bool encrypting = READ_ONCE(dsm_encrypting) && may_be_plaintext(skb, state);
 
@@ -324,6 +325,10 @@ static unsigned int after_reassembly(void *priv, struct sk_buff *skb, const stru
 		skb_set_transport_header(skb, sizeof(struct ipv6hdr));
 	return NF_ACCEPT;
 }
+
+/* The other hooks may run twice, so both modules run them during a replacement. */
+DSM_NF_HOOK(on_local_in, DSM_NF_LOCAL_IN, dsm_on_local_in)
+DSM_NF_HOOK(on_post_routing, DSM_NF_POST_ROUTING, dsm_on_post_routing)
 
 #define BOTH_FAMILIES(_hook, _hooknum, _priority)						\
 	{ .hook = (_hook), .pf = NFPROTO_IPV4, .hooknum = (_hooknum), .priority = (_priority) },	\

@@ -4,7 +4,9 @@
 //! boot. Readers take no lock; writers hold one lock of many for a few instructions, with
 //! interrupts off, because objects are freed in any context.
 
+use crate::handover::{Entry, Table};
 use crate::sys::bindings;
+use crate::sys::handover::{Record, Sink};
 use core::marker::PhantomData;
 use core::mem::{needs_drop, size_of};
 use core::ptr::{null_mut, NonNull};
@@ -95,6 +97,8 @@ pub(crate) struct PtrMap<E, const BUCKETS: usize> {
     // In the map itself: one load less in each look-up.
     buckets: [AtomicPtr<Node<E>>; BUCKETS],
     count: AtomicU64,
+    // Memory for a predecessor's entries, chained by `next`. Only the module's init uses it.
+    spare: AtomicPtr<Node<E>>,
     owns: PhantomData<E>,
 }
 
@@ -110,6 +114,7 @@ impl<E: Sync, const BUCKETS: usize> PtrMap<E, BUCKETS> {
         Self {
             buckets: [const { AtomicPtr::new(null_mut()) }; BUCKETS],
             count: AtomicU64::new(0),
+            spare: AtomicPtr::new(null_mut()),
             owns: PhantomData,
         }
     }
@@ -308,6 +313,58 @@ impl<E: Sync, const BUCKETS: usize> PtrMap<E, BUCKETS> {
             }
         }
         self.count.store(0, Ordering::Relaxed);
+    }
+}
+
+impl<E: Entry, const BUCKETS: usize> PtrMap<E, BUCKETS> {
+    /// A node of which only `next` is initialized.
+    fn take_spare(&self) -> Option<*mut Node<E>> {
+        let node = NonNull::new(self.spare.load(Ordering::Relaxed))?.as_ptr();
+        // SAFETY: `reserve` has allocated it, and has written this field.
+        self.spare.store(unsafe { (*node).next.load(Ordering::Relaxed) }, Ordering::Relaxed);
+        Some(node)
+    }
+}
+
+impl<E: Entry, const BUCKETS: usize> Table for PtrMap<E, BUCKETS> {
+    fn count(&self) -> u64 {
+        self.count.load(Ordering::Relaxed)
+    }
+
+    fn reserve(&self, count: u64) -> Result {
+        while let Some(node) = self.take_spare() {
+            // SAFETY: from `dsm_alloc`, and in no chain.
+            unsafe { bindings::dsm_free(node.cast()) };
+        }
+        for _ in 0..count {
+            // SAFETY: the caller may sleep.
+            let node = unsafe { bindings::dsm_alloc(size_of::<Node<E>>(), false) }.cast::<Node<E>>();
+            if node.is_null() {
+                return Err(ENOMEM);
+            }
+            // SAFETY: fresh memory of the node's size.
+            unsafe { (&raw mut (*node).next).write(AtomicPtr::new(self.spare.swap(node, Ordering::Relaxed))) };
+        }
+        Ok(())
+    }
+
+    fn export(&self, kind: u32, sink: &mut Sink) {
+        for index in 0..BUCKETS {
+            self.with_bucket(index, |object, entry| entry.export(kind, object.0 as u64, sink));
+        }
+    }
+
+    fn import(&self, record: &Record<'_>) -> Result {
+        let [key] = record.first().map(|word| word as usize);
+        let bucket = self.bucket(Self::index(key));
+        let node = self.take_spare().ok_or(ENOMEM)?;
+        let next = AtomicPtr::new(bucket.load(Ordering::Relaxed));
+        // SAFETY: memory of the node's size that nobody else sees.
+        unsafe { node.write(Node { rcu: [0; 2], next, key, value: E::import(record) }) };
+        // INVARIANT: a node from `dsm_alloc`. No hook or command runs in this module yet, so no lock is needed.
+        bucket.store(node, Ordering::Release);
+        self.count.fetch_add(1, Ordering::Relaxed);
+        Ok(())
     }
 }
 

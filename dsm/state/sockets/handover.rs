@@ -1,0 +1,80 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! The sockets' records for a successor.
+
+use super::{Other, Socket, LAST_ID, OTHERS, SOCKETS};
+use crate::engine::ScId;
+use crate::handover::{kind, Entry, Table};
+use crate::sys::handover::{Record, Sink};
+use core::sync::atomic::Ordering::Relaxed;
+
+/// TCP and UDP sockets.
+pub(crate) static TABLE: &dyn Table = &SOCKETS;
+/// All others.
+pub(crate) static OTHER_TABLE: &dyn Table = &OTHERS;
+
+/// Passes on the last socket's number. The tables of replies hold these numbers.
+pub(crate) fn export(sink: &mut Sink) {
+    sink.put(kind::LAST_SOCKET, &[LAST_ID.load(Relaxed)], &[]);
+}
+
+/// Takes it.
+pub(crate) fn import(record: &Record<'_>) {
+    let [id] = record.first();
+    LAST_ID.store(id, Relaxed);
+}
+
+impl Entry for Socket {
+    /// The values of `Role`, `Lent`, `Family` and `stream` are part of the format.
+    fn export(&self, kind: u32, object: u64, sink: &mut Sink) {
+        let (sender, receiver) = self.users();
+        let words = [
+            object,
+            self.id,
+            self.creator().0.into(),
+            self.role.load(Relaxed).into(),
+            self.lent.0.load(Relaxed).into(),
+            self.peer.load(Relaxed),
+            self.stream.load(Relaxed).into(),
+            self.starts.load(Relaxed),
+            self.live.load(Relaxed).into(),
+            self.is_ended().into(),
+            self.reserved.load(Relaxed).into(),
+            sender.unwrap_or(ScId::KERNEL).0.into(),
+            receiver.unwrap_or(ScId::KERNEL).0.into(),
+        ];
+        sink.put(kind, &words, &[]);
+    }
+
+    fn import(record: &Record<'_>) -> Self {
+        let [_, id, owner, role, lent, peer, stream, starts, live, ended, reserved, sender, receiver] = record.first();
+        let socket = Self {
+            id,
+            ..Self::new(ScId(owner as u32), reserved as u8, live != 0)
+        };
+        socket.role.store(role as u32, Relaxed);
+        socket.lent.0.store(lent as u32, Relaxed);
+        socket.peer.store(peer, Relaxed);
+        socket.stream.store(stream as u32, Relaxed);
+        socket.starts.store(starts, Relaxed);
+        // Its flow is number 0 again, and one more than that marks it as ended.
+        socket.ended.store(ended, Relaxed);
+        // No generation is 0, so these name the users for a revocation and grant nothing.
+        socket.sent.set([0, sender]);
+        socket.received.set([0, receiver << 32]);
+        socket
+    }
+}
+
+impl Entry for Other {
+    fn export(&self, kind: u32, object: u64, sink: &mut Sink) {
+        sink.put(kind, &[object, self.owner.0.into(), self.lent.0.load(Relaxed).into(), self.live.into()], &[]);
+    }
+
+    fn import(record: &Record<'_>) -> Self {
+        let [_, owner, lent, live] = record.first();
+        let other = Self::new(ScId(owner as u32), live != 0);
+        other.lent.0.store(lent as u32, Relaxed);
+        other
+    }
+}
