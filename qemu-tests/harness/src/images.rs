@@ -182,6 +182,8 @@ pub struct Payload {
 pub const GUEST_BIN: &str = "/opt/dsi/bin";
 /// Where the module is in the guest.
 pub const GUEST_MODULE: &str = "/opt/dsi/dsm.ko";
+/// The same module under the name that it has during a replacement.
+pub const GUEST_NEXT_MODULE: &str = "/opt/dsi/dsm_next.ko";
 /// Where the module of an earlier revision is.
 pub const GUEST_FORMER_MODULE: &str = "/opt/dsi/former/dsm.ko";
 /// Where the spec of the module's netlink family is in the guest.
@@ -232,7 +234,9 @@ impl Payload {
             payload.add(&format!("{GUEST_BIN}/{name}"), programs.join(name));
         }
         if needs.contains(&Need::Module) {
-            payload.add(GUEST_MODULE, build_module(release)?);
+            let module = build_module(release)?;
+            payload.add(GUEST_NEXT_MODULE, module.with_file_name("dsm_next.ko"));
+            payload.add(GUEST_MODULE, module);
             payload.add(GUEST_SPEC, repository.join("proto/netlink/dsi.yaml"));
         }
         if needs.contains(&Need::Former) {

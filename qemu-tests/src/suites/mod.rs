@@ -30,6 +30,7 @@ pub const ALL: &[Suite] = &[
     revoke::SUITE,
     calls::SUITE,
     module::SUITE,
+    replacement::SUITE,
     twins::SUITE,
     rotation::SUITE,
     audit::SUITE,
@@ -76,6 +77,7 @@ pub const SLOW: &[&str] = &[
     "mesh/encryption-required-by-a-rule-ok",
     "mesh/ten-thousand-peers-ok",
     "module/ten-rounds-under-load-lose-nothing-ok",
+    "replacement/hundred-under-load-other-denied-app-ok",
 ];
 
 /// Suites that take long: they run only if the filter begins with their name.

@@ -351,8 +351,9 @@ fn upgraded(cluster: &mut Cluster) -> TestResult {
     let _answering = traffic::serve(colby)?;
     let traffic = Traffic::start(cluster, "munster", "colby", 200)?;
     for node in [colby, munster] {
-        let before = show(node, "smd", "MainPID")?;
+        let (before, mark) = (show(node, "smd", "MainPID")?, node.kernel_mark());
         install(node, "")?;
+        node.wait_kernel_line(mark, "has replaced dsm_next")?;
         another(node, "smd", &before)?;
         wait_connected(munster, &node.name)?;
     }

@@ -9,6 +9,7 @@ pub mod kubernetes;
 pub mod module;
 mod nginx_token;
 pub mod programs;
+pub mod replacement;
 pub mod selftests;
 pub mod services;
 pub mod soak;

@@ -1,0 +1,195 @@
+//! Replaces the running module under allowed and forbidden traffic, on the sender's node and on the receiver's.
+
+use serde_json::{Value, json};
+
+use crate::support::enrol::{YNL_DO, status, tell};
+use crate::support::policies::{Counters, until};
+use crate::support::verdicts::{
+    APP, COLBY, DB, NODES, OTHER, PORT, PROTOCOLS, Place, RULE, Route, Servers, at, enforce,
+    install, policy, setup,
+};
+use dsi_harness::cluster::{Cluster, NodeSpec};
+use dsi_harness::fault::Failure;
+use dsi_harness::images::{GUEST_MODULE, GUEST_NEXT_MODULE};
+use dsi_harness::node::{Node, Process};
+use dsi_harness::suite::{Need, Suite, TestResult};
+use dsi_harness::{check, check_eq, tests};
+
+/// The suite.
+pub const SUITE: Suite = Suite {
+    name: "replacement",
+    proves: "a new module takes over from the running one, loses nothing and lets nothing through",
+    nodes: &[NodeSpec::new("munster"), NodeSpec::new("colby").cpus(2)],
+    needs: &[Need::Module],
+    setup,
+    tests: tests! {
+        "under-load-other-denied-app-ok" => |c| under_load(c, 1, || Ok(())),
+        "failed-replacement-other-denied-app-ok" => failed,
+        "unloading-the-new-module-refused-the-old-one-ok" => unloading,
+        "through-nat-other-denied-app-ok" => through_nat,
+        "hundred-under-load-other-denied-app-ok" => |c| under_load(c, 25, || Ok(())),
+    },
+};
+
+const STOP: &str = "/tmp/stop-load";
+/// A port that no rule allows.
+const FORBIDDEN: u16 = PORT + 1;
+const ROUTE: Route<'static> = Route {
+    from: Place::host("munster"),
+    to: COLBY,
+    port: PORT,
+};
+
+/// The state that a replacement must not change.
+fn settings(node: &Node) -> Result<Vec<Value>, Failure> {
+    let status = status(node)?;
+    let keys =
+        "mode policy-version policy-epoch snid cluster key-epoch nodes anchor instance phase hooks";
+    Ok(keys.split(' ').map(|key| status[key].clone()).collect())
+}
+
+/// Two replacements, after which the module has its name again.
+fn replace(node: &Node) -> TestResult {
+    let before = settings(node)?;
+    let script = format!(
+        "insmod {GUEST_NEXT_MODULE} && rmmod dsm && insmod {GUEST_MODULE} && rmmod dsm_next"
+    );
+    node.sh(&script)?.ok()?;
+    check_eq!(settings(node)?, before, "status of {}", node.name);
+    Ok(())
+}
+
+fn spawn(node: &Node, name: &str, command: &str) -> Result<Process, Failure> {
+    node.spawn(name, &["sh", "-c", &format!("exec {command}")])
+}
+
+/// Clients that fail at their first loss: long and short flows, and new processes that inherit their zone.
+fn allowed_clients(munster: &Node) -> Result<Vec<Process>, Failure> {
+    let [v4, v6] = COLBY.map(|address| at(address, PORT));
+    let load = format!("--until-file {STOP} --timeout-ms 170000 --interval-ms 20");
+    let clients = [
+        format!("udp-client --to {v4}"),
+        format!("udp-client --to {v6} --unconnected --size 1400"),
+        format!("tcp-client --to {v4} --count 100000000"),
+        format!("tcp-client --to {v6} --count 2 --size 5000"),
+    ];
+    let mut commands = clients
+        .map(|client| format!("/srv/{APP}/dsi-traffic {client} {load}"))
+        .to_vec();
+    commands.push(format!(
+        "/srv/{APP}/env sh -ec 'until test -e {STOP}; do dsi-traffic tcp-client --to {v4} --timeout-ms 170000; sleep 0.5; done'"
+    ));
+    let start = |(n, command): (_, &String)| spawn(munster, &format!("allowed-{n}"), command);
+    commands.iter().enumerate().map(start).collect()
+}
+
+/// Replaces each node's module `2 * rounds` times under load. `first` runs before that, under the same load.
+fn under_load(cluster: &Cluster, rounds: usize, first: impl FnOnce() -> TestResult) -> TestResult {
+    let (munster, colby) = (cluster.node(NODES[0])?, cluster.node(NODES[1])?);
+    enforce(cluster, "", RULE)?;
+    munster.remove(STOP)?;
+    let _servers = Servers::start(cluster, Place::host("colby"))?;
+    let before = [Counters::of(munster)?, Counters::of(colby)?];
+    let allowed = allowed_clients(munster)?;
+    let (mut traps, mut forbidden) = (Vec::new(), Vec::new());
+    for protocol in PROTOCOLS {
+        // It exits when anything reaches it.
+        let server =
+            format!("/srv/{DB}/dsi-traffic {protocol}-server --bind [::]:{FORBIDDEN} --count 1");
+        let trap = spawn(colby, &format!("trap-{protocol}"), &server)?;
+        trap.wait_line("serving")?;
+        traps.push(trap);
+        let client = format!(
+            "/srv/{OTHER}/dsi-traffic {protocol}-client --to {} --keep-going --timeout-ms 100 --until-file /never",
+            at(COLBY[0], FORBIDDEN)
+        );
+        forbidden.push(spawn(munster, &format!("forbidden-{protocol}"), &client)?);
+    }
+    first()?;
+    for _ in 0..rounds {
+        let earlier = Counters::of(colby)?;
+        replace(munster)?;
+        replace(colby)?;
+        until("allowed and forbidden traffic", || {
+            let now = Counters::of(colby)?;
+            let rise = |name| now.rise(&earlier, name);
+            Ok(rise("in-bare")? > 0 && rise("refused-no-permission")? > 0)
+        })?;
+    }
+    munster.write(STOP, "")?;
+    for client in allowed {
+        check_eq!(client.join()?, Some(0), "{}", client.output()?);
+    }
+    // TCP would hide a segment that was denied for its label.
+    for (node, before) in [munster, colby].into_iter().zip(&before) {
+        let mut refusals = Counters::of(node)?.refusals(before)?;
+        let denied = refusals.remove("refused-no-permission").unwrap_or(0);
+        check!(refusals.is_empty(), "{} denied {refusals:?}", node.name);
+        println!("     {} denied {denied} forbidden packets", node.name);
+    }
+    for trap in &traps {
+        check!(trap.is_running()?, "a forbidden packet was delivered");
+    }
+    let rule = format!(r#"<allow from="other" to="db" tcp="{FORBIDDEN}" udp="{FORBIDDEN}"/>"#);
+    enforce(cluster, "", &format!("{RULE}{rule}"))?;
+    for process in traps {
+        process.join()?;
+    }
+    for client in forbidden {
+        client.stop()?;
+    }
+    enforce(cluster, "", RULE)
+}
+
+/// A policy that never arrives whole blocks the replacement at its last step.
+fn failed(cluster: &mut Cluster) -> TestResult {
+    under_load(cluster, 1, || {
+        let colby = cluster.node("colby")?;
+        let script = format!(
+            r#"(echo '["policy-begin", {{"size": 100}}]'; until test -e /tmp/end; do sleep 1; done) | PYTHONUNBUFFERED=1 {YNL_DO}"#
+        );
+        let transfer = colby.spawn("transfer", &["sh", "-c", &script])?;
+        transfer.wait_line("null")?;
+        let mark = colby.kernel_mark();
+        colby.run(&["insmod", GUEST_NEXT_MODULE])?.exits_with(1)?;
+        colby.wait_kernel_line(mark, "dsm keeps enforcing")?;
+        colby.write("/tmp/end", "")?;
+        transfer.join()?;
+        tell(colby, &[json!(["task-get", {"pid": 1}])])?.ok()?;
+        Ok(())
+    })
+}
+
+fn unloading(cluster: &mut Cluster) -> TestResult {
+    let document = policy("", RULE).replace(r#"unload="permit""#, "");
+    install(cluster, &document)?;
+    let colby = cluster.node("colby")?;
+    let _servers = Servers::start(cluster, Place::host("colby"))?;
+    for (file, new, old) in [
+        (GUEST_NEXT_MODULE, "dsm_next", "dsm"),
+        (GUEST_MODULE, "dsm", "dsm_next"),
+    ] {
+        // The new module takes the old one's parameters, and ignores its own.
+        colby.run(&["insmod", file, "unload=1"])?.ok()?;
+        colby.run(&["rmmod", old])?.ok()?;
+        colby.run(&["rmmod", new])?.exits_with(1)?;
+    }
+    ROUTE.gives_both_verdicts(cluster)
+}
+
+/// A label that is sealed twice after NAT, or not at all, does not verify.
+fn through_nat(cluster: &mut Cluster) -> TestResult {
+    let rules = "add table inet t; add chain inet t out { type nat hook postrouting priority 100; }
+        add rule inet t out meta l4proto { tcp, udp } oifname eth0 masquerade to :20000-29999";
+    let munster = cluster.node("munster")?;
+    munster
+        .command(&["nft", "-f", "-"])
+        .stdin(rules)
+        .run()?
+        .ok()?;
+    let before = Counters::of(munster)?;
+    under_load(cluster, 1, || Ok(()))?;
+    let resealed = Counters::of(munster)?.rise(&before, "resealed")?;
+    check!(resealed > 0, "NAT has changed no packet");
+    Ok(())
+}
