@@ -13,7 +13,7 @@ LONG = QEMU_LIMIT=43200 TEST_LIMIT=43200
 export DSI_CACHE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo check check-all check-host check-qemu check-attack check-boot check-containers check-docker check-faults check-kubernetes check-programs check-schedules check-selftests check-services check-tutorial check-upgrade check-kernels check-debug soak fuzz build package module guest bench-containers bench-history bench-identity bench-kernel bench-policy bench-scale bench-wire kernels reference fmt clean
+.PHONY: help setup demo check check-all check-host check-qemu check-packages check-attack check-boot check-containers check-docker check-faults check-kubernetes check-programs check-schedules check-selftests check-services check-tutorial check-upgrade check-kernels check-debug soak fuzz build package module guest bench-containers bench-history bench-identity bench-kernel bench-policy bench-scale bench-wire kernels reference fmt clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -26,8 +26,8 @@ check: setup ## run the standard checks: formatting, lints, host tests, module b
 	@scripts/check
 
 # Continues after a failure. check-faults, soak and check-kernels take hours each, so they are not included.
-check-all: setup ## run check, its slow tests, and the long suites: services, containers, docker, kubernetes, boot, tutorial, programs, failover, upgrade, selftests
-	@failed=; for target in check-host check-qemu check-services check-containers check-docker check-kubernetes check-boot check-tutorial check-programs 'check-qemu FILTER=failover/' check-upgrade check-selftests; do \
+check-all: setup ## run check, its slow tests, and the long suites: services, containers, docker, kubernetes, boot, tutorial, programs, failover, upgrade, selftests, packages
+	@failed=; for target in check-host check-qemu check-services check-containers check-docker check-kubernetes check-boot check-tutorial check-programs 'check-qemu FILTER=failover/' check-upgrade check-selftests check-packages; do \
 	  $(MAKE) --no-print-directory $$target || failed="$$failed '$$target'"; \
 	done; [ -z "$$failed" ] || { echo "FAILED:$$failed"; exit 1; }
 
@@ -74,6 +74,9 @@ check-tutorial: setup ## build the release packages, check them with lintian, an
 	@scripts/package --lint
 	@DSI_RELEASE_PACKAGES=1 $(LONG) FILTER=tutorial/ scripts/check qemu
 
+check-packages: setup ## test builds with KDIR
+	@scripts/check-kdir
+
 check-upgrade: setup ## test a rolling upgrade under traffic, from an earlier revision (FROM, or the last tag) to this one
 	@FILTER=upgrade/ scripts/check qemu
 
@@ -95,8 +98,8 @@ build: setup ## build smd, ssd and dsictl into target/release
 package: setup ## build the Debian packages of DSI, and of the module for KERNEL (docs/install.md); SIGNING_KEY and SIGNING_CERTIFICATE sign them (docs/boot.md)
 	@scripts/package $(KERNEL)
 
-module: setup ## build dsm.ko for KERNEL into target/module/<release>
-	@scripts/build-module $(KERNEL)
+module: $(if $(KDIR),,setup) ## build dsm.ko into target/module, for KERNEL or against the kernel build directory KDIR (docs/kernels.md)
+	@$(if $(KDIR),scripts/build-module-kdir "$$KDIR",scripts/build-module $(KERNEL))
 
 guest: setup ## build the disk images of the test nodes
 	@scripts/guest-image $(KERNEL)
