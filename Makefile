@@ -13,7 +13,7 @@ LONG = QEMU_LIMIT=43200 TEST_LIMIT=43200
 export DSI_CACHE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo check check-all check-host check-qemu check-packages check-attack check-boot check-containers check-docker check-faults check-kubernetes check-programs check-schedules check-selftests check-services check-tutorial check-upgrade check-kernels check-debug soak fuzz build package module guest bench-containers bench-history bench-identity bench-kernel bench-policy bench-scale bench-wire kernels reference fmt clean
+.PHONY: help setup demo check check-all check-host check-qemu check-packages check-attack check-boot check-containers check-docker check-faults check-kubernetes check-programs check-schedules check-selftests check-services check-tutorial check-upgrade check-kernels check-debug soak fuzz build package repo module guest bench-containers bench-history bench-identity bench-kernel bench-policy bench-scale bench-wire kernels reference fmt clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -71,11 +71,12 @@ check-boot: setup ## boot a machine with UEFI Secure Boot and a TPM: signed pack
 	@$(LONG) FILTER=boot/ scripts/check qemu
 
 check-tutorial: setup ## build the release packages, check them with lintian, and run the tutorial with them
-	@scripts/package --lint
+	@scripts/package --lint --metapackages
 	@DSI_RELEASE_PACKAGES=1 $(LONG) FILTER=tutorial/ scripts/check qemu
 
-check-packages: setup ## test builds with KDIR
+check-packages: setup ## test the APT repository and kernel upgrades with Debian's apt in a temporary root, and builds with KDIR
 	@scripts/check-kdir
+	@scripts/check-apt
 
 check-upgrade: setup ## test a rolling upgrade under traffic, from an earlier revision (FROM, or the last tag) to this one
 	@FILTER=upgrade/ scripts/check qemu
@@ -96,7 +97,10 @@ build: setup ## build smd, ssd and dsictl into target/release
 	@cargo build --locked --release --workspace --exclude dsi-qemu-tests --exclude dsi-demo
 
 package: setup ## build the Debian packages of DSI, and of the module for KERNEL (docs/install.md); SIGNING_KEY and SIGNING_CERTIFICATE sign them (docs/boot.md)
-	@scripts/package $(KERNEL)
+	@scripts/package --metapackages $(KERNEL)
+
+repo: setup ## build an APT repository in target/repo, signed with REPO_KEY, with modules for all supported kernels or for KERNELS (docs/install.md)
+	@scripts/repo
 
 module: $(if $(KDIR),,setup) ## build dsm.ko into target/module, for KERNEL or against the kernel build directory KDIR (docs/kernels.md)
 	@$(if $(KDIR),scripts/build-module-kdir "$$KDIR",scripts/build-module $(KERNEL))
