@@ -6,3 +6,4 @@ pub mod label;
 pub mod logs;
 pub mod metrics;
 pub mod service;
+pub mod watchdog;

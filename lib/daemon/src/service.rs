@@ -4,7 +4,9 @@ use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-fn notify(states: &[NotifyState<'_>]) {
+use crate::watchdog::Watchdog;
+
+pub(crate) fn notify(states: &[NotifyState<'_>]) {
     // Without a service manager there is nobody to tell.
     if let Err(error) = sd_notify::notify(states) {
         tracing::debug!(%error, "cannot notify the service manager");
@@ -21,16 +23,9 @@ pub fn status(status: &str) {
     notify(&[NotifyState::Status(status)]);
 }
 
-/// Gives the service manager its signs of life, if it wants any, until shutdown. To be run on the runtime that
-/// does the daemon's work: when that hangs, so do the signs.
+/// Feeds systemd's watchdog while the runtime runs. Kept for released programs; a [`Watchdog`] also watches their work.
 pub async fn watchdog(shutdown: CancellationToken) {
-    let Some(interval) = sd_notify::watchdog_enabled() else {
-        return;
-    };
-    let mut ticks = tokio::time::interval(interval / 2);
-    while shutdown.run_until_cancelled(ticks.tick()).await.is_some() {
-        notify(&[NotifyState::Watchdog]);
-    }
+    Watchdog::default().run(shutdown).await;
 }
 
 /// A token that is cancelled at SIGTERM or SIGINT, of which the service manager is told. To be called within the runtime.
