@@ -8,6 +8,8 @@ use std::io;
 use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
+use dsi_daemon::watchdog::Watchdog;
+
 use self::classifier::{Classifier, RunningModule};
 use self::host::Host;
 use self::identify::Identifier;
@@ -59,14 +61,18 @@ pub(crate) fn membership(pid: u32, cgroup: &str) -> Membership {
 }
 
 /// Starts answering the running module's questions, until the link's other end is dropped.
-pub(crate) fn start(link: ServiceLink, metrics: &Arc<Metrics>) -> io::Result<()> {
+pub(crate) fn start(
+    link: ServiceLink,
+    metrics: &Arc<Metrics>,
+    watchdog: &Watchdog,
+) -> io::Result<()> {
     starts::watch(THIS_NODE.clone(), CGROUPS.into(), link.state.clone());
     let classifier = Classifier {
         module: Arc::new(RunningModule),
         identifier: THIS_NODE.clone(),
         link,
         metrics: metrics.containers.clone(),
-        service: Service::announce("containers", metrics),
+        service: Service::announce("containers", metrics).watched_by(watchdog),
         state: Default::default(),
     };
     classifier.start().map(drop)

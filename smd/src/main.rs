@@ -317,7 +317,7 @@ fn run_manager(arguments: &Run) -> Result<(), Failure> {
         let manager = manager.with_boot(TrustedBoot::default());
         let node = manager.identity().node.clone();
         tracing::info!(node = node.name, snid = node.snid, cluster = %node.cluster, metrics = ?config.metrics, "starting smd");
-        tokio::spawn(service::watchdog(shutdown.clone()));
+        tokio::spawn(manager.watchdog().run(shutdown.clone()));
         let ready = || service::ready(&format!("node {} (SnID {})", node.name, node.snid));
         let reloads = manager.reloads();
         let mut running = std::pin::pin!(manager.run(shutdown, ready));

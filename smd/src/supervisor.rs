@@ -6,6 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dsi_daemon::watchdog::{Progress, Watchdog};
 use tokio::task::JoinSet;
 
 use crate::metrics::{Metrics, ServiceLabel};
@@ -17,6 +18,7 @@ pub const PAUSE: Duration = Duration::from_secs(1);
 pub struct Service {
     name: ServiceLabel,
     metrics: Arc<Metrics>,
+    progress: Progress,
 }
 
 /// A service that runs in its own task. Dropping the handle stops it. The default handle has no service.
@@ -31,7 +33,22 @@ impl Service {
         metrics.services.get_or_create(&name).inc();
         // So that the first death is seen as a rise.
         metrics.service_deaths.get_or_create(&name).inc_by(0);
-        Self { name, metrics }
+        Self {
+            name,
+            metrics,
+            progress: Progress::default(),
+        }
+    }
+
+    /// Makes the watchdog depend on this service's [progress](Self::progress).
+    pub(crate) fn watched_by(mut self, watchdog: &Watchdog) -> Self {
+        self.progress = watchdog.watch(self.name.service);
+        self
+    }
+
+    /// Where the service reports its progress.
+    pub(crate) fn progress(&self) -> &Progress {
+        &self.progress
     }
 
     /// Tells that it has died. Who says so starts it again.

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use dsi_daemon::watchdog::Progress;
 use dsi_netlink::{NetlinkError, Notice};
 use tokio::sync::mpsc;
 
@@ -44,7 +45,7 @@ impl Listener {
         let ours = shared.clone();
         let thread = thread::Builder::new().name("audit".into()).spawn(move || {
             while service
-                .guard(|| listen(&*access, &shared, &notices))
+                .guard(|| listen(&*access, &shared, &notices, service.progress()))
                 .is_none()
             {
                 // How many, nobody knows.
@@ -84,7 +85,12 @@ impl Drop for Listener {
     }
 }
 
-fn listen(access: &dyn KernelAccess, shared: &Shared, notices: &mpsc::Sender<Notice>) {
+fn listen(
+    access: &dyn KernelAccess,
+    shared: &Shared,
+    notices: &mpsc::Sender<Notice>,
+    progress: &Progress,
+) {
     let ended = || shared.stop.load(Ordering::Relaxed) || notices.is_closed();
     let tell = |notice| {
         if notices.try_send(notice).is_err() {
@@ -94,6 +100,7 @@ fn listen(access: &dyn KernelAccess, shared: &Shared, notices: &mpsc::Sender<Not
     let mut former: Option<Box<dyn Events>> = None;
     let mut refused = false;
     while !ended() {
+        progress.report();
         let generation = shared.generation.load(Ordering::Relaxed);
         let current = || shared.generation.load(Ordering::Relaxed) == generation;
         let mut events = match access.subscribe() {
@@ -119,6 +126,7 @@ fn listen(access: &dyn KernelAccess, shared: &Shared, notices: &mpsc::Sender<Not
             }
         };
         while current() && !ended() {
+            progress.report();
             match events.receive(PATIENCE) {
                 Ok(None) => {}
                 Ok(Some(notice)) => tell(notice),

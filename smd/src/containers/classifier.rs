@@ -88,6 +88,7 @@ impl Classifier {
         let (mut questions, mut module, mut has_warned) = (None, None, false);
         let mut swept = Instant::now();
         while self.link.state.has_changed().is_ok() {
+            self.service.progress().report();
             if swept.elapsed() >= SWEEP_INTERVAL {
                 swept = Instant::now();
                 self.expire(swept);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use dsi_daemon::boot;
+use dsi_daemon::watchdog::Watchdog;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -52,6 +53,7 @@ pub struct Manager {
     marker: Option<PathBuf>,
     boot: Option<TrustedBoot>,
     mesh: bool,
+    watchdog: Watchdog,
 }
 
 impl Manager {
@@ -81,6 +83,7 @@ impl Manager {
             marker: None,
             boot: None,
             mesh: false,
+            watchdog: Watchdog::default(),
         })
     }
 
@@ -110,6 +113,11 @@ impl Manager {
     /// By which it is given another configuration while it runs: the services that this concerns are replaced.
     pub fn reloads(&self) -> watch::Sender<Config> {
         self.config.clone()
+    }
+
+    /// Watches the event loop, and the threads that talk to the module.
+    pub fn watchdog(&self) -> Watchdog {
+        self.watchdog.clone()
     }
 
     /// Who the node is.
@@ -159,7 +167,8 @@ impl Manager {
         let (identity, timing) = (&self.identity, &self.timing);
         let (metrics, registry) = Metrics::new();
         let announce = |name| Service::announce(name, &metrics);
-        let (listener, notices) = Listener::start(self.access.clone(), announce("audit"))?;
+        let watched = |name| announce(name).watched_by(&self.watchdog);
+        let (listener, notices) = Listener::start(self.access.clone(), watched("audit"))?;
         let snid = identity.node.snid;
         let recording = self.access.is_local().then(|| (snid, announce("flows")));
         let access = self.access.clone();
@@ -167,12 +176,14 @@ impl Manager {
         let scanner = Scanner::start(open, snid, timing.poll, announce("process-scan"))?;
         let links = ServiceLinks::default();
         if self.access.is_local() {
-            crate::containers::start(links.link("containers"), &metrics)?;
+            crate::containers::start(links.link("containers"), &metrics, &self.watchdog)?;
         }
+        let access_control = watched("access-control");
         let operator = Executor::new(self.access.clone(), identity.clone())
+            .with_progress(access_control.progress().clone())
             .reporting_to(links.link("access-control").server);
         let image_format = operator.image_format();
-        let kernel = KernelThread::start(operator, announce("access-control"))?;
+        let kernel = KernelThread::start(operator, access_control)?;
         // Of two lives of a manager no server may take one for the other.
         let seed = getrandom::u64().unwrap_or_else(|_| fastrand::u64(..));
         let servers = watch::Sender::new(

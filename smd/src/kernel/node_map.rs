@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use dsi_api::v1::Transport;
+use dsi_daemon::watchdog::Progress;
 use dsi_engine::label::OPTION_TYPE;
 use dsi_engine::network::is_label_option;
 use dsi_netlink::{NetlinkError, Phase, TxKey};
@@ -36,9 +37,18 @@ pub(super) struct LoadedMap {
     lacks_networks: bool,
     transport: Option<(u8, bool)>,
     problems: Vec<String>,
+    progress: Progress,
 }
 
 impl LoadedMap {
+    /// Reports progress for each node, because a large map can take longer to load than the watchdog allows.
+    pub fn new(progress: Progress) -> Self {
+        Self {
+            progress,
+            ..Self::default()
+        }
+    }
+
     /// Brings the module's phase, transport, node map and keys to what is wanted. An entry that the module refuses is
     /// left out, and shows in [`Self::problems`].
     pub fn load(
@@ -63,7 +73,7 @@ impl LoadedMap {
             let nodes = kernel.nodes()?.into_iter();
             *self = Self {
                 addresses: nodes.map(|node| (node.snid, node.addresses)).collect(),
-                ..Self::default()
+                ..Self::new(self.progress.clone())
             };
         }
         let mut problems: Vec<_> = wanted.map.skipped.iter().map(ToString::to_string).collect();
@@ -155,6 +165,7 @@ impl LoadedMap {
         let retried = std::mem::take(&mut self.refused);
         self.release_addresses(kernel, map)?;
         for (&snid, addresses) in &map.nodes {
+            self.progress.report();
             let is_new = !self.addresses.contains_key(&snid);
             self.set_addresses(kernel, snid, addresses)?;
             let differ = |(old, new): (&Keys, &Keys)| old.send.get(&snid) != new.send.get(&snid);
@@ -178,7 +189,10 @@ impl LoadedMap {
             let loses = loaded.is_none_or(|all| all.iter().any(|it| !wanted.contains(it)));
             (loses, wanted.is_empty())
         });
-        (changed.iter()).try_for_each(|(snid, wanted)| self.set_extras(kernel, *snid, wanted))
+        changed.iter().try_for_each(|(snid, wanted)| {
+            self.progress.report();
+            self.set_extras(kernel, *snid, wanted)
+        })
     }
 
     /// Takes each address that stays in the map out of the entry that loses it, because the module refuses an address
@@ -204,6 +218,7 @@ impl LoadedMap {
             .flat_map(|snid| map.prefixes(*snid))
             .collect();
         for (snid, mut kept, mut lost) in losers {
+            self.progress.report();
             lost.retain(|address| staying.contains(&IpNet::from(*address)));
             if lost.is_empty() {
                 continue;
@@ -230,6 +245,7 @@ impl LoadedMap {
     }
 
     fn delete(&mut self, kernel: &mut dyn Kernel, snid: u32) -> Result<(), NetlinkError> {
+        self.progress.report();
         self.extras.remove(&snid);
         match self.addresses.remove(&snid) {
             Some(_) => kernel.delete_node(snid),

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use dsi_api::v1::SignerChange;
 use dsi_bundle::policy::VerifiedPolicy;
 use dsi_bundle::signers::Signers;
+use dsi_daemon::watchdog::Progress;
 use dsi_engine::image::FORMAT;
 use dsi_netlink::{NetlinkError, Status};
 
@@ -102,6 +103,7 @@ pub struct Executor {
     map: LoadedMap,
     /// Where the skipped entries of the node map are reported.
     server: Option<ServerLink>,
+    progress: Progress,
 }
 
 impl Executor {
@@ -114,6 +116,7 @@ impl Executor {
             image_format: Arc::new(FORMAT.into()),
             map: LoadedMap::default(),
             server: None,
+            progress: Progress::default(),
         }
     }
 
@@ -121,6 +124,12 @@ impl Executor {
     pub(crate) fn reporting_to(self, server: ServerLink) -> Self {
         let server = Some(server);
         Self { server, ..self }
+    }
+
+    /// Makes it report progress after each operation, and within a long one. The event loop polls the module every few
+    /// seconds, so the reports stop if either the loop or this thread hangs.
+    pub(crate) fn with_progress(self, progress: Progress) -> Self {
+        Self { progress, ..self }
     }
 
     /// The newest policy image version that both this manager and the module that it brought up last can read.
@@ -176,6 +185,7 @@ impl Executor {
         if let Some(server) = &self.server {
             server.set_error(self.map.problems());
         }
+        self.progress.report();
         if outcome.is_gone() {
             self.kernel = None;
         }
@@ -221,7 +231,7 @@ impl Executor {
             usize::try_from(then.saturating_sub(known)).map_or(0, |count| count.min(changes.len())),
         );
         let signers_set = change_signers(kernel.as_mut(), before);
-        self.map = LoadedMap::default();
+        self.map = LoadedMap::new(self.progress.clone());
         let peers_set = peers.map(|peers| self.map.load(kernel.as_mut(), node.snid, peers));
         let taken = match (&peers_set, peers) {
             (Some(Ok(())), Some(peers)) => Some(peers.taken()),

@@ -25,6 +25,7 @@ mod roots;
 mod servers;
 mod services;
 mod signers;
+mod supervision;
 mod workload;
 mod zone_cas;
 mod zones;

@@ -15,6 +15,7 @@ use dsi_api::v1::admin_client::AdminClient;
 use dsi_api::v1::manager_client::ManagerClient;
 use dsi_api::v1::{self, ApplyPolicyProgress, PolicyBundle};
 use dsi_bundle::signature::{self, Signer};
+use dsi_daemon::watchdog::Watchdog;
 use dsi_enrolment::token::{JoinToken, Joining, TokenSecret};
 use dsi_netlink::{Class, Event, Phase, Reason};
 use dsi_transport::address::ServerAddress;
@@ -348,6 +349,7 @@ impl Cluster {
                 identity: smd::workload::IdentitySettings::default(),
             }),
             boot: None,
+            watchdog: Watchdog::default(),
             manager: None,
         };
         node.start().await;
@@ -457,6 +459,8 @@ pub struct Node {
     pub config: watch::Sender<ManagerConfig>,
     /// Where its manager finds the state of a trusted boot, from its next start on.
     pub boot: Option<smd::boot::TrustedBoot>,
+    /// That of its running manager.
+    pub watchdog: Watchdog,
     manager: Option<Running>,
 }
 
@@ -478,6 +482,7 @@ impl Node {
             None => manager,
         };
         self.config = manager.reloads();
+        self.watchdog = manager.watchdog();
         self.manager = Some(Running::start(|shutdown| async {
             manager.run(shutdown, || {}).await.unwrap()
         }));

@@ -115,6 +115,9 @@ struct Shared {
     refuse_policies: Option<String>,
     refuse_signers: u32,
     panics: [bool; 2],
+    hangs: bool,
+    /// A request is waiting for `hangs` to end.
+    is_hanging: bool,
     notices: VecDeque<Notice>,
 }
 
@@ -182,6 +185,17 @@ impl FakeKernel {
     /// Who installs the next policy panics, and so does who listens.
     pub fn cause_panics(&self) {
         self.shared.0.lock().panics = [true; 2];
+    }
+
+    /// Makes requests for the module's status block, or lets them return.
+    pub fn hang(&self, hangs: bool) {
+        self.shared.0.lock().hangs = hangs;
+        self.shared.1.notify_all();
+    }
+
+    /// Whether a request is blocked.
+    pub fn is_hanging(&self) -> bool {
+        self.shared.0.lock().is_hanging
     }
 
     /// What the module holds.
@@ -317,6 +331,11 @@ impl Handle {
 
 impl Kernel for Handle {
     fn status(&mut self) -> Result<Status, NetlinkError> {
+        let (mutex, condition) = &*self.kernel.shared;
+        condition.wait_while(&mut mutex.lock(), |shared| {
+            shared.is_hanging = shared.hangs;
+            shared.hangs
+        });
         self.with(|state| {
             Ok(Status {
                 is_whole: true,
