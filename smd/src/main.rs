@@ -160,6 +160,9 @@ struct Run {
     /// Address on which to serve metrics; overrides the configuration file
     #[arg(long, value_name = "ADDRESS:PORT")]
     metrics: Option<SocketAddr>,
+    /// Only check the configuration, and exit with 1 if it is invalid; `systemctl reload smd` does this first
+    #[arg(long)]
+    check: bool,
 }
 
 type Failure = Box<dyn std::error::Error>;
@@ -304,6 +307,9 @@ fn run_manager(arguments: &Run) -> Result<(), Failure> {
         )
     };
     let config = load()?;
+    if arguments.check {
+        return Ok(writeln!(std::io::stdout(), "the configuration is valid")?);
+    }
     resolve::persist_in(&config.directory);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
