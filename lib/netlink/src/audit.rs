@@ -1,5 +1,7 @@
 //! Subscription to the module's audit events: denials and policy changes.
 
+mod overrun;
+
 use std::{
     collections::VecDeque,
     net::IpAddr,
@@ -10,6 +12,7 @@ use dsi_engine::Phase;
 use netlink_packet_core::{DecodeError, NetlinkPayload};
 use rustix::io::Errno;
 
+use self::overrun::Overruns;
 use crate::{
     channel::{self, Channel},
     error::NetlinkError,
@@ -94,37 +97,44 @@ pub enum Notice {
     },
     /// The socket overran: the kernel dropped an unknown number of events before the next one.
     Lost,
+    /// The socket overran, and the kernel dropped this many events. Only [`AuditSubscription::receive_with_path`] returns this.
+    Dropped(u64),
 }
 
 /// A membership in the module's audit group, on a socket of its own.
 pub struct AuditSubscription {
     channel: Channel,
     waiting: VecDeque<Notice>,
-    overruns: u64,
+    overruns: Overruns,
 }
 
 impl AuditSubscription {
     pub(crate) fn open() -> Result<Self, NetlinkError> {
-        let mut channel = Channel::open()?;
-        let fail = |source| NetlinkError::Socket {
-            operation: OPERATION,
-            source,
-        };
-        channel
-            .socket()
-            .set_rx_buf_sz(RECEIVE_BUFFER)
-            .map_err(fail)?;
-        channel.subscribe(OPERATION, |family| family.audit)?;
+        let mut subscription =
+            Self::on(Channel::open()?, RECEIVE_BUFFER).map_err(|source| NetlinkError::Socket {
+                operation: OPERATION,
+                source,
+            })?;
+        subscription
+            .channel
+            .subscribe(OPERATION, |family| family.audit)?;
+        Ok(subscription)
+    }
+
+    fn on(channel: Channel, buffer: i32) -> std::io::Result<Self> {
+        channel.socket().set_rx_buf_sz(buffer)?;
+        // The module then learns of every drop, even if another subscriber received the event.
+        channel.socket().set_broadcast_error(true)?;
         Ok(Self {
             channel,
             waiting: VecDeque::new(),
-            overruns: 0,
+            overruns: Overruns::default(),
         })
     }
 
     /// How often events were lost because nobody read them in time.
     pub fn overruns(&self) -> u64 {
-        self.overruns
+        self.overruns.count
     }
 
     /// The next notice; `None` if there was none within `timeout`.
@@ -134,11 +144,13 @@ impl AuditSubscription {
     pub fn receive(&mut self, timeout: Option<Duration>) -> Result<Option<Notice>, NetlinkError> {
         Ok(self.receive_with_path(timeout)?.map(|notice| match notice {
             Notice::UnixDenial(event, _) => Notice::Denial(event),
+            Notice::Dropped(_) => Notice::Lost,
             other => other,
         }))
     }
 
-    /// Like [`Self::receive`], but a refusal that names an AF_UNIX socket is a [`Notice::UnixDenial`].
+    /// Like [`Self::receive`], but a refusal that names an AF_UNIX socket is a [`Notice::UnixDenial`], and an overrun is
+    /// a [`Notice::Dropped`] if its events can be counted.
     ///
     /// # Errors
     /// As for [`Self::receive`].
@@ -151,18 +163,32 @@ impl AuditSubscription {
             operation: OPERATION,
             source,
         };
+        let socket = self.channel.socket();
         loop {
             if let Some(notice) = self.waiting.pop_front() {
                 return Ok(Some(notice));
             }
-            if !channel::readable(self.channel.socket(), deadline).map_err(fail)? {
+            if self.overruns.is_dropping
+                && !channel::readable(socket, Some(Instant::now())).map_err(fail)?
+            {
+                self.waiting.extend(self.overruns.end(socket));
+                continue;
+            }
+            if !channel::readable(socket, deadline).map_err(fail)? {
                 return Ok(None);
             }
             match self.channel.notification() {
-                Ok(datagram) => self.waiting.extend(decode(&datagram)?),
+                Ok(datagram) => {
+                    for mut notice in decode(&datagram)? {
+                        if let Notice::Denial(event) | Notice::UnixDenial(event, _) = &mut notice {
+                            let dropped = self.overruns.deduct(socket, &mut event.suppressed);
+                            self.waiting.extend(dropped);
+                        }
+                        self.waiting.push_back(notice);
+                    }
+                }
                 Err(error) if error.raw_os_error() == Some(Errno::NOBUFS.raw_os_error()) => {
-                    self.overruns += 1;
-                    return Ok(Some(Notice::Lost));
+                    self.overruns.begin();
                 }
                 Err(error) => return Err(fail(error)),
             }

@@ -149,6 +149,7 @@ impl Channel {
         group: Group,
     ) -> Result<(), NetlinkError> {
         self.group = Some(group);
+        // First, so that a replacement in between is noticed.
         self.join(operation, Some(CONTROLLER.into()))?;
         self.join(operation, group(Self::open()?.resolve()?))
     }

@@ -93,8 +93,12 @@ fn listen(
 ) {
     let ended = || shared.stop.load(Ordering::Relaxed) || notices.is_closed();
     let tell = |notice| {
+        let events = match notice {
+            Notice::Dropped(count) => count,
+            _ => 1,
+        };
         if notices.try_send(notice).is_err() {
-            shared.lost.fetch_add(1, Ordering::Relaxed);
+            shared.lost.fetch_add(events, Ordering::Relaxed);
         }
     };
     let mut former: Option<Box<dyn Events>> = None;

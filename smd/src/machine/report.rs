@@ -72,6 +72,7 @@ impl Machine {
             Notice::Denial(event) => self.queue.push(message(&event, String::new())),
             Notice::UnixDenial(event, path) => self.queue.push(message(&event, path)),
             Notice::PolicyChanged { .. } => self.poll_wanted = true,
+            Notice::Dropped(count) => self.queue.lose(count),
             Notice::Lost => self.queue.lose(1),
             // A kind of notice that a newer module sends.
             _ => {}

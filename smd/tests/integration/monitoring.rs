@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dsi_api::v1;
 
-use crate::support::{Cluster, denial, next, until};
+use crate::support::{Cluster, denial, figure, next, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn denials_of_all_nodes_reach_an_administrator_live_and_those_meanwhile_later() {
@@ -154,4 +154,16 @@ async fn metrics_are_shown_as_prometheus_reads_them() {
     ] {
         assert!(answer.contains(line), "`{line}` is not in: {answer}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn server_learns_how_many_events_an_overrun_lost() {
+    let cluster = Cluster::start().await;
+    let node = cluster.node("munster", "192.0.2.1").await;
+    node.kernel.overrun(700);
+    let lost = until("the loss is reported", async || {
+        let name = "dsi_ssd_audit_events_dropped_by_managers_total";
+        Some(figure(cluster.metrics, name).await).filter(|lost| *lost > 0)
+    });
+    assert_eq!(lost.await, 700);
 }

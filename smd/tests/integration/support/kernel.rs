@@ -213,6 +213,16 @@ impl FakeKernel {
         self.shared.0.lock().notices.is_empty()
     }
 
+    /// The audit socket overruns, and the kernel drops this many events.
+    pub fn overrun(&self, events: u64) {
+        self.shared
+            .0
+            .lock()
+            .notices
+            .push_back(Notice::Dropped(events));
+        self.shared.1.notify_all();
+    }
+
     /// The module refuses a packet.
     pub fn deny(&self, event: Event) {
         self.shared
