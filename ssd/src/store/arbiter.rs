@@ -100,6 +100,11 @@ impl ArbiterStore {
         Some(self.network.peer(id, member.clone()))
     }
 
+    /// Waits for Raft's main loop to answer; false if it has stopped.
+    pub(crate) async fn responds(&self) -> bool {
+        self.raft.with_raft_state(|_| ()).await.is_ok()
+    }
+
     /// Returns when the store has failed, for a reason that was logged.
     pub async fn failed(&self) {
         let mut metrics = self.raft.metrics();

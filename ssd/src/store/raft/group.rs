@@ -173,6 +173,11 @@ impl GroupStore {
         self.network.renew(credentials);
     }
 
+    /// Waits for Raft's main loop to answer; false if it has stopped.
+    pub(crate) async fn responds(&self) -> bool {
+        self.raft.with_raft_state(|_| ()).await.is_ok()
+    }
+
     /// The other servers of the cluster, without arbiters.
     pub fn other_servers(&self) -> Vec<Server> {
         let state = self.disk.state().read();
