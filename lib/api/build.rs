@@ -21,7 +21,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     for file in FILES {
         println!("cargo::rerun-if-changed={}", root.join(file).display());
     }
-    let descriptors = protox::compile(FILES, [&root])?;
+    let mut compiler = protox::Compiler::new([&root])?;
+    compiler
+        .include_source_info(true)
+        .include_imports(true)
+        .open_files(FILES)?;
+    let encoded = Path::new(&std::env::var("OUT_DIR")?).join("descriptors.bin");
+    std::fs::write(encoded, compiler.encode_file_descriptor_set())?;
     tonic_prost_build::configure()
         // Kept by servers as it came.
         .type_attribute(
@@ -40,6 +46,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".dsi.v1.HistoryRecord.body.event")
         .boxed(".dsi.v1.ProcessContext.container")
         .boxed(".dsi.v1.UnconfinedUnit.container")
-        .compile_fds(descriptors)?;
+        .compile_fds(compiler.file_descriptor_set())?;
     Ok(())
 }

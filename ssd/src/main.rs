@@ -285,9 +285,9 @@ async fn serve(config: &Config, run: CancellationToken) -> Result<(), Failure> {
     if let Some(name) = credentials::arbiter(&config.directory) {
         let arbiter = Arbiter::build(config, Clock::system()).await?;
         let address = arbiter.address()?;
-        tracing::info!(name, %address, directory = %config.directory.display(), "ssd is listening as the arbiter");
+        tracing::info!(name, %address, metrics = ?config.metrics, directory = %config.directory.display(), "ssd is listening as the arbiter");
         service::ready(&format!("arbiter, listening on {address}"));
-        tokio::spawn(service::watchdog(run.clone()));
+        tokio::spawn(arbiter.watchdog().run(run.clone()));
         tokio::spawn(label::keep(run.clone()));
         return Ok(arbiter.run(run).await?);
     }
@@ -295,7 +295,7 @@ async fn serve(config: &Config, run: CancellationToken) -> Result<(), Failure> {
     let address = server.address()?;
     tracing::info!(%address, metrics = ?server.metrics_address(), directory = %config.directory.display(), "ssd is listening");
     service::ready(&format!("listening on {address}"));
-    tokio::spawn(service::watchdog(run.clone()));
+    tokio::spawn(server.watchdog().run(run.clone()));
     tokio::spawn(label::keep(run.clone()));
     Ok(server.run(run).await?)
 }

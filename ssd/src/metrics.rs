@@ -54,9 +54,67 @@ pub struct ExporterName {
     pub exporter: String,
 }
 
+/// The metrics that both a server and an arbiter have.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct MemberMetrics {
+    pub leader: Gauge,
+    pub has_leader: Gauge,
+    pub voters: Gauge,
+    pub voters_reachable: Gauge,
+    pub quorum: Gauge,
+    pub store_bytes: Gauge,
+    pub root_expiry: Gauge,
+    pub certificate_expiry: Gauge,
+}
+
+impl MemberMetrics {
+    /// A registry that shows only these.
+    pub fn registry(&self) -> Registry {
+        let mut registry = Registry::with_prefix("dsi_ssd");
+        registry.register(
+            "leader",
+            "1 while this server is the leader; always 0 on an arbiter",
+            self.leader.clone(),
+        );
+        registry.register(
+            "has_leader",
+            "1 while this server or arbiter knows of a leader",
+            self.has_leader.clone(),
+        );
+        registry.register(
+            "voters",
+            "Servers and arbiters that vote; only on the leader",
+            self.voters.clone(),
+        );
+        registry.register(
+            "voters_reachable",
+            "Voters that have responded recently, including the leader; only on the leader",
+            self.voters_reachable.clone(),
+        );
+        registry.register(
+            "quorum",
+            "Voters that a change needs; only on the leader",
+            self.quorum.clone(),
+        );
+        registry.register(
+            "store_bytes",
+            "Size of the file store.redb",
+            self.store_bytes.clone(),
+        );
+        registry.register(
+            "root_expiry_timestamp_seconds",
+            "Earliest expiry of the trusted root CAs, in seconds since 1970",
+            self.root_expiry.clone(),
+        );
+        registry.register("certificate_expiry_timestamp_seconds", "Earliest expiry in the certificate chain of this server or arbiter, in seconds since 1970", self.certificate_expiry.clone());
+        registry
+    }
+}
+
 /// A server's counters.
 #[derive(Debug, Default)]
 pub struct Metrics {
+    pub(crate) member: MemberMetrics,
     /// Handshakes that succeeded.
     pub connections: Counter,
     /// Handshakes that failed.
@@ -150,7 +208,7 @@ impl Metrics {
     /// Fresh counters, and the registry that shows them.
     pub fn new() -> (Arc<Self>, Registry) {
         let metrics = Arc::new(Self::default());
-        let mut registry = Registry::with_prefix("dsi_ssd");
+        let mut registry = metrics.member.registry();
         registry.register(
             "connections",
             "TLS handshakes that succeeded",

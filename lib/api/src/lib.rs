@@ -42,6 +42,9 @@ pub mod spiffe {
     tonic::include_proto!("_");
 }
 
+/// The `.proto` files as an encoded `FileDescriptorSet`, for gRPC reflection.
+pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+
 /// Version of the manager protocol spoken by this build (`Hello.protocol`).
 pub const PROTOCOL: u32 = 4;
 

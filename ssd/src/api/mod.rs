@@ -7,6 +7,7 @@ pub mod alarms;
 pub mod authz;
 pub mod enrolment;
 pub mod flows;
+pub mod health;
 pub mod history_peers;
 pub mod identities;
 pub mod inspection;
@@ -14,6 +15,7 @@ pub mod interceptors;
 mod join_requirements;
 pub mod manager;
 pub mod node_certificates;
+pub mod reflection;
 mod status;
 pub mod zone_cas;
 

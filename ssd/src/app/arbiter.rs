@@ -1,5 +1,5 @@
-//! An arbiter's lifecycle. An arbiter is the third vote beside two servers, and can run on any machine. It serves only
-//! servers, and has no key but its own.
+//! An arbiter's lifecycle. An arbiter is the third vote beside two servers, and can run on any machine. Apart from
+//! health checks and metrics, it serves only servers. It has no key but its own.
 
 use std::io;
 use std::net::SocketAddr;
@@ -8,20 +8,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsi_api::peers::peers_server::PeersServer;
+use dsi_daemon::watchdog::Watchdog;
 use dsi_pki::{Identity, PkiError, RootId};
 use dsi_transport::tls::{self, AcceptObserver, ServerConfig};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tonic::service::interceptor::InterceptedService;
 
 use super::listener::{DRAIN_TIMEOUT, listen};
+use super::monitor::{Member, Monitor, show_expiry};
 use crate::api::interceptors::only_servers;
 use crate::clock::Clock;
 use crate::config::{self, Config};
 use crate::error::{RunError, StartError, StoreError};
 use crate::identity::credentials::{Credentials, LOOK};
+use crate::metrics::MemberMetrics;
 use crate::store::{ArbiterStore, MAX_FROM_SERVER};
 
 /// When it is tried again if its certificate could not be renewed.
@@ -35,6 +39,10 @@ pub struct Arbiter {
     credentials: watch::Sender<Arc<ServerConfig>>,
     store: Arc<ArbiterStore>,
     clock: Clock,
+    metrics: MemberMetrics,
+    metrics_address: Option<SocketAddr>,
+    monitor: Monitor,
+    watchdog: Watchdog,
 }
 
 impl Arbiter {
@@ -46,15 +54,27 @@ impl Arbiter {
         let own = Credentials::read(&config.directory)?;
         let (answers, calls) = own.configs(&clock)?;
         let path = config.directory.join(config::STORE);
-        let store = ArbiterStore::open(&path, calls, config.heartbeat).await?;
+        let store = Arc::new(ArbiterStore::open(&path, calls, config.heartbeat).await?);
+        let (metrics, watchdog) = (MemberMetrics::default(), Watchdog::default());
+        show_expiry(&metrics, &own);
+        let member = Member::Arbiter(store.clone());
         Ok(Self {
             directory: config.directory.clone(),
             listener: listen(config.listen).await?,
             own,
             credentials: watch::channel(answers).0,
-            store: Arc::new(store),
+            store,
             clock,
+            monitor: Monitor::new(member, &config.directory, metrics.clone(), &watchdog).await,
+            metrics,
+            metrics_address: config.metrics,
+            watchdog,
         })
+    }
+
+    /// Watches the store.
+    pub fn watchdog(&self) -> Watchdog {
+        self.watchdog.clone()
     }
 
     /// Where the servers reach it.
@@ -74,13 +94,29 @@ impl Arbiter {
             credentials,
             store,
             clock,
+            metrics,
+            metrics_address,
+            monitor,
+            ..
         } = self;
+        let (health, mut tasks) = (monitor.health.service(), JoinSet::new());
+        tasks.spawn(monitor.run(shutdown.clone()));
+        // An arbiter may share its machine, and must vote even if the port is taken.
+        if let Some(address) = metrics_address {
+            let registry = Arc::new(metrics.registry());
+            tasks.spawn(dsi_daemon::metrics::keep(
+                address,
+                registry,
+                shutdown.clone(),
+            ));
+        }
         let peers = PeersServer::new(store.peers())
             .max_decoding_message_size(MAX_FROM_SERVER)
             .max_encoding_message_size(MAX_FROM_SERVER);
         let incoming = tls::accept(listener, credentials.subscribe(), Arc::new(Silent));
         let stop = shutdown.clone();
         let serving = tls::server_builder()
+            .add_service(health)
             .add_service(InterceptedService::new(
                 peers,
                 only_servers(store.cluster()),
@@ -94,14 +130,15 @@ impl Arbiter {
             served = serving => served.map_err(RunError::from),
             () = store.failed() => Err(StoreError::Stopped.into()),
             () = drained => Ok(()),
-            never = keep(&directory, own, &clock, &credentials, &store) => match never {},
+            never = keep(&directory, own, &clock, &credentials, &store, &metrics) => match never {},
         };
+        tasks.shutdown().await;
         store.close().await;
         served
     }
 }
 
-/// Says nothing: an arbiter has no metrics.
+/// An arbiter does not count its connections.
 struct Silent;
 
 impl AcceptObserver for Silent {
@@ -119,6 +156,7 @@ async fn keep(
     clock: &Clock,
     answering: &watch::Sender<Arc<ServerConfig>>,
     store: &ArbiterStore,
+    metrics: &MemberMetrics,
 ) -> std::convert::Infallible {
     loop {
         let looked = async {
@@ -126,6 +164,7 @@ async fn keep(
                 let (answers, calls) = newer.configs(clock)?;
                 answering.send_replace(answers);
                 store.call_with(calls);
+                show_expiry(metrics, &newer);
                 own = newer;
             }
             Ok::<_, Failure>(())

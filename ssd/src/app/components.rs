@@ -32,6 +32,7 @@ use crate::api::alarms::Alarms;
 use crate::api::authz::Authorizer;
 use crate::api::enrolment::service::EnrolmentService;
 use crate::api::flows::FlowsService;
+use crate::api::health::Health;
 use crate::api::history_peers::HistoryPeersService;
 use crate::api::identities::IdentityService;
 use crate::api::inspection::InspectionService;
@@ -39,7 +40,7 @@ use crate::api::interceptors::{only_administrators, only_managers, only_servers}
 use crate::api::manager::{ManagerService, PreEncoded};
 use crate::api::node_certificates::NodeCertificates;
 use crate::api::zone_cas::ZoneCas;
-use crate::api::{MAX_FROM_MANAGER, MAX_JOIN};
+use crate::api::{MAX_FROM_MANAGER, MAX_JOIN, reflection};
 use crate::config::detection::DetectionSettings;
 use crate::config::identity::IdentitySettings;
 use crate::detection::AlarmStore;
@@ -75,6 +76,7 @@ impl Components {
         &self,
         listener: TcpListener,
         notices: Notices,
+        health: &Health,
         shutdown: CancellationToken,
     ) -> impl Future<Output = Result<(), tonic::transport::Error>> + use<> {
         let Self {
@@ -134,6 +136,8 @@ impl Components {
         };
         tls::server_builder()
             .layer(MapResponseLayer::new(count_too_long))
+            .add_routes(reflection::routes(self.cluster))
+            .add_service(health.service())
             .add_service(enrolment)
             .add_service(self.for_administrators(admin))
             .add_service(self.for_administrators(alarms))

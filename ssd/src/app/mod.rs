@@ -3,5 +3,6 @@
 pub mod arbiter;
 mod components;
 mod listener;
+mod monitor;
 pub mod server;
 mod tasks;

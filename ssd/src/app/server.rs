@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use dsi_bundle::delta::PATIENCE;
+use dsi_daemon::watchdog::Watchdog;
 use dsi_pki::Identity;
 use dsi_storage::seal::Seal;
 use prometheus_client::registry::Registry;
@@ -14,6 +15,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::components::Components;
 use super::listener::{DRAIN_TIMEOUT, listen};
+use super::monitor::{Member, Monitor, show_expiry};
+use super::tasks::supervise;
 use crate::audit::Audit;
 use crate::clock::Clock;
 use crate::config::{self, Config};
@@ -35,6 +38,8 @@ pub struct Server {
     metrics_listener: Option<TcpListener>,
     registry: Registry,
     components: Components,
+    monitor: Monitor,
+    watchdog: Watchdog,
 }
 
 impl Server {
@@ -76,6 +81,10 @@ impl Server {
             None => None,
         };
         let (metrics, registry) = Metrics::new();
+        show_expiry(&metrics.member, &ca.credentials);
+        let (member, watchdog) = (Member::Server(store.clone()), Watchdog::default());
+        let monitor =
+            Monitor::new(member, &config.directory, metrics.member.clone(), &watchdog).await;
         let exporters = Exporter::all(&config.exports, &metrics)?;
         let history = History::start(
             &config.directory,
@@ -125,7 +134,14 @@ impl Server {
             metrics_listener,
             registry,
             components,
+            monitor,
+            watchdog,
         })
+    }
+
+    /// Watches the store and the background tasks.
+    pub fn watchdog(&self) -> Watchdog {
+        self.watchdog.clone()
     }
 
     /// Where managers and administrators reach it.
@@ -150,6 +166,8 @@ impl Server {
             metrics_listener,
             registry,
             components,
+            monitor,
+            watchdog,
         } = self;
         if let Some(listener) = metrics_listener {
             tokio::spawn(dsi_daemon::metrics::serve(
@@ -159,9 +177,10 @@ impl Server {
             ));
         }
         let (noticing, notices) = watch::channel(Vec::new());
-        let serving = components.serve(listener, notices, shutdown.clone());
+        let serving = components.serve(listener, notices, &monitor.health, shutdown.clone());
         let (context, store) = (components.context.clone(), components.store.clone());
         let mut tasks = components.spawn_tasks(noticing, &shutdown);
+        tasks.spawn(monitor.run(shutdown.clone()));
 
         let drained = async {
             shutdown.cancelled().await;
@@ -175,6 +194,7 @@ impl Server {
             _ = standing.wait_for(|standing| *standing == Standing::Failed) => {
                 Err(StoreError::Stopped.into())
             }
+            never = supervise(&mut tasks, watchdog.watch("background tasks")) => match never {},
             () = drained => {
                 tracing::warn!("shutdown timed out; closing the remaining connections");
                 Ok(())

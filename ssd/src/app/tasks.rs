@@ -1,11 +1,16 @@
-//! Starts a server's background tasks.
+//! Starts and supervises a server's background tasks.
+
+use std::convert::Infallible;
+use std::time::Duration;
 
 use dsi_api::v1::to_manager;
+use dsi_daemon::watchdog::Progress;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::components::Components;
+use super::monitor::show_expiry;
 use crate::api::alarms::Alarms;
 use crate::api::node_certificates;
 use crate::controllers::{
@@ -92,6 +97,12 @@ impl Components {
         tasks.spawn(node_certificates::watch(context.clone(), metrics.clone()));
         let (watched, current) = (context.store.clone(), ca.subscribe());
         tasks.spawn(async move { notices::keep(&*watched, current, noticing).await });
+        let (mut current, shown) = (ca.subscribe(), metrics.member.clone());
+        tasks.spawn(async move {
+            while current.changed().await.is_ok() {
+                show_expiry(&shown, &current.borrow().credentials);
+            }
+        });
         let (renewing, clock) = (store.clone(), context.clock.clone());
         tasks.spawn(async move {
             server_certificate::keep(&directory, &clock, &ca, &credentials, &renewing).await;
@@ -103,6 +114,20 @@ impl Components {
         let policies = store.clone();
         tasks.spawn(async move { policies.keep_chains_short().await });
         tasks
+    }
+}
+
+/// Reports progress until a task panics. Its work is then no longer done, so the watchdog restarts the server.
+pub(super) async fn supervise(tasks: &mut JoinSet<()>, progress: Progress) -> Infallible {
+    loop {
+        while let Some(ended) = tasks.try_join_next() {
+            if let Err(error) = ended {
+                tracing::error!(%error, "a background task crashed, so ssd needs a restart; this is a bug in ssd");
+                return std::future::pending().await;
+            }
+        }
+        progress.report();
+        tokio::time::sleep(Duration::from_secs(1)).await;
     }
 }
 
@@ -120,5 +145,31 @@ impl Metrics {
                 return;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dsi_daemon::watchdog::Watchdog;
+    use tokio::time::sleep;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn watchdog_starves_after_a_task_panics_but_not_after_one_returns() {
+        let (watchdog, minute) = (Watchdog::default(), Duration::from_secs(60));
+        let (mut tasks, progress) = (JoinSet::new(), watchdog.watch("tasks"));
+        tasks.spawn(async {});
+        tasks.spawn(async move {
+            sleep(minute * 5 / 2).await;
+            panic!("as the test wants");
+        });
+        tokio::spawn(async move { supervise(&mut tasks, progress).await });
+        for _ in 0..3 {
+            sleep(minute).await;
+            assert_eq!(watchdog.check(), Ok(()));
+        }
+        sleep(minute).await;
+        assert_eq!(watchdog.check(), Err(vec!["tasks"]));
     }
 }

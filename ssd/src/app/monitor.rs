@@ -1,0 +1,201 @@
+//! Probes the store once a second, and passes the result to the metrics, the health service and the watchdog.
+//!
+//! A probe needs an answer from Raft's main loop, a blocking thread, the file system and the state's lock. It needs no other
+//! server, because a restart does not restore a lost quorum.
+
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsi_daemon::watchdog::{Progress, Watchdog};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::api::health::Health;
+use crate::config;
+use crate::identity::credentials::Credentials;
+use crate::metrics::MemberMetrics;
+use crate::store::{ArbiterStore, GroupStore, Standing, Store as _};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// A probe that takes longer makes the process unhealthy.
+const SLOW: Duration = Duration::from_secs(10);
+
+/// What a server or an arbiter knows about the leader and the voters.
+#[derive(Default)]
+struct View {
+    leads: bool,
+    has_leader: bool,
+    voters: i64,
+    reachable: i64,
+}
+
+/// The store of a server or an arbiter.
+#[derive(Clone)]
+pub(super) enum Member {
+    Server(Arc<GroupStore>),
+    Arbiter(Arc<ArbiterStore>),
+}
+
+impl Member {
+    async fn responds(&self) -> bool {
+        match self {
+            Self::Server(store) => store.responds().await,
+            Self::Arbiter(store) => store.responds().await,
+        }
+    }
+
+    /// Blocks while the state is locked.
+    fn view(&self) -> View {
+        let mut view = View::default();
+        match self {
+            Self::Arbiter(store) => view.has_leader = store.leader().is_some(),
+            Self::Server(store) => {
+                let servers = store.servers();
+                let standing = store.standing().borrow().clone();
+                view.leads = standing == Standing::Leads;
+                view.has_leader = view.leads || matches!(standing, Standing::Follows(Some(_)));
+                // Only the leader knows which voters respond.
+                for voter in servers.iter().filter(|it| view.leads && it.votes) {
+                    view.voters += 1;
+                    view.reachable += i64::from(!voter.away);
+                }
+            }
+        }
+        view
+    }
+}
+
+/// Observes one server or arbiter.
+pub(super) struct Monitor {
+    pub health: Health,
+    member: Member,
+    file: PathBuf,
+    metrics: MemberMetrics,
+    progress: Progress,
+}
+
+impl Monitor {
+    pub async fn new(
+        member: Member,
+        directory: &Path,
+        metrics: MemberMetrics,
+        watchdog: &Watchdog,
+    ) -> Self {
+        Self {
+            health: Health::new().await,
+            member,
+            file: directory.join(config::STORE),
+            metrics,
+            progress: watchdog.watch("store"),
+        }
+    }
+
+    /// Runs until the store stops, or until `shutdown`.
+    pub async fn run(mut self, shutdown: CancellationToken) {
+        shutdown.run_until_cancelled(self.observe()).await;
+        self.health.close().await;
+    }
+
+    async fn observe(&mut self) {
+        loop {
+            let mut probing = pin!(probe(self.member.clone(), self.file.clone()));
+            let probed = match timeout(SLOW, &mut probing).await {
+                Ok(probed) => probed,
+                Err(_) => {
+                    tracing::warn!("the store does not respond; check the disk");
+                    self.show(&View::default());
+                    self.health.set(false, false).await;
+                    probing.await
+                }
+            };
+            let Some((view, bytes)) = probed else {
+                return;
+            };
+            self.show(&view);
+            self.metrics
+                .store_bytes
+                .set(i64::try_from(bytes).unwrap_or(i64::MAX));
+            self.health.set(true, view.leads).await;
+            self.progress.report();
+            sleep(INTERVAL).await;
+        }
+    }
+
+    fn show(&self, view: &View) {
+        let metrics = &self.metrics;
+        metrics.leader.set(view.leads.into());
+        metrics.has_leader.set(view.has_leader.into());
+        metrics.voters.set(view.voters);
+        metrics.voters_reachable.set(view.reachable);
+        metrics
+            .quorum
+            .set(if view.leads { view.voters / 2 + 1 } else { 0 });
+    }
+}
+
+/// The member's view and the size of its file; none if the store has stopped.
+async fn probe(member: Member, file: PathBuf) -> Option<(View, u64)> {
+    if !member.responds().await {
+        return None;
+    }
+    let read = move || (member.view(), file.metadata().map_or(0, |it| it.len()));
+    tokio::task::spawn_blocking(read).await.ok()
+}
+
+/// Shows when the trusted roots and the member's own certificates expire.
+pub(super) fn show_expiry(metrics: &MemberMetrics, credentials: &Credentials) {
+    let earliest = |der: &[u8]| {
+        let chain = dsi_pki::split(der).unwrap_or_default();
+        let ends = chain.iter().filter_map(|it| dsi_pki::not_after(it).ok());
+        ends.min().unwrap_or(0)
+    };
+    metrics.root_expiry.set(earliest(&credentials.roots_der));
+    metrics
+        .certificate_expiry
+        .set(earliest(&credentials.own.certificate_der));
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Instant, SystemTime};
+
+    use super::*;
+    use crate::ops::bootstrap::{self, NewCluster};
+
+    #[test]
+    fn watchdog_starves_while_the_store_hangs() {
+        let directory = tempfile::tempdir().unwrap();
+        let [data, profile] = ["server", "admin"].map(|name| directory.path().join(name));
+        let new = NewCluster {
+            name: "test",
+            servers: &["127.0.0.1".parse().unwrap()],
+            administrator: "anna",
+        };
+        bootstrap::init(&data, &profile, &new, SystemTime::now()).unwrap();
+        let (runtime, watchdog) = (tokio::runtime::Runtime::new().unwrap(), Watchdog::default());
+        let store = runtime.block_on(GroupStore::open(&data.join(config::STORE), None, None));
+        let store = Arc::new(store.unwrap());
+        let member = Member::Server(store.clone());
+        let monitor = runtime.block_on(Monitor::new(
+            member,
+            &data,
+            MemberMetrics::default(),
+            &watchdog,
+        ));
+
+        let locked = store.disk.state().write();
+        runtime.spawn(monitor.run(CancellationToken::new()));
+        std::thread::sleep(INTERVAL);
+        assert_eq!(watchdog.check(), Err(vec!["store"]));
+
+        drop(locked);
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while watchdog.check().is_err() {
+            assert!(Instant::now() < deadline, "no progress");
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    }
+}
