@@ -36,6 +36,44 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations: {summary: "No scraped server is the leader. Nodes keep their policy, but no alarm is raised."}
 
+  - name: the quorum, the store and certificates alert only when they are at risk
+    interval: 1m
+    input_series:
+      - {series: 'dsi_ssd_leader{instance="good"}', values: 1x20}
+      - {series: 'dsi_ssd_has_leader{instance="good"}', values: 1x18 0 0}
+      - {series: 'dsi_ssd_has_leader{instance="bad"}', values: 0x20}
+      - {series: 'dsi_ssd_voters{instance="good"}', values: 1x20}
+      - {series: 'dsi_ssd_voters_reachable{instance="good"}', values: 1x20}
+      - {series: 'dsi_ssd_quorum{instance="good"}', values: 1x20}
+      - {series: 'dsi_ssd_voters{instance="bad"}', values: 3x20}
+      - {series: 'dsi_ssd_voters_reachable{instance="bad"}', values: 2x20}
+      - {series: 'dsi_ssd_quorum{instance="bad"}', values: 2x20}
+      - {series: 'dsi_ssd_voters{instance="five"}', values: 5x20}
+      - {series: 'dsi_ssd_voters_reachable{instance="five"}', values: 4x20}
+      - {series: 'dsi_ssd_quorum{instance="five"}', values: 3x20}
+      - {series: 'dsi_ssd_store_bytes{instance="good"}', values: 2000000000x20}
+      - {series: 'dsi_ssd_store_bytes{instance="bad"}', values: 2200000000x20}
+      - {series: 'dsi_ssd_certificate_expiry_timestamp_seconds{instance="good"}', values: 2592000x20}
+      - {series: 'dsi_ssd_certificate_expiry_timestamp_seconds{instance="bad"}', values: 86400x20}
+      # The clock starts at 0. The root expires after 365 days, then 100, then 10.
+      - {series: 'dsi_ssd_root_expiry_timestamp_seconds{instance="good"}', values: 31536000 8640000 864000x18}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 0m, exp_samples: []}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{alertname="DsiRootExpiresSoon"}', value: 1}
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="DsiServerWithoutLeader",instance="bad"}', value: 1}
+          - {labels: '{alertname="DsiQuorumAtRisk",instance="bad"}', value: 1}
+          - {labels: '{alertname="DsiVoterOffline",instance="five"}', value: 1}
+          - {labels: '{alertname="DsiStoreLarge",instance="bad"}', value: 1}
+          - {labels: '{alertname="DsiServerCertificateExpires",instance="bad"}', value: 1}
+          - {labels: '{alertname="DsiRootExpiresSoon"}', value: 1}
+          - {labels: '{alertname="DsiRootExpires"}', value: 1}
+
   - name: servers and nodes alert only when they are unhealthy
     interval: 1m
     input_series:

@@ -1,4 +1,4 @@
-# Prometheus alerting rules for DSI (docs/alarms.md). They expect one cluster; add its label to each `by` for several.
+# Prometheus alerting rules for DSI (docs/monitoring.md). They expect one cluster; add its label to each `by` for several.
 groups:
   - name: dsi-alarms
     rules:
@@ -20,12 +20,53 @@ groups:
 
   - name: dsi-servers
     rules:
+      # Older servers have only the second metric.
       - alert: DsiNoLeader
-        expr: absent(dsi_ssd_detection_running == 1)
+        expr: absent(dsi_ssd_leader == 1 or dsi_ssd_detection_running == 1)
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "No scraped server is the leader. Nodes keep their policy, but no alarm is raised."
+      - alert: DsiServerWithoutLeader
+        expr: dsi_ssd_has_leader == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} knows of no leader. Check its connections to the other servers."
+      - alert: DsiQuorumAtRisk
+        expr: dsi_ssd_voters_reachable < dsi_ssd_voters and dsi_ssd_voters_reachable <= dsi_ssd_quorum
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The loss of one more voter would leave the cluster without a leader. See `dsictl doctor`."
+      - alert: DsiVoterOffline
+        expr: dsi_ssd_voters_reachable < dsi_ssd_voters and dsi_ssd_voters_reachable > dsi_ssd_quorum
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A voting server or arbiter is offline. See `dsictl doctor`."
+      - alert: DsiStoreLarge
+        expr: dsi_ssd_store_bytes > 2 * 1024 ^ 3
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The store of {{ $labels.instance }} exceeds 2 GiB, which slows starts and backups. Check its disk."
+      - alert: DsiRootExpiresSoon
+        expr: min(dsi_ssd_root_expiry_timestamp_seconds) - time() < 180 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "A root CA expires within 180 days. Change the root; see `dsictl ca ls`."
+      - alert: DsiRootExpires
+        expr: min(dsi_ssd_root_expiry_timestamp_seconds) - time() < 30 * 86400
+        labels: {severity: critical}
+        annotations:
+          summary: "A root CA expires within 30 days, and every connection under it will fail. Change the root now."
+      - alert: DsiServerCertificateExpires
+        expr: dsi_ssd_certificate_expiry_timestamp_seconds - time() < 21 * 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate or issuing CA of {{ $labels.instance }} expires within 21 days. See its log."
       - alert: DsiAuditWriteFails
         expr: increase(dsi_ssd_audit_write_failures_total[10m]) > 0
         labels: {severity: warning}
