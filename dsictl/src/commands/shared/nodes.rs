@@ -12,7 +12,7 @@ use crate::output;
 /// A node as the server sees it.
 #[derive(Serialize)]
 pub struct NodeReport {
-    name: String,
+    pub name: String,
     snid: u32,
     addresses: Vec<String>,
     /// Routed to it.
@@ -22,8 +22,8 @@ pub struct NodeReport {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unlisted: Vec<String>,
     connected: bool,
-    policy_version: u64,
-    mode: String,
+    pub policy_version: u64,
+    pub mode: String,
     module_version: String,
     /// The newest policy image version that it reads; absent if the server does not know.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -32,25 +32,25 @@ pub struct NodeReport {
     /// Of its life.
     phase: String,
     /// RFC 3339, or `-`.
-    last_seen: String,
+    pub last_seen: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    last_error: Option<String>,
+    pub last_error: Option<String>,
     /// Why it is held off, if it is.
     #[serde(skip_serializing_if = "Option::is_none")]
-    quarantine: Option<Quarantine>,
+    pub quarantine: Option<Quarantine>,
     /// When its manager's certificate ends, RFC 3339; not there if the server does not know.
     #[serde(skip_serializing_if = "Option::is_none")]
     certificate_ends: Option<String>,
     /// What is wrong with that, in words.
     #[serde(skip_serializing_if = "Option::is_none")]
-    certificate_fault: Option<String>,
+    pub certificate_fault: Option<String>,
     /// Connected, and not at the newest policy; only where that is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     lags: Option<bool>,
 }
 
 #[derive(Serialize)]
-struct Quarantine {
+pub struct Quarantine {
     /// RFC 3339.
     since: String,
     by: String,

@@ -13,19 +13,19 @@ use crate::{client::names::NameCache, failure::Failure};
 /// What one node's process scan found.
 #[derive(Serialize)]
 pub struct Unconfined {
-    node: String,
+    pub node: String,
     /// The policy under which it scanned.
     policy_version: u64,
     /// All of them; `units` is bounded and may list fewer.
-    processes: u32,
-    units: Vec<Unit>,
+    pub processes: u32,
+    pub units: Vec<Unit>,
     /// Why the scan failed.
     #[serde(skip_serializing_if = "String::is_empty")]
-    error: String,
+    pub error: String,
 }
 
 #[derive(Serialize)]
-struct Unit {
+pub struct Unit {
     /// Empty for processes outside of any unit.
     unit: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -33,7 +33,7 @@ struct Unit {
     /// Of the oldest process.
     pid: u32,
     comm: String,
-    processes: u32,
+    pub processes: u32,
     zone: String,
     scid: u32,
     current_zone: String,
@@ -42,7 +42,26 @@ struct Unit {
     cause: &'static str,
     /// The cause in words.
     why: &'static str,
-    fix: String,
+    pub fix: String,
+}
+
+impl Unit {
+    /// Which processes run in which zone, and why.
+    pub fn describe(&self) -> String {
+        let mut who = format!("{}[{}]", self.comm, self.pid);
+        if self.processes > 1 {
+            who = format!("{who} and {} more", self.processes - 1);
+        }
+        if let Some(container) = &self.container {
+            who = format!("{container} ({who})");
+        } else if !self.unit.is_empty() {
+            who = format!("{} ({who})", self.unit);
+        }
+        format!(
+            "{who} runs in {} instead of {}: {}",
+            self.current_zone, self.zone, self.why
+        )
+    }
 }
 
 impl Unconfined {
@@ -111,19 +130,7 @@ impl Unconfined {
         let mut unlisted = self.processes;
         for unit in &self.units {
             unlisted = unlisted.saturating_sub(unit.processes);
-            let mut who = format!("{}[{}]", unit.comm, unit.pid);
-            if unit.processes > 1 {
-                who = format!("{who} and {} more", unit.processes - 1);
-            }
-            if let Some(container) = &unit.container {
-                who = format!("{container} ({who})");
-            } else if !unit.unit.is_empty() {
-                who = format!("{} ({who})", unit.unit);
-            }
-            let line = format!(
-                "{node}: UNCONFINED: {who} runs in {} instead of {}: {}; {}",
-                unit.current_zone, unit.zone, unit.why, unit.fix
-            );
+            let line = format!("{node}: UNCONFINED: {}; {}", unit.describe(), unit.fix);
             writeln!(out, "{}", printable(&line))?;
         }
         match unlisted {
