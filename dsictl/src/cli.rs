@@ -14,6 +14,7 @@ use crate::{
         ca::{self, CaCommand},
         capture::{self, Capture},
         cluster::{self, ClusterCommand},
+        doctor::{self, Doctor},
         explain::{self, Explain},
         flows::{self, Flows},
         identity::{self, IdentityCommand},
@@ -172,6 +173,13 @@ pub enum Command {
         after_help = "Examples:\n  dsictl status\n  dsictl status --local\n  dsictl --json status | jq '.nodes[] | select(.lags)'"
     )]
     Status(Status),
+    /// Check this machine and the cluster, and name each problem with its fix
+    ///
+    /// Exits with 1 if there is a problem. Warnings do not change the exit code. Run it as root on a node or server.
+    #[command(
+        after_help = "Examples:\n  dsictl doctor\n  dsictl doctor --local\n  dsictl --json doctor | jq '.findings[] | select(.severity == \"problem\")'"
+    )]
+    Doctor(Doctor),
     /// List a node's processes whose ScID is not the default (2)
     #[command(
         after_help = "Examples:\n  dsictl ps\n  dsictl ps --node munster\n  dsictl ps --policy telecom.xml"
@@ -211,6 +219,7 @@ impl Cli {
         let profile = self.profile.as_path();
         match self.command {
             Command::Policy(command) => return policy::run(command, profile, output),
+            Command::Doctor(arguments) => return doctor::run(&arguments, profile, output),
             Command::Cluster(command) => cluster::run(command, profile, output)?,
             Command::Node(command) => node::run(command, profile, output)?,
             Command::Net(command) => net::run(command, profile, output)?,

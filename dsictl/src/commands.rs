@@ -10,6 +10,7 @@ pub mod boot;
 pub mod ca;
 pub mod capture;
 pub mod cluster;
+pub mod doctor;
 pub mod explain;
 pub mod flows;
 pub mod identity;

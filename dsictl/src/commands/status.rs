@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The command line: what can be written, with examples. Nothing is done here.
 
-mod network;
+pub(super) mod network;
 
 use std::{
     io::{self, Write},
@@ -35,23 +35,24 @@ pub struct Status {
     pub local: bool,
 }
 
+/// The status of the cluster, as the leader reports it.
 #[derive(Serialize)]
-struct ClusterStatus {
+pub(super) struct ClusterStatus {
     cluster: String,
     uuid: String,
     servers: Vec<String>,
     server_version: String,
     /// RFC 3339.
     server_started: String,
-    policy_version: u64,
-    mode: String,
+    pub policy_version: u64,
+    pub mode: String,
     /// A policy that has to be confirmed: the one in force, unless it has a canary.
     #[serde(skip_serializing_if = "Option::is_none")]
-    unconfirmed: Option<Unconfirmed>,
+    pub unconfirmed: Option<Unconfirmed>,
     key_epoch: u32,
     /// Being handed out.
     #[serde(skip_serializing_if = "Option::is_none")]
-    next_key_epoch: Option<u32>,
+    pub next_key_epoch: Option<u32>,
     /// Number and hash of the journal's last entry; a server of an earlier release has none.
     #[serde(skip_serializing_if = "String::is_empty")]
     journal: String,
@@ -60,19 +61,19 @@ struct ClusterStatus {
     network: Option<Settings>,
     connected: usize,
     lagging: usize,
-    nodes: Vec<NodeReport>,
+    pub nodes: Vec<NodeReport>,
     /// By node, the processes that run outside their zones.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    unconfined: Vec<Unconfined>,
+    pub unconfined: Vec<Unconfined>,
     /// By node, refused addresses, tunnel errors, and paths that are tunnelled under `auto` or have failed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    node_networks: Vec<NodeNetwork>,
+    pub node_networks: Vec<NodeNetwork>,
 }
 
 #[derive(Serialize)]
-struct Unconfirmed {
-    version: u64,
-    left_seconds: u64,
+pub(super) struct Unconfirmed {
+    pub version: u64,
+    pub left_seconds: u64,
     way_back: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     canary: Option<Canary>,
@@ -173,7 +174,11 @@ impl Report for ClusterStatus {
 
 /// `dsictl status`
 pub fn cluster(profile: &Path, output: &Output) -> Result<(), Failure> {
-    let session = Session::open(profile)?;
+    output.report(&fetch(&Session::open(profile)?)?)
+}
+
+/// Fetches the status of the cluster.
+pub(super) fn fetch(session: &Session) -> Result<ClusterStatus, Failure> {
     let (status, unconfined) = session.talk(async |mut client| {
         let answer = client.get_status(v1::GetStatusRequest {}).await;
         let status = answer.map_err(Failure::server("fetching the status"))?;
@@ -197,7 +202,7 @@ pub fn cluster(profile: &Path, output: &Output) -> Result<(), Failure> {
             NodeReport::new(node, Some(due))
         })
         .collect();
-    output.report(&ClusterStatus {
+    Ok(ClusterStatus {
         cluster: status.cluster_name,
         uuid: Uuid::from_slice(&status.cluster_uuid)
             .map_or_else(|_| "-".to_owned(), |uuid| uuid.to_string()),

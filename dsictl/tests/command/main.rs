@@ -12,6 +12,7 @@ mod cli;
 mod cluster;
 mod common;
 mod containers;
+mod doctor;
 mod flows;
 mod foreign;
 mod hostile;

@@ -15,23 +15,23 @@ use crate::commands::shared::network::{Address, transport_of};
 /// What needs attention in one node's network.
 #[derive(Serialize)]
 pub struct NodeNetwork {
-    node: String,
-    refused_addresses: Vec<Address>,
+    pub node: String,
+    pub refused_addresses: Vec<Address>,
     #[serde(skip_serializing_if = "String::is_empty")]
-    tunnel_error: String,
+    pub tunnel_error: String,
     /// Numbers of peers.
     direct: u32,
     tunnelled: u32,
-    failed: u32,
+    pub failed: u32,
     /// The worst paths only.
-    paths: Vec<Path>,
+    pub paths: Vec<Path>,
 }
 
 #[derive(Serialize)]
-struct Path {
-    to: String,
-    transport: &'static str,
-    reason: String,
+pub struct Path {
+    pub to: String,
+    pub transport: &'static str,
+    pub reason: String,
 }
 
 impl NodeNetwork {

@@ -1,0 +1,212 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The checks of this machine's manager, module and server. They need no profile and no leader.
+
+use std::{
+    fs,
+    net::{TcpStream, ToSocketAddrs as _},
+    path::Path,
+    time::Duration,
+};
+
+use dsi_netlink::{Mode, Netlink, NetlinkError};
+use dsi_transport::address::ServerAddress;
+use smd::store::directory::Directory;
+
+use super::findings::{Findings, Subject};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+const AS_ROOT: &str = "run `dsictl doctor` as root";
+
+/// Whether this machine has the role, to judge by a file in the role's directory.
+fn has_role(scope: &'static str, file: &Path, found: &mut Findings) -> bool {
+    match file.try_exists() {
+        Ok(true) => {
+            found.checked.push(scope);
+            return true;
+        }
+        Ok(false) => found.skip(scope, format!("{} does not exist", file.display())),
+        Err(error) => found.skip(scope, format!("{}: {error}; {AS_ROOT}", file.display())),
+    }
+    false
+}
+
+/// Checks the manager and the module, if this machine has joined a cluster.
+pub fn check_node(directory: &Path, found: &mut Findings) {
+    if !has_role("node", &directory.join("node.json"), found) {
+        return;
+    }
+    let mut this = found.about("this node");
+    let node = match Directory::new(directory).identity() {
+        Ok(identity) => identity.node,
+        Err(error) => {
+            return this.problem(
+                "node-directory",
+                error,
+                format!("{AS_ROOT}; if the file is damaged, re-enrol the node"),
+            );
+        }
+    };
+    if !is_running("smd", directory, smd::config::DEFAULT_DIRECTORY) {
+        this.problem(
+            "manager-stopped",
+            "smd is not running",
+            "run `systemctl start smd`; if it fails, see `journalctl -u smd`",
+        );
+    }
+    match Netlink::open().and_then(|mut module| module.status()) {
+        Ok(status) => {
+            let is_foreign = status.cluster.is_some_and(|it| (&it, status.snid) != (node.cluster.as_bytes(), node.snid));
+            check_module(status.mode, is_foreign, &mut this);
+        }
+        Err(NetlinkError::ModuleNotLoaded) => this.problem(
+            "module-missing",
+            "the kernel module is not loaded, so no policy is enforced",
+            "run `modprobe dsm`; if it fails, see `journalctl -k`, and install the module for this kernel",
+        ),
+        Err(error) => this.problem("module-error", error, format!("{AS_ROOT}, and see `journalctl -k`")),
+    }
+    let configured = match smd::config::Config::load(directory, None, None) {
+        Ok(config) => config.servers,
+        Err(error) => {
+            this.problem(
+                "manager-configuration",
+                one_line(&error),
+                "correct the file, then run `systemctl reload smd`",
+            );
+            None
+        }
+    };
+    let servers = configured.unwrap_or(node.servers);
+    if !servers.iter().any(accepts_connections) {
+        let servers: Vec<_> = servers.iter().map(ToString::to_string).collect();
+        this.problem(
+            "servers-unreachable",
+            format!(
+                "no server accepts a connection; tried {}",
+                servers.join(", ")
+            ),
+            "check that ssd runs there, then DNS, firewalls, and `servers` in smd.toml",
+        );
+    }
+}
+
+fn check_module(mode: Mode, is_foreign: bool, this: &mut Subject<'_>) {
+    const GET_POLICY: &str =
+        "if the cluster has a policy, see `journalctl -u smd`; otherwise run `dsictl policy apply`";
+    if is_foreign {
+        this.problem(
+            "module-foreign",
+            "the module was configured for another cluster or SnID",
+            "reboot this node",
+        );
+    }
+    match mode {
+        Mode::Closed => this.problem(
+            "module-closed",
+            "the module has no policy, and denies everything but management",
+            GET_POLICY,
+        ),
+        Mode::NoPolicy => this.warning(
+            "module-open",
+            "the module has no policy, and allows everything",
+            GET_POLICY,
+        ),
+        _ => {}
+    }
+}
+
+/// Checks the server or arbiter, if this machine has one.
+pub fn check_server(directory: &Path, found: &mut Findings) {
+    if !has_role("server", &directory.join(ssd::config::SERVER), found) {
+        return;
+    }
+    let mut this = found.about("this server");
+    if !is_running("ssd", directory, ssd::config::DEFAULT_DIRECTORY) {
+        this.problem(
+            "server-stopped",
+            "ssd is not running",
+            "run `systemctl start ssd`; if it fails, see `journalctl -u ssd`",
+        );
+    }
+    if let Err(error) =
+        ssd::config::Config::load(directory, None, &ssd::config::Overrides::default())
+    {
+        this.problem(
+            "server-configuration",
+            one_line(&error),
+            "correct the file, or ssd will not start again",
+        );
+    }
+}
+
+/// A syntax error without the excerpt of the file, which lies between its first and last lines.
+fn one_line(error: &dyn std::error::Error) -> String {
+    let text = error.to_string();
+    let mut lines = text.lines();
+    let parts: Vec<_> = [lines.next(), lines.next_back()]
+        .into_iter()
+        .flatten()
+        .collect();
+    parts.join(": ")
+}
+
+fn accepts_connections(server: &ServerAddress) -> bool {
+    let mut addresses = (server.host(), server.port())
+        .to_socket_addrs()
+        .into_iter()
+        .flatten();
+    addresses.any(|address| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok())
+}
+
+/// Whether a process runs this daemon on this directory, under any service manager or none.
+fn is_running(program: &str, directory: &Path, default: &str) -> bool {
+    let wanted = directory.canonicalize().ok();
+    let mut processes = fs::read_dir("/proc").into_iter().flatten().flatten();
+    processes.any(|process| {
+        let command = fs::read_to_string(process.path().join("cmdline")).unwrap_or_default();
+        directory_of(&command, program, default)
+            .is_some_and(|it| process.path().join("cwd").join(it).canonicalize().ok() == wanted)
+    })
+}
+
+/// The directory that a command line uses, if it runs `program`.
+fn directory_of<'a>(command: &'a str, program: &str, default: &'a str) -> Option<&'a str> {
+    let mut words = command.split('\0').flat_map(|word| word.splitn(2, '='));
+    if Path::new(words.next()?).file_name()? != program {
+        return None;
+    }
+    let mut rest = words.skip_while(|word| !["--dir", "--data-dir"].contains(word));
+    Some(rest.nth(1).unwrap_or(default))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::findings::Severity::*, *};
+
+    #[test]
+    fn command_line_names_the_daemon_and_its_directory() {
+        for (command, directory) in [
+            ("/usr/sbin/smd\0run\0", Some("/default")),
+            ("smd\0run\0--dir\0/a\0", Some("/a")),
+            ("smd\0run\0--dir=/a\0", Some("/a")),
+            ("man\0smd\0", None),
+            ("", None),
+        ] {
+            assert_eq!(directory_of(command, "smd", "/default"), directory);
+        }
+    }
+
+    #[test]
+    fn module_needs_a_policy_and_the_identity_of_this_node() {
+        let codes = |mode, is_foreign| {
+            let mut found = Findings::default();
+            check_module(mode, is_foreign, &mut found.about("node"));
+            found.codes()
+        };
+        assert_eq!(codes(Mode::Enforcing, false), []);
+        assert_eq!(codes(Mode::Enforcing, true), [(Problem, "module-foreign")]);
+        assert_eq!(codes(Mode::Closed, false), [(Problem, "module-closed")]);
+        assert_eq!(codes(Mode::NoPolicy, false), [(Warning, "module-open")]);
+    }
+}

@@ -1,0 +1,207 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! `dsictl doctor` names each problem with its fix, and exits with 1 only if there is one.
+
+use std::fs;
+
+use dsi_api::v1::{self, from_manager::Body};
+use dsi_enrolment::token::{JoinToken, Joining};
+use smd::{
+    identity::join::{JoinOptions, join},
+    store::directory::Directory,
+};
+
+use crate::common::{
+    Cluster, Run, dsictl, example,
+    world::{Temper, World},
+};
+
+/// On a machine that is neither a node nor a server.
+const DOCTOR: [&str; 6] = [
+    "doctor",
+    "--node-dir",
+    "/nonexistent/node",
+    "--data-dir",
+    "/nonexistent/server",
+    "--json",
+];
+
+/// The subject and code of each finding of this severity.
+fn findings(run: &Run, severity: &str) -> Vec<String> {
+    let report = run.json();
+    let all = report["findings"].as_array().unwrap().iter();
+    let describe = |it: &serde_json::Value| {
+        assert_ne!(it["fix"], "", "{it}");
+        format!(
+            "{}: {}",
+            it["subject"].as_str().unwrap(),
+            it["code"].as_str().unwrap()
+        )
+    };
+    all.filter(|it| it["severity"] == severity)
+        .map(describe)
+        .collect()
+}
+
+#[track_caller]
+fn finds(world: &World, problems: &[&str]) -> Run {
+    let run = world.poll(&DOCTOR, |run| findings(run, "problem") == problems);
+    assert_eq!(run.json()["healthy"], problems.is_empty());
+    run.ends(i32::from(!problems.is_empty()))
+}
+
+#[test]
+fn problems_of_nodes_are_named_until_they_are_fixed() {
+    let world = World::start();
+    let munster = world.join("munster", 1, Temper::Willing);
+    let warnings = findings(&finds(&world, &[]), "warning");
+    assert_eq!(warnings, ["cluster: no-failover", "cluster: no-policy"]);
+    world
+        .dsictl(&["policy", "apply", &example("two-operators.xml")])
+        .ends(0);
+    assert_eq!(
+        findings(&finds(&world, &[]), "warning"),
+        ["cluster: no-failover"]
+    );
+
+    let colby = world.join("colby", 2, Temper::Refusing);
+    finds(&world, &["node colby: node-error", "node colby: node-lags"]);
+    drop(colby);
+    finds(&world, &["node colby: node-offline"]);
+    let text = world.dsictl(&DOCTOR[..5]).ends(1).stdout;
+    for part in [
+        "problem[node-offline]: node colby: ",
+        "`dsictl node remove colby`",
+        "checked: cluster; problems: 1",
+    ] {
+        assert!(text.contains(part), "{text}");
+    }
+    world.dsictl(&["node", "quarantine", "colby"]).ends(0);
+    let warnings = findings(&finds(&world, &[]), "warning");
+    assert_eq!(
+        warnings,
+        ["cluster: no-failover", "node colby: node-quarantined"]
+    );
+
+    let unit = v1::UnconfinedUnit {
+        unit: "db.service".to_owned(),
+        processes: 1,
+        ..Default::default()
+    };
+    let scan = v1::ProcessScan {
+        policy_version: 1,
+        processes: 1,
+        units: vec![unit],
+        ..Default::default()
+    };
+    let state = v1::State {
+        policy_version: 1,
+        mode: "enforcing".to_owned(),
+        scan: Some(scan),
+        ..Default::default()
+    };
+    munster.send(&world, Body::State(state));
+    let run = finds(&world, &["node munster: unconfined"]);
+    assert_eq!(
+        run.json()["findings"][0]["fix"],
+        "run `systemctl restart db.service`"
+    );
+
+    munster.send(&world, Body::State(v1::State::default()));
+    let error = "cannot create a WireGuard device".to_owned();
+    munster.send(
+        &world,
+        Body::Transport(v1::TransportReport {
+            error,
+            failed: 1,
+            ..Default::default()
+        }),
+    );
+    finds(
+        &world,
+        &[
+            "node munster: node-no-module",
+            "node munster: paths-failed",
+            "node munster: tunnel-error",
+        ],
+    );
+}
+
+#[test]
+fn node_is_checked_without_a_profile() {
+    let (world, directory) = (World::start(), tempfile::tempdir().unwrap());
+    let token = world
+        .dsictl(&["node", "join-token", "munster"])
+        .ends(0)
+        .stdout;
+    let token = JoinToken::read(&token, Joining::Node).unwrap();
+    let node = directory.path().join("node");
+    let options = JoinOptions::at(&["192.0.2.1".parse().unwrap()]);
+    world
+        .runtime
+        .block_on(join(&Directory::new(&node), &token, &options))
+        .unwrap();
+    let mut arguments = DOCTOR;
+    arguments[2] = node.to_str().unwrap();
+    let check = |settings: &str| {
+        fs::write(node.join("smd.toml"), settings).unwrap();
+        let run = dsictl(&arguments).ends(1);
+        assert_eq!(run.json()["checked"], serde_json::json!(["node"]));
+        let mut problems = findings(&run, "problem");
+        // These depend on the host's kernel.
+        problems.retain(|it| !it.contains("module-"));
+        (problems, run.stdout)
+    };
+    let stopped = "this node: manager-stopped";
+    assert_eq!(check("").0, [stopped]);
+
+    let (problems, report) = check("metrics = false\nrelay_listen = 7");
+    assert_eq!(problems, ["this node: manager-configuration", stopped]);
+    assert!(
+        report.contains("smd.toml") && report.contains("line 2"),
+        "{report}"
+    );
+
+    let (_port, closed) = closed_port();
+    assert_eq!(
+        check(&format!("servers = [\"{closed}\"]")).0,
+        [stopped, "this node: servers-unreachable"]
+    );
+}
+
+/// A port that is reserved, and refuses connections.
+fn closed_port() -> (tokio::net::TcpSocket, String) {
+    let port = tokio::net::TcpSocket::new_v4().unwrap();
+    port.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = port.local_addr().unwrap().to_string();
+    (port, address)
+}
+
+#[test]
+fn stopped_server_is_checked_although_the_cluster_is_unavailable() {
+    let (_port, closed) = closed_port();
+    let cluster = Cluster::init(&closed);
+    fs::write(cluster.data.join("ssd.toml"), "lisen = 3").unwrap();
+    let mut arguments = DOCTOR.to_vec();
+    arguments[4] = cluster.data.to_str().unwrap();
+    let problems = [
+        "cluster: cluster-unavailable",
+        "this server: server-configuration",
+        "this server: server-stopped",
+    ];
+    assert_eq!(
+        findings(&cluster.dsictl(&arguments).ends(1), "problem"),
+        problems
+    );
+    arguments.push("--local");
+    assert_eq!(
+        findings(&cluster.dsictl(&arguments).ends(1), "problem"),
+        problems[1..]
+    );
+}
+
+#[test]
+fn checking_nothing_is_not_healthy() {
+    let run = dsictl(&DOCTOR).ends(1);
+    assert_eq!(findings(&run, "problem"), ["this machine: nothing-checked"]);
+    assert_eq!(run.json()["skipped"].as_array().unwrap().len(), 3);
+}
