@@ -11,6 +11,7 @@ use crate::distribution::context::Context;
 use crate::distribution::format_check::listed;
 use crate::identity::zone_roots;
 use crate::state::Command;
+use crate::state::format;
 use crate::state::identities::{self, IdentityCommand};
 
 /// The `Identities` gRPC service.
@@ -38,7 +39,7 @@ impl IdentityService {
             let state = store.state();
             (state.cluster().name.clone(), state.identities().clone())
         };
-        if identities.epoch == 0 && !store.all_take_identities() {
+        if store.usable_format() < format::IDENTITIES {
             return Err(Status::failed_precondition(
                 "zones get no identities until every server has been upgraded and is reachable; see `dsictl server list`",
             ));

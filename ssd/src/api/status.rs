@@ -17,6 +17,9 @@ pub(super) fn status_of(error: &ProposeError) -> Status {
         ProposeError::Store(store @ (StoreError::NotLeading { .. } | StoreError::NoMajority)) => {
             Status::unavailable(store.to_string())
         }
+        ProposeError::Store(store @ StoreError::OldServers { .. }) => {
+            Status::failed_precondition(store.to_string())
+        }
         ProposeError::Store(store) => Status::internal(store.to_string()),
     }
 }

@@ -13,6 +13,7 @@ use tokio::time::sleep;
 use crate::distribution::context::Context;
 use crate::error::StoreError;
 use crate::metrics::{Metrics, PathState};
+use crate::state::format;
 use crate::state::network::{NetworkCommand, NodeReport, PrefixMap, Refusal};
 use crate::state::{Command, Outcome, SnId, State};
 use crate::store::ProposeError;
@@ -115,7 +116,7 @@ pub async fn drive(context: Context, alarm: impl Fn(&State, SnId, IpNet, Refusal
 /// Returns when the network state exists. It is created once no server could receive what it cannot apply.
 async fn enable(context: &Context) {
     while context.store.state().network().is_none() {
-        if context.store.all_take_network() {
+        if context.store.usable_format() >= format::NETWORK {
             let command = Command::Network(NetworkCommand::Enable);
             match context.store.propose(command, None).await {
                 Ok(_) => {

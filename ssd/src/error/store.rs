@@ -5,6 +5,8 @@ use std::path::PathBuf;
 
 use dsi_transport::address::ServerAddress;
 
+use crate::state::format::NEWEST;
+
 /// A failure of the store.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
@@ -43,6 +45,26 @@ pub enum StoreError {
         key: String,
         /// What is wrong with it.
         fault: String,
+    },
+    /// The file was written by a newer release.
+    #[error(
+        "store {}: has format {format}, but this release supports formats up to {NEWEST}; upgrade the dsi package",
+        path.display()
+    )]
+    Newer {
+        /// The store's file.
+        path: PathBuf,
+        /// Its format.
+        format: u32,
+    },
+    /// A server is not known to support a command.
+    #[error(
+        "this change needs store format {format}, which is not available until every server has been upgraded and is \
+         reachable (see `dsictl server ls`); nothing was changed"
+    )]
+    OldServers {
+        /// The command's format.
+        format: u32,
     },
     /// There is no store where one should be.
     #[error("store {}: not found; create one with `dsictl cluster init`", path.display())]

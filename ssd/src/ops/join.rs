@@ -20,7 +20,7 @@ use zeroize::Zeroizing;
 
 use crate::config;
 use crate::error::StoreError;
-use crate::state::Cluster;
+use crate::state::{Cluster, format};
 use crate::store::{ArbiterStore, GroupStore};
 
 /// Longest answer to a server that joins.
@@ -97,6 +97,7 @@ pub async fn join(
         address: address.to_string(),
         takes_network: true,
         takes_identities: true,
+        format: format::NEWEST,
     };
     let response = EnrolmentClient::new(leader.channel)
         .max_decoding_message_size(MAX_RESPONSE)

@@ -1,6 +1,7 @@
 //! The commands of the state machine, and their outcomes.
 //!
-//! Commands are stored in the Raft log as JSON: the names of variants and fields are part of the disk format.
+//! Commands are stored in the Raft log as JSON: the names of variants and fields are part of the
+//! [format](super::format).
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

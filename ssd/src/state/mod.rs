@@ -13,6 +13,7 @@ mod change;
 mod command;
 mod decide;
 pub mod demands;
+pub mod format;
 pub mod identities;
 pub mod journal;
 mod keys;

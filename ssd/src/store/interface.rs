@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, watch};
 use crate::error::StoreError;
 use crate::state::journal::Line;
 use crate::state::servers::{Server, ServerId};
-use crate::state::{Command, Outcome, Rejection, State};
+use crate::state::{Command, Outcome, Rejection, State, format};
 
 /// Files of a policy as they were applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -170,14 +170,15 @@ pub trait Store: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Whether every server supports [`Command::Network`]. Only the leader knows.
-    fn all_take_network(&self) -> bool {
-        true
+    /// The [format](crate::state::format) that the store has reached. Every server must support it.
+    fn format_in_use(&self) -> u32 {
+        format::NEWEST
     }
 
-    /// Whether every server supports [`Command::Identity`]. Only the leader knows.
-    fn all_take_identities(&self) -> bool {
-        true
+    /// The newest format that a command may have: the one in use, or a newer one that every server has announced to
+    /// this leader. Do not call it while holding [`Store::state`].
+    fn usable_format(&self) -> u32 {
+        format::NEWEST
     }
 
     /// The whole state as it is now, in pieces, for a backup.

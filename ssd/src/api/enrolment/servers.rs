@@ -12,7 +12,7 @@ use super::service::EnrolmentService;
 use crate::api::status::{invalid, status_of, status_of_rejection};
 use crate::controllers::leadership;
 use crate::state::servers::{ServersCommand, ServersRejection};
-use crate::state::{Command, Outcome, Rejection};
+use crate::state::{Command, Outcome, Rejection, format};
 use crate::store::Standing;
 
 fn refused(rejection: ServersRejection) -> Status {
@@ -50,6 +50,7 @@ impl EnrolmentService {
             address,
             takes_network,
             takes_identities,
+            format,
         } = request;
         dsi_pki::check_name(&name).map_err(invalid)?;
         let address: ServerAddress = address.parse().map_err(invalid)?;
@@ -64,17 +65,13 @@ impl EnrolmentService {
             let arbiter = state.servers().check_token(&name, &hash, now_unix_ms);
             (arbiter.map_err(refused)?, state.cluster().clone())
         };
-        if !arbiter && !takes_network && self.store.state().network().is_some() {
-            return Err(Status::failed_precondition(
-                "this server's release cannot read the cluster's network settings; upgrade its dsi package and join \
-                 again with the same token",
-            ));
-        }
-        if !arbiter && !takes_identities && self.store.state().identities().epoch > 0 {
-            return Err(Status::failed_precondition(
-                "this server's release cannot read the zones' identities; upgrade its dsi package and join again with \
-                 the same token",
-            ));
+        let supported = format::announced(format, true, takes_network, takes_identities);
+        let in_use = self.store.format_in_use();
+        if !arbiter && supported < in_use {
+            return Err(Status::failed_precondition(format!(
+                "the cluster uses store format {in_use}, but this server's release supports formats up to \
+                 {supported}; upgrade its dsi package and join again with the same token"
+            )));
         }
         let name_in_role = name.clone();
         let identity = Identity {

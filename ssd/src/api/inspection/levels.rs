@@ -51,7 +51,7 @@ impl InspectionService {
             level,
         };
         let store = &self.context.store;
-        // An older server must not find the command in its log, even as a rejected one.
+        // Checked first, because the rejection explains more than the store would.
         let decided = store.state().decide(&command);
         decided.map_err(|rejection| status_of_rejection(&rejection))?;
         let stored = store.propose(action.command(command), None).await;

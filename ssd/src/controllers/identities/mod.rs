@@ -21,6 +21,7 @@ use crate::error::StoreError;
 use crate::identity::zone_policy::MAX_ZONES;
 use crate::metrics::Metrics;
 use crate::state::Command;
+use crate::state::format;
 use crate::state::identities::Identities;
 use crate::store::ProposeError;
 
@@ -127,8 +128,7 @@ impl Controller {
                 self.settled = Some(inputs);
                 return Ok(());
             };
-            // After the first command, no server of an older release can be a member.
-            if identities.epoch == 0 && !store.all_take_identities() {
+            if store.usable_format() < format::IDENTITIES {
                 return Err(UpdateError::OldServers);
             }
             store.propose(Command::Identity(command), None).await?;

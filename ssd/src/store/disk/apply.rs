@@ -1,5 +1,7 @@
 //! Applies committed entries: decides each command, stores its changes, and then updates the state in memory.
 
+use std::sync::atomic::Ordering;
+
 use dsi_api::peers;
 use openraft::EntryPayload;
 use prost::Message as _;
@@ -19,7 +21,9 @@ use crate::store::schema::records::{
     ADMINISTRATORS, AUDIT_LEVELS, KEY_EPOCHS, NODE_MAP_VERSION, PENDING, ROOTS, SERVERS, SIGNERS,
     record,
 };
-use crate::store::schema::tables::{JOURNAL, META, NODES, PARTS, POLICIES, SNIDS, TOKENS, json};
+use crate::store::schema::tables::{
+    JOURNAL, META, NODES, PARTS, POLICIES, SNIDS, TOKENS, json, raise_format,
+};
 
 impl Disk {
     /// Carries out what the group has agreed on, in its order.
@@ -93,7 +97,11 @@ impl Disk {
                 return Ok(Answer::Command(Err(rejection)));
             }
         };
+        let format = command.format();
         self.write(durability, |transaction| {
+            if format > self.format() {
+                raise_format(transaction, format)?;
+            }
             if parts > 0 {
                 transaction.open_table(PARTS)?.retain(|_, _| false)?;
             }
@@ -102,6 +110,7 @@ impl Disk {
             }
             applied(transaction, &at)
         })?;
+        self.format.fetch_max(format, Ordering::Relaxed);
         if changes.is_empty() {
             return Ok(Answer::Command(Ok(outcome)));
         }

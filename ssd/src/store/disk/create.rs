@@ -13,11 +13,9 @@ use super::{Disk, begin, folder};
 use crate::error::StoreError;
 use crate::state::network::Network;
 use crate::state::servers::{FIRST_SERVER, Server, ServerId, Servers};
-use crate::state::{Change, Cluster};
+use crate::state::{Change, Cluster, format};
 use crate::store::schema::records::{CLUSTER, NODE_MAP_VERSION, SERVERS};
-use crate::store::schema::tables::{
-    ARBITER, FORMAT_VERSION, LOG, META, OWN, json, open_state_tables, put_format,
-};
+use crate::store::schema::tables::{ARBITER, LOG, META, OWN, json, open_state_tables, put_format};
 use crate::store::snapshot::format::Received;
 
 /// What a new store starts with.
@@ -73,7 +71,7 @@ impl Disk {
                 meta.insert(CLUSTER, json(cluster).as_slice())?;
                 meta.insert(NODE_MAP_VERSION, json(&0).as_slice())?;
             }
-            put_format(&transaction, FORMAT_VERSION)?;
+            put_format(&transaction, format::BASE)?;
             open_state_tables(&transaction)?;
             transaction.open_table(LOG)?;
             match beginning {

@@ -14,6 +14,7 @@ mod reader;
 mod snapshots;
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use parking_lot::RwLock;
 use redb::{Database, Durability, ReadTransaction, ReadableDatabase as _, WriteTransaction};
@@ -34,6 +35,7 @@ pub struct Disk {
     database: Database,
     own: ServerId,
     arbiter: bool,
+    format: AtomicU32,
     state: RwLock<State>,
     /// Files that managers are sent: of the newest policy, and of its way back if it has to be confirmed.
     pub(super) kept: RwLock<PolicyCache>,
@@ -51,6 +53,11 @@ impl Disk {
     /// Whether this server is an arbiter.
     pub fn is_arbiters(&self) -> bool {
         self.arbiter
+    }
+
+    /// The file's [format](crate::state::format).
+    pub fn format(&self) -> u32 {
+        self.format.load(Ordering::Relaxed)
     }
 
     /// The state as of now; nothing with an arbiter.

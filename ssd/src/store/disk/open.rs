@@ -10,10 +10,10 @@ use super::create::found_group;
 use super::reader::Reader;
 use super::{Disk, begin};
 use crate::error::StoreError;
+use crate::state::format::{BASE, NEWEST};
 use crate::state::servers::{Server, ServerId};
 use crate::store::schema::tables::{
-    ARBITER, FORMAT, FORMAT_VERSION, FORMAT_WITH_IDENTITIES, JOURNAL, LOG, OWN, open_state_tables,
-    put_format,
+    ARBITER, FORMAT, JOURNAL, LOG, OWN, open_state_tables, put_format,
 };
 
 impl Disk {
@@ -47,7 +47,7 @@ impl Disk {
             tracing::info!(server = own.name, "store migrated to the replicated format");
             transaction = read().map_err(error)?;
         }
-        if format == FORMAT_VERSION
+        if format == BASE
             && let Err(redb::TableError::TableDoesNotExist(_)) = transaction.open_table(JOURNAL)
         {
             drop(transaction);
@@ -56,10 +56,12 @@ impl Disk {
         }
         let reader = Reader::new(path, &transaction);
         let format = reader.format()?;
-        if !(FORMAT_VERSION..=FORMAT_WITH_IDENTITIES).contains(&format) {
-            let fault = format!(
-                "unsupported format {format}, expected {FORMAT_VERSION} to {FORMAT_WITH_IDENTITIES}"
-            );
+        if format > NEWEST {
+            let path = path.to_owned();
+            return Err(StoreError::Newer { path, format });
+        }
+        if format < BASE {
+            let fault = format!("unsupported format {format}, expected {BASE} to {NEWEST}");
             return Err(reader.damaged("meta", FORMAT, fault));
         }
         let state = reader.state()?;
@@ -74,6 +76,7 @@ impl Disk {
             database,
             own: ServerId::from_le_bytes(own),
             arbiter,
+            format: format.into(),
             state: RwLock::new(state),
             kept: RwLock::default(),
             changed: watch::channel(0).0,
@@ -119,7 +122,7 @@ fn found_in_place(database: &Database, own: &Server) -> Result<(), redb::Error> 
     open_state_tables(&transaction)?;
     transaction.open_table(LOG)?;
     found_group(&transaction, own)?;
-    put_format(&transaction, FORMAT_VERSION)?;
+    put_format(&transaction, BASE)?;
     transaction.commit()?;
     Ok(())
 }

@@ -2,17 +2,20 @@
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt as _;
+use std::sync::atomic::Ordering;
 
 use prost::Message as _;
 use redb::Durability;
 
 use super::log::{applied, purge, put};
+use super::reader::Reader;
 use super::{Disk, folder};
 use crate::error::StoreError;
+use crate::state::format;
 use crate::store::log::types::StateMeta;
 use crate::store::log::wire;
 use crate::store::schema::records::SERVERS;
-use crate::store::schema::tables::{FORMAT_VERSION, MEMBERSHIP, clear_state_tables, put_format};
+use crate::store::schema::tables::{MEMBERSHIP, clear_state_tables, put_format};
 use crate::store::snapshot::format::{ImageError, Received, StateSnapshot};
 use crate::store::snapshot::sealed::SealedSnapshot;
 
@@ -92,13 +95,15 @@ impl Disk {
         };
         self.write(Durability::Immediate, |transaction| {
             clear_state_tables(transaction)?;
-            put_format(transaction, FORMAT_VERSION)?;
+            put_format(transaction, format::BASE)?;
             received.put(transaction)?;
             let members = wire::stored_members(&meta.last_membership).encode_to_vec();
             put(transaction, MEMBERSHIP, &members)?;
             applied(transaction, upto)?;
             purge(transaction, upto)
         })?;
+        let format = Reader::new(&self.path, &self.view()?).format()?;
+        self.format.store(format, Ordering::Relaxed);
         self.kept.write().clear();
         *self.state.write() = received.into_state();
         self.tell(true);

@@ -9,6 +9,7 @@ use openraft::{EntryPayload, LeaderId};
 
 use super::types::{Entry, LogId, Membership, Proposal, StateMeta, StoredMembership, Vote};
 use crate::state::servers::Server;
+use crate::store::schema::records::decode;
 
 /// Bytes that are not what they should be.
 #[derive(Debug, thiserror::Error)]
@@ -193,7 +194,7 @@ pub fn entry_from_wire(entry: peers::Entry) -> Result<Entry, WireError> {
         Some(entry::Payload::Proposal(proposal)) => EntryPayload::Normal(Proposal::Command {
             command: match proposal.command.as_slice() {
                 [] => None,
-                command => Some(serde_json::from_slice(command)?),
+                command => Some(decode(command)?),
             },
             parts: proposal.parts,
             files: proposal.files,

@@ -26,7 +26,7 @@ use crate::error::StoreError;
 use crate::state::journal::Line;
 use crate::state::network;
 use crate::state::servers::{Server, ServerId};
-use crate::state::{Cluster, Command, Outcome, State};
+use crate::state::{Cluster, Command, Outcome, State, format};
 use crate::store::disk::Disk;
 use crate::store::disk::create::InitialState;
 use crate::store::disk::policies::PolicyPayload;
@@ -284,6 +284,10 @@ impl GroupStore {
         command: Command,
         files: &PolicyPayload,
     ) -> Result<Outcome, ProposeError> {
+        let format = command.format();
+        if format > self.format_in_use() && format > self.usable_format() {
+            return Err(StoreError::OldServers { format }.into());
+        }
         let mut files = files.to_wire();
         let text = tables::json(&command);
         let mut command = Some(Box::new(command));
@@ -330,21 +334,6 @@ impl GroupStore {
     }
 }
 
-impl GroupStore {
-    /// Whether every server that reads the log has said that it supports a feature.
-    fn all_take(&self, takes: impl Fn(ServerId) -> bool) -> bool {
-        // A removed server gets the log until it has left the Raft membership.
-        let group = self.raft.metrics().borrow().membership_config.clone();
-        let servers = self.servers();
-        let is_listed = |id: &ServerId| servers.iter().any(|it| it.id == *id);
-        // An arbiter cannot read entries. A server that is offline may return with another release.
-        let is_ready = |it: &ServerStatus| {
-            it.id == self.disk.own() || it.server.arbiter || !it.away && takes(it.id)
-        };
-        group.nodes().all(|(id, _)| is_listed(id)) && servers.iter().all(is_ready)
-    }
-}
-
 #[tonic::async_trait]
 impl Store for GroupStore {
     async fn propose(
@@ -357,7 +346,7 @@ impl Store for GroupStore {
         };
         let whole = PolicyPayload::by(&command, &files);
         match whole.as_deltas(files.deltas) {
-            Some(deltas) if self.all_take_deltas().await => {
+            Some(deltas) if self.usable_format() >= format::DELTAS => {
                 let command = Command::WithDeltas(Box::new(command));
                 let outcome = self.commit(command, &deltas).await?;
                 self.disk.keep(whole.whole);
@@ -420,12 +409,30 @@ impl Store for GroupStore {
         self.server_status()
     }
 
-    fn all_take_network(&self) -> bool {
-        self.all_take(|id| self.network.takes_network(id))
+    fn format_in_use(&self) -> u32 {
+        self.disk.format()
     }
 
-    fn all_take_identities(&self) -> bool {
-        self.all_take(|id| self.network.takes_identities(id))
+    fn usable_format(&self) -> u32 {
+        let in_use = self.disk.format();
+        // A removed server gets the log until it has left the Raft membership.
+        let group = self.raft.metrics().borrow().membership_config.clone();
+        let servers = self.servers();
+        if !group
+            .nodes()
+            .all(|(id, _)| servers.iter().any(|it| it.id == *id))
+        {
+            return in_use;
+        }
+        // An arbiter cannot read entries. A server that is offline may return with another release.
+        let others = servers
+            .iter()
+            .filter(|it| it.id != self.disk.own() && !it.server.arbiter);
+        let supported = others.map(|it| match it.away {
+            true => in_use,
+            false => self.network.format(it.id),
+        });
+        supported.fold(format::NEWEST, u32::min).max(in_use)
     }
 
     fn copy(&self) -> mpsc::Receiver<Result<Vec<u8>, StoreError>> {

@@ -28,6 +28,7 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 use super::transfer;
+use crate::state::format;
 use crate::state::servers::{Server, ServerId};
 use crate::store::log::sealing;
 use crate::store::log::types::{Member, Types, Vote};
@@ -74,12 +75,8 @@ struct Contact {
     heard: Option<Instant>,
     /// It is an arbiter whose log has become long.
     wants_state: bool,
-    /// Its release can be sent policies as deltas, by its last answer.
-    takes_deltas: bool,
-    /// Its release supports the network state, by its last answer.
-    takes_network: bool,
-    /// Its release supports the zones' identities, by its last answer.
-    takes_identities: bool,
+    /// The newest format that it supports, by its last answer.
+    format: u32,
 }
 
 impl Network {
@@ -108,23 +105,9 @@ impl Network {
         heard.map(|at| at.elapsed())
     }
 
-    /// Whether a server has said that it can be sent policies as deltas.
-    pub fn takes_deltas(&self, id: ServerId) -> bool {
-        let contacts = self.0.lock();
-        contacts.servers.get(&id).is_some_and(|it| it.takes_deltas)
-    }
-
-    /// Whether a server has said that it supports the network state.
-    pub fn takes_network(&self, id: ServerId) -> bool {
-        let contacts = self.0.lock();
-        contacts.servers.get(&id).is_some_and(|it| it.takes_network)
-    }
-
-    /// Whether a server has said that it supports the zones' identities.
-    pub fn takes_identities(&self, id: ServerId) -> bool {
-        let contacts = self.0.lock();
-        let contact = contacts.servers.get(&id);
-        contact.is_some_and(|it| it.takes_identities)
+    /// The newest format that a server has announced; 0 if it has never answered.
+    pub fn format(&self, id: ServerId) -> u32 {
+        self.0.lock().servers.get(&id).map_or(0, |it| it.format)
     }
 
     /// An arbiter that has said that it wants the state, since this was asked last.
@@ -173,9 +156,12 @@ impl Network {
     pub(crate) fn note(&self, id: ServerId, answer: &AppendResponse) {
         let mut contacts = self.0.lock();
         let contact = contacts.servers.entry(id).or_default();
-        contact.takes_deltas = answer.takes_deltas;
-        contact.takes_network = answer.takes_network;
-        contact.takes_identities = answer.takes_identities;
+        contact.format = format::announced(
+            answer.format,
+            answer.takes_deltas,
+            answer.takes_network,
+            answer.takes_identities,
+        );
         if let Some(append_response::Outcome::Done(done)) = answer.outcome {
             contact.wants_state = done.wants_state;
         }

@@ -21,6 +21,7 @@ use super::storage::RaftStorage;
 use super::transfer::{SnapshotReceiver, TransferError};
 use crate::clock::Clock;
 use crate::identity::ca;
+use crate::state::format;
 use crate::state::servers::{Server, ServerId};
 use crate::store::disk::Disk;
 use crate::store::log::sealing::{self, UnsealError};
@@ -98,13 +99,23 @@ impl Peers for PeersService {
         let request = request.into_inner();
         let previous = request.previous.map(wire::log_id);
         let entries = request.entries.into_iter().map(wire::entry_from_wire);
-        let mut entries: Vec<_> = entries.collect::<Result<_, _>>().map_err(invalid)?;
+        let entries: Result<Vec<_>, _> = entries.collect();
+        let is_arbiters = self.disk.is_arbiters();
+        // An arbiter is not trusted, so it must not be able to stop a server.
+        if let Err(error @ WireError::Command(_)) = &entries
+            && seal.is_none()
+            && !is_arbiters
+        {
+            tracing::error!(%error, "stopping, because this server cannot follow the leader's log; upgrade the dsi package");
+            // The server exits when its store has stopped.
+            let _ = self.raft.shutdown().await;
+        }
+        let mut entries = entries.map_err(invalid)?;
         if let Some(seal) = seal {
             let arbiter = vote.leader_id.node_id;
             let opened = sealing::open(&seal, arbiter, previous, entries);
             entries = opened.map_err(|error| untrue(&error, arbiter))?;
         }
-        let is_arbiters = self.disk.is_arbiters();
         if entries
             .iter()
             .any(|entry| entry.sealed.is_empty() == is_arbiters)
@@ -135,6 +146,7 @@ impl Peers for PeersService {
             takes_deltas: true,
             takes_network: true,
             takes_identities: true,
+            format: format::NEWEST,
         }))
     }
 

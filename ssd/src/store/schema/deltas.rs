@@ -4,7 +4,8 @@ use dsi_api::v1::PolicyDelta;
 use prost::Message as _;
 use redb::{ReadTransaction, WriteTransaction};
 
-use super::tables::{self, DELTAS, FORMAT_WITH_DELTAS};
+use super::tables::{self, DELTAS};
+use crate::state::format;
 
 /// Stores an encoded delta. Releases that know none refuse the file from then on.
 pub(crate) fn put_delta(
@@ -13,7 +14,7 @@ pub(crate) fn put_delta(
     delta: &[u8],
 ) -> Result<(), redb::Error> {
     to.open_table(DELTAS)?.insert(version, delta)?;
-    tables::raise_format(to, FORMAT_WITH_DELTAS)
+    tables::raise_format(to, format::DELTAS)
 }
 
 /// Whether any policy was ever stored as a delta.

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use redb::{ReadOnlyTable, ReadTransaction, WriteTransaction};
 
 use super::records::{Damage, record};
-use super::tables::{self, FORMAT_WITH_IDENTITIES, IDENTITIES, json};
+use super::tables::{self, IDENTITIES, json};
+use crate::state::format;
 use crate::state::identities::Record;
 
 /// The kinds of rows. A key has its kind in the upper half, and the ScID or SnID in the lower.
@@ -34,7 +35,7 @@ pub(crate) fn put_row(
         Some(value) => table.insert(key, value)?,
         None => table.remove(key)?,
     };
-    tables::raise_format(to, FORMAT_WITH_IDENTITIES)
+    tables::raise_format(to, format::IDENTITIES)
 }
 
 /// Reads a row.

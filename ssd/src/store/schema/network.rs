@@ -2,7 +2,8 @@
 
 use redb::{ReadOnlyTable, ReadTransaction, WriteTransaction};
 
-use super::tables::{self, FORMAT_WITH_NETWORK, NETWORK};
+use super::tables::{self, NETWORK};
+use crate::state::format;
 
 /// The key of the cluster's row. The other keys are SnIDs.
 pub(crate) const CLUSTER_ROW: u32 = 0;
@@ -18,7 +19,7 @@ pub(crate) fn put_row(
         Some(value) => table.insert(key, value)?,
         None => table.remove(key)?,
     };
-    tables::raise_format(to, FORMAT_WITH_NETWORK)
+    tables::raise_format(to, format::NETWORK)
 }
 
 /// The table, if it exists.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dsi_api::v1::SignerChange;
 use dsi_bundle::signers::Signers;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, Error as _};
 
 use super::identities;
 use super::network::CLUSTER_ROW;
@@ -165,5 +165,20 @@ pub fn record<T: DeserializeOwned>(
     key: impl ToString,
     bytes: &[u8],
 ) -> Result<T, Damage> {
-    serde_json::from_slice(bytes).map_err(|fault| Damage::new(table, key, fault))
+    decode(bytes).map_err(|fault| Damage::new(table, key, fault))
+}
+
+/// Decodes a record or a command. An unknown field is an error: a server that ignored it would diverge from the others.
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, serde_json::Error> {
+    let mut json = serde_json::Deserializer::from_slice(bytes);
+    let mut unknown = None;
+    let value = serde_ignored::deserialize(&mut json, |path| unknown = Some(path.to_string()))?;
+    json.end()?;
+    match unknown {
+        None => Ok(value),
+        Some(path) => Err(serde_json::Error::custom(format!(
+            "unknown field `{}`, probably from a newer release",
+            path.escape_debug()
+        ))),
+    }
 }

@@ -1,6 +1,6 @@
 //! The database's tables, the keys of this server's own rows, and the format version.
 
-use redb::{ReadableTable as _, TableDefinition, WriteTransaction};
+use redb::{ReadableTable, TableDefinition, WriteTransaction};
 use serde::Serialize;
 
 /// What there is one of: [`FORMAT`], and what [`crate::store::schema::records`] names.
@@ -34,7 +34,7 @@ pub(crate) const GROUP: TableDefinition<'_, &str, &[u8]> = TableDefinition::new(
 /// This server's alone: the log, by index.
 pub(crate) const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
 
-/// This server's alone: how its tables are laid out.
+/// The file's [format](crate::state::format).
 pub const FORMAT: &str = "format";
 
 /// The id of this server.
@@ -49,18 +49,6 @@ pub(crate) const APPLIED: &str = "applied";
 pub(crate) const PURGED: &str = "purged";
 /// Who belonged to the group at [`APPLIED`].
 pub(crate) const MEMBERSHIP: &str = "membership";
-
-/// Layout of the tables; a file of another one is refused, not guessed at. 1 had no group.
-pub(crate) const FORMAT_VERSION: u32 = 2;
-
-/// The same with [`DELTAS`].
-pub(crate) const FORMAT_WITH_DELTAS: u32 = 3;
-
-/// The same with [`NETWORK`], and with the audit levels in [`META`].
-pub(crate) const FORMAT_WITH_NETWORK: u32 = 4;
-
-/// The same with [`IDENTITIES`].
-pub(crate) const FORMAT_WITH_IDENTITIES: u32 = 5;
 
 pub(crate) fn open_state_tables(transaction: &WriteTransaction) -> Result<(), redb::Error> {
     transaction.open_table(META)?;
@@ -99,13 +87,17 @@ pub(crate) fn put_format(transaction: &WriteTransaction, format: u32) -> Result<
     Ok(())
 }
 
+/// The format of a store, from its table [`META`].
+pub(crate) fn format_in(
+    meta: &impl ReadableTable<&'static str, &'static [u8]>,
+) -> Result<Option<u32>, redb::Error> {
+    let row = meta.get(FORMAT)?;
+    Ok(row.and_then(|bytes| serde_json::from_slice(bytes.value()).ok()))
+}
+
 /// Sets the format, unless the file has a newer one.
 pub(crate) fn raise_format(transaction: &WriteTransaction, format: u32) -> Result<(), redb::Error> {
-    let meta = transaction.open_table(META)?;
-    let current: Option<u32> = meta
-        .get(FORMAT)?
-        .and_then(|bytes| serde_json::from_slice(bytes.value()).ok());
-    drop(meta);
+    let current = format_in(&transaction.open_table(META)?)?;
     match current < Some(format) {
         true => put_format(transaction, format),
         false => Ok(()),

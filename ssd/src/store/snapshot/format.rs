@@ -9,12 +9,12 @@ use redb::{ReadTransaction, ReadableTable as _, WriteTransaction};
 use uuid::Uuid;
 
 use super::sealed::SealedSnapshot;
-use crate::state::State;
 use crate::state::journal::Line;
-use crate::store::schema::records::{Damage, Records};
+use crate::state::{State, format};
+use crate::store::schema::records::{Damage, Records, record};
 use crate::store::schema::tables::{
     DELTAS, FORMAT, IDENTITIES, IMAGES, JOURNAL, META, NETWORK, NODES, PARTS, POLICIES, SIGNATURES,
-    SNIDS, SOURCES, TOKENS,
+    SNIDS, SOURCES, TOKENS, format_in, json, raise_format,
 };
 use crate::store::schema::{deltas, identities, network};
 
@@ -57,6 +57,12 @@ pub enum ImageError {
     /// It has a row that this release does not know.
     #[error("table {0} has a row that this release does not support")]
     Row(u8),
+    /// It was written by a newer release.
+    #[error(
+        "it has format {0}, but this release supports formats up to {newest}; upgrade the dsi package",
+        newest = format::NEWEST
+    )]
+    Newer(u32),
     /// A record makes no sense.
     #[error(transparent)]
     Damage(#[from] Damage),
@@ -84,6 +90,13 @@ impl StateSnapshot {
             Ok(())
         };
         write(&[MAGIC])?;
+        // Releases up to IDENTITIES reject this row, and infer their formats from the tables.
+        let stored = format_in(&transaction.open_table(META)?)?;
+        if let Some(stored) = stored.filter(|stored| *stored > format::IDENTITIES) {
+            let value = json(&stored);
+            let lengths = [0, value.len() as u64].map(u64::to_le_bytes);
+            write(&[&[14], &lengths[0], &lengths[1], &value])?;
+        }
         macro_rules! table {
             ($number:literal, $table:ident, $key:expr, $value:expr) => {
                 for row in transaction.open_table($table)?.iter()? {
@@ -173,7 +186,7 @@ impl Received {
                 }
                 Row::Network(key, value) => drop(records.network.insert(key, value)),
                 Row::Identity(key, value) => drop(records.identities.insert(key, value)),
-                Row::Part(..) => {}
+                Row::Part(..) | Row::Format(_) => {}
                 // In their order, as they were sent: the last one stays.
                 Row::Entry(number, text) => records.journal = Some(Line::kept(number, &text)),
             }
@@ -238,6 +251,7 @@ enum Row {
     Delta(u64, Vec<u8>),
     Network(u32, Vec<u8>),
     Identity(u64, Vec<u8>),
+    Format(u32),
 }
 
 impl<'a> Rows<'a> {
@@ -278,6 +292,10 @@ impl<'a> Rows<'a> {
             (11, _, _, Ok(key)) => Row::Delta(key, value),
             (12, _, Some(key), _) => Row::Network(key, value),
             (13, _, _, Ok(key)) => Row::Identity(key, value),
+            (14, ..) => match record("meta", FORMAT, &value)? {
+                known @ ..=format::NEWEST => Row::Format(known),
+                newer => return Err(ImageError::Newer(newer)),
+            },
             _ => return Err(ImageError::Row(table)),
         };
         Ok(Some(row))
@@ -328,6 +346,7 @@ impl Row {
             Self::Delta(key, value) => deltas::put_delta(to, *key, value)?,
             Self::Network(key, value) => network::put_row(to, *key, Some(value))?,
             Self::Identity(key, value) => identities::put_row(to, *key, Some(value))?,
+            Self::Format(format) => raise_format(to, *format)?,
         }
         Ok(())
     }

@@ -20,7 +20,7 @@ use crate::state::network::NetworkCommand;
 use crate::state::servers::{FIRST_SERVER, NewToken, Server, ServersCommand};
 use crate::state::{
     Cluster, Command, Deadline, KeyEpochs, Node, NodeSecret, Outcome, PolicyRecord, Rejection,
-    Standing, Trial,
+    Standing, Trial, format,
 };
 use crate::store::disk::Disk;
 use crate::store::disk::policies::LONG_CHAIN;
@@ -39,16 +39,16 @@ fn first() -> Server {
     }
 }
 
-fn create(path: &Path) -> Result<(), StoreError> {
+pub(super) fn create(path: &Path) -> Result<(), StoreError> {
     GroupStore::create(path, &cluster(), &first())
 }
 
-async fn open(path: &Path) -> Result<GroupStore, StoreError> {
+pub(super) async fn open(path: &Path) -> Result<GroupStore, StoreError> {
     GroupStore::open(path, None, None).await
 }
 
 /// Opens a store again that was closed.
-async fn reopen(store: GroupStore, path: &Path) -> GroupStore {
+pub(super) async fn reopen(store: GroupStore, path: &Path) -> GroupStore {
     store.close().await;
     drop(store);
     loop {
@@ -64,7 +64,7 @@ async fn reopen(store: GroupStore, path: &Path) -> GroupStore {
     }
 }
 
-fn cluster() -> Cluster {
+pub(super) fn cluster() -> Cluster {
     Cluster {
         name: "test".into(),
         uuid: Uuid::from_u128(7),
@@ -72,7 +72,7 @@ fn cluster() -> Cluster {
     }
 }
 
-fn token(name: &str) -> Command {
+pub(super) fn token(name: &str) -> Command {
     Command::CreateToken {
         name: name.into(),
         snid: None,
@@ -86,7 +86,7 @@ fn token(name: &str) -> Command {
     }
 }
 
-fn join(name: &str, snid: u32) -> Command {
+pub(super) fn join(name: &str, snid: u32) -> Command {
     Command::Join {
         name: name.into(),
         hash: [7; 32],
@@ -125,7 +125,7 @@ fn files(version: u64) -> PolicyFiles {
     }
 }
 
-fn policy(version: u64) -> (Command, NewFiles) {
+pub(super) fn policy(version: u64) -> (Command, NewFiles) {
     let command = Command::AddPolicy {
         record: record(version),
         cluster: cluster().uuid,
@@ -604,7 +604,7 @@ async fn survivor_goes_on_alone_with_all_that_it_knows() {
 }
 
 /// The state of a store as another server is sent it, piece by piece.
-fn sent(store: &GroupStore) -> (StateMeta, Vec<Vec<u8>>) {
+pub(super) fn sent(store: &GroupStore) -> (StateMeta, Vec<Vec<u8>>) {
     let (meta, image) = store.disk.export().unwrap().unwrap();
     let mut pieces = Vec::new();
     image
@@ -617,13 +617,13 @@ fn sent(store: &GroupStore) -> (StateMeta, Vec<Vec<u8>>) {
 }
 
 /// A state with one more row as it is sent, after all others.
-fn with_row(state: &[u8], table: u8, key: &[u8], value: &[u8]) -> Vec<u8> {
+pub(super) fn with_row(state: &[u8], table: u8, key: &[u8], value: &[u8]) -> Vec<u8> {
     let lengths = [key, value].map(|part| (part.len() as u64).to_le_bytes());
     let row = [&[table][..], &lengths[0], &lengths[1], key, value, &[0]];
     [&state[..state.len() - 1], &row.concat()].concat()
 }
 
-fn received(store: &GroupStore, bytes: &[u8]) -> Result<StateSnapshot, ImageError> {
+pub(super) fn received(store: &GroupStore, bytes: &[u8]) -> Result<StateSnapshot, ImageError> {
     let mut file = store.disk.scratch().unwrap();
     file.write_all(bytes).unwrap();
     store.disk.received(file)
@@ -684,7 +684,7 @@ async fn whole_state_goes_in_small_pieces_and_what_is_damaged_is_not_taken() {
 }
 
 /// A real policy, with so many bytes of comment.
-fn compiled(version: u64, comment: usize) -> PolicyFiles {
+pub(super) fn compiled(version: u64, comment: usize) -> PolicyFiles {
     let source = format!(
         "<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"enforcing\"><!--{}-->\n<rules><socket_label><protocol>tcp</protocol>\
          <port>{version}</port><new_ScID>2</new_ScID></socket_label></rules></DSP>",
@@ -703,10 +703,10 @@ fn compiled(version: u64, comment: usize) -> PolicyFiles {
 }
 
 /// The length of a comment with which a policy is worth a delta.
-const LONG: usize = delta::SHORT_POLICY;
+pub(super) const LONG: usize = delta::SHORT_POLICY;
 
 /// Adds such a policy, and gives the store what changes the one before into it; whether it has kept that.
-async fn change(store: &GroupStore, version: u64, comment: usize) -> bool {
+pub(super) async fn change(store: &GroupStore, version: u64, comment: usize) -> bool {
     let (base, new) = (
         compiled(version.max(2) - 1, comment),
         compiled(version, comment),
@@ -776,7 +776,7 @@ async fn policies_that_are_kept_as_deltas_come_back_whole_here_and_on_another_se
 }
 
 /// Makes `b` a server, with ID 2. It never runs.
-async fn add_server(store: &GroupStore) {
+pub(super) async fn add_server(store: &GroupStore) {
     let token = ServersCommand::CreateToken(NewToken {
         name: "b".into(),
         hash: [7; 32],
@@ -811,10 +811,8 @@ async fn no_delta_is_kept_of_a_short_policy_nor_before_every_server_takes_them()
     let store = open(&path("long.redb")).await.unwrap();
     add_server(&store).await;
     let says = |takes_deltas| peers::AppendResponse {
-        outcome: None,
         takes_deltas,
-        takes_network: false,
-        takes_identities: false,
+        ..peers::AppendResponse::default()
     };
     assert!(!change(&store, 1, LONG).await);
     assert!(!change(&store, 2, LONG).await, "it has said nothing");
@@ -854,10 +852,10 @@ async fn network_state_waits_for_every_server_and_is_in_a_table_that_old_release
     let path = |name: &str| directory.path().join(name);
     create(&path("a.redb")).unwrap();
     let store = open(&path("a.redb")).await.unwrap();
-    assert!(store.all_take_network());
+    assert!(store.usable_format() >= format::NETWORK);
     add_server(&store).await;
     for takes_network in [false, true] {
-        assert!(!store.all_take_network());
+        assert_eq!(store.usable_format(), format::BASE);
         let answer = peers::AppendResponse {
             takes_network,
             ..peers::AppendResponse::default()
@@ -865,7 +863,7 @@ async fn network_state_waits_for_every_server_and_is_in_a_table_that_old_release
         store.network.note(2, &answer);
         store.network.heard(2);
     }
-    assert!(store.all_take_network());
+    assert!(store.usable_format() >= format::NETWORK);
     assert_eq!(format_of(&store), b"2");
 
     let enable = Command::Network(NetworkCommand::Enable);
@@ -897,7 +895,10 @@ async fn identities_wait_for_every_server_and_are_in_a_table_that_old_releases_r
         };
         store.network.note(2, &answer);
         store.network.heard(2);
-        assert_eq!(store.all_take_identities(), takes_identities);
+        assert_eq!(
+            store.usable_format() == format::IDENTITIES,
+            takes_identities
+        );
     }
     assert_eq!(format_of(&store), b"2");
 

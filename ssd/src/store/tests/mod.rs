@@ -2,6 +2,7 @@
 
 mod durability;
 mod faults;
+mod formats;
 mod linearizability;
 mod memory_file;
 pub mod runtime;

@@ -1,0 +1,71 @@
+//! Format versions. One number covers the commands in the log, the store's tables, snapshots and backups.
+//!
+//! Each server announces the newest format that it supports. The leader proposes a command only if all of them support
+//! its format, and a store takes a format with the first command that has it. A new command, field or value, and any
+//! change in what a command does, needs a new format.
+
+use super::Command;
+use super::administrators::AdministratorsCommand;
+use super::roles::Role;
+
+/// The first replicated format.
+pub const BASE: u32 = 2;
+
+/// Adds policies that are stored as deltas.
+pub const DELTAS: u32 = 3;
+
+/// Adds the network state, audit levels and the role `ids`.
+pub const NETWORK: u32 = 4;
+
+/// Adds the zones' identities.
+pub const IDENTITIES: u32 = 5;
+
+/// The newest format that this release supports.
+pub const NEWEST: u32 = IDENTITIES;
+
+/// The newest format that another server supports. Releases up to [`IDENTITIES`] announce flags instead of a number.
+pub fn announced(format: u32, deltas: bool, network: bool, identities: bool) -> u32 {
+    let flags = [
+        (deltas, DELTAS),
+        (network, NETWORK),
+        (identities, IDENTITIES),
+    ];
+    let flagged = flags.into_iter().filter(|(is_set, _)| *is_set);
+    flagged.fold(format.max(BASE), |newest, (_, it)| newest.max(it))
+}
+
+impl Command {
+    /// The oldest format that has this command.
+    pub fn format(&self) -> u32 {
+        match self {
+            Self::Act { command, .. } => command.format(),
+            Self::WithDeltas(command) => command.format().max(DELTAS),
+            Self::Network(_) | Self::SetAuditLevel { .. } => NETWORK,
+            Self::Administrators(
+                AdministratorsCommand::CreateToken { roles, .. }
+                | AdministratorsCommand::SetRoles { roles, .. },
+            ) if roles.contains(&Role::Ids) => NETWORK,
+            Self::Identity(_) => IDENTITIES,
+            Self::CreateToken { .. }
+            | Self::Come { .. }
+            | Self::ApproveNode { .. }
+            | Self::Join { .. }
+            | Self::UseCertificate { .. }
+            | Self::SetTokenSnId { .. }
+            | Self::RemoveNode { .. }
+            | Self::SetQuarantine { .. }
+            | Self::SetPhase { .. }
+            | Self::RotateKeys { .. }
+            | Self::KeysTaken { .. }
+            | Self::ActivateKeys { .. }
+            | Self::AddPolicy { .. }
+            | Self::ChangeSigners { .. }
+            | Self::SetRoots { .. }
+            | Self::Servers(_)
+            | Self::Administrators(_)
+            | Self::TakePolicyBack { .. }
+            | Self::Nothing
+            | Self::Refused { .. } => BASE,
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! A format is used only when all servers support it, and what a server does not understand stops it.
+
+use dsi_api::peers::{self, peers_server::Peers as _};
+use redb::Durability;
+
+use super::durability::{add_server, create, open, received, sent, token, with_row};
+use crate::error::StoreError;
+use crate::state::Command;
+use crate::state::format::{BASE, NETWORK, NEWEST};
+use crate::state::journal::Act;
+use crate::state::network::NetworkCommand;
+use crate::store::disk::Disk;
+use crate::store::schema::tables::{json, put_format};
+use crate::store::{CallingServer, ImageError, PeersService, ProposeError, Standing, Store as _};
+
+#[tokio::test]
+async fn command_is_refused_until_every_server_supports_its_format() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("store.redb");
+    create(&path).unwrap();
+    let store = open(&path).await.unwrap();
+    add_server(&store).await;
+    let enable = Act::default().command(None, Command::Network(NetworkCommand::Enable));
+    for (format, is_taken) in [(NETWORK - 1, false), (NEWEST + 1, true)] {
+        let answer = peers::AppendResponse {
+            format,
+            ..Default::default()
+        };
+        store.network.note(2, &answer);
+        store.network.heard(2);
+        assert_eq!(store.format_in_use(), BASE);
+        let logged = store.disk.log_state().unwrap();
+        match store.propose(enable.clone(), None).await {
+            Err(ProposeError::Store(StoreError::OldServers { format: NETWORK })) if !is_taken => {
+                assert_eq!(store.disk.log_state().unwrap(), logged);
+            }
+            other => assert!(is_taken && other.is_ok(), "{other:?}"),
+        }
+    }
+    assert_eq!(
+        (store.format_in_use(), store.usable_format()),
+        (NETWORK, NEWEST)
+    );
+}
+
+#[tokio::test]
+async fn server_stops_at_an_unknown_command_or_field() {
+    let known = Act::default().command(None, token("a"));
+    let known = String::from_utf8(json(&known)).unwrap();
+    let field = known.replace(r#""again":"#, r#""future":1,"again":"#);
+    let variant = known.replace("CreateToken", "future");
+    for (command, stops) in [(known, false), (field, true), (variant, true)] {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("store.redb");
+        create(&path).unwrap();
+        let store = open(&path).await.unwrap();
+        add_server(&store).await;
+        let last = store.disk.log_state().unwrap().1.unwrap();
+        let (term, server, index) = (9, 2, last.index + 1);
+        let proposal = peers::Proposal {
+            command: command.into(),
+            ..Default::default()
+        };
+        let mut request = tonic::Request::new(peers::AppendRequest {
+            to: 1,
+            ballot: Some(peers::Ballot {
+                term,
+                server,
+                committed: true,
+            }),
+            previous: Some(crate::store::log::wire::position(&last)),
+            committed: None,
+            entries: vec![peers::Entry {
+                at: Some(peers::Position {
+                    term,
+                    server,
+                    index,
+                }),
+                payload: Some(peers::entry::Payload::Proposal(proposal)),
+                sealed: Vec::new(),
+            }],
+        });
+        request.extensions_mut().insert(CallingServer {
+            name: "b".into(),
+            arbiter: false,
+        });
+        let service = PeersService {
+            raft: store.raft.clone(),
+            disk: store.disk.clone(),
+            seal: None,
+            certifier: None,
+        };
+        let answer = service.append(request).await;
+        let logged = store.disk.log_state().unwrap().1.unwrap();
+        if !stops {
+            assert_eq!(
+                (answer.unwrap().get_ref().format, logged.index),
+                (NEWEST, index)
+            );
+            continue;
+        }
+        let refusal = answer.unwrap_err();
+        assert!(refusal.message().contains("future`"), "{refusal}");
+        assert_eq!(logged, last);
+        let mut standing = store.standing();
+        standing
+            .wait_for(|it| *it == Standing::Failed)
+            .await
+            .unwrap();
+    }
+}
+
+#[tokio::test]
+async fn store_and_snapshot_of_a_newer_format_are_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
+    create(&path("a.redb")).unwrap();
+    let store = open(&path("a.redb")).await.unwrap();
+    let state = sent(&store).1.concat();
+    let snapshot = |format: u32| received(&store, &with_row(&state, 14, b"", &json(&format)));
+    assert!(snapshot(NEWEST).is_ok());
+    assert!(matches!(snapshot(NEWEST + 1), Err(ImageError::Newer(_))));
+
+    create(&path("b.redb")).unwrap();
+    for format in [NEWEST, NEWEST + 1] {
+        let disk = Disk::open(&path("b.redb"), None).unwrap();
+        disk.write(Durability::Immediate, |to| put_format(to, format))
+            .unwrap();
+    }
+    let refused = Disk::open(&path("b.redb"), None).err().unwrap();
+    assert!(matches!(refused, StoreError::Newer { .. }), "{refused}");
+}
