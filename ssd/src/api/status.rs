@@ -14,9 +14,12 @@ use crate::store::ProposeError;
 pub(super) fn status_of(error: &ProposeError) -> Status {
     match error {
         ProposeError::Rejected(rejection) => status_of_rejection(rejection),
-        ProposeError::Store(store @ (StoreError::NotLeading { .. } | StoreError::NoMajority)) => {
-            Status::unavailable(store.to_string())
-        }
+        ProposeError::Store(
+            store @ (StoreError::NotLeading { .. }
+            | StoreError::LeaderChanged
+            | StoreError::NoMajority
+            | StoreError::Stopped),
+        ) => Status::unavailable(store.to_string()),
         ProposeError::Store(store @ StoreError::OldServers { .. }) => {
             Status::failed_precondition(store.to_string())
         }

@@ -111,6 +111,11 @@ pub enum StoreError {
         /// Where the one is that does.
         leader: Option<ServerAddress>,
     },
+    /// The server lost the leadership with the command in its log. Another server may have it too, and commit it.
+    #[error(
+        "the leader changed while the change was being replicated; check whether it took effect before you try again"
+    )]
+    LeaderChanged,
     /// The other servers do not answer.
     #[error(
         "no quorum: a majority of the voters is not responding (see `dsictl server ls`); check whether the change took \

@@ -210,16 +210,22 @@ impl GroupStore {
             tracing::error!(%error, "failed to store a command");
             StoreError::Stopped
         };
+        // Only here is it certain that nothing is written: openraft gives the same error for an entry that it refuses
+        // and for one that it truncates.
+        if self.raft.metrics().borrow().state != ServerState::Leader {
+            let leader = match &*self.standing.borrow() {
+                Standing::Follows(leader) => leader.clone(),
+                Standing::Leads | Standing::Failed => None,
+            };
+            return Err(StoreError::NotLeading { leader });
+        }
         let written = self.raft.client_write_ff(proposal).await;
         let written = written.map_err(|error| failed(&error))?;
         Ok(async move {
             let written = timeout(COMMIT, written).await;
             match written.map_err(|_| StoreError::NoMajority)? {
                 Ok(Ok(response)) => Ok(response.data),
-                Ok(Err(ClientWriteError::ForwardToLeader(to))) => {
-                    let leader = to.leader_node.and_then(serving);
-                    Err(StoreError::NotLeading { leader })
-                }
+                Ok(Err(ClientWriteError::ForwardToLeader(_))) => Err(StoreError::LeaderChanged),
                 Ok(Err(error)) => Err(failed(&error)),
                 Err(error) => Err(failed(&error)),
             }
