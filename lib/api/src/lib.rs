@@ -48,6 +48,9 @@ pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descrip
 /// Version of the manager protocol spoken by this build (`Hello.protocol`).
 pub const PROTOCOL: u32 = 4;
 
+/// The gRPC metadata key for the id of an administrator's request, a UUID.
+pub const REQUEST_ID: &str = "dsi-request-id";
+
 /// Batches of audit events that a manager may have sent and no server answered.
 pub const AUDIT_WINDOW: usize = 4;
 

@@ -18,8 +18,9 @@ use tonic::body::Body;
 use tonic::codegen::{BoxFuture, Bytes, Service, http};
 use tonic::server::NamedService;
 use tonic::{Code, Request, Status};
+use uuid::Uuid;
 
-use super::status::{status_of, status_of_rejection};
+use super::status::{invalid, status_of, status_of_rejection};
 use crate::distribution::context::Context;
 use crate::metrics::{Cause, Metrics};
 use crate::state::administrators::{AdministratorsCommand, NotAllowed};
@@ -71,6 +72,9 @@ pub fn from<T>(request: &Request<T>) -> String {
 pub struct AdminAction {
     act: Act,
     takes: Role,
+    /// The id that the client gave the request.
+    id: Option<Uuid>,
+    is_done: bool,
     /// The same, for the gate, should it be refused.
     told: Arc<Mutex<Act>>,
 }
@@ -91,7 +95,21 @@ impl AdminAction {
 
     /// The command that does it if he may, and says so in the journal.
     pub fn command(&self, command: Command) -> Command {
-        self.act.clone().command(Some(self.takes), command)
+        let id = self.id.filter(|_| !command.is_repeatable());
+        let command = self.act.clone().command(Some(self.takes), command);
+        match id {
+            Some(id) => Command::Once {
+                id,
+                digest: self.act.digest(),
+                command: Box::new(command),
+            },
+            None => command,
+        }
+    }
+
+    /// Whether an earlier attempt of this request was carried out. For handlers whose own checks would now fail.
+    pub fn is_done(&self) -> bool {
+        self.is_done
     }
 }
 
@@ -176,6 +194,7 @@ impl Keeper {
         let method = request.uri().path().rsplit('/').next().unwrap_or_default();
         let role = roles::needed(method)
             .ok_or_else(|| Status::unimplemented("this server does not support the request"))?;
+        let id = request_id(request.headers())?;
         // What it thinks of itself is not enough: one that is cut off would tell what was so before.
         if !self.context.store.confirm().await {
             return Err(Status::unavailable(
@@ -198,6 +217,10 @@ impl Keeper {
             false => role,
         };
         if let Err(why) = self.may(&caller, role) {
+            // The earlier attempt may have taken the caller's own role.
+            if self.is_done(id) {
+                return Err(already_done(&why.to_string()));
+            }
             let cause = why.cause();
             self.metrics
                 .administrators_refused
@@ -218,6 +241,8 @@ impl Keeper {
         let acting = AdminAction {
             act,
             takes: role,
+            id,
+            is_done: self.is_done(id),
             told: told.clone(),
         };
         request.extensions_mut().insert(acting);
@@ -225,6 +250,17 @@ impl Keeper {
         if role != Role::Read
             && let Some(status) = Status::from_header_map(answer.headers())
         {
+            let is_conflict = matches!(
+                status.code(),
+                Code::AlreadyExists
+                    | Code::NotFound
+                    | Code::FailedPrecondition
+                    | Code::PermissionDenied
+                    | Code::Aborted
+            );
+            if is_conflict && self.is_done(id) {
+                return Err(already_done(status.message()));
+            }
             let act = told.lock().clone();
             self.note(act, &status).await;
         }
@@ -237,6 +273,10 @@ impl Keeper {
                 over: false,
             })
         }))
+    }
+
+    fn is_done(&self, id: Option<Uuid>) -> bool {
+        id.is_some_and(|id| self.context.store.state().has_receipt(id))
     }
 
     fn is_detector(&self, caller: &Caller) -> bool {
@@ -345,6 +385,21 @@ impl Keeper {
         refusals.told += 1;
         Some(mem::take(&mut refusals.left_out))
     }
+}
+
+fn request_id(headers: &http::HeaderMap) -> Result<Option<Uuid>, Status> {
+    let id = headers.get(dsi_api::REQUEST_ID);
+    let id = id
+        .map(|id| Uuid::try_parse_ascii(id.as_bytes()))
+        .transpose();
+    id.map_err(|_| invalid(format!("`{}` must be a UUID", dsi_api::REQUEST_ID)))
+}
+
+/// The answer to a repeated request that fails a check because it was carried out.
+fn already_done(why: &str) -> Status {
+    Status::already_exists(format!(
+        "the change was stored by an earlier attempt, and its result cannot be reported: {why}"
+    ))
 }
 
 /// An answer that ends when its reader may not have it any more.

@@ -79,6 +79,9 @@ impl Identities for IdentityService {
         request: Request<v1::RotateIdentitiesRequest>,
     ) -> Result<Response<v1::RotateIdentitiesResponse>, Status> {
         let (_, action) = AdminAction::of(&request)?;
+        if action.is_done() {
+            return Ok(Response::new(v1::RotateIdentitiesResponse {}));
+        }
         let v1::RotateIdentitiesRequest { mut scids, now } = request.into_inner();
         let (cluster, identities::Identities { mut zones, .. }) = self.current()?;
         scids.sort_unstable();

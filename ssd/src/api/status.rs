@@ -42,6 +42,7 @@ pub(super) fn status_of_rejection(rejection: &Rejection) -> Status {
             Status::invalid_argument(message)
         }
         Rejection::SnIdRange { .. }
+        | Rejection::RequestIdReused { .. }
         | Rejection::AddressCount { .. }
         | Rejection::AddressUnusable { .. } => Status::invalid_argument(message),
         Rejection::NoSuchName { .. }

@@ -7,6 +7,7 @@ use super::audit_levels::Setting;
 use super::identities::Record;
 use super::journal::Line;
 use super::network::{Network, NodeNetwork};
+use super::receipts::{self, Receipt};
 use super::servers::Servers;
 use super::{KeyEpochs, Node, Pending, PolicyRecord, SnId, State, Token};
 
@@ -68,6 +69,13 @@ pub enum Change {
     AuditLevels(Vec<Setting>),
     /// A record of the zones' identities.
     Identity(Record),
+    /// Stores a receipt, and drops the one that is [`receipts::KEPT`] older.
+    Receipt {
+        /// From 1, without a gap.
+        number: u64,
+        /// The receipt.
+        receipt: Receipt,
+    },
 }
 
 impl Change {
@@ -90,6 +98,7 @@ impl Change {
             | Self::Administrators(_)
             | Self::Journal(_)
             | Self::Identity(_)
+            | Self::Receipt { .. }
             | Self::Network(_)
             | Self::NodeNetwork { .. } => false,
         }
@@ -130,6 +139,10 @@ impl State {
             Change::Roots(roots) => self.roots = roots,
             Change::AuditLevels(settings) => self.audit_levels = settings,
             Change::Identity(record) => self.identities.absorb(record),
+            Change::Receipt { number, receipt } => {
+                self.receipts.insert(number, receipt);
+                self.receipts.remove(&number.saturating_sub(receipts::KEPT));
+            }
             Change::Journal(line) => self.journal = line.head(),
             Change::Network(network) => self.network = Some(network),
             Change::NodeNetwork { snid, record } => {

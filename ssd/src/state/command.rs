@@ -221,10 +221,19 @@ pub enum Command {
     },
     /// Changes the zones' identities.
     Identity(IdentityCommand),
+    /// Carries out a command, unless its request has a [receipt](super::receipts).
+    Once {
+        /// The id that the client gave the request.
+        id: Uuid,
+        /// Distinguishes a repetition from another request with the same id.
+        digest: String,
+        /// The command.
+        command: Box<Command>,
+    },
 }
 
-/// The result of an accepted command.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The result of an accepted command. Receipts store it, so it is part of the format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     /// A token for this id exists.
     TokenCreated {

@@ -130,6 +130,11 @@ impl State {
                 self.set_audit_level(node.as_deref(), *scid, *level)
             }
             Command::Identity(command) => self.decide_identity(command),
+            Command::Once {
+                id,
+                digest,
+                command,
+            } => self.decide_once(*id, digest, command),
             Command::Nothing => Ok((Outcome::Noted, Vec::new())),
             Command::Refused { act, why } => {
                 let line = self.journal.next(act, Some(why));

@@ -20,8 +20,11 @@ pub const NETWORK: u32 = 4;
 /// Adds the zones' identities.
 pub const IDENTITIES: u32 = 5;
 
+/// Adds receipts for requests.
+pub const RECEIPTS: u32 = 6;
+
 /// The newest format that this release supports.
-pub const NEWEST: u32 = IDENTITIES;
+pub const NEWEST: u32 = RECEIPTS;
 
 /// The newest format that another server supports. Releases up to [`IDENTITIES`] announce flags instead of a number.
 pub fn announced(format: u32, deltas: bool, network: bool, identities: bool) -> u32 {
@@ -46,6 +49,7 @@ impl Command {
                 | AdministratorsCommand::SetRoles { roles, .. },
             ) if roles.contains(&Role::Ids) => NETWORK,
             Self::Identity(_) => IDENTITIES,
+            Self::Once { command, .. } => command.format().max(RECEIPTS),
             Self::CreateToken { .. }
             | Self::Come { .. }
             | Self::ApproveNode { .. }

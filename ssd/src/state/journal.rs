@@ -49,6 +49,12 @@ impl Act {
         }
         self
     }
+
+    /// A hash of what stays the same when a request is repeated.
+    pub fn digest(&self) -> String {
+        let request = (&self.by, &self.does, &self.with);
+        sha256(&serde_json::to_vec(&request).expect("an action has string keys only"))
+    }
 }
 
 pub(super) fn shortened(text: &str) -> String {

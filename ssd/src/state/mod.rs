@@ -21,6 +21,7 @@ pub mod network;
 mod nodes;
 mod policies;
 pub mod quarantine;
+pub mod receipts;
 mod rejection;
 pub mod roles;
 pub mod servers;
@@ -91,6 +92,7 @@ pub struct State {
     node_networks: BTreeMap<SnId, NodeNetwork>,
     audit_levels: Vec<audit_levels::Setting>,
     identities: identities::Identities,
+    receipts: BTreeMap<u64, receipts::Receipt>,
 }
 
 impl State {
@@ -116,6 +118,7 @@ impl State {
             node_networks: BTreeMap::new(),
             audit_levels: Vec::new(),
             identities: identities::Identities::default(),
+            receipts: BTreeMap::new(),
         }
     }
 

@@ -304,6 +304,12 @@ pub enum Rejection {
     /// CAs were signed for zones that the node may no longer host.
     #[error("the zones that the node may host have changed; try again")]
     HostingChanged,
+    /// A client gave two requests the same id.
+    #[error("request id {id} was already used for a different request; use a new one")]
+    RequestIdReused {
+        /// The id.
+        id: Uuid,
+    },
     /// Who wishes it may not.
     #[error(transparent)]
     NotAllowed(NotAllowed),

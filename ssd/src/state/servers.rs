@@ -196,6 +196,13 @@ impl Servers {
         id <= self.last && !self.members.contains_key(&id)
     }
 
+    /// The ids of all removed servers.
+    pub fn removed(&self) -> Vec<ServerId> {
+        (FIRST_SERVER..=self.last)
+            .filter(|id| self.has_left(*id))
+            .collect()
+    }
+
     /// The server of this name.
     pub fn named(&self, name: &str) -> Option<(ServerId, &Server)> {
         let mut all = self.members.iter();

@@ -129,6 +129,9 @@ impl AdminService {
 
     /// Has everybody believe the next root, too.
     async fn add_next_root(&self, act: AdminAction, root: &[u8]) -> Result<(), Status> {
+        if act.is_done() {
+            return Ok(());
+        }
         if root.len() > MAX_ROOT {
             return Err(Status::invalid_argument(format!(
                 "a root certificate must be at most {MAX_ROOT} bytes"
@@ -161,6 +164,9 @@ impl AdminService {
         request: v1::RetireRootRequest,
         caller: &[u8],
     ) -> Result<(), Status> {
+        if act.is_done() {
+            return Ok(());
+        }
         let v1::RetireRootRequest { id, force } = request;
         let act = act.saying("root", &id).saying("force", force);
         let (decided, roots) = self.decided_roots();

@@ -126,19 +126,22 @@ impl AdminService {
                  another one"
             )));
         }
-        let id = servers.iter().find(is_it).map(|status| status.id);
         let command = Command::Servers(ServersCommand::Remove { name: name.clone() });
         let removed = store.propose(act.command(command), None).await;
         removed.map_err(|error| status_of(&error))?;
         tracing::info!(administrator, server = name, "server removed");
         // Who is told that it is done stops it, and its vote must not be needed any more.
-        match id {
-            Some(id) if !store.parted_from(id).await => Err(Status::deadline_exceeded(format!(
-                "server `{name}` was removed, but its vote has not been transferred yet, which requires a reachable \
-                 majority of the voters; leave it running until `dsictl server ls` shows a leader and an odd number \
-                 of voters"
-            ))),
-            _ => Ok(()),
+        // A repeated request no longer finds its id by the name.
+        let removed = store.state().servers().removed();
+        for id in removed {
+            if !store.parted_from(id).await {
+                return Err(Status::deadline_exceeded(format!(
+                    "server `{name}` was removed, but its vote has not been transferred yet, which requires a \
+                     reachable majority of the voters; leave it running until `dsictl server ls` shows a leader and \
+                     an odd number of voters"
+                )));
+            }
         }
+        Ok(())
     }
 }

@@ -27,11 +27,13 @@ impl EnrolmentService {
             Standing::Follows(Some(leader)) => leader.to_string(),
             _ => String::new(),
         };
+        let takes_request_ids = leads && self.store.usable_format() >= format::RECEIPTS;
         let state = self.store.state();
         let servers = state.servers().addresses();
         FindLeaderResponse {
             leads,
             leader,
+            takes_request_ids,
             servers: servers.map(ToString::to_string).collect(),
         }
     }

@@ -13,7 +13,7 @@ use super::policies::PolicyPayload;
 use crate::error::StoreError;
 use crate::state::journal::{self, Line};
 use crate::state::servers::Server;
-use crate::state::{Change, Command};
+use crate::state::{Change, Command, receipts};
 use crate::store::log::types::{Answer, Entry, Proposal};
 use crate::store::schema::identities;
 use crate::store::schema::network::{CLUSTER_ROW, put_row};
@@ -22,7 +22,7 @@ use crate::store::schema::records::{
     record,
 };
 use crate::store::schema::tables::{
-    JOURNAL, META, NODES, PARTS, POLICIES, SNIDS, TOKENS, json, raise_format,
+    JOURNAL, META, NODES, PARTS, POLICIES, RECEIPTS, SNIDS, TOKENS, json, raise_format,
 };
 
 impl Disk {
@@ -232,6 +232,11 @@ pub(super) fn persist(
             put_row(transaction, *snid, record.as_ref().map(json).as_deref())?;
         }
         Change::Identity(record) => identities::put(transaction, record)?,
+        Change::Receipt { number, receipt } => {
+            let mut table = transaction.open_table(RECEIPTS)?;
+            table.insert(number, json(receipt).as_slice())?;
+            table.remove(number.saturating_sub(receipts::KEPT))?;
+        }
         Change::Journal(Line { number, text }) => {
             let mut journal = transaction.open_table(JOURNAL)?;
             journal.insert(number, text.as_bytes())?;

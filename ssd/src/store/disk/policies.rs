@@ -16,8 +16,8 @@ use super::Disk;
 use crate::error::StoreError;
 use crate::state::Command;
 use crate::store::interface::{NewFiles, PolicyFiles};
-use crate::store::schema::deltas::{delta_to, has_deltas, put_delta};
-use crate::store::schema::tables::{DELTAS, IMAGES, SIGNATURES, SOURCES};
+use crate::store::schema::deltas::{delta_to, put_delta};
+use crate::store::schema::tables::{DELTAS, IMAGES, SIGNATURES, SOURCES, optional};
 
 /// A policy that is made of so many deltas is written whole. Each takes some milliseconds for 100,000 rules, when a server that
 /// begins to lead reads the policy in force.
@@ -36,10 +36,9 @@ pub(crate) struct PolicyPayload {
 impl PolicyPayload {
     /// Those of a command, whole.
     pub fn by(command: &Command, files: &NewFiles) -> Self {
-        let command = match command {
-            Command::Act { command, .. } => command,
-            command => command,
-        };
+        if let Command::Act { command, .. } | Command::Once { command, .. } = command {
+            return Self::by(command, files);
+        }
         let mut brought = Self::default();
         if let Command::AddPolicy { record, trial, .. } = command {
             brought.whole.insert(record.version, files.policy.clone());
@@ -124,10 +123,10 @@ fn put_whole(to: &WriteTransaction, version: u64, files: &PolicyFiles) -> Result
 }
 
 fn delta(from: &ReadTransaction, version: u64) -> Result<Option<PolicyDelta>, redb::Error> {
-    if !has_deltas(from)? {
+    let Some(deltas) = optional(from, DELTAS)? else {
         return Ok(None);
-    }
-    let row = from.open_table(DELTAS)?.get(version)?;
+    };
+    let row = deltas.get(version)?;
     let damaged = || redb::Error::Corrupted(format!("the delta of policy {version} is invalid"));
     row.map(|row| delta_to(version, row.value()).ok_or_else(damaged))
         .transpose()

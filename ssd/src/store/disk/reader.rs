@@ -8,8 +8,10 @@ use crate::error::StoreError;
 use crate::state::State;
 use crate::state::journal::Line;
 use crate::store::schema::records::{Damage, Records, record};
-use crate::store::schema::tables::{FORMAT, GROUP, JOURNAL, META, NODES, POLICIES, SNIDS, TOKENS};
-use crate::store::schema::{identities, network};
+use crate::store::schema::tables::{
+    FORMAT, GROUP, IDENTITIES, JOURNAL, META, NETWORK, NODES, POLICIES, RECEIPTS, SNIDS, TOKENS,
+    optional,
+};
 
 pub(super) struct Reader<'a> {
     path: &'a Path,
@@ -45,17 +47,23 @@ impl<'a> Reader<'a> {
                 let (key, value) = row?;
                 records.policies.insert(key.value(), value.value().to_vec());
             }
-            if let Some(table) = network::table(transaction)? {
+            if let Some(table) = optional(transaction, NETWORK)? {
                 for row in table.iter()? {
                     let (key, value) = row?;
                     records.network.insert(key.value(), value.value().to_vec());
                 }
             }
-            if let Some(table) = identities::table(transaction)? {
+            if let Some(table) = optional(transaction, IDENTITIES)? {
                 for row in table.iter()? {
                     let (key, value) = row?;
                     let (key, value) = (key.value(), value.value().to_vec());
                     records.identities.insert(key, value);
+                }
+            }
+            if let Some(table) = optional(transaction, RECEIPTS)? {
+                for row in table.iter()? {
+                    let (key, value) = row?;
+                    records.receipts.insert(key.value(), value.value().to_vec());
                 }
             }
             if let Some((number, text)) = transaction.open_table(JOURNAL)?.last()? {

@@ -421,6 +421,9 @@ impl Store for GroupStore {
 
     fn usable_format(&self) -> u32 {
         let in_use = self.disk.format();
+        if in_use == format::NEWEST {
+            return in_use;
+        }
         // A removed server gets the log until it has left the Raft membership.
         let group = self.raft.metrics().borrow().membership_config.clone();
         let servers = self.servers();

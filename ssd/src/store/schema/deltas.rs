@@ -2,7 +2,7 @@
 
 use dsi_api::v1::PolicyDelta;
 use prost::Message as _;
-use redb::{ReadTransaction, WriteTransaction};
+use redb::WriteTransaction;
 
 use super::tables::{self, DELTAS};
 use crate::state::format;
@@ -15,15 +15,6 @@ pub(crate) fn put_delta(
 ) -> Result<(), redb::Error> {
     to.open_table(DELTAS)?.insert(version, delta)?;
     tables::raise_format(to, format::DELTAS)
-}
-
-/// Whether any policy was ever stored as a delta.
-pub(crate) fn has_deltas(from: &ReadTransaction) -> Result<bool, redb::Error> {
-    match from.open_table(DELTAS) {
-        Ok(_) => Ok(true),
-        Err(redb::TableError::TableDoesNotExist(_)) => Ok(false),
-        Err(error) => Err(error.into()),
-    }
 }
 
 /// An encoded delta, if it is one that gives this version of an earlier one.

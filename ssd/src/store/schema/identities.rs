@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use redb::{ReadOnlyTable, ReadTransaction, WriteTransaction};
+use redb::WriteTransaction;
 
 use super::records::{Damage, record};
 use super::tables::{self, IDENTITIES, json};
@@ -47,15 +47,4 @@ pub(crate) fn read(key: u64, bytes: &[u8]) -> Result<Record, Damage> {
         HOLDER => Record::Holder(id, Some(Arc::new(record(table, key, bytes)?))),
         _ => return Err(Damage::new(table, key, "unknown kind of record")),
     })
-}
-
-/// The table, if it exists.
-pub(crate) fn table(
-    from: &ReadTransaction,
-) -> Result<Option<ReadOnlyTable<u64, &'static [u8]>>, redb::Error> {
-    match from.open_table(IDENTITIES) {
-        Ok(table) => Ok(Some(table)),
-        Err(redb::TableError::TableDoesNotExist(_)) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
 }

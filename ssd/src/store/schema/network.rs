@@ -1,6 +1,6 @@
 //! Rows of the network table. The first one raises the format version.
 
-use redb::{ReadOnlyTable, ReadTransaction, WriteTransaction};
+use redb::WriteTransaction;
 
 use super::tables::{self, NETWORK};
 use crate::state::format;
@@ -20,15 +20,4 @@ pub(crate) fn put_row(
         None => table.remove(key)?,
     };
     tables::raise_format(to, format::NETWORK)
-}
-
-/// The table, if it exists.
-pub(crate) fn table(
-    from: &ReadTransaction,
-) -> Result<Option<ReadOnlyTable<u32, &'static [u8]>>, redb::Error> {
-    match from.open_table(NETWORK) {
-        Ok(table) => Ok(Some(table)),
-        Err(redb::TableError::TableDoesNotExist(_)) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
 }

@@ -51,6 +51,8 @@ pub struct Records {
     pub network: BTreeMap<u32, Vec<u8>>,
     /// The zones' identities and their holders.
     pub identities: BTreeMap<u64, Vec<u8>>,
+    /// By number.
+    pub receipts: BTreeMap<u64, Vec<u8>>,
     /// Last entry.
     pub journal: Option<Line>,
 }
@@ -142,6 +144,10 @@ impl Records {
         }
         for (&key, bytes) in &self.identities {
             changes.push(Change::Identity(identities::read(key, bytes)?));
+        }
+        for (&number, bytes) in &self.receipts {
+            let receipt = record("receipts", number, bytes)?;
+            changes.push(Change::Receipt { number, receipt });
         }
         changes.extend(self.journal.clone().map(Change::Journal));
         changes.into_iter().for_each(|change| state.absorb(change));

@@ -1,6 +1,6 @@
 //! The database's tables, the keys of this server's own rows, and the format version.
 
-use redb::{ReadableTable, TableDefinition, WriteTransaction};
+use redb::{Key, ReadOnlyTable, ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
 use serde::Serialize;
 
 /// What there is one of: [`FORMAT`], and what [`crate::store::schema::records`] names.
@@ -25,6 +25,8 @@ pub const DELTAS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("policy
 pub const NETWORK: TableDefinition<'_, u32, &[u8]> = TableDefinition::new("network");
 /// The zones' identities and their holders. The table is created with its first row.
 pub const IDENTITIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("identities");
+/// The outcomes of recent requests, by number. The table is created with its first row.
+pub const RECEIPTS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("receipts");
 /// The beginning of what a command brings that has not come yet.
 pub const PARTS: TableDefinition<'_, u32, &[u8]> = TableDefinition::new("file-parts");
 /// What administrators did, by number: [`crate::state::journal`].
@@ -49,6 +51,18 @@ pub(crate) const APPLIED: &str = "applied";
 pub(crate) const PURGED: &str = "purged";
 /// Who belonged to the group at [`APPLIED`].
 pub(crate) const MEMBERSHIP: &str = "membership";
+
+/// Opens a table that is created with its first row.
+pub(crate) fn optional<K: Key + 'static>(
+    from: &ReadTransaction,
+    table: TableDefinition<'_, K, &'static [u8]>,
+) -> Result<Option<ReadOnlyTable<K, &'static [u8]>>, redb::Error> {
+    match from.open_table(table) {
+        Ok(table) => Ok(Some(table)),
+        Err(redb::TableError::TableDoesNotExist(_)) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
 
 pub(crate) fn open_state_tables(transaction: &WriteTransaction) -> Result<(), redb::Error> {
     transaction.open_table(META)?;
@@ -76,6 +90,7 @@ pub(crate) fn clear_state_tables(transaction: &WriteTransaction) -> Result<(), r
     transaction.delete_table(DELTAS)?;
     transaction.delete_table(NETWORK)?;
     transaction.delete_table(IDENTITIES)?;
+    transaction.delete_table(RECEIPTS)?;
     transaction.delete_table(PARTS)?;
     transaction.delete_table(JOURNAL)?;
     open_state_tables(transaction)

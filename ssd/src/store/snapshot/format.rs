@@ -13,8 +13,8 @@ use crate::state::journal::Line;
 use crate::state::{State, format};
 use crate::store::schema::records::{Damage, Records, record};
 use crate::store::schema::tables::{
-    DELTAS, FORMAT, IDENTITIES, IMAGES, JOURNAL, META, NETWORK, NODES, PARTS, POLICIES, SIGNATURES,
-    SNIDS, SOURCES, TOKENS, format_in, json, raise_format,
+    DELTAS, FORMAT, IDENTITIES, IMAGES, JOURNAL, META, NETWORK, NODES, PARTS, POLICIES, RECEIPTS,
+    SIGNATURES, SNIDS, SOURCES, TOKENS, format_in, json, optional, raise_format,
 };
 use crate::store::schema::{deltas, identities, network};
 
@@ -131,14 +131,17 @@ impl StateSnapshot {
         table!(8, SIGNATURES, long, same);
         table!(9, PARTS, short, same);
         table!(10, JOURNAL, long, same);
-        if deltas::has_deltas(transaction)? {
+        if optional(transaction, DELTAS)?.is_some() {
             table!(11, DELTAS, long, same);
         }
-        if network::table(transaction)?.is_some() {
+        if optional(transaction, NETWORK)?.is_some() {
             table!(12, NETWORK, short, same);
         }
-        if identities::table(transaction)?.is_some() {
+        if optional(transaction, IDENTITIES)?.is_some() {
             table!(13, IDENTITIES, long, same);
+        }
+        if optional(transaction, RECEIPTS)?.is_some() {
+            table!(15, RECEIPTS, long, same);
         }
         write(&[&[0]])?;
         pieces.flush().map_err(redb::Error::Io)
@@ -186,6 +189,7 @@ impl Received {
                 }
                 Row::Network(key, value) => drop(records.network.insert(key, value)),
                 Row::Identity(key, value) => drop(records.identities.insert(key, value)),
+                Row::Receipt(key, value) => drop(records.receipts.insert(key, value)),
                 Row::Part(..) | Row::Format(_) => {}
                 // In their order, as they were sent: the last one stays.
                 Row::Entry(number, text) => records.journal = Some(Line::kept(number, &text)),
@@ -252,6 +256,7 @@ enum Row {
     Network(u32, Vec<u8>),
     Identity(u64, Vec<u8>),
     Format(u32),
+    Receipt(u64, Vec<u8>),
 }
 
 impl<'a> Rows<'a> {
@@ -296,6 +301,7 @@ impl<'a> Rows<'a> {
                 known @ ..=format::NEWEST => Row::Format(known),
                 newer => return Err(ImageError::Newer(newer)),
             },
+            (15, _, _, Ok(key)) => Row::Receipt(key, value),
             _ => return Err(ImageError::Row(table)),
         };
         Ok(Some(row))
@@ -346,6 +352,7 @@ impl Row {
             Self::Delta(key, value) => deltas::put_delta(to, *key, value)?,
             Self::Network(key, value) => network::put_row(to, *key, Some(value))?,
             Self::Identity(key, value) => identities::put_row(to, *key, Some(value))?,
+            Self::Receipt(key, value) => drop(to.open_table(RECEIPTS)?.insert(key, &value[..])?),
             Self::Format(format) => raise_format(to, *format)?,
         }
         Ok(())

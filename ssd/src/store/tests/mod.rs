@@ -6,6 +6,7 @@ mod formats;
 mod leader_change;
 mod linearizability;
 mod memory_file;
+mod receipts;
 pub mod runtime;
 mod schedules;
 pub mod slow_store;
