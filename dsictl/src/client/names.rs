@@ -3,15 +3,15 @@
 
 use std::collections::{HashMap, HashSet};
 
-use dsi_api::v1::{self, admin_client::AdminClient};
+use dsi_api::v1;
 use dsp_schema::{Names, RuleBody};
-use tonic::transport::Channel;
 
+use super::session::Client;
 use crate::failure::Failure;
 
 /// The names of nodes, and of zones by policy version. A version is fetched on first use.
 pub struct NameCache {
-    client: AdminClient<Channel>,
+    client: Client,
     policies: HashMap<u64, Names>,
     /// The zones that have a container selector, each with the version of its policy.
     container_zones: HashSet<(u64, u32)>,
@@ -20,7 +20,7 @@ pub struct NameCache {
 
 impl NameCache {
     /// The names of the cluster's nodes; those of policies follow when they are needed.
-    pub async fn fetch(mut client: AdminClient<Channel>) -> Result<Self, Failure> {
+    pub async fn fetch(mut client: Client) -> Result<Self, Failure> {
         let nodes = client
             .list_nodes(v1::ListNodesRequest {})
             .await

@@ -26,14 +26,17 @@ use tokio::{
 };
 use tonic::{Code, Response, Status, Streaming, transport::Channel};
 
-use super::management::{self, Management, Place};
+use super::{
+    connection::Connection,
+    management::{self, Management, Place},
+};
 use crate::{
     failure::Failure,
     signing_key::{anchor, own_certificate, signer},
 };
 
 /// The client of the `Admin` service.
-pub type Client = AdminClient<Channel>;
+pub type Client = AdminClient<Connection>;
 
 /// An administrator's profile, and the runtime for their calls.
 pub struct Session {
@@ -47,7 +50,7 @@ pub struct Session {
     /// Whether this run has tried to renew the administrator's certificate.
     renewed: Cell<bool>,
     /// The connection of the current conversation.
-    channel: RefCell<Option<Channel>>,
+    channel: RefCell<Option<Connection>>,
 }
 
 /// Now, in seconds since 1970.
@@ -107,7 +110,7 @@ impl Session {
     /// Connects, and runs one conversation to its end.
     pub fn talk<R>(
         &self,
-        conversation: impl AsyncFnOnce(AdminClient<Channel>) -> Result<R, Failure>,
+        conversation: impl AsyncFnOnce(Client) -> Result<R, Failure>,
     ) -> Result<R, Failure> {
         self.runtime.block_on(async {
             let leader = self
@@ -129,8 +132,9 @@ impl Session {
             // Where this fails the list stays as it is, which was good enough just now.
             let _ = self.profile.keep_servers(&self.directory, &leader.servers);
             self.renew(leader.channel.clone()).await;
-            self.channel.replace(Some(leader.channel.clone()));
-            let client = AdminClient::new(leader.channel)
+            let connection = Connection::new(leader, self.profile.credentials.clone());
+            self.channel.replace(Some(connection.clone()));
+            let client = AdminClient::new(connection)
                 .max_decoding_message_size(MAX_MESSAGE)
                 .max_encoding_message_size(MAX_TRIAL);
             let result = conversation(client).await;
@@ -139,28 +143,28 @@ impl Session {
         })
     }
 
-    fn channel(&self) -> Channel {
+    fn channel(&self) -> Connection {
         let channel = self.channel.borrow().clone();
         channel.expect("clients are only created inside `Session::talk`")
     }
 
     /// The client of the `Flows` service. Call it only inside [`Self::talk`].
-    pub fn flows(&self) -> FlowsClient<Channel> {
+    pub fn flows(&self) -> FlowsClient<Connection> {
         FlowsClient::new(self.channel()).max_decoding_message_size(MAX_MESSAGE)
     }
 
     /// The client of the `Alarms` service. Call it only inside [`Self::talk`].
-    pub fn alarms(&self) -> AlarmsClient<Channel> {
+    pub fn alarms(&self) -> AlarmsClient<Connection> {
         AlarmsClient::new(self.channel()).max_decoding_message_size(MAX_MESSAGE)
     }
 
     /// The client of the `Identities` service. Call it only inside [`Self::talk`].
-    pub fn identities(&self) -> IdentitiesClient<Channel> {
+    pub fn identities(&self) -> IdentitiesClient<Connection> {
         IdentitiesClient::new(self.channel()).max_decoding_message_size(MAX_MESSAGE)
     }
 
     /// The client of the `Inspection` service. Call it only inside [`Self::talk`].
-    pub fn inspection(&self) -> InspectionClient<Channel> {
+    pub fn inspection(&self) -> InspectionClient<Connection> {
         InspectionClient::new(self.channel()).max_decoding_message_size(MAX_MESSAGE)
     }
 
@@ -232,7 +236,7 @@ impl Session {
     }
 
     /// Who signs the cluster's policies: what the server says, as far as it can be followed from the anchor.
-    pub async fn signers(&self, client: &mut AdminClient<Channel>) -> Result<&Signers, Failure> {
+    pub async fn signers(&self, client: &mut Client) -> Result<&Signers, Failure> {
         if let Some(signers) = self.signers.get() {
             return Ok(signers);
         }

@@ -10,6 +10,7 @@ use ssd::{ops::bootstrap::InitError, state::journal::JournalError};
 use tonic::Code;
 
 use super::{APPLYING, EXPLAINING, Failure};
+use crate::client::connection::is_interrupted;
 
 impl Failure {
     /// What to do about it, if there is more to say than the sentence says.
@@ -60,6 +61,11 @@ impl Failure {
                     "`dsictl audit tail --replay 20` shows the newest events with their ids; older ones expire from \
                      the history ([history] in ssd.toml); to explain an event that the server does not have, \
                      use the kernel log: `journalctl -k | grep ID | dsictl explain -`"
+                        .to_owned()
+                }
+                Code::Unavailable if is_interrupted(status) => {
+                    "before you repeat the command, look for the change in `dsictl journal ls`; `dsictl status` shows \
+                     the nodes' state"
                         .to_owned()
                 }
                 Code::Unavailable => "the connection was lost; try again".to_owned(),

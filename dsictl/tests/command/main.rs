@@ -29,6 +29,7 @@ mod pkcs11;
 mod program;
 mod queries;
 mod released;
+mod retry;
 mod rollback;
 mod signer;
 mod text;

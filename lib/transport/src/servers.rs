@@ -43,6 +43,8 @@ pub struct Leader {
     pub channel: Channel,
     /// Where to look for a leader the next time: the given addresses, and those that the servers have now.
     pub servers: Vec<ServerAddress>,
+    /// Whether a request with a [`dsi_api::REQUEST_ID`] can safely be sent again.
+    pub takes_request_ids: bool,
 }
 
 /// Connects to the one of the servers that leads.
@@ -170,7 +172,11 @@ async fn ask(
         // An earlier release, which is alone.
         Err(status) if status.code() == Code::Unimplemented => {
             let servers = Vec::new();
-            return Ok(Said::Leads(Leader { channel, servers }));
+            return Ok(Said::Leads(Leader {
+                channel,
+                servers,
+                takes_request_ids: false,
+            }));
         }
         Err(status) => return Err(format!("{}: {}", status.code(), status.message())),
     };
@@ -179,7 +185,11 @@ async fn ask(
         let others = answer.leader.parse().into_iter().chain(servers);
         return Ok(Said::Follows(channel, others.collect()));
     }
-    Ok(Said::Leads(Leader { channel, servers }))
+    Ok(Said::Leads(Leader {
+        channel,
+        servers,
+        takes_request_ids: answer.takes_request_ids,
+    }))
 }
 
 #[cfg(test)]

@@ -4,11 +4,13 @@
 use std::io::{self, Write};
 
 use dsi_advisor::text::printable;
-use dsi_api::v1::{self, UnconfinedCause, admin_client::AdminClient};
+use dsi_api::v1::{self, UnconfinedCause};
 use serde::Serialize;
-use tonic::transport::Channel;
 
-use crate::{client::names::NameCache, failure::Failure};
+use crate::{
+    client::{names::NameCache, session::Client},
+    failure::Failure,
+};
 
 /// What one node's process scan found.
 #[derive(Serialize)]
@@ -67,7 +69,7 @@ impl Unit {
 impl Unconfined {
     /// The findings of those nodes that have any.
     pub async fn of<'a>(
-        client: &AdminClient<Channel>,
+        client: &Client,
         nodes: impl Iterator<Item = &'a v1::Node>,
     ) -> Result<Vec<Self>, Failure> {
         let scans = nodes.filter_map(|node| Some((node, node.scan.as_ref()?)));

@@ -11,7 +11,8 @@ use dsi_api::v1::admin_client::AdminClient;
 use dsi_api::v1::{ApplyPolicyRequest, GetPolicyRequest, PolicyBundle};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
-use tonic::transport::Channel;
+use tonic::body::Body;
+use tonic::client::GrpcService;
 
 use super::make::make;
 use super::parts::{PATIENCE, Parts, SHORT_POLICY, is_worth_it};
@@ -19,7 +20,7 @@ use super::parts::{PATIENCE, Parts, SHORT_POLICY, is_worth_it};
 /// The same request with deltas instead of its policies; none if it is better sent whole, or the server knows no deltas. Fetches
 /// the policy in force and compares, for [`PATIENCE`] at most. If the server answers it with `ABORTED`, send the other.
 pub async fn shortened(
-    client: &mut AdminClient<Channel>,
+    client: &mut AdminClient<impl GrpcService<Body, ResponseBody = Body>>,
     request: &ApplyPolicyRequest,
 ) -> Option<ApplyPolicyRequest> {
     if Parts::from(request.policy.as_ref()?).size() <= SHORT_POLICY {

@@ -1,0 +1,156 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The connection to the leader. It gives every changing request an id, and sends it again if the response is lost.
+//! The servers carry out a request only once, so the response is the true outcome.
+
+use std::{
+    future::poll_fn,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use dsi_transport::{
+    servers::{self, Leader},
+    tls::ClientCredentials,
+};
+use http_body_util::{BodyExt as _, Full};
+use ssd::state::roles::{self, Role};
+use tokio::time::{Instant, sleep};
+use tonic::{
+    Code, Status,
+    body::Body,
+    codegen::{BoxFuture, Service, http},
+    metadata::MetadataValue,
+};
+use uuid::Uuid;
+
+/// How often a request is sent at most.
+const ATTEMPTS: usize = 5;
+
+/// How long to look for a leader before each further attempt. A single server may be restarting.
+const SEARCH: Duration = Duration::from_secs(30);
+
+/// The pause before each search.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// Marks an error after which the change is stored, or may be.
+const INTERRUPTED: &str = "dsi-interrupted";
+
+type Request = http::Request<Body>;
+type Response = http::Response<Body>;
+
+/// A connection that follows the leader when it repeats a request. Its clones follow too.
+#[derive(Clone)]
+pub struct Connection {
+    leader: Arc<Mutex<Leader>>,
+    credentials: Arc<ClientCredentials>,
+}
+
+impl Connection {
+    /// Starts with this leader.
+    pub fn new(leader: Leader, credentials: ClientCredentials) -> Self {
+        Self {
+            leader: Arc::new(Mutex::new(leader)),
+            credentials: Arc::new(credentials),
+        }
+    }
+
+    fn leader(&self) -> MutexGuard<'_, Leader> {
+        self.leader.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn send(self, request: Request) -> Result<Response, Status> {
+        let mut channel = self.leader().channel.clone();
+        let sent = async {
+            poll_fn(|context| channel.poll_ready(context)).await?;
+            channel.call(request).await
+        };
+        sent.await
+            .map_err(|error: tonic::transport::Error| Status::from_error(error.into()))
+    }
+
+    /// Sends a request that changes the cluster. With `repeats`, it gets an id and may be sent again.
+    async fn change(self, request: Request, repeats: bool) -> Result<Response, Status> {
+        let (mut head, body) = request.into_parts();
+        let body = body.collect().await?.to_bytes();
+        if repeats {
+            let id = Uuid::new_v4().to_string().parse();
+            head.headers
+                .insert(dsi_api::REQUEST_ID, id.expect("a UUID is ASCII"));
+        }
+        let mut attempt = 1;
+        loop {
+            let request = Request::from_parts(head.clone(), Body::new(Full::new(body.clone())));
+            let error = match self.clone().send(request).await {
+                Ok(response) => match Status::from_header_map(response.headers()) {
+                    Some(status) if repeats && status.code() == Code::Unavailable => status,
+                    Some(_) => return Ok(response),
+                    // A server sends the headers of a successful response after the commit.
+                    None => return Ok(response.map(|body| Body::new(body.map_err(stored)))),
+                },
+                Err(status) => status,
+            };
+            if !repeats || attempt == ATTEMPTS || !self.reconnect().await {
+                let what = "lost contact with the leader, so the change may or may not be stored";
+                return Err(interrupted(what, &error));
+            }
+            attempt += 1;
+        }
+    }
+
+    /// Finds the leader again. Returns whether there is one that recognises a repeated request.
+    async fn reconnect(&self) -> bool {
+        let known = self.leader().servers.clone();
+        let until = Instant::now() + SEARCH;
+        while Instant::now() < until {
+            sleep(PAUSE).await;
+            if let Ok(leader) = servers::connect(&known, &self.credentials).await {
+                let mut current = self.leader();
+                *current = leader;
+                return current.takes_request_ids;
+            }
+        }
+        false
+    }
+}
+
+impl Service<Request> for Connection {
+    type Response = Response;
+    type Error = Status;
+    type Future = BoxFuture<Response, Status>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Status>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request) -> Self::Future {
+        let method = request.uri().path().rsplit('/').next().unwrap_or_default();
+        let role = roles::needed(method);
+        if role == Some(Role::Read) || matches!(method, "BackUp" | "Capture") {
+            return Box::pin(self.clone().send(request));
+        }
+        // A submitted alarm is outside the replicated state, and would be counted twice.
+        let repeats = self.leader().takes_request_ids && role != Some(Role::Ids);
+        Box::pin(self.clone().change(request, repeats))
+    }
+}
+
+fn stored(cause: Status) -> Status {
+    interrupted(
+        "the change is stored, but the connection was then lost",
+        &cause,
+    )
+}
+
+fn interrupted(what: &str, cause: &Status) -> Status {
+    let mut status = Status::unavailable(format!("{what} (last error: {})", cause.message()));
+    status
+        .metadata_mut()
+        .insert(INTERRUPTED, MetadataValue::from_static("1"));
+    status
+}
+
+/// Whether the change is stored, or may be, in spite of this error.
+pub fn is_interrupted(status: &Status) -> bool {
+    status.metadata().contains_key(INTERRUPTED)
+}

@@ -1,0 +1,123 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The connection breaks after the server has stored a change, and before its response arrives.
+
+use std::fs;
+
+use dsi_api::v1::{self, admin_client::AdminClient};
+use dsi_enrolment::token::{JoinToken, Joining};
+use dsi_transport::profile::Profile;
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _, copy},
+    net::{TcpListener, TcpStream},
+};
+
+use crate::common::{
+    Run, example,
+    world::{Temper, World, join},
+};
+
+/// Runs a command through a proxy that drops the first response after the journal has grown.
+fn losing_the_response(world: &World, arguments: &[&str]) -> Run {
+    let (port, path) = (world.port(), world.cluster.file("cluster.json"));
+    let direct = fs::read(&path).unwrap();
+    let profile = Profile::load(&world.cluster.profile).unwrap();
+    let admin = AdminClient::new(world.runtime.block_on(profile.connect()).unwrap());
+    let head = move || {
+        let mut admin = admin.clone();
+        async move {
+            let status = admin.get_status(v1::GetStatusRequest {}).await;
+            status.unwrap().into_inner().journal_head
+        }
+    };
+    let before = world.runtime.block_on(head());
+    let listener = world
+        .runtime
+        .block_on(TcpListener::bind("127.0.0.1:0"))
+        .unwrap();
+    let mut proxied = profile.cluster;
+    proxied.servers = vec![listener.local_addr().unwrap().to_string().parse().unwrap()];
+    fs::write(&path, serde_json::to_vec(&proxied).unwrap()).unwrap();
+    let (cut, was_cut) = std::sync::mpsc::channel();
+    let proxy = world.runtime.spawn(async move {
+        let mut is_armed = true;
+        loop {
+            let (mut client, _) = listener.accept().await.unwrap();
+            let mut server = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+            let ((mut from_client, mut to_client), (mut from_server, mut to_server)) =
+                (client.split(), server.split());
+            let responses = async {
+                let mut buffer = vec![0; 1 << 16];
+                while let Ok(length @ 1..) = from_server.read(&mut buffer).await {
+                    if is_armed && head().await != before {
+                        is_armed = false;
+                        return cut.send(()).unwrap();
+                    }
+                    let _ = to_client.write_all(&buffer[..length]).await;
+                }
+            };
+            tokio::select! {
+                _ = copy(&mut from_client, &mut to_server) => {}
+                () = responses => {}
+            }
+        }
+    });
+    let run = world.dsictl(arguments);
+    proxy.abort();
+    assert!(was_cut.try_recv().is_ok(), "{run:?}");
+    fs::write(&path, direct).unwrap();
+    run
+}
+
+fn journalled(world: &World, method: &str) -> usize {
+    world
+        .dsictl(&["journal", "ls"])
+        .ends(0)
+        .stdout
+        .matches(method)
+        .count()
+}
+
+#[test]
+fn change_whose_response_is_lost_is_made_once_and_reported() {
+    let world = World::start();
+    let _colby = world.join("colby", 1, Temper::Willing);
+    let apply = ["policy", "apply", &example("two-operators.xml")];
+    let run = losing_the_response(&world, &apply).ends(0);
+    assert!(
+        run.stdout.contains("policy 1 is active on 1 of 1"),
+        "{run:?}"
+    );
+    assert_eq!(journalled(&world, "ApplyPolicy"), 1);
+
+    losing_the_response(&world, &["node", "remove", "colby"]).ends(0);
+    assert_eq!(journalled(&world, "RemoveNode"), 1);
+    world.dsictl(&["node", "remove", "colby"]).ends(1);
+
+    let run = losing_the_response(&world, &["node", "join-token", "brie"]).ends(0);
+    let mut token = JoinToken::read(&run.stdout, Joining::Node).unwrap();
+    token.servers = Profile::load(&world.cluster.profile)
+        .unwrap()
+        .cluster
+        .servers;
+    assert_eq!(world.runtime.block_on(join(&token)).0.snid, 2);
+}
+
+#[test]
+fn outcome_is_reported_as_unknown_while_a_server_may_lack_request_ids() {
+    let world = World::start();
+    // It joins and never runs, so it never announces its format.
+    let made = world.dsictl(&["server", "add", "b"]).ends(0);
+    let token = JoinToken::read(&made.stdout, Joining::Server).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let port = tokio::net::TcpSocket::new_v4().unwrap();
+    port.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = port.local_addr().unwrap().to_string().parse().unwrap();
+    let joining = ssd::ops::join::join(directory.path(), &token, &address);
+    world.runtime.block_on(joining).unwrap();
+
+    let apply = ["policy", "apply", &example("two-operators.xml")];
+    let run = losing_the_response(&world, &apply).ends(3);
+    assert!(run.stderr.contains("may or may not be stored"), "{run:?}");
+    assert!(run.stderr.contains("dsictl journal ls"), "{run:?}");
+    assert_eq!(journalled(&world, "ApplyPolicy"), 1);
+}
