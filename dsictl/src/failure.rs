@@ -117,6 +117,22 @@ pub enum Failure {
         /// Those that it has.
         known: Vec<String>,
     },
+    /// A policy lacks signatures, and `--require-applied` was given.
+    #[error("policy {version} was not applied, because it needs more signatures")]
+    NeedsSignatures {
+        /// Its version.
+        version: u64,
+    },
+    /// The last signer may not submit what they signed.
+    #[error("all signatures are saved in {}, but the server refused it: {}", file.display(), .status.message())]
+    NotSubmitted {
+        /// The command whose `sign` submits the file.
+        noun: &'static str,
+        /// The signed file.
+        file: PathBuf,
+        /// The refusal.
+        status: tonic::Status,
+    },
     /// The server would take a canary for all nodes.
     #[error(
         "the server's release does not support canaries and would send the policy to all nodes; nothing was applied"

@@ -73,13 +73,14 @@ impl Failure {
                 Exit::NotPermitted
             }
             Self::UnknownSigner { .. } | Self::SignerNamed { .. } => Exit::Usage,
-            Self::NotASigner { .. } => Exit::NotPermitted,
+            Self::NotASigner { .. } | Self::NotSubmitted { .. } => Exit::NotPermitted,
             Self::Profile { .. }
             | Self::Signer { .. }
             | Self::Certificate { .. }
             | Self::SignersUntrusted { .. }
             | Self::Signers(_)
             | Self::NothingToSign { .. }
+            | Self::NeedsSignatures { .. }
             | Self::SignersNotKnown { .. }
             | Self::Untrusted { .. }
             | Self::NothingEarlier { .. }

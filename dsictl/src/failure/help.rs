@@ -79,6 +79,11 @@ impl Failure {
             Self::NotASigner { .. } => {
                 "create a key with `dsictl signer create`, then ask a signer to add it with `dsictl signer add`".to_owned()
             }
+            Self::NotSubmitted { noun, file, .. } => format!(
+                "ask {} who has the role to run `dsictl {noun} sign {}`",
+                if *noun == "policy" { "a signer" } else { "an administrator" },
+                file.display()
+            ),
             Self::SignersNotKnown { .. } => {
                 "the server keeps trying; `dsictl node list` shows each node's last error".to_owned()
             }

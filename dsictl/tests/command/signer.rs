@@ -20,6 +20,7 @@ use ssd::{
     store::{GroupStore, PolicyFiles, Store as _},
 };
 
+use crate::admin::Administrator;
 use crate::common::{
     Cluster, Run, command, example,
     world::{Temper, World},
@@ -159,10 +160,21 @@ fn a_policy_that_needs_two_signatures_is_applied_with_the_second() {
         .ends(0);
     says(&run, "needs 2 signatures, so it is not applied yet");
     assert_eq!(in_force(&anna), 1);
+    let strict = anna.dsictl(&[
+        "policy",
+        "apply",
+        &file,
+        "--comment",
+        "ticket 4711",
+        "--require-applied",
+    ]);
+    says(&strict.ends(1), "policy 2 was not applied");
     let policy = anna.file("policy-2.unsigned");
     let again = anna.dsictl(&["policy", "sign", &policy]).ends(0);
     says(&again, "needs 2 signatures, so it is not applied yet");
-    let run = bert.dsictl(&["policy", "sign", &policy]).ends(0);
+    let run = bert
+        .dsictl(&["policy", "sign", &policy, "--require-applied"])
+        .ends(0);
     says(
         &run,
         "signing policy 2 (ticket 4711), already signed by first",
@@ -170,6 +182,38 @@ fn a_policy_that_needs_two_signatures_is_applied_with_the_second() {
     says(&run, "policy 2 is active on 1 of 1 connected nodes");
     assert_eq!(in_force(&anna), 2);
     anna.dsictl(&["policy", "sign", &file]).ends(1);
+}
+
+#[test]
+fn signature_of_a_cosigner_without_the_role_is_saved_for_an_administrator_who_has_it() {
+    let world = World::start();
+    let (anna, bert) = (
+        Person::first(&world),
+        Administrator::join(&world, "bert", "policy"),
+    );
+    bert.dsictl(&["signer", "create", "bert"]).ends(0);
+    let certificate = bert.profile().join("signer.pem").display().to_string();
+    anna.dsictl(&["signer", "add", "bert", &certificate, "--signatures", "2"])
+        .ends(0);
+    let change = anna.file("signers-1.unsigned");
+    says(
+        &bert.dsictl(&["signer", "sign", &change]).ends(5),
+        "all signatures are saved",
+    );
+    let officer = Person::without_key(&world);
+    says(
+        &officer.dsictl(&["signer", "sign", &change]).ends(0),
+        "signer set 1 is active",
+    );
+
+    anna.dsictl(&["admin", "set", "bert", "--role", "read"])
+        .ends(0);
+    anna.dsictl(&["policy", "apply", &example("two-operators.xml")])
+        .ends(0);
+    let sign = ["policy", "sign", &anna.file("policy-1.unsigned")];
+    says(&bert.dsictl(&sign).ends(5), "all signatures are saved");
+    anna.dsictl(&sign).ends(0);
+    assert_eq!(in_force(&anna), 1);
 }
 
 #[test]

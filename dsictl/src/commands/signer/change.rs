@@ -167,13 +167,17 @@ pub fn agree(arguments: &SignerSign, profile: &Path, output: &Output) -> Result<
         if arguments.show {
             return Ok(());
         }
-        let signer = session.signer()?;
-        let own = signer.certificate_der();
-        let mut concerned = signers.list().iter().chain(&list);
-        if !concerned.any(|named| named.certificate_der == own) {
-            return Err(Failure::not_a_signer(signers));
+        // Submitting a fully signed change takes a role, but no key.
+        let cluster = session.profile.cluster.uuid;
+        if signers.clone().change(cluster, change.clone()).is_err() {
+            let signer = session.signer()?;
+            let own = signer.certificate_der();
+            let mut concerned = signers.list().iter().chain(&list);
+            if !concerned.any(|named| named.certificate_der == own) {
+                return Err(Failure::not_a_signer(signers));
+            }
+            add_signature(&mut change.signature, &signer, &change.set).map_err(Failure::Signing)?;
         }
-        add_signature(&mut change.signature, &signer, &change.set).map_err(Failure::Signing)?;
         submit(
             &session,
             &mut client,

@@ -18,6 +18,7 @@ use dsi_storage::files;
 use prost::Message as _;
 use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
+use tonic::Code;
 
 use super::list::List;
 use crate::{
@@ -202,9 +203,19 @@ pub async fn submit(
     }
     let deadline = Instant::now() + waiting.timeout;
     let request = v1::ChangeSignersRequest {
-        change: Some(change),
+        change: Some(change.clone()),
     };
-    let answer = client.change_signers(request).await;
+    let answer = match client.change_signers(request).await {
+        Err(status) if status.code() == Code::PermissionDenied => {
+            files::write_public(file, &change.encode_to_vec())?;
+            return Err(Failure::NotSubmitted {
+                noun: "signer",
+                file: file.to_owned(),
+                status,
+            });
+        }
+        answer => answer,
+    };
     let mut progress = answer.map_err(Failure::server(CHANGING))?.into_inner();
     let mut nodes = vec!["any node".to_owned()];
     while let Ok(next) = timeout_at(deadline, progress.message()).await {

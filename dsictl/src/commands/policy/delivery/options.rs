@@ -42,6 +42,9 @@ pub struct Waiting {
     /// confirmation time
     #[arg(long, default_value = "60s", value_parser = humantime::parse_duration, conflicts_with = "no_wait")]
     pub timeout: Duration,
+    /// Exit with 1 instead of 0 if the policy needs more signatures, and was only written to a file
+    #[arg(long)]
+    pub require_applied: bool,
 }
 
 /// `--quorum`

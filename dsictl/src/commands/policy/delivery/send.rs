@@ -110,13 +110,18 @@ impl Sending<'_> {
         }
         if signed.len() < signers.needed() {
             files::write_public(file, &self.request.encode_to_vec())?;
-            return self.output.line(&Step::NeedsSignatures {
+            self.output.line(&Step::NeedsSignatures {
                 version,
                 signed: signed.into_iter().map(str::to_owned).collect(),
                 needed: signers.needed(),
                 file: file.display().to_string(),
-            });
+            })?;
+            return match self.waiting.require_applied {
+                true => Err(Failure::NeedsSignatures { version }),
+                false => Ok(()),
+            };
         }
+        let cosigned = (signers.needed() > 1).then(|| self.request.encode_to_vec());
         if !self.request.canary.is_empty() {
             let answer = client.get_signers(v1::GetSignersRequest {}).await;
             answer.map_err(knows_no_canaries)?;
@@ -150,6 +155,17 @@ impl Sending<'_> {
                 answer => answer,
             },
             None => client.apply_policy(self.request).await,
+        };
+        let answer = match (answer, cosigned) {
+            (Err(status), Some(cosigned)) if status.code() == Code::PermissionDenied => {
+                files::write_public(file, &cosigned)?;
+                return Err(Failure::NotSubmitted {
+                    noun: "policy",
+                    file: file.to_owned(),
+                    status,
+                });
+            }
+            (answer, _) => answer,
         };
         let mut progress = begin(answer).await?;
         self.output.line(&self.stored)?;
