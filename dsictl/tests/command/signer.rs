@@ -182,6 +182,9 @@ fn a_policy_that_needs_two_signatures_is_applied_with_the_second() {
     says(&run, "policy 2 is active on 1 of 1 connected nodes");
     assert_eq!(in_force(&anna), 2);
     anna.dsictl(&["policy", "sign", &file]).ends(1);
+    let journal = anna.dsictl(&["journal", "ls"]).ends(0);
+    says(&journal, "signers=first source_sha256=");
+    says(&journal, "signers=first, bert source_sha256=");
 }
 
 #[test]

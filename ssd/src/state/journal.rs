@@ -52,7 +52,9 @@ impl Act {
 
     /// A hash of what stays the same when a request is repeated.
     pub fn digest(&self) -> String {
-        let request = (&self.by, &self.does, &self.with);
+        // The names of the signers depend on the state, which the first attempt may have changed.
+        let with = self.with.iter().filter(|(name, _)| *name != "signers");
+        let request = (&self.by, &self.does, Vec::from_iter(with));
         sha256(&serde_json::to_vec(&request).expect("an action has string keys only"))
     }
 }

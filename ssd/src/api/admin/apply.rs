@@ -20,7 +20,7 @@ use crate::distribution::registry::Progress;
 use crate::metrics::{Cause, Form};
 use crate::state::journal::hex;
 use crate::state::{Canary, Command, Outcome, Rejection, SnId, Trial};
-use crate::store::{NewFiles, ProposeError};
+use crate::store::{NewFiles, PolicyFiles, ProposeError};
 
 /// Longest comment of a policy.
 const MAX_COMMENT: usize = 4096;
@@ -102,6 +102,7 @@ impl AdminService {
         let cluster = accepted.cluster();
         let mut files = NewFiles::from(accepted.into_files());
         files.deltas = deltas;
+        let act = act.saying("signers", self.signers_of(&files.policy).await?);
         let mut trial = None;
         if let Some(accepted) = way_back {
             let way_back = accepted.record("", &administrator, now_unix_ms);
@@ -169,6 +170,23 @@ impl AdminService {
         };
         tracing::info!(administrator, version, way_back, "policy rolled back");
         Ok(self.watch(way_back, wait, changes))
+    }
+
+    /// The names of those who signed a verified policy.
+    async fn signers_of(&self, policy: &Arc<PolicyFiles>) -> Result<String, Status> {
+        let signers = self.context.store.state().signers().clone();
+        // Saves hashing a large image again.
+        if let [only] = signers.list() {
+            return Ok(only.name.clone());
+        }
+        let policy = policy.clone();
+        let names = move || {
+            signers
+                .who_signed(&policy.image, &policy.signature)
+                .join(", ")
+        };
+        let names = tokio::task::spawn_blocking(names).await;
+        names.map_err(|error| Status::internal(error.to_string()))
     }
 
     /// Counts and logs a rejected policy, and passes its status on.

@@ -30,6 +30,13 @@ impl AdminService {
             change.ok_or_else(|| Status::invalid_argument("the request contains no signers"))?;
         let strays = strays(&self.context);
         let act = act.saying("set_sha256", hex(&Sha256::digest(&change.set)));
+        let signers = self.context.store.state().signers().clone();
+        let act = act.saying(
+            "signers",
+            signers
+                .who_signed(&change.set, &change.signature)
+                .join(", "),
+        );
         let in_force = self.context.store.state().newest_policy();
         let files = self.context.store.policy_files(in_force).await;
         let files = files.map_err(|error| Status::internal(error.to_string()))?;

@@ -8,6 +8,7 @@ use prost::Message as _;
 use redb::{Durability, ReadableTable as _, WriteTransaction};
 
 use super::Disk;
+use super::create::journalled;
 use super::log::{applied, lead_alone, put_membership};
 use super::policies::PolicyPayload;
 use crate::error::StoreError;
@@ -170,8 +171,10 @@ impl Disk {
         };
         let term = self.vote()?.map_or(0, |vote| vote.leader_id.term);
         let term = term.max(last.leader_id.term) + 1;
+        let entry = journalled(&self.state.read(), "Recover", &own);
         self.write(Durability::Immediate, |transaction| {
             lead_alone(transaction, term, self.own, &own, last.index)?;
+            persist(transaction, &entry, &PolicyPayload::default())?;
             persist(
                 transaction,
                 &Change::Servers(servers),

@@ -10,10 +10,12 @@ use super::apply::persist;
 use super::log::{lead_alone, put};
 use super::policies::PolicyPayload;
 use super::{Disk, begin, folder};
+use crate::clock::Clock;
 use crate::error::StoreError;
+use crate::state::journal::Act;
 use crate::state::network::Network;
 use crate::state::servers::{FIRST_SERVER, Server, ServerId, Servers};
-use crate::state::{Change, Cluster, format};
+use crate::state::{Change, Cluster, State, format};
 use crate::store::schema::records::{CLUSTER, NODE_MAP_VERSION, SERVERS};
 use crate::store::schema::tables::{ARBITER, LOG, META, OWN, json, open_state_tables, put_format};
 use crate::store::snapshot::format::Received;
@@ -90,8 +92,9 @@ impl Disk {
                     received.put(&transaction)?;
                     let state = received.state();
                     let (id, servers) = state.servers().anew((*server).clone());
+                    let entry = journalled(state, "Restore", server);
                     let gap = state.skip_snids().map(|snid| Change::UseSnId { snid });
-                    for change in [Change::Servers(servers)].into_iter().chain(gap) {
+                    for change in [Change::Servers(servers), entry].into_iter().chain(gap) {
                         persist(&transaction, &change, &PolicyPayload::default())?;
                     }
                     lead_alone(&transaction, 1, id, server, 0)?;
@@ -111,6 +114,21 @@ impl Disk {
             source,
         })
     }
+}
+
+/// The journal entry for an offline command that makes `server` the only one.
+pub(super) fn journalled(state: &State, does: &str, server: &Server) -> Change {
+    let act = Act {
+        unix_ms: Clock::system().unix_ms(),
+        by: server.name.clone(),
+        does: does.to_owned(),
+        ..Act::default()
+    };
+    Change::Journal(
+        state
+            .journal()
+            .next(&act.saying("address", &server.address), None),
+    )
 }
 
 /// A group of one, as if it had been elected and its log deleted.

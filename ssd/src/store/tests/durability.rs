@@ -588,6 +588,8 @@ async fn survivor_goes_on_alone_with_all_that_it_knows() {
     };
     assert_eq!(server, first());
     let store = open(&path).await.unwrap();
+    let entry = store.journal(1, 1).await.unwrap().remove(0).text;
+    assert!(entry.contains(r#""does":"Recover""#), "{entry}");
     assert_eq!(store.state().newest_policy(), 1);
     let (command, files) = policy(2);
     store.propose(command, Some(files)).await.unwrap();
