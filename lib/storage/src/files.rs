@@ -3,10 +3,10 @@
 //! Every key, certificate, profile and last good policy is stored through this module. A partly written file never has
 //! its final name, and a private file never has wider permissions, even briefly.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 /// A file that could not be read or written, and where.
@@ -104,12 +104,21 @@ impl AtomicFile {
             }
             _ => {}
         }
-        let file = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(mode)
-            .open(&temporary)
-            .map_err(|error| FileError::io("creating", &temporary, error))?;
+        remove_abandoned(directory_of(path), path.file_name());
+        let file = loop {
+            let file = OpenOptions::new()
+                .write(true)
+                .create_new(true)
+                .mode(mode)
+                .open(&temporary)
+                .map_err(|error| FileError::io("creating", &temporary, error))?;
+            // The lock shows that the writer lives. Where it fails, it also fails for whoever would remove the file.
+            let _ = file.lock();
+            // Another process may have removed it before it was locked.
+            if !file.metadata().is_ok_and(|it| it.nlink() == 0) {
+                break file;
+            }
+        };
         Ok(Self {
             file,
             temporary,
@@ -142,6 +151,28 @@ impl Drop for AtomicFile {
     fn drop(&mut self) {
         // It has its name, or has failed, which the caller hears; a left-over is removed at the next try.
         let _ = fs::remove_file(&self.temporary);
+    }
+}
+
+/// Removes the temporary files that crashed writers left in a directory, which may hold keys: those for one file
+/// `name`, or all. What cannot be removed is left for the next time.
+pub(crate) fn remove_abandoned(directory: &Path, name: Option<&OsStr>) {
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        let found = entry.file_name();
+        let target = found.to_str().and_then(|found| {
+            let (target, pid) = found
+                .strip_prefix('.')?
+                .strip_suffix(".new")?
+                .rsplit_once('.')?;
+            pid.parse::<u32>().ok().map(|_| target)
+        });
+        if target.is_some_and(|target| name.is_none_or(|name| name == target))
+            && entry.file_type().is_ok_and(|kind| kind.is_file())
+            && let Ok(file) = File::open(entry.path())
+            && file.try_lock().is_ok()
+        {
+            let _ = fs::remove_file(entry.path());
+        }
     }
 }
 
@@ -237,6 +268,22 @@ mod tests {
             Err(FileError::NotPrivate { mode: 0o644, .. })
         ));
         assert_eq!(read(&path, 16).unwrap(), b"secret");
+    }
+
+    #[test]
+    fn temporary_files_of_crashed_writers_are_removed_and_no_others() {
+        let directory = tempfile::tempdir().unwrap();
+        let at = |name: &str| directory.path().join(name);
+        let names = [".key.1.new", ".other.key.1.new", ".key.old.new"];
+        for name in names {
+            fs::write(at(name), b"secret").unwrap();
+        }
+        let live = AtomicFile::private(&at("live")).unwrap();
+        write_private(&at("key"), b"new").unwrap();
+        assert_eq!(names.map(|name| at(name).exists()), [false, true, true]);
+        crate::secrets::seal_up(directory.path(), &[], 0).unwrap();
+        assert_eq!(names.map(|name| at(name).exists()), [false, false, true]);
+        live.finish().unwrap();
     }
 
     #[test]

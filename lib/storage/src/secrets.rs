@@ -137,7 +137,9 @@ pub fn read(path: &Path, limit: u64) -> Result<Secret, FileError> {
 }
 
 /// Seals those of these files that are older than their directory's seal. For the daemon that writes them, before it does.
+/// Also removes the temporary files that a crash has left in the directory.
 pub fn seal_up(directory: &Path, names: &[&str], limit: u64) -> Result<(), FileError> {
+    files::remove_abandoned(directory, None);
     let paths = names.iter().map(|name| directory.join(name));
     for path in paths.filter(|path| path.exists() && directory.join(SEAL).exists()) {
         let bytes = Zeroizing::new(files::read_private(&path, limit)?);
