@@ -248,3 +248,15 @@ fn a_manager_is_no_administrator() {
         world.dsictl(command).ends(5);
     }
 }
+
+#[test]
+fn snid_that_an_unused_token_gives_up_is_free_again() {
+    let world = World::start();
+    world
+        .dsictl(&["node", "join-token", "colby", "--snid", "5"])
+        .ends(0);
+    let take = ["node", "join-token", "munster", "--snid", "5"];
+    world.dsictl(&take).ends(1);
+    world.dsictl(&["node", "set-id", "colby", "6"]).ends(0);
+    world.dsictl(&take).ends(0);
+}

@@ -26,7 +26,12 @@ pub enum Change {
         /// Name that it was for.
         name: String,
     },
-    /// An id is given out, for ever.
+    /// An id that no node ever had is free again.
+    ReleaseSnId {
+        /// The id.
+        snid: SnId,
+    },
+    /// An id is given out.
     UseSnId {
         /// The id.
         snid: SnId,
@@ -92,6 +97,7 @@ impl Change {
             Self::PutToken { .. }
             | Self::DropToken { .. }
             | Self::UseSnId { .. }
+            | Self::ReleaseSnId { .. }
             | Self::PutNode(_)
             | Self::DropNode { .. }
             | Self::KeyEpochs(_)
@@ -117,6 +123,9 @@ impl State {
             }
             Change::UseSnId { snid } => {
                 self.used_snids.insert(snid);
+            }
+            Change::ReleaseSnId { snid } => {
+                self.used_snids.remove(&snid);
             }
             Change::PutNode(node) => {
                 self.forget_node(node.snid);

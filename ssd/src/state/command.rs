@@ -221,6 +221,8 @@ pub enum Command {
     },
     /// Changes the zones' identities.
     Identity(IdentityCommand),
+    /// Carries out a command, and releases the SnIDs of the unused tokens that it drops or renumbers.
+    ReleasingSnIds(Box<Command>),
     /// Carries out a command, unless its request has a [receipt](super::receipts).
     Once {
         /// The id that the client gave the request.

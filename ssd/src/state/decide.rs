@@ -135,6 +135,11 @@ impl State {
                 digest,
                 command,
             } => self.decide_once(*id, digest, command),
+            Command::ReleasingSnIds(command) => {
+                let (outcome, mut changes) = self.decide(command)?;
+                changes.extend(self.released_snids(&changes));
+                Ok((outcome, changes))
+            }
             Command::Nothing => Ok((Outcome::Noted, Vec::new())),
             Command::Refused { act, why } => {
                 let line = self.journal.next(act, Some(why));

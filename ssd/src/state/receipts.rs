@@ -23,6 +23,9 @@ impl Command {
     /// Whether a repeated request is carried out again. A token's secret is not stored, so the client needs a new
     /// token, which replaces the first.
     pub fn is_repeatable(&self) -> bool {
+        if let Self::ReleasingSnIds(command) = self {
+            return command.is_repeatable();
+        }
         matches!(
             self,
             Self::Nothing

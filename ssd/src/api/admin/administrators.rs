@@ -202,7 +202,7 @@ impl AdminService {
         act: &AdminAction,
         command: AdministratorsCommand,
     ) -> Result<(), Status> {
-        let command = act.command(Command::Administrators(command));
+        let command = act.command(self.releasing_snids(Command::Administrators(command)));
         let done = self.context.store.propose(command, None).await;
         done.map(|_| ()).map_err(|error| status_of(&error))
     }

@@ -61,10 +61,10 @@ impl AdminService {
         let (administrator, act) = AdminAction::of(&request)?;
         let v1::SetNodeIdRequest { name, snid } = request.into_inner();
         let act = act.saying("name", &name).saying("snid", snid);
-        let command = act.command(Command::SetTokenSnId {
+        let command = act.command(self.releasing_snids(Command::SetTokenSnId {
             name: name.clone(),
             snid,
-        });
+        }));
         self.context
             .store
             .propose(command, None)

@@ -11,7 +11,7 @@ use super::service::AdminService;
 use crate::api::authz::AdminAction;
 use crate::api::join_requirements;
 use crate::api::status::status_of;
-use crate::state::{Command, Outcome};
+use crate::state::{Command, Outcome, format};
 
 /// How long a join token is good unless asked otherwise.
 const DEFAULT_TTL: Duration = Duration::from_secs(60 * 60);
@@ -23,6 +23,15 @@ const MAX_TTL: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 pub(super) const MAX_SERVER_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 
 impl AdminService {
+    /// Makes a command release the SnIDs of the unused tokens that it drops, if all servers support that.
+    pub(super) fn releasing_snids(&self, command: Command) -> Command {
+        let store = &self.context.store;
+        match store.usable_format() >= format::RECEIPTS && store.state().abandons_snids(&command) {
+            true => Command::ReleasingSnIds(Box::new(command)),
+            false => command,
+        }
+    }
+
     pub(super) async fn handle_create_join_token(
         &self,
         request: Request<v1::CreateJoinTokenRequest>,
@@ -55,7 +64,7 @@ impl AdminService {
         let now_unix_ms = self.context.clock.unix_ms();
         let expires_unix_ms =
             now_unix_ms.saturating_add(i64::try_from(ttl.as_millis()).unwrap_or(i64::MAX));
-        let command = act.command(Command::CreateToken {
+        let command = act.command(self.releasing_snids(Command::CreateToken {
             name: name.clone(),
             snid: (snid != 0).then_some(snid),
             hash: Sha256::digest(secret.as_bytes()).into(),
@@ -65,7 +74,7 @@ impl AdminService {
             approval,
             demands,
             now_unix_ms,
-        });
+        }));
         match self
             .context
             .store

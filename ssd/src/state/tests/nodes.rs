@@ -271,3 +271,38 @@ fn old_tokens_are_forgotten_but_their_ids_are_not_given_out_again() {
         Err(Rejection::SnIdUsed { snid: 1 })
     );
 }
+
+#[test]
+fn snids_of_unused_tokens_are_released_and_those_of_nodes_are_not() {
+    let mut state = super::members(&["member", "again", "removed"]);
+    let releasing = |command| Command::ReleasingSnIds(Box::new(command));
+    let mut again = create("again", None, 9);
+    let mut late = create("late", Some(9), 9);
+    if let Command::CreateToken { again, .. } = &mut again {
+        *again = true;
+    }
+    if let Command::CreateToken { now_unix_ms, .. } = &mut late {
+        *now_unix_ms = i64::MAX;
+    }
+    let remove = Command::RemoveNode {
+        name: "removed".into(),
+    };
+    for command in [
+        again,
+        remove,
+        create("unused", None, 4),
+        create("unused", None, 5),
+    ] {
+        assert!(!state.abandons_snids(&command), "{command:?}");
+        run(&mut state, releasing(command)).unwrap();
+    }
+    let renumber = Command::SetTokenSnId {
+        name: "unused".into(),
+        snid: 7,
+    };
+    run(&mut state, releasing(renumber)).unwrap();
+    assert_eq!(state.used_snids, [1, 2, 3, 7].into());
+    assert!(state.abandons_snids(&late));
+    run(&mut state, releasing(late)).unwrap();
+    assert_eq!(state.used_snids, [1, 2, 3, 9].into());
+}

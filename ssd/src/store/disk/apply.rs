@@ -208,6 +208,9 @@ pub(super) fn persist(
         Change::UseSnId { snid } => {
             transaction.open_table(SNIDS)?.insert(snid, ())?;
         }
+        Change::ReleaseSnId { snid } => {
+            transaction.open_table(SNIDS)?.remove(snid)?;
+        }
         Change::PutNode(node) => {
             transaction
                 .open_table(NODES)?
