@@ -16,6 +16,7 @@ mod learn;
 mod live;
 mod lockout;
 mod recorded;
+mod retention;
 mod rollback;
 mod show;
 mod sign;
@@ -36,6 +37,7 @@ use self::{
     import::PolicyImport,
     infer::PolicyInfer,
     learn::PolicyLearn,
+    retention::PolicyRetention,
     rollback::{PolicyAbandon, PolicyRollback},
     show::PolicyShow,
     sign::PolicySign,
@@ -191,6 +193,11 @@ pub enum PolicyCommand {
     /// List the policies stored on the server, newest first
     #[command(after_help = "Examples:\n  dsictl policy history")]
     History,
+    /// Show or set how many policy versions the servers keep
+    #[command(
+        after_help = "Examples:\n  dsictl policy retention\n  dsictl policy retention --keep 100"
+    )]
+    Retention(PolicyRetention),
 }
 
 /// Runs a `dsictl policy` command.
@@ -223,6 +230,7 @@ pub fn run(command: PolicyCommand, profile: &Path, output: &Output) -> Result<Ex
         PolicyCommand::Learn(arguments) => learn::learn(&arguments, profile, output)?,
         PolicyCommand::Unused(arguments) => unused::unused(&arguments, profile, output)?,
         PolicyCommand::Infer(arguments) => infer::infer(&arguments, output)?,
+        PolicyCommand::Retention(arguments) => retention::retention(&arguments, profile, output)?,
         PolicyCommand::History => history::history(profile, output)?,
     }
     Ok(Exit::Ok)

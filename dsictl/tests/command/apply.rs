@@ -401,3 +401,50 @@ fn the_policy_in_force_is_asked_and_compared() {
     let run = world.dsictl(&question).ends(2);
     assert!(run.stderr.contains("cannot trust"), "{run:?}");
 }
+
+#[test]
+fn history_is_dropped_only_after_a_security_officer_sets_a_retention() {
+    let world = World::start();
+    let apply = [
+        "policy",
+        "apply",
+        &example("two-operators.xml"),
+        "--no-flows",
+    ];
+    let versions = |arguments: &[&str]| -> Vec<u64> {
+        let history = world
+            .dsictl(&[&["--json", "policy", "history"], arguments].concat())
+            .ends(0)
+            .json();
+        let policies = history["policies"].as_array().unwrap().iter();
+        policies.map(|it| it["version"].as_u64().unwrap()).collect()
+    };
+    for _ in 0..11 {
+        world.dsictl(&apply).ends(0);
+    }
+    let (show, keep) = (
+        ["--json", "policy", "retention"],
+        ["policy", "retention", "--keep", "10"],
+    );
+    crate::admin::Administrator::join(&world, "bert", "policy")
+        .dsictl(&keep)
+        .ends(5);
+    world
+        .dsictl(&["policy", "retention", "--keep", "9"])
+        .ends(2);
+    assert!(world.dsictl(&show).ends(0).json()["keep"].is_null());
+    assert_eq!(versions(&[]).len(), 11);
+
+    world.dsictl(&keep).ends(0);
+    assert_eq!(world.dsictl(&show).ends(0).json()["keep"], 10);
+    assert!(versions(&[]).into_iter().eq((2..=11).rev()));
+    world.dsictl(&["policy", "show", "1"]).ends(1);
+    world.dsictl(&["policy", "show", "2"]).ends(0);
+    world
+        .dsictl(&[&apply[..], &["--confirm-within", "10m"]].concat())
+        .ends(0);
+    assert!(versions(&[]).into_iter().eq((4..=13).rev()));
+    world.dsictl(&["policy", "retention", "--keep-all"]).ends(0);
+    world.dsictl(&["policy", "confirm"]).ends(0);
+    assert_eq!(versions(&[]).len(), 11);
+}

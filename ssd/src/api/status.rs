@@ -43,6 +43,7 @@ pub(super) fn status_of_rejection(rejection: &Rejection) -> Status {
         }
         Rejection::SnIdRange { .. }
         | Rejection::RequestIdReused { .. }
+        | Rejection::RetentionTooShort
         | Rejection::AddressCount { .. }
         | Rejection::AddressUnusable { .. } => Status::invalid_argument(message),
         Rejection::NoSuchName { .. }

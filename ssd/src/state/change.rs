@@ -49,6 +49,13 @@ pub enum Change {
     NodeMapVersion(u64),
     /// A policy is known, or something else of it.
     PutPolicy(PolicyRecord),
+    /// Drops policies from the history. The store deletes their files later.
+    DropPolicies {
+        /// The oldest version that stays.
+        before: u64,
+    },
+    /// How many policy versions are kept.
+    Retention(Option<u32>),
     /// Which policy waits for its confirmation.
     Pending(Option<Pending>),
     /// Who signs the policies.
@@ -89,6 +96,7 @@ impl Change {
         match self {
             Self::NodeMapVersion(_)
             | Self::PutPolicy(_)
+            | Self::DropPolicies { .. }
             | Self::Pending(_)
             | Self::Signers(_)
             | Self::Servers(_)
@@ -105,6 +113,7 @@ impl Change {
             | Self::Journal(_)
             | Self::Identity(_)
             | Self::Receipt { .. }
+            | Self::Retention(_)
             | Self::Network(_)
             | Self::NodeNetwork { .. } => false,
         }
@@ -141,6 +150,8 @@ impl State {
             Change::PutPolicy(record) => {
                 self.policies.insert(record.version, record);
             }
+            Change::DropPolicies { before } => self.policies = self.policies.split_off(&before),
+            Change::Retention(keep) => self.retention = keep,
             Change::Pending(pending) => self.pending = pending,
             Change::Signers(signers) => self.signers = signers,
             Change::Servers(servers) => self.servers = servers,

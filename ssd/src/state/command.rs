@@ -221,6 +221,11 @@ pub enum Command {
     },
     /// Changes the zones' identities.
     Identity(IdentityCommand),
+    /// Sets how many policy versions are kept, and drops the older ones.
+    SetRetention {
+        /// None keeps all.
+        keep: Option<u32>,
+    },
     /// Carries out a command, and releases the SnIDs of the unused tokens that it drops or renumbers.
     ReleasingSnIds(Box<Command>),
     /// Carries out a command, unless its request has a [receipt](super::receipts).

@@ -140,6 +140,7 @@ impl State {
                 changes.extend(self.released_snids(&changes));
                 Ok((outcome, changes))
             }
+            Command::SetRetention { keep } => self.set_retention(*keep),
             Command::Nothing => Ok((Outcome::Noted, Vec::new())),
             Command::Refused { act, why } => {
                 let line = self.journal.next(act, Some(why));

@@ -20,7 +20,7 @@ pub const NETWORK: u32 = 4;
 /// Adds the zones' identities.
 pub const IDENTITIES: u32 = 5;
 
-/// Adds receipts for requests, and the release of unused SnIDs.
+/// Adds receipts for requests, retention, and the release of unused SnIDs.
 pub const RECEIPTS: u32 = 6;
 
 /// The newest format that this release supports.
@@ -49,6 +49,7 @@ impl Command {
                 | AdministratorsCommand::SetRoles { roles, .. },
             ) if roles.contains(&Role::Ids) => NETWORK,
             Self::Identity(_) => IDENTITIES,
+            Self::SetRetention { .. } => RECEIPTS,
             Self::Once { command, .. } | Self::ReleasingSnIds(command) => {
                 command.format().max(RECEIPTS)
             }

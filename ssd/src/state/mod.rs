@@ -23,6 +23,7 @@ mod policies;
 pub mod quarantine;
 pub mod receipts;
 mod rejection;
+pub mod retention;
 pub mod roles;
 pub mod servers;
 mod signers;
@@ -93,6 +94,7 @@ pub struct State {
     audit_levels: Vec<audit_levels::Setting>,
     identities: identities::Identities,
     receipts: BTreeMap<u64, receipts::Receipt>,
+    retention: Option<u32>,
 }
 
 impl State {
@@ -119,6 +121,7 @@ impl State {
             audit_levels: Vec::new(),
             identities: identities::Identities::default(),
             receipts: BTreeMap::new(),
+            retention: None,
         }
     }
 

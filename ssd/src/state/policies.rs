@@ -200,6 +200,7 @@ impl State {
             changes.push(Change::PutPolicy(way_back));
         }
         changes.push(Change::PutPolicy(record));
+        changes.extend(self.excess_policies(self.retention, 1 + usize::from(trial.is_some())));
         Ok((Outcome::PolicyAdded, changes))
     }
 

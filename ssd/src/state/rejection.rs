@@ -8,6 +8,7 @@ use uuid::Uuid;
 use super::administrators::{AdministratorsRejection, NotAllowed};
 use super::audit_levels::LevelRejection;
 use super::network::NetworkRejection;
+use super::retention::MIN_KEPT;
 use super::servers::ServersRejection;
 use super::{MAX_ADDRESSES, MAX_SNID, SnId};
 
@@ -304,6 +305,9 @@ pub enum Rejection {
     /// CAs were signed for zones that the node may no longer host.
     #[error("the zones that the node may host have changed; try again")]
     HostingChanged,
+    /// Too few policy versions would be kept.
+    #[error("at least {MIN_KEPT} policy versions must be kept")]
+    RetentionTooShort,
     /// A client gave two requests the same id.
     #[error("request id {id} was already used for a different request; use a new one")]
     RequestIdReused {

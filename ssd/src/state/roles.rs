@@ -85,7 +85,7 @@ pub fn named(roles: &BTreeSet<Role>) -> String {
 }
 
 /// The role that each method of the administrators' service takes.
-const METHODS: [(&str, Role); 35] = [
+const METHODS: [(&str, Role); 36] = [
     ("AddRoot", Role::SecurityOfficer),
     ("ApplyPolicy", Role::Policy),
     ("ApproveNode", Role::Operate),
@@ -118,6 +118,7 @@ const METHODS: [(&str, Role); 35] = [
     ("SetNodeId", Role::Operate),
     ("SetPhase", Role::Operate),
     ("SetQuarantine", Role::Operate),
+    ("SetRetention", Role::SecurityOfficer),
     ("SetRoles", Role::SecurityOfficer),
     ("TailAudit", Role::Read),
     ("TakePolicyBack", Role::Policy),

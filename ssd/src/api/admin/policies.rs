@@ -1,11 +1,13 @@
-//! Reads stored policies and their history.
+//! Reads stored policies and their history, and sets its retention.
 
 use dsi_api::v1;
 use tonic::{Request, Response, Status};
 
 use super::service::AdminService;
+use crate::api::authz::AdminAction;
+use crate::api::status::status_of;
 use crate::clock::Clock;
-use crate::state::{Pending, PolicyRecord, Standing, State};
+use crate::state::{Command, Pending, PolicyRecord, Standing, State};
 
 impl AdminService {
     pub(super) async fn handle_get_policy(
@@ -60,7 +62,25 @@ impl AdminService {
         let policies = records
             .map(|record| info_of(&state, clock, record))
             .collect();
-        Ok(Response::new(v1::ListPoliciesResponse { policies }))
+        let keep = state.retention().unwrap_or(0);
+        Ok(Response::new(v1::ListPoliciesResponse { policies, keep }))
+    }
+
+    pub(super) async fn handle_set_retention(
+        &self,
+        request: Request<v1::SetRetentionRequest>,
+    ) -> Result<Response<v1::SetRetentionResponse>, Status> {
+        let (administrator, act) = AdminAction::of(&request)?;
+        let keep = Some(request.get_ref().keep).filter(|keep| *keep > 0);
+        let act = act.saying(
+            "keep",
+            keep.map_or("all".to_owned(), |keep| keep.to_string()),
+        );
+        let command = act.command(Command::SetRetention { keep });
+        let stored = self.context.store.propose(command, None).await;
+        stored.map_err(|error| status_of(&error))?;
+        tracing::info!(administrator, keep, "policy retention set");
+        Ok(Response::new(v1::SetRetentionResponse {}))
     }
 }
 

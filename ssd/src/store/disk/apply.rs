@@ -14,13 +14,13 @@ use super::policies::PolicyPayload;
 use crate::error::StoreError;
 use crate::state::journal::{self, Line};
 use crate::state::servers::Server;
-use crate::state::{Change, Command, receipts};
+use crate::state::{Change, Command, Rejection, receipts};
 use crate::store::log::types::{Answer, Entry, Proposal};
 use crate::store::schema::identities;
 use crate::store::schema::network::{CLUSTER_ROW, put_row};
 use crate::store::schema::records::{
-    ADMINISTRATORS, AUDIT_LEVELS, KEY_EPOCHS, NODE_MAP_VERSION, PENDING, ROOTS, SERVERS, SIGNERS,
-    record,
+    ADMINISTRATORS, AUDIT_LEVELS, KEY_EPOCHS, NODE_MAP_VERSION, PENDING, RETENTION, ROOTS, SERVERS,
+    SIGNERS, record,
 };
 use crate::store::schema::tables::{
     JOURNAL, META, NODES, PARTS, POLICIES, RECEIPTS, SNIDS, TOKENS, json, raise_format,
@@ -90,7 +90,14 @@ impl Disk {
             None => record("log", at.index, &long)
                 .map_err(|damage| self.damaged(damage.table, damage.key, damage.fault))?,
         };
-        let decided = self.state.read().decide(&command);
+        let decided = {
+            let state = self.state.read();
+            match state.policies().keys().next() {
+                // The delta's base was dropped, and some servers may have deleted its files.
+                Some(oldest) if files.has_base_before(*oldest) => Err(Rejection::Overtaken),
+                _ => state.decide(&command),
+            }
+        };
         let (outcome, changes) = match decided {
             Ok(decided) => decided,
             Err(rejection) => {
@@ -227,6 +234,12 @@ pub(super) fn persist(
                 .insert(record.version, json(record).as_slice())?;
             files.put(transaction, record.version)?;
         }
+        Change::DropPolicies { before } => {
+            transaction
+                .open_table(POLICIES)?
+                .retain_in(..*before, |_, _| false)?;
+        }
+        Change::Retention(keep) => meta(RETENTION, json(keep))?,
         Change::Pending(pending) => meta(PENDING, json(pending))?,
         Change::Signers(signers) => meta(SIGNERS, json(&signers.after(0)))?,
         Change::Roots(roots) => meta(ROOTS, json(roots))?,

@@ -17,15 +17,25 @@ use crate::store::schema::tables::{
 };
 
 impl Disk {
-    /// Opens an existing store and reads its state. Nothing is written, unless it is of an earlier release: then `own`
-    /// says who this server is, which such a store does not know.
+    /// Opens an existing store and reads its state. A store with a retention is compacted. `own` says who this
+    /// server is, for a store of a release that did not record it.
     pub fn open(path: &Path, own: Option<&Server>) -> Result<Self, StoreError> {
         if !path.exists() {
             return Err(StoreError::Missing {
                 path: path.to_owned(),
             });
         }
-        Self::read_from(path, open_checked(path)?, own)
+        let mut disk = Self::read_from(path, open_checked(path)?, own)?;
+        // redb reuses free pages, but returns them to the file system only while nothing else uses the file.
+        if disk.state.get_mut().retention().is_some()
+            && let Err(error) = disk.database.compact()
+        {
+            tracing::warn!(%error, path = %path.display(), "failed to compact the store");
+            // After an I/O error, such as a full disk, the file must be opened again.
+            drop(disk);
+            return Self::read_from(path, open_checked(path)?, own);
+        }
+        Ok(disk)
     }
 
     /// The same with the database of the file.

@@ -3,21 +3,23 @@
 //! Callers never see which form is stored. Each server decides that for itself: it writes a policy whole from time to
 //! time, so that none depends on many deltas. A policy that another one depends on is never deleted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dsi_api::peers;
 use dsi_api::v1::PolicyDelta;
 use dsi_bundle::delta;
 use prost::Message as _;
-use redb::{Durability, ReadTransaction, WriteTransaction};
+use redb::{
+    Durability, ReadTransaction, ReadableDatabase as _, ReadableTable as _, WriteTransaction,
+};
 
 use super::Disk;
 use crate::error::StoreError;
 use crate::state::Command;
 use crate::store::interface::{NewFiles, PolicyFiles};
 use crate::store::schema::deltas::{delta_to, put_delta};
-use crate::store::schema::tables::{DELTAS, IMAGES, SIGNATURES, SOURCES, optional};
+use crate::store::schema::tables::{DELTAS, IMAGES, POLICIES, SIGNATURES, SOURCES, optional};
 
 /// A policy that is made of so many deltas is written whole. Each takes some milliseconds for 100,000 rules, when a server that
 /// begins to lead reads the policy in force.
@@ -64,6 +66,11 @@ impl PolicyPayload {
             whole: PolicyCache::new(),
             deltas,
         })
+    }
+
+    /// Whether one of the deltas is against a version below this one.
+    pub fn has_base_before(&self, version: u64) -> bool {
+        self.deltas.iter().any(|delta| delta.base_version < version)
     }
 
     /// As they travel.
@@ -163,6 +170,27 @@ fn whole(from: &ReadTransaction, version: u64) -> Result<Option<PolicyFiles>, re
     }))
 }
 
+/// The oldest version whose files the history needs; none if no older files are stored.
+fn oldest_needed(from: &ReadTransaction) -> Result<Option<u64>, redb::Error> {
+    let (policies, signatures) = (from.open_table(POLICIES)?, from.open_table(SIGNATURES)?);
+    let stored = signatures.first()?.map(|(version, _)| version.value());
+    let mut oldest = policies.first()?.map(|(version, _)| version.value());
+    if stored >= oldest {
+        return Ok(None);
+    }
+    let needed = policies
+        .iter()?
+        .map(|row| row.map(|(version, _)| version.value()));
+    let mut needed: BTreeSet<u64> = needed.collect::<Result<_, _>>()?;
+    while let Some(version) = needed.pop_last() {
+        oldest = Some(version);
+        if signatures.get(version)?.is_none() {
+            needed.extend(delta(from, version)?.map(|delta| delta.base_version));
+        }
+    }
+    Ok(oldest.filter(|_| stored < oldest))
+}
+
 /// All of this blocks, but [`Disk::kept_files`] and [`Disk::keep`].
 impl Disk {
     /// A kept policy's files, or those on the disk.
@@ -217,6 +245,23 @@ impl Disk {
             let former = std::mem::replace(&mut *self.kept.write(), files);
             drop(former);
         }
+    }
+
+    /// Deletes the files of dropped policies, except those that the deltas of kept ones need.
+    pub(crate) fn delete_dropped_files(&self) -> Result<(), StoreError> {
+        if self.read(oldest_needed)?.is_none() {
+            return Ok(());
+        }
+        self.write(Durability::Immediate, |to| {
+            // Again, now that no snapshot can replace the tables.
+            let from = self.database.begin_read()?;
+            let oldest = oldest_needed(&from)?.unwrap_or(0);
+            let deltas = optional(&from, DELTAS)?.map(|_| DELTAS);
+            for table in [IMAGES, SOURCES, SIGNATURES].into_iter().chain(deltas) {
+                to.open_table(table)?.retain_in(..oldest, |_, _| false)?;
+            }
+            Ok(())
+        })
     }
 
     /// Writes the policy in force whole, if it is made of many deltas; whether it did.

@@ -1,4 +1,4 @@
-//! The task that keeps the chains of policy deltas short.
+//! The task that keeps the chains of policy deltas short, and deletes the files of dropped policies.
 
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ impl GroupStore {
             if let Ok(true) = disk.on_disk(Disk::shorten_chain).await {
                 tracing::info!("stored the active policy in full to shorten its chain of deltas");
             }
+            let _ = disk.on_disk(Disk::delete_dropped_files).await;
             if news.changed().await.is_err() {
                 return;
             }

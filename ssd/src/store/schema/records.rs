@@ -34,6 +34,9 @@ pub const SERVERS: &str = "servers";
 /// Absent before the first audit level is set. Only format 4 has it.
 pub const AUDIT_LEVELS: &str = "audit-levels";
 
+/// Absent before the retention is first set.
+pub const RETENTION: &str = "retention";
+
 /// Records as they are kept, by table and key.
 #[derive(Default)]
 pub struct Records {
@@ -102,6 +105,7 @@ impl Records {
             Change::KeyEpochs(epochs.unwrap_or_default()),
             Change::Pending(pending.flatten()),
             Change::Roots(self.meta_if_there(ROOTS)?.unwrap_or_default()),
+            Change::Retention(self.meta_if_there(RETENTION)?.unwrap_or_default()),
             Change::Signers(signers),
             Change::Servers(servers.unwrap_or_default()),
         ];

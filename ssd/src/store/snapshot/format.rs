@@ -197,14 +197,19 @@ impl Received {
         }
         rows.end()?;
         let state = records.state()?;
-        let whole = |version: &u64| {
+        let mut whole = &(&images & &sources) & &signatures;
+        // In ascending order, and a base is older than its delta. It need not be in the history any more.
+        for (version, base) in &bases {
             let files = [&images, &sources, &signatures].map(|files| files.contains(version));
-            // A base is an earlier one, which is looked at itself.
-            let base = bases.get(version);
-            let has_base = base.is_some_and(|base| records.policies.contains_key(base));
-            files == [true; 3] || files == [false; 3] && has_base
-        };
-        match records.policies.keys().find(|version| !whole(version)) {
+            if files == [false; 3] && whole.contains(base) {
+                whole.insert(*version);
+            }
+        }
+        match records
+            .policies
+            .keys()
+            .find(|version| !whole.contains(*version))
+        {
             Some(version) => Err(ImageError::Policy(*version)),
             None => Ok(Self {
                 file,

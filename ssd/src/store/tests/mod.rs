@@ -7,6 +7,7 @@ mod leader_change;
 mod linearizability;
 mod memory_file;
 mod receipts;
+mod retention;
 pub mod runtime;
 mod schedules;
 pub mod slow_store;
