@@ -106,9 +106,39 @@ pub async fn status(client: &mut Client) -> Result<v1::GetStatusResponse, Failur
 
 /// The policies that the server holds, newest first.
 pub async fn list(client: &mut Client) -> Result<Vec<v1::PolicyInfo>, Failure> {
-    let answer = client.list_policies(v1::ListPoliciesRequest {}).await;
-    Ok(answer
-        .map_err(Failure::server("listing the policies"))?
-        .into_inner()
-        .policies)
+    page(client, 0, usize::MAX).await
+}
+
+/// The newest `limit` policies with versions below `before`, which is 0 for no bound.
+pub async fn page(
+    client: &mut Client,
+    mut before: u64,
+    limit: usize,
+) -> Result<Vec<v1::PolicyInfo>, Failure> {
+    const PER_REQUEST: usize = 1000;
+    let mut policies = Vec::new();
+    while policies.len() < limit {
+        let wanted = (limit - policies.len()).min(PER_REQUEST) as u32;
+        let answer = client
+            .list_policies(v1::ListPoliciesRequest {
+                before,
+                limit: wanted,
+            })
+            .await;
+        let mut answer = answer
+            .map_err(Failure::server("listing the policies"))?
+            .into_inner();
+        // An older server sends all of them.
+        answer
+            .policies
+            .retain(|policy| before == 0 || policy.version < before);
+        let oldest = answer.policies.last().map_or(0, |policy| policy.version);
+        policies.append(&mut answer.policies);
+        if !answer.more || oldest == 0 {
+            break;
+        }
+        before = oldest;
+    }
+    policies.truncate(limit);
+    Ok(policies)
 }

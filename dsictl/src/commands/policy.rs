@@ -34,6 +34,7 @@ use self::{
     confirm::PolicyConfirm,
     diff::PolicyDiff,
     expectations::PolicyTest,
+    history::PolicyHistory,
     import::PolicyImport,
     infer::PolicyInfer,
     learn::PolicyLearn,
@@ -191,8 +192,10 @@ pub enum PolicyCommand {
     )]
     Import(PolicyImport),
     /// List the policies stored on the server, newest first
-    #[command(after_help = "Examples:\n  dsictl policy history")]
-    History,
+    #[command(
+        after_help = "Examples:\n  dsictl policy history\n  dsictl policy history --limit 20 --before 300"
+    )]
+    History(PolicyHistory),
     /// Show or set how many policy versions the servers keep
     #[command(
         after_help = "Examples:\n  dsictl policy retention\n  dsictl policy retention --keep 100"
@@ -231,7 +234,7 @@ pub fn run(command: PolicyCommand, profile: &Path, output: &Output) -> Result<Ex
         PolicyCommand::Unused(arguments) => unused::unused(&arguments, profile, output)?,
         PolicyCommand::Infer(arguments) => infer::infer(&arguments, output)?,
         PolicyCommand::Retention(arguments) => retention::retention(&arguments, profile, output)?,
-        PolicyCommand::History => history::history(profile, output)?,
+        PolicyCommand::History(arguments) => history::history(&arguments, profile, output)?,
     }
     Ok(Exit::Ok)
 }

@@ -435,6 +435,9 @@ fn history_is_dropped_only_after_a_security_officer_sets_a_retention() {
     assert!(world.dsictl(&show).ends(0).json()["keep"].is_null());
     assert_eq!(versions(&[]).len(), 11);
 
+    assert_eq!(versions(&["--limit", "2"]), [11, 10]);
+    assert_eq!(versions(&["--limit", "5", "--before", "3"]), [2, 1]);
+
     world.dsictl(&keep).ends(0);
     assert_eq!(world.dsictl(&show).ends(0).json()["keep"], 10);
     assert!(versions(&[]).into_iter().eq((2..=11).rev()));

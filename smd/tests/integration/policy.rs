@@ -49,7 +49,7 @@ async fn applied_policy_is_enforced_by_every_kernel_before_apply_is_done() {
 
     let mut admin = cluster.admin().await;
     let listed = admin
-        .list_policies(v1::ListPoliciesRequest {})
+        .list_policies(v1::ListPoliciesRequest::default())
         .await
         .unwrap()
         .into_inner()

@@ -6,15 +6,27 @@ use std::{
     path::Path,
 };
 
+use clap::Args;
 use dsi_advisor::time::moment_ms;
 use dsi_api::v1;
 use serde::Serialize;
 
 use crate::{
-    client::session::Session,
+    client::{policies::page, session::Session},
     failure::Failure,
     output::{self, Output, Report, left_in_words, seconds},
 };
+
+/// `dsictl policy history`
+#[derive(Debug, Args)]
+pub struct PolicyHistory {
+    /// List at most this many versions
+    #[arg(long, value_name = "N")]
+    pub limit: Option<usize>,
+    /// List only versions below this one
+    #[arg(long, value_name = "VERSION", value_parser = clap::value_parser!(u64).range(1..))]
+    pub before: Option<u64>,
+}
 
 /// A policy in the server's store.
 #[derive(Serialize)]
@@ -139,14 +151,13 @@ impl Report for History {
 }
 
 /// `dsictl policy history`
-pub fn history(profile: &Path, output: &Output) -> Result<(), Failure> {
-    let policies = Session::open(profile)?.talk(async |mut client| {
-        let answer = client.list_policies(v1::ListPoliciesRequest {}).await;
-        Ok(answer
-            .map_err(Failure::server("listing the policies"))?
-            .into_inner()
-            .policies)
-    })?;
+pub fn history(arguments: &PolicyHistory, profile: &Path, output: &Output) -> Result<(), Failure> {
+    let (before, limit) = (
+        arguments.before.unwrap_or(0),
+        arguments.limit.unwrap_or(usize::MAX),
+    );
+    let policies =
+        Session::open(profile)?.talk(async |mut client| page(&mut client, before, limit).await)?;
     output.report(&History {
         policies: policies.into_iter().map(Stored::from).collect(),
     })

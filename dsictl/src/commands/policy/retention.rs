@@ -55,7 +55,12 @@ pub fn retention(
             answer.map_err(Failure::server("setting the retention"))?;
             return Ok(keep);
         }
-        let answer = client.list_policies(v1::ListPoliciesRequest {}).await;
+        let answer = client
+            .list_policies(v1::ListPoliciesRequest {
+                before: 0,
+                limit: 1,
+            })
+            .await;
         Ok(answer
             .map_err(Failure::server("fetching the retention"))?
             .into_inner()

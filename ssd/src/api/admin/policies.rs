@@ -55,15 +55,22 @@ impl AdminService {
 
     pub(super) fn handle_list_policies(
         &self,
+        v1::ListPoliciesRequest { before, limit }: v1::ListPoliciesRequest,
     ) -> Result<Response<v1::ListPoliciesResponse>, Status> {
         let state = self.context.store.state();
-        let clock = &self.context.clock;
-        let records = state.policies().values().rev();
-        let policies = records
-            .map(|record| info_of(&state, clock, record))
-            .collect();
-        let keep = state.retention().unwrap_or(0);
-        Ok(Response::new(v1::ListPoliciesResponse { policies, keep }))
+        let newest = before.checked_sub(1).unwrap_or(u64::MAX);
+        let mut records = state.policies().range(..=newest).rev();
+        let page = records.by_ref().take(if limit == 0 {
+            usize::MAX
+        } else {
+            limit as usize
+        });
+        let policies = page.map(|(_, record)| info_of(&state, &self.context.clock, record));
+        Ok(Response::new(v1::ListPoliciesResponse {
+            policies: policies.collect(),
+            keep: state.retention().unwrap_or(0),
+            more: records.next().is_some(),
+        }))
     }
 
     pub(super) async fn handle_set_retention(

@@ -54,9 +54,9 @@ impl Admin for AdminService {
 
     async fn list_policies(
         &self,
-        _: Request<v1::ListPoliciesRequest>,
+        request: Request<v1::ListPoliciesRequest>,
     ) -> Result<Response<v1::ListPoliciesResponse>, Status> {
-        self.handle_list_policies()
+        self.handle_list_policies(request.into_inner())
     }
 
     async fn set_retention(
