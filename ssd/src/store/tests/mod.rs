@@ -7,6 +7,7 @@ mod leader_change;
 mod linearizability;
 mod memory_file;
 mod receipts;
+mod released;
 mod retention;
 pub mod runtime;
 mod schedules;
