@@ -251,8 +251,11 @@ int dsm_predecessor_take_over(void)
 	synchronize_net();
 	ret = ret ?: patiently(switch_hooks);
 	has_taken_over = !ret;
-	if (ret)
+	if (ret) {
+		/* At once: the hook that has blocked the switch may also delay dsm_predecessor_release(). */
+		predecessor->freeze(false);
 		dsm_slots_intercept(false);
+	}
 	if (ret == -EAGAIN)
 		pr_err("the running module stays busy: wait for a capture, a policy or a container's start to end\n");
 	return ret == -EAGAIN ? -EBUSY : ret;
