@@ -5,6 +5,7 @@ use std::{
     io,
     os::fd::AsFd,
     path::Path,
+    sync::atomic::{AtomicBool, Ordering},
     thread,
     time::{Duration, Instant},
 };
@@ -62,6 +63,8 @@ pub(crate) struct Channel {
     socket: Socket,
     sequence: u32,
     group: Option<Group>,
+    /// Another module may have registered the family, which ends all subscriptions.
+    must_join: AtomicBool,
 }
 
 /// Repeats a request that fails because the module is being replaced.
@@ -96,6 +99,7 @@ impl Channel {
             socket,
             sequence: 0,
             group: None,
+            must_join: AtomicBool::new(false),
         })
     }
 
@@ -156,18 +160,26 @@ impl Channel {
 
     /// Reads one datagram of a subscription. It is empty if it was the controller's.
     pub(crate) fn notification(&self) -> io::Result<Vec<u8>> {
-        let datagram = receive(&self.socket)?;
-        if !NetlinkBuffer::new_checked(&datagram).is_ok_and(|it| it.message_type() == CONTROLLER) {
-            return Ok(datagram);
+        let mut received = receive(&self.socket);
+        let may_be_new = match &mut received {
+            Ok(datagram) if is_controllers(datagram) => {
+                std::mem::take(datagram).get(HEADER) == Some(&GenlCtrlCmd::NewFamily.into())
+            }
+            Ok(_) => false,
+            // The kernel drops messages until the queue is empty, and the controller's may be among them.
+            Err(error) => Errno::from_io_error(error) == Some(Errno::NOBUFS),
+        };
+        let must_join = self.must_join.fetch_or(may_be_new, Ordering::Relaxed) || may_be_new;
+        if must_join && !readable(&self.socket, Some(Instant::now()))? {
+            self.must_join.store(false, Ordering::Relaxed);
+            // The module may not be loaded. Its registration then brings another message.
+            if let Ok(family) = Self::open().and_then(|mut it| it.get_family())
+                && let Some(group) = self.group.and_then(|group| group(family))
+            {
+                self.socket.add_membership(group)?;
+            }
         }
-        // The new family may be another one, while the module is not loaded.
-        if datagram.get(HEADER) == Some(&GenlCtrlCmd::NewFamily.into())
-            && let Ok(family) = Self::open().and_then(|mut it| it.get_family())
-            && let Some(group) = self.group.and_then(|group| group(family))
-        {
-            self.socket.add_membership(group)?;
-        }
-        Ok(Vec::new())
+        received
     }
 
     fn join(&self, operation: &'static str, group: Option<u32>) -> Result<(), NetlinkError> {
@@ -265,6 +277,10 @@ impl Channel {
             }
         }
     }
+}
+
+fn is_controllers(datagram: &[u8]) -> bool {
+    NetlinkBuffer::new_checked(datagram).is_ok_and(|it| it.message_type() == CONTROLLER)
 }
 
 /// The number of a multicast group, if it has this name.
