@@ -98,27 +98,26 @@ impl Disk {
                 _ => state.decide(&command),
             }
         };
-        let (outcome, changes) = match decided {
-            Ok(decided) => decided,
-            Err(rejection) => {
-                self.write(durability, |transaction| applied(transaction, &at))?;
-                return Ok(Answer::Command(Err(rejection)));
-            }
-        };
+        // A rejected command raises the format too, because the log holds it.
         let format = command.format();
+        let changes = decided.as_ref().map_or(&[][..], |(_, changes)| changes);
         self.write(durability, |transaction| {
             if format > self.format() {
                 raise_format(transaction, format)?;
             }
-            if parts > 0 {
+            if parts > 0 && decided.is_ok() {
                 transaction.open_table(PARTS)?.retain(|_, _| false)?;
             }
-            for change in &changes {
+            for change in changes {
                 persist(transaction, change, &files)?;
             }
             applied(transaction, &at)
         })?;
         self.format.fetch_max(format, Ordering::Relaxed);
+        let (outcome, changes) = match decided {
+            Ok(decided) => decided,
+            Err(rejection) => return Ok(Answer::Command(Err(rejection))),
+        };
         if changes.is_empty() {
             return Ok(Answer::Command(Ok(outcome)));
         }

@@ -6,7 +6,7 @@ use redb::Durability;
 use super::durability::{add_server, create, open, received, sent, token, with_row};
 use crate::error::StoreError;
 use crate::state::Command;
-use crate::state::format::{BASE, NETWORK, NEWEST};
+use crate::state::format::{BASE, NETWORK, NEWEST, RECEIPTS};
 use crate::state::journal::Act;
 use crate::state::network::NetworkCommand;
 use crate::store::disk::Disk;
@@ -41,6 +41,18 @@ async fn command_is_refused_until_every_server_supports_its_format() {
         (store.format_in_use(), store.usable_format()),
         (NETWORK, NEWEST)
     );
+}
+
+#[tokio::test]
+async fn rejected_command_raises_the_format() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("store.redb");
+    create(&path).unwrap();
+    let store = open(&path).await.unwrap();
+    assert_eq!(store.format_in_use(), BASE);
+    let refused = store.propose(Command::SetRetention { keep: Some(1) }, None);
+    assert!(matches!(refused.await, Err(ProposeError::Rejected(_))));
+    assert_eq!(store.format_in_use(), RECEIPTS);
 }
 
 #[tokio::test]
