@@ -838,6 +838,10 @@ fn unlabelled_segment(cluster: &mut Cluster, kind: Kind) -> TestResult {
 /// Zone 10 on munster connects from 7014 to 7024, which is zone 20's on colby. Later the same socket waits for
 /// connections, and zone 20 connects from 7024 to 7014.
 fn earlier_flow(cluster: &mut Cluster, kind: Kind, granted: bool) -> TestResult {
+    flow_reversed(cluster, kind, granted, true)
+}
+
+fn flow_reversed(cluster: &Cluster, kind: Kind, granted: bool, same_socket: bool) -> TestResult {
     let forth = network("10", "", "20", "connect");
     let back = network("20", "", "10", "connect");
     let mut rules = vec![forth.as_str()];
@@ -847,7 +851,7 @@ fn earlier_flow(cluster: &mut Cluster, kind: Kind, granted: bool) -> TestResult 
     let (family, at_munster, at_colby) = (kind.family, kind.munster, kind.colby);
     let peer = start(
         colby,
-        &format!("earlier-peer-{family}-{granted}"),
+        &format!("earlier-peer-{family}-{granted}-{same_socket}"),
         "20",
         &format!(
             "socket,l,{family},1,0 option,l,1,2,1 bind,l,{}:7024 listen,l say,ready accept,c,l send,c,hello \
@@ -857,16 +861,32 @@ fn earlier_flow(cluster: &mut Cluster, kind: Kind, granted: bool) -> TestResult 
             if granted { ALLOWED_MS } else { DENIED_MS }
         ),
     )?;
+    let bound = format!("socket,a,{family},1,0 option,a,1,2,1 bind,a,{at_munster}:7014");
+    let reopen = match same_socket {
+        true => String::new(),
+        false => format!(" close,a {bound}"),
+    };
     let own = start(
         munster,
-        &format!("earlier-own-{family}-{granted}"),
+        &format!("earlier-own-{family}-{granted}-{same_socket}"),
         "10",
         &format!(
-            "socket,a,{family},1,0 option,a,1,2,1 bind,a,{at_munster}:7014 connect,a,{at_colby}:7024 recv,a \
-             connect,a,unspec timeout,a,{} listen,a say,ready until,{GO} accept,c,a",
+            "{bound} connect,a,{at_colby}:7024 recv,a connect,a,unspec{reopen} \
+             timeout,a,{} listen,a say,ready until,{GO} accept,c,a",
             if granted { ALLOWED_MS } else { "50" }
         ),
-    )?;
+    );
+    let own = match own {
+        // Linux 7.3.8 refuses this itself, in inet_hash(). 7.3.4 does not.
+        Err(error) if same_socket && format!("{error:?}").contains("listen errno=22") => {
+            println!(
+                "     this kernel lets no socket listen after it has connected: using a new one"
+            );
+            peer.stop()?;
+            return flow_reversed(cluster, kind, granted, false);
+        }
+        own => own?,
+    };
     let before = Counters::of(munster)?;
     colby.write(GO, "")?;
     let peer_code = peer.join()?;
