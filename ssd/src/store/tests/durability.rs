@@ -64,6 +64,16 @@ pub(super) async fn reopen(store: GroupStore, path: &Path) -> GroupStore {
     }
 }
 
+/// A second server's store, filled from a snapshot of `store`.
+pub(super) async fn from_snapshot(store: &GroupStore, path: &Path) -> GroupStore {
+    let (meta, pieces) = sent(store);
+    GroupStore::create_joined(path, &cluster(), 2).unwrap();
+    let other = open(path).await.unwrap();
+    let snapshot = received(&other, &pieces.concat()).unwrap();
+    other.disk.import(&meta, snapshot).unwrap();
+    other
+}
+
 pub(super) fn cluster() -> Cluster {
     Cluster {
         name: "test".into(),

@@ -2,9 +2,9 @@
 
 use uuid::Uuid;
 
-use super::durability::{cluster, create, join, open, received, reopen, sent, token};
+use super::durability::{cluster, create, from_snapshot, join, open, reopen, token};
 use crate::state::{Command, Rejection, State, format, receipts};
-use crate::store::{GroupStore, Store as _};
+use crate::store::Store as _;
 
 fn once(id: u64, digest: &str, command: Command) -> Command {
     Command::Once {
@@ -27,13 +27,7 @@ async fn repeated_request_gets_its_first_outcome_after_a_restart_and_a_snapshot(
     let remove = |id, digest| once(id, digest, Command::RemoveNode { name: "a".into() });
     let first = store.propose(remove(1, "a"), None).await.unwrap();
     let store = reopen(store, &path("a.redb")).await;
-    let (meta, pieces) = sent(&store);
-    GroupStore::create_joined(&path("b.redb"), &cluster(), 2).unwrap();
-    let other = open(&path("b.redb")).await.unwrap();
-    other
-        .disk
-        .import(&meta, received(&other, &pieces.concat()).unwrap())
-        .unwrap();
+    let other = from_snapshot(&store, &path("b.redb")).await;
     for store in [&store, &other] {
         assert_eq!(store.format_in_use(), format::RECEIPTS);
         let decide = |command| store.state().decide(&command);

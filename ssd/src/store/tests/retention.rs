@@ -7,14 +7,14 @@ use openraft::{EntryPayload, LeaderId};
 use prost::Message as _;
 
 use super::durability::{
-    LONG, change, cluster, compiled, create, join, open, policy, received, reopen, sent, token,
+    LONG, change, compiled, create, from_snapshot, join, open, policy, reopen, token,
 };
 use crate::state::journal::Act;
 use crate::state::{Command, NodeSecret, Rejection};
 use crate::store::disk::Disk;
 use crate::store::disk::policies::{LONG_CHAIN, PolicyPayload};
 use crate::store::log::types::{Answer, Entry, LogId, Proposal};
-use crate::store::{GroupStore, NewFiles, PolicyFiles, ProposeError, Store as _};
+use crate::store::{NewFiles, PolicyFiles, ProposeError, Store as _};
 
 #[tokio::test]
 async fn kept_policies_stay_whole_when_the_bases_of_their_deltas_are_dropped() {
@@ -53,13 +53,7 @@ async fn kept_policies_stay_whole_when_the_bases_of_their_deltas_are_dropped() {
     ));
 
     let store = reopen(store, &path("a.redb")).await;
-    let (meta, pieces) = sent(&store);
-    GroupStore::create_joined(&path("b.redb"), &cluster(), 2).unwrap();
-    let other = open(&path("b.redb")).await.unwrap();
-    other
-        .disk
-        .import(&meta, received(&other, &pieces.concat()).unwrap())
-        .unwrap();
+    let other = from_snapshot(&store, &path("b.redb")).await;
     for store in [&store, &other] {
         assert_eq!(store.state().retention(), Some(10));
         assert!(store.state().policies().keys().copied().eq(oldest..=last));
