@@ -112,7 +112,7 @@ impl AtomicFile {
                 .mode(mode)
                 .open(&temporary)
                 .map_err(|error| FileError::io("creating", &temporary, error))?;
-            // The lock shows that the writer lives. Where it fails, it also fails for whoever would remove the file.
+            // The lock shows that the writer is running. If the file system has no locks, the cleanup skips the file.
             let _ = file.lock();
             // Another process may have removed it before it was locked.
             if !file.metadata().is_ok_and(|it| it.nlink() == 0) {
