@@ -65,6 +65,8 @@ const NAMES: [&str; REFUSED as usize] = [
     "in-bare",
     "out-bare",
     "capture-lost",
+    "out-held",
+    "out-hold-failed",
     "out-no-key",
     "in-unlabelled",
     "in-kernel",

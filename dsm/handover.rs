@@ -115,7 +115,7 @@ pub(crate) fn import(record: &Record<'_>) -> Result {
         kind::PROGRAM_SIGNER => program_signer::set(record.bytes)?,
         kind::POLICY => policy::import(record).map_err(|it| it.errno())?,
         kind::LEVELS => levels::import(record),
-        kind::TRANSPORT | kind::VERIFIED => transport::import(record),
+        kind::TRANSPORT | kind::VERIFIED => transport::import(record)?,
         kind::ROOM => {
             let [kind, count] = record.first();
             // Objects are created until the hooks stop.

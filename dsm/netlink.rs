@@ -27,6 +27,7 @@ use crate::sys::{
     secret::Secret,
     sync::{lock, ptrmap},
     task::TaskRef,
+    transit,
 };
 use core::net::IpAddr;
 use kernel::{alloc::KVec, prelude::*};
@@ -367,13 +368,16 @@ pub(crate) fn networks_set(snid: Option<u32>, [networks, unlisted]: [&[u8]; 2]) 
 /// `transport-set`.
 pub(crate) fn transport_set(
     option: Option<u32>,
-    probing: Option<u32>,
+    [probing, fetching]: [Option<u32>; 2],
     [verified, unverified]: [&[u8]; 2],
 ) -> Result<(), Refusal> {
     match option {
         Some(found) if !network::is_label_option(found) => return Err(Refusal::LabelOption { found }),
         Some(number) => net::set_label_option(number as u8),
         None => {}
+    }
+    if let Some(fetching) = fetching {
+        transit::set_fetching(fetching != 0).map_err(|_| Refusal::NoMemory)?;
     }
     for (list, is_verified) in [(verified, true), (unverified, false)] {
         for bytes in list.chunks(2).filter_map(<[u8]>::first_chunk) {

@@ -226,8 +226,8 @@ entries! {
         let (request, fault) = unsafe { (&*request, &mut *fault) };
         // SAFETY: as promised.
         let lists = unsafe { [bytes(&request.verified), bytes(&request.unverified)] };
-        let (option, probing) = (number(&request.label_option), number(&request.probing));
-        let result = netlink::transport_set(option, probing, lists.map(Option::unwrap_or_default));
+        let (option, flags) = (number(&request.label_option), [&request.probing, &request.fetching].map(number));
+        let result = netlink::transport_set(option, flags, lists.map(Option::unwrap_or_default));
         answer(result, "transport-set", fault)
     }
 

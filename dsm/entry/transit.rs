@@ -3,11 +3,13 @@
 //! Hooks for packets after NAT and routing.
 
 use super::define::entries;
-use crate::hooks::{nat, plaintext};
+use crate::engine::SnId;
+use crate::hooks::{hold, nat, plaintext};
+use crate::state::fetching;
 use crate::sys::bindings::{self, dsm_packet, dsm_transit};
 use crate::sys::net::{LabelWords, Packet, SockRef};
-use crate::sys::sync::ptrmap::Held;
-use crate::sys::transit::{Fate, Transit};
+use crate::sys::sync::ptrmap::{self, Held};
+use crate::sys::transit::{Fate, Transit, Wait};
 
 fn number(fate: &Fate) -> u32 {
     match fate {
@@ -42,5 +44,33 @@ entries! {
         // SAFETY: the socket, if there is one, is the packet's and lives while the hook runs.
         let sock = (!sk.is_null()).then(|| unsafe { SockRef::from_raw(sk) });
         number(&plaintext::passes(sock, &packet, &Transit::new(transit, packet.flow()), &held))
+    }
+
+    fn dsm_on_leaving(packet: *const dsm_packet, ipv4: bool, translated: bool) -> u32 {
+        // SAFETY: the shim has filled the packet in, and it lives while the hook runs, under the RCU read lock.
+        let (packet, held) = unsafe { (Packet::from_raw(&*packet, ipv4), Held::assume()) };
+        match hold::leaving(&packet, translated, &held) {
+            Wait::No => bindings::DSM_WAIT_NO,
+            Wait::For(snid) => snid.get(),
+            Wait::Over => bindings::DSM_WAIT_OVER,
+        }
+    }
+
+    fn dsm_hold_take_news() -> bool {
+        fetching::take_news()
+    }
+
+    fn dsm_hold_wanted(list: *mut u16, room: usize) -> usize {
+        // SAFETY: the worker's buffer has this size, and nothing else uses it.
+        let list = unsafe { core::slice::from_raw_parts_mut(list, room) };
+        ptrmap::read(|held| fetching::wanted(list, held))
+    }
+
+    fn dsm_hold_refresh(snid: u32, overdue: bool) {
+        ptrmap::read(|held| fetching::refresh(SnId::from_u16(snid as u16), overdue, held));
+    }
+
+    fn dsm_hold_is_awaited(snid: u32) -> bool {
+        fetching::is_awaited(SnId::from_u16(snid as u16))
     }
 }

@@ -11,7 +11,7 @@ use crate::counters::{self, Event};
 use crate::engine::seal::Seal;
 use crate::engine::{header6, Class, Label, Peer, Reason, ScId, SocketPermission, Start};
 use crate::state::sockets::{self, Socket, Turn};
-use crate::state::{self, nodes, policy, recent, tasks, transport};
+use crate::state::{self, fetching, nodes, policy, recent, tasks, transport};
 use crate::sys::net::{Departure, Ends, LabelWords, Packet, SockRef, SockView, TCP, UDP};
 use crate::sys::prf::KernelPrf;
 use crate::sys::sync::ptrmap::Held;
@@ -384,10 +384,12 @@ fn make(
         return Err(Unlabelled::NoKey);
     }
     let node = nodes::get(packet.daddr(), held).ok_or(Unlabelled::NoKey)?;
-    if !transport::carries_labels(node.snid()) && scid != ScId::MANAGEMENT {
+    let is_probe = scid == ScId::MANAGEMENT;
+    let provisional = fetching::provisional(node, held).filter(|_| !is_probe);
+    if provisional.is_none() && !transport::carries_labels(node.snid()) && !is_probe {
         return Err(Unlabelled::NoKey);
     }
-    let Some((epoch, key)) = node.tx() else {
+    let Some((epoch, key)) = provisional.or(node.tx()) else {
         counters::add(Event::OutNoKey);
         return Err(Unlabelled::NoKey);
     };

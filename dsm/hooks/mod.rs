@@ -12,6 +12,7 @@ pub(crate) mod cred;
 pub(crate) mod departure;
 pub(crate) mod exec;
 pub(crate) mod flows;
+pub(crate) mod hold;
 pub(crate) mod identity;
 pub(crate) mod machine;
 pub(crate) mod nat;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Seals a label again after this node has translated the packet's addresses or ports.
+//! Seals a label again after this node has translated the packet's addresses or ports, or fetched its receiver's key.
 //!
 //! The MAC covers both, so that a label cannot be replayed to another port. The label is therefore verified against the
 //! packet as it was, and only then sealed for the packet as it is. Any context; RCU is held.
@@ -11,7 +11,7 @@ use crate::counters::{self, Event};
 use crate::engine::seal::Seal;
 use crate::engine::{Flow, Label, Peer, Reason, Remote, Start};
 use crate::state::recent::Translation;
-use crate::state::{self, nodes, policy, transport};
+use crate::state::{self, fetching, nodes, policy, transport};
 use crate::sys::net::{Packet, TCP, UDP};
 use crate::sys::prf::KernelPrf;
 use crate::sys::sync::ptrmap::{self, Held};
@@ -86,7 +86,8 @@ fn evaluate(packet: &Packet<'_>, transit: &Transit<'_>, mut cache: Option<&Trans
         return if is_later { Fate::Blank } else { Fate::Keep };
     }
     let Some((epoch, mut key)) = receiver.tx() else {
-        return Fate::Keep;
+        counters::add(Event::OutNoKey);
+        return if transit.is_delivered() { Fate::Keep } else { Fate::Remove };
     };
     let mut label = Label {
         epoch,
@@ -134,6 +135,9 @@ fn key_of<'a>(
     transit: &Transit<'_>,
     held: &'a Held<'_>,
 ) -> Option<&'a [u8; 16]> {
+    if let Some(key) = fetching::provisional_key(label, held) {
+        return transit.is_from_inside().then_some(key);
+    }
     let own = nodes::own();
     match nodes::get(flow.daddr, held) {
         // That node has this key too, so it must not be able to pass a packet off as one of this node's.

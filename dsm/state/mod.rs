@@ -4,6 +4,7 @@
 //! State is read in every hook, so reading takes no lock; nothing here decides.
 #![forbid(unsafe_code)]
 
+pub(crate) mod fetching;
 pub(crate) mod keys;
 pub(crate) mod launch;
 pub(crate) mod levels;
@@ -16,6 +17,7 @@ pub(crate) mod recent;
 pub(crate) mod records;
 pub(crate) mod replies;
 pub(crate) mod signers;
+mod snid_set;
 pub(crate) mod sockets;
 pub(crate) mod tasks;
 pub(crate) mod transport;

@@ -4,7 +4,7 @@
 
 use super::bindings;
 use super::net::LabelWords;
-use crate::engine::Flow;
+use crate::engine::{Flow, SnId};
 use core::net::IpAddr;
 use core::sync::atomic::{AtomicBool, Ordering};
 use kernel::{error::to_result, prelude::*};
@@ -16,6 +16,10 @@ static NAT_LOADED: AtomicBool = AtomicBool::new(false);
 /// Read by `transit.c`.
 #[export_name = "dsm_encrypting"]
 static ENCRYPTING: AtomicBool = AtomicBool::new(false);
+
+/// Read by `transit.c`.
+#[export_name = "dsm_fetching"]
+static FETCHING: AtomicBool = AtomicBool::new(false);
 
 /// Whether this node may translate addresses: the kernel's NAT or IPVS has been loaded.
 #[inline(always)]
@@ -32,6 +36,37 @@ pub(crate) fn prepare_encryption() -> Result {
 /// Sets whether the policy requires encryption.
 pub(crate) fn set_encrypting(encrypting: bool) {
     ENCRYPTING.store(encrypting, Ordering::Relaxed);
+}
+
+/// Whether the policy requires encryption.
+pub(crate) fn is_encrypting() -> bool {
+    ENCRYPTING.load(Ordering::Relaxed)
+}
+
+/// Sets whether the manager fetches keys on demand. Process context; sleeps.
+pub(crate) fn set_fetching(fetching: bool) -> Result {
+    if fetching {
+        // SAFETY: process context.
+        to_result(unsafe { bindings::dsm_transit_enable() })?;
+    }
+    FETCHING.store(fetching, Ordering::Relaxed);
+    Ok(())
+}
+
+/// Whether the manager fetches keys on demand.
+#[inline(always)]
+pub(crate) fn is_fetching() -> bool {
+    FETCHING.load(Ordering::Relaxed)
+}
+
+/// Whether a packet waits for its receiver's key.
+pub(crate) enum Wait {
+    /// It does not.
+    No,
+    /// It is held until this node is ready.
+    For(SnId),
+    /// It has a provisional label, which is replaced now.
+    Over,
 }
 
 /// What becomes of a packet and its label.

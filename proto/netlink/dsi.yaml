@@ -117,6 +117,8 @@ attribute-sets:
       - {name: probing, type: u32, doc: "1: unless the policy is enforcing, label only packets to verified nodes; 0: label all"}
       - {name: verified, type: binary, sub-type: u16, doc: "SnIDs of nodes that labelled packets reach"}
       - {name: unverified, type: binary, sub-type: u16, doc: "SnIDs of nodes that they may not reach"}
+      - {name: fetching, type: u32, doc: "1: hold packets to a node without a key, and ask for it; 0: send them unlabelled"}
+      - {name: wanted, type: binary, sub-type: u16, doc: "SnIDs of nodes without a key that packets were sent to"}
   -
     name: key
     attributes:
@@ -205,7 +207,7 @@ operations:
     - {name: policy-changed, doc: "A policy was installed", attribute-set: event, event: {attributes: [id, time-ns, mode, policy-version]}, mcgrp: audit}
     - {name: signers-set, doc: "Change the policy signers (docs/signers.md); data is the next set, signed by both the current and the new signers", attribute-set: policy, do: {request: {attributes: [data, signature]}}}
     - {name: networks-set, doc: "Replace the networks and unlisted addresses of a node; a network that another node has moves to this one", attribute-set: networks, do: {request: {attributes: [snid, networks, unlisted]}}}
-    - {name: transport-set, doc: "Set the label's option number, or which nodes get labels while no policy is enforced", attribute-set: transport, do: {request: {attributes: [label-option, probing, verified, unverified]}}}
+    - {name: transport-set, doc: "Set the label's option number, which nodes get labels while no policy is enforced, or whether keys are fetched on demand", attribute-set: transport, do: {request: {attributes: [label-option, probing, verified, unverified, fetching]}}}
     - {name: records-take, doc: "Dump and clear the flows, rules, ports and processes that were recorded", attribute-set: records, dump: {reply: {attributes: [data]}}}
     - {name: socket-get, doc: "Dump the TCP and UDP sockets with their zones and their peers' zones", attribute-set: records, dump: {reply: {attributes: [data]}}}
     - {name: levels-set, doc: "Set which flows are recorded", attribute-set: levels, do: {request: {attributes: [level, zones]}}}
@@ -213,8 +215,10 @@ operations:
     - {name: packet, doc: "A captured packet, sent to the capture's port only", attribute-set: capture, event: {attributes: [time-ns, outgoing, length, data]}}
     - {name: container-question, doc: "A container runtime executes a container's program under a policy with container selectors; repeated every 250 ms until it is answered", attribute-set: container, event: {attributes: [id, pid, cgroup]}, mcgrp: containers}
     - {name: container-answer, doc: "Let that exec continue in a zone, or refuse it", attribute-set: container, do: {request: {attributes: [id, policy-version, scid]}}}
+    - {name: keys-wanted, doc: "The module needs the keys of these nodes; repeated every second until it has them", attribute-set: transport, event: {attributes: [wanted]}, mcgrp: keys}
 
 mcast-groups:
   list:
     - {name: audit, flags: [admin-perm]}
     - {name: containers, flags: [admin-perm]}
+    - {name: keys, flags: [admin-perm]}

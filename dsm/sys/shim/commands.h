@@ -9,6 +9,7 @@
 int dsm_nl_enter(struct netlink_ext_ack *extack);
 int dsm_nl_start_admin(struct netlink_callback *cb);
 int dsm_nl_send_question(u64 id, const u8 *cgroup, size_t len);
+void dsm_nl_send_wanted(const u16 *snids, size_t count);
 
 /* container.c */
 bool dsm_container_answer(u64 id, u32 scid);

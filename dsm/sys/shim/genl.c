@@ -24,7 +24,7 @@
 #include "genl.h"
 #include "shim.h"
 
-enum { GROUP_AUDIT, GROUP_CONTAINERS };
+enum { GROUP_AUDIT, GROUP_CONTAINERS, GROUP_KEYS };
 
 static struct genl_family family;
 /* Whether the family may be used for sending; cleared, and a grace period awaited, first. */
@@ -458,6 +458,7 @@ static const struct nla_policy transport_policy[] = {
 	[DSI_A_TRANSPORT_PROBING] = NLA_POLICY_MAX(NLA_U32, 1),
 	[DSI_A_TRANSPORT_VERIFIED] = { .type = NLA_BINARY },
 	[DSI_A_TRANSPORT_UNVERIFIED] = { .type = NLA_BINARY },
+	[DSI_A_TRANSPORT_FETCHING] = NLA_POLICY_MAX(NLA_U32, 1),
 };
 
 static int do_transport_set(struct sk_buff *skb, struct genl_info *info)
@@ -466,6 +467,7 @@ static int do_transport_set(struct sk_buff *skb, struct genl_info *info)
 	struct dsm_nl_transport request = {
 		.label_option = get_u32(info, DSI_A_TRANSPORT_LABEL_OPTION),
 		.probing = get_u32(info, DSI_A_TRANSPORT_PROBING),
+		.fetching = get_u32(info, DSI_A_TRANSPORT_FETCHING),
 		.verified = blob_of(info->attrs[DSI_A_TRANSPORT_VERIFIED]),
 		.unverified = blob_of(info->attrs[DSI_A_TRANSPORT_UNVERIFIED]),
 	};
@@ -823,6 +825,24 @@ int dsm_nl_send_policy_changed(const struct dsm_nl_event *event)
 	return send_event(DSI_CMD_POLICY_CHANGED, event, put_policy_changed);
 }
 
+/* Asks the manager for the keys of these nodes. The caller repeats that, so a failure is harmless. Sleeps. */
+void dsm_nl_send_wanted(const u16 *snids, size_t count)
+{
+	const int len = count * sizeof(*snids);
+	struct sk_buff *skb = genlmsg_new(nla_total_size(len), GFP_KERNEL);
+	void *header;
+
+	/* For the family. */
+	guard(rcu)();
+	header = skb && READ_ONCE(registered) ? genlmsg_put(skb, 0, 0, &family, 0, DSI_CMD_KEYS_WANTED) : NULL;
+	if (!header || nla_put(skb, DSI_A_TRANSPORT_WANTED, len, snids)) {
+		nlmsg_free(skb);
+		return;
+	}
+	genlmsg_end(skb, header);
+	genlmsg_multicast(&family, skb, 0, GROUP_KEYS, GFP_ATOMIC);
+}
+
 /* Containers ----------------------------------------------------------------------------- */
 
 /* Asks about the running process. -ESRCH if nobody listens, -ENODEV while the module loads or unloads. Sleeps. */
@@ -956,6 +976,7 @@ static const struct genl_multicast_group groups[] = {
 	/* The netlink core knows no CAP_MAC_ADMIN here; this is the strongest it knows. */
 	[GROUP_AUDIT] = { .name = DSM_NL_GROUP_AUDIT, .flags = GENL_MCAST_CAP_SYS_ADMIN },
 	[GROUP_CONTAINERS] = { .name = DSM_NL_GROUP_CONTAINERS, .flags = GENL_MCAST_CAP_SYS_ADMIN },
+	[GROUP_KEYS] = { .name = DSM_NL_GROUP_KEYS, .flags = GENL_MCAST_CAP_SYS_ADMIN },
 };
 
 static struct genl_family family __ro_after_init = {

@@ -15,6 +15,7 @@
 #define DSM_NL_VERSION 1
 #define DSM_NL_GROUP_AUDIT "audit"
 #define DSM_NL_GROUP_CONTAINERS "containers"
+#define DSM_NL_GROUP_KEYS "keys"
 
 /* Commands and attributes: append only. */
 enum { /* dsi_cmd */
@@ -42,6 +43,7 @@ enum { /* dsi_cmd */
 	DSI_CMD_PACKET,
 	DSI_CMD_CONTAINER_QUESTION,
 	DSI_CMD_CONTAINER_ANSWER,
+	DSI_CMD_KEYS_WANTED,
 };
 
 enum { /* dsi_a_status */
@@ -102,6 +104,8 @@ enum { /* dsi_a_transport */
 	DSI_A_TRANSPORT_PROBING,
 	DSI_A_TRANSPORT_VERIFIED,
 	DSI_A_TRANSPORT_UNVERIFIED,
+	DSI_A_TRANSPORT_FETCHING,
+	DSI_A_TRANSPORT_WANTED,
 };
 
 enum { /* dsi_a_key */
@@ -266,6 +270,7 @@ struct dsm_nl_networks {
 struct dsm_nl_transport {
 	struct dsm_nl_u32 label_option;
 	struct dsm_nl_u32 probing;
+	struct dsm_nl_u32 fetching;
 	struct dsm_nl_blob verified;
 	struct dsm_nl_blob unverified;
 };

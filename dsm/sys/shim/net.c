@@ -1157,4 +1157,5 @@ void dsm_out_unregister(void)
 	dsm_transit_unwatch();
 	unregister_pernet_subsys(&out_net_ops);
 	synchronize_net();
+	dsm_hold_stop();
 }

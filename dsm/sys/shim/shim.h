@@ -12,6 +12,7 @@
 #include "clock.h"
 #include "genl.h"
 #include "handover.h"
+#include "hold.h"
 #include "hooks.h"
 #include "mem.h"
 #include "net.h"

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 /*
  * The hooks that see a packet after NAT and routing: they seal its label again, and keep it from leaving in plaintext.
- * Every hook costs each packet a call, so they are registered only once conntrack, NAT or IPVS is loaded, or a policy requires
- * encryption. They then stay until the module is unloaded.
+ * Every hook costs each packet a call, so they are registered only once conntrack, NAT or IPVS is loaded, a policy requires
+ * encryption, or keys are fetched on demand. They then stay until the module is unloaded.
  */
 #include <linux/module.h>
 #include <linux/netdevice.h>
@@ -23,7 +23,7 @@
 #include "shim.h"
 
 /* In dsm/sys/transit.rs. */
-extern bool dsm_nat_loaded, dsm_encrypting;
+extern bool dsm_nat_loaded, dsm_encrypting, dsm_fetching;
 
 static bool is_kind(const struct net_device *dev, const char *kind)
 {
@@ -35,6 +35,11 @@ static bool is_pipe(const struct net_device *dev)
 	return is_kind(dev, "veth") || is_kind(dev, "netkit");
 }
 
+bool dsm_is_tunnel(const struct net_device *dev)
+{
+	return net_eq(dev_net(dev), &init_net) && str_has_prefix(dev->name, DSM_TUNNEL_PREFIX) && is_kind(dev, "wireguard");
+}
+
 /* Whether a device may carry plaintext between nodes. For a container's veth, the host's namespace checks that. */
 static bool is_plain(const struct net_device *dev)
 {
@@ -42,9 +47,7 @@ static bool is_plain(const struct net_device *dev)
 		return true;
 	if (dev->flags & IFF_LOOPBACK)
 		return false;
-	if (!net_eq(dev_net(dev), &init_net))
-		return !is_pipe(dev);
-	return !str_has_prefix(dev->name, DSM_TUNNEL_PREFIX) || !is_kind(dev, "wireguard");
+	return net_eq(dev_net(dev), &init_net) ? !dsm_is_tunnel(dev) : !is_pipe(dev);
 }
 
 /* Whether a packet has reached a socket outside the tunnel. Under rcu_read_lock. */
@@ -248,6 +251,13 @@ static noinline unsigned int passes(struct sk_buff *skb, const struct nf_hook_st
 		labelled = len >= sizeof(struct ipv6hdr) + DSM_HEADER_LEN &&
 			   dsm_is_label6(packet.options + len - DSM_HEADER_LEN);
 	translated = undo_nat(skb, packet.protocol, &transit);
+	if (READ_ONCE(dsm_fetching) && labelled && !transit.delivered && !packet.fragment) {
+		const u32 wait = dsm_on_leaving(&packet, transit.ipv4, translated);
+
+		if (wait != DSM_WAIT_NO && wait != DSM_WAIT_OVER && dsm_hold_packet(skb, state, wait))
+			return NF_STOLEN;
+		translated |= wait != DSM_WAIT_NO;
+	}
 	in = transit.forwarded ? dev_get_by_index_rcu(state->net, skb->skb_iif) : NULL;
 	if (encrypting) {
 		transit.plain_in = transit.forwarded && is_plain(in);
@@ -273,12 +283,17 @@ static noinline unsigned int passes(struct sk_buff *skb, const struct nf_hook_st
 	return change(skb, transit.ipv4, len, fate, label) ? NF_ACCEPT : NF_DROP;
 }
 
+static __always_inline bool may_have_label(const struct sk_buff *skb, const struct nf_hook_state *state)
+{
+	return state->pf == NFPROTO_IPV4 ? ip_hdr(skb)->ihl != 5 : ipv6_ext_hdr(ipv6_hdr(skb)->nexthdr);
+}
+
 /* Whether a packet may have a label that NAT has invalidated, or may lack one because of an address that NAT hides. */
 static __always_inline bool may_reseal(const struct sk_buff *skb, const struct nf_hook_state *state)
 {
 	enum ip_conntrack_info info;
 
-	if (state->pf == NFPROTO_IPV4 ? ip_hdr(skb)->ihl == 5 : !ipv6_ext_hdr(ipv6_hdr(skb)->nexthdr))
+	if (!may_have_label(skb, state))
 		return opens(skb);
 	return translating(skb, &info) || dsm_by_ipvs(skb);
 }
@@ -311,8 +326,9 @@ static noinline bool may_be_plaintext(const struct sk_buff *skb, const struct nf
 unsigned int dsm_on_post_routing(void *priv, struct sk_buff *skb, const struct nf_hook_state *state)
 {
 	const bool encrypting = READ_ONCE(dsm_encrypting) && may_be_plaintext(skb, state);
+	const bool may_wait = READ_ONCE(dsm_fetching) && may_have_label(skb, state);
 
-	return encrypting || may_reseal(skb, state) ? passes(skb, state, encrypting) : NF_ACCEPT;
+	return encrypting || may_wait || may_reseal(skb, state) ? passes(skb, state, encrypting) : NF_ACCEPT;
 }
 
 /*

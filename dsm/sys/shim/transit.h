@@ -6,6 +6,7 @@
 #include <linux/types.h>
 
 struct dsm_packet;
+struct net_device;
 struct sk_buff;
 struct sock;
 
@@ -46,6 +47,7 @@ enum dsm_fate {
 int dsm_transit_watch(void);
 void dsm_transit_unwatch(void);
 int dsm_transit_enable(void);
+bool dsm_is_tunnel(const struct net_device *dev);
 bool dsm_in_host_namespace(const struct sock *sk);
 bool dsm_is_plaintext(const struct sock *sk, const struct sk_buff *skb);
 

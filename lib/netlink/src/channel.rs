@@ -53,6 +53,8 @@ pub(crate) struct Family {
     pub(crate) audit: Option<u32>,
     /// Number of the multicast group `containers`.
     pub(crate) containers: Option<u32>,
+    /// Number of the multicast group `keys`.
+    pub(crate) keys: Option<u32>,
 }
 
 /// Selects a multicast group.
@@ -142,6 +144,7 @@ impl Channel {
             id,
             audit: group(spec::GROUP_AUDIT),
             containers: group(spec::GROUP_CONTAINERS),
+            keys: group(spec::GROUP_KEYS),
         })
     }
 

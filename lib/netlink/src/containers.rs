@@ -1,21 +1,17 @@
 //! The module's questions about containers that are starting, and the manager's answers.
 
-use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use netlink_packet_core::{DecodeError, NetlinkPayload};
-use rustix::io::Errno;
+use netlink_packet_core::DecodeError;
 
 use crate::{
-    channel::{self, Channel},
     client::Netlink,
     error::NetlinkError,
+    events::Repeated,
     message::{Attributes, Payload},
     reply::required,
     spec::{container, operation},
 };
-
-const OPERATION: &str = "container-question";
 
 /// A process that is about to execute a container's program, and waits for its zone.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,10 +25,7 @@ pub struct ContainerQuestion {
 }
 
 /// A subscription to the questions, on a socket of its own.
-pub struct ContainerQuestions {
-    channel: Channel,
-    waiting: VecDeque<ContainerQuestion>,
-}
+pub struct ContainerQuestions(Repeated<ContainerQuestion>);
 
 impl ContainerQuestions {
     /// Subscribes.
@@ -40,12 +33,8 @@ impl ContainerQuestions {
     /// # Errors
     /// The module is not loaded or reads no image newer than version 8, or the caller lacks `CAP_SYS_ADMIN`.
     pub fn open() -> Result<Self, NetlinkError> {
-        let mut channel = Channel::open()?;
-        channel.subscribe(OPERATION, |family| family.containers)?;
-        Ok(Self {
-            channel,
-            waiting: VecDeque::new(),
-        })
+        let command = operation::CONTAINER_QUESTION;
+        Repeated::open(command, |family| family.containers, read).map(Self)
     }
 
     /// The next question; `None` if there was none within `timeout`.
@@ -53,39 +42,8 @@ impl ContainerQuestions {
     /// # Errors
     /// The socket failed, or a message is malformed. The subscription stays usable.
     pub fn next(&mut self, timeout: Duration) -> Result<Option<ContainerQuestion>, NetlinkError> {
-        let deadline = Instant::now() + timeout;
-        let fail = |source| NetlinkError::Socket {
-            operation: OPERATION,
-            source,
-        };
-        let socket = self.channel.socket();
-        while self.waiting.is_empty() && channel::readable(socket, Some(deadline)).map_err(fail)? {
-            match self.channel.notification() {
-                Ok(datagram) => self.waiting.extend(decode(&datagram)?),
-                // The module repeats the questions that were lost.
-                Err(error) if error.raw_os_error() == Some(Errno::NOBUFS.raw_os_error()) => {}
-                Err(error) => return Err(fail(error)),
-            }
-        }
-        Ok(self.waiting.pop_front())
+        self.0.next(timeout)
     }
-}
-
-fn decode(datagram: &[u8]) -> Result<Vec<ContainerQuestion>, NetlinkError> {
-    let protocol = |detail| NetlinkError::Protocol {
-        operation: OPERATION,
-        detail,
-    };
-    let mut questions = Vec::new();
-    for message in channel::messages::<Payload>(datagram) {
-        if let NetlinkPayload::InnerMessage(inner) = message.map_err(protocol)?.payload
-            && inner.payload.command == operation::CONTAINER_QUESTION
-        {
-            let question = read(inner.payload.attributes());
-            questions.push(question.map_err(|error| protocol(error.to_string()))?);
-        }
-    }
-    Ok(questions)
 }
 
 fn read(attributes: Attributes<'_>) -> Result<ContainerQuestion, DecodeError> {

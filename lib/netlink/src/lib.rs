@@ -10,6 +10,8 @@ mod channel;
 mod client;
 mod containers;
 mod error;
+mod events;
+mod keys;
 mod message;
 mod records;
 mod reply;
@@ -24,6 +26,7 @@ pub use self::{
     client::{Netlink, TxKey, UNREPORTED_IMAGE_FORMAT},
     containers::{ContainerQuestion, ContainerQuestions},
     error::NetlinkError,
+    keys::KeyRequests,
     records::{
         FlowRecord, Level, MAX_ZONE_LEVELS, PortRecord, ProcessRecord, Records, SocketEntry,
         Verdict,

@@ -12,6 +12,8 @@ pub const FAMILY_VERSION: u8 = 1;
 pub const GROUP_AUDIT: &str = "audit";
 /// Multicast group on which the module asks about containers.
 pub const GROUP_CONTAINERS: &str = "containers";
+/// Multicast group on which the module requests keys.
+pub const GROUP_KEYS: &str = "keys";
 
 /// Declares an attribute set or the operations: constants, and for the test the table of their names.
 macro_rules! numbers {
@@ -167,6 +169,7 @@ numbers! {
         PACKET = 22 "packet",
         CONTAINER_QUESTION = 23 "container-question",
         CONTAINER_ANSWER = 24 "container-answer",
+        KEYS_WANTED = 25 "keys-wanted",
     }
 }
 
@@ -241,6 +244,8 @@ numbers! {
         PROBING = 2 "probing",
         VERIFIED = 3 "verified",
         UNVERIFIED = 4 "unverified",
+        FETCHING = 5 "fetching",
+        WANTED = 6 "wanted",
     }
 }
 
@@ -445,7 +450,7 @@ mod tests {
                 .iter()
                 .map(|g| g.name.as_str())
                 .collect::<Vec<_>>(),
-            [GROUP_AUDIT, GROUP_CONTAINERS]
+            [GROUP_AUDIT, GROUP_CONTAINERS, GROUP_KEYS]
         );
     }
 

@@ -1,0 +1,27 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Decides whether a labelled packet waits for its receiver's key (`state/fetching.rs`). Any context; RCU is held.
+
+use super::seal;
+use crate::engine::ScId;
+use crate::state::{fetching, nodes};
+use crate::sys::net::Packet;
+use crate::sys::sync::ptrmap::Held;
+use crate::sys::transit::Wait;
+
+/// Checks a packet that is about to leave its network namespace. One that is only routed here never waits.
+pub(crate) fn leaving(packet: &Packet<'_>, is_translated: bool, held: &Held<'_>) -> Wait {
+    let Ok(Some(found)) = seal::find(packet) else {
+        return Wait::No;
+    };
+    let is_provisional = fetching::provisional_key(&found.label, held).is_some();
+    // A probe's result ends the wait.
+    if found.label.scid == ScId::MANAGEMENT || !is_provisional && !is_translated {
+        return Wait::No;
+    }
+    match nodes::get(packet.daddr(), held) {
+        Some(node) if fetching::must_wait(node) => Wait::For(node.snid()),
+        _ if is_provisional => Wait::Over,
+        _ => Wait::No,
+    }
+}
