@@ -43,6 +43,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .bytes(".dsi.v1.PolicyDelta")
         .bytes(".dsi.v1.SectionDelta")
         .bytes(".dsi.v1.Peers.nodes")
+        .bytes(".dsi.v1.Peers.deflated_nodes")
         .boxed(".dsi.v1.HistoryRecord.body.event")
         .boxed(".dsi.v1.ProcessContext.container")
         .boxed(".dsi.v1.UnconfinedUnit.container")

@@ -62,6 +62,9 @@ const DEFAULT_FAIL_SAFE: [u16; 1] = [22];
 /// How long nodes believe each other without a server unless configured otherwise.
 const DEFAULT_LEASE: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
+/// The default for the largest cluster whose nodes get all keys in advance.
+pub const KEYS_IN_ADVANCE: u16 = 1000;
+
 /// The shortest: a restart of all servers is to harm nobody.
 const SHORTEST_LEASE: Duration = Duration::from_secs(10 * 60);
 
@@ -95,6 +98,10 @@ struct File {
     /// `"10m"`, or `false` for no limit. It bounds how long a removed node can talk to nodes that it has cut off from
     /// the servers. Default: `"30d"`.
     key_lease: LeaseSetting,
+    /// The largest number of nodes, from `0` to `65535`, at which each node gets the keys for all others in advance. In
+    /// a larger cluster, a node fetches the key for a peer when it first needs it. Use the same value on all servers.
+    /// Default: `1000`.
+    keys_in_advance: u16,
     /// The interval between the leader's heartbeats to the other servers, as a duration from `"1s"` to `"3s"`. Each
     /// reply must arrive within this time, so raise it for slow links or machines. Failover takes about seven
     /// intervals. Use the same value on all servers and on the arbiter. Default: `"1s"`.
@@ -200,6 +207,7 @@ impl Default for File {
             fail_safe_ports: DEFAULT_FAIL_SAFE.to_vec(),
             node_certificates: Validity(dsi_pki::MANAGER_VALIDITY),
             key_lease: LeaseSetting::For(Lease(DEFAULT_LEASE)),
+            keys_in_advance: KEYS_IN_ADVANCE,
             heartbeat: Heartbeat(HEARTBEAT),
             audit: AuditSection::default(),
             history: HistorySection::default(),
@@ -288,6 +296,8 @@ pub struct Config {
     pub node_certificates: Duration,
     /// How long nodes accept each other's labels when they reach no server; zero means no limit.
     pub key_lease: Duration,
+    /// The largest number of nodes at which each node gets all keys in advance.
+    pub keys_in_advance: u16,
     /// The interval between the leader's heartbeats.
     pub heartbeat: Duration,
     /// The size limits of the audit log.
@@ -319,6 +329,7 @@ impl Config {
             metrics: overrides.metrics.or(settings.metrics.address()),
             fail_safe_ports: settings.fail_safe_ports,
             node_certificates: settings.node_certificates.0,
+            keys_in_advance: settings.keys_in_advance,
             key_lease: match settings.key_lease {
                 LeaseSetting::For(Lease(time)) => time,
                 LeaseSetting::Off(Off) => Duration::ZERO,

@@ -127,6 +127,8 @@ pub struct Metrics {
     pub managers_ahead: Counter,
     /// Heartbeats that managers have answered.
     pub heartbeats: Counter,
+    /// Contacts whose keys managers have requested.
+    pub contacts_served: Counter,
     /// Nodes that joined since the start.
     pub joins: Counter,
     /// Certificates that managers have got for new keys.
@@ -238,6 +240,11 @@ impl Metrics {
             "heartbeats",
             "Heartbeats that managers have answered",
             metrics.heartbeats.clone(),
+        );
+        registry.register(
+            "contacts_served",
+            "Peers whose keys managers have requested, in a cluster with more nodes than `keys_in_advance`",
+            metrics.contacts_served.clone(),
         );
         registry.register("joins", "Nodes that joined", metrics.joins.clone());
         registry.register(

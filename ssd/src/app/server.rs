@@ -23,6 +23,7 @@ use crate::config::{self, Config};
 use crate::detection::AlarmStore;
 use crate::distribution::context::Context;
 use crate::distribution::delivery::Deliveries;
+use crate::distribution::node_map::NodeMapHistory;
 use crate::distribution::registry::ManagerRegistry;
 use crate::error::{RunError, StartError, StoreError};
 use crate::export::Exporter;
@@ -98,7 +99,7 @@ impl Server {
         let cluster = store.state().cluster().uuid;
         let shared: Arc<dyn Store> = store.clone();
         let context = Context {
-            changes: Arc::default(),
+            changes: Arc::new(NodeMapHistory::new(config.keys_in_advance)),
             turns: Arc::default(),
             reports: Arc::default(),
             inspections: Arc::default(),

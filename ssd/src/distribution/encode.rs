@@ -49,6 +49,7 @@ mod number {
     /// In `Peers`.
     pub const PEERS_NODES: u32 = 3;
     pub const PEERS_KEYS: u32 = 5;
+    pub const PEERS_DEFLATED_NODES: u32 = 9;
     /// In `Trial`.
     pub const TRIAL_POLICY: u32 = 1;
     pub const TRIAL_WAY_BACK: u32 = 2;
@@ -75,7 +76,11 @@ impl Encoded {
     /// What a manager is told of the nodes; the map is shared.
     pub fn peers(NodeMapUpdate { mut peers, keys }: NodeMapUpdate) -> Self {
         let nodes = std::mem::take(&mut peers.nodes);
-        let nodes = Self(vec![nodes]).in_field(number::PEERS_NODES);
+        let mut nodes = Self(vec![nodes]).in_field(number::PEERS_NODES);
+        let deflated = std::mem::take(&mut peers.deflated_nodes);
+        if !deflated.is_empty() {
+            nodes = nodes.and(Self(vec![deflated]).in_field(number::PEERS_DEFLATED_NODES));
+        }
         let keys = keys
             .into_iter()
             .map(|keys| Self(vec![keys]).in_field(number::PEERS_KEYS));
@@ -303,6 +308,7 @@ mod tests {
         let peers = v1::Peers {
             tag: vec![1],
             nodes: vec![2; SHORT].into(),
+            deflated_nodes: vec![5; SHORT].into(),
             gone: vec![3],
             self_snid: 4,
             ..v1::Peers::default()

@@ -1,5 +1,6 @@
 //! Gets policies, the node map and keys to the managers: what is accepted, who is connected, and what each is sent.
 
+pub(crate) mod contacts;
 pub(crate) mod context;
 pub(crate) mod delivery;
 pub(crate) mod encode;

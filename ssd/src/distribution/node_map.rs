@@ -1,31 +1,51 @@
 //! The node map that a manager is sent: all nodes, or those that changed since its last update.
 //!
-//! The changed nodes are computed once for all managers. A manager names what it has by a tag, a hash of everything
-//! that any manager was sent at that version. A tag is therefore valid on another server, and after a restart. No key
-//! is kept here.
+//! In a small cluster, an update has a key and a tunnel for each of its nodes. In a large one it is *on demand*: every
+//! manager gets all addresses, but keys and tunnels only for its [contacts](super::contacts).
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+mod entries;
+mod history;
+#[cfg(test)]
+mod on_demand_tests;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use dsi_api::v1;
-use dsi_engine::network::ENTRY_ADDRESSES;
-use ipnet::IpNet;
 use parking_lot::Mutex;
-use prost::Message as _;
 use prost::bytes::Bytes;
-use sha2::{Digest as _, Sha256};
 
+use self::entries::{SharedNodes, address_entry, admitted, encode, entry, tunnel};
+use self::history::{Hash, Known};
+use super::contacts::{Contacts, Wanted};
 use super::label_keys;
-use crate::state::{KeyEpochs, Node, SnId, State};
+use crate::state::{SnId, State};
 
-/// Former versions from which it is known what has changed.
-const KEPT: usize = 64;
+/// Identifies what a manager has, on any server and after a restart. The default is nothing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Tag {
+    hash: Hash,
+    /// It has keys only for its contacts.
+    on_demand: bool,
+}
 
-/// Names what a manager has; all zero: nothing.
-pub type Tag = [u8; 32];
+impl Tag {
+    /// An on-demand tag is longer, so that older servers do not recognize it.
+    fn to_vec(self) -> Vec<u8> {
+        let marker = self.on_demand.then_some(1);
+        self.hash.into_iter().chain(marker).collect()
+    }
+}
 
-/// As a manager has told it.
-pub fn tag(told: &[u8]) -> Tag {
-    told.try_into().unwrap_or_default()
+/// Reads a manager's tag.
+pub fn tag(bytes: &[u8]) -> Tag {
+    match bytes.split_first_chunk() {
+        Some((&hash, marker @ ([] | [1]))) => Tag {
+            hash,
+            on_demand: !marker.is_empty(),
+        },
+        _ => Tag::default(),
+    }
 }
 
 /// The nodes and keys to send to one manager.
@@ -36,185 +56,155 @@ pub struct NodeMapUpdate {
     pub keys: Vec<Bytes>,
 }
 
-/// The current node map, and which nodes changed in its recent versions.
-#[derive(Default)]
-pub struct NodeMapHistory(Mutex<Known>);
+/// An update whose shared part may not be compressed yet.
+pub struct Prepared {
+    update: NodeMapUpdate,
+    shared: Option<Arc<SharedNodes>>,
+    /// The number of requested contacts that it answers.
+    pub new_contacts: usize,
+}
 
-#[derive(Default)]
-struct Known {
-    version: Option<u64>,
-    tag: Tag,
-    epochs: KeyEpochs,
-    /// Hashes of what others are told of a node.
-    nodes: BTreeMap<SnId, [u8; 32]>,
-    /// What all are told who have nothing, once it was asked for.
-    all: Option<Bytes>,
-    /// Former tags, the newest last, each with the nodes of which something else was told next.
-    former: VecDeque<(Tag, Vec<SnId>)>,
+impl Prepared {
+    /// Waits for the shared part.
+    pub async fn finish(mut self) -> NodeMapUpdate {
+        if let Some(shared) = self.shared {
+            self.update.peers.deflated_nodes = shared.deflated().await;
+        }
+        self.update
+    }
+}
+
+/// The current node map, and which nodes changed in its recent versions.
+pub struct NodeMapHistory {
+    /// A cluster with more admitted nodes is large.
+    keys_in_advance: usize,
+    known: Mutex<Known>,
+}
+
+impl Default for NodeMapHistory {
+    fn default() -> Self {
+        Self::new(crate::config::KEYS_IN_ADVANCE)
+    }
 }
 
 impl NodeMapHistory {
-    /// What a node has to be told that has what this tag names; everything, if it is not known any more what that was. None if
-    /// it is no member.
-    pub fn since(&self, state: &State, snid: SnId, base: &Tag) -> Option<NodeMapUpdate> {
-        let mut known = self.0.lock();
+    /// For a server that sends keys on demand if more nodes than this are admitted.
+    pub fn new(keys_in_advance: u16) -> Self {
+        Self {
+            keys_in_advance: keys_in_advance.into(),
+            known: Mutex::default(),
+        }
+    }
+
+    /// Whether the managers that accept it get keys on demand.
+    pub fn is_large(&self, state: &State) -> bool {
+        let mut known = self.known.lock();
         known.look_at(state);
-        let tag = known.tag.to_vec();
-        let own = v1::Peers {
-            tag,
+        known.count() > self.keys_in_advance
+    }
+
+    /// The update for a node that has `base`: everything, if that tag is unknown. None if the node is no member.
+    /// `contacts` is none for a manager that does not accept keys on demand.
+    pub fn since(
+        &self,
+        state: &State,
+        snid: SnId,
+        base: Tag,
+        contacts: Option<&Contacts>,
+    ) -> Option<Prepared> {
+        let mut known = self.known.lock();
+        known.look_at(state);
+        let is_large = known.count() > self.keys_in_advance;
+        let tag = Tag {
+            hash: known.hash(),
+            on_demand: is_large && contacts.is_some(),
+        };
+        let mut peers = v1::Peers {
+            tag: tag.to_vec(),
             self_snid: snid,
             phase: state.nodes().get(&snid)?.phase.name().to_owned(),
+            on_demand: tag.on_demand,
             ..v1::Peers::default()
         };
-        let Some(mut gone) = known.since(base) else {
-            let nodes = known
-                .all
-                .get_or_insert_with(|| encode(state, state.admitted()));
-            let nodes = nodes.clone();
-            drop(known);
-            let all: Vec<_> = state.admitted().collect();
-            return Some(NodeMapUpdate {
-                peers: v1::Peers { nodes, ..own },
-                keys: label_keys::keys_of(state, snid, &all)?,
-            });
-        };
-        drop(known);
-        let nodes = gone.iter().filter_map(|snid| state.nodes().get(snid));
-        let nodes: Vec<_> = nodes.filter(|node| node.quarantine.is_none()).collect();
-        for node in &nodes {
-            gone.remove(&node.snid);
-        }
-        let peers = v1::Peers {
-            base: base.to_vec(),
-            nodes: encode(state, nodes.iter().copied()),
-            gone: gone.into_iter().collect(),
-            ..own
-        };
-        let keys = label_keys::keys_of(state, snid, &nodes)?;
-        Some(NodeMapUpdate { peers, keys })
-    }
-}
-
-impl Known {
-    fn look_at(&mut self, state: &State) {
-        let version = Some(state.node_map_version());
-        if self.version == version {
-            return;
-        }
-        let epochs = state.key_epochs();
-        let nodes: BTreeMap<_, _> = state
-            .admitted()
-            .map(|node| (node.snid, hash(state, node, epochs.active)))
-            .collect();
-        let mut whole = Sha256::new();
-        whole.update(epochs.active.to_le_bytes());
-        whole.update(settings(state).unwrap_or_default().encode_to_vec());
-        for (snid, hash) in &nodes {
-            whole.update(snid.to_le_bytes());
-            whole.update(hash);
-        }
-        let other = |of: &BTreeMap<SnId, [u8; 32]>, in_: &BTreeMap<SnId, [u8; 32]>| {
-            let other = of.iter().filter(|(snid, hash)| in_.get(snid) != Some(hash));
-            other.map(|(snid, _)| *snid).collect::<Vec<_>>()
-        };
-        if self.epochs != epochs {
-            // All keys are other ones.
-            self.former.clear();
-        } else if self.version.is_some() {
-            let changed = [other(&self.nodes, &nodes), other(&nodes, &self.nodes)].concat();
-            self.former.push_back((self.tag, changed));
-            if self.former.len() > KEPT {
-                self.former.pop_front();
+        let changes = known.since(&base.hash);
+        if let Some(contacts) = contacts.filter(|_| is_large) {
+            let Wanted { all, new } = contacts.serve();
+            let new_contacts = new.len();
+            let (addresses, mut listed, mut keyed);
+            if let Some(changes) = changes {
+                addresses = changes.addresses(state);
+                drop(known);
+                peers.base = base.to_vec();
+                keyed = new;
+                keyed.extend(changes.among(&all));
+                keyed.extend(changes.among(&[snid].into()));
+                // The manager replaces the keys and the tunnel of each node that an update lists.
+                listed = keyed.clone();
+            } else {
+                addresses = known.all_addresses(state);
+                drop(known);
+                keyed = BTreeSet::clone(&all);
+                keyed.insert(snid);
+                listed = BTreeSet::new();
             }
+            listed.extend(&*addresses.others);
+            peers.nodes = encode(state, admitted(state, &listed), address_entry);
+            peers.gone = gone(state, &listed);
+            let keyed: Vec<_> = admitted(state, &keyed).collect();
+            let tunnels = keyed.iter().map(|it| Some((it.snid, tunnel(state, it)?)));
+            peers.tunnels = tunnels.flatten().collect();
+            let keys = label_keys::keys_of(state, snid, &keyed)?;
+            return Some(Prepared {
+                update: NodeMapUpdate { peers, keys },
+                shared: addresses.shared,
+                new_contacts,
+            });
         }
-        *self = Self {
-            version,
-            tag: whole.finalize().into(),
-            epochs,
-            nodes,
-            all: None,
-            former: std::mem::take(&mut self.former),
-        };
-    }
-
-    /// The nodes that have changed since a version; none if that is not known.
-    fn since(&self, base: &Tag) -> Option<BTreeSet<SnId>> {
-        if *base == self.tag {
-            return Some(BTreeSet::new());
+        if let Some(contacts) = contacts {
+            contacts.serve_all(known.snids());
         }
-        let from = self.former.iter().rposition(|(tag, _)| tag == base)?;
-        let later = self.former.range(from..);
-        Some(later.flat_map(|(_, changed)| changed).copied().collect())
+        let nodes: Vec<_>;
+        if let Some(changes) = changes.filter(|it| !base.on_demand && !it.rekeyed) {
+            drop(known);
+            nodes = admitted(state, &changes.nodes).collect();
+            peers.base = base.to_vec();
+            peers.nodes = encode(state, nodes.iter().copied(), entry);
+            peers.gone = gone(state, &changes.nodes);
+        } else {
+            peers.nodes = known.all_entries(state);
+            drop(known);
+            nodes = state.admitted().collect();
+        }
+        let keys = label_keys::keys_of(state, snid, &nodes)?;
+        Some(Prepared {
+            update: NodeMapUpdate { peers, keys },
+            shared: None,
+            new_contacts: 0,
+        })
     }
 }
 
-fn settings(state: &State) -> Option<v1::NetworkSettings> {
-    state.network().map(|network| network.settings.into())
-}
-
-/// A node's entry in the map.
-fn entry(state: &State, node: &Node) -> v1::Node {
-    let record = state.node_network(node);
-    // Older managers and modules reject an entry with more addresses.
-    let (first, rest) = node
-        .addresses
-        .split_at(node.addresses.len().min(ENTRY_ADDRESSES));
-    let networks = rest.iter().copied().map(IpNet::from);
-    let networks = networks.chain(record.routed.iter().copied());
-    let seen_from = record.seen_from(&node.addresses);
-    v1::Node {
-        snid: node.snid,
-        name: node.name.clone(),
-        addresses: first.iter().map(ToString::to_string).collect(),
-        networks: networks.map(|net| net.to_string()).collect(),
-        unlisted: record.unlisted.iter().map(ToString::to_string).collect(),
-        tunnel: record.tunnel.map(|tunnel| v1::Tunnel {
-            public_key: tunnel.public_key.to_vec(),
-            generation: tunnel.generation,
-            seen_from: seen_from.map(|from| from.to_string()).unwrap_or_default(),
-        }),
-        ..v1::Node::default()
-    }
-}
-
-/// The map that every manager gets of these nodes.
-fn encode<'a>(state: &State, nodes: impl Iterator<Item = &'a Node>) -> Bytes {
-    let map = v1::NodeMap {
-        version: state.node_map_version(),
-        nodes: nodes.map(|node| entry(state, node)).collect(),
-        network: settings(state),
-        ..v1::NodeMap::default()
-    };
-    map.encode_to_vec().into()
-}
-
-/// Over all that anybody is told of a node, and of nothing else.
-fn hash(state: &State, node: &Node, active: u32) -> [u8; 32] {
-    let mut hash = Sha256::new();
-    let mut add = |bytes: &[u8]| {
-        hash.update((bytes.len() as u64).to_le_bytes());
-        hash.update(bytes);
-    };
-    add(&entry(state, node).encode_to_vec());
-    add(node.phase.name().as_bytes());
-    for (epoch, secret) in &node.secrets {
-        add(&epoch.to_le_bytes());
-        add(secret.as_bytes());
-    }
-    add(&[node.takes(active).into()]);
-    hash.finalize().into()
+/// Those of these nodes that are not in the map.
+fn gone(state: &State, snids: &BTreeSet<SnId>) -> Vec<SnId> {
+    let snids = snids.iter().copied();
+    snids
+        .filter(|snid| state.admitted_node(*snid).is_none())
+        .collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use uuid::Uuid;
 
+    use super::history::KEPT;
     use super::*;
     use crate::state::network::{Network, NodeNetwork, Transport, Tunnel};
     use crate::state::quarantine::Quarantine;
-    use crate::state::{Change, Cluster, NodeSecret};
+    use crate::state::{Change, Cluster, KeyEpochs, Node, NodeSecret};
 
-    fn node(snid: SnId) -> Node {
+    pub(super) fn node(snid: SnId) -> Node {
         Node {
             name: format!("n{snid}"),
             snid,
@@ -230,7 +220,7 @@ mod tests {
         }
     }
 
-    fn members(count: SnId) -> State {
+    pub(super) fn members(count: SnId) -> State {
         let mut state = State::new(Cluster {
             name: "t".into(),
             uuid: Uuid::from_u128(1),
@@ -240,7 +230,7 @@ mod tests {
         state
     }
 
-    fn change(state: &mut State, change: Change) {
+    pub(super) fn change(state: &mut State, change: Change) {
         state.absorb(change);
         state.absorb(Change::NodeMapVersion(state.node_map_version() + 1));
     }
@@ -256,8 +246,10 @@ mod tests {
     impl Manager {
         /// Takes in what it is told now; of how many nodes.
         fn look(&mut self, changes: &NodeMapHistory, state: &State) -> usize {
-            let NodeMapUpdate { peers: told, keys } =
-                changes.since(state, 1, &tag(&self.tag)).unwrap();
+            let NodeMapUpdate { peers: told, keys } = changes
+                .since(state, 1, tag(&self.tag), None)
+                .unwrap()
+                .update;
             let nodes = told.map().unwrap().nodes;
             let number = nodes.len() + told.gone.len();
             if told.base.is_empty() {
@@ -334,8 +326,8 @@ mod tests {
         let (changes, mut state) = (NodeMapHistory::default(), members(2));
         let mut base = Tag::default();
         let mut next = |state: &State| {
-            let peers = changes.since(state, 1, &base).unwrap().peers;
-            assert_ne!(peers.tag, base);
+            let peers = changes.since(state, 1, base, None).unwrap().update.peers;
+            assert_ne!(tag(&peers.tag), base);
             base = tag(&peers.tag);
             peers.map().unwrap()
         };
@@ -386,7 +378,7 @@ mod tests {
         assert_eq!(manager.look(&changes, &state), 8 + KEPT);
         assert!(manager.has_all(&state));
         assert!(
-            changes.since(&state, 9, &Tag::default()).is_none(),
+            changes.since(&state, 9, Tag::default(), None).is_none(),
             "it is no member"
         );
     }

@@ -205,6 +205,11 @@ impl ManagerRegistry {
         self.metrics.heartbeats.inc();
     }
 
+    /// Counts the contacts whose keys a manager has requested and is sent.
+    pub fn count_contacts(&self, contacts: usize) {
+        self.metrics.contacts_served.inc_by(contacts as u64);
+    }
+
     /// Counts what a manager does against the protocol.
     pub fn count_bad_input(&self, cause: &'static str) {
         self.metrics.count_bad_input(cause);

@@ -146,7 +146,7 @@ impl State {
             }
             Change::DropNode { snid } => self.forget_node(snid),
             Change::KeyEpochs(epochs) => self.epochs = epochs,
-            Change::NodeMapVersion(version) => self.node_map_version = version,
+            Change::NodeMapVersion(version) => self.set_node_map_version(version),
             Change::PutPolicy(record) => {
                 self.policies.insert(record.version, record);
             }
@@ -166,6 +166,7 @@ impl State {
             Change::Journal(line) => self.journal = line.head(),
             Change::Network(network) => self.network = Some(network),
             Change::NodeNetwork { snid, record } => {
+                self.touch(snid);
                 match record {
                     Some(record) => self.node_networks.insert(snid, *record),
                     None => self.node_networks.remove(&snid),
@@ -175,6 +176,7 @@ impl State {
     }
 
     fn forget_node(&mut self, snid: SnId) {
+        self.touch(snid);
         if let Some(old) = self.nodes.remove(&snid) {
             self.names.remove(&old.name);
             for address in &old.addresses {

@@ -31,6 +31,7 @@ mod snids;
 #[cfg(test)]
 mod tests;
 mod tokens;
+mod touched;
 
 pub use change::Change;
 pub use command::{Command, Outcome};
@@ -95,6 +96,7 @@ pub struct State {
     identities: identities::Identities,
     receipts: BTreeMap<u64, receipts::Receipt>,
     retention: Option<u32>,
+    touched: touched::Touched,
 }
 
 impl State {
@@ -122,6 +124,7 @@ impl State {
             identities: identities::Identities::default(),
             receipts: BTreeMap::new(),
             retention: None,
+            touched: touched::Touched::default(),
         }
     }
 

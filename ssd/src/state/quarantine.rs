@@ -34,6 +34,12 @@ impl State {
         nodes.filter(|node| node.quarantine.is_none())
     }
 
+    /// The member with this SnID, unless it is in quarantine.
+    pub fn admitted_node(&self, snid: SnId) -> Option<&Node> {
+        let node = self.nodes.get(&snid);
+        node.filter(|node| node.quarantine.is_none())
+    }
+
     /// The SnIDs that were given out, and are neither those of admitted nodes nor kept for who is to join.
     pub fn revoked(&self) -> Vec<SnId> {
         let kept = self.tokens.values().filter(|token| !token.spent);

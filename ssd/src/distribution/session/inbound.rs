@@ -1,11 +1,13 @@
-//! Handles a manager's messages: its status, its audit events, its network reports, and deltas that it could not use.
+//! Handles a manager's messages: its status, its audit events, its network reports, its contacts, and deltas that it could not use.
 
 use dsi_api::v1::{self, FromManager, from_manager, to_manager};
 use dsi_api::{AUDIT_BATCH, AUDIT_WINDOW};
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
 use tonic::{Code, Status, Streaming};
 
 use crate::audit::Received;
+use crate::distribution::contacts::Contacts;
 use crate::distribution::context::Context;
 use crate::distribution::encode::Encoded;
 use crate::distribution::inspection::Replies;
@@ -16,13 +18,14 @@ use crate::state::{Command, SnId};
 /// Until the stream ends, or the manager breaks the protocol: then the word under which that is counted, and what it is told.
 pub(super) async fn receive(
     context: &Context,
-    (session, reporter, replies): (&Session, &Reporter, &Replies),
+    (session, reporter, replies, contacts): (&Session, &Reporter, &Replies, Option<&Contacts>),
     snid: SnId,
     name: &str,
     incoming: &mut Streaming<FromManager>,
     audit: mpsc::Sender<Received>,
     missed: watch::Sender<u64>,
 ) -> Result<(), (&'static str, Status)> {
+    let mut storing = None;
     loop {
         match incoming.message().await {
             Ok(Some(FromManager { body: Some(body) })) => match body {
@@ -46,7 +49,8 @@ pub(super) async fn receive(
                         context.hub.count_bad_input("policy-never-sent");
                     }
                     session.report(&state, context.clock.unix_ms());
-                    record_key_epochs(context, snid, &state).await;
+                    let epochs = (state.newest_key_epoch, state.oldest_key_epoch);
+                    record_key_epochs(context, snid, epochs, &mut storing).await;
                 }
                 // What a manager says of itself does not wait behind a slow disk.
                 from_manager::Body::Audit(batch) => {
@@ -71,6 +75,11 @@ pub(super) async fn receive(
                         "node could not use a policy delta; sending the full policy"
                     );
                     missed.send_replace(version);
+                }
+                from_manager::Body::Contacts(v1::Contacts { snids }) => {
+                    if let Some(contacts) = contacts {
+                        contacts.request(&snids);
+                    }
                 }
                 from_manager::Body::Heartbeat(_) => context.hub.count_heartbeat(),
                 from_manager::Body::Addresses(report) => {
@@ -126,23 +135,43 @@ pub(super) async fn audited(
     }
 }
 
-/// A manager has said which keys its kernel has: that decides with which ones others send to the node.
-pub async fn record_key_epochs(context: &Context, snid: SnId, told: &v1::State) {
-    let (verifies, sends) = (told.newest_key_epoch, told.oldest_key_epoch);
+/// The newest epoch that a kernel verifies, and the oldest with which it sends.
+type Epochs = (u32, u32);
+
+/// Stores which keys a node's kernel has: that decides with which ones others send to it. The commit runs in the
+/// background, one at a time, so that a request for contacts does not wait for it.
+async fn record_key_epochs(
+    context: &Context,
+    snid: SnId,
+    epochs @ (verifies, sends): Epochs,
+    storing: &mut Option<(Epochs, JoinHandle<()>)>,
+) {
+    if let Some((former, task)) = storing {
+        if *former == epochs && !task.is_finished() {
+            return;
+        }
+        // A panic has been logged.
+        let _ = task.await;
+        *storing = None;
+    }
     let news = {
         let state = context.store.state();
         let node = state.nodes().get(&snid);
         node.is_some_and(|node| verifies > node.verifies_epoch || sends > node.sends_epoch)
     };
     if news {
-        let _turn = context.turns.store.acquire().await;
-        let command = Command::KeysTaken {
-            snid,
-            verifies,
-            sends,
-        };
-        if let Err(error) = context.store.propose(command, None).await {
-            tracing::error!(snid, %error, "failed to store the node's key epochs");
-        }
+        let (store, turns) = (context.store.clone(), context.turns.clone());
+        let task = tokio::spawn(async move {
+            let _turn = turns.store.acquire().await;
+            let command = Command::KeysTaken {
+                snid,
+                verifies,
+                sends,
+            };
+            if let Err(error) = store.propose(command, None).await {
+                tracing::error!(snid, %error, "failed to store the node's key epochs");
+            }
+        });
+        *storing = Some((epochs, task));
     }
 }

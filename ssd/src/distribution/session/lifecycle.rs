@@ -11,6 +11,7 @@ use tonic::{Status, Streaming};
 use super::inbound::{audited, receive};
 use super::outbound::{send, send_checks};
 use super::progress::SentState;
+use crate::distribution::contacts::Contacts;
 use crate::distribution::context::Context;
 use crate::distribution::encode::Encoded;
 use crate::distribution::heartbeats;
@@ -69,6 +70,8 @@ pub async fn start(
     // Nobody reads it yet, and there is room.
     let _ = outgoing.try_send(Ok(Encoded::message(lease)));
     let sent = SentState::from_hello(&hello);
+    let contacts = hello.contacts.as_ref().filter(|_| hello.peers.is_some());
+    let contacts = contacts.map(|contacts| Contacts::new(&contacts.snids));
     let (answers_heartbeats, inspects) = (hello.answers_heartbeats, hello.inspects);
     if inspects {
         context.audit.expect_owners(snid);
@@ -77,6 +80,7 @@ pub async fn start(
     let (reporter, checks) = context.reports.connect(snid, from);
     let (audit, batches) = mpsc::channel(AUDIT_WINDOW);
     tokio::spawn(async move {
+        let contacts = contacts.as_ref();
         tokio::select! {
             biased;
             // First: what comes after a newer session began is not this one's to say.
@@ -84,7 +88,7 @@ pub async fn start(
                 // The manager is told, if it still reads.
                 let _ = outgoing.try_send(Err(farewell(&context, snid)));
             }
-            received = receive(&context, (&session, &reporter, &replies), snid, &name, &mut incoming, audit, missed) => {
+            received = receive(&context, (&session, &reporter, &replies, contacts), snid, &name, &mut incoming, audit, missed) => {
                 if let Err((cause, status)) = received {
                     context.hub.count_bad_input(cause);
                     tracing::warn!(node = name, snid, why = status.message(), "closing the manager's stream");
@@ -92,7 +96,7 @@ pub async fn start(
                 }
             }
             () = audited(&context, &name, batches, &outgoing) => {}
-            () = send(&context, snid, sent, misses, &outgoing) => {}
+            () = send(&context, snid, sent, contacts, misses, &outgoing) => {}
             () = send_checks(checks, &outgoing) => {}
             () = inspection::send(&*context.store, snid, requests, &outgoing), if inspects => {}
             () = notices::send(notices, &outgoing) => {}

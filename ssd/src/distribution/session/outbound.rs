@@ -5,16 +5,21 @@ use tokio::sync::{mpsc, watch};
 use tonic::Status;
 
 use super::progress::{Due, Policy, SentState};
+use crate::distribution::contacts::Contacts;
 use crate::distribution::context::Context;
 use crate::distribution::encode::Encoded;
 use crate::distribution::trust_domains::Feed;
 use crate::state::SnId;
 use crate::store::Revision;
 
+/// A manager with more contacts than this is as expensive as one that gets all keys.
+const MANY_CONTACTS: usize = 1000;
+
 pub(super) async fn send(
     context: &Context,
     snid: SnId,
     mut sent: SentState,
+    contacts: Option<&Contacts>,
     mut misses: watch::Receiver<u64>,
     outgoing: &mpsc::Sender<Result<Encoded, Status>>,
 ) {
@@ -25,17 +30,16 @@ pub(super) async fn send(
     loop {
         news.mark_unchanged();
         sent.lacks(*misses.borrow_and_update());
-        let due = sent.due(&context.store.state(), snid);
+        let due = match contacts.is_some_and(Contacts::is_waiting) {
+            true => Some(Due::Peers),
+            false => sent.due(&context.store.state(), snid),
+        };
         let messages = match due {
-            Some(Due::Peers) => {
-                let _turn = context.turns.keys.acquire().await;
-                let has = sent.peers.unwrap_or_default();
-                let state = context.store.state();
-                let peers = context.changes.since(&state, snid, &has);
-                // Expelled in this moment, it is due nothing.
-                let Some(peers) = peers else { continue };
-                sent.peers_sent(state.node_map_version(), peers)
-            }
+            Some(Due::Peers) => match peers(context, snid, &mut sent, contacts).await {
+                Some(messages) => messages,
+                // Whoever removed the node ends its session.
+                None => return std::future::pending().await,
+            },
             Some(Due::Signers(changes)) => {
                 let known = sent.signers_version.unwrap_or_default();
                 sent.signers_version = Some(known + changes.len() as u64);
@@ -55,6 +59,7 @@ pub(super) async fn send(
                     // So that nothing is sent that was overtaken in the moment in which it was made.
                     biased;
                     () = overtaken(context, snid, &sent, &policy, &mut news, &mut misses) => continue,
+                    () = until_waiting(contacts) => continue,
                     made = making => made,
                 };
                 let Some((room, made)) = made else { return };
@@ -71,6 +76,7 @@ pub(super) async fn send(
                     changed = news.changed() => if changed.is_err() { return },
                     // Without a sender the stream is about to end.
                     Ok(()) = misses.changed() => {}
+                    () = until_waiting(contacts) => {}
                     () = outgoing.closed() => return,
                     Some(()) = trust_domains.send(outgoing), if sent.takes_trust_domains => {}
                 }
@@ -82,6 +88,37 @@ pub(super) async fn send(
                 return;
             }
         }
+    }
+}
+
+/// The messages that update a manager's node map and keys; none if its node has been removed.
+async fn peers(
+    context: &Context,
+    snid: SnId,
+    sent: &mut SentState,
+    contacts: Option<&Contacts>,
+) -> Option<Vec<Encoded>> {
+    // A packet waits for a new contact, so that update must not queue behind other managers.
+    let is_cheap = contacts.is_some_and(|it| it.is_waiting() || it.count() <= MANY_CONTACTS)
+        && context.changes.is_large(&context.store.state());
+    let (version, prepared) = {
+        let _turn = match is_cheap {
+            true => None,
+            false => Some(context.turns.keys.acquire().await),
+        };
+        let (state, base) = (context.store.state(), sent.peers.unwrap_or_default());
+        let prepared = context.changes.since(&state, snid, base, contacts)?;
+        (state.node_map_version(), prepared)
+    };
+    context.hub.count_contacts(prepared.new_contacts);
+    Some(sent.peers_sent(version, prepared.finish().await))
+}
+
+/// Returns when the manager waits for the keys of a new contact.
+async fn until_waiting(contacts: Option<&Contacts>) {
+    match contacts {
+        Some(contacts) => contacts.until_waiting().await,
+        None => std::future::pending().await,
     }
 }
 

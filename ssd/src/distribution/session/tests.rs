@@ -14,10 +14,13 @@ use super::outbound::send;
 use super::progress::{Due, Policy, SentState};
 use crate::audit::{Audit, AuditLimits};
 use crate::clock::Clock;
+use crate::distribution::contacts::Contacts;
 use crate::distribution::context::Context;
 use crate::distribution::delivery::Deliveries;
 use crate::distribution::encode::Encoded;
 use crate::distribution::label_keys::{self, SipHash};
+use crate::distribution::limits::ConcurrencyLimits;
+use crate::distribution::node_map::{NodeMapHistory, Tag};
 use crate::distribution::registry::ManagerRegistry;
 use crate::metrics::Metrics;
 use crate::state::{
@@ -183,11 +186,17 @@ struct OnItsWay {
     store: Arc<SlowStore>,
     told: mpsc::Receiver<Result<Encoded, Status>>,
     missed: watch::Sender<u64>,
+    turns: Arc<ConcurrencyLimits>,
     _directory: tempfile::TempDir,
 }
 
 impl OnItsWay {
     async fn start() -> Self {
+        Self::with(None).await
+    }
+
+    /// With `contacts`, it gets keys on demand.
+    async fn with(contacts: Option<Arc<Contacts>>) -> Self {
         let store = Arc::new(SlowStore::new(3, |_| String::new()));
         let clock = Clock::system();
         let pending = Pending {
@@ -208,7 +217,7 @@ impl OnItsWay {
             file_bytes: 1 << 20,
         };
         let context = Context {
-            changes: Arc::default(),
+            changes: Arc::new(NodeMapHistory::new(0)),
             turns: Arc::default(),
             reports: Arc::default(),
             inspections: Arc::default(),
@@ -224,14 +233,20 @@ impl OnItsWay {
         };
         let (outgoing, told) = mpsc::channel(OUT_QUEUE);
         let (missed, misses) = watch::channel(0);
+        let turns = context.turns.clone();
+        let sent = SentState {
+            peers: contacts.as_ref().map(|_| Tag::default()),
+            ..has(Some(1), 1)
+        };
         tokio::spawn(async move {
-            send(&context, 1, has(Some(1), 1), misses, &outgoing).await;
+            send(&context, 1, sent, contacts.as_deref(), misses, &outgoing).await;
         });
         store.until_asked(1).await;
         Self {
             store,
             told,
             missed,
+            turns,
             _directory: directory,
         }
     }
@@ -278,6 +293,25 @@ async fn other_nodes_do_not_wait_behind_a_policy_whose_message_is_made() {
         panic!("it is due again")
     };
     assert!(trial.deltas.is_empty() && trial.policy.is_some());
+}
+
+#[tokio::test]
+async fn contact_waits_neither_for_a_policy_nor_for_the_keys_of_other_managers() {
+    let contacts = Arc::new(Contacts::default());
+    let mut manager = OnItsWay::with(Some(contacts.clone())).await;
+    let turns = manager.turns.clone();
+    turns.keys.forget_permits(usize::MAX);
+    manager.store.change(joined(2));
+    for expected in [vec![], vec![2]] {
+        contacts.request(&expected);
+        let to_manager::Body::Peers(peers) = manager.told().await else {
+            panic!("the policy's files cannot be read yet")
+        };
+        let keyed: Vec<_> = peers.keys[0].send.iter().map(|key| key.snid).collect();
+        assert_eq!(keyed, expected);
+    }
+    manager.store.open();
+    assert!(matches!(manager.told().await, to_manager::Body::Trial(_)));
 }
 
 #[test]

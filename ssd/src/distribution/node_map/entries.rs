@@ -1,0 +1,111 @@
+//! Encodes the nodes' entries in the node map.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use dsi_api::v1;
+use dsi_engine::network::ENTRY_ADDRESSES;
+use ipnet::IpNet;
+use prost::Message as _;
+use prost::bytes::Bytes;
+use tokio::sync::watch;
+
+use crate::state::{Node, SnId, State};
+
+/// The number of the field `NodeMap.nodes`.
+const NODES: u32 = 2;
+
+/// Address entries that are encoded and compressed once for all managers.
+pub(super) struct SharedNodes(watch::Receiver<Bytes>);
+
+impl SharedNodes {
+    /// Starts the compression on another thread, so that it holds no lock and survives the session that needed it first.
+    pub(super) fn new<'a>(state: &State, nodes: impl Iterator<Item = &'a Node>) -> Arc<Self> {
+        let mut plain = Vec::new();
+        append(&mut plain, nodes.map(|node| address_entry(state, node)));
+        let (done, deflated) = watch::channel(Bytes::new());
+        tokio::task::spawn_blocking(move || done.send(v1::Peers::deflate(&plain).into()));
+        Arc::new(Self(deflated))
+    }
+
+    pub(super) async fn deflated(&self) -> Bytes {
+        let mut deflated = self.0.clone();
+        let done = deflated.wait_for(|it| !it.is_empty()).await;
+        match done.map(|it| it.clone()).ok() {
+            Some(deflated) => deflated,
+            // The runtime is shutting down. A map without these nodes must not be sent.
+            None => std::future::pending().await,
+        }
+    }
+}
+
+/// Those of these nodes that are in the map.
+pub(super) fn admitted<'a>(
+    state: &'a State,
+    snids: &BTreeSet<SnId>,
+) -> impl Iterator<Item = &'a Node> {
+    snids.iter().filter_map(|snid| state.admitted_node(*snid))
+}
+
+pub(super) fn settings(state: &State) -> Option<v1::NetworkSettings> {
+    state.network().map(|network| network.settings.into())
+}
+
+/// What every manager gets of a node, even in a large cluster.
+pub(super) fn address_entry(state: &State, node: &Node) -> v1::Node {
+    let record = state.node_networks().get(&node.snid);
+    let (routed, unlisted) = record.map_or((&[][..], &[][..]), |it| (&it.routed, &it.unlisted));
+    // Older managers and modules reject an entry with more addresses.
+    let (first, rest) = node
+        .addresses
+        .split_at(node.addresses.len().min(ENTRY_ADDRESSES));
+    let networks = rest.iter().copied().map(IpNet::from);
+    let networks = networks.chain(routed.iter().copied());
+    v1::Node {
+        snid: node.snid,
+        addresses: first.iter().map(ToString::to_string).collect(),
+        networks: networks.map(|net| net.to_string()).collect(),
+        unlisted: unlisted.iter().map(ToString::to_string).collect(),
+        ..v1::Node::default()
+    }
+}
+
+pub(super) fn tunnel(state: &State, node: &Node) -> Option<v1::Tunnel> {
+    let record = state.node_networks().get(&node.snid)?;
+    let seen_from = record.seen_from(&node.addresses);
+    record.tunnel.map(|tunnel| v1::Tunnel {
+        public_key: tunnel.public_key.to_vec(),
+        generation: tunnel.generation,
+        seen_from: seen_from.map(|from| from.to_string()).unwrap_or_default(),
+    })
+}
+
+/// A node's whole entry.
+pub(super) fn entry(state: &State, node: &Node) -> v1::Node {
+    v1::Node {
+        name: node.name.clone(),
+        tunnel: tunnel(state, node),
+        ..address_entry(state, node)
+    }
+}
+
+/// A map with these nodes.
+pub(super) fn encode<'a>(
+    state: &State,
+    nodes: impl Iterator<Item = &'a Node>,
+    entry: fn(&State, &Node) -> v1::Node,
+) -> Bytes {
+    let head = v1::NodeMap {
+        version: state.node_map_version(),
+        network: settings(state),
+        ..v1::NodeMap::default()
+    };
+    let mut map = head.encode_to_vec();
+    append(&mut map, nodes.map(|node| entry(state, node)));
+    map.into()
+}
+
+/// One at a time, because a decoded entry takes ten times the room.
+fn append(map: &mut Vec<u8>, entries: impl Iterator<Item = v1::Node>) {
+    entries.for_each(|entry| prost::encoding::message::encode(NODES, &entry, map));
+}

@@ -1,0 +1,217 @@
+//! Which nodes changed in the recent versions of the node map, computed once for all managers.
+//!
+//! A version is identified by a hash of everything that any manager is sent at that version. No key is kept here.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Arc, OnceLock};
+
+use prost::Message as _;
+use prost::bytes::Bytes;
+use sha2::{Digest as _, Sha256};
+
+use super::entries::{SharedNodes, address_entry, admitted, encode, entry, settings};
+use crate::state::{KeyEpochs, Node, SnId, State};
+
+/// Former versions since which the changes are known.
+pub(super) const KEPT: usize = 64;
+
+/// Up to this many address entries are encoded for each manager. More are compressed once for all.
+pub(super) const FEW: usize = 64;
+
+pub(super) type Hash = [u8; 32];
+
+/// The hashes of what managers are sent of one node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Hashes {
+    all: Hash,
+    /// Of its address entry only.
+    addresses: Hash,
+}
+
+/// The address entries of an update.
+#[derive(Clone)]
+pub(super) struct Addresses {
+    pub(super) shared: Option<Arc<SharedNodes>>,
+    /// The nodes that are missing or outdated in `shared`, or gone.
+    pub(super) others: Arc<BTreeSet<SnId>>,
+}
+
+/// The difference between two versions.
+#[derive(Default)]
+pub(super) struct Changes {
+    /// The key epochs changed, and with them the keys of all nodes.
+    pub(super) rekeyed: bool,
+    /// The nodes that changed in any way. Incomplete if `rekeyed`.
+    pub(super) nodes: BTreeSet<SnId>,
+    /// The nodes that came, went or have other addresses. Only these concern a manager that has no contact with them.
+    moved: BTreeSet<SnId>,
+    addresses: OnceLock<Addresses>,
+}
+
+impl Changes {
+    /// Those of these nodes that changed.
+    pub(super) fn among(&self, snids: &BTreeSet<SnId>) -> Vec<SnId> {
+        match self.rekeyed {
+            true => snids.iter().copied().collect(),
+            false => snids.intersection(&self.nodes).copied().collect(),
+        }
+    }
+
+    /// The address entries that changed.
+    pub(super) fn addresses(&self, state: &State) -> Addresses {
+        let addresses = self.addresses.get_or_init(|| {
+            let mut others = self.moved.clone();
+            let shared = (others.len() > FEW).then(|| {
+                others.retain(|snid| state.admitted_node(*snid).is_none());
+                SharedNodes::new(state, admitted(state, &self.moved))
+            });
+            let others = others.into();
+            Addresses { shared, others }
+        });
+        addresses.clone()
+    }
+}
+
+/// The current version, and the steps that led to it.
+#[derive(Default)]
+pub(super) struct Known {
+    version: Option<u64>,
+    hash: Hash,
+    epochs: KeyEpochs,
+    nodes: BTreeMap<SnId, Hashes>,
+    /// Former versions, the newest last, each with the step to the next.
+    former: VecDeque<(Hash, Changes)>,
+    /// It outlives versions, so that not every join compresses the whole map again.
+    all_addresses: Option<Addresses>,
+    cache: Cache,
+}
+
+/// What has been computed for the current version.
+#[derive(Default)]
+struct Cache {
+    all_entries: Option<Bytes>,
+    snids: Option<Arc<BTreeSet<SnId>>>,
+    since: BTreeMap<Hash, Arc<Changes>>,
+}
+
+impl Known {
+    /// Advances to the state's version.
+    pub(super) fn look_at(&mut self, state: &State) {
+        let version = Some(state.node_map_version());
+        if self.version == version {
+            return;
+        }
+        let epochs = state.key_epochs();
+        let mut step = Changes {
+            rekeyed: self.epochs != epochs,
+            ..Changes::default()
+        };
+        let former = self.version.filter(|_| !step.rekeyed);
+        let touched = former.and_then(|version| state.touched_since(version));
+        let all = || self.nodes.keys().chain(state.nodes().keys()).copied();
+        for snid in touched.unwrap_or_else(|| all().collect()) {
+            let new = state.admitted_node(snid).map(|node| hashes(state, node));
+            let old = match new {
+                Some(new) => self.nodes.insert(snid, new),
+                None => self.nodes.remove(&snid),
+            };
+            if old != new && !step.rekeyed {
+                step.nodes.insert(snid);
+            }
+            if old.map(|it| it.addresses) != new.map(|it| it.addresses) {
+                step.moved.insert(snid);
+            }
+        }
+        if let Some(all) = &mut self.all_addresses {
+            Arc::make_mut(&mut all.others).extend(&step.moved);
+        }
+        self.all_addresses.take_if(|all| all.others.len() > FEW);
+        if self.version.is_some() {
+            self.former.push_back((self.hash, step));
+            if self.former.len() > KEPT {
+                self.former.pop_front();
+            }
+        }
+        let mut whole = Sha256::new();
+        whole.update(epochs.active.to_le_bytes());
+        whole.update(settings(state).unwrap_or_default().encode_to_vec());
+        for (snid, hashes) in &self.nodes {
+            whole.update(snid.to_le_bytes());
+            whole.update(hashes.all);
+        }
+        (self.version, self.epochs) = (version, epochs);
+        self.hash = whole.finalize().into();
+        self.cache = Cache::default();
+    }
+
+    /// Identifies the current version.
+    pub(super) fn hash(&self) -> Hash {
+        self.hash
+    }
+
+    /// The number of admitted nodes.
+    pub(super) fn count(&self) -> usize {
+        self.nodes.len()
+    }
+
+    /// The admitted nodes.
+    pub(super) fn snids(&mut self) -> Arc<BTreeSet<SnId>> {
+        let snids = || Arc::new(self.nodes.keys().copied().collect());
+        self.cache.snids.get_or_insert_with(snids).clone()
+    }
+
+    /// The map with all whole entries.
+    pub(super) fn all_entries(&mut self, state: &State) -> Bytes {
+        let all = || encode(state, state.admitted(), entry);
+        self.cache.all_entries.get_or_insert_with(all).clone()
+    }
+
+    /// All address entries.
+    pub(super) fn all_addresses(&mut self, state: &State) -> Addresses {
+        let all = || Addresses {
+            shared: Some(SharedNodes::new(state, state.admitted())),
+            others: Arc::default(),
+        };
+        self.all_addresses.get_or_insert_with(all).clone()
+    }
+
+    /// What has changed since a version; none if that is not known.
+    pub(super) fn since(&mut self, base: &Hash) -> Option<Arc<Changes>> {
+        if let Some(changes) = self.cache.since.get(base) {
+            return Some(changes.clone());
+        }
+        let from = match *base == self.hash {
+            true => self.former.len(),
+            false => self.former.iter().rposition(|(hash, _)| hash == base)?,
+        };
+        let mut all = Changes::default();
+        for (_, step) in self.former.range(from..) {
+            all.rekeyed |= step.rekeyed;
+            all.nodes.extend(&step.nodes);
+            all.moved.extend(&step.moved);
+        }
+        let all = Arc::new(all);
+        self.cache.since.insert(*base, all.clone());
+        Some(all)
+    }
+}
+
+/// They cover all that any manager is sent of a node, and nothing else.
+fn hashes(state: &State, node: &Node) -> Hashes {
+    let mut hash = Sha256::new();
+    let mut add = |bytes: &[u8]| {
+        hash.update((bytes.len() as u64).to_le_bytes());
+        hash.update(bytes);
+    };
+    add(&entry(state, node).encode_to_vec());
+    add(node.phase.name().as_bytes());
+    for (epoch, secret) in &node.secrets {
+        add(&epoch.to_le_bytes());
+        add(secret.as_bytes());
+    }
+    add(&[node.takes(state.key_epochs().active).into()]);
+    Hashes {
+        all: hash.finalize().into(),
+        addresses: Sha256::digest(address_entry(state, node).encode_to_vec()).into(),
+    }
+}
