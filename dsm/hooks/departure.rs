@@ -384,9 +384,8 @@ fn make(
         return Err(Unlabelled::NoKey);
     }
     let node = nodes::get(packet.daddr(), held).ok_or(Unlabelled::NoKey)?;
-    let is_probe = scid == ScId::MANAGEMENT;
-    let provisional = fetching::provisional(node, held).filter(|_| !is_probe);
-    if provisional.is_none() && !transport::carries_labels(node.snid()) && !is_probe {
+    let provisional = fetching::provisional(node, scid, held);
+    if provisional.is_none() && !transport::carries_labels(node.snid()) && scid != ScId::MANAGEMENT {
         return Err(Unlabelled::NoKey);
     }
     let Some((epoch, key)) = provisional.or(node.tx()) else {

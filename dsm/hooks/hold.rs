@@ -3,7 +3,6 @@
 //! Decides whether a labelled packet waits for its receiver's key (`state/fetching.rs`). Any context; RCU is held.
 
 use super::seal;
-use crate::engine::ScId;
 use crate::state::{fetching, nodes};
 use crate::sys::net::Packet;
 use crate::sys::sync::ptrmap::Held;
@@ -15,8 +14,7 @@ pub(crate) fn leaving(packet: &Packet<'_>, is_translated: bool, held: &Held<'_>)
         return Wait::No;
     };
     let is_provisional = fetching::provisional_key(&found.label, held).is_some();
-    // A probe's result ends the wait.
-    if found.label.scid == ScId::MANAGEMENT || !is_provisional && !is_translated {
+    if found.label.scid.is_exempt() || !is_provisional && !is_translated {
         return Wait::No;
     }
     match nodes::get(packet.daddr(), held) {

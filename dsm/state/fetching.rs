@@ -8,7 +8,7 @@
 use super::nodes::{self, Node};
 use super::snid_set::SnIdSet;
 use super::transport;
-use crate::engine::{Label, SnId};
+use crate::engine::{Label, ScId, SnId};
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit;
 use core::sync::atomic::{AtomicBool, Ordering};
@@ -23,10 +23,13 @@ static AWAITED: SnIdSet = SnIdSet::empty();
 /// Whether the manager has not been asked for some wanted node.
 static HAS_NEWS: AtomicBool = AtomicBool::new(false);
 
-/// The epoch and key of a provisional label, if packets to this node need one.
+/// The epoch and key of a provisional label, if a zone's packets to this node need one.
+///
+/// Probes never do, because their result ends the wait. Nor do the kernel's resets and errors: they answer a contact or a
+/// management connection, which would make a server's node a contact of all others.
 #[inline]
-pub(crate) fn provisional<'a>(node: &Node, held: &'a Held<'_>) -> Option<(u8, &'a [u8; 16])> {
-    if !transit::is_fetching() || node.tx().is_some() && !AWAITED.contains(node.snid()) {
+pub(crate) fn provisional<'a>(node: &Node, zone: ScId, held: &'a Held<'_>) -> Option<(u8, &'a [u8; 16])> {
+    if !transit::is_fetching() || zone.is_exempt() || node.tx().is_some() && !AWAITED.contains(node.snid()) {
         return None;
     }
     let (epoch, key) = nodes::by_id(nodes::own(), held)?.tx()?;

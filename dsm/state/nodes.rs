@@ -405,6 +405,7 @@ impl Map {
             }
             self.table.ids.remove(u32::from(*id));
             self.networks.remove(SnId::from_u16(*id));
+            super::transport::set_verified(SnId::from_u16(*id), false);
         }
         self.table.ids.remove(self.snid.get());
         self.nodes = RBTree::new();
