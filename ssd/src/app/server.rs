@@ -99,6 +99,7 @@ impl Server {
         let cluster = store.state().cluster().uuid;
         let shared: Arc<dyn Store> = store.clone();
         let context = Context {
+            introductions: Arc::default(),
             changes: Arc::new(NodeMapHistory::new(config.keys_in_advance)),
             turns: Arc::default(),
             reports: Arc::default(),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::delivery::Deliveries;
 use super::inspection::Inspections;
+use super::introductions::Introductions;
 use super::limits::ConcurrencyLimits;
 use super::network_reports::NetworkReports;
 use super::node_map::NodeMapHistory;
@@ -22,6 +23,8 @@ pub struct Context {
     pub store: Arc<dyn Store>,
     /// What has changed of the nodes.
     pub changes: Arc<NodeMapHistory>,
+    /// Who has whom as a contact.
+    pub introductions: Arc<Introductions>,
     /// For what is dear.
     pub turns: Arc<ConcurrencyLimits>,
     /// What policies are sent as.

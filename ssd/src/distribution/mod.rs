@@ -7,6 +7,7 @@ pub(crate) mod encode;
 pub(crate) mod format_check;
 mod heartbeats;
 pub(crate) mod inspection;
+pub(crate) mod introductions;
 pub mod label_keys;
 pub mod limits;
 pub(crate) mod network_reports;

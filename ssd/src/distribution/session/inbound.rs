@@ -79,6 +79,7 @@ pub(super) async fn receive(
                 from_manager::Body::Contacts(v1::Contacts { snids }) => {
                     if let Some(contacts) = contacts {
                         contacts.request(&snids);
+                        context.introductions.introduce(snid, &snids);
                     }
                 }
                 from_manager::Body::Heartbeat(_) => context.hub.count_heartbeat(),

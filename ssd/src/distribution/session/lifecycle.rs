@@ -1,6 +1,7 @@
 //! Opens a manager's session, runs its tasks, and ends it.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dsi_api::AUDIT_WINDOW;
@@ -71,7 +72,12 @@ pub async fn start(
     let _ = outgoing.try_send(Ok(Encoded::message(lease)));
     let sent = SentState::from_hello(&hello);
     let contacts = hello.contacts.as_ref().filter(|_| hello.peers.is_some());
-    let contacts = contacts.map(|contacts| Contacts::new(&contacts.snids));
+    let contacts = contacts.map(|contacts| Arc::new(Contacts::new(&contacts.snids)));
+    let is_large = context.changes.is_large(&context.store.state());
+    (context.introductions).connect(snid, contacts.as_ref(), is_large);
+    if let Some(known) = hello.contacts.as_ref().filter(|_| is_large) {
+        context.introductions.introduce(snid, &known.snids);
+    }
     let (answers_heartbeats, inspects) = (hello.answers_heartbeats, hello.inspects);
     if inspects {
         context.audit.expect_owners(snid);
@@ -80,7 +86,7 @@ pub async fn start(
     let (reporter, checks) = context.reports.connect(snid, from);
     let (audit, batches) = mpsc::channel(AUDIT_WINDOW);
     tokio::spawn(async move {
-        let contacts = contacts.as_ref();
+        let contacts = contacts.as_deref();
         tokio::select! {
             biased;
             // First: what comes after a newer session began is not this one's to say.
