@@ -1,6 +1,7 @@
 //! The manager's interface to the kernel module.
 
 mod access;
+pub(crate) mod key_requests;
 mod node_map;
 pub mod operations;
 pub(crate) mod thread;

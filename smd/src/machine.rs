@@ -35,7 +35,7 @@ use dsi_netlink::{Mode, Status};
 pub use self::events::{Action, Event, Stored};
 use self::lease::Lease;
 use crate::audit::{Ends, Queue};
-use crate::peers::{Peers, StoredPeers, Taken};
+use crate::peers::{Editor, Peers, StoredPeers, Taken};
 use crate::scan::ScanTarget;
 use crate::store::directory::Identity;
 use crate::store::pending::{PendingWrites, StateFile};
@@ -90,8 +90,11 @@ pub struct Machine {
     /// A policy that waits until its way back is on the disk; none if the kernel has it already.
     on_trial: Option<(Option<Arc<VerifiedPolicy>>, PendingRollback)>,
     now: Now,
-    stored_peers: StoredPeers,
-    peers: Option<Arc<Peers>>,
+    peers: Editor,
+    /// When the oldest update arrived that the module does not have yet.
+    peers_pending: Option<Instant>,
+    /// How long the last update took from its arrival into the module.
+    peers_took: Duration,
     peers_wanted: bool,
     lease: Lease,
     /// The server of the last connection has told of the nodes.
@@ -137,8 +140,9 @@ impl Machine {
             forget_trial: false,
             on_trial: None,
             now,
-            stored_peers: StoredPeers::default(),
-            peers: None,
+            peers: Editor::default(),
+            peers_pending: None,
+            peers_took: Duration::ZERO,
             peers_wanted: false,
             lease: Lease::default(),
             informed: false,
@@ -187,7 +191,7 @@ impl Machine {
             }
             Event::Tick => {}
         }
-        let length = Duration::from_secs(self.stored_peers.lease_s);
+        let length = Duration::from_secs(self.peers.stored.lease_s);
         self.lease.note(self.is_informed(), length, self.now);
         if self.lease.runs_out(self.now) {
             self.believe_nobody(length, &mut actions);
@@ -252,9 +256,21 @@ impl Machine {
         self.status().map_or(0, |_| self.taken.node_map_version)
     }
 
+    /// Whether the module has [`Self::peers`] as they are. A fetched key does not change their version.
+    pub(crate) fn has_loaded_peers(&self) -> bool {
+        let version = self.peers().map(|peers| peers.map.version);
+        self.peers_pending.is_none() && version == Some(self.loaded_version())
+    }
+
+    /// The peers, if the disk does not have them yet.
+    pub(crate) fn unstored_peers(&self) -> Option<&StoredPeers> {
+        let is_lacking = self.storage.lacks(StateFile::Peers);
+        is_lacking.then_some(&self.peers.stored)
+    }
+
     /// The nodes that are known here.
     pub fn peers(&self) -> Option<&Arc<Peers>> {
-        self.peers.as_ref()
+        self.peers.current()
     }
 
     /// The last policy that the kernel has taken.
@@ -281,12 +297,12 @@ impl Machine {
 
     /// The servers' fail-safe ports; none until a server has sent them.
     pub fn fail_safe_ports(&self) -> Option<&[u32]> {
-        Some(&self.stored_peers.fail_safe.as_ref()?.ports)
+        Some(&self.peers.stored.fail_safe.as_ref()?.ports)
     }
 
     /// What is passed on to other managers.
     pub fn revocations(&self) -> Option<&v1::Revocations> {
-        self.stored_peers.revocations.as_ref()
+        self.peers.stored.revocations.as_ref()
     }
 
     /// What the disk did not take, in words: what the next start would find as it was before.

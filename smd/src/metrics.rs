@@ -1,6 +1,7 @@
 //! The Prometheus metrics of a manager and its node's kernel.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -34,6 +35,8 @@ pub struct Metrics {
     pub(crate) policy_version: Gauge,
     pub(crate) key_epoch: Gauge,
     pub(crate) nodes: Gauge,
+    pub(crate) contacts: Gauge,
+    pub(crate) node_map_load: Gauge<f64, AtomicU64>,
     pub(crate) tasks: Gauge,
     pub(crate) sockets: Gauge,
     pub(crate) queued: Gauge,
@@ -94,6 +97,16 @@ impl Metrics {
             "kernel_nodes",
             "Nodes in the kernel's node map",
             metrics.nodes.clone(),
+        );
+        registry.register(
+            "contacts",
+            "Nodes that this node has a key for",
+            metrics.contacts.clone(),
+        );
+        registry.register(
+            "node_map_load_seconds",
+            "Time from the arrival of the last update of the node map until the kernel had it",
+            metrics.node_map_load.clone(),
         );
         registry.register(
             "kernel_tasks",

@@ -1,5 +1,6 @@
 //! The other nodes, as a server tells of them: checked once, here, and typed from then on.
 
+mod editor;
 mod map;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,7 +10,9 @@ use std::ops::Deref;
 use dsi_api::v1;
 use zeroize::Zeroize as _;
 
+pub(crate) use self::editor::Editor;
 pub use self::map::NodeMap;
+use self::map::Owners;
 
 /// What a server says of the other nodes makes no sense.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -146,6 +149,15 @@ pub struct Taken {
 }
 
 impl Peers {
+    /// The nodes that this node can exchange packets with now: all, or with keys on demand those that it has a key for.
+    pub(crate) fn contacts(&self) -> BTreeSet<u32> {
+        if !self.map.on_demand {
+            return self.map.nodes.keys().copied().collect();
+        }
+        let keyed = self.keys.iter().flat_map(|keys| keys.send.keys().copied());
+        keyed.filter(|it| self.map.nodes.contains_key(it)).collect()
+    }
+
     /// What a kernel has that has taken them all.
     pub fn taken(&self) -> Taken {
         let active = self.keys.iter().find(|keys| keys.active);
@@ -157,7 +169,8 @@ impl Peers {
                 .or_else(|| having.next_back())
                 .map(|keys| keys.epoch)
         };
-        let to_others = self.map.nodes.keys().filter_map(epoch_to);
+        let contacts = self.contacts();
+        let to_others = contacts.iter().filter_map(epoch_to);
         let to_itself = active.map(|keys| keys.epoch);
         Taken {
             node_map_version: self.map.version,
@@ -188,6 +201,9 @@ pub struct StoredPeers {
     /// The servers' fail-safe ports; none until a server has sent them.
     #[prost(message, optional, tag = "6")]
     pub fail_safe: Option<v1::FailSafePorts>,
+    /// Whether `keys` has pair keys only for this node's contacts.
+    #[prost(bool, tag = "7")]
+    pub on_demand: bool,
 }
 
 impl StoredPeers {
@@ -210,19 +226,25 @@ impl StoredPeers {
         }
         let known = known.nodes.into_iter();
         map.nodes.extend(known.filter(|node| stays(node.snid)));
-        let former = std::mem::take(&mut self.keys);
-        for mut keys in told.keys {
-            let same = former.iter().find(|known| known.epoch == keys.epoch);
+        let mut merged = self.merged_keys(told.keys, stays);
+        std::mem::swap(&mut self.keys, &mut merged.keys);
+        self.map = Some(map);
+        (self.tag, self.on_demand) = (told.tag, told.on_demand);
+        Ok(())
+    }
+
+    /// A server's keys, with the present ones to the nodes that stay. The result has nothing else, and wipes them when dropped.
+    fn merged_keys(&self, new: Vec<v1::Keys>, stays: impl Fn(u32) -> bool) -> Self {
+        let mut merged = Self::default();
+        for mut keys in new {
+            let same = self.keys.iter().find(|known| known.epoch == keys.epoch);
             let known = same.into_iter().flat_map(|known| &known.send);
             keys.send
                 .extend(known.filter(|pair| stays(pair.snid)).cloned());
-            self.keys.push(keys);
+            merged.keys.push(keys);
         }
-        former.into_iter().for_each(wipe);
-        self.keys.sort_by_key(|keys| keys.epoch);
-        self.map = Some(map);
-        self.tag = told.tag;
-        Ok(())
+        merged.keys.sort_by_key(|keys| keys.epoch);
+        merged
     }
 
     /// The same without some nodes, which a server has to tell of anew; none if none of them is here.
@@ -259,11 +281,18 @@ impl StoredPeers {
 
     /// Checks what was stored.
     pub fn read(&self, own: u32) -> Result<Option<Peers>, PeersFault> {
+        self.read_into(own, &mut Owners::default())
+    }
+
+    fn read_into(&self, own: u32, owners: &mut Owners) -> Result<Option<Peers>, PeersFault> {
         let Some(map) = &self.map else {
             return Ok(None);
         };
         Ok(Some(Peers {
-            map: NodeMap::read(map, own)?,
+            map: NodeMap {
+                on_demand: self.on_demand,
+                ..NodeMap::read_into(map, own, owners)?
+            },
             keys: self.keys.iter().map(Keys::read).collect::<Result<_, _>>()?,
         }))
     }
@@ -275,7 +304,8 @@ impl Drop for StoredPeers {
     }
 }
 
-fn wipe(mut keys: v1::Keys) {
+/// Overwrites keys that are no longer needed.
+pub(crate) fn wipe(mut keys: v1::Keys) {
     keys.receive_secret.zeroize();
     keys.send.iter_mut().for_each(|pair| pair.key.zeroize());
 }

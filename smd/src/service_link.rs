@@ -28,6 +28,8 @@ pub struct NodeState {
     pub module: Option<u64>,
     /// Version of the node map that the module has.
     pub loaded_version: u64,
+    /// Whether the module has `peers` as they are.
+    pub has_loaded_peers: bool,
 }
 
 impl PartialEq for NodeState {
@@ -36,7 +38,8 @@ impl PartialEq for NodeState {
         let key = |state: &Self| {
             let peers = state.peers.as_ref().map(Arc::as_ptr);
             let policy = state.policy.as_ref().map(Arc::as_ptr);
-            (peers, policy, state.module, state.loaded_version)
+            let loaded = (state.loaded_version, state.has_loaded_peers);
+            (peers, policy, state.module, loaded)
         };
         key(self) == key(other)
     }
@@ -170,7 +173,8 @@ impl ServerLink {
     /// Queues a message on the current connection, and never blocks. Without a connection to a server that accepts
     /// reports the message is dropped, so send it again after [`LinkEvent::Connected`].
     pub fn send(&self, body: from_manager::Body) {
-        if !*self.connection.borrow() {
+        // A server may send keys on demand before all servers accept reports. An older one ignores the request.
+        if !*self.connection.borrow() && !matches!(body, from_manager::Body::Contacts(_)) {
             return;
         }
         let kind = discriminant(&body);

@@ -36,6 +36,9 @@ impl<F: FnOnce()> Driver<F> {
             Action::Connect(mut hello) => {
                 hello.has_relay = self.config.relay.is_some();
                 hello.image_format = self.image_format.load(Ordering::Relaxed);
+                hello
+                    .contacts
+                    .take_if(|_| !self.can_fetch.load(Ordering::Relaxed));
                 self.link = Some(Connection::start(
                     self.directory.clone(),
                     self.servers.borrow().clone(),
@@ -79,6 +82,14 @@ impl<F: FnOnce()> Driver<F> {
     pub(super) fn save_selectors(&self, policy: &VerifiedPolicy) -> Result<(), FileError> {
         self.directory
             .save_selectors(&Selector::all(&policy.image()))
+    }
+
+    /// Writes the changes of a large node map whose write was deferred.
+    pub(super) fn flush_peers(&self) {
+        let peers = self.machine.unstored_peers();
+        if let Some(Err(error)) = peers.map(|peers| self.directory.save_peers(peers)) {
+            tracing::error!(%error, "cannot store the node map; a server will resend it");
+        }
     }
 
     /// Keeps what no server is known to have been told of for the manager's next life.

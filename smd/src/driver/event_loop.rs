@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::{AtomicBool, AtomicU32};
 
 use dsi_api::v1::{FromManager, PolicyBundle, Revocations, Roots, ToManager, to_manager::Body};
 use dsi_transport::address::ServerAddress;
@@ -52,6 +52,7 @@ pub(super) struct Driver<F> {
     pub(super) revoked: mpsc::Receiver<Revocations>,
     pub(super) kernel: KernelThread,
     pub(super) image_format: Arc<AtomicU32>,
+    pub(super) can_fetch: Arc<AtomicBool>,
     pub(super) scanner: Scanner,
     /// The file that is still to be created once the kernel has a policy.
     pub(super) marker: Option<PathBuf>,

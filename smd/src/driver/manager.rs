@@ -20,6 +20,7 @@ use crate::identity::renewal::Renewal;
 use crate::inspection::Inspector;
 use crate::interfaces::Watcher;
 use crate::kernel::KernelAccess;
+use crate::kernel::key_requests;
 use crate::kernel::operations::Executor;
 use crate::kernel::thread::KernelThread;
 use crate::machine::Machine;
@@ -158,6 +159,7 @@ impl Manager {
         driver.start_metrics();
         driver.run(shutdown, reloads).await;
         drop(renewing);
+        driver.flush_peers();
         driver.keep_audit().await;
         Ok(())
     }
@@ -177,12 +179,13 @@ impl Manager {
         let links = ServiceLinks::default();
         if self.access.is_local() {
             crate::containers::start(links.link("containers"), &metrics, &self.watchdog)?;
+            key_requests::start(links.link("key-requests"), watched("key-requests"))?;
         }
         let access_control = watched("access-control");
         let operator = Executor::new(self.access.clone(), identity.clone())
             .with_progress(access_control.progress().clone())
             .reporting_to(links.link("access-control").server);
-        let image_format = operator.image_format();
+        let (image_format, can_fetch) = (operator.image_format(), operator.can_fetch());
         let kernel = KernelThread::start(operator, access_control)?;
         // Of two lives of a manager no server may take one for the other.
         let seed = getrandom::u64().unwrap_or_else(|_| fastrand::u64(..));
@@ -252,6 +255,7 @@ impl Manager {
             revoked,
             kernel,
             image_format,
+            can_fetch,
             scanner,
             marker: self.marker.clone(),
             boot: self.boot.clone(),

@@ -171,6 +171,7 @@ impl<F: FnOnce()> Driver<F> {
             policy: machine.policy().cloned(),
             module: machine.status().map(|status| status.instance),
             loaded_version: machine.loaded_version(),
+            has_loaded_peers: machine.has_loaded_peers(),
         };
         if *self.links.state.borrow() != state {
             self.links.state.send_replace(state);

@@ -63,6 +63,10 @@ pub trait Kernel: Send {
     fn set_transport(&mut self, _label_option: u8, _probing: bool) -> Result<(), NetlinkError> {
         Err(unsupported("transport-set"))
     }
+    /// Sets whether the module holds packets to a node without a key, and requests that key.
+    fn set_fetching(&mut self, _fetching: bool) -> Result<(), NetlinkError> {
+        Err(unsupported("transport-set"))
+    }
     /// The zone that made the other end of an accepted AF_UNIX connection.
     fn peer_scid(&mut self, _connection: BorrowedFd<'_>) -> Result<u32, NetlinkError> {
         Err(unsupported("task-get"))
@@ -210,6 +214,10 @@ impl Kernel for Netlink {
 
     fn set_transport(&mut self, label_option: u8, probing: bool) -> Result<(), NetlinkError> {
         self.transport_set(label_option, probing)
+    }
+
+    fn set_fetching(&mut self, fetching: bool) -> Result<(), NetlinkError> {
+        self.fetching_set(fetching)
     }
 
     fn peer_scid(&mut self, connection: BorrowedFd<'_>) -> Result<u32, NetlinkError> {

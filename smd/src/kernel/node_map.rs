@@ -36,6 +36,10 @@ pub(super) struct LoadedMap {
     refused: BTreeMap<u32, String>,
     lacks_networks: bool,
     transport: Option<(u8, bool)>,
+    /// Whether the module requests keys on demand.
+    fetching: Option<bool>,
+    /// The nodes that the module had a key for, and this manager has none: it has lost its stored map, or the end of it.
+    forgotten: BTreeSet<u32>,
     problems: Vec<String>,
     progress: Progress,
 }
@@ -70,15 +74,28 @@ impl LoadedMap {
         let last = last.filter(|(instance, _)| *instance == status.instance && is_intact);
         let last = last.map(|(_, peers)| peers);
         if last.is_none() {
-            let nodes = kernel.nodes()?.into_iter();
+            let nodes = kernel.nodes()?;
+            let keyed = nodes.iter().filter(|it| it.key_epoch != 0);
             *self = Self {
-                addresses: nodes.map(|node| (node.snid, node.addresses)).collect(),
+                forgotten: keyed.map(|it| it.snid).filter(|it| *it != own).collect(),
+                addresses: (nodes.into_iter().map(|it| (it.snid, it.addresses))).collect(),
                 ..Self::new(self.progress.clone())
             };
         }
         let mut problems: Vec<_> = wanted.map.skipped.iter().map(ToString::to_string).collect();
         problems.extend(self.set_transport(kernel, &wanted.map)?);
+        // It is on whenever the module has a node without a key.
+        if wanted.map.on_demand {
+            problems.extend(self.set_fetching(kernel, true)?);
+        }
         self.set_nodes(kernel, own, last.as_deref(), wanted)?;
+        if !wanted.map.on_demand {
+            self.set_fetching(kernel, false)?;
+        }
+        self.forgotten.retain(|snid| {
+            let has_key = wanted.keys.iter().any(|it| it.send.contains_key(snid));
+            wanted.map.on_demand && wanted.map.nodes.contains_key(snid) && !has_key
+        });
         let refused = self.refused.iter();
         problems.extend(refused.map(|(snid, why)| format!("node {snid}: {why}")));
         if self.lacks_networks
@@ -104,6 +121,27 @@ impl LoadedMap {
             0 => shown.join("; "),
             more => format!("{}; {more} more in smd's log", shown.join("; ")),
         }
+    }
+
+    /// The nodes that have to become contacts, because the module has a key for them.
+    pub fn forgotten_contacts(&self) -> Vec<u32> {
+        self.forgotten.iter().copied().collect()
+    }
+
+    fn set_fetching(
+        &mut self,
+        kernel: &mut dyn Kernel,
+        fetching: bool,
+    ) -> Result<Option<String>, NetlinkError> {
+        if self.fetching != Some(fetching)
+            && let Some(error) = refusal(kernel.set_fetching(fetching))?
+            && fetching
+        {
+            let text = format!("the kernel module cannot request keys ({error}); upgrade dsm.ko");
+            return Ok(Some(text));
+        }
+        self.fetching = Some(fetching);
+        Ok(None)
     }
 
     /// Must precede the first key, so that a module that probes never labels packets on an unverified path.
@@ -147,27 +185,31 @@ impl LoadedMap {
         wanted: &Peers,
     ) -> Result<(), NetlinkError> {
         let map = &wanted.map;
-        let gone = self.addresses.keys().copied();
-        for snid in gone
-            .filter(|it| !map.nodes.contains_key(it))
-            .collect::<Vec<_>>()
-        {
-            self.delete(kernel, snid)?;
+        let last = last.filter(|last| same_epochs(&last.keys, &wanted.keys));
+        let retried = std::mem::take(&mut self.refused);
+        let is_next = last.is_some_and(|last| last.map.revision + 1 == map.revision);
+        let scope: BTreeSet<u32> = match map.changed.as_ref().filter(|_| is_next) {
+            Some(changed) => changed.iter().chain(retried.keys()).copied().collect(),
+            None => (self.addresses.keys().chain(map.nodes.keys()).copied()).collect(),
+        };
+        for snid in scope.iter().filter(|it| !map.nodes.contains_key(it)) {
+            self.delete(kernel, *snid)?;
         }
         let mut epochs: Vec<_> = wanted.keys.iter().collect();
         epochs.sort_by_key(|keys| !keys.active);
-        let last = last.filter(|last| same_epochs(&last.keys, &wanted.keys));
         if last.is_none() {
             for keys in &epochs {
                 kernel.set_key(keys.epoch, Some(&keys.secret), keys.active)?;
             }
         }
-        let retried = std::mem::take(&mut self.refused);
-        self.release_addresses(kernel, map)?;
-        for (&snid, addresses) in &map.nodes {
+        self.release_addresses(kernel, map, &scope)?;
+        for (&snid, addresses) in scope.iter().filter_map(|it| map.nodes.get_key_value(it)) {
             self.progress.report();
             let is_new = !self.addresses.contains_key(&snid);
             self.set_addresses(kernel, snid, addresses)?;
+            if is_new && self.addresses.contains_key(&snid) {
+                self.extras.insert(snid, Vec::new());
+            }
             let differ = |(old, new): (&Keys, &Keys)| old.send.get(&snid) != new.send.get(&snid);
             let has_new_keys = last.is_none_or(|it| it.keys.iter().zip(&wanted.keys).any(differ));
             if addresses.is_empty() && !extras(map, snid).is_empty() {
@@ -180,7 +222,7 @@ impl LoadedMap {
             }
         }
         // A network moves to the node that gains it, so it has no gap if that node goes first.
-        let mut changed: Vec<_> = (self.addresses.keys())
+        let mut changed: Vec<_> = (scope.iter().filter(|it| self.addresses.contains_key(it)))
             .map(|&snid| (snid, extras(map, snid)))
             .filter(|(snid, wanted)| self.extras.get(snid) != Some(wanted))
             .collect();
@@ -201,8 +243,12 @@ impl LoadedMap {
         &mut self,
         kernel: &mut dyn Kernel,
         map: &NodeMap,
+        scope: &BTreeSet<u32>,
     ) -> Result<(), NetlinkError> {
-        let losers = self.addresses.iter().map(|(&snid, loaded)| {
+        let loaded = scope
+            .iter()
+            .filter_map(|it| self.addresses.get_key_value(it));
+        let losers = loaded.map(|(&snid, loaded)| {
             let wanted = map.nodes.get(&snid).map_or(&[][..], Vec::as_slice);
             let (kept, lost): (Vec<IpAddr>, Vec<IpAddr>) =
                 loaded.iter().partition(|it| wanted.contains(it));
@@ -212,11 +258,7 @@ impl LoadedMap {
         if losers.is_empty() {
             return Ok(());
         }
-        let staying: HashSet<IpNet> = map
-            .nodes
-            .keys()
-            .flat_map(|snid| map.prefixes(*snid))
-            .collect();
+        let staying: HashSet<IpNet> = scope.iter().flat_map(|snid| map.prefixes(*snid)).collect();
         for (snid, mut kept, mut lost) in losers {
             self.progress.report();
             lost.retain(|address| staying.contains(&IpNet::from(*address)));

@@ -1,9 +1,9 @@
 //! Kernel operations. Each combines several of the module's commands and has one outcome.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-use dsi_api::v1::SignerChange;
+use dsi_api::v1::{Contacts, SignerChange, from_manager};
 use dsi_bundle::policy::VerifiedPolicy;
 use dsi_bundle::signers::Signers;
 use dsi_daemon::watchdog::Progress;
@@ -100,6 +100,7 @@ pub struct Executor {
     kernel: Option<Box<dyn Kernel>>,
     identity: Identity,
     image_format: Arc<AtomicU32>,
+    can_fetch: Arc<AtomicBool>,
     map: LoadedMap,
     /// Where the skipped entries of the node map are reported.
     server: Option<ServerLink>,
@@ -114,6 +115,7 @@ impl Executor {
             kernel: None,
             identity,
             image_format: Arc::new(FORMAT.into()),
+            can_fetch: Arc::new(true.into()),
             map: LoadedMap::default(),
             server: None,
             progress: Progress::default(),
@@ -135,6 +137,11 @@ impl Executor {
     /// The newest policy image version that both this manager and the module that it brought up last can read.
     pub(crate) fn image_format(&self) -> Arc<AtomicU32> {
         self.image_format.clone()
+    }
+
+    /// Whether the module that it brought up last can request keys on demand.
+    pub(crate) fn can_fetch(&self) -> Arc<AtomicBool> {
+        self.can_fetch.clone()
     }
 
     /// What an operation has come to that the service died of. The module is brought up anew.
@@ -184,6 +191,11 @@ impl Executor {
         };
         if let Some(server) = &self.server {
             server.set_error(self.map.problems());
+            // The module does not request the keys that it has, so it would never get their successors.
+            let snids = self.map.forgotten_contacts();
+            if !snids.is_empty() {
+                server.send(from_manager::Body::Contacts(Contacts { snids }));
+            }
         }
         self.progress.report();
         if outcome.is_gone() {
@@ -218,6 +230,8 @@ impl Executor {
         let relabelled = kernel.claim_management()?;
         let format = kernel.image_format()?.min(FORMAT);
         self.image_format.store(format, Ordering::Relaxed);
+        let fetching = kernel.set_fetching(peers.is_some_and(|it| it.map.on_demand));
+        self.can_fetch.store(fetching.is_ok(), Ordering::Relaxed);
         let node = &self.identity.node;
         let configured = kernel.configure(
             node.snid,

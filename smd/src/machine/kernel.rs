@@ -31,7 +31,7 @@ impl Machine {
         let operation = match &self.module {
             Module::Absent { retry } if now >= *retry => Operation::BringUp {
                 signers: self.signers.clone(),
-                peers: self.peers.clone(),
+                peers: self.peers().cloned(),
                 // A policy whose time is out is not put into force again, not even for a moment.
                 policy: match &self.trial {
                     Some(trial) if trial.is_over(self.now) && good < trial.way_back.version() => {
@@ -46,7 +46,7 @@ impl Machine {
                     self.signers_wanted = false;
                     Operation::SetSigners(self.signers.clone())
                 } else if self.peers_wanted
-                    && let Some(peers) = self.peers.clone()
+                    && let Some(peers) = self.peers().cloned()
                 {
                     self.peers_wanted = false;
                     Operation::SetPeers(peers)
@@ -72,6 +72,7 @@ impl Machine {
             Outcome::PeersSet(peers, result) => match result {
                 Ok(()) => {
                     self.taken = peers.taken();
+                    self.peers_loaded();
                     self.faults.peers.clear();
                     self.report_due = true;
                     self.poll_wanted = true;
@@ -150,6 +151,9 @@ impl Machine {
         }
         if let Some(fault) = policy_fault {
             self.faults.policy = format!("the policy stored on this node: {fault}");
+        }
+        if taken.is_some() {
+            self.peers_loaded();
         }
         self.taken = taken.unwrap_or_default();
         if refused && let Some(trial) = &mut self.trial {

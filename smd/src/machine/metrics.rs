@@ -12,6 +12,10 @@ impl Metrics {
         self.queued.set(signed(machine.queued_events() as u64));
         self.not_stored
             .set(signed(machine.not_stored().len() as u64));
+        self.node_map_load.set(machine.peers_took.as_secs_f64());
+        let keys = machine.peers().into_iter().flat_map(|peers| &peers.keys);
+        let contacts = keys.map(|keys| keys.send.len()).max();
+        self.contacts.set(signed(contacts.unwrap_or(0) as u64));
         let scan = machine.scan();
         self.unconfined
             .set(scan.map_or(0, |it| it.processes.into()));

@@ -1,23 +1,69 @@
 //! Changes to the node map and the keys: from a server, from gossiped revocations, and when the lease expires.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use dsi_api::v1;
+use dsi_netlink::Phase;
 
 use super::Machine;
 use super::events::Action;
-use crate::peers::StoredPeers;
+use crate::peers::{Peers, StoredPeers, wipe};
 use crate::store::pending::StateFile;
 
+/// A large map is written at most this often, unless a node leaves it or its [`essentials`] change.
+const STORE_DELAY: Duration = Duration::from_secs(5);
+
+/// The phase and the key epochs, which a restart must never take back.
+fn essentials(peers: &Peers) -> (Phase, Vec<(u32, bool)>) {
+    let epochs = peers.keys.iter().map(|keys| (keys.epoch, keys.active));
+    (peers.map.phase, epochs.collect())
+}
+
 impl Machine {
+    /// Applies a server's update of the nodes and keys.
+    pub(super) fn peers_received(&mut self, update: v1::Peers, actions: &mut Vec<Action>) {
+        self.accepts_reports =
+            self.accepts_reports || update.map().is_ok_and(|map| map.network.is_some());
+        let before = self.peers().map(|peers| essentials(peers));
+        if self.peers.update(&update, self.identity.node.snid) {
+            self.want_peers();
+            let after = self.peers().map(|peers| essentials(peers));
+            if update.on_demand && update.gone.is_empty() && after == before {
+                let until = self.now.at + STORE_DELAY;
+                self.storage.defer(StateFile::Peers, until);
+            } else {
+                self.store(StateFile::Peers, actions);
+            }
+            return update.keys.into_iter().for_each(wipe);
+        }
+        let mut stored = self.peers.stored.clone();
+        match stored.take(update) {
+            Ok(()) => self.told_of_peers(stored, actions),
+            // The next connection reports what this node has.
+            Err(fault) => {
+                actions.push(Action::Disconnect);
+                self.disconnected(&fault.to_string(), self.now.at);
+            }
+        }
+    }
+
+    fn want_peers(&mut self) {
+        self.peers_wanted = self.peers().is_some();
+        self.peers_pending.get_or_insert(self.now.at);
+    }
+
+    /// Records that the module has taken some peers. They are the newest, unless others are waiting.
+    pub(super) fn peers_loaded(&mut self) {
+        if let Some(since) = self.peers_pending.take_if(|_| !self.peers_wanted) {
+            self.peers_took = self.now.at.saturating_duration_since(since);
+        }
+    }
+
     pub(super) fn told_of_peers(&mut self, told: StoredPeers, actions: &mut Vec<Action>) {
-        match told.read(self.identity.node.snid) {
-            Ok(peers) => {
-                self.peers_wanted = peers.is_some();
-                self.peers = peers.map(Arc::new);
-                self.stored_peers = told;
+        match self.peers.replace(told, self.identity.node.snid) {
+            Ok(()) => {
+                self.want_peers();
                 self.store(StateFile::Peers, actions);
             }
             Err(fault) => {
@@ -31,7 +77,7 @@ impl Machine {
     /// What other managers pass on counts where no server is connected, and if it is newer than the node map.
     pub(super) fn revoked(&mut self, revocations: v1::Revocations, actions: &mut Vec<Action>) {
         let version = revocations.node_map_version;
-        let mapped = self.stored_peers.map.as_ref().map_or(0, |map| map.version);
+        let mapped = self.peers.stored.map.as_ref().map_or(0, |map| map.version);
         let held = self.revocations().map_or(0, |held| held.node_map_version);
         // Not by what is held: a list from before a backup was restored would shut out all later ones.
         if self.is_informed() || version <= mapped {
@@ -40,9 +86,9 @@ impl Machine {
         let mut snids: BTreeSet<u32> = revocations.snids.iter().copied().collect();
         snids.remove(&self.identity.node.snid);
         if version > held {
-            self.stored_peers.revocations = Some(revocations);
+            self.peers.stored.revocations = Some(revocations);
         }
-        match self.stored_peers.without(|snid| snids.contains(&snid)) {
+        match self.peers.stored.without(|snid| snids.contains(&snid)) {
             Some(left) => {
                 tracing::warn!(
                     ?snids,
@@ -58,7 +104,7 @@ impl Machine {
     /// No server has answered for so long that any of the other nodes may have been expelled.
     pub(super) fn believe_nobody(&mut self, length: Duration, actions: &mut Vec<Action>) {
         let own = self.identity.node.snid;
-        if let Some(alone) = self.stored_peers.without(|snid| snid != own) {
+        if let Some(alone) = self.peers.stored.without(|snid| snid != own) {
             tracing::error!(
                 ?length,
                 "the key lease expired with no server reachable; rejecting the labels of all other nodes until one is"

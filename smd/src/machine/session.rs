@@ -46,7 +46,10 @@ impl Machine {
                 inspects: true,
                 takes_trust_domains: true,
                 answers_heartbeats: true,
-                peers: Some(self.stored_peers.tag.clone()),
+                peers: Some(self.peers.stored.tag.clone()),
+                contacts: Some(v1::Contacts {
+                    snids: self.peers().iter().flat_map(|it| it.contacts()).collect(),
+                }),
             }));
         }
     }
@@ -119,39 +122,28 @@ impl Machine {
             Some(to_manager::Body::PolicyDelta(delta)) => self.offered_delta(&delta, actions),
             Some(to_manager::Body::Trial(trial)) => self.on_trial(trial, actions),
             Some(to_manager::Body::Signers(told)) => self.told_of_signers(told.changes, actions),
-            Some(to_manager::Body::Peers(peers)) => {
-                self.accepts_reports =
-                    self.accepts_reports || peers.map().is_ok_and(|map| map.network.is_some());
-                let mut told = self.stored_peers.clone();
-                match told.take(peers) {
-                    Ok(()) => self.told_of_peers(told, actions),
-                    // The next one is told what this node has.
-                    Err(fault) => {
-                        actions.push(Action::Disconnect);
-                        self.disconnected(&fault.to_string(), self.now.at);
-                    }
-                }
-            }
+            Some(to_manager::Body::Peers(update)) => self.peers_received(update, actions),
             // From a server of an earlier release, as are keys by themselves.
             Some(to_manager::Body::Nodes(map)) => {
                 self.accepts_reports = map.network.is_some();
-                let mut told = self.stored_peers.clone();
+                let mut told = self.peers.stored.clone();
                 told.map = Some(map);
                 told.tag.clear();
+                told.on_demand = false;
                 self.told_of_peers(told, actions);
             }
             Some(to_manager::Body::Keys(keys)) => {
-                let mut told = self.stored_peers.clone();
+                let mut told = self.peers.stored.clone();
                 told.take_keys(keys);
                 self.told_of_peers(told, actions);
             }
             Some(to_manager::Body::Revocations(revocations)) => {
-                self.stored_peers.revocations = Some(revocations);
+                self.peers.stored.revocations = Some(revocations);
                 self.store(StateFile::Peers, actions);
             }
             Some(to_manager::Body::AuditTaken(taken)) => self.queue.taken(taken.sequence),
             Some(to_manager::Body::Lease(v1::Lease { seconds, fail_safe })) => {
-                let stored = &mut self.stored_peers;
+                let stored = &mut self.peers.stored;
                 let fail_safe = fail_safe.or_else(|| stored.fail_safe.clone());
                 if stored.lease_s != seconds || stored.fail_safe != fail_safe {
                     (stored.lease_s, stored.fail_safe) = (seconds, fail_safe);

@@ -35,15 +35,9 @@ impl Machine {
         if let Some(trial) = stored.trial {
             self.found(trial);
         }
-        match stored.peers.read(self.identity.node.snid) {
-            Ok(peers) => {
-                self.peers = peers.map(Arc::new);
-                self.stored_peers = stored.peers;
-            }
-            Err(fault) => {
-                tracing::error!(%fault, "the stored node map is invalid");
-                self.faults.peers = fault.to_string();
-            }
+        if let Err(fault) = self.peers.replace(stored.peers, self.identity.node.snid) {
+            tracing::error!(%fault, "the stored node map is invalid");
+            self.faults.peers = fault.to_string();
         }
     }
 
@@ -64,7 +58,7 @@ impl Machine {
             StateFile::Signers => Some(Action::StoreSigners(v1::SignerChanges {
                 changes: self.signers.after(0).to_vec(),
             })),
-            StateFile::Peers => Some(Action::StorePeers(self.stored_peers.clone())),
+            StateFile::Peers => Some(Action::StorePeers(self.peers.stored.clone())),
         };
         if let Some(action) = action {
             self.storage.begin(kept);

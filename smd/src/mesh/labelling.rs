@@ -16,9 +16,9 @@ use crate::peers::Peers;
 pub(super) struct Labelling(Option<Arc<Peers>>);
 
 impl Labelling {
-    /// Records the newest peers, if the module has their version of the node map.
-    pub(super) fn follow(&mut self, peers: &Arc<Peers>, loaded_version: u64) {
-        if peers.map.version == loaded_version {
+    /// Records the newest peers, if the module has them.
+    pub(super) fn follow(&mut self, peers: &Arc<Peers>, is_loaded: bool) {
+        if is_loaded {
             self.0 = Some(peers.clone());
         }
     }

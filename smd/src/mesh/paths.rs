@@ -74,6 +74,8 @@ struct Entry {
     last_round: Option<Instant>,
     /// The start of its next round, as in [`Paths::queue`].
     due: Option<Instant>,
+    /// Whether no probe has come from the peer yet.
+    is_new: bool,
     /// Selects one of the peer's addresses. It advances after each unanswered round.
     address: usize,
     /// The last setup and state that were published.
@@ -102,6 +104,8 @@ pub(super) struct Paths {
     queue: BTreeSet<(Instant, u16)>,
     /// The deadlines of open rounds, oldest first.
     open: VecDeque<(Instant, u16)>,
+    /// The peers whose probes were not sent because the module lacked their key. They are probed as soon as it has it.
+    withheld: BTreeSet<u16>,
     next_burst: Instant,
     logged: usize,
     checks: Vec<u64>,
@@ -130,6 +134,7 @@ impl Paths {
             entries: BTreeMap::new(),
             queue: BTreeSet::new(),
             open: VecDeque::new(),
+            withheld: BTreeSet::new(),
             next_burst: now,
             logged: 0,
             checks: Vec::new(),
@@ -159,15 +164,12 @@ impl Paths {
         let all_changed =
             std::mem::replace(&mut self.settings, settings) != settings || moved(self.own);
         let count = self.entries.len();
-        let stays = |snid: &u16| new.map.nodes.contains_key(&u32::from(*snid));
+        let contacts = new.contacts();
+        let stays = |snid: &u16| contacts.contains(&u32::from(*snid));
         self.entries.retain(|snid, _| stays(snid));
         self.queue.retain(|(_, snid)| stays(snid));
         self.state_changed |= self.entries.len() != count;
-        let snids = new
-            .map
-            .nodes
-            .keys()
-            .filter_map(|snid| u16::try_from(*snid).ok());
+        let snids = contacts.iter().filter_map(|snid| u16::try_from(*snid).ok());
         for snid in snids {
             if snid == self.own {
                 continue;
@@ -177,6 +179,7 @@ impl Paths {
                 round: None,
                 last_round: None,
                 due: None,
+                is_new: true,
                 address: 0,
                 setup: Setup::default(),
                 state: (PathState::Pending, String::new()),
@@ -192,6 +195,16 @@ impl Paths {
                 self.state_changed = true;
                 self.probe_soon(snid, now);
                 self.publish(snid);
+            }
+        }
+        for snid in std::mem::take(&mut self.withheld) {
+            if let Some(entry) = self.entries.get_mut(&snid)
+                && self.labelling.reaches(&new, snid)
+            {
+                entry.round = None;
+                self.schedule(snid, now);
+            } else if stays(&snid) {
+                self.withheld.insert(snid);
             }
         }
     }
@@ -257,7 +270,9 @@ impl Paths {
         }
         self.step_measurements(now, &mut probes);
         self.next_burst = now + BURST;
-        probes.retain(|probe| self.may_send(probe));
+        let (probes, withheld): (_, Vec<_>) = probes.into_iter().partition(|it| self.may_send(it));
+        self.withheld
+            .extend(withheld.iter().map(|it| it.message.to));
         probes
     }
 
@@ -368,6 +383,20 @@ impl Paths {
         self.publish(snid);
     }
 
+    /// With keys on demand, packets wait for a new contact's first round. That goes unanswered if the peer gets its key later
+    /// than this node, so the peer's first probe restarts it.
+    fn hurry(&mut self, snid: u16, is_probe: bool, now: Instant) {
+        if let Some(entry) = self.entries.get_mut(&snid)
+            && is_probe
+            && self.peers.map.on_demand
+            && std::mem::take(&mut entry.is_new)
+            && entry.setup.verified.is_none()
+        {
+            entry.round = None;
+            self.schedule(snid, now);
+        }
+    }
+
     fn owns(&self, snid: u16, address: IpAddr) -> bool {
         let mut prefixes = self.peers.map.prefixes(snid.into());
         prefixes.any(|prefix| prefix.contains(&address))
@@ -383,6 +412,7 @@ impl Paths {
         if message.to != self.own || mode == Mode::Off || via == Via::Tunnel && !known {
             return None;
         }
+        self.hurry(snid, known && message.seen.is_none(), now);
         let path = &mut self.entries.get_mut(&snid)?.path;
         if via == Via::Tunnel {
             path.heard_in_tunnel(message.need, now);

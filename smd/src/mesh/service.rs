@@ -202,8 +202,8 @@ impl Session<'_> {
             return false;
         };
         let now = Instant::now();
-        self.paths.update(inputs, now);
         self.follow_labelling();
+        self.paths.update(inputs, now);
         self.request_pass(now);
         true
     }
@@ -211,7 +211,7 @@ impl Session<'_> {
     fn follow_labelling(&mut self) {
         let state = self.mesh.link.state.borrow();
         if let Some(peers) = &state.peers {
-            self.paths.labelling.follow(peers, state.loaded_version);
+            self.paths.labelling.follow(peers, state.has_loaded_peers);
         }
     }
 

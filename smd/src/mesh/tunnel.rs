@@ -142,22 +142,38 @@ impl Tunnel {
     pub(super) fn apply(&mut self, plan: &Plan) -> Outcome {
         let mut outcome = Outcome::default();
         // Labels stop before a route is removed, and start after it is added.
-        let unverified = self.set_verified(plan, false);
+        let unverified = self.set_verified(plan, |it| it.verified == Some(false), false);
         let keys = self.follow_keys(plan);
         let tunnel = self.set_tunnel(plan, &mut outcome);
-        let verified = self.set_verified(plan, true);
+        let has_route = |it: &Setup| !it.routed || outcome.device.is_some();
+        let verified =
+            self.set_verified(plan, |it| it.verified == Some(true) && has_route(it), true);
         outcome.error = keys.and(tunnel).and(unverified).and(verified).err();
         outcome.announced = self.keys.announced();
         outcome
     }
 
-    fn set_verified(&mut self, plan: &Plan, verified: bool) -> Result<(), MeshError> {
+    fn set_verified(
+        &mut self,
+        plan: &Plan,
+        selects: impl Fn(&Setup) -> bool,
+        verified: bool,
+    ) -> Result<(), MeshError> {
+        // If such a node returns, its first packets have to wait for its path again.
         let nodes = &plan.peers.map.nodes;
-        self.verified
-            .retain(|snid, _| nodes.contains_key(&u32::from(*snid)));
-        let setups = plan.setups.iter().filter(|(snid, setup)| {
-            setup.verified == Some(verified) && self.verified.get(snid) != Some(&verified)
-        });
+        let gone =
+            (self.verified.keys().copied()).filter(|it| !nodes.contains_key(&u32::from(*it)));
+        let gone: Vec<u16> = gone.collect();
+        if self.labels_probes {
+            self.module.paths_set(&gone, false)?;
+        }
+        for snid in gone {
+            self.verified.remove(&snid);
+        }
+        let setups = plan
+            .setups
+            .iter()
+            .filter(|(snid, setup)| selects(setup) && self.verified.get(snid) != Some(&verified));
         let snids: Vec<u16> = setups.map(|it| it.0).collect();
         if self.labels_probes {
             self.module.paths_set(&snids, verified)?;

@@ -1,6 +1,6 @@
 //! The node map. Reading it skips bad entries, so that they do not block the rest.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
 
 use dsi_api::v1;
@@ -33,11 +33,44 @@ pub struct NodeMap {
     pub network: Option<v1::NetworkSettings>,
     /// The entries that were skipped.
     pub skipped: Vec<PeersFault>,
+    /// Whether this node has keys and tunnel ends only for its contacts.
+    pub on_demand: bool,
+    /// Counts the maps of one run of the manager; 0 outside it.
+    pub(crate) revision: u64,
+    /// The nodes whose entries or keys may differ from the previous revision's; none if any may.
+    pub(crate) changed: Option<BTreeSet<u32>>,
+}
+
+/// Which node has each address and network of a map.
+#[derive(Default)]
+pub(super) struct Owners {
+    of: HashMap<IpNet, u32>,
+    /// The unlisted addresses that some node reports and another one has.
+    contested: HashSet<IpNet>,
+    /// Whether an unlisted address was kept from a node by one with a higher SnID, which may have come first.
+    depends_on_order: bool,
+}
+
+impl Owners {
+    /// Gives a prefix to a node, unless it is taken.
+    fn claim(&mut self, prefix: IpNet, snid: u32) -> bool {
+        let is_free = !self.of.contains_key(&prefix);
+        self.of.entry(prefix).or_insert(snid);
+        is_free
+    }
 }
 
 impl NodeMap {
     /// Reads a server's map for the node `own`. Of two nodes with the same address, the lower SnID keeps it.
     pub fn read(map: &v1::NodeMap, own: u32) -> Result<Self, PeersFault> {
+        Self::read_into(map, own, &mut Owners::default())
+    }
+
+    pub(super) fn read_into(
+        map: &v1::NodeMap,
+        own: u32,
+        seen: &mut Owners,
+    ) -> Result<Self, PeersFault> {
         if map.self_snid != own {
             return Err(PeersFault::OtherNode {
                 found: map.self_snid,
@@ -53,6 +86,9 @@ impl NodeMap {
             tunnels: BTreeMap::new(),
             network: map.network,
             skipped: Vec::new(),
+            on_demand: false,
+            revision: 0,
+            changed: None,
         };
         let mut nodes = BTreeMap::new();
         for node in &map.nodes {
@@ -67,14 +103,62 @@ impl NodeMap {
             let unknown = || PeersFault::Phase(excerpt(&node.phase));
             read.phase = Phase::from_name(&node.phase).ok_or_else(unknown)?;
         }
-        let mut seen = HashSet::new();
         for node in nodes.values() {
-            read.add_node(node, &mut seen);
+            read.add_node(node, seen);
         }
         for node in nodes.values() {
-            read.add_unlisted(node, &mut seen);
+            read.add_unlisted(node, seen);
         }
         Ok(read)
+    }
+
+    /// Reads the entries that replace those of the `named` nodes, for [`Self::apply`]. None if the result might differ from
+    /// reading the whole new map; `owners` is then unusable.
+    pub(super) fn edit(
+        &self,
+        entries: &v1::NodeMap,
+        named: &BTreeSet<u32>,
+        own: u32,
+        owners: &mut Owners,
+    ) -> Option<Self> {
+        for snid in named {
+            let unlisted = self.unlisted.get(snid).into_iter().flatten();
+            for prefix in self
+                .prefixes(*snid)
+                .chain(unlisted.map(|it| IpNet::from(*it)))
+            {
+                if owners.contested.contains(&prefix) {
+                    return None;
+                }
+                owners.of.remove(&prefix);
+            }
+        }
+        owners.depends_on_order = false;
+        let mut edit = Self::read_into(entries, own, owners).ok()?;
+        if !named.contains(&own) {
+            edit.phase = self.phase;
+        }
+        edit.changed = Some(named.clone());
+        (edit.skipped.is_empty() && !owners.depends_on_order).then_some(edit)
+    }
+
+    /// Applies the result of [`Self::edit`].
+    pub(super) fn apply(&mut self, edit: &Self) {
+        fn copy<T: Clone>(snid: u32, from: &BTreeMap<u32, T>, to: &mut BTreeMap<u32, T>) {
+            match from.get(&snid) {
+                Some(value) => to.insert(snid, value.clone()),
+                None => to.remove(&snid),
+            };
+        }
+        for &snid in edit.changed.iter().flatten() {
+            copy(snid, &edit.nodes, &mut self.nodes);
+            copy(snid, &edit.networks, &mut self.networks);
+            copy(snid, &edit.unlisted, &mut self.unlisted);
+            copy(snid, &edit.tunnels, &mut self.tunnels);
+        }
+        (self.version, self.phase, self.network) = (edit.version, edit.phase, edit.network);
+        (self.on_demand, self.revision) = (edit.on_demand, edit.revision);
+        self.changed.clone_from(&edit.changed);
     }
 
     /// A node's addresses and routed networks.
@@ -84,7 +168,7 @@ impl NodeMap {
         addresses.copied().map(IpNet::from).chain(networks.copied())
     }
 
-    fn add_node(&mut self, node: &v1::Node, seen: &mut HashSet<IpNet>) {
+    fn add_node(&mut self, node: &v1::Node, seen: &mut Owners) {
         let (mut addresses, mut networks) = (Vec::new(), Vec::new());
         let hosts = node.addresses.iter().map(|text| (text, true));
         for (text, is_host) in hosts.chain(node.networks.iter().map(|text| (text, false))) {
@@ -96,7 +180,7 @@ impl NodeMap {
                 true => address(text).map(IpNet::from),
                 false => text.parse().ok().as_ref().map(IpNet::trunc),
             };
-            match prefix.filter(|prefix| seen.insert(*prefix)) {
+            match prefix.filter(|prefix| seen.claim(*prefix, node.snid)) {
                 Some(host) if is_host && addresses.len() < ENTRY_ADDRESSES => {
                     addresses.push(host.addr());
                 }
@@ -114,16 +198,19 @@ impl NodeMap {
     }
 
     /// Several nodes may report the same unlisted address, so a duplicate is no error.
-    fn add_unlisted(&mut self, node: &v1::Node, seen: &mut HashSet<IpNet>) {
+    fn add_unlisted(&mut self, node: &v1::Node, seen: &mut Owners) {
         if node.unlisted.len() > MAX_UNLISTED {
             self.skipped.push(PeersFault::TooMany(node.snid));
         }
         for text in node.unlisted.iter().take(MAX_UNLISTED) {
             match address(text) {
-                Some(address) if seen.insert(address.into()) => {
+                Some(address) if seen.claim(address.into(), node.snid) => {
                     self.unlisted.entry(node.snid).or_default().push(address);
                 }
-                Some(_) => {}
+                Some(address) => {
+                    seen.contested.insert(address.into());
+                    seen.depends_on_order |= seen.of.get(&address.into()) > Some(&node.snid);
+                }
                 None => self.skipped.push(PeersFault::Address(excerpt(text))),
             }
         }

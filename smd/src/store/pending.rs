@@ -43,6 +43,12 @@ impl PendingWrites {
         self.lacking.entry(kept).or_default();
     }
 
+    /// Something is to be stored at the latest at this time.
+    pub(crate) fn defer(&mut self, kept: StateFile, until: Instant) {
+        self.begin(kept);
+        self.retry.get_or_insert(until);
+    }
+
     /// It is on the disk. Whether that is news.
     pub fn succeed(&mut self, kept: StateFile) -> bool {
         let fault = self.lacking.remove(&kept);

@@ -14,6 +14,7 @@ struct Module {
     networks: BTreeMap<IpNet, u32>,
     unlisted: BTreeMap<IpAddr, u32>,
     keys: BTreeMap<u32, [u8; 16]>,
+    fetching: bool,
     requests: Vec<String>,
     /// Prefixes that must have a node after every request.
     watched: Vec<IpNet>,
@@ -104,10 +105,11 @@ impl Kernel for Module {
         let entry = |(snid, addresses)| NodeEntry {
             snid,
             addresses,
-            key_epoch: 0,
+            key_epoch: self.keys.contains_key(&snid).into(),
         };
+        let entries = self.addresses.clone().into_iter().map(entry).collect();
         self.done("dump".into())?;
-        Ok(self.addresses.clone().into_iter().map(entry).collect())
+        Ok(entries)
     }
 
     fn set_node(
@@ -157,6 +159,11 @@ impl Kernel for Module {
             return refused(95);
         }
         self.done(format!("transport {option} {probing}"))
+    }
+
+    fn set_fetching(&mut self, fetching: bool) -> Result<(), NetlinkError> {
+        self.fetching = fetching && !self.is_old;
+        if self.is_old { refused(22) } else { Ok(()) }
     }
 
     fn delete_node(&mut self, snid: u32) -> Result<(), NetlinkError> {
@@ -236,6 +243,49 @@ fn one_change_among_10_000_nodes_is_one_request() {
         map.load(&mut module, 1, &peers(&nodes)).unwrap();
         assert_eq!(module.requests, [request]);
     }
+}
+
+#[test]
+fn only_the_nodes_that_the_next_revision_names_are_loaded() {
+    let revision = |number, nodes: &[&str]| {
+        let mut peers = peers(nodes);
+        let map = &mut Arc::get_mut(&mut peers).unwrap().map;
+        (map.revision, map.changed) = (number, Some([3].into()));
+        peers
+    };
+    let (mut map, mut module) = loaded(&revision(1, &["10.0.0.1", "10.0.0.2"]), false);
+    // Node 2 differs only to show that it is not compared.
+    let nodes = ["10.0.0.1", "10.0.0.9", "10.0.0.3"];
+    module.requests.clear();
+    map.load(&mut module, 1, &revision(2, &nodes)).unwrap();
+    assert_eq!(module.requests, ["node 3", "node 3"], "address and key");
+    let nodes = ["10.0.0.1", "10.0.0.8", "10.0.0.3"];
+    map.load(&mut module, 1, &revision(4, &nodes)).unwrap();
+    module.has(&peers(&nodes));
+}
+
+#[test]
+fn keys_that_only_the_module_has_are_fetched_again() {
+    let all = peers(&["10.0.0.1", "10.0.0.2", "10.0.0.3"]);
+    let mut some = Peers::clone(&all);
+    some.map.on_demand = true;
+    some.keys[0].send.remove(&3);
+    let (_, mut module) = loaded(&all, false);
+    let mut restarted = LoadedMap::default();
+    restarted
+        .load(&mut module, 1, &some.clone().into())
+        .unwrap();
+    assert_eq!(
+        (module.fetching, restarted.forgotten_contacts()),
+        (true, vec![3])
+    );
+    restarted.load(&mut module, 1, &all).unwrap();
+    assert_eq!(
+        (module.fetching, restarted.forgotten_contacts()),
+        (false, vec![])
+    );
+    let (map, _) = loaded(&some.into(), true);
+    assert!(map.problems().contains("upgrade dsm.ko"));
 }
 
 #[test]

@@ -63,7 +63,7 @@ fn server_is_told_what_this_node_knows_of_the_others_and_changes_only_that() {
     world.tell(peers("", "first", 1, &[1, 2]));
     world.tell(peers("first", "second", 2, &[3]));
     world.settle();
-    let known = world.machine.peers.as_ref().unwrap().map.nodes.len();
+    let known = world.machine.peers().unwrap().map.nodes.len();
     assert_eq!((known, world.disk_peers, world.disconnects), (3, 2, 0));
     // Of another base nothing is believed.
     world.tell(peers("other", "third", 3, &[4]));
@@ -83,6 +83,34 @@ fn server_is_told_what_this_node_knows_of_the_others_and_changes_only_that() {
         world.connects.last().unwrap().peers.as_deref(),
         Some(&[][..])
     );
+}
+
+#[test]
+fn large_map_is_stored_later_after_a_join_and_at_once_after_a_removal() {
+    let on_demand = |event, gone: &[u32]| {
+        let Event::Received(ToManager {
+            body: Some(to_manager::Body::Peers(mut peers)),
+        }) = event
+        else {
+            unreachable!("they are peers")
+        };
+        (peers.on_demand, peers.gone) = (true, gone.to_vec());
+        let body = Some(to_manager::Body::Peers(peers));
+        Event::Received(ToManager { body })
+    };
+    let mut world = World::started();
+    world.tell(on_demand(peers("", "first", 1, &[1, 2]), &[]));
+    world.tell(on_demand(peers("first", "second", 2, &[3]), &[]));
+    world.settle();
+    let loaded = world.last_report().unwrap().node_map_version;
+    assert_eq!((loaded, world.disk_peers), (2, 1));
+    assert!(world.machine.unstored_peers().is_some() && world.machine.not_stored().is_empty());
+    world.now += Duration::from_secs(5);
+    world.tell(Event::Tick);
+    assert_eq!(world.disk_peers, 2);
+    world.tell(on_demand(peers("second", "third", 3, &[]), &[2]));
+    assert_eq!(world.disk_peers, 3);
+    assert!(world.machine.unstored_peers().is_none());
 }
 
 #[test]

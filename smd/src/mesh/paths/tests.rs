@@ -56,7 +56,7 @@ fn start(own: u16, nodes: u16, mode: Mode, routed: &[IpAddr], now: Instant) -> P
 
 /// The node's module gets the newest node map and keys.
 fn load(node: &mut Paths) {
-    node.labelling.follow(&node.peers, node.peers.map.version);
+    node.labelling.follow(&node.peers, true);
 }
 
 /// What the network does to a datagram from a node. Its `peer` is already the source.
@@ -238,13 +238,11 @@ fn module_that_cannot_label_does_not_look_like_a_network_that_removes_labels() {
     let unloaded: fn(&mut Paths) = |node| node.labelling.clear();
     let without_keys: fn(&mut Paths) = |node| {
         let (map, keys) = (node.peers.map.clone(), Vec::new());
-        let version = map.version;
-        node.labelling
-            .follow(&Arc::new(Peers { map, keys }), version);
+        node.labelling.follow(&Arc::new(Peers { map, keys }), true);
     };
     let map_not_loaded: fn(&mut Paths) = |node| {
         node.labelling.clear();
-        node.labelling.follow(&inputs(2, 2, Mode::Auto).0, 99);
+        node.labelling.follow(&inputs(2, 2, Mode::Auto).0, false);
     };
     for fault in [unloaded, without_keys, map_not_loaded] {
         let mut pair = Pair::new(Mode::Auto);

@@ -1,0 +1,121 @@
+//! Applies a server's update to the checked node map, in time that depends on the update and not on the map.
+//!
+//! Services share the current map, so it cannot be changed in place. The editor therefore keeps the previous one, which
+//! they have released by the next update, and applies both updates to it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use dsi_api::v1;
+
+use super::map::Owners;
+use super::{Keys, NodeMap, Peers, PeersFault, StoredPeers};
+
+/// A larger update is cheaper to apply by reading the whole map.
+const MAX_EDIT: usize = 64;
+
+/// The stored peers, and the checked form of them.
+#[derive(Default)]
+pub(crate) struct Editor {
+    /// Its nodes are sorted by SnID.
+    pub(crate) stored: StoredPeers,
+    current: Option<Arc<Peers>>,
+    /// The previous peers, and the edit that leads from them to the current ones.
+    spare: Option<(Arc<Peers>, Option<NodeMap>)>,
+    owners: Owners,
+    revision: u64,
+}
+
+impl Editor {
+    pub(crate) fn current(&self) -> Option<&Arc<Peers>> {
+        self.current.as_ref()
+    }
+
+    /// Replaces everything. Nothing changes on an error.
+    pub(crate) fn replace(&mut self, mut stored: StoredPeers, own: u32) -> Result<(), PeersFault> {
+        let mut owners = Owners::default();
+        let mut peers = stored.read_into(own, &mut owners)?;
+        if let Some(map) = &mut stored.map {
+            map.nodes.sort_by_key(|node| node.snid);
+        }
+        self.revision += 1;
+        if let Some(peers) = &mut peers {
+            peers.map.revision = self.revision;
+        }
+        self.spare = peers.clone().map(|peers| (Arc::new(peers), None));
+        (self.stored, self.current, self.owners) = (stored, peers.map(Arc::new), owners);
+        Ok(())
+    }
+
+    /// Applies an update that has a base. Returns whether it did: one that is faulty, or after which two nodes would
+    /// compete for an address, needs [`StoredPeers::take`] and [`Self::replace`].
+    pub(crate) fn update(&mut self, update: &v1::Peers, own: u32) -> bool {
+        let has_base = !update.base.is_empty() && update.base == self.stored.tag;
+        let Some((current, spare)) = self.current.clone().zip(self.spare.take()) else {
+            return false;
+        };
+        // From here on, a failure leaves no spare, so `owners` is not used again before `replace`.
+        let is_plain = has_base && current.map.skipped.is_empty();
+        let Some(Ok(mut changed)) = is_plain.then(|| update.map()) else {
+            return false;
+        };
+        if changed.nodes.len() + update.gone.len() > MAX_EDIT {
+            return false;
+        }
+        changed.network = changed.network.or(current.map.network);
+        let named = changed.nodes.iter().map(|node| node.snid);
+        let named: BTreeSet<u32> = named.chain(update.gone.iter().copied()).collect();
+        let keys = self
+            .stored
+            .merged_keys(update.keys.clone(), |snid| !named.contains(&snid));
+        let (Some(mut edit), Ok(checked)) = (
+            current.map.edit(&changed, &named, own, &mut self.owners),
+            keys.keys.iter().map(Keys::read).collect(),
+        ) else {
+            return false;
+        };
+        self.revision += 1;
+        (edit.revision, edit.on_demand) = (self.revision, update.on_demand);
+        let mut next = match spare {
+            (mut spare, missed) if Arc::strong_count(&spare) == 1 => {
+                missed.inspect(|edit| Arc::make_mut(&mut spare).map.apply(edit));
+                spare
+            }
+            _ => current.clone(),
+        };
+        let peers = Arc::make_mut(&mut next);
+        peers.map.apply(&edit);
+        peers.keys = checked;
+        (self.current, self.spare) = (Some(next), Some((current, Some(edit))));
+        self.store(changed, &named, keys, update);
+        true
+    }
+
+    fn store(
+        &mut self,
+        mut changed: v1::NodeMap,
+        named: &BTreeSet<u32>,
+        mut keys: StoredPeers,
+        update: &v1::Peers,
+    ) {
+        let mut nodes = self.stored.map.take().unwrap_or_default().nodes;
+        for snid in named {
+            let new = changed.nodes.iter().position(|node| node.snid == *snid);
+            let new = new.map(|at| changed.nodes.swap_remove(at));
+            match (nodes.binary_search_by_key(snid, |node| node.snid), new) {
+                (Ok(at), Some(node)) => nodes[at] = node,
+                (Ok(at), None) => drop(nodes.remove(at)),
+                (Err(at), Some(node)) => nodes.insert(at, node),
+                (Err(_), None) => {}
+            }
+        }
+        self.stored.map = Some(v1::NodeMap { nodes, ..changed });
+        // The old keys are wiped with `keys`.
+        std::mem::swap(&mut self.stored.keys, &mut keys.keys);
+        self.stored.tag.clone_from(&update.tag);
+        self.stored.on_demand = update.on_demand;
+    }
+}
+
+#[cfg(test)]
+mod tests;
