@@ -24,6 +24,7 @@ pub const ALL: &[Suite] = &[
     identity::SUITE,
     trust::SUITE,
     mesh::SUITE,
+    mesh::on_demand::SUITE,
     nat::SUITE,
     devices::SUITE,
     sockets::SUITE,

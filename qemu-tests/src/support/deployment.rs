@@ -47,7 +47,7 @@ impl Control {
         members: &[(&str, u32)],
         families: Families,
     ) -> Result<Self, Failure> {
-        Self::start_with(cluster, server, members, families, &[])
+        Self::start_with(cluster, server, members, families, &[], "")
     }
 
     /// The same with the transport `direct`, for suites that count frames on the wire: no path can move into the tunnel.
@@ -64,21 +64,27 @@ impl Control {
             true => &["--transport", "direct"],
             false => &[],
         };
-        Self::start_with(cluster, server, members, families, options)
+        Self::start_with(cluster, server, members, families, options, "")
     }
 
-    fn start_with(
+    /// The same with options for `cluster init`, and lines for the top of the server's configuration.
+    pub fn start_with(
         cluster: &Cluster,
         server: &str,
         members: &[(&str, u32)],
         families: Families,
         init_options: &[&str],
+        settings: &str,
     ) -> Result<Self, Failure> {
         let on = cluster.node(server)?;
         let address = format!("{}:{PORT}", on.ip);
         let init = ["dsictl", "cluster", "init", "telecom", "--server", &address];
         on.run(&[&init[..], init_options].concat())?.ok()?;
         without_fail_safe(on)?;
+        if !settings.is_empty() {
+            let insert = format!("1i {settings}");
+            on.run(&["sed", "-i", &insert, SETTINGS])?.ok()?;
+        }
         let ssd = start_ssd(on)?;
         on.poll(&["dsictl", "status"], "telecom")?;
         let mut control = Self {

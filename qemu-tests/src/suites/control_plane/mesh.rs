@@ -4,6 +4,7 @@
 //! drops IPv4 options and IPv6 destination options.
 
 mod encryption;
+pub mod on_demand;
 mod scale;
 
 use std::collections::BTreeMap;
@@ -31,7 +32,7 @@ pub const SUITE: Suite = Suite {
         NodeSpec::new("router").memory_mib(256),
     ],
     needs: &[Need::Module, Need::Servers],
-    setup,
+    setup: |cluster| setup_with(cluster, ""),
     tests: tests![
         "direct-paths-need-no-device-or-rule-ok" => direct_paths,
         "node-behind-nat-is-tunnelled-and-reported-ok" => behind_nat,
@@ -91,6 +92,21 @@ ip address add fd79::3/64 dev eth0 nodad
 ip route add default via 192.168.7.4
 ip route add default via fd79::4";
 
+/// A container whose traffic its node masquerades.
+const CONTAINER: &str = "set -e
+sysctl -qw net.ipv4.ip_forward=1
+ip netns add box
+ip link add docker0 up type bridge
+ip link add veth0 master docker0 up type veth peer name eth0 netns box
+ip address add 172.17.0.1/16 dev docker0
+ip -n box address add 172.17.0.2/16 dev eth0
+ip -n box link set eth0 up
+ip -n box route add default via 172.17.0.1
+nft 'table ip box { chain out { type nat hook postrouting priority 100; ip saddr 172.17.0.0/16 masquerade; }; }'";
+
+const REMOVE_CONTAINER: &str =
+    "nft delete table ip box && ip netns delete box && ip link delete docker0";
+
 struct Kept {
     control: Control,
     managers: Mutex<BTreeMap<String, Process>>,
@@ -121,7 +137,8 @@ fn stop_manager(cluster: &Cluster, name: &str) -> TestResult {
     manager.map_or(Ok(()), |manager| manager.stop().map(drop))
 }
 
-fn setup(cluster: &mut Cluster) -> TestResult {
+/// `settings` are lines for the server's configuration.
+fn setup_with(cluster: &mut Cluster, settings: &str) -> TestResult {
     cluster.node("router")?.sh(ROUTER)?.ok()?;
     for (name, routes) in [
         ("colby", PUBLIC),
@@ -132,7 +149,8 @@ fn setup(cluster: &mut Cluster) -> TestResult {
         load(cluster.node(name)?, &[])?;
     }
     let members = [("colby", 1), ("munster", 2)];
-    let mut control = Control::start(cluster, "colby", &members, Families::Both)?;
+    let mut control =
+        Control::start_with(cluster, "colby", &members, Families::Both, &[], settings)?;
     let mut servers = Vec::new();
     for name in ["colby", "limerick"] {
         for mode in ["udp-server", "tcp-server"] {
@@ -313,18 +331,7 @@ fn enforced(cluster: &mut Cluster) -> TestResult {
 
 fn container(cluster: &mut Cluster) -> TestResult {
     let munster = cluster.node("munster")?;
-    munster
-        .sh("set -e
-            sysctl -qw net.ipv4.ip_forward=1
-            ip netns add box
-            ip link add docker0 up type bridge
-            ip link add veth0 master docker0 up type veth peer name eth0 netns box
-            ip address add 172.17.0.1/16 dev docker0
-            ip -n box address add 172.17.0.2/16 dev eth0
-            ip -n box link set eth0 up
-            ip -n box route add default via 172.17.0.1
-            nft 'table ip box { chain out { type nat hook postrouting priority 100; ip saddr 172.17.0.0/16 masquerade; }; }'")?
-        .ok()?;
+    munster.sh(CONTAINER)?.ok()?;
     let from_box = |zone| {
         let client = format!(
             "dsi-traffic tcp-client --to {}:{DB_PORT} --size 4000 --timeout-ms 1500",
@@ -342,8 +349,7 @@ fn container(cluster: &mut Cluster) -> TestResult {
         Ok(from_box(APP)?.code == Some(0))
     })?;
     from_box(OTHER)?.says("answered=0")?;
-    let remove = "nft delete table ip box && ip netns delete box && ip link delete docker0";
-    munster.sh(remove)?.ok().map(drop)
+    munster.sh(REMOVE_CONTAINER)?.ok().map(drop)
 }
 
 fn blocked_tunnel(cluster: &mut Cluster) -> TestResult {

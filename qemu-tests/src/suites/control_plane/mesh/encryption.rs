@@ -17,7 +17,7 @@ use crate::support::policies::until;
 
 const MARKER: &str = "payload-marker-7f3a";
 const STOP: &str = "/tmp/stop-marked";
-const REQUIRED: &str = "mode='enforcing' encryption='required'";
+pub(super) const REQUIRED: &str = "mode='enforcing' encryption='required'";
 
 /// Traffic with the marker from `app` to colby's `db`, over UDP and one TCP connection in each family.
 struct Marked<'a>(&'a Node, Process);
@@ -54,7 +54,7 @@ fn has_label(frame: &Frame) -> bool {
 }
 
 /// Checks that the capture since a mark has tunnel packets, and neither the marker nor a label.
-fn nothing_in_the_clear(cluster: &Cluster, mark: u64) -> TestResult {
+pub(super) fn nothing_in_the_clear(cluster: &Cluster, mark: u64) -> TestResult {
     let frames = cluster.switch.frames_since(mark)?;
     let count = |wanted: fn(&Frame) -> bool| frames.iter().filter(|it| wanted(it)).count();
     let tunnelled = count(|frame| {
