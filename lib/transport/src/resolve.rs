@@ -12,6 +12,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use dsi_storage::files;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::address::ServerAddress;
@@ -28,6 +29,9 @@ const RESOLVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to try one set of addresses while another one remains to be tried.
 const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(12);
 
+/// How long an address may be silent before the next one is tried as well, as in RFC 8305.
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+
 /// One for the process, like the system's resolver that it backs up.
 static CACHE: Cache = Cache::new();
 
@@ -43,18 +47,51 @@ pub async fn prefetch(servers: Vec<ServerAddress>) {
     }
 }
 
-/// Calls `attempt` with the server's addresses, and remembers those with which it succeeds.
-pub(crate) async fn connect<T, F: Future<Output = io::Result<T>>>(
+/// Calls `attempt` with each of the server's addresses until one succeeds, and remembers the addresses if so.
+pub(crate) async fn connect<T, F>(
     server: &ServerAddress,
-    attempt: impl Fn(Vec<SocketAddr>) -> F,
-) -> io::Result<T> {
+    attempt: impl Fn(SocketAddr) -> F,
+) -> io::Result<T>
+where
+    T: Send + 'static,
+    F: Future<Output = io::Result<T>> + Send + 'static,
+{
     let attempt = |addresses: Vec<IpAddr>| {
-        let with_port = |address| SocketAddr::new(address, server.port());
-        attempt(addresses.into_iter().map(with_port).collect())
+        let with_port = |address| attempt(SocketAddr::new(address, server.port()));
+        first_success(addresses.into_iter().map(with_port).collect())
     };
     match server.host().parse() {
         Ok(address) => attempt(vec![address]).await,
         Err(_) => CACHE.connect(server.host(), look_up(server), attempt).await,
+    }
+}
+
+/// Starts the attempts one after the other, without giving up the earlier ones. If all fail, a failed handshake is
+/// reported rather than a refused connection.
+async fn first_success<T, F>(attempts: Vec<F>) -> io::Result<T>
+where
+    T: Send + 'static,
+    F: Future<Output = io::Result<T>> + Send + 'static,
+{
+    let (mut waiting, mut running) = (attempts.into_iter(), JoinSet::new());
+    let mut failure = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    loop {
+        if let Some(attempt) = waiting.next() {
+            running.spawn(attempt);
+        }
+        let delay = match waiting.len() {
+            0 => Duration::MAX,
+            _ => ATTEMPT_DELAY,
+        };
+        match timeout(delay, running.join_next()).await {
+            Ok(Some(joined)) => match joined? {
+                Ok(connected) => return Ok(connected),
+                Err(error) if failure.kind() != io::ErrorKind::InvalidData => failure = error,
+                Err(_) => {}
+            },
+            Ok(None) => return Err(failure),
+            Err(_) => {}
+        }
     }
 }
 
@@ -233,6 +270,33 @@ mod tests {
             Ok(vec![OLD])
         };
         assert!(reaches(&cache, OLD, slow).await);
+    }
+
+    #[tokio::test]
+    async fn silent_or_refusing_address_does_not_hide_the_others() {
+        let attempt = |kind: &'static str| async move {
+            match kind {
+                "silent" => pending().await,
+                "refusing" => Err(io::Error::from(io::ErrorKind::ConnectionRefused)),
+                "foreign" => Err(io::ErrorKind::InvalidData.into()),
+                "slow" => {
+                    tokio::time::sleep(2 * ATTEMPT_DELAY).await;
+                    Ok(kind)
+                }
+                _ => Ok(kind),
+            }
+        };
+        let first = async |kinds: &[&'static str]| {
+            let attempts = kinds.iter().copied().map(attempt).collect();
+            let result = timeout(Duration::from_secs(60), first_success(attempts)).await;
+            result.unwrap().map_err(|error| error.kind())
+        };
+        let all = ["silent", "refusing", "foreign", "live"];
+        assert_eq!(first(&all).await, Ok("live"));
+        assert_eq!(first(&["slow", "silent"]).await, Ok("slow"));
+        let failed = first(&["foreign", "refusing"]).await;
+        assert_eq!(failed, Err(io::ErrorKind::InvalidData));
+        assert_eq!(first(&[]).await, Err(io::ErrorKind::NotFound));
     }
 
     #[tokio::test]

@@ -154,10 +154,10 @@ fn connector(
     tower::service_fn(move |_: Uri| {
         let (server, name, config) = (server.clone(), name.clone(), config.clone());
         async move {
-            let connecting = resolve::connect(&server, |addresses| {
+            let connecting = resolve::connect(&server, |address| {
                 let (name, config) = (name.clone(), config.clone());
                 async move {
-                    let tcp = TcpStream::connect(addresses.as_slice()).await?;
+                    let tcp = TcpStream::connect(address).await?;
                     tcp.set_nodelay(true)?;
                     TlsConnector::from(config).connect(name, tcp).await
                 }
