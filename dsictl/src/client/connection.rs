@@ -30,8 +30,11 @@ const ATTEMPTS: usize = 5;
 /// How long to look for a leader before each further attempt. A single server may be restarting.
 const SEARCH: Duration = Duration::from_secs(30);
 
-/// The pause before each search.
-const PAUSE: Duration = Duration::from_millis(500);
+/// The pause between searches grows in steps of this length.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// When a response takes longer than this, the other servers are asked whether one of them leads.
+const SUSPICION: Duration = Duration::from_millis(500);
 
 /// Marks an error after which the change is stored, or may be.
 const INTERRUPTED: &str = "dsi-interrupted";
@@ -69,6 +72,42 @@ impl Connection {
             .map_err(|error: tonic::transport::Error| Status::from_error(error.into()))
     }
 
+    /// Like [`Self::send`], but gives up when another server has become the leader.
+    async fn send_while_leading(&self, request: Request) -> Result<Response, Status> {
+        let successor = self.leader().successor(self.credentials.clone());
+        let replaced = async {
+            sleep(SUSPICION).await;
+            let successor = successor.await;
+            // A leader that has removed itself responds at about this time.
+            sleep(PAUSE).await;
+            successor
+        };
+        tokio::select! {
+            biased;
+            response = self.clone().send(request) => response,
+            successor = replaced => {
+                *self.leader() = successor;
+                Err(Status::unavailable("another server has become the leader"))
+            }
+        }
+    }
+
+    /// Sends a request that changes nothing, and sends it again if the leader is lost.
+    async fn read(self, request: Request) -> Result<Response, Status> {
+        let (head, body) = request.into_parts();
+        let body = body.collect().await?.to_bytes();
+        let mut attempt = 1;
+        loop {
+            let request = Request::from_parts(head.clone(), Body::new(Full::new(body.clone())));
+            let result = self.send_while_leading(request).await;
+            let gives_up = attempt == ATTEMPTS || !self.leader().has_others();
+            if result.is_ok() || gives_up || !self.reconnect().await {
+                return result;
+            }
+            attempt += 1;
+        }
+    }
+
     /// Sends a request that changes the cluster. With `repeats`, it gets an id and may be sent again.
     async fn change(self, request: Request, repeats: bool) -> Result<Response, Status> {
         let (mut head, body) = request.into_parts();
@@ -81,7 +120,11 @@ impl Connection {
         let mut attempt = 1;
         loop {
             let request = Request::from_parts(head.clone(), Body::new(Full::new(body.clone())));
-            let error = match self.clone().send(request).await {
+            let sent = match repeats {
+                true => self.send_while_leading(request).await,
+                false => self.clone().send(request).await,
+            };
+            let error = match sent {
                 Ok(response) => match Status::from_header_map(response.headers()) {
                     Some(status) if repeats && status.code() == Code::Unavailable => status,
                     Some(_) => return Ok(response),
@@ -90,7 +133,8 @@ impl Connection {
                 },
                 Err(status) => status,
             };
-            if !repeats || attempt == ATTEMPTS || !self.reconnect().await {
+            let found = repeats && attempt < ATTEMPTS && self.reconnect().await;
+            if !found || !self.leader().takes_request_ids {
                 let what = "lost contact with the leader, so the change may or may not be stored";
                 return Err(interrupted(what, &error));
             }
@@ -98,16 +142,17 @@ impl Connection {
         }
     }
 
-    /// Finds the leader again. Returns whether there is one that recognises a repeated request.
+    /// Finds the leader again. Returns whether there is one.
     async fn reconnect(&self) -> bool {
         let known = self.leader().servers.clone();
         let until = Instant::now() + SEARCH;
+        let mut attempt = 0;
         while Instant::now() < until {
-            sleep(PAUSE).await;
-            if let Ok(leader) = servers::connect(&known, &self.credentials).await {
-                let mut current = self.leader();
-                *current = leader;
-                return current.takes_request_ids;
+            sleep(PAUSE * attempt.min(5)).await;
+            attempt += 1;
+            if let Ok(leader) = servers::connect_promptly(&known, &self.credentials).await {
+                *self.leader() = leader;
+                return true;
             }
         }
         false
@@ -126,8 +171,11 @@ impl Service<Request> for Connection {
     fn call(&mut self, request: Request) -> Self::Future {
         let method = request.uri().path().rsplit('/').next().unwrap_or_default();
         let role = roles::needed(method);
-        if role == Some(Role::Read) || matches!(method, "BackUp" | "Capture") {
+        if matches!(method, "BackUp" | "Capture") {
             return Box::pin(self.clone().send(request));
+        }
+        if role == Some(Role::Read) {
+            return Box::pin(self.clone().read(request));
         }
         // A submitted alarm is outside the replicated state, and would be counted twice.
         let repeats = self.leader().takes_request_ids && role != Some(Role::Ids);

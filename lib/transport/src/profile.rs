@@ -139,7 +139,7 @@ impl Profile {
 
     /// The same, and where all servers are now.
     pub async fn find(&self) -> Result<Leader, ConnectError> {
-        servers::connect(&self.cluster.servers, &self.credentials).await
+        servers::connect_promptly(&self.cluster.servers, &self.credentials).await
     }
 
     /// Keeps where the servers are, if that is news.

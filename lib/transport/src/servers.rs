@@ -1,9 +1,9 @@
 //! Leader discovery. Only the leader serves requests; the other servers redirect clients to it.
 //!
 //! The client queries every server in its list, at short intervals. A server that claims to be the leader has just
-//! confirmed that with a quorum. A dead machine delays the search by a few seconds at most.
+//! confirmed that with a quorum. Each server is polled separately, so a silent one delays no other.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use dsi_api::v1::FindLeaderRequest;
 use dsi_api::v1::enrolment_client::EnrolmentClient;
 use rustls::ClientConfig;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::Code;
 use tonic::transport::Channel;
 
@@ -21,9 +21,6 @@ use crate::tls::{self, ClientCredentials, ConnectError};
 /// The next server is asked when those before have been silent for so long.
 const STAGGER: Duration = Duration::from_millis(300);
 
-/// When one server has answered, the others are waited for no longer than this.
-const SILENCE: Duration = Duration::from_secs(5);
-
 /// How long a server may take to make sure that it leads.
 const ANSWER: Duration = Duration::from_secs(30);
 
@@ -32,6 +29,9 @@ const ELECTION: Duration = Duration::from_secs(30);
 
 /// Pause before they are asked again; each is twice as long as the one before, up to the second of these.
 const PAUSE: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(4)];
+
+/// The same for an administrator. Thousands of managers at this rate would delay the election.
+const SHORT_PAUSE: [Duration; 2] = [Duration::from_millis(100); 2];
 
 /// Addresses that are remembered and asked at most: what a server names comes from outside.
 const MAX_SERVERS: usize = 32;
@@ -45,6 +45,40 @@ pub struct Leader {
     pub servers: Vec<ServerAddress>,
     /// Whether a request with a [`dsi_api::REQUEST_ID`] can safely be sent again.
     pub takes_request_ids: bool,
+    /// The address by which the other servers know it; none if its release does not report that.
+    address: Option<ServerAddress>,
+    /// The other servers, by the same addresses.
+    others: Vec<ServerAddress>,
+}
+
+impl Leader {
+    /// Whether it is known to have servers that could succeed it.
+    pub fn has_others(&self) -> bool {
+        self.address.is_some() && !self.others.is_empty()
+    }
+
+    /// Waits until another server leads, which may be never. A silent leader's connection takes much longer to fail.
+    pub fn successor(
+        &self,
+        credentials: Arc<ClientCredentials>,
+    ) -> impl Future<Output = Self> + use<> {
+        let (address, others) = (self.address.clone(), self.others.clone());
+        let (known, has_others) = (self.servers.clone(), self.has_others());
+        async move {
+            if !has_others {
+                return std::future::pending().await;
+            }
+            loop {
+                match search(&others, &credentials, SHORT_PAUSE, address.as_ref()).await {
+                    Ok(mut leader) => {
+                        leader.servers = merged(&leader.servers, known);
+                        return leader;
+                    }
+                    Err(_) => sleep(PAUSE[0]).await,
+                }
+            }
+        }
+    }
 }
 
 /// Connects to the one of the servers that leads.
@@ -55,30 +89,18 @@ pub async fn connect(
     servers: &[ServerAddress],
     credentials: &ClientCredentials,
 ) -> Result<Leader, ConnectError> {
-    let config = tls::client_config(credentials)?;
-    let until = Instant::now() + ELECTION;
-    let [mut pause, longest] = PAUSE;
-    // Who elect one of them have better things to do than thousands of handshakes.
-    let mut known = HashMap::new();
-    loop {
-        let Unled { waiting, failures } = match ask_all(servers, &config, &known).await {
-            Ok(mut leader) => {
-                leader.servers = merged(servers, leader.servers);
-                return Ok(leader);
-            }
-            Err(unled) => unled,
-        };
-        if waiting.is_empty() {
-            return Err(ConnectError::Unreachable(failures));
-        }
-        if Instant::now() >= until {
-            let waiting = waiting.into_iter().map(|(server, _)| server).collect();
-            return Err(ConnectError::Leaderless { waiting, failures });
-        }
-        known = waiting.into_iter().collect();
-        sleep(pause).await;
-        pause = longest.min(pause * 2);
-    }
+    search(servers, credentials, PAUSE, None).await
+}
+
+/// Like [`connect`], but notices a new leader sooner. It is for administrators, who are few.
+///
+/// # Errors
+/// See [`connect`].
+pub async fn connect_promptly(
+    servers: &[ServerAddress],
+    credentials: &ClientCredentials,
+) -> Result<Leader, ConnectError> {
+    search(servers, credentials, SHORT_PAUSE, None).await
 }
 
 /// The addresses that a server names, as far as they are some.
@@ -94,15 +116,6 @@ pub fn merged(given: &[ServerAddress], known: Vec<ServerAddress>) -> Vec<ServerA
     if all.len() <= MAX_SERVERS { all } else { known }
 }
 
-/// Nobody leads.
-#[derive(Default)]
-struct Unled {
-    /// These answer, over these connections.
-    waiting: Vec<(ServerAddress, Channel)>,
-    /// These do not.
-    failures: Vec<(ServerAddress, String)>,
-}
-
 /// What one server says.
 enum Said {
     Leads(Leader),
@@ -110,49 +123,103 @@ enum Said {
     Follows(Channel, Vec<ServerAddress>),
 }
 
-/// Asks these servers and those that they name; those that are known over the connections that there are.
-async fn ask_all(
+/// A server that is being polled.
+struct Polled {
+    server: ServerAddress,
+    /// Its last answer: that it follows, or why it cannot be reached.
+    answer: Option<Result<(), String>>,
+    pause: Duration,
+}
+
+/// Polls these servers and those that they name, except `skip`, until one of them leads.
+async fn search(
     servers: &[ServerAddress],
-    config: &Arc<ClientConfig>,
-    known: &HashMap<ServerAddress, Channel>,
-) -> Result<Leader, Unled> {
+    credentials: &ClientCredentials,
+    [pause, longest]: [Duration; 2],
+    skip: Option<&ServerAddress>,
+) -> Result<Leader, ConnectError> {
+    let config = tls::client_config(credentials)?;
+    let until = Instant::now() + ELECTION;
     let mut queue: VecDeque<ServerAddress> = servers.iter().cloned().collect();
-    let mut asked: Vec<ServerAddress> = Vec::new();
+    let mut polled: Vec<Polled> = Vec::new();
     let mut asking = JoinSet::new();
-    let mut unled = Unled::default();
+    let poll = |index: usize, server, channel, after: Option<Duration>| {
+        let config = config.clone();
+        async move {
+            if let Some(pause) = after {
+                sleep(pause).await;
+            }
+            (index, ask(server, config, channel).await)
+        }
+    };
+    let mut stagger = Instant::now();
     loop {
-        match queue.pop_front() {
-            Some(server) if asked.contains(&server) || asked.len() >= MAX_SERVERS => continue,
-            Some(server) => {
-                asked.push(server.clone());
-                let (config, known) = (config.clone(), known.get(&server).cloned());
-                asking.spawn(async move { (server.clone(), ask(server, config, known).await) });
-            }
-            None if asking.is_empty() => return Err(unled),
-            None => {}
-        }
-        let next = if !queue.is_empty() {
-            timeout(STAGGER, asking.join_next()).await
-        } else if !unled.waiting.is_empty() {
-            timeout(SILENCE, asking.join_next()).await
-        } else {
-            Ok(asking.join_next().await)
+        let is_new = |server: &ServerAddress| {
+            Some(server) != skip && polled.iter().all(|it| it.server != *server)
         };
-        match next {
-            Ok(Some(Ok((_, Ok(Said::Leads(leader)))))) => return Ok(leader),
-            Ok(Some(Ok((server, Ok(Said::Follows(channel, others)))))) => {
-                unled.waiting.push((server, channel));
-                others
-                    .into_iter()
-                    .rev()
-                    .for_each(|other| queue.push_front(other));
-            }
-            Ok(Some(Ok((server, Err(why))))) => unled.failures.push((server, why)),
-            // Cancelled with the runtime.
-            Ok(Some(Err(_)) | None) => {}
-            Err(_) if queue.is_empty() => return Err(unled),
-            Err(_) => {}
+        queue.retain(|server| polled.len() < MAX_SERVERS && is_new(server));
+        if Instant::now() >= stagger
+            && let Some(server) = queue.pop_front()
+        {
+            stagger = Instant::now() + STAGGER;
+            asking.spawn(poll(polled.len(), server.clone(), None, None));
+            polled.push(Polled {
+                server,
+                answer: None,
+                pause,
+            });
+            continue;
         }
+        if queue.is_empty() && polled.iter().all(|it| matches!(it.answer, Some(Err(_)))) {
+            return Err(no_leader(polled));
+        }
+        let any_follows = polled.iter().any(|it| it.answer == Some(Ok(())));
+        let (index, said) = tokio::select! {
+            biased;
+            joined = asking.join_next() => match joined {
+                Some(Ok(answered)) => answered,
+                // Cancelled with the runtime.
+                _ => return Err(no_leader(polled)),
+            },
+            () = sleep_until(stagger), if !queue.is_empty() => continue,
+            () = sleep_until(until), if any_follows => return Err(no_leader(polled)),
+        };
+        let one = &mut polled[index];
+        if one.answer.is_none() {
+            stagger = Instant::now();
+        }
+        // The connection is kept: servers that hold an election have no time for thousands of handshakes.
+        let channel = match said {
+            Ok(Said::Leads(mut leader)) => {
+                leader.servers = merged(servers, leader.servers);
+                return Ok(leader);
+            }
+            Ok(Said::Follows(channel, others)) => {
+                one.answer = Some(Ok(()));
+                queue = others.into_iter().chain(queue).collect();
+                Some(channel)
+            }
+            Err(why) => {
+                one.answer = Some(Err(why));
+                None
+            }
+        };
+        asking.spawn(poll(index, one.server.clone(), channel, Some(one.pause)));
+        one.pause = longest.min(one.pause * 2);
+    }
+}
+
+fn no_leader(polled: Vec<Polled>) -> ConnectError {
+    let (mut waiting, mut failures) = (Vec::new(), Vec::new());
+    for Polled { server, answer, .. } in polled {
+        match answer.unwrap_or_else(|| Err("no response".to_owned())) {
+            Ok(()) => waiting.push(server),
+            Err(why) => failures.push((server, why)),
+        }
+    }
+    match waiting.is_empty() {
+        true => ConnectError::Unreachable(failures),
+        false => ConnectError::Leaderless { waiting, failures },
     }
 }
 
@@ -176,19 +243,26 @@ async fn ask(
                 channel,
                 servers,
                 takes_request_ids: false,
+                address: None,
+                others: Vec::new(),
             }));
         }
         Err(status) => return Err(format!("{}: {}", status.code(), status.message())),
     };
     let servers = parsed(&answer.servers);
+    let address = answer.leader.parse().ok();
     if !answer.leads {
-        let others = answer.leader.parse().into_iter().chain(servers);
+        let others = address.into_iter().chain(servers);
         return Ok(Said::Follows(channel, others.collect()));
     }
+    let mut others = servers.clone();
+    others.retain(|server| Some(server) != address.as_ref());
     Ok(Said::Leads(Leader {
         channel,
         servers,
         takes_request_ids: answer.takes_request_ids,
+        address,
+        others,
     }))
 }
 

@@ -23,10 +23,16 @@ impl EnrolmentService {
     /// Whether this server leads, and where the others are.
     pub(super) async fn leader(&self) -> FindLeaderResponse {
         let leads = self.store.confirm().await;
-        let leader = match &*self.store.standing().borrow() {
-            Standing::Follows(Some(leader)) => leader.to_string(),
-            _ => String::new(),
+        let standing = self.store.standing().borrow().clone();
+        let leader = match standing {
+            Standing::Follows(leader) => leader,
+            _ => {
+                let mut servers = self.store.servers().into_iter();
+                let own = servers.find(|it| leads && it.leads);
+                own.map(|it| it.server.address)
+            }
         };
+        let leader = leader.map(|it| it.to_string()).unwrap_or_default();
         let takes_request_ids = leads && self.store.usable_format() >= format::RECEIPTS;
         let state = self.store.state();
         let servers = state.servers().addresses();
