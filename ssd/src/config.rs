@@ -103,7 +103,7 @@ struct File {
     /// Default: `1000`.
     keys_in_advance: u16,
     /// The interval between the leader's heartbeats to the other servers, as a duration from `"1s"` to `"3s"`. Each
-    /// reply must arrive within this time, so raise it for slow links or machines. Failover takes about seven
+    /// reply must arrive within this time, so raise it for slow links or machines. Failover takes under two
     /// intervals. Use the same value on all servers and on the arbiter. Default: `"1s"`.
     heartbeat: Heartbeat,
     /// The size limits of the audit log.
@@ -253,7 +253,7 @@ pub fn template(port: u16) -> String {
          key_lease = \"30d\"\n\
          \n\
          # Interval of the leader's heartbeats; the same on all servers, at most \"3s\". Raise it for slow networks and machines:\n\
-         # each answer must arrive within this time. A new leader is elected after seven intervals.\n\
+         # each answer must arrive within this time. A new leader is elected within two intervals.\n\
          heartbeat = \"1s\"\n\
          \n\
          [history]\n\

@@ -62,6 +62,7 @@ pub(crate) struct MemberMetrics {
     pub voters: Gauge,
     pub voters_reachable: Gauge,
     pub quorum: Gauge,
+    pub log_reversions: Counter,
     pub store_bytes: Gauge,
     pub root_expiry: Gauge,
     pub certificate_expiry: Gauge,
@@ -90,6 +91,11 @@ impl MemberMetrics {
             "voters_reachable",
             "Voters that have responded recently, including the leader; only on the leader",
             self.voters_reachable.clone(),
+        );
+        registry.register(
+            "log_reversions",
+            "Times that this server, as the leader, found that another had lost acknowledged log entries",
+            self.log_reversions.clone(),
         );
         registry.register(
             "quorum",

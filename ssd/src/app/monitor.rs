@@ -30,6 +30,7 @@ struct View {
     has_leader: bool,
     voters: i64,
     reachable: i64,
+    log_reversions: u64,
 }
 
 /// The store of a server or an arbiter.
@@ -53,6 +54,7 @@ impl Member {
         match self {
             Self::Arbiter(store) => view.has_leader = store.leader().is_some(),
             Self::Server(store) => {
+                view.log_reversions = store.log_reversions();
                 let servers = store.servers();
                 let standing = store.standing().borrow().clone();
                 view.leads = standing == Standing::Leads;
@@ -128,6 +130,9 @@ impl Monitor {
         let metrics = &self.metrics;
         metrics.leader.set(view.leads.into());
         metrics.has_leader.set(view.has_leader.into());
+        let counted = metrics.log_reversions.get();
+        let new = view.log_reversions.saturating_sub(counted);
+        metrics.log_reversions.inc_by(new);
         metrics.voters.set(view.voters);
         metrics.voters_reachable.set(view.reachable);
         metrics

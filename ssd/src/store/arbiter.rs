@@ -16,16 +16,13 @@ use super::disk::Disk;
 use super::disk::create::InitialState;
 use super::interface::{Standing, Store as _};
 use super::log::types::Raft;
+use super::raft::election::Elections;
 use super::raft::group::{self, GroupStore};
-use super::raft::handover::stand_in;
 use super::raft::network::{CallError, Credentials, Network, Peer};
 use super::raft::service::PeersService;
 use crate::error::StoreError;
 use crate::state::Cluster;
 use crate::state::servers::ServerId;
-
-/// An arbiter wants to lead when it has missed so many signs of life. The servers do after six at most.
-const SILENCE: u32 = 8;
 
 /// How often a server looks whether the arbiter wants the state. It says so at each sign of life, also for some time after it has got it.
 const LOOK: Duration = Duration::from_secs(3);
@@ -34,6 +31,7 @@ const LOOK: Duration = Duration::from_secs(3);
 pub struct ArbiterStore {
     disk: Arc<Disk>,
     raft: Raft,
+    elections: Arc<Elections>,
     network: Network,
     standing_in: AbortHandle,
 }
@@ -61,11 +59,12 @@ impl ArbiterStore {
             seal: None,
             heartbeat,
         }));
-        let raft = group::take_part(&disk, &network, heartbeat).await?;
-        let standing_in = tokio::spawn(stand_in(raft.clone(), heartbeat * SILENCE));
+        let (raft, elections) = group::take_part(&disk, &network, heartbeat).await?;
+        let standing_in = tokio::spawn(elections.clone().run(network.clone()));
         Ok(Self {
             disk,
             raft,
+            elections,
             network,
             standing_in: standing_in.abort_handle(),
         })
@@ -75,6 +74,7 @@ impl ArbiterStore {
     pub fn peers(&self) -> PeersService {
         PeersService {
             raft: self.raft.clone(),
+            elections: self.elections.clone(),
             disk: self.disk.clone(),
             seal: None,
             certifier: None,

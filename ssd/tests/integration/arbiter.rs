@@ -1,6 +1,7 @@
 //! Two servers and an arbiter, as processes: whichever server is lost, the other one goes on by itself with all that was acknowledged,
 //! also if it had not heard of it yet. The arbiter, who tells it then, has never been able to read it.
 
+mod failover;
 mod supervision;
 
 use std::net::SocketAddr;

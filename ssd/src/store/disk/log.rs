@@ -17,6 +17,9 @@ use crate::store::log::wire::{self, WireError};
 use crate::store::schema::tables::{APPLIED, GROUP, LOG, MEMBERSHIP, OWN, PURGED, VOTE};
 use crate::store::snapshot::format::PIECE;
 
+/// The key of [`Disk::known_committed`].
+const KNOWN_COMMITTED: &str = "known-committed";
+
 impl Disk {
     /// Whom it has promised to follow.
     pub fn vote(&self) -> Result<Option<Vote>, StoreError> {
@@ -24,6 +27,35 @@ impl Disk {
         self.group(VOTE)?
             .map(|bytes| vote(bytes).map_err(|fault| self.damaged("group", VOTE, fault)))
             .transpose()
+    }
+
+    /// The vote with which the server starts. A former leader must be elected again, unless it is the only voter: if
+    /// its log was reverted, it would write different entries at positions that it has already used.
+    pub fn vote_at_start(&self) -> Result<Option<Vote>, StoreError> {
+        let mut vote = self.vote()?;
+        if let Some(vote) = &mut vote
+            && vote.leader_id.node_id == self.own
+            && !self.newest_membership()?.voter_ids().eq([self.own])
+        {
+            vote.committed = false;
+        }
+        Ok(vote)
+    }
+
+    /// The newest committed entry that this server has been found to lack.
+    pub fn known_committed(&self) -> Result<Option<LogId>, StoreError> {
+        self.position(KNOWN_COMMITTED)
+    }
+
+    /// Stores that this entry is committed, if the log ends before it.
+    pub fn save_known_committed(&self, at: &LogId) -> Result<(), StoreError> {
+        if Some(*at) <= self.log_state()?.1.max(self.known_committed()?) {
+            return Ok(());
+        }
+        let position = wire::position(at).encode_to_vec();
+        self.write(Durability::Immediate, |transaction| {
+            put(transaction, KNOWN_COMMITTED, &position)
+        })
     }
 
     /// Promises.

@@ -13,9 +13,9 @@ use crate::state::servers::{Server, ServerId};
 use crate::store::snapshot::format::StateSnapshot;
 
 #[cfg(test)]
-use crate::store::tests::runtime::SeededRuntime as Runtime;
+pub use crate::store::tests::runtime::SeededRuntime as Runtime;
 #[cfg(not(test))]
-use openraft::TokioRuntime as Runtime;
+pub use openraft::TokioRuntime as Runtime;
 
 openraft::declare_raft_types!(
     /// What openraft is used with here.

@@ -17,10 +17,11 @@ use tokio::sync::{Mutex, mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::handover;
+use super::election::{self, Elections};
 use super::network::{Credentials, Network};
 use super::service::{Certifier, PeersService};
 use super::storage::RaftStorage;
+use super::{handover, pings};
 use crate::config::HEARTBEAT;
 use crate::error::StoreError;
 use crate::state::journal::Line;
@@ -37,9 +38,6 @@ use crate::store::log::types::{Answer, Member, Proposal, Types};
 use crate::store::schema::tables;
 use crate::store::snapshot::format::{PIECE, Received};
 
-/// Others stand for election when they have missed the longer of these, and between the two more.
-const ELECTION: [u64; 2] = [2, 3];
-
 /// A leader of whose signs of life most of the others have answered none of so many does not think that he leads.
 const LOST: u64 = 10;
 
@@ -49,7 +47,7 @@ const CONFIRM: Duration = Duration::from_secs(20);
 /// How long one entry may take to be on the disks of most.
 const COMMIT: Duration = Duration::from_secs(30);
 
-/// For so long one confirmation is good for all who ask.
+/// For so long one confirmation is good for all who ask. It must be shorter than the lease in [`election::timers`].
 const FRESH: Duration = Duration::from_secs(1);
 
 /// So many parts of what is long are on their way to the disks at once.
@@ -84,6 +82,7 @@ impl Confirmed {
 pub struct GroupStore {
     pub(crate) disk: Arc<Disk>,
     pub(crate) raft: openraft::Raft<Types>,
+    pub(crate) elections: Arc<Elections>,
     pub(crate) network: Network,
     standing: watch::Receiver<Standing>,
     confirmed: Confirmed,
@@ -141,14 +140,16 @@ impl GroupStore {
         }
         let heartbeat = credentials.as_ref().map_or(HEARTBEAT, |c| c.heartbeat);
         let network = Network::new(credentials);
-        let raft = take_part(&disk, &network, heartbeat).await?;
+        let (raft, elections) = take_part(&disk, &network, heartbeat).await?;
         let (told, mut standing) = watch::channel(Standing::Follows(None));
         let watching = watch_standing(raft.clone(), disk.own(), told);
         let relieving = handover::relieve(raft.clone());
-        let watcher = tokio::spawn(async move { tokio::join!(watching, relieving) });
+        let electing = elections.clone().run(network.clone());
+        let watcher = tokio::spawn(async move { tokio::join!(watching, relieving, electing) });
         let store = Self {
             disk,
             raft,
+            elections,
             network,
             standing: standing.clone(),
             confirmed: Confirmed::default(),
@@ -178,6 +179,11 @@ impl GroupStore {
         self.raft.with_raft_state(|_| ()).await.is_ok()
     }
 
+    /// How often this server, as the leader, has found another one's log reverted.
+    pub(crate) fn log_reversions(&self) -> u64 {
+        self.network.reversions()
+    }
+
     /// The other servers of the cluster, without arbiters.
     pub fn other_servers(&self) -> Vec<Server> {
         let state = self.disk.state().read();
@@ -195,6 +201,7 @@ impl GroupStore {
     pub fn peers(&self, certifier: Certifier) -> PeersService {
         PeersService {
             raft: self.raft.clone(),
+            elections: self.elections.clone(),
             disk: self.disk.clone(),
             seal: self.network.seal(),
             certifier: Some(certifier),
@@ -238,16 +245,10 @@ pub(crate) async fn take_part(
     disk: &Arc<Disk>,
     network: &Network,
     heartbeat: Duration,
-) -> Result<openraft::Raft<Types>, StoreError> {
+) -> Result<(openraft::Raft<Types>, Arc<Elections>), StoreError> {
     let is_arbiters = disk.is_arbiters();
-    // A few seconds, by the configuration.
-    let heartbeat = heartbeat.as_millis() as u64;
     let config = openraft::Config {
         cluster_name: disk.state().read().cluster().uuid.to_string(),
-        heartbeat_interval: heartbeat,
-        election_timeout_min: heartbeat * ELECTION[0],
-        election_timeout_max: heartbeat * ELECTION[1],
-        enable_elect: !is_arbiters,
         snapshot_policy: match is_arbiters {
             // It is sent one.
             true => SnapshotPolicy::Never,
@@ -255,7 +256,7 @@ pub(crate) async fn take_part(
         },
         max_in_snapshot_log_to_keep: KEPT,
         replication_lag_threshold: 4 * KEPT,
-        ..openraft::Config::default()
+        ..election::timers(heartbeat)
     };
     let storage = RaftStorage(disk.clone());
     let raft = openraft::Raft::new(
@@ -263,12 +264,17 @@ pub(crate) async fn take_part(
         Arc::new(config),
         network.clone(),
         storage.clone(),
-        storage,
+        storage.clone(),
     );
-    raft.await.map_err(|error| {
+    let failed = |error: &dyn std::fmt::Display| {
         tracing::error!(%error, "failed to start the store");
         StoreError::Stopped
-    })
+    };
+    let raft = raft.await.map_err(|error| failed(&error))?;
+    let elections = Elections::new(raft.clone(), storage).await;
+    let elections = elections.map_err(|error| failed(&error))?;
+    pings::start(&raft, network.clone(), heartbeat).map_err(|error| failed(&error))?;
+    Ok((raft, elections))
 }
 
 /// Where managers and administrators find a server that leads; an arbiter that does serves nobody.

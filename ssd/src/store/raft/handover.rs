@@ -1,43 +1,21 @@
 //! An arbiter's brief leadership.
 //!
 //! When the leader is lost and the remaining server lacks entries that the arbiter has, the arbiter leads for as long
-//! as it takes to hand them over ([`stand_in`]). The server then takes the leadership at once ([`relieve`]).
+//! as it takes to hand them over. The server then takes the leadership at once ([`relieve`]).
 
 use std::time::Duration;
 
 use openraft::error::Fatal;
-use openraft::{AsyncRuntime as _, RaftMetrics, RaftTypeConfig, ServerState, Snapshot};
+use openraft::{AsyncRuntime as _, RaftMetrics, ServerState, Snapshot};
 use tokio::time::Instant;
 
 use super::storage::RaftStorage;
 use crate::state::servers::ServerId;
 use crate::store::disk::Disk;
-use crate::store::log::types::{Member, Raft, Types, Vote};
-
-type Runtime = <Types as RaftTypeConfig>::AsyncRuntime;
+use crate::store::log::types::{Member, Raft, Runtime, Types, Vote};
 
 /// A server that takes the lead from an arbiter tries it so often.
 const TRIES: usize = 5;
-
-/// How long it waits for votes.
-const TRY: Duration = Duration::from_secs(2);
-
-/// Has an arbiter want to lead only when nobody does for so long, though every server would have tried: the one that is left lacks what
-/// the arbiter has, or does not even know that it votes.
-pub async fn stand_in(raft: Raft, silence: Duration) {
-    loop {
-        // Whoever leads, or is elected, is heard here.
-        let heard = raft
-            .with_raft_state(|state| state.vote_last_modified())
-            .await;
-        let Ok(heard) = heard else {
-            return;
-        };
-        let silent = heard.is_none_or(|heard| heard.elapsed() > silence);
-        raft.runtime_config().elect(silent);
-        Runtime::sleep_until(Instant::now() + silence / 8).await;
-    }
-}
 
 /// Takes a state that a server has sent: in the place of the entries before it if this arbiter has them, otherwise to go on from there.
 pub async fn take_state(
@@ -62,6 +40,7 @@ pub async fn take_state(
 /// Takes the lead from an arbiter, whenever one leads and this server has all that it had.
 pub async fn relieve(raft: Raft) {
     let mut metrics = raft.metrics();
+    let lease = Duration::from_millis(raft.config().election_timeout_max);
     loop {
         if has_all_of_an_arbiter(&metrics.borrow_and_update()) {
             tracing::info!("caught up with the arbiter; starting an election to become the leader");
@@ -70,7 +49,7 @@ pub async fn relieve(raft: Raft) {
                 if raft.trigger().elect().await.is_err() {
                     return;
                 }
-                Runtime::sleep_until(Instant::now() + TRY).await;
+                Runtime::sleep_until(Instant::now() + lease).await;
                 if metrics.borrow().current_leader.is_some() {
                     break;
                 }

@@ -1,10 +1,12 @@
 //! Replication with openraft: the group, its voters, and the traffic between servers.
 
 mod deltas;
+pub mod election;
 pub mod group;
 pub mod handover;
 mod membership;
 pub mod network;
+pub mod pings;
 pub mod service;
 pub mod storage;
 pub mod transfer;

@@ -24,14 +24,15 @@ use openraft::{RaftNetwork, RaftNetworkFactory, Snapshot};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Status;
 use tonic::transport::Channel;
+use tonic::{Code, Status};
 
+use super::election::{PreVote, Voters};
 use super::transfer;
 use crate::state::format;
 use crate::state::servers::{Server, ServerId};
 use crate::store::log::sealing;
-use crate::store::log::types::{Member, Types, Vote};
+use crate::store::log::types::{LogId, Member, Types, Vote};
 use crate::store::log::wire::{self, WireError};
 
 /// Longest message between servers; none has nearly that much.
@@ -65,6 +66,8 @@ pub struct Network(Arc<Mutex<Contacts>>);
 struct Contacts {
     credentials: Option<Credentials>,
     servers: BTreeMap<ServerId, Contact>,
+    /// How often a log was found reverted.
+    reversions: u64,
 }
 
 #[derive(Default)]
@@ -77,6 +80,8 @@ struct Contact {
     wants_state: bool,
     /// The newest format that it supports, by its last answer.
     format: u32,
+    /// The newest entry that it has acknowledged, and this server's vote at that time.
+    acknowledged: Option<(Vote, LogId)>,
 }
 
 impl Network {
@@ -167,6 +172,11 @@ impl Network {
         }
     }
 
+    /// How often a server has turned out to lack entries that it had acknowledged.
+    pub fn reversions(&self) -> u64 {
+        self.0.lock().reversions
+    }
+
     /// A server, to be called.
     pub fn peer(&self, id: ServerId, member: Member) -> Peer {
         Peer {
@@ -182,6 +192,18 @@ impl RaftNetworkFactory<Types> for Network {
 
     async fn new_client(&mut self, target: ServerId, member: &Member) -> Peer {
         self.peer(target, member.clone())
+    }
+}
+
+impl Voters for Network {
+    async fn pre_vote(
+        &self,
+        to: ServerId,
+        member: Member,
+        request: VoteRequest<ServerId>,
+    ) -> PreVote {
+        let answer = self.peer(to, member).pre_vote(&request).await;
+        answer.unwrap_or(PreVote::Refused)
     }
 }
 
@@ -256,6 +278,10 @@ impl Peer {
         if let Some(seal) = self.seal() {
             request.entries = sealing::close(&seal, request.prev_log_id, &request.entries);
         }
+        let (vote, previous) = (request.vote, request.prev_log_id);
+        let last = request.entries.last().map(|it| it.log_id).or(previous);
+        // Read before the request is sent, because responses can overtake each other.
+        let had_previous = self.acknowledged(vote) >= previous;
         let request = AppendRequest {
             to: self.id,
             ballot: Some(wire::ballot(&request.vote)),
@@ -275,19 +301,69 @@ impl Peer {
             Outcome::Conflict(_) => AppendEntriesResponse::Conflict,
             Outcome::Higher(ballot) => AppendEntriesResponse::HigherVote(wire::vote(Some(ballot))?),
         };
+        match outcome {
+            AppendEntriesResponse::Success => self.acknowledge(vote, last),
+            AppendEntriesResponse::Conflict if had_previous => self.report_reversion(),
+            _ => {}
+        }
         self.network.heard(self.id);
         Ok(outcome)
+    }
+
+    /// The newest entry that it has acknowledged under this vote.
+    fn acknowledged(&self, vote: Vote) -> Option<LogId> {
+        let contacts = self.network.0.lock();
+        let (then, at) = contacts.servers.get(&self.id)?.acknowledged?;
+        (then == vote).then_some(at)
+    }
+
+    fn acknowledge(&self, vote: Vote, at: Option<LogId>) {
+        let newest = self.acknowledged(vote).max(at).map(|at| (vote, at));
+        let mut contacts = self.network.0.lock();
+        contacts.servers.entry(self.id).or_default().acknowledged = newest;
+    }
+
+    /// openraft sends the missing entries again by itself.
+    fn report_reversion(&self) {
+        let mut contacts = self.network.0.lock();
+        let contact = contacts.servers.entry(self.id).or_default();
+        if let Some((_, at)) = contact.acknowledged.take() {
+            contacts.reversions += 1;
+            tracing::warn!(
+                server = self.member.as_ref().map(|it| it.name.as_str()),
+                acknowledged = at.index,
+                "a server has lost log entries that it had acknowledged; sending them again. If its disk was not restored from a snapshot, check the disk"
+            );
+        }
+    }
+
+    fn elect_request(&self, request: &VoteRequest<ServerId>) -> ElectRequest {
+        ElectRequest {
+            to: self.id,
+            ballot: Some(wire::ballot(&request.vote)),
+            last: request.last_log_id.as_ref().map(wire::position),
+        }
+    }
+
+    async fn pre_vote(&self, request: &VoteRequest<ServerId>) -> Result<PreVote, CallError> {
+        match self.client()?.pre_vote(self.elect_request(request)).await {
+            Ok(answer) if answer.get_ref().granted => Ok(PreVote::Granted),
+            Ok(_) => Ok(PreVote::Refused),
+            Err(status) if status.code() == Code::Unimplemented => {
+                // Every voter refuses term 0, and answers with its vote and the end of its log.
+                let vote = Vote::new(0, request.vote.leader_id.node_id);
+                let answer = self.elect(VoteRequest::new(vote, None)).await?;
+                Ok(PreVote::Unsupported(answer.vote, answer.last_log_id))
+            }
+            Err(status) => Err(status.into()),
+        }
     }
 
     async fn elect(
         &self,
         request: VoteRequest<ServerId>,
     ) -> Result<VoteResponse<ServerId>, CallError> {
-        let request = ElectRequest {
-            to: self.id,
-            ballot: Some(wire::ballot(&request.vote)),
-            last: request.last_log_id.as_ref().map(wire::position),
-        };
+        let request = self.elect_request(&request);
         let answer = self.client()?.elect(request).await?.into_inner();
         let vote = wire::vote(answer.ballot)?;
         self.network.heard(self.id);

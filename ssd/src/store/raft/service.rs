@@ -7,7 +7,8 @@ use std::sync::Arc;
 use dsi_api::peers::peers_server::Peers;
 use dsi_api::peers::{
     self, AppendRequest, AppendResponse, CertifyRequest, CertifyResponse, ElectRequest,
-    ElectResponse, InstallPart, InstallResponse, append_response,
+    ElectResponse, InstallPart, InstallResponse, PingRequest, PingResponse, PreVoteResponse,
+    append_response,
 };
 use dsi_pki::{Identity, Role};
 use dsi_storage::seal::Seal;
@@ -15,6 +16,7 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::election::Elections;
 use super::handover;
 use super::network::{PIECES, SILENCE};
 use super::storage::RaftStorage;
@@ -31,6 +33,7 @@ use crate::store::log::wire::{self, WireError};
 /// The service that the other servers call.
 pub struct PeersService {
     pub(crate) raft: Raft,
+    pub(crate) elections: Arc<Elections>,
     pub(crate) disk: Arc<Disk>,
     /// None with an arbiter.
     pub(crate) seal: Option<Arc<Seal>>,
@@ -111,9 +114,9 @@ impl Peers for PeersService {
             let _ = self.raft.shutdown().await;
         }
         let mut entries = entries.map_err(invalid)?;
-        if let Some(seal) = seal {
+        if let Some(seal) = &seal {
             let arbiter = vote.leader_id.node_id;
-            let opened = sealing::open(&seal, arbiter, previous, entries);
+            let opened = sealing::open(seal, arbiter, previous, entries);
             entries = opened.map_err(|error| untrue(&error, arbiter))?;
         }
         if entries
@@ -131,7 +134,8 @@ impl Peers for PeersService {
             entries,
         };
         use append_response::Outcome;
-        let outcome = match self.raft.append_entries(request).await.map_err(stops)? {
+        let appended = self.elections.append(request, seal.is_some()).await;
+        let outcome = match appended.map_err(stops)? {
             AppendEntriesResponse::Success => Outcome::Done(peers::Done {
                 wants_state: is_arbiters && self.wants_state().await?,
             }),
@@ -157,13 +161,32 @@ impl Peers for PeersService {
         let vote = wire::vote(request.get_ref().ballot).map_err(invalid)?;
         self.check(&request, request.get_ref().to, &vote)?;
         let last = request.into_inner().last.map(wire::log_id);
-        let answer = self.raft.vote(VoteRequest::new(vote, last)).await;
+        let answer = self.elections.vote(VoteRequest::new(vote, last)).await;
         let answer = answer.map_err(stops)?;
         Ok(Response::new(ElectResponse {
             ballot: Some(wire::ballot(&answer.vote)),
             granted: answer.vote_granted,
             last: answer.last_log_id.as_ref().map(wire::position),
         }))
+    }
+
+    async fn pre_vote(
+        &self,
+        request: Request<ElectRequest>,
+    ) -> Result<Response<PreVoteResponse>, Status> {
+        let vote = wire::vote(request.get_ref().ballot).map_err(invalid)?;
+        let from_arbiter = self.check(&request, request.get_ref().to, &vote)?.is_some();
+        let request = VoteRequest::new(vote, request.into_inner().last.map(wire::log_id));
+        let granted = self.elections.pre_vote(&request, from_arbiter).await;
+        let granted = granted.map_err(stops)?;
+        Ok(Response::new(PreVoteResponse { granted }))
+    }
+
+    async fn ping(&self, request: Request<PingRequest>) -> Result<Response<PingResponse>, Status> {
+        let vote = wire::vote(request.get_ref().ballot).map_err(invalid)?;
+        self.check(&request, request.get_ref().to, &vote)?;
+        self.elections.ping(vote);
+        Ok(Response::new(PingResponse {}))
     }
 
     async fn install(

@@ -98,7 +98,7 @@ impl RaftLogStorage<Types> for RaftStorage {
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>> {
-        self.on_disk(Disk::vote).await
+        self.on_disk(Disk::vote_at_start).await
     }
 
     async fn append<I>(&mut self, entries: I, callback: LogFlushed<Types>) -> Result<()>

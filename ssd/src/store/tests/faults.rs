@@ -1,16 +1,21 @@
-//! Fault injection: three servers on a network that delays and drops messages, with power failures. In the end every
-//! acknowledged command is on all of them, and they agree. With two servers and an arbiter, one server is lost in the
-//! end, and the other has everything.
+//! Fault injection: three or five servers on a network that delays and drops messages, with power failures and reverted
+//! disks. In the end every acknowledged command and policy is on all of them, and they agree. With two servers and an
+//! arbiter, one server is lost in the end, and the other has everything.
 //!
 //! A seed determines the faults and their order. A failing run prints its seed, and `DSI_FAULT_SEED` repeats it. Time
 //! and threads are real here, so what happens between the faults varies. [`super::schedules`] makes that repeatable
 //! too.
 
+mod elections;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
+use std::ops::RangeInclusive;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use dsi_api::peers;
+use dsi_bundle::delta;
 use dsi_pki::PrivateKey;
 use dsi_storage::seal::Seal;
 use openraft::error::{
@@ -20,11 +25,15 @@ use openraft::network::RPCOption;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
 };
-use openraft::{AnyError, RaftNetwork, RaftNetworkFactory, ServerState, Snapshot, SnapshotPolicy};
+use openraft::{
+    AnyError, RaftMetrics, RaftNetwork, RaftNetworkFactory, ServerState, Snapshot, SnapshotPolicy,
+};
 use parking_lot::Mutex;
+use prost::Message as _;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
+use super::durability::{compiled, policy};
 use super::linearizability::{Clients, Register, Told};
 use super::memory_file::MemoryFile;
 use super::runtime::sleep;
@@ -32,22 +41,41 @@ use crate::state::servers::{Server, ServerId};
 use crate::state::{Cluster, Command, Outcome, State};
 use crate::store::disk::Disk;
 use crate::store::disk::create::InitialState;
+use crate::store::disk::policies::PolicyPayload;
 use crate::store::log::types::{Answer, LogId, Member, Proposal, Types, Vote};
 use crate::store::log::{sealing, wire};
+use crate::store::raft::election::{self, Elections, PreVote, Voters};
 use crate::store::raft::group::Confirmed;
 use crate::store::raft::handover;
+use crate::store::raft::pings::PINGS;
 use crate::store::raft::storage::RaftStorage;
 use crate::store::raft::transfer::{self, SnapshotReceiver};
 
 type Raft = openraft::Raft<Types>;
 
-const ALL: [ServerId; 3] = [1, 2, 3];
-
 /// The third one, where it is an arbiter.
 const ARBITER: ServerId = 3;
 
-/// An arbiter wants to lead when nobody does for so long.
-const SILENCE: Duration = Duration::from_millis(1_600);
+/// Everything is ten times as fast here.
+const HEARTBEAT: Duration = Duration::from_millis(100);
+
+/// The members of a simulated group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Shape {
+    #[default]
+    Three,
+    Five,
+    /// Two servers and an arbiter.
+    Arbiter,
+    /// Three servers. Up to this id they behave like release 6877ec8: no pings, no pre-vote, openraft's own timer.
+    OldUpTo(ServerId),
+}
+
+impl Shape {
+    fn ids(self) -> RangeInclusive<ServerId> {
+        1..=if self == Self::Five { 5 } else { 3 }
+    }
+}
 
 /// Faults and commands of a run.
 const STEPS: usize = 60;
@@ -66,9 +94,21 @@ struct Net(Arc<Mutex<Shared>>);
 struct Shared {
     up: BTreeMap<ServerId, Up>,
     cut: BTreeSet<(ServerId, ServerId)>,
-    with_arbiter: bool,
+    shape: Shape,
+    /// No message is late.
+    is_calm: bool,
+    reverted: Option<Reverted>,
     /// Counts the starts.
     lives: u64,
+}
+
+/// A server that was reverted, with the vote and the log that it had before. Nothing can detect that until a leader has
+/// reported as much as committed, so until then the network keeps it out of elections and from former leaders.
+#[derive(Clone, Copy)]
+struct Reverted {
+    id: ServerId,
+    vote: Vote,
+    last: Option<LogId>,
 }
 
 /// A server from its start to its end.
@@ -77,6 +117,7 @@ struct Up {
     life: u64,
     raft: Raft,
     disk: Arc<Disk>,
+    elections: Arc<Elections>,
     confirmed: Arc<Confirmed>,
 }
 
@@ -97,7 +138,24 @@ impl Net {
     }
 
     fn is_arbiter(&self, id: ServerId) -> bool {
-        id == ARBITER && self.0.lock().with_arbiter
+        id == ARBITER && self.0.lock().shape == Shape::Arbiter
+    }
+
+    fn is_old(&self, id: ServerId) -> bool {
+        matches!(self.0.lock().shape, Shape::OldUpTo(last) if id <= last)
+    }
+
+    fn ids(&self) -> RangeInclusive<ServerId> {
+        self.0.lock().shape.ids()
+    }
+
+    fn reverted(&self, id: ServerId) -> Option<Reverted> {
+        self.0.lock().reverted.filter(|it| it.id == id)
+    }
+
+    /// The higher vote that a reverted server has forgotten, if any.
+    fn forgotten(&self, id: ServerId, vote: Vote) -> Option<Vote> {
+        self.reverted(id).map(|it| it.vote).filter(|it| *it > vote)
     }
 
     fn is_up(&self, id: ServerId) -> bool {
@@ -115,8 +173,9 @@ impl Net {
 }
 
 /// Most messages are quick, some take longer than anybody waits.
-async fn travel() {
-    let most = if fastrand::u8(..8) == 0 { 250 } else { 3 };
+async fn travel(net: &Net) {
+    let is_late = fastrand::u8(..8) == 0 && !net.0.lock().is_calm;
+    let most = if is_late { 250 } else { 3 };
     sleep(Duration::from_millis(fastrand::u64(..most))).await;
 }
 
@@ -144,12 +203,12 @@ impl Way {
     {
         let (net, from, to) = (self.net.clone(), self.from, self.to);
         let carried = tokio::spawn(async move {
-            travel().await;
+            travel(&net).await;
             let up = net.reach(from, to)?;
             let life = (to, up.life);
             let answer = deliver(up).await?;
             net.reach(life, from.0)?;
-            travel().await;
+            travel(&net).await;
             Ok(answer)
         });
         carried.await.map_err(|error| Unreachable::new(&error))?
@@ -165,7 +224,11 @@ impl Way {
         if close.is_some() {
             transfer::name_for_arbiter(&mut snapshot.meta);
         }
+        let (net, to) = (self.net.clone(), self.to);
         let install = move |up: Up| async move {
+            if let Some(higher) = net.forgotten(to, vote) {
+                return Ok(higher);
+            }
             let mut incoming =
                 SnapshotReceiver::new(&up.disk, snapshot.meta.clone(), open).unwrap();
             transfer::send(&snapshot, close, |piece| incoming.take(piece).is_ok()).unwrap();
@@ -184,23 +247,91 @@ impl Way {
         };
         self.carry(install).await
     }
+
+    /// Like [`Self::carry`], for a message of an election.
+    async fn canvass<T, F>(
+        &self,
+        deliver: impl FnOnce(Up) -> F + Send + 'static,
+    ) -> Result<T, Unreachable>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, Unreachable>> + Send,
+    {
+        let (net, ends) = (self.net.clone(), [self.from.0, self.to]);
+        self.carry(move |up| async move {
+            match ends.iter().any(|id| net.reverted(*id).is_some()) {
+                true => Err(Unreachable::new(&AnyError::error("reverted"))),
+                false => deliver(up).await,
+            }
+        })
+        .await
+    }
 }
 
 fn unreachable(error: impl std::error::Error + 'static) -> Unreachable {
     Unreachable::new(&error)
 }
 
+#[derive(Clone)]
 struct Ways(Net, Life);
 
-impl RaftNetworkFactory<Types> for Ways {
-    type Network = Way;
-
-    async fn new_client(&mut self, to: ServerId, _: &Member) -> Way {
+impl Ways {
+    fn to(&self, to: ServerId) -> Way {
         Way {
             net: self.0.clone(),
             from: self.1,
             to,
         }
+    }
+
+    /// Pings the others whenever this server leads.
+    async fn ping(self, raft: Raft) {
+        let mut metrics = raft.metrics();
+        let leads = |it: &RaftMetrics<ServerId, Member>| it.state == ServerState::Leader;
+        while let Ok(vote) = metrics.wait_for(leads).await.map(|it| it.vote)
+            && self.0.reach(self.1, self.1.0).is_ok()
+        {
+            for way in self
+                .0
+                .ids()
+                .filter(|to| *to != self.1.0)
+                .map(|to| self.to(to))
+            {
+                let ping = move |up: Up| async move {
+                    up.elections.ping(vote);
+                    Ok(())
+                };
+                tokio::spawn(async move { way.carry(ping).await });
+            }
+            sleep(HEARTBEAT / PINGS).await;
+        }
+    }
+}
+
+impl Voters for Ways {
+    async fn pre_vote(&self, to: ServerId, _: Member, request: VoteRequest<ServerId>) -> PreVote {
+        let (is_old, from_arbiter) = (self.0.is_old(to), self.0.is_arbiter(self.1.0));
+        let ask = move |up: Up| async move {
+            if is_old {
+                let probe = VoteRequest::new(Vote::new(0, request.vote.leader_id.node_id), None);
+                let answer = up.raft.vote(probe).await.map_err(unreachable)?;
+                return Ok(PreVote::Unsupported(answer.vote, answer.last_log_id));
+            }
+            let granted = up.elections.pre_vote(&request, from_arbiter).await;
+            Ok(match granted.map_err(unreachable)? {
+                true => PreVote::Granted,
+                false => PreVote::Refused,
+            })
+        };
+        self.to(to).canvass(ask).await.unwrap_or(PreVote::Refused)
+    }
+}
+
+impl RaftNetworkFactory<Types> for Ways {
+    type Network = Way;
+
+    async fn new_client(&mut self, to: ServerId, _: &Member) -> Way {
+        self.to(to)
     }
 }
 
@@ -221,8 +352,20 @@ impl RaftNetwork<Types> for Way {
         } else if self.net.is_arbiter(from) {
             request.entries = sealing::open(seal(), from, previous, request.entries).unwrap();
         }
-        let append =
-            |up: Up| async move { up.raft.append_entries(request).await.map_err(unreachable) };
+        let (net, to) = (self.net.clone(), self.to);
+        let append = move |up: Up| async move {
+            if let Some(higher) = net.forgotten(to, request.vote) {
+                return Ok(AppendEntriesResponse::HigherVote(higher));
+            }
+            let (committed, from_arbiter) = (request.leader_commit, net.is_arbiter(from));
+            let response = up.elections.append(request, from_arbiter).await;
+            let is_alive = net.reach((to, up.life), to).is_ok();
+            let is_informed = |it: &mut Reverted| it.id == to && committed >= it.last;
+            if response.is_ok() && is_alive && !from_arbiter {
+                net.0.lock().reverted.take_if(is_informed);
+            }
+            response.map_err(unreachable)
+        };
         Ok(self.carry(append).await?)
     }
 
@@ -231,8 +374,8 @@ impl RaftNetwork<Types> for Way {
         request: VoteRequest<ServerId>,
         _: RPCOption,
     ) -> Result<VoteResponse<ServerId>, Lost> {
-        let elect = |up: Up| async move { up.raft.vote(request).await.map_err(unreachable) };
-        Ok(self.carry(elect).await?)
+        let elect = |up: Up| async move { up.elections.vote(request).await.map_err(unreachable) };
+        Ok(self.canvass(elect).await?)
     }
 
     async fn full_snapshot(
@@ -256,7 +399,7 @@ struct Group {
 
 /// What is in a new server's file.
 fn beginning(id: ServerId, is_arbiter: bool) -> Vec<u8> {
-    static FILES: LazyLock<[Vec<u8>; 4]> = LazyLock::new(|| {
+    static FILES: LazyLock<[Vec<u8>; 6]> = LazyLock::new(|| {
         let directory = tempfile::tempdir().unwrap();
         let cluster = Cluster {
             name: "test".into(),
@@ -265,10 +408,12 @@ fn beginning(id: ServerId, is_arbiter: bool) -> Vec<u8> {
         };
         let first = server(1, false);
         let beginnings = [
+            InitialState::Arbiter(ARBITER),
             InitialState::Founder(&first),
             InitialState::Joined(2),
             InitialState::Joined(3),
-            InitialState::Arbiter(ARBITER),
+            InitialState::Joined(4),
+            InitialState::Joined(5),
         ];
         let path = directory.path().join("new");
         beginnings.map(|beginning| {
@@ -278,7 +423,7 @@ fn beginning(id: ServerId, is_arbiter: bool) -> Vec<u8> {
             file
         })
     });
-    FILES[id as usize - usize::from(!is_arbiter)].clone()
+    FILES[if is_arbiter { 0 } else { id as usize }].clone()
 }
 
 fn server(id: ServerId, arbiter: bool) -> Server {
@@ -290,25 +435,67 @@ fn server(id: ServerId, arbiter: bool) -> Server {
 }
 
 impl Group {
+    /// A running group whose members all vote.
+    async fn new(seed: u64, shape: Shape, is_calm: bool) -> Self {
+        let net = Net(Arc::new(Mutex::new(Shared {
+            shape,
+            is_calm,
+            ..Shared::default()
+        })));
+        let file = |id| (id, MemoryFile::new(beginning(id, net.is_arbiter(id))));
+        let group = Self {
+            files: Mutex::new(shape.ids().map(file).collect()),
+            directory: tempfile::tempdir().unwrap(),
+            net,
+        };
+        // After the directories, whose names are left to chance, too.
+        fastrand::seed(seed);
+        for id in shape.ids() {
+            group.start(id).await;
+        }
+        group.gather().await;
+        group
+    }
+
+    /// A copy of a server's disk, as a snapshot of its virtual machine takes it.
+    fn copy(&self, id: ServerId, random: &mut fastrand::Rng) -> MemoryFile {
+        self.files.lock()[&id].after_power_loss(random)
+    }
+
+    /// Restarts a running server from an earlier copy of its disk, unless another revert is still undetected.
+    async fn revert(&self, id: ServerId, copy: MemoryFile, random: &mut fastrand::Rng) {
+        let up = self.net.0.lock().up.get(&id).cloned();
+        let Some(Up { disk, .. }) = up.filter(|_| self.net.0.lock().reverted.is_none()) else {
+            return;
+        };
+        self.stop(id, random).await;
+        let vote = disk.vote().unwrap().unwrap_or_default();
+        let last = disk.log_state().unwrap().1;
+        self.net.0.lock().reverted = Some(Reverted { id, vote, last });
+        self.files.lock().insert(id, copy);
+        self.start(id).await;
+    }
+
     /// Gives all of them a vote, by whoever leads. A change is refused while the one before is under way, and on a busy machine
     /// another one may come to lead: then it is asked for again.
     async fn gather(&self) {
         let until = Instant::now() + DEADLINE;
+        let all = BTreeSet::from_iter(self.net.ids());
         loop {
             for Up { raft, .. } in self.net.up() {
                 let known = raft.metrics().borrow().membership_config.clone();
                 let sets = known.membership().get_joint_config();
-                if *sets == [BTreeSet::from(ALL)] {
+                if *sets == [all.clone()] {
                     return;
                 }
-                for id in ALL {
+                for id in self.net.ids() {
                     if known.membership().get_node(&id).is_none() {
                         let server = server(id, self.net.is_arbiter(id));
                         let added = raft.add_learner(id, Some(server), true);
                         let _ = timeout(PATIENCE, added).await;
                     }
                 }
-                let _ = timeout(PATIENCE, raft.change_membership(ALL, false)).await;
+                let _ = timeout(PATIENCE, raft.change_membership(all.clone(), false)).await;
             }
             assert!(Instant::now() < until, "the servers do not come together");
             sleep(Duration::from_millis(20)).await;
@@ -324,11 +511,17 @@ impl Group {
         let disk = Disk::read_from(&directory.join("store.redb"), database, None).unwrap();
         let disk = Arc::new(disk);
         let is_arbiter = disk.is_arbiters();
+        let is_old = self.net.is_old(id);
+        let timers = match is_old {
+            true => openraft::Config {
+                heartbeat_interval: 100,
+                election_timeout_min: 200,
+                election_timeout_max: 300,
+                ..openraft::Config::default()
+            },
+            false => election::timers(HEARTBEAT),
+        };
         let config = openraft::Config {
-            heartbeat_interval: 100,
-            election_timeout_min: 300,
-            election_timeout_max: 600,
-            enable_elect: !is_arbiter,
             // So that the state is sent often.
             snapshot_policy: match is_arbiter {
                 true => SnapshotPolicy::Never,
@@ -336,7 +529,7 @@ impl Group {
             },
             max_in_snapshot_log_to_keep: 2,
             replication_lag_threshold: 4,
-            ..openraft::Config::default()
+            ..timers
         };
         let life = {
             let mut shared = self.net.0.lock();
@@ -347,19 +540,30 @@ impl Group {
             Ways(self.net.clone(), (id, life)),
             RaftStorage(disk.clone()),
         );
-        let raft = Raft::new(id, Arc::new(config), ways, storage.clone(), storage);
+        let raft = Raft::new(
+            id,
+            Arc::new(config),
+            ways.clone(),
+            storage.clone(),
+            storage.clone(),
+        );
         let raft = raft.await.unwrap();
-        match is_arbiter {
-            true => tokio::spawn(handover::stand_in(raft.clone(), SILENCE)),
-            false => tokio::spawn(handover::relieve(raft.clone())),
-        };
+        let elections = Elections::new(raft.clone(), storage).await.unwrap();
+        if !is_arbiter {
+            tokio::spawn(handover::relieve(raft.clone()));
+        }
         let up = Up {
             life,
-            raft,
+            raft: raft.clone(),
             disk,
+            elections: elections.clone(),
             confirmed: Arc::default(),
         };
         self.net.0.lock().up.insert(id, up);
+        if !is_old {
+            tokio::spawn(elections.run(ways.clone()));
+            tokio::spawn(ways.ping(raft));
+        }
     }
 
     /// Cuts the power of a server. What it was doing comes to nothing.
@@ -416,20 +620,56 @@ impl Net {
             demands: Default::default(),
             now_unix_ms: 0,
         };
+        match self.commit(command, Vec::new()).await {
+            Told::Done(Answer::Command(Ok(Outcome::TokenCreated { snid }))) => Told::Done(snid),
+            Told::Done(answer) => panic!("{answer:?}"),
+            Told::Refused => Told::Refused,
+            Told::Nothing => Told::Nothing,
+        }
+    }
+
+    /// Adds the next policy, as a delta unless it is the first. Returns its version if that is acknowledged.
+    async fn add_policy(&self) -> Option<u64> {
+        let newest = |up: &Up| up.disk.state().read().policies().keys().last().copied();
+        let base = self.serving().iter().filter_map(newest).max();
+        let version = base.map_or(1, |base| base + 1);
+        let (command, new) = (policy(version).0, compiled(version, 0));
+        let (command, files) = match base {
+            None => {
+                let files = PolicyPayload::by(&command, &new.into()).to_wire();
+                (command, files)
+            }
+            Some(base) => {
+                let delta = delta::make(compiled(base, 0).parts(base), new.parts(version));
+                let files = peers::Files {
+                    deltas: vec![delta.unwrap().encode_to_vec()],
+                    ..peers::Files::default()
+                };
+                (Command::WithDeltas(Box::new(command)), files)
+            }
+        };
+        match self.commit(command, files.encode_to_vec()).await {
+            Told::Done(Answer::Command(Ok(_))) => Some(version),
+            Told::Done(answer) => {
+                // An earlier attempt was stored after all.
+                let newest = self.serving().iter().filter_map(newest).max();
+                assert!(newest >= Some(version), "{answer:?}");
+                None
+            }
+            Told::Refused | Told::Nothing => None,
+        }
+    }
+
+    async fn commit(&self, command: Command, files: Vec<u8>) -> Told<Answer> {
         for Up { raft, .. } in self.serving() {
             let proposal = Proposal::Command {
                 command: Some(Box::new(command.clone())),
                 parts: 0,
-                files: Vec::new(),
+                files: files.clone(),
             };
             let written = timeout(Duration::from_millis(500), raft.client_write(proposal)).await;
             match written {
-                Ok(Ok(response)) => {
-                    let Answer::Command(Ok(Outcome::TokenCreated { snid })) = response.data else {
-                        panic!("{:?}", response.data);
-                    };
-                    return Told::Done(snid);
-                }
+                Ok(Ok(response)) => return Told::Done(response.data),
                 // Whoever does not lead says so at once.
                 Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => {}
                 _ => return Told::Nothing,
@@ -465,29 +705,24 @@ impl Register for Net {
 }
 
 /// One run. Gives the state that all have in the end, and where in the log that was.
-pub async fn run(seed: u64, with_arbiter: bool) -> (State, Option<LogId>) {
+pub async fn run(seed: u64, shape: Shape) -> (State, Option<LogId>) {
     let mut random = fastrand::Rng::with_seed(seed);
-    let net = Net::default();
-    net.0.lock().with_arbiter = with_arbiter;
-    let file = |id| (id, MemoryFile::new(beginning(id, net.is_arbiter(id))));
-    let group = Group {
-        files: Mutex::new(ALL.map(file).into()),
-        directory: tempfile::tempdir().unwrap(),
-        net,
-    };
-    // After the directories, whose names are left to chance, too.
-    fastrand::seed(seed);
-    for id in ALL {
-        group.start(id).await;
-    }
-    group.gather().await;
+    let group = Group::new(seed, shape, false).await;
+    let with_arbiter = shape == Shape::Arbiter;
 
     let clients = Clients::of(&group.net);
-    let mut acknowledged = BTreeMap::new();
+    let (mut acknowledged, mut newest_policy) = (BTreeMap::new(), None);
+    let mut copies = BTreeMap::new();
     for step in 0..STEPS {
-        let one = ALL[random.usize(..3)];
-        let other = ALL[random.usize(..3)];
-        match random.u8(..10) {
+        let one = random.u64(shape.ids());
+        let other = random.u64(shape.ids());
+        match random.u8(..12) {
+            // An old release has no guard against reverted logs.
+            6 if !matches!(shape, Shape::OldUpTo(_)) => match copies.pop_first() {
+                Some((id, copy)) => group.revert(id, copy, &mut random).await,
+                None => drop(copies.insert(one, group.copy(one, &mut random))),
+            },
+            7 | 8 => newest_policy = group.net.add_policy().await.or(newest_policy),
             0 => group.stop(one, &mut random).await,
             1 | 2 => {
                 if !group.net.is_up(one) {
@@ -513,15 +748,21 @@ pub async fn run(seed: u64, with_arbiter: bool) -> (State, Option<LogId>) {
     assert!(agree, "{answers} answers do not go together");
 
     group.net.0.lock().cut.clear();
-    let lost = with_arbiter.then(|| ALL[random.usize(..2)]);
-    for id in ALL {
-        if Some(id) == lost {
-            group.stop(id, &mut random).await;
-        } else if !group.net.is_up(id) {
+    let until = Instant::now() + DEADLINE;
+    let lost = with_arbiter.then(|| random.u64(1..=2));
+    let is_undetected = || group.net.0.lock().reverted.is_some();
+    for id in shape.ids() {
+        if !group.net.is_up(id) && (Some(id) != lost || is_undetected()) {
             group.start(id).await;
         }
     }
-    let until = Instant::now() + DEADLINE;
+    while is_undetected() {
+        assert!(Instant::now() < until, "no leader finds the reverted log");
+        sleep(HEARTBEAT).await;
+    }
+    if let Some(id) = lost {
+        group.stop(id, &mut random).await;
+    }
     loop {
         let last = group.net.propose("last", 7).await;
         sleep(Duration::from_millis(200)).await;
@@ -533,8 +774,16 @@ pub async fn run(seed: u64, with_arbiter: bool) -> (State, Option<LogId>) {
                 let kept = states[0].token(name).map(|token| token.snid);
                 assert_eq!(kept, Some(*snid), "{name} was acknowledged");
             }
+            assert!(states[0].policies().keys().last().copied() >= newest_policy);
+            for &version in states[0].policies().keys() {
+                let expected = compiled(version, 0);
+                for Up { disk, .. } in group.net.serving() {
+                    let files = disk.policy_files(version).unwrap().unwrap();
+                    assert!(*files == expected, "policy {version}");
+                }
+            }
             let (last, _) = group.net.serving()[0].disk.applied().unwrap();
-            for id in ALL {
+            for id in shape.ids() {
                 group.stop(id, &mut random).await;
             }
             return (states.remove(0), last);
@@ -543,10 +792,10 @@ pub async fn run(seed: u64, with_arbiter: bool) -> (State, Option<LogId>) {
     }
 }
 
-async fn run_once(with_arbiter: bool) {
+async fn run_once(shape: Shape) {
     let seed = std::env::var("DSI_FAULT_SEED");
     let seed = seed.map_or_else(|_| fastrand::u64(..), |seed| seed.parse().unwrap());
-    let done = tokio::spawn(run(seed, with_arbiter)).await;
+    let done = tokio::spawn(run(seed, shape)).await;
     assert!(
         done.is_ok(),
         "repeat this with DSI_FAULT_SEED={seed}: {done:?}"
@@ -555,10 +804,10 @@ async fn run_once(with_arbiter: bool) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_acknowledged_is_lost_whatever_the_network_and_the_servers_do() {
-    run_once(false).await;
+    run_once(Shape::Three).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_acknowledged_is_lost_with_either_of_two_servers_beside_an_arbiter() {
-    run_once(true).await;
+    run_once(Shape::Arbiter).await;
 }

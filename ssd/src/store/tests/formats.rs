@@ -98,6 +98,7 @@ async fn server_stops_at_an_unknown_command_or_field() {
         });
         let service = PeersService {
             raft: store.raft.clone(),
+            elections: store.elections.clone(),
             disk: store.disk.clone(),
             seal: None,
             certifier: None,

@@ -4,13 +4,13 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::faults;
+use super::faults::{self, Shape};
 use super::runtime::simulate;
 use crate::state::State;
 use crate::store::log::types::LogId;
 
 /// So many are enough for each day.
-const USUAL: u64 = 50;
+const USUAL: u64 = 40;
 
 fn variable(name: &str) -> Option<u64> {
     let value = std::env::var(name).ok()?;
@@ -23,13 +23,20 @@ fn variable(name: &str) -> Option<u64> {
 
 /// One run, from its beginning to its end on this thread.
 fn run(seed: u64) -> (State, Option<LogId>) {
-    simulate(faults::run(seed, has_arbiter(seed)))
+    simulate(faults::run(seed, SHAPES[seed as usize % SHAPES.len()]))
 }
 
-/// Every second run is one of two servers and an arbiter.
-fn has_arbiter(seed: u64) -> bool {
-    seed % 2 == 1
-}
+/// Successive seeds take these in turn.
+const SHAPES: [Shape; 8] = [
+    Shape::Three,
+    Shape::Arbiter,
+    Shape::Five,
+    Shape::OldUpTo(1),
+    Shape::Three,
+    Shape::Arbiter,
+    Shape::Five,
+    Shape::OldUpTo(2),
+];
 
 #[test]
 fn nothing_acknowledged_is_lost_in_any_schedule() {
@@ -66,7 +73,7 @@ fn nothing_acknowledged_is_lost_in_any_schedule() {
 #[test]
 fn the_same_seed_gives_the_same_run() {
     let first = fastrand::u64(..1 << 48);
-    for seed in [first, first + 1] {
+    for seed in first..first + 3 {
         assert!(run(seed) == run(seed), "seed {seed} gave two runs");
     }
 }

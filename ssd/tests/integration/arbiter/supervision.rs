@@ -21,7 +21,7 @@ use tonic_reflection::pb::v1alpha;
 use super::{Cluster, Member, until};
 
 /// Restarts a member with its metrics on a known port. The result reserves that port.
-fn serve_metrics(member: &mut Member) -> Member {
+pub(super) fn serve_metrics(member: &mut Member) -> Member {
     let port = Member::new(member.directory.clone());
     member.kill();
     let mut command = Command::new(env!("CARGO_BIN_EXE_ssd"));
@@ -43,7 +43,7 @@ async fn metric(address: SocketAddr, name: &str) -> Option<i64> {
         .find_map(|line| line.strip_prefix(&name)?.parse().ok())
 }
 
-async fn shows(port: &Member, metrics: &[(&str, i64)]) {
+pub(super) async fn shows(port: &Member, metrics: &[(&str, i64)]) {
     for (name, value) in metrics {
         until(name, async || {
             metric(port.address, name)

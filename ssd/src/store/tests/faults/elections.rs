@@ -1,0 +1,155 @@
+//! Single elections on the simulated network: partitions, older releases and reverted logs.
+
+use super::*;
+use crate::store::tests::runtime::simulate;
+
+/// Many times longer than any election timeout.
+const LONG: Duration = Duration::from_secs(5);
+
+/// A group that server 1 leads, and in which every server has everything.
+async fn settled(shape: Shape) -> (Group, fastrand::Rng) {
+    let group = Group::new(1, shape, true).await;
+    sleep(LONG).await;
+    assert_eq!(leaders(&group), [1]);
+    (group, fastrand::Rng::with_seed(1))
+}
+
+fn leaders(group: &Group) -> Vec<ServerId> {
+    let mut up = group.net.up();
+    up.retain(|up| up.raft.metrics().borrow().state == ServerState::Leader);
+    up.iter().map(|up| up.disk.own()).collect()
+}
+
+fn up(group: &Group, id: ServerId) -> Up {
+    group.net.0.lock().up[&id].clone()
+}
+
+fn vote(group: &Group, id: ServerId) -> Vote {
+    up(group, id).disk.vote().unwrap().unwrap()
+}
+
+fn cut(group: &Group, id: ServerId, from: &[ServerId]) {
+    let both_ways = from.iter().flat_map(|other| [(id, *other), (*other, id)]);
+    group.net.0.lock().cut.extend(both_ways);
+}
+
+async fn heal(group: &Group) {
+    group.net.0.lock().cut.clear();
+    sleep(LONG).await;
+}
+
+async fn write(group: &Group, name: &str) {
+    assert!(matches!(group.net.propose(name, 7).await, Told::Done(_)));
+}
+
+fn all_have(group: &Group, name: &str) -> bool {
+    let has = |up: &Up| up.disk.state().read().token(name).is_some();
+    group.net.serving().iter().all(has)
+}
+
+#[test]
+fn follower_that_returns_from_a_partition_does_not_depose_the_leader() {
+    for (shape, from) in [
+        (Shape::Three, &[1, 2][..]),
+        (Shape::Three, &[1]),
+        (Shape::Five, &[1, 2]),
+        (Shape::Arbiter, &[1]),
+        (Shape::OldUpTo(2), &[1, 2]),
+    ] {
+        simulate(async {
+            let (group, _) = settled(shape).await;
+            let before = vote(&group, 1);
+            cut(&group, 3, from);
+            sleep(LONG).await;
+            heal(&group).await;
+            for id in shape.ids() {
+                assert_eq!(vote(&group, id), before, "{shape:?}, cut from {from:?}");
+            }
+        });
+    }
+}
+
+#[test]
+fn leader_that_is_cut_off_is_replaced_by_a_server_within_two_heartbeats() {
+    for shape in [Shape::Three, Shape::Five, Shape::Arbiter] {
+        simulate(async {
+            let (group, _) = settled(shape).await;
+            cut(&group, 1, &[2, 3, 4, 5]);
+            // Simulated time, so the load of the machine does not matter.
+            sleep(2 * HEARTBEAT).await;
+            let leaders = leaders(&group);
+            assert!(matches!(leaders[..], [1, new] if !group.net.is_arbiter(new)));
+        });
+    }
+}
+
+/// Server 2 is old, and cannot win itself.
+#[test]
+fn old_voter_does_not_block_an_election() {
+    simulate(async {
+        let (group, mut random) = settled(Shape::OldUpTo(2)).await;
+        group.stop(2, &mut random).await;
+        write(&group, "a").await;
+        group.stop(1, &mut random).await;
+        group.start(2).await;
+        sleep(LONG).await;
+        assert_eq!(leaders(&group), [3]);
+        assert!(all_have(&group, "a"));
+    });
+}
+
+#[test]
+fn reverted_follower_does_not_elect_a_leader_that_lacks_acknowledged_entries() {
+    simulate(async {
+        let (group, mut random) = settled(Shape::Three).await;
+        let copy = group.copy(2, &mut random);
+        group.stop(3, &mut random).await;
+        write(&group, "a").await;
+        let (leader, committed) = (vote(&group, 1), up(&group, 1).disk.applied().unwrap().0);
+        group.stop(1, &mut random).await;
+        group.stop(2, &mut random).await;
+        group.files.lock().insert(2, copy);
+
+        // One heartbeat reaches the reverted server, which then restarts.
+        group.start(2).await;
+        let heartbeat = AppendEntriesRequest {
+            vote: leader,
+            prev_log_id: committed,
+            leader_commit: committed,
+            entries: Vec::new(),
+        };
+        let response = up(&group, 2).elections.append(heartbeat, false).await;
+        assert_eq!(response.unwrap(), AppendEntriesResponse::Conflict);
+        group.stop(2, &mut random).await;
+        group.start(2).await;
+        group.start(3).await;
+        sleep(LONG).await;
+        // An older release would skip the pre-vote.
+        up(&group, 3).raft.trigger().elect().await.unwrap();
+        sleep(LONG).await;
+        assert_eq!(leaders(&group), [0; 0]);
+
+        group.start(1).await;
+        sleep(LONG).await;
+        assert_eq!(leaders(&group).len(), 1);
+        assert!(all_have(&group, "a"));
+    });
+}
+
+#[test]
+fn reverted_leader_does_not_resume_its_term() {
+    simulate(async {
+        let (group, mut random) = settled(Shape::Three).await;
+        let copy = group.copy(1, &mut random);
+        write(&group, "a").await;
+        group.stop(1, &mut random).await;
+        group.files.lock().insert(1, copy);
+        group.start(1).await;
+        let written = group.net.propose("b", 7).await;
+        assert!(matches!(written, Told::Refused));
+        sleep(LONG).await;
+        write(&group, "c").await;
+        sleep(LONG).await;
+        assert!(all_have(&group, "a") && all_have(&group, "c"));
+    });
+}
