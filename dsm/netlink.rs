@@ -13,7 +13,7 @@ use crate::engine::{network, Mode, Phase, ScId, SnId};
 use crate::hooks::{containers, identity, revoke, workload};
 use crate::refusal::Refusal;
 use crate::state::{
-    self,
+    self, fetching,
     keys::Key,
     launch,
     networks::{Kind, List},
@@ -326,6 +326,9 @@ pub(crate) fn node_set(request: &NodeRequest<'_>) -> Result<(), Refusal> {
         (Some(_), None) => return Err(Refusal::EpochWithoutKey),
         (None, Some(_)) => return Err(Refusal::KeyWithoutEpoch),
     };
+    if key.is_some() {
+        ptrmap::read(|held| fetching::before_key(snid, held));
+    }
     let addresses = (request.count > 0).then_some(addresses);
     let lost = change(|map| {
         map.set_node(NodeSet {
@@ -368,7 +371,7 @@ pub(crate) fn networks_set(snid: Option<u32>, [networks, unlisted]: [&[u8]; 2]) 
 /// `transport-set`.
 pub(crate) fn transport_set(
     option: Option<u32>,
-    [probing, fetching]: [Option<u32>; 2],
+    [probing, fetches]: [Option<u32>; 2],
     [verified, unverified]: [&[u8]; 2],
 ) -> Result<(), Refusal> {
     match option {
@@ -376,8 +379,8 @@ pub(crate) fn transport_set(
         Some(number) => net::set_label_option(number as u8),
         None => {}
     }
-    if let Some(fetching) = fetching {
-        transit::set_fetching(fetching != 0).map_err(|_| Refusal::NoMemory)?;
+    if let Some(fetches) = fetches {
+        transit::set_fetching(fetches != 0).map_err(|_| Refusal::NoMemory)?;
     }
     for (list, is_verified) in [(verified, true), (unverified, false)] {
         for bytes in list.chunks(2).filter_map(<[u8]>::first_chunk) {

@@ -57,6 +57,13 @@ pub(crate) fn must_wait(node: &Node) -> bool {
     AWAITED.contains(snid)
 }
 
+/// Call before a node gets a key. If it is the first, packets wait for the path, also if the other node has asked for the contact.
+pub(crate) fn before_key(snid: SnId, held: &Held<'_>) {
+    if transit::is_fetching() && snid != nodes::own() && nodes::by_id(snid, held).is_none_or(|node| node.tx().is_none()) {
+        AWAITED.set(snid, true);
+    }
+}
+
 /// Whether packets to a node are held.
 pub(crate) fn is_awaited(snid: SnId) -> bool {
     AWAITED.contains(snid)

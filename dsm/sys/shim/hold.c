@@ -18,7 +18,8 @@
 #include "shim.h"
 
 #define MAX_PACKETS 4096
-#define TIMEOUT (5 * HZ)
+/* Enough for three failed probes and a tunnel. */
+#define TIMEOUT (15 * HZ)
 /* How often the worker checks the held packets, and how often it repeats a request. */
 #define POLL msecs_to_jiffies(10)
 #define REPEAT HZ
