@@ -238,18 +238,26 @@ impl Elections {
 
     /// This server's vote, if it has no working leader.
     async fn without_leader(&self, candidate: ServerId) -> Result<Option<Vote>, Fatal<ServerId>> {
-        let (vote, heard, role) = self
+        let (vote, heard, role, config) = self
             .raft
-            .with_raft_state(|it| (*it.vote_ref(), it.vote_last_modified(), it.server_state))
+            .with_raft_state(|it| {
+                let (heard, config) = (it.vote_last_modified(), it.membership_state.effective());
+                (*it.vote_ref(), heard, it.server_state, config.clone())
+            })
             .await?;
         let silence = heard.map_or(Duration::MAX, |at| at.elapsed());
         let stalled = self.heartbeat() * STALLED;
         let is_lost = if role == ServerState::Leader {
             let acknowledged = self.raft.metrics().borrow().millis_since_quorum_ack;
             acknowledged.map_or(silence, Duration::from_millis) > stalled
+        } else if role == ServerState::Follower && config.voter_ids().eq([self.storage.0.own()]) {
+            true
         } else {
-            // A leader that is a candidate again has restarted.
-            let has_leader = vote.committed && vote.leader_id.node_id != candidate;
+            // A leader that is a candidate again has restarted. One without a vote is being removed, and openraft lets it
+            // lead until another is elected.
+            let leader = vote.leader_id.node_id;
+            let has_leader =
+                vote.committed && leader != candidate && config.voter_ids().any(|id| id == leader);
             let ping = self.ping.lock().filter(|(leader, _)| *leader == vote);
             let pings_stopped = ping.is_some_and(|(_, at)| at.elapsed() > self.lease());
             silence > stalled || silence > self.lease() && (!has_leader || pings_stopped)

@@ -83,6 +83,19 @@ fn leader_that_is_cut_off_is_replaced_by_a_server_within_two_heartbeats() {
     }
 }
 
+#[test]
+fn leader_that_gives_up_its_vote_is_replaced() {
+    for voters in [BTreeSet::from([2]), BTreeSet::from([2, 3, 4])] {
+        simulate(async {
+            let (group, _) = settled(Shape::Five).await;
+            let raft = up(&group, 1).raft;
+            raft.change_membership(voters.clone(), true).await.unwrap();
+            sleep(LONG).await;
+            assert!(matches!(leaders(&group)[..], [new] if voters.contains(&new)));
+        });
+    }
+}
+
 /// Server 2 is old, and cannot win itself.
 #[test]
 fn old_voter_does_not_block_an_election() {
