@@ -201,6 +201,7 @@ async fn search(
             }
             Err(why) => {
                 one.answer = Some(Err(why));
+                one.pause = one.pause.max(PAUSE[0]);
                 None
             }
         };
