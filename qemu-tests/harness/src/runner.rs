@@ -217,6 +217,8 @@ fn prepare(needs: &[Need], kernel: &str, no_build: bool) -> Result<Ready, Fault>
     if kernel != "newest" {
         dir.push(kernel);
     }
+    // Runs with different names do not wait for each other.
+    dir.extend(std::env::var_os("DSI_QEMU_RUN"));
     fs::create_dir_all(&dir).map_err(Fault::host("create", &dir))?;
     let path = dir.join("lock");
     let lock = File::create(&path).map_err(Fault::host("create", &path))?;
