@@ -13,7 +13,7 @@ LONG = QEMU_LIMIT=43200 TEST_LIMIT=43200
 export DSI_CACHE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo check check-all check-host check-qemu check-packages check-attack check-boot check-containers check-docker check-faults check-kubernetes check-programs check-schedules check-selftests check-services check-tutorial check-upgrade check-kernels check-debug soak fuzz build package repo module guest bench-containers bench-history bench-identity bench-kernel bench-policy bench-scale bench-wire kernels reference fmt clean
+.PHONY: help setup demo check check-all check-host check-qemu check-packages check-attack check-boot check-containers check-docker check-faults check-kubernetes check-programs check-schedules check-selftests check-services check-tutorial check-upgrade check-kernels check-debug soak fuzz build package repo module guest bench-containers bench-failover bench-history bench-identity bench-kernel bench-policy bench-scale bench-wire kernels reference fmt clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -40,16 +40,13 @@ check-qemu: setup ## run only the QEMU suites, with their slow tests (FILTER=<pa
 check-attack: setup ## send a million forged packets (PACKETS=<number>) to a test node
 	@DSI_ATTACK_PACKETS=$(PACKETS) $(LONG) FILTER=attack/ scripts/check qemu
 
-# Runs each suite separately: the suites of one run share their binaries, and upgrade installs older ones.
-check-faults: setup ## inject every fault (or TURNS="0 3") at every step of apply, election, replacement and upgrade (FROM); takes hours
-	@failed=; for turn in $(TURNS); do for suite in failover upgrade; do \
-	  DSI_FAULT_TURN=$$turn FILTER=$$suite/ scripts/check qemu || failed="$$failed $$suite:$$turn"; \
-	done; done; [ -z "$$failed" ] || { echo "FAILED: suites and turns$$failed"; exit 1; }
+check-faults: setup ## inject every fault (or TURNS="0 3") at every step of apply, election, replacement and upgrade (FROM), JOBS runs at a time
+	@scripts/check-faults $(TURNS)
 
 check-programs: setup ## run unmodified Redis, nginx and PostgreSQL under load, each in its own zone
 	@$(LONG) FILTER=programs/ scripts/check qemu
 
-check-schedules: setup ## run 10,000 seeded simulations (SCHEDULES=<number>) of three servers with network and power failures
+check-schedules: setup ## run 10,000 seeded simulations (SCHEDULES=<number>) of three or five servers with network, power and disk failures
 	@DSI_SCHEDULES=$(SCHEDULES) cargo test --locked --workspace --lib -- store::tests::schedules --nocapture
 
 check-selftests: setup ## run the kernel's network selftests with and without the module
@@ -110,6 +107,9 @@ guest: setup ## build the disk images of the test nodes
 
 bench-containers: setup ## measure the time added to a container's start, and the memory after 1,000 starts; writes target/bench/container-*.json
 	@$(LONG) FILTER=container-starts/ scripts/check qemu
+
+bench-failover: setup ## measure how long dsictl waits when the leader is killed or falls silent
+	@scripts/bench-failover
 
 bench-history: setup ## measure two servers that store and query ten million flow records; writes target/bench/history.json
 	@scripts/bench-scale --flows 10000000
