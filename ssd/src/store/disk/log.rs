@@ -29,13 +29,16 @@ impl Disk {
             .transpose()
     }
 
-    /// The vote with which the server starts. A former leader must be elected again, unless it is the only voter: if
-    /// its log was reverted, it would write different entries at positions that it has already used.
+    /// The vote with which the server starts. A former leader must be elected again: if its log was reverted, it would
+    /// write different entries at positions that it has already used. The exceptions are the only voter, and a leader
+    /// that has given up its vote: it cannot be elected, and may have the only copy of that change.
     pub fn vote_at_start(&self) -> Result<Option<Vote>, StoreError> {
         let mut vote = self.vote()?;
         if let Some(vote) = &mut vote
             && vote.leader_id.node_id == self.own
-            && !self.newest_membership()?.voter_ids().eq([self.own])
+            && let voters = Vec::from_iter(self.newest_membership()?.voter_ids())
+            && voters.len() > 1
+            && voters.contains(&self.own)
         {
             vote.committed = false;
         }

@@ -516,13 +516,22 @@ async fn watch_standing(raft: openraft::Raft<Types>, own: ServerId, told: watch:
     }
 }
 
-fn standing(metrics: &RaftMetrics<ServerId, Member>, own: ServerId, lost: Duration) -> Standing {
+pub(in crate::store) fn standing(
+    metrics: &RaftMetrics<ServerId, Member>,
+    own: ServerId,
+    lost: Duration,
+) -> Standing {
     if metrics.running_state.is_err() {
         return Standing::Failed;
     }
     let heard = metrics.millis_since_quorum_ack.map(Duration::from_millis);
     if metrics.state == ServerState::Leader {
-        return match is_alone(metrics, own) || heard.is_some_and(|heard| heard < lost) {
+        // A removed leader has to fall silent. Each request that it served would renew its lease, and block the election.
+        let config = &metrics.membership_config;
+        let is_removed =
+            *config.log_id() <= metrics.last_applied && config.voter_ids().all(|id| id != own);
+        let has_majority = is_alone(metrics, own) || heard.is_some_and(|heard| heard < lost);
+        return match has_majority && !is_removed {
             true => Standing::Leads,
             false => Standing::Follows(None),
         };

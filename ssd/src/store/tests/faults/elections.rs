@@ -1,6 +1,8 @@
 //! Single elections on the simulated network: partitions, older releases and reverted logs.
 
 use super::*;
+use crate::store::interface::Standing;
+use crate::store::raft::group::standing;
 use crate::store::tests::runtime::simulate;
 
 /// Many times longer than any election timeout.
@@ -89,7 +91,19 @@ fn leader_that_gives_up_its_vote_is_replaced() {
         simulate(async {
             let (group, _) = settled(Shape::Five).await;
             let raft = up(&group, 1).raft;
+            let resumes = || {
+                up(&group, 1)
+                    .disk
+                    .vote_at_start()
+                    .unwrap()
+                    .unwrap()
+                    .committed
+            };
+            let serves = || standing(&raft.metrics().borrow(), 1, LONG) == Standing::Leads;
+            assert!(serves() && !resumes());
             raft.change_membership(voters.clone(), true).await.unwrap();
+            sleep(HEARTBEAT / 100).await;
+            assert!(!serves() && resumes());
             sleep(LONG).await;
             assert!(matches!(leaders(&group)[..], [new] if voters.contains(&new)));
         });
