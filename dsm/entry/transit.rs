@@ -46,10 +46,10 @@ entries! {
         number(&plaintext::passes(sock, &packet, &Transit::new(transit, packet.flow()), &held))
     }
 
-    fn dsm_on_leaving(packet: *const dsm_packet, ipv4: bool, translated: bool) -> u32 {
-        // SAFETY: the shim has filled the packet in, and it lives while the hook runs, under the RCU read lock.
-        let (packet, held) = unsafe { (Packet::from_raw(&*packet, ipv4), Held::assume()) };
-        match hold::leaving(&packet, translated, &held) {
+    fn dsm_on_leaving(packet: *const dsm_packet, transit: *const dsm_transit, translated: bool) -> u32 {
+        // SAFETY: the shim has filled both in, and the packet lives while the hook runs, under the RCU read lock.
+        let (packet, transit, held) = unsafe { (Packet::from_raw(&*packet, (*transit).ipv4), &*transit, Held::assume()) };
+        match hold::leaving(&packet, &Transit::new(transit, packet.flow()), translated, &held) {
             Wait::No => bindings::DSM_WAIT_NO,
             Wait::For(snid) => snid.get(),
             Wait::Over => bindings::DSM_WAIT_OVER,

@@ -2,14 +2,14 @@
 
 //! Decides whether a labelled packet waits for its receiver's key (`state/fetching.rs`). Any context; RCU is held.
 
-use super::seal;
+use super::{nat, seal};
 use crate::state::{fetching, nodes};
 use crate::sys::net::Packet;
 use crate::sys::sync::ptrmap::Held;
-use crate::sys::transit::Wait;
+use crate::sys::transit::{Transit, Wait};
 
 /// Checks a packet that is about to leave its network namespace. One that is only routed here never waits.
-pub(crate) fn leaving(packet: &Packet<'_>, is_translated: bool, held: &Held<'_>) -> Wait {
+pub(crate) fn leaving(packet: &Packet<'_>, transit: &Transit<'_>, is_translated: bool, held: &Held<'_>) -> Wait {
     let Ok(Some(found)) = seal::find(packet) else {
         return Wait::No;
     };
@@ -17,8 +17,9 @@ pub(crate) fn leaving(packet: &Packet<'_>, is_translated: bool, held: &Held<'_>)
     if found.label.scid.is_exempt() || !is_provisional && !is_translated {
         return Wait::No;
     }
+    let is_genuine = || nat::verifies(&found, &transit.before(), packet, transit, held);
     match nodes::get(packet.daddr(), held) {
-        Some(node) if fetching::must_wait(node) => Wait::For(node.snid()),
+        Some(node) if fetching::must_wait(node, is_genuine) => Wait::For(node.snid()),
         _ if is_provisional => Wait::Over,
         _ => Wait::No,
     }

@@ -62,10 +62,7 @@ fn evaluate(packet: &Packet<'_>, transit: &Transit<'_>, mut cache: Option<&Trans
     };
     let (before, after) = (transit.before(), packet.flow());
     let start = found.label.stream.then(|| handshake_start(packet));
-    let verifies = |flow: &Flow| {
-        key_of(&found.label, flow, transit, held)
-            .is_some_and(|key| found.verify::<KernelPrf>(flow, start, key))
-    };
+    let verifies = |flow: &Flow| verifies(&found, flow, packet, transit, held);
     let own = nodes::own();
     let receiver = match transit.is_delivered() {
         true => nodes::by_id(own, held),
@@ -118,6 +115,12 @@ fn evaluate(packet: &Packet<'_>, transit: &Transit<'_>, mut cache: Option<&Trans
         translation.note(words);
     }
     Fate::Seal(words)
+}
+
+/// Whether a packet's label was made for a flow.
+pub(super) fn verifies(found: &Seal, flow: &Flow, packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<'_>) -> bool {
+    let start = found.label.stream.then(|| handshake_start(packet));
+    key_of(&found.label, flow, transit, held).is_some_and(|key| found.verify::<KernelPrf>(flow, start, key))
 }
 
 /// The initial sequence numbers, if this segment is part of the handshake or directly follows it.

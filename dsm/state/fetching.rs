@@ -39,22 +39,26 @@ pub(crate) fn provisional<'a>(node: &Node, zone: ScId, held: &'a Held<'_>) -> Op
 /// The key of a label, if it is a provisional one of this node.
 #[inline]
 pub(crate) fn provisional_key<'a>(label: &Label, held: &'a Held<'_>) -> Option<&'a [u8; 16]> {
-    if !transit::is_fetching() || label.snid != nodes::own() {
+    if !transit::has_fetched() || label.snid != nodes::own() {
         return None;
     }
     nodes::by_id(label.snid, held)?.rx(label.epoch ^ PROVISIONAL)
 }
 
-/// Notes a packet to a node. Returns whether it has to be held.
-pub(crate) fn must_wait(node: &Node) -> bool {
+/// Notes a packet to a node. Returns whether it has to be held, which only one with a genuine label does.
+pub(crate) fn must_wait(node: &Node, is_genuine: impl FnOnce() -> bool) -> bool {
     let snid = node.snid();
-    if node.tx().is_none() && snid != nodes::own() && !WANTED.contains(snid) {
+    let is_new = transit::is_fetching() && node.tx().is_none() && snid != nodes::own() && !WANTED.contains(snid);
+    if !(is_new || AWAITED.contains(snid)) || !is_genuine() {
+        return false;
+    }
+    if is_new {
         // In this order, so that another CPU does not take the node for one that has timed out.
         AWAITED.set(snid, true);
         WANTED.set(snid, true);
         HAS_NEWS.store(true, Ordering::Release);
     }
-    AWAITED.contains(snid)
+    true
 }
 
 /// Call before a node gets a key. If it is the first, packets wait for the path, also if the other node has asked for the contact.

@@ -17,9 +17,11 @@ static NAT_LOADED: AtomicBool = AtomicBool::new(false);
 #[export_name = "dsm_encrypting"]
 static ENCRYPTING: AtomicBool = AtomicBool::new(false);
 
-/// Read by `transit.c`.
-#[export_name = "dsm_fetching"]
 static FETCHING: AtomicBool = AtomicBool::new(false);
+
+/// Read by `transit.c`, and never cleared.
+#[export_name = "dsm_has_fetched"]
+static HAS_FETCHED: AtomicBool = AtomicBool::new(false);
 
 /// Whether this node may translate addresses: the kernel's NAT or IPVS has been loaded.
 #[inline(always)]
@@ -48,6 +50,7 @@ pub(crate) fn set_fetching(fetching: bool) -> Result {
     if fetching {
         // SAFETY: process context.
         to_result(unsafe { bindings::dsm_transit_enable() })?;
+        HAS_FETCHED.store(true, Ordering::Relaxed);
     }
     FETCHING.store(fetching, Ordering::Relaxed);
     Ok(())
@@ -57,6 +60,12 @@ pub(crate) fn set_fetching(fetching: bool) -> Result {
 #[inline(always)]
 pub(crate) fn is_fetching() -> bool {
     FETCHING.load(Ordering::Relaxed)
+}
+
+/// Whether it ever has, so that packets may have provisional labels.
+#[inline(always)]
+pub(crate) fn has_fetched() -> bool {
+    HAS_FETCHED.load(Ordering::Relaxed)
 }
 
 /// Whether a packet waits for its receiver's key.

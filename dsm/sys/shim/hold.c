@@ -52,8 +52,8 @@ bool dsm_hold_packet(struct sk_buff *skb, const struct nf_hook_state *state, u32
 	struct held *held = NULL;
 	bool is_taken;
 
-	/* A bridged packet has no route by which it could be sent again. */
-	if (atomic_inc_return(&count) <= MAX_PACKETS && !nf_bridge_info_exists(skb) && skb_dst_force(skb))
+	/* A packet that a bridge is sending has no route by which it could be sent again. */
+	if (atomic_inc_return(&count) <= MAX_PACKETS && !nf_bridge_get_physoutif(skb) && skb_dst_force(skb))
 		held = kmalloc(sizeof(*held), GFP_ATOMIC | __GFP_NOWARN);
 	is_taken = held && maybe_get_net(state->net);
 	if (is_taken) {
@@ -85,14 +85,21 @@ static int reroute(const struct held *held)
 	return ip_route_me_harder(held->net, held->skb->sk, held->skb, RTN_UNSPEC);
 }
 
+static void forget(struct held *held)
+{
+	list_del(&held->link);
+	atomic_dec(&count);
+	put_net(held->net);
+	kfree(held);
+	cond_resched();
+}
+
 /* The packet passes POST_ROUTING again. It keeps its route, unless the manager has added one into the tunnel. */
 static void release(struct held *held)
 {
 	struct sk_buff *skb = held->skb;
 	struct dst_entry *old = dst_clone(skb_dst(skb));
 
-	list_del(&held->link);
-	atomic_dec(&count);
 	local_bh_disable();
 	rcu_read_lock();
 	if (!reroute(held) && dsm_is_tunnel(skb_dst_dev(skb))) {
@@ -106,9 +113,7 @@ static void release(struct held *held)
 	dst_output(held->net, skb->sk, skb);
 	rcu_read_unlock();
 	local_bh_enable();
-	put_net(held->net);
-	kfree(held);
-	cond_resched();
+	forget(held);
 }
 
 static void take_arrivals(void)
@@ -140,13 +145,19 @@ static void run(struct work_struct *work)
 		queue_delayed_work(system_long_wq, &worker, list_empty(&waiting) ? REPEAT : POLL);
 }
 
-/* After the hooks are unregistered. A module that has replaced this one holds the packets again. Sleeps. */
+/* After the hooks are unregistered. A successor holds the packets again. Without one, nothing would check them. Sleeps. */
 void dsm_hold_stop(void)
 {
 	struct held *held, *next;
 
 	cancel_delayed_work_sync(&worker);
 	take_arrivals();
-	list_for_each_entry_safe(held, next, &waiting, link)
-		release(held);
+	list_for_each_entry_safe(held, next, &waiting, link) {
+		if (READ_ONCE(dsm_param_retired)) {
+			release(held);
+		} else {
+			kfree_skb(held->skb);
+			forget(held);
+		}
+	}
 }

@@ -6,6 +6,7 @@
 #include <linux/types.h>
 
 struct dsm_packet;
+struct dsm_transit;
 struct nf_hook_state;
 struct sk_buff;
 
@@ -18,7 +19,7 @@ bool dsm_hold_packet(struct sk_buff *skb, const struct nf_hook_state *state, u32
 void dsm_hold_stop(void);
 
 /* In dsm/entry/transit.rs. The first runs in a netfilter hook, and the others in the worker. */
-u32 dsm_on_leaving(const struct dsm_packet *packet, bool ipv4, bool translated);
+u32 dsm_on_leaving(const struct dsm_packet *packet, const struct dsm_transit *transit, bool translated);
 bool dsm_hold_take_news(void);
 size_t dsm_hold_wanted(u16 *list, size_t room);
 void dsm_hold_refresh(u32 snid, bool overdue);

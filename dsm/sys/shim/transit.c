@@ -23,7 +23,7 @@
 #include "shim.h"
 
 /* In dsm/sys/transit.rs. */
-extern bool dsm_nat_loaded, dsm_encrypting, dsm_fetching;
+extern bool dsm_nat_loaded, dsm_encrypting, dsm_has_fetched;
 
 static bool is_kind(const struct net_device *dev, const char *kind)
 {
@@ -251,14 +251,15 @@ static noinline unsigned int passes(struct sk_buff *skb, const struct nf_hook_st
 		labelled = len >= sizeof(struct ipv6hdr) + DSM_HEADER_LEN &&
 			   dsm_is_label6(packet.options + len - DSM_HEADER_LEN);
 	translated = undo_nat(skb, packet.protocol, &transit);
-	if (READ_ONCE(dsm_fetching) && labelled && !transit.delivered && !packet.fragment) {
-		const u32 wait = dsm_on_leaving(&packet, transit.ipv4, translated);
+	in = transit.forwarded ? dev_get_by_index_rcu(state->net, skb->skb_iif) : NULL;
+	transit.from_inside = !transit.forwarded || (in && (netif_is_bridge_master(in) || is_pipe(in)));
+	if (READ_ONCE(dsm_has_fetched) && labelled && !transit.delivered && !packet.fragment) {
+		const u32 wait = dsm_on_leaving(&packet, &transit, translated);
 
 		if (wait != DSM_WAIT_NO && wait != DSM_WAIT_OVER && dsm_hold_packet(skb, state, wait))
 			return NF_STOLEN;
 		translated |= wait != DSM_WAIT_NO;
 	}
-	in = transit.forwarded ? dev_get_by_index_rcu(state->net, skb->skb_iif) : NULL;
 	if (encrypting) {
 		transit.plain_in = transit.forwarded && is_plain(in);
 		/* A VRF passes the packet here again, with the real device. */
@@ -269,10 +270,8 @@ static noinline unsigned int passes(struct sk_buff *skb, const struct nf_hook_st
 			fate = dsm_on_plaintext(sk, &packet, &transit);
 	}
 	transit.opens_unlabelled = !labelled && opens(skb);
-	if (fate == DSM_FATE_KEEP && !packet.fragment && (labelled ? translated : transit.opens_unlabelled)) {
-		transit.from_inside = !transit.forwarded || (in && (netif_is_bridge_master(in) || is_pipe(in)));
+	if (fate == DSM_FATE_KEEP && !packet.fragment && (labelled ? translated : transit.opens_unlabelled))
 		fate = dsm_on_translated(&packet, &transit, label);
-	}
 	/* With its own reason, so that drops.c does not count it again as filtered. */
 	if (fate == DSM_FATE_DROP && transit.forwarded)
 		return NF_DROP_REASON(skb, SKB_DROP_REASON_SECURITY_HOOK, EPERM);
@@ -326,7 +325,7 @@ static noinline bool may_be_plaintext(const struct sk_buff *skb, const struct nf
 unsigned int dsm_on_post_routing(void *priv, struct sk_buff *skb, const struct nf_hook_state *state)
 {
 	const bool encrypting = READ_ONCE(dsm_encrypting) && may_be_plaintext(skb, state);
-	const bool may_wait = READ_ONCE(dsm_fetching) && may_have_label(skb, state);
+	const bool may_wait = READ_ONCE(dsm_has_fetched) && may_have_label(skb, state);
 
 	return encrypting || may_wait || may_reseal(skb, state) ? passes(skb, state, encrypting) : NF_ACCEPT;
 }

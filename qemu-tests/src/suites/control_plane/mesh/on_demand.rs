@@ -142,7 +142,7 @@ fn other_zone(cluster: &mut Cluster) -> TestResult {
 fn container(cluster: &mut Cluster) -> TestResult {
     let (colby, munster) = (cluster.node("colby")?, cluster.node("munster")?);
     let service = format!(
-        "{}\nnft 'table ip box {{ chain in {{ type nat hook prerouting priority -100; ip daddr 172.17.0.1 dnat to {}; }}; }}'",
+        "{}\nmodprobe br_netfilter\nnft 'table ip box {{ chain in {{ type nat hook prerouting priority -100; ip daddr 172.17.0.1 dnat to {}; }}; }}'",
         super::CONTAINER,
         COLBY[0]
     );
