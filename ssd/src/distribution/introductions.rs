@@ -49,8 +49,11 @@ impl Introductions {
                 entry.request(&entry.known_to);
                 entry.request(&Vec::from_iter(know_all.iter().copied()));
             }
-        } else if know_all.insert(snid) && is_large {
-            nodes.values().for_each(|entry| entry.request(&[snid]));
+        } else {
+            know_all.insert(snid);
+            if is_large {
+                nodes.values().for_each(|entry| entry.request(&[snid]));
+            }
         }
     }
 
@@ -61,8 +64,9 @@ impl Introductions {
             let entry = nodes.entry(*other).or_default();
             if let Err(at) = entry.known_to.binary_search(&snid) {
                 entry.known_to.insert(at, snid);
-                entry.request(&[snid]);
             }
+            // Also if it was known: a session forgets a quarantined node while the cluster is small.
+            entry.request(&[snid]);
         }
     }
 }
@@ -89,6 +93,9 @@ mod tests {
         assert_eq!(requested(&online), [1]);
         assert_eq!(requested(&connect(&graph, 3)), [1]);
         assert!(!bystander.is_waiting());
+        online.serve_all(Arc::default());
+        graph.introduce(1, &[2]);
+        assert_eq!(requested(&online), [1]);
     }
 
     #[test]
