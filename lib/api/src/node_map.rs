@@ -50,11 +50,18 @@ impl Peers {
 }
 
 fn inflate(deflated: &[u8]) -> Result<NodeMap, DecodeError> {
-    match decompress_to_vec_with_limit(deflated, MAX_INFLATED) {
-        Ok(map) => NodeMap::decode(map.as_slice()),
-        #[expect(deprecated, reason = "`Peers::map` was released with this error type")]
-        Err(error) => Err(DecodeError::new(format!("cannot inflate the map: {error}"))),
+    #[expect(deprecated, reason = "`Peers::map` was released with this error type")]
+    let map = decompress_to_vec_with_limit(deflated, MAX_INFLATED)
+        .map_err(|error| DecodeError::new(format!("cannot inflate the map: {error}")))?;
+    let mut map = NodeMap::decode(map.as_slice())?;
+    let mut previous = 0_u32;
+    for node in &mut map.nodes {
+        if node.snid == 0 {
+            node.snid = previous.saturating_add(1);
+        }
+        previous = node.snid;
     }
+    Ok(map)
 }
 
 #[cfg(test)]
@@ -79,7 +86,7 @@ mod tests {
     #[test]
     fn plain_nodes_gone_and_tunnels_amend_the_deflated_nodes() {
         let peers = Peers {
-            deflated_nodes: Peers::deflate(&encoded(0, &[(1, "a"), (2, "b"), (3, "c")])).into(),
+            deflated_nodes: Peers::deflate(&encoded(0, &[(0, "a"), (2, "b"), (0, "c")])).into(),
             nodes: encoded(7, &[(2, "d")]).into(),
             gone: vec![3],
             tunnels: [(1, Tunnel::default())].into(),

@@ -21,8 +21,16 @@ pub(super) struct SharedNodes(watch::Receiver<Bytes>);
 impl SharedNodes {
     /// Starts the compression on another thread, so that it holds no lock and survives the session that needed it first.
     pub(super) fn new<'a>(state: &State, nodes: impl Iterator<Item = &'a Node>) -> Arc<Self> {
-        let mut plain = Vec::new();
-        append(&mut plain, nodes.map(|node| address_entry(state, node)));
+        let (mut plain, mut previous) = (Vec::new(), 0);
+        let entries = nodes.map(|node| {
+            let mut entry = address_entry(state, node);
+            // Consecutive SnIDs would be a third of the compressed size.
+            if std::mem::replace(&mut previous, node.snid) + 1 == node.snid {
+                entry.snid = 0;
+            }
+            entry
+        });
+        append(&mut plain, entries);
         let (done, deflated) = watch::channel(Bytes::new());
         tokio::task::spawn_blocking(move || done.send(v1::Peers::deflate(&plain).into()));
         Arc::new(Self(deflated))
