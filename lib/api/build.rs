@@ -29,6 +29,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let encoded = Path::new(&std::env::var("OUT_DIR")?).join("descriptors.bin");
     std::fs::write(encoded, compiler.encode_file_descriptor_set())?;
     tonic_prost_build::configure()
+        .codec_path("crate::codec::SmallBuffers")
         // Kept by servers as it came.
         .type_attribute(
             "dsi.v1.SignerChange",

@@ -3,6 +3,7 @@
 //! The other modules add methods to the generated types.
 
 pub mod audit;
+mod codec;
 mod container;
 pub mod inspection;
 mod node_map;

@@ -41,6 +41,9 @@ pub enum InspectError {
     Failed(String),
 }
 
+/// Boxed, because each session's channel allocates room for 32.
+type Request = Box<v1::InspectionRequest>;
+
 /// The connected managers' open requests.
 #[derive(Default)]
 pub struct Inspections {
@@ -51,7 +54,7 @@ pub struct Inspections {
 /// One session's open requests.
 struct Link {
     is_supported: bool,
-    requests: mpsc::Sender<v1::InspectionRequest>,
+    requests: mpsc::Sender<Request>,
     open: Mutex<BTreeMap<u64, mpsc::Sender<v1::InspectionReply>>>,
 }
 
@@ -61,7 +64,7 @@ impl Inspections {
         self: &Arc<Self>,
         snid: SnId,
         hello: &v1::Hello,
-    ) -> (Replies, mpsc::Receiver<v1::InspectionRequest>) {
+    ) -> (Replies, mpsc::Receiver<Request>) {
         let (requests, to_send) = mpsc::channel(MAX_REQUESTS * (WINDOW + 2));
         let link = Arc::new(Link {
             is_supported: hello.inspects,
@@ -116,9 +119,9 @@ fn usable(links: &BTreeMap<SnId, Arc<Link>>, snid: SnId) -> Result<&Arc<Link>, I
     }
 }
 
-fn message(id: u64, body: Body) -> v1::InspectionRequest {
+fn message(id: u64, body: Body) -> Request {
     let body = Some(body);
-    v1::InspectionRequest { id, body }
+    Box::new(v1::InspectionRequest { id, body })
 }
 
 /// Takes the replies of one session. Dropping it fails the session's open requests.
@@ -155,7 +158,7 @@ pub struct OpenRequest {
     id: u64,
     replies: mpsc::Receiver<v1::InspectionReply>,
     /// Room for the stop; none after the last reply.
-    stop: Option<mpsc::OwnedPermit<v1::InspectionRequest>>,
+    stop: Option<mpsc::OwnedPermit<Request>>,
     owes_acknowledgement: bool,
 }
 
@@ -199,7 +202,7 @@ impl Drop for OpenRequest {
 pub async fn send(
     store: &dyn Store,
     snid: SnId,
-    mut requests: mpsc::Receiver<v1::InspectionRequest>,
+    mut requests: mpsc::Receiver<Request>,
     outgoing: &mpsc::Sender<Result<Encoded, Status>>,
 ) {
     let mut news = store.news();
@@ -217,7 +220,7 @@ pub async fn send(
         }
         tokio::select! {
             changed = news.changed() => if changed.is_err() { return },
-            Some(next) = requests.recv() => request = Some(next),
+            Some(next) = requests.recv() => request = Some(*next),
         }
     }
 }

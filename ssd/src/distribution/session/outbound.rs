@@ -53,7 +53,7 @@ pub(super) async fn send(
                 let making = async {
                     // Room comes first: nothing large waits for a manager that reads slowly, nor gets old meanwhile.
                     let room = outgoing.reserve().await.ok()?;
-                    Some((room, message(context, &sent, &policy).await))
+                    Some((room, Box::pin(message(context, &sent, &policy)).await))
                 };
                 let made = tokio::select! {
                     // So that nothing is sent that was overtaken in the moment in which it was made.
