@@ -15,6 +15,7 @@ use dsi_api::v1::RotateKeysProgress;
 use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
 
+use super::key_reports;
 use crate::distribution::context::Context;
 use crate::distribution::registry::ManagerReport;
 use crate::state::{Command, SnId, State};
@@ -73,19 +74,31 @@ impl Watch {
         }
     }
 
-    /// Waits for something to have changed; false if nothing will any more.
-    pub(crate) async fn changed(&mut self) -> bool {
-        tokio::select! {
+    /// Waits for something to have changed; false if nothing will any more. In a large cluster it lets changes
+    /// accumulate, because the caller then looks at every node.
+    pub(crate) async fn changed(&mut self, context: &Context) -> bool {
+        let goes_on = tokio::select! {
             // Who has fallen behind looks at everything anyway.
             changed = self.changes.recv() => !matches!(changed, Err(broadcast::error::RecvError::Closed)),
             changed = self.revisions.changed() => changed.is_ok(),
-        }
+        };
+        tokio::time::sleep(context.pause_between_passes()).await;
+        self.changes = self.changes.resubscribe();
+        self.revisions.mark_unchanged();
+        goes_on
     }
 }
 
-/// Takes the steps that are due, as long as the server runs.
+/// Stores the nodes' reports and takes the steps that are due, as long as the server runs.
 pub async fn drive(context: Context) {
-    let mut watch = Watch::new(&context);
+    tokio::select! {
+        () = key_reports::store(&context) => {}
+        () = activate(&context) => {}
+    }
+}
+
+async fn activate(context: &Context) {
+    let mut watch = Watch::new(context);
     let found = context.store.state().key_epochs().next;
     let returned = Instant::now() + RETURN;
     loop {
@@ -108,7 +121,7 @@ pub async fn drive(context: Context) {
             }
         }
         tokio::select! {
-            goes_on = watch.changed() => if !goes_on { return },
+            goes_on = watch.changed(context) => if !goes_on { return },
             () = tokio::time::sleep_until(returned), if resumed => {}
         }
     }

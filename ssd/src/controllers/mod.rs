@@ -2,6 +2,7 @@
 
 pub mod history_copies;
 pub mod identities;
+mod key_reports;
 pub mod key_rotation;
 pub mod leadership;
 pub mod network;

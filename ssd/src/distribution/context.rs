@@ -48,3 +48,10 @@ pub struct Context {
     /// The time.
     pub clock: Clock,
 }
+
+impl Context {
+    /// The pause between two passes over all nodes, which keeps them to a small share of a processor.
+    pub(crate) fn pause_between_passes(&self) -> Duration {
+        Duration::from_micros(10 * self.store.state().nodes().len() as u64)
+    }
+}

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use dsi_api::{MAX_UNCONFINED_UNITS, UNREPORTED_IMAGE_FORMAT, v1};
 use dsi_engine::image::FORMAT;
 use parking_lot::Mutex;
-use tokio::sync::broadcast;
+use tokio::sync::{Notify, broadcast};
 use tokio_util::sync::CancellationToken;
 
 use super::policy_check;
@@ -129,6 +129,7 @@ impl Live {
 pub struct ManagerRegistry {
     shared: Arc<Mutex<Shared>>,
     changes: broadcast::Sender<SnId>,
+    has_key_epochs: Arc<Notify>,
     metrics: Arc<Metrics>,
 }
 
@@ -136,6 +137,8 @@ pub struct ManagerRegistry {
 struct Shared {
     nodes: BTreeMap<SnId, Live>,
     sessions: u64,
+    /// See [`ManagerRegistry::take_key_epochs`].
+    key_epochs: BTreeMap<SnId, (u32, u32)>,
 }
 
 /// How far a policy has come.
@@ -162,6 +165,7 @@ impl ManagerRegistry {
         Self {
             shared: Arc::default(),
             changes: broadcast::channel(CHANGES).0,
+            has_key_epochs: Arc::default(),
             metrics,
         }
     }
@@ -267,6 +271,13 @@ impl ManagerRegistry {
         let mut shared = self.shared.lock();
         let nodes = shared.nodes.iter_mut();
         nodes.map(|(snid, live)| (*snid, take(live))).collect()
+    }
+
+    /// Waits for reports, and returns those since the last call: for each node, the newest epoch that its kernel has
+    /// verified and the oldest with which it sends.
+    pub(crate) async fn take_key_epochs(&self) -> BTreeMap<SnId, (u32, u32)> {
+        self.has_key_epochs.notified().await;
+        std::mem::take(&mut self.shared.lock().key_epochs)
     }
 
     /// Tells of each change of a node. Who falls behind is told so and looks at everything again.
@@ -395,6 +406,11 @@ impl Session {
             report.error = tame(&state.error);
             report.refused_policy_version = state.refused_policy_version;
         });
+        let mut shared = self.hub.shared.lock();
+        let (verifies, sends) = shared.key_epochs.entry(self.snid).or_default();
+        *verifies = state.newest_key_epoch.max(*verifies);
+        *sends = state.oldest_key_epoch.max(*sends);
+        self.hub.has_key_epochs.notify_one();
     }
 
     fn update(&self, now_unix_ms: i64, change: impl FnOnce(&mut Live)) {

@@ -140,6 +140,8 @@ pub enum Command {
         /// The oldest epoch that it sends with.
         sends: u32,
     },
+    /// [`Self::KeysTaken`] for many nodes, each with `verifies` and `sends`.
+    KeysTakenBy(BTreeMap<SnId, (u32, u32)>),
     /// The next keys are sent with from now on.
     ActivateKeys {
         /// Their epoch.

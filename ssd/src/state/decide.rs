@@ -80,6 +80,7 @@ impl State {
                 verifies,
                 sends,
             } => Ok((Outcome::Noted, self.keys_taken(*snid, *verifies, *sends))),
+            Command::KeysTakenBy(nodes) => Ok((Outcome::Noted, self.keys_taken_by(nodes))),
             Command::ActivateKeys { epoch } if self.epochs.next == Some(*epoch) => {
                 Ok((Outcome::Noted, self.activate(*epoch)))
             }

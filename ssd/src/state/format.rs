@@ -23,8 +23,11 @@ pub const IDENTITIES: u32 = 5;
 /// Adds receipts for requests, retention, and the release of unused SnIDs.
 pub const RECEIPTS: u32 = 6;
 
+/// Adds one command for the key epochs of many nodes.
+pub const KEY_REPORTS: u32 = 7;
+
 /// The newest format that this release supports.
-pub const NEWEST: u32 = RECEIPTS;
+pub const NEWEST: u32 = KEY_REPORTS;
 
 /// The newest format that another server supports. Releases up to [`IDENTITIES`] announce flags instead of a number.
 pub fn announced(format: u32, deltas: bool, network: bool, identities: bool) -> u32 {
@@ -49,6 +52,7 @@ impl Command {
                 | AdministratorsCommand::SetRoles { roles, .. },
             ) if roles.contains(&Role::Ids) => NETWORK,
             Self::Identity(_) => IDENTITIES,
+            Self::KeysTakenBy(_) => KEY_REPORTS,
             Self::SetRetention { .. } => RECEIPTS,
             Self::Once { command, .. } | Self::ReleasingSnIds(command) => {
                 command.format().max(RECEIPTS)

@@ -140,6 +140,16 @@ impl State {
         [Change::PutNode(changed)].into_iter().chain(map).collect()
     }
 
+    pub(super) fn keys_taken_by(&self, nodes: &BTreeMap<SnId, (u32, u32)>) -> Vec<Change> {
+        let changes = nodes.iter();
+        let changes = changes.flat_map(|(&snid, it)| self.keys_taken(snid, it.0, it.1));
+        let (mut changes, versions): (Vec<_>, _) =
+            changes.partition(|change| matches!(change, Change::PutNode(_)));
+        // They are all the same.
+        changes.extend(versions.into_iter().next());
+        changes
+    }
+
     pub(super) fn activate(&self, epoch: u32) -> Vec<Change> {
         let epochs = KeyEpochs {
             active: epoch,

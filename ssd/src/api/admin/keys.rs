@@ -101,7 +101,7 @@ pub async fn report_rotation(
             return;
         }
         tokio::select! {
-            goes_on = watch.changed() => if !goes_on { return },
+            goes_on = watch.changed(&context) => if !goes_on { return },
             () = answers.closed() => return,
         }
     }

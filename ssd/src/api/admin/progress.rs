@@ -1,7 +1,7 @@
 //! Streams the progress of a change to the client, until the nodes have it.
 
 use std::pin::Pin;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::{broadcast, mpsc};
 use tokio_stream::Stream;
@@ -91,7 +91,10 @@ pub(super) async fn report<P: Clone + PartialEq>(
     loop {
         // What has changed until now is seen now.
         changes = changes.resubscribe();
+        let began = Instant::now();
         let progress = how_far();
+        // In a large cluster a report is expensive.
+        let pause = 20 * began.elapsed();
         let done = is_done(&progress);
         if told.as_ref() != Some(&progress) {
             told = Some(progress.clone());
@@ -102,7 +105,7 @@ pub(super) async fn report<P: Clone + PartialEq>(
         if done {
             return;
         }
-        tokio::time::sleep(BETWEEN_REPORTS).await;
+        tokio::time::sleep(BETWEEN_REPORTS.max(pause)).await;
         tokio::select! {
             changed = changes.recv() => if let Err(broadcast::error::RecvError::Closed) = changed { return },
             () = answers.closed() => return,

@@ -3,7 +3,6 @@
 use dsi_api::v1::{self, FromManager, from_manager, to_manager};
 use dsi_api::{AUDIT_BATCH, AUDIT_WINDOW};
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinHandle;
 use tonic::{Code, Status, Streaming};
 
 use crate::audit::Received;
@@ -13,7 +12,7 @@ use crate::distribution::encode::Encoded;
 use crate::distribution::inspection::Replies;
 use crate::distribution::network_reports::Reporter;
 use crate::distribution::registry::Session;
-use crate::state::{Command, SnId};
+use crate::state::SnId;
 
 /// Until the stream ends, or the manager breaks the protocol: then the word under which that is counted, and what it is told.
 pub(super) async fn receive(
@@ -22,10 +21,9 @@ pub(super) async fn receive(
     snid: SnId,
     name: &str,
     incoming: &mut Streaming<FromManager>,
-    audit: mpsc::Sender<Received>,
+    audit: mpsc::Sender<Box<Received>>,
     missed: watch::Sender<u64>,
 ) -> Result<(), (&'static str, Status)> {
-    let mut storing = None;
     loop {
         match incoming.message().await {
             Ok(Some(FromManager { body: Some(body) })) => match body {
@@ -49,8 +47,6 @@ pub(super) async fn receive(
                         context.hub.count_bad_input("policy-never-sent");
                     }
                     session.report(&state, context.clock.unix_ms());
-                    let epochs = (state.newest_key_epoch, state.oldest_key_epoch);
-                    record_key_epochs(context, snid, epochs, &mut storing).await;
                 }
                 // What a manager says of itself does not wait behind a slow disk.
                 from_manager::Body::Audit(batch) => {
@@ -58,7 +54,7 @@ pub(super) async fn receive(
                     let received = is_one.then(|| context.audit.receive(snid, batch));
                     let received =
                         received.map(|it| it.without_unknown_rules(&context.store.state()));
-                    if received.is_none_or(|it| audit.try_send(it).is_err()) {
+                    if received.is_none_or(|it| audit.try_send(Box::new(it)).is_err()) {
                         let why = format!(
                             "invalid audit batch: it has no sequence number, has more than {AUDIT_BATCH} events, or \
                              exceeds the limit of {AUDIT_WINDOW} unacknowledged batches"
@@ -121,58 +117,18 @@ pub(super) async fn receive(
 pub(super) async fn audited(
     context: &Context,
     name: &str,
-    mut batches: mpsc::Receiver<Received>,
+    mut batches: mpsc::Receiver<Box<Received>>,
     outgoing: &mpsc::Sender<Result<Encoded, Status>>,
 ) {
     while let Some(batch) = batches.recv().await {
         let sequence = batch.sequence();
-        if context.audit.store(name, batch).await.is_err() {
+        // Boxed, like the batches, so that a quiet session does not hold the room.
+        if Box::pin(context.audit.store(name, *batch)).await.is_err() {
             return;
         }
         let taken = to_manager::Body::AuditTaken(v1::AuditTaken { sequence });
         if outgoing.send(Ok(Encoded::message(taken))).await.is_err() {
             return;
         }
-    }
-}
-
-/// The newest epoch that a kernel verifies, and the oldest with which it sends.
-type Epochs = (u32, u32);
-
-/// Stores which keys a node's kernel has: that decides with which ones others send to it. The commit runs in the
-/// background, one at a time, so that a request for contacts does not wait for it.
-async fn record_key_epochs(
-    context: &Context,
-    snid: SnId,
-    epochs @ (verifies, sends): Epochs,
-    storing: &mut Option<(Epochs, JoinHandle<()>)>,
-) {
-    if let Some((former, task)) = storing {
-        if *former == epochs && !task.is_finished() {
-            return;
-        }
-        // A panic has been logged.
-        let _ = task.await;
-        *storing = None;
-    }
-    let news = {
-        let state = context.store.state();
-        let node = state.nodes().get(&snid);
-        node.is_some_and(|node| verifies > node.verifies_epoch || sends > node.sends_epoch)
-    };
-    if news {
-        let (store, turns) = (context.store.clone(), context.turns.clone());
-        let task = tokio::spawn(async move {
-            let _turn = turns.store.acquire().await;
-            let command = Command::KeysTaken {
-                snid,
-                verifies,
-                sends,
-            };
-            if let Err(error) = store.propose(command, None).await {
-                tracing::error!(snid, %error, "failed to store the node's key epochs");
-            }
-        });
-        *storing = Some((epochs, task));
     }
 }

@@ -120,3 +120,21 @@ fn claims_about_keys_are_bounded_and_never_fall() {
     assert_eq!(known(&state), (1, 1));
     assert_eq!(taken(&mut state, 7, 1, 1), 0, "nobody's");
 }
+
+#[test]
+fn batch_of_reports_has_the_effect_of_each_and_makes_one_node_map() {
+    let mut state = members(&["a", "b", "c"]);
+    rotate(&mut state, false).unwrap();
+    run(&mut state, Command::ActivateKeys { epoch: 2 }).unwrap();
+    let (mut singly, version) = (state.clone(), state.node_map_version);
+    let reports = [(1, (2, 2)), (2, (9, 1)), (3, (1, 1)), (7, (2, 2))];
+    for (snid, (verifies, sends)) in reports {
+        taken(&mut singly, snid, verifies, sends);
+    }
+    run(&mut state, Command::KeysTakenBy(reports.into())).unwrap();
+    assert_eq!(state.nodes, singly.nodes);
+    assert_eq!(
+        (state.node_map_version, singly.node_map_version),
+        (version + 1, version + 2)
+    );
+}

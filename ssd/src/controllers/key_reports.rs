@@ -1,0 +1,47 @@
+//! Stores the key epochs that managers report. They decide with which keys others send to a node.
+//!
+//! A rotation makes every node report twice, so the reports that arrive together share one command.
+
+use tokio::task::JoinSet;
+
+use crate::distribution::context::Context;
+use crate::state::{Command, format};
+
+/// Up to this many reports get a command each, so that a small cluster keeps the format of its store.
+const FEW: usize = 8;
+
+/// Runs as long as this server leads. If a commit fails, the manager's next report repeats it.
+pub(super) async fn store(context: &Context) {
+    loop {
+        let mut reports = context.hub.take_key_epochs().await;
+        {
+            let state = context.store.state();
+            reports.retain(|snid, (verifies, sends)| {
+                let node = state.nodes().get(snid);
+                node.is_some_and(|it| *verifies > it.verifies_epoch || *sends > it.sends_epoch)
+            });
+        }
+        let single = |(snid, (verifies, sends))| Command::KeysTaken {
+            snid,
+            verifies,
+            sends,
+        };
+        let is_batch = reports.len() > FEW && context.store.usable_format() >= format::KEY_REPORTS;
+        let commands = match is_batch {
+            true => vec![Command::KeysTakenBy(reports)],
+            false => reports.into_iter().map(single).collect(),
+        };
+        let mut commits = JoinSet::new();
+        for command in commands {
+            let (store, turns) = (context.store.clone(), context.turns.clone());
+            commits.spawn(async move {
+                let _turn = turns.store.acquire().await;
+                store.propose(command, None).await.err()
+            });
+        }
+        if let Some(error) = commits.join_all().await.into_iter().flatten().next() {
+            tracing::error!(%error, "failed to store the nodes' key epochs");
+        }
+        tokio::time::sleep(context.pause_between_passes()).await;
+    }
+}
