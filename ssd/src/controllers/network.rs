@@ -15,11 +15,14 @@ use crate::error::StoreError;
 use crate::metrics::{Metrics, PathState};
 use crate::state::format;
 use crate::state::network::{NetworkCommand, NodeReport, PrefixMap, Refusal};
-use crate::state::{Command, Outcome, SnId, State};
+use crate::state::{Command, Node, Outcome, SnId, State};
 use crate::store::ProposeError;
 
-/// Reports in one command. Each command can produce a new node map for every manager.
-const BATCH: usize = 256;
+/// Reports in one command. Each command evaluates all nodes' claims, and can produce a new node map for every manager.
+const BATCH: usize = 4096;
+
+/// After a batch of more reports than this, many managers are connecting, and the pause grows with the cluster.
+const RUSH: usize = 32;
 
 /// The pause between two commands, in which reports accumulate.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -89,11 +92,15 @@ fn networks_of(image: &Image<'_>) -> PrefixMap<()> {
 pub async fn drive(context: Context, alarm: impl Fn(&State, SnId, IpNet, Refusal)) {
     enable(&context).await;
     let mut revisions = context.store.revisions();
-    let mut rules = OutsideRules::default();
+    let (mut rules, mut checked) = (OutsideRules::default(), None);
     loop {
         revisions.mark_unchanged();
-        match store_reports(&context, &mut rules).await {
-            Ok(refused) => {
+        let mut pause = PAUSE;
+        match store_reports(&context, &mut rules, &mut checked).await {
+            Ok(Stored { reports, refused }) => {
+                if reports > RUSH {
+                    pause += 20 * context.pause_between_passes();
+                }
                 for (snid, net, refusal) in refused {
                     alarm(&context.store.state(), snid, net, refusal);
                 }
@@ -104,7 +111,7 @@ pub async fn drive(context: Context, alarm: impl Fn(&State, SnId, IpNet, Refusal
                 continue;
             }
         }
-        sleep(PAUSE).await;
+        sleep(pause).await;
         tokio::select! {
             changed = revisions.changed() => if changed.is_err() { return },
             () = context.reports.arrival() => {}
@@ -129,27 +136,50 @@ async fn enable(context: &Context) {
     }
 }
 
-/// Stores one batch, unless it changes nothing. Returns the new refusals.
+/// What storing one batch came to.
+#[derive(Default)]
+struct Stored {
+    /// The number of reports that were news.
+    reports: usize,
+    /// The new refusals.
+    refused: Vec<(SnId, IpNet, Refusal)>,
+}
+
+/// Stores one batch, unless it changes nothing. `checked` has the versions of the policy and the node map at which no
+/// waiting claim was outdated.
 async fn store_reports(
     context: &Context,
     rules: &mut OutsideRules,
-) -> Result<Vec<(SnId, IpNet, Refusal)>, ReportError> {
+    checked: &mut Option<[u64; 2]>,
+) -> Result<Stored, ReportError> {
     let (serials, mut reports): (Vec<u64>, Vec<_>) = context.reports.due(BATCH).into_iter().unzip();
     let serials: BTreeMap<SnId, u64> = reports.iter().map(|it| it.snid).zip(serials).collect();
-    let mut waiting = waiting_claims(&context.store.state());
-    if reports.is_empty() && waiting.is_empty() {
-        return Ok(Vec::new());
-    }
-    rules.refresh(context).await?;
-    for report in &mut reports {
-        let stored = waiting.remove(&report.snid).unwrap_or_default();
-        report.named = match &report.addresses {
-            Some(addresses) => rules.naming(addresses.iter().map(|it| it.net)),
-            None => rules.naming(stored.into_iter()),
-        };
-    }
-    let command = {
+    let (versions, mut waiting) = {
         let state = context.store.state();
+        let versions = Some([state.newest_policy(), state.node_map_version()]);
+        let nodes = (versions != *checked).then(|| state.admitted());
+        let nodes = nodes.into_iter().flatten();
+        let waiting = nodes.filter_map(|node| Some((node.snid, waiting_claims(&state, node)?)));
+        (versions, waiting.collect::<BTreeMap<_, _>>())
+    };
+    if !reports.is_empty() || !waiting.is_empty() {
+        rules.refresh(context).await?;
+    }
+    let now_unix_ms = context.clock.unix_ms();
+    {
+        let state = context.store.state();
+        for report in &mut reports {
+            waiting.remove(&report.snid);
+            report.named = match &report.addresses {
+                Some(addresses) => rules.naming(addresses.iter().map(|it| it.net)),
+                None => {
+                    let node = state.admitted_node(report.snid);
+                    let stored = node.and_then(|node| waiting_claims(&state, node));
+                    rules.naming(stored.into_iter().flatten())
+                }
+            };
+        }
+        reports.retain(|report| report.is_news(&state, now_unix_ms));
         let outdated = waiting.into_iter().filter_map(|(snid, claims)| {
             let named = rules.naming(claims.into_iter());
             (state.node_networks().get(&snid)?.named != named).then(|| NodeReport {
@@ -159,40 +189,36 @@ async fn store_reports(
             })
         });
         reports.extend(outdated.take(BATCH));
-        if reports.is_empty() {
-            return Ok(Vec::new());
-        }
+    }
+    *checked = versions.filter(|_| reports.is_empty());
+    let mut stored = Stored {
+        reports: reports.len(),
+        ..Stored::default()
+    };
+    if !reports.is_empty() {
         let command = Command::Network(NetworkCommand::Report {
             reports,
-            now_unix_ms: context.clock.unix_ms(),
+            now_unix_ms,
         });
-        let (_, changes) = state.decide(&command).map_err(ProposeError::from)?;
-        (!changes.is_empty()).then_some(command)
-    };
-    let outcome = match command {
-        Some(command) => context.store.propose(command, None).await?,
-        None => Outcome::Noted,
-    };
+        let outcome = context.store.propose(command, None).await?;
+        if let Outcome::NetworkChanged { refused, .. } = outcome {
+            stored.refused = refused;
+        }
+    }
     for (snid, serial) in serials {
         context.reports.stored(snid, serial);
     }
-    Ok(match outcome {
-        Outcome::NetworkChanged { refused, .. } => refused,
-        _ => Vec::new(),
-    })
+    Ok(stored)
 }
 
-/// What nodes claim and do not have. Only this depends on the policy.
-fn waiting_claims(state: &State) -> BTreeMap<SnId, Vec<IpNet>> {
-    let waiting = state.admitted().filter_map(|node| {
-        let record = state.node_networks().get(&node.snid)?;
-        let claims = record.claims.iter().map(|claim| claim.net);
-        let claims: Vec<_> = claims
-            .filter(|net| !record.has(&node.addresses, *net))
-            .collect();
-        (!claims.is_empty()).then_some((node.snid, claims))
-    });
-    waiting.collect()
+/// What a node claims and does not have, if anything. Only this depends on the policy.
+fn waiting_claims(state: &State, node: &Node) -> Option<Vec<IpNet>> {
+    let record = state.node_networks().get(&node.snid)?;
+    let claims = record.claims.iter().map(|claim| claim.net);
+    let claims: Vec<_> = claims
+        .filter(|net| !record.has(&node.addresses, *net))
+        .collect();
+    (!claims.is_empty()).then_some(claims)
 }
 
 /// Keeps the gauges of addresses and paths current, as long as the server runs.

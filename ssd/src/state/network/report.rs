@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::draft::Draft;
+use super::draft::{Draft, Member};
 use super::{Claim, KeyRefusal, NodeNetwork, Tunnel};
-use crate::state::SnId;
+use crate::state::{SnId, State};
 
 /// The shortest IPv4 and IPv6 prefix that becomes an accepted network around an address that a node joined with.
 const WIDEST_JOINED: (u8, u8) = (16, 48);
@@ -76,10 +76,26 @@ impl Draft<'_> {
     pub(super) fn record(&mut self, reports: &[NodeReport], now_unix_ms: i64) {
         let claims = self.members.values().flat_map(|it| &it.record.claims);
         let newest = claims.map(|claim| claim.serial).max().unwrap_or(0);
+        // One pass finds the few records that can refuse a reported key: those that have one of them, or report one.
+        let mut rivals: BTreeMap<[u8; 32], Vec<SnId>> = BTreeMap::new();
+        for report in reports {
+            if let TunnelReport::Up(Tunnel { public_key, .. }) = report.tunnel {
+                rivals.entry(public_key).or_default().push(report.snid);
+            }
+        }
+        for (&snid, Member { record, .. }) in &self.members {
+            let current = record.tunnel.map(|tunnel| tunnel.public_key);
+            for key in current.iter().chain(&record.revoked_key) {
+                if let Some(rivals) = rivals.get_mut(key) {
+                    rivals.push(snid);
+                }
+            }
+        }
         for (serial, report) in (newest + 1..).zip(reports) {
             let is_key_refused = match &report.tunnel {
                 TunnelReport::Up(tunnel) => {
-                    let records = self.members.iter().map(|(snid, it)| (*snid, &it.record));
+                    let record = |snid: &SnId| Some((*snid, &self.members.get(snid)?.record));
+                    let records = rivals[&tunnel.public_key].iter().filter_map(record);
                     key_refusal(records, report.snid, &tunnel.public_key).is_some()
                 }
                 TunnelReport::Unchanged | TunnelReport::Down => false,
@@ -88,19 +104,46 @@ impl Draft<'_> {
             let Some(member) = member.filter(|member| !member.is_quarantined()) else {
                 continue;
             };
-            let record = &mut member.record;
-            record.named.clone_from(&report.named);
-            match report.tunnel {
-                TunnelReport::Up(tunnel) if !is_key_refused => record.tunnel = Some(tunnel),
-                TunnelReport::Down => record.tunnel = None,
-                TunnelReport::Up(_) | TunnelReport::Unchanged => {}
-            }
-            if let Some(reported) = &report.addresses {
-                let learned = learn(record, reported, now_unix_ms);
-                self.network.accepted.extend(learned);
-                record.claims = claims_after(&record.claims, reported, serial);
-            }
+            let learned = report.enter(&mut member.record, is_key_refused, serial, now_unix_ms);
+            self.network.accepted.extend(learned);
         }
+    }
+}
+
+impl NodeReport {
+    /// Enters the report in its node's record. Returns the networks that become accepted.
+    fn enter(
+        &self,
+        record: &mut NodeNetwork,
+        is_key_refused: bool,
+        serial: u64,
+        now_unix_ms: i64,
+    ) -> Vec<IpNet> {
+        record.named.clone_from(&self.named);
+        match self.tunnel {
+            TunnelReport::Up(tunnel) if !is_key_refused => record.tunnel = Some(tunnel),
+            TunnelReport::Down => record.tunnel = None,
+            TunnelReport::Up(_) | TunnelReport::Unchanged => {}
+        }
+        let Some(reported) = &self.addresses else {
+            return Vec::new();
+        };
+        let learned = learn(record, reported, now_unix_ms);
+        record.claims = claims_after(&record.claims, reported, serial);
+        learned
+    }
+
+    /// Whether storing the report may change the state. This looks at one node only, unlike a command.
+    pub fn is_news(&self, state: &State, now_unix_ms: i64) -> bool {
+        let Some(node) = state.admitted_node(self.snid) else {
+            return false;
+        };
+        let old = state.node_network(node);
+        let mut new = NodeNetwork::clone(&old);
+        let learned = self.enter(&mut new, false, u64::MAX, now_unix_ms);
+        let has = |net: &IpNet| old.has(&node.addresses, *net);
+        new.named.retain(|net, _| !has(net));
+        !learned.is_empty() || new != *old
     }
 }
 

@@ -466,6 +466,53 @@ fn tunnel_key_belongs_to_one_node_and_is_revoked_by_a_quarantine() {
     assert_eq!(offer(&mut state, 1, 3), Some(3));
 }
 
+#[test]
+fn reports_in_one_batch_compete_for_a_tunnel_key_in_their_order() {
+    let mut state = cluster();
+    let offer = |(snid, key)| NodeReport {
+        snid,
+        tunnel: TunnelReport::Up(Tunnel {
+            public_key: [key; 32],
+            generation: 1,
+            from: None,
+        }),
+        ..NodeReport::default()
+    };
+    for (offers, expected) in [
+        ([(2, 1), (1, 1)], [None, Some(1)]),
+        ([(1, 1), (2, 2)], [None, Some(2)]),
+        ([(2, 3), (1, 2)], [Some(2), Some(3)]),
+    ] {
+        let command = NetworkCommand::Report {
+            reports: offers.map(offer).into(),
+            now_unix_ms: NOW,
+        };
+        run(&mut state, Command::Network(command)).unwrap();
+        let key = |snid| Some(state.node_networks()[&snid].tunnel?.public_key[0]);
+        assert_eq!([1, 2].map(key), expected);
+    }
+}
+
+#[test]
+fn report_is_news_until_it_is_stored() {
+    let mut state = upgraded();
+    for entries in [
+        "192.0.2.1/24",
+        "192.0.2.1/24 192.0.2.9/24=192.0.0.0/16",
+        "192.0.2.1/24 10.0.0.1/8",
+        "192.0.2.1/24 10.0.0.1/8=10.0.0.0/8",
+    ] {
+        let command = reporting_at(1, entries, NOW);
+        let Command::Network(NetworkCommand::Report { reports, .. }) = &command else {
+            panic!("another command")
+        };
+        assert!(reports[0].is_news(&state, NOW), "{entries}");
+        run(&mut state, command.clone()).unwrap();
+        assert!(!reports[0].is_news(&state, NOW), "{entries}");
+        assert_eq!(state.decide(&command).unwrap().1, [], "{entries}");
+    }
+}
+
 fn any_command() -> impl Strategy<Value = Command> {
     let name = prop::sample::select(vec!["a", "b", "c"]);
     let prefixes = vec![
