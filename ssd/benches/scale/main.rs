@@ -36,10 +36,16 @@ const WORKLOADS: [Workload; 3] = [
     },
 ];
 
+/// The ports that `scripts/bench-scale` allows for connections.
+const PORTS: u64 = 64_512;
+
+/// Descriptors and ports for everything but the managers' streams.
+const SPARE: u64 = 1000;
+
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// Numbers of managers
-    #[arg(long, value_delimiter = ',', default_values_t = [100, 1_000, 10_000])]
+    /// Numbers of nodes; as many of them have a manager as there are descriptors and ports for
+    #[arg(long, value_delimiter = ',', default_values_t = [1_000, 10_000, 65_535])]
     managers: Vec<u32>,
     /// Rules of the policy
     #[arg(long, default_value_t = 100_000)]
@@ -48,7 +54,7 @@ struct Arguments {
     #[arg(long, default_value_t = 5)]
     changes: usize,
     /// How long the managers are left alone, in seconds
-    #[arg(long, default_value_t = 60)]
+    #[arg(long, default_value_t = 32)]
     idle: u64,
     /// Measure the history instead, with so many flow records in each workload
     #[arg(long)]
@@ -60,8 +66,11 @@ struct Arguments {
     #[arg(long, default_value = env!("CARGO_BIN_EXE_ssd"))]
     ssd: PathBuf,
     /// Directory for the results
-    #[arg(long)]
+    #[arg(long, default_value = ".")]
     out: PathBuf,
+    /// Measure nothing, but add `--managers` synthetic nodes to the data directory of a stopped single server
+    #[arg(long, requires = "managers")]
+    fill: Option<PathBuf>,
     /// Directory for the clusters, which are kept for the next run
     #[arg(long)]
     keep: Option<PathBuf>,
@@ -84,6 +93,10 @@ fn main() -> ExitCode {
 }
 
 fn run(arguments: &Arguments) -> Result<(), Failure> {
+    if let Some(directory) = &arguments.fill {
+        let nodes = arguments.managers.iter().sum();
+        return load::synthetic::fill(directory, nodes, |_| Ok(None));
+    }
     open_many()?;
     let scratch = tempfile::tempdir_in(&arguments.out)?;
     let clusters = arguments.keep.as_deref().unwrap_or(scratch.path());
@@ -104,18 +117,25 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
         }
         return report(arguments, &all, "history.json");
     }
+    let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let fitting = u32::try_from(descriptors.min(PORTS).saturating_sub(SPARE))?;
     for managers in &arguments.managers {
+        // One more joins.
+        let nodes = (*managers).min(ssd::state::MAX_SNID - 1);
         let load = Load {
             ssd: arguments.ssd.clone(),
             directory: clusters.join(managers.to_string()),
             pair: !arguments.alone,
-            managers: *managers,
+            nodes,
+            managers: nodes.min(fitting),
+            // The node that joins is not to take a cluster of 1,000 past the limit.
+            keys_in_advance: ssd::config::KEYS_IN_ADVANCE + 1,
             rules: arguments.rules,
             changes: arguments.changes,
             idle: Duration::from_secs(arguments.idle),
         };
         std::fs::create_dir_all(&load.directory)?;
-        let say = |what: &str| eprintln!("{managers} managers: {what}");
+        let say = |what: &str| eprintln!("{managers} nodes: {what}");
         all.push(runtime.block_on(measure(&load, say))?);
     }
     report(arguments, &all, "scale.json")

@@ -7,12 +7,29 @@ use crate::load::{Load, measure};
 
 #[tokio::test]
 async fn a_few_managers_get_all_that_thousands_do() {
+    // The last node that joins takes the cluster past the limit.
+    let figures = few_managers(20, 20).await;
+    assert!(!figures.contains(&CONTACT), "{figures:?}");
+}
+
+#[tokio::test]
+async fn a_few_managers_of_a_large_cluster_get_their_keys_on_demand() {
+    let figures = few_managers(200, 0).await;
+    assert!(figures.contains(&CONTACT), "{figures:?}");
+}
+
+const CONTACT: &str = "cold start: keys of a contact, ms";
+
+/// Measures, and returns the names of the figures.
+async fn few_managers(nodes: u32, keys_in_advance: u16) -> Vec<&'static str> {
     let directory = tempfile::tempdir().unwrap();
     let load = Load {
         ssd: env!("CARGO_BIN_EXE_ssd").into(),
         directory: directory.path().to_owned(),
         pair: false,
+        nodes,
         managers: 20,
+        keys_in_advance,
         // So many that a change goes to the server as a delta.
         rules: 1000,
         changes: 2,
@@ -23,6 +40,7 @@ async fn a_few_managers_get_all_that_thousands_do() {
         figures.iter().all(|(_, value)| value.is_finite()),
         "{figures:?}"
     );
+    figures.into_iter().map(|(name, _)| name).collect()
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use dsi_api::v1::{self, FromManager, PolicyBundle, PolicyDelta, from_manager};
 use dsi_bundle::delta;
@@ -15,15 +15,14 @@ use dsi_transport::profile::Profile;
 use dsi_transport::servers;
 use dsi_transport::tls::{ClientCredentials, OwnCredentials};
 use parking_lot::Mutex;
+use sha2::{Digest as _, Sha256};
 use tokio::sync::{OnceCell, mpsc};
 use tokio::task::JoinSet;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::client::Grpc;
-use tonic::codegen::http::uri::PathAndQuery;
-use tonic_prost::ProstCodec;
 
-use super::Failure;
 use super::members::Member;
+use super::peers::{Inflated, Peers, View};
+use super::stream::Incoming;
+use super::{Failure, synthetic};
 
 /// The shortest and the longest pause of a manager that has lost its server, as `smd` has them.
 const PAUSE: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(30)];
@@ -47,49 +46,13 @@ struct Versioned {
     version: u64,
 }
 
-#[derive(Clone, PartialEq, prost::Message)]
-struct Peers {
-    #[prost(bytes = "vec", tag = "1")]
-    tag: Vec<u8>,
-    #[prost(bytes = "vec", tag = "2")]
-    base: Vec<u8>,
-    #[prost(message, optional, tag = "3")]
-    nodes: Option<NodeMap>,
-    #[prost(uint32, repeated, tag = "4")]
-    gone: Vec<u32>,
-    #[prost(message, repeated, tag = "5")]
-    keys: Vec<Keys>,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct NodeMap {
-    #[prost(uint64, tag = "1")]
-    version: u64,
-    #[prost(message, repeated, tag = "2")]
-    nodes: Vec<Counted>,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct Keys {
-    #[prost(uint32, tag = "1")]
-    epoch: u32,
-    #[prost(message, repeated, tag = "3")]
-    send: Vec<Counted>,
-    #[prost(bool, tag = "4")]
-    active: bool,
-}
-
-/// Something whose content does not matter.
-#[derive(Clone, PartialEq, prost::Message)]
-struct Counted {}
-
 /// What came of a delta, once for all.
 type Made = Arc<OnceCell<(PolicyDelta, Arc<PolicyBundle>)>>;
 
 /// All simulated managers. Dropped, they are gone.
 pub struct Fleet {
     shared: Arc<Shared>,
-    /// How many nodes each manager knows and has keys for.
+    /// How many nodes each manager knows, once it has the keys that it needs.
     known: Vec<Arc<AtomicUsize>>,
     running: JoinSet<()>,
 }
@@ -100,6 +63,11 @@ struct Shared {
     /// What all have before they begin.
     first: Arc<PolicyBundle>,
     made: Mutex<BTreeMap<u64, Made>>,
+    inflated: Inflated,
+    /// How long each request for contacts took.
+    waits: Mutex<Vec<Duration>>,
+    /// When each manager had made a policy from its delta.
+    taken: Mutex<Vec<Instant>>,
     /// What should not have been.
     faults: Mutex<Vec<String>>,
 }
@@ -113,6 +81,9 @@ impl Fleet {
                 signers: Signers::new(anchor_der),
                 first: Arc::new(in_force),
                 made: Mutex::default(),
+                inflated: Inflated::default(),
+                waits: Mutex::default(),
+                taken: Mutex::default(),
                 faults: Mutex::default(),
             }),
             known: Vec::new(),
@@ -120,8 +91,8 @@ impl Fleet {
         }
     }
 
-    /// Starts a node's manager.
-    pub fn start(&mut self, member: &Member) -> Result<(), Failure> {
+    /// Starts a node's manager, in a cluster of so many nodes.
+    pub fn start(&mut self, member: &Member, nodes: u32) -> Result<(), Failure> {
         let credentials = ClientCredentials {
             ca_der: self.shared.profile.credentials.ca_der.clone(),
             own: Some(OwnCredentials {
@@ -136,8 +107,8 @@ impl Fleet {
             credentials,
             known,
             policy: self.shared.first.version,
-            tag: Vec::new(),
-            nodes: 0,
+            snid: member.snid,
+            view: View::new(member.snid, nodes),
         }));
         Ok(())
     }
@@ -148,6 +119,20 @@ impl Fleet {
         known
             .filter(|known| known.load(Ordering::Relaxed) == nodes)
             .count()
+    }
+
+    /// How long the requests for contacts have taken, the shortest first.
+    pub fn waits(&self) -> Vec<Duration> {
+        let mut waits = self.shared.waits.lock().clone();
+        waits.sort();
+        waits
+    }
+
+    /// When half of the managers had the policy that they were sent as a delta since the last call.
+    pub fn half_had_policy(&self) -> Result<Instant, Failure> {
+        let taken = std::mem::take(&mut *self.shared.taken.lock());
+        let half = taken.get(self.known.len() / 2);
+        Ok(*half.ok_or("most managers were sent no delta")?)
     }
 
     /// Whether all that the managers were told made sense.
@@ -173,6 +158,7 @@ impl Shared {
                 Ok::<_, Failure>((delta.clone(), Arc::new(verified.into_bundle())))
             })
             .await?;
+        self.taken.lock().push(Instant::now());
         match *first == delta {
             true => Ok(version),
             false => Err(format!("two managers got other deltas to policy {version}").into()),
@@ -195,9 +181,8 @@ struct Manager {
     credentials: ClientCredentials,
     known: Arc<AtomicUsize>,
     policy: u64,
-    /// What the server calls what it has told of the nodes.
-    tag: Vec<u8>,
-    nodes: usize,
+    snid: u32,
+    view: View,
 }
 
 async fn run(mut manager: Manager) {
@@ -221,12 +206,6 @@ enum Lost {
     Fault(Failure),
 }
 
-impl From<tonic::Status> for Lost {
-    fn from(_: tonic::Status) -> Self {
-        Self::Unreachable
-    }
-}
-
 impl From<Failure> for Lost {
     fn from(fault: Failure) -> Self {
         Self::Fault(fault)
@@ -239,8 +218,6 @@ impl Manager {
         let servers = &self.shared.profile.cluster.servers;
         let leader = servers::connect(servers, &self.credentials).await;
         let channel = leader.map_err(|_| Lost::Unreachable)?.channel;
-        let mut client = Grpc::new(channel);
-        client.ready().await.map_err(|_| Lost::Unreachable)?;
         let (say, said) = mpsc::channel(4);
         let say = async |body| {
             let said = say.send(FromManager { body: Some(body) }).await;
@@ -253,14 +230,16 @@ impl Manager {
             policy_version: self.policy,
             takes_deltas: true,
             answers_heartbeats: true,
-            peers: Some(self.tag.clone()),
+            inspects: true,
+            takes_trust_domains: true,
+            peers: Some(self.view.tag.clone()),
+            contacts: Some(self.view.hello()),
             ..v1::Hello::default()
         }))
         .await?;
-        let path = PathAndQuery::from_static("/dsi.v1.Manager/Sync");
-        let request = tonic::Request::new(ReceiverStream::new(said));
-        let codec = ProstCodec::<FromManager, ToManager>::default();
-        let mut heard = client.streaming(request, path, codec).await?.into_inner();
+        let heard = Incoming::open(channel.clone(), said).await;
+        let mut heard = heard.ok_or(Lost::Unreachable)?;
+        let (mut reports, mut requested) = (Some(self.reports()), None::<Instant>);
 
         let mut state = v1::State {
             policy_version: self.policy,
@@ -269,12 +248,12 @@ impl Manager {
         };
         say(from_manager::Body::State(state.clone())).await?;
         loop {
-            let Some(message) = heard.message().await? else {
+            let Some(message) = heard.message().await else {
                 return Ok(());
             };
             *pause = PAUSE[0];
             let mut known = 0;
-            match message {
+            match message.map_err(Failure::from)? {
                 ToManager {
                     policy: Some(policy),
                     ..
@@ -286,8 +265,23 @@ impl Manager {
                 ToManager {
                     peers: Some(peers), ..
                 } => {
-                    self.told(peers, &mut state)?;
-                    known = self.nodes;
+                    let before = state.clone();
+                    self.view.take(peers, &self.shared.inflated, &mut state)?;
+                    if let Some(at) = requested.take_if(|_| self.view.is_answered()) {
+                        self.shared.waits.lock().push(at.elapsed());
+                    }
+                    for report in reports.take().into_iter().flatten() {
+                        say(report).await?;
+                    }
+                    if let Some(contacts) = self.view.request() {
+                        requested = Some(Instant::now());
+                        say(from_manager::Body::Contacts(contacts)).await?;
+                    }
+                    known = self.view.complete();
+                    if state == before {
+                        self.known.store(known, Ordering::Relaxed);
+                        continue;
+                    }
                 }
                 ToManager {
                     heartbeat: Some(heartbeat),
@@ -307,30 +301,27 @@ impl Manager {
         }
     }
 
-    /// Here nodes only come and go.
-    fn told(&mut self, peers: Peers, state: &mut v1::State) -> Result<(), Failure> {
-        if !peers.base.is_empty() && peers.base != self.tag {
-            return Err("a change of nodes that the manager does not know".into());
-        }
-        let map = peers.nodes.ok_or("there is no node map")?;
-        let stay = match peers.base.is_empty() {
-            true => 0,
-            false => self.nodes - peers.gone.len(),
+    /// What a manager reports of its network on each connection.
+    fn reports(&self) -> [from_manager::Body; 2] {
+        let addresses = synthetic::addresses(self.snid).into_iter();
+        let addresses = addresses.map(|it| format!("{it}/{}", if it.is_ipv4() { 22 } else { 64 }));
+        let routed = synthetic::routed(self.snid).map(|net| net.to_string());
+        let addresses = v1::AddressReport {
+            interfaces: vec![2; addresses.len()],
+            addresses: addresses.collect(),
+            routed: routed.into_iter().collect(),
         };
-        self.nodes = stay + map.nodes.len();
-        self.tag = peers.tag;
-        state.node_map_version = map.version;
-        for keys in peers.keys {
-            // The node itself needs none, and it is there from the beginning.
-            let all = map.nodes.len() - usize::from(stay == 0);
-            if keys.active && keys.send.len() != all {
-                return Err("there is not a key for each node".into());
-            }
-            state.newest_key_epoch = state.newest_key_epoch.max(keys.epoch);
-            if keys.active {
-                (state.key_epoch, state.oldest_key_epoch) = (keys.epoch, keys.epoch);
-            }
-        }
-        Ok(())
+        let transport = v1::TransportReport {
+            tunnel: Some(v1::Tunnel {
+                public_key: Sha256::digest(self.snid.to_le_bytes()).to_vec(),
+                generation: 1,
+                ..v1::Tunnel::default()
+            }),
+            ..v1::TransportReport::default()
+        };
+        [
+            from_manager::Body::Addresses(addresses),
+            from_manager::Body::Transport(transport),
+        ]
     }
 }

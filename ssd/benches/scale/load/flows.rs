@@ -82,10 +82,6 @@ struct Manager {
 impl Manager {
     async fn connect(profile: &Profile, member: &Member) -> Result<Self, Failure> {
         let certificate_der = dsi_pki::certificate_from_pem(member.certificate.as_bytes())?;
-        let identity = dsi_pki::Identity::of_certificate(&certificate_der)?;
-        let dsi_pki::Role::Manager { snid } = identity.role else {
-            return Err("a member has no manager's certificate".into());
-        };
         let credentials = ClientCredentials {
             ca_der: profile.credentials.ca_der.clone(),
             own: Some(OwnCredentials {
@@ -103,7 +99,7 @@ impl Manager {
         let mut client = ManagerClient::new(leader.channel);
         let incoming = client.sync(ReceiverStream::new(sent)).await?.into_inner();
         let mut manager = Self {
-            snid,
+            snid: member.snid,
             outgoing,
             incoming,
         };

@@ -1,17 +1,20 @@
 //! The nodes of the cluster: how they join, and who they are, kept beside the cluster for the next run.
 
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use dsi_api::v1::admin_client::AdminClient;
 use dsi_api::v1::enrolment_client::EnrolmentClient;
 use dsi_api::v1::{CreateJoinTokenRequest, JoinRequest};
-use dsi_pki::PrivateKey;
+use dsi_pki::{Identity, PrivateKey, Role};
 use dsi_transport::profile::Profile;
 use serde::{Deserialize, Serialize};
+use ssd::identity::ca::Ca;
+use ssd::state::certificates::Certificate;
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
-use super::Failure;
+use super::{Failure, synthetic};
 
 /// Nodes that join at the same time.
 const JOINING: usize = 32;
@@ -19,15 +22,32 @@ const JOINING: usize = 32;
 /// A node that has joined.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Member {
+    /// Its node.
+    pub snid: u32,
     /// PEM.
     pub certificate: String,
     /// PEM.
     pub key: String,
 }
 
+impl Member {
+    fn new(snid: u32, certificate_der: &[u8], key: &PrivateKey) -> Self {
+        Self {
+            snid,
+            certificate: dsi_pki::certificate_pem(certificate_der),
+            key: key.to_pem().to_string(),
+        }
+    }
+}
+
 /// All nodes of a cluster.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Members(Vec<Member>);
+pub struct Members {
+    /// Those that have a manager.
+    managed: Vec<Member>,
+    /// The number of the others.
+    offline: usize,
+}
 
 impl Members {
     fn path(directory: &Path) -> PathBuf {
@@ -44,12 +64,12 @@ impl Members {
 
     /// How many there are.
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.managed.len() + self.offline
     }
 
     /// Some of them.
     pub fn first(&self, count: usize) -> impl Iterator<Item = &Member> {
-        self.0.iter().take(count)
+        self.managed.iter().take(count)
     }
 
     /// Has nodes join until there are so many, each with a token of its own, as real ones do.
@@ -65,42 +85,61 @@ impl Members {
             if joining.len() == JOINING
                 && let Some(joined) = joining.join_next().await
             {
-                self.0.push(joined??);
+                self.managed.push(joined??);
             }
-            joining.spawn(join(number, channel.clone()));
+            joining.spawn(join(number + 1, channel.clone()));
         }
         while let Some(joined) = joining.join_next().await {
-            self.0.push(joined??);
+            self.managed.push(joined??);
         }
+        self.save(directory)
+    }
+
+    /// Adds so many nodes to the store of a stopped server, and makes certificates for the first `managers`.
+    pub fn fill(&mut self, directory: &Path, count: u32, managers: u32) -> Result<(), Failure> {
+        let cluster = Profile::load(&directory.join("admin"))?.cluster.uuid;
+        let ca = Ca::read(&directory.join("server"))?;
+        synthetic::fill(&directory.join("server"), count, |snid| {
+            if self.managed.len() >= managers as usize {
+                self.offline += 1;
+                return Ok(None);
+            }
+            let (key, role) = (PrivateKey::generate()?, Role::Manager { snid });
+            let identity = Identity { cluster, role };
+            let der = ca
+                .issuer()
+                .issue_client(&identity, &key, SystemTime::now())?;
+            self.managed.push(Member::new(snid, &der, &key));
+            Ok(Some(Certificate::of(&der)?))
+        })?;
+        self.save(directory)
+    }
+
+    fn save(&self, directory: &Path) -> Result<(), Failure> {
         let text = serde_json::to_vec(self)?;
         Ok(std::fs::write(Self::path(directory), text)?)
     }
 }
 
 async fn join(number: usize, channel: Channel) -> Result<Member, Failure> {
-    let name = format!("node-{number}");
+    let (name, snid) = (format!("node-{number}"), u32::try_from(number)?);
     let request = CreateJoinTokenRequest {
         name: name.clone(),
+        snid,
         ..CreateJoinTokenRequest::default()
     };
     let mut admin = AdminClient::new(channel.clone());
     let token = admin.create_join_token(request).await?.into_inner().token;
     let key = PrivateKey::generate()?;
-    let [_, a, b, c] = u32::try_from(number + 1)?.to_be_bytes();
+    let addresses = synthetic::addresses(snid);
     let request = JoinRequest {
         token,
         csr_der: key.signing_request(&name)?,
         name,
-        addresses: vec![
-            format!("10.{a}.{b}.{c}"),
-            format!("2001:db8::{a:x}:{b:x}:{c:x}"),
-        ],
+        addresses: addresses.iter().map(ToString::to_string).collect(),
         ..JoinRequest::default()
     };
     let mut enrolment = EnrolmentClient::new(channel);
     let joined = enrolment.join(request).await?.into_inner();
-    Ok(Member {
-        certificate: dsi_pki::certificate_pem(&joined.certificate_der),
-        key: key.to_pem().to_string(),
-    })
+    Ok(Member::new(joined.snid, &joined.certificate_der, &key))
 }

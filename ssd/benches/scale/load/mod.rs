@@ -6,15 +6,18 @@
 mod fleet;
 pub mod flows;
 mod members;
+mod peers;
 mod policy;
 mod server;
+mod stream;
+pub mod synthetic;
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
-use dsi_api::v1::SetQuarantineRequest;
 use dsi_api::v1::admin_client::AdminClient;
+use dsi_api::v1::{RotateKeysRequest, SetQuarantineRequest};
 use dsi_transport::profile::Profile;
 use ssd::ops::bootstrap::{self, NewCluster};
 
@@ -32,6 +35,9 @@ const PATIENCE: Duration = Duration::from_secs(1800);
 /// How often is looked whether something has come about.
 const LOOK: Duration = Duration::from_millis(5);
 
+/// The last nodes of a cluster join with tokens. The others are written into its store.
+const JOINS: u32 = 32;
+
 /// Rules that a change of the policy changes.
 pub const CHANGED: u32 = 10;
 
@@ -44,8 +50,12 @@ pub struct Load {
     pub directory: PathBuf,
     /// Whether there are two servers and an arbiter, or one server.
     pub pair: bool,
-    /// Managers.
+    /// Nodes. One more joins during the measurement.
+    pub nodes: u32,
+    /// How many of them have a manager.
     pub managers: u32,
+    /// The server's setting of this name.
+    pub keys_in_advance: u16,
     /// Rules of the policy.
     pub rules: u32,
     /// Changes of the policy.
@@ -144,27 +154,52 @@ async fn quarantine(
     Err("the quarantine has not reached all managers".into())
 }
 
+/// Rotates the label keys, and waits until so many managers send with the new ones.
+async fn rotate(profile: &Profile, managers: usize) -> Result<(), Failure> {
+    let mut admin = AdminClient::new(profile.connect().await?);
+    // Nodes without a manager never take their keys.
+    let request = RotateKeysRequest { force: true };
+    let mut progress = admin.rotate_keys(request).await?.into_inner();
+    while let Some(progress) = progress.message().await? {
+        if progress.finished && progress.done.len() == managers {
+            return Ok(());
+        }
+    }
+    Err("the rotation has not reached all managers".into())
+}
+
 /// Measures; tells of its progress with `say`.
 ///
 /// # Errors
 /// Something did not come about. Then there are no figures.
 pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Failure> {
     let (count, wanted) = (f64::from(load.managers), load.managers as usize);
-    let mut figures = vec![("managers", count), ("rules", load.rules.into())];
+    let mut figures = vec![
+        ("nodes", load.nodes.into()),
+        ("managers", count),
+        ("rules", load.rules.into()),
+    ];
     let admin = load.directory.join("admin");
+    let mut members = Members::load(&load.directory)?;
     if !admin.join("cluster.json").exists() {
         found(&load.directory)?;
+        members.fill(
+            &load.directory,
+            load.nodes.saturating_sub(JOINS),
+            load.managers,
+        )?;
     }
     let profile = Profile::load(&admin)?;
     let start = || Server::start(&load.ssd, &load.directory, &profile);
 
     let server = start().await?;
-    let mut members = Members::load(&load.directory)?;
-    let new = wanted.saturating_sub(members.len());
+    let new = (load.nodes as usize).saturating_sub(members.len());
     if new > 0 {
         say("nodes join");
         let since = Since::now(&server)?;
-        members.join(&profile, &load.directory, wanted).await?;
+        members
+            .join(&profile, &load.directory, load.nodes as usize)
+            .await?;
         let took = since.took(&server)?;
         figures.extend([
             ("a join, ms", 1e3 * took.seconds / new as f64),
@@ -186,6 +221,13 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
         server::make_pair(&load.directory, &profile).await?;
     }
     server.stop().await?;
+    for name in ["server", "second"].iter().take(1 + usize::from(load.pair)) {
+        let settings = format!("keys_in_advance = {}\n", load.keys_in_advance);
+        std::fs::write(
+            load.directory.join(name).join(ssd::config::CONFIG),
+            settings,
+        )?;
+    }
     // What it takes to tell them everything is not the managers' memory.
     start().await?.stop().await?;
 
@@ -195,11 +237,12 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
     let mut fleet = Fleet::new(&profile, std::fs::read(admin.join("anchor.der"))?, in_force);
     let since = Since::now(&server)?;
     for member in members.first(wanted) {
-        fleet.start(member)?;
+        fleet.start(member, load.nodes)?;
     }
     let nodes = members.len();
-    let all = || fleet.knowing(nodes) == wanted;
-    until("all managers are connected and know all nodes", all).await?;
+    let all = || fleet.knowing(nodes) == wanted || fleet.check().is_err();
+    until("all managers have all nodes and their keys", all).await?;
+    fleet.check()?;
     let took = since.took(&server)?;
     figures.extend([
         ("cold start: all connected, s", took.seconds),
@@ -207,6 +250,9 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
         ("cold start: managers' processor, s", took.managers),
         ("cold start: KiB a manager", took.bytes / 1024.0 / count),
     ]);
+    let waits = fleet.waits();
+    let median = waits.get(waits.len() / 2);
+    figures.extend(median.map(|it| ("cold start: keys of a contact, ms", 1e3 * it.as_secs_f64())));
 
     // What the managers have said of their keys is being stored yet.
     let written = || {
@@ -217,6 +263,8 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
     };
     let is_quiet = || written().is_ok_and(|at| at.elapsed().is_ok_and(|age| age >= load.idle / 20));
     until("the store is quiet", is_quiet).await?;
+    let stored = since.took(&server)?.seconds;
+    figures.push(("cold start: the store is quiet, s", stored));
 
     say("nothing happens");
     let since = Since::now(&server)?;
@@ -273,7 +321,8 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
         let request = author.shortened(request).await;
         preparing.push(begun.elapsed());
         let since = Since::now(&server)?;
-        let reached = author.apply(request, load.managers).await?;
+        let mut reached = author.apply(request, load.managers).await?;
+        reached.delivered = (fleet.half_had_policy()? - since.at).as_secs_f64();
         changes.push((reached, since.took(&server)?));
     }
     preparing.sort();
@@ -294,6 +343,7 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
         figures.extend(values.get(values.len() / 2).map(|value| (name, *value)));
     };
     median("apply: checked and stored, ms", |(r, _)| 1e3 * r.stored);
+    median("apply: delivered to 50 %, ms", |(r, _)| 1e3 * r.delivered);
     median("apply: enforced by 50 %, ms", |(r, _)| 1e3 * r.half);
     median("apply: enforced by 99 %, ms", |(r, _)| 1e3 * r.most);
     median("apply: enforced by all, ms", |(r, _)| 1e3 * r.all);
@@ -326,7 +376,7 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
     ]);
 
     say("it is put in quarantine, and restored");
-    let (name, mut times) = (format!("node-{nodes}"), Vec::new());
+    let (name, mut times) = (format!("node-{}", nodes + 1), Vec::new());
     for _ in 0..load.changes {
         times.push(quarantine(&profile, &name, true, wanted).await?);
         until("no manager knows it", || fleet.knowing(nodes) == wanted).await?;
@@ -335,6 +385,16 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
     times.sort();
     let median = times.get(times.len() / 2);
     figures.extend(median.map(|time| ("quarantine: refused by all, ms", 1e3 * time.as_secs_f64())));
+
+    say("the keys are rotated");
+    let since = Since::now(&server)?;
+    rotate(&profile, wanted).await?;
+    let took = since.took(&server)?;
+    figures.extend([
+        ("rotation: all send with new keys, s", took.seconds),
+        ("rotation: server's processor, s", took.server),
+        ("rotation: KiB a manager", took.bytes / 1024.0 / count),
+    ]);
     server.check(&profile).await?;
     fleet.check()?;
     server.stop().await?;

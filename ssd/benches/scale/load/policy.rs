@@ -22,6 +22,8 @@ const FIRST: u32 = 1000;
 pub struct Reached {
     /// Until the policy is checked and stored.
     pub stored: f64,
+    /// Until half of the managers have verified it, which the server learns later.
+    pub delivered: f64,
     /// Until the server tells that half of the managers enforce it.
     pub half: f64,
     /// Until 99 % do.
@@ -94,7 +96,10 @@ impl Author {
 
     /// Applies the first policy of a cluster, or of another number of rules, while no manager is connected.
     pub async fn apply_first(&mut self) -> Result<(), Failure> {
-        let status = self.admin.get_status(GetStatusRequest {}).await?;
+        let status = self
+            .admin
+            .get_status(GetStatusRequest { node_limit: 1 })
+            .await?;
         let version = status.into_inner().highest_policy_version + 1;
         let mut request = self.request(version, document(self.rules, version))?;
         // It lets nobody through to the ports of administrators. The next ones change nothing there.

@@ -49,6 +49,12 @@ pub fn on_loopback() -> Result<u64, Failure> {
     Ok(all.get("lo").map_or(0, |loopback| loopback.recv_bytes))
 }
 
+/// The variables that ssd.service sets.
+fn service_environment() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let lines = include_str!("../../../ssd.service").lines();
+    lines.filter_map(|line| line.strip_prefix("Environment=")?.split_once('='))
+}
+
 /// The directories of those beside the first server, and whether each is the arbiter.
 const OTHERS: [(&str, bool); 2] = [("second", false), ("arbiter", true)];
 
@@ -74,11 +80,7 @@ impl Server {
                 .arg("--dir")
                 .arg(directory.join(name))
                 .args(["--listen", &address, "--metrics", "127.0.0.1:0"])
-                // As ssd.service has it.
-                .env(
-                    "GLIBC_TUNABLES",
-                    "glibc.malloc.mmap_threshold=131072:glibc.malloc.hugetlb=1",
-                )
+                .envs(service_environment())
                 .stdin(Stdio::null())
                 .stderr(
                     File::options()
