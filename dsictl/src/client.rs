@@ -4,5 +4,6 @@
 pub mod connection;
 pub mod management;
 pub mod names;
+pub mod nodes;
 pub mod policies;
 pub mod session;

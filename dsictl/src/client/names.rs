@@ -21,12 +21,8 @@ pub struct NameCache {
 impl NameCache {
     /// The names of the cluster's nodes; those of policies follow when they are needed.
     pub async fn fetch(mut client: Client) -> Result<Self, Failure> {
-        let nodes = client
-            .list_nodes(v1::ListNodesRequest {})
-            .await
-            .map_err(Failure::server("listing the nodes"))?;
-        let nodes = nodes
-            .into_inner()
+        let nodes = super::nodes::list(&mut client)
+            .await?
             .nodes
             .into_iter()
             .map(|node| (node.snid, node.name))

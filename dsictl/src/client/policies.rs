@@ -98,10 +98,7 @@ pub async fn in_force(
 
 /// What the server has in force, and what waits there.
 pub async fn status(client: &mut Client) -> Result<v1::GetStatusResponse, Failure> {
-    let status = client.get_status(v1::GetStatusRequest {}).await;
-    Ok(status
-        .map_err(Failure::server("fetching the newest policy version"))?
-        .into_inner())
+    super::nodes::status(client, "fetching the newest policy version").await
 }
 
 /// The policies that the server holds, newest first.

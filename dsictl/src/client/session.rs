@@ -258,11 +258,7 @@ impl Session {
 
     /// The same, and who waits to become one.
     pub fn list_nodes(&self) -> Result<v1::ListNodesResponse, Failure> {
-        self.talk(async |mut client| {
-            let answer = client.list_nodes(v1::ListNodesRequest {}).await;
-            let nodes = answer.map_err(Failure::server("listing the nodes"))?;
-            Ok(nodes.into_inner())
-        })
+        self.talk(async |mut client| super::nodes::list(&mut client).await)
     }
 
     /// The profile's directory.

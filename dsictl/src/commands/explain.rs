@@ -176,12 +176,7 @@ fn fetch(id: &str, profile: &Path) -> Result<(Denial, Vec<v1::Node>), Failure> {
             .ok_or_else(|| Failure::Protocol {
                 detail: "no event was returned".to_owned(),
             })?;
-        let nodes = client
-            .list_nodes(v1::ListNodesRequest {})
-            .await
-            .map_err(Failure::server("listing the nodes"))?
-            .into_inner()
-            .nodes;
+        let nodes = crate::client::nodes::list(&mut client).await?.nodes;
         Ok((event.into(), nodes))
     })
 }

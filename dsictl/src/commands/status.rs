@@ -180,9 +180,7 @@ pub fn cluster(profile: &Path, output: &Output) -> Result<(), Failure> {
 /// Fetches the status of the cluster.
 pub(super) fn fetch(session: &Session) -> Result<ClusterStatus, Failure> {
     let (status, unconfined) = session.talk(async |mut client| {
-        let answer = client.get_status(v1::GetStatusRequest {}).await;
-        let status = answer.map_err(Failure::server("fetching the status"))?;
-        let status = status.into_inner();
+        let status = crate::client::nodes::status(&mut client, "fetching the status").await?;
         let unconfined = Unconfined::of(&client, status.nodes.iter()).await?;
         Ok((status, unconfined))
     })?;

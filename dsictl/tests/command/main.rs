@@ -25,6 +25,7 @@ mod live_flows;
 mod lockout;
 mod net;
 mod nodes;
+mod paging;
 mod pkcs11;
 mod program;
 mod queries;

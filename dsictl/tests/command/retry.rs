@@ -25,7 +25,7 @@ fn losing_the_response(world: &World, arguments: &[&str]) -> Run {
     let head = move || {
         let mut admin = admin.clone();
         async move {
-            let status = admin.get_status(v1::GetStatusRequest {}).await;
+            let status = admin.get_status(v1::GetStatusRequest::default()).await;
             status.unwrap().into_inner().journal_head
         }
     };

@@ -31,7 +31,7 @@ async fn key(cluster: &Cluster, other: &str) -> String {
         let nodes = cluster
             .admin()
             .await
-            .list_nodes(v1::ListNodesRequest {})
+            .list_nodes(v1::ListNodesRequest::default())
             .await;
         let newcomers = nodes.unwrap().into_inner().newcomers;
         newcomers

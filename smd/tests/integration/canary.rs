@@ -47,7 +47,7 @@ async fn started() -> (Cluster, Node, Node) {
 
 async fn pending(cluster: &Cluster) -> Option<v1::PendingPolicy> {
     let mut admin = cluster.admin().await;
-    let status = admin.get_status(v1::GetStatusRequest {}).await;
+    let status = admin.get_status(v1::GetStatusRequest::default()).await;
     status.unwrap().into_inner().pending
 }
 

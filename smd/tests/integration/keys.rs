@@ -216,7 +216,7 @@ async fn server_that_stops_in_a_change_goes_on_with_it() {
     drop((silent, out));
     cluster.start_server().await;
     let mut admin = cluster.admin().await;
-    let status = admin.get_status(v1::GetStatusRequest {}).await;
+    let status = admin.get_status(v1::GetStatusRequest::default()).await;
     let status = status.unwrap().into_inner();
     assert_eq!((status.key_epoch, status.next_key_epoch), (1, 2));
     nodes[2].start().await;

@@ -28,7 +28,7 @@ async fn nobody_can_do_what_another_role_may() {
     let status = async |credentials: &ClientCredentials| {
         let channel = tls::connect(&servers, credentials).await.unwrap();
         AdminClient::new(channel)
-            .get_status(v1::GetStatusRequest {})
+            .get_status(v1::GetStatusRequest::default())
             .await
     };
     assert_eq!(
@@ -136,7 +136,7 @@ async fn certificate_of_another_authority_does_not_get_through_the_handshake() {
     // In TLS 1.3 the client may hear of it only with its first request.
     let reached = match tls::connect(&servers, &forged).await {
         Ok(channel) => AdminClient::new(channel)
-            .get_status(v1::GetStatusRequest {})
+            .get_status(v1::GetStatusRequest::default())
             .await
             .is_ok(),
         Err(_) => false,

@@ -142,7 +142,10 @@ async fn policy_that_was_confirmed_stays_and_comes_to_who_was_away() {
     .await;
     cluster.advance(2 * hour);
     let mut admin = cluster.admin().await;
-    let status = admin.get_status(v1::GetStatusRequest {}).await.unwrap();
+    let status = admin
+        .get_status(v1::GetStatusRequest::default())
+        .await
+        .unwrap();
     let status = status.into_inner();
     assert_eq!((status.policy_version, status.pending), (7, None));
 }

@@ -143,7 +143,7 @@ pub async fn apply(cluster: &Cluster, known: &[SocketAddr], policy: PolicyBundle
 
 async fn newest(cluster: &Cluster, known: &[SocketAddr]) -> Option<u64> {
     let mut admin = admin(cluster, known).await?;
-    let status = admin.get_status(v1::GetStatusRequest {}).await;
+    let status = admin.get_status(v1::GetStatusRequest::default()).await;
     Some(status.ok()?.into_inner().policy_version)
 }
 
@@ -261,7 +261,7 @@ async fn acknowledged_policy_survives_the_loss_of_the_leader_and_managers_go_on(
     let credentials = cluster.profile().credentials;
     let follower = tls::connect(&[at(others[0].address)], &credentials).await;
     let mut follower = AdminClient::new(follower.unwrap());
-    let sent_on = follower.get_status(v1::GetStatusRequest {}).await;
+    let sent_on = follower.get_status(v1::GetStatusRequest::default()).await;
     let sent_on = sent_on.unwrap_err();
     assert_eq!(sent_on.code(), Code::Unavailable);
     assert!(

@@ -409,7 +409,7 @@ impl Cluster {
     pub async fn nodes(&self) -> Vec<v1::Node> {
         self.admin()
             .await
-            .list_nodes(v1::ListNodesRequest {})
+            .list_nodes(v1::ListNodesRequest::default())
             .await
             .unwrap()
             .into_inner()
@@ -440,7 +440,7 @@ impl Cluster {
     pub async fn newest_policy(&self) -> u64 {
         self.admin()
             .await
-            .get_status(v1::GetStatusRequest {})
+            .get_status(v1::GetStatusRequest::default())
             .await
             .unwrap()
             .into_inner()

@@ -232,7 +232,7 @@ impl Cluster {
 
     async fn nodes(&self) -> Vec<String> {
         let list = async |mut admin: AdminClient<Channel>| {
-            let listed = admin.list_nodes(v1::ListNodesRequest {}).await?;
+            let listed = admin.list_nodes(v1::ListNodesRequest::default()).await?;
             let nodes = listed.into_inner().nodes.into_iter();
             Ok(nodes.map(|node| node.name).collect())
         };

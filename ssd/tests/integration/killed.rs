@@ -122,7 +122,7 @@ impl Step {
     /// Whether it is done, on which state and journal have to agree. A renewal is in neither.
     async fn is_done(self, admin: &mut AdminClient<Channel>) -> bool {
         let status = admin
-            .get_status(v1::GetStatusRequest {})
+            .get_status(v1::GetStatusRequest::default())
             .await
             .unwrap()
             .into_inner();

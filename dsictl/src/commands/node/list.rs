@@ -58,7 +58,9 @@ impl Report for Nodes {
 
 /// `dsictl node list`
 pub fn list(profile: &Path, output: &Output) -> Result<(), Failure> {
-    let v1::ListNodesResponse { nodes, newcomers } = Session::open(profile)?.list_nodes()?;
+    let v1::ListNodesResponse {
+        nodes, newcomers, ..
+    } = Session::open(profile)?.list_nodes()?;
     let nodes = nodes.into_iter().map(|node| NodeReport::new(node, None));
     let newcomers = newcomers.into_iter().map(|newcomer| Newcomer {
         name: newcomer.name,

@@ -105,9 +105,7 @@ impl Records {
         policy: &NamedPolicy,
         version: Option<u64>,
     ) -> Result<LiveFlows, Failure> {
-        let nodes = client.list_nodes(v1::ListNodesRequest {}).await;
-        let nodes = nodes.map_err(Failure::server("listing the nodes"))?;
-        let mut live = LiveFlows::new(nodes.into_inner().nodes);
+        let mut live = LiveFlows::new(crate::client::nodes::list(client).await?.nodes);
         let mut names = NameCache::fetch(client.clone()).await?;
         let mut by_version: HashMap<u64, Renumbering> =
             HashMap::from_iter(version.map(|version| (version, Renumbering::default())));

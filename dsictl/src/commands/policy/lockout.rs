@@ -70,12 +70,7 @@ pub async fn check(
     let now = now();
     let ports = status(client).await?.fail_safe_ports.into_iter();
     let ports: Vec<u16> = ports.filter_map(|port| port.try_into().ok()).collect();
-    let nodes = client
-        .list_nodes(v1::ListNodesRequest {})
-        .await
-        .map_err(Failure::server("listing the nodes"))?
-        .into_inner()
-        .nodes;
+    let nodes = crate::client::nodes::list(client).await?.nodes;
     let (connection, place) = (Connection::found(), session.place());
     let lifeline = connection.and_then(|it| SshSession::of(it, &nodes, place.scid, place.snid));
     let lifeline = lifeline.map(|it| it.with_fail_safe_ports(&ports));

@@ -16,8 +16,11 @@ use crate::ops::backup;
 use crate::state::{Command, Pending, SnId, State};
 
 impl AdminService {
-    pub(super) fn handle_get_status(&self) -> Result<Response<v1::GetStatusResponse>, Status> {
-        let nodes = self.nodes();
+    pub(super) fn handle_get_status(
+        &self,
+        request: v1::GetStatusRequest,
+    ) -> Result<Response<v1::GetStatusResponse>, Status> {
+        let (nodes, more_nodes) = self.nodes(0, request.node_limit);
         let state = self.context.store.state();
         let newest = state.policies().get(&state.newest_policy());
         let pending = state.pending().map(|pending| v1::PendingPolicy {
@@ -42,6 +45,7 @@ impl AdminService {
             mode: newest.map_or("no-policy", mode_of).to_owned(),
             key_epoch: state.key_epochs().active,
             nodes,
+            more_nodes,
             started_unix_ms: self.started_unix_ms,
             next_key_epoch: state.key_epochs().next.unwrap_or(0),
             highest_policy_version: state.highest_policy(),

@@ -1,5 +1,8 @@
 //! Lists, approves and removes nodes, and sets their ids and phases.
 
+use std::collections::BTreeSet;
+use std::num::NonZero;
+
 use dsi_api::v1;
 use dsi_engine::Phase;
 use tonic::{Request, Response, Status};
@@ -13,8 +16,11 @@ use crate::state::journal::hex;
 use crate::state::{Command, Outcome, SnId};
 
 impl AdminService {
-    pub(super) fn handle_list_nodes(&self) -> Result<Response<v1::ListNodesResponse>, Status> {
-        let nodes = self.nodes();
+    pub(super) fn handle_list_nodes(
+        &self,
+        request: v1::ListNodesRequest,
+    ) -> Result<Response<v1::ListNodesResponse>, Status> {
+        let (nodes, more) = self.nodes(request.after, request.limit);
         let state = self.context.store.state();
         let newcomers = state
             .newcomers()
@@ -27,6 +33,7 @@ impl AdminService {
             });
         Ok(Response::new(v1::ListNodesResponse {
             nodes,
+            more,
             newcomers: newcomers.collect(),
         }))
     }
@@ -156,18 +163,20 @@ impl AdminService {
         };
         tracing::info!(administrator, phase = name, nodes = ?snids, "phase set");
         Ok(self.follow("the phase change", |context, answers| {
+            let snids = BTreeSet::from_iter(snids);
             let how_far = move || phase(&context, &snids, node_map_version);
             report(how_far, |progress| progress.finished, changes, answers)
         }))
     }
 
-    pub(super) fn nodes(&self) -> Vec<v1::Node> {
+    /// At most `limit` nodes with SnIDs above `after`, or all if it is 0, and whether there are more.
+    pub(super) fn nodes(&self, after: SnId, limit: u32) -> (Vec<v1::Node>, bool) {
         let state = self.context.store.state();
-        state
-            .nodes()
-            .values()
-            .map(|node| self.context.hub.describe(&state, node))
-            .collect()
+        let mut rest = state.nodes().range(after.saturating_add(1)..);
+        let limit = NonZero::new(limit).map_or(usize::MAX, |it| it.get() as usize);
+        let page = rest.by_ref().take(limit);
+        let page = page.map(|(_, node)| self.context.hub.describe(&state, node));
+        (page.collect(), rest.next().is_some())
     }
 }
 
@@ -184,7 +193,7 @@ fn expulsion(context: &Context, node: &v1::Node, node_map_version: u64) -> v1::R
 }
 
 /// Which of these nodes' kernels are in the phase that a node map says.
-fn phase(context: &Context, snids: &[SnId], node_map_version: u64) -> v1::SetPhaseProgress {
+fn phase(context: &Context, snids: &BTreeSet<SnId>, node_map_version: u64) -> v1::SetPhaseProgress {
     let [done, waiting, away] = having(context, node_map_version, |snid| snids.contains(&snid));
     v1::SetPhaseProgress {
         finished: waiting.is_empty(),

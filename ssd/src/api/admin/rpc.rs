@@ -26,9 +26,9 @@ impl Admin for AdminService {
 
     async fn get_status(
         &self,
-        _: Request<v1::GetStatusRequest>,
+        request: Request<v1::GetStatusRequest>,
     ) -> Result<Response<v1::GetStatusResponse>, Status> {
-        self.handle_get_status()
+        self.handle_get_status(request.into_inner())
     }
 
     async fn apply_policy(
@@ -159,9 +159,9 @@ impl Admin for AdminService {
 
     async fn list_nodes(
         &self,
-        _: Request<v1::ListNodesRequest>,
+        request: Request<v1::ListNodesRequest>,
     ) -> Result<Response<v1::ListNodesResponse>, Status> {
-        self.handle_list_nodes()
+        self.handle_list_nodes(request.into_inner())
     }
 
     async fn approve_node(

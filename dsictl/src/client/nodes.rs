@@ -1,0 +1,55 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Fetches the nodes in pages, so that no message grows with the cluster. An older server sends them all at once.
+
+use dsi_api::v1;
+
+use super::session::Client;
+use crate::failure::Failure;
+
+/// Nodes in one message.
+const PAGE: u32 = 1000;
+
+/// The nodes, and those that wait for approval.
+pub async fn list(client: &mut Client) -> Result<v1::ListNodesResponse, Failure> {
+    let mut all = page(client, None).await?;
+    complete(client, &mut all.nodes, all.more).await?;
+    Ok(all)
+}
+
+/// The cluster's status, with all nodes. `doing` names the step in an error.
+pub async fn status(
+    client: &mut Client,
+    doing: &'static str,
+) -> Result<v1::GetStatusResponse, Failure> {
+    let status = client.get_status(v1::GetStatusRequest { node_limit: PAGE });
+    let mut status = status.await.map_err(Failure::server(doing))?.into_inner();
+    complete(client, &mut status.nodes, status.more_nodes).await?;
+    Ok(status)
+}
+
+/// Appends the remaining pages, if there are `more`.
+async fn complete(
+    client: &mut Client,
+    nodes: &mut Vec<v1::Node>,
+    mut more: bool,
+) -> Result<(), Failure> {
+    while more {
+        let next = page(client, nodes.last()).await?;
+        more = next.more && !next.nodes.is_empty();
+        nodes.extend(next.nodes);
+    }
+    Ok(())
+}
+
+async fn page(
+    client: &mut Client,
+    after: Option<&v1::Node>,
+) -> Result<v1::ListNodesResponse, Failure> {
+    let request = v1::ListNodesRequest {
+        after: after.map_or(0, |node| node.snid),
+        limit: PAGE,
+    };
+    let page = client.list_nodes(request).await;
+    let page = page.map_err(Failure::server("listing the nodes"))?;
+    Ok(page.into_inner())
+}
