@@ -62,6 +62,8 @@ pub struct Prepared {
     shared: Option<Arc<SharedNodes>>,
     /// The number of requested contacts that it answers.
     pub new_contacts: usize,
+    /// If the manager gets keys on demand for the first time, its contacts. They may not know of it.
+    pub first_contacts: Vec<SnId>,
 }
 
 impl Prepared {
@@ -158,6 +160,7 @@ impl NodeMapHistory {
                 update: NodeMapUpdate { peers, keys },
                 shared: addresses.shared,
                 new_contacts,
+                first_contacts: all.iter().copied().filter(|_| !base.on_demand).collect(),
             });
         }
         if let Some(contacts) = contacts {
@@ -180,6 +183,7 @@ impl NodeMapHistory {
             update: NodeMapUpdate { peers, keys },
             shared: None,
             new_contacts: 0,
+            first_contacts: Vec::new(),
         })
     }
 }

@@ -111,6 +111,7 @@ async fn peers(
         (state.node_map_version(), prepared)
     };
     context.hub.count_contacts(prepared.new_contacts);
+    (context.introductions).introduce(snid, &prepared.first_contacts);
     Some(sent.peers_sent(version, prepared.finish().await))
 }
 
