@@ -13,7 +13,7 @@ LONG = QEMU_LIMIT=43200 TEST_LIMIT=43200
 export DSI_CACHE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo check check-all check-host check-qemu check-packages check-attack check-boot check-containers check-docker check-faults check-kubernetes check-programs check-schedules check-selftests check-services check-tutorial check-upgrade check-kernels check-debug soak fuzz build package repo module guest bench-containers bench-failover bench-history bench-identity bench-kernel bench-policy bench-scale bench-wire kernels reference fmt clean
+.PHONY: help setup demo check check-all check-host check-qemu check-packages check-attack check-boot check-containers check-docker check-faults check-kubernetes check-programs check-schedules check-selftests check-services check-tutorial check-upgrade check-kernels check-debug soak fuzz build package repo module guest bench-containers bench-failover bench-history bench-identity bench-kernel bench-node-map bench-policy bench-scale bench-wire kernels reference fmt clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -119,6 +119,9 @@ bench-identity: setup ## measure the Workload API with 1,000 clients; writes tar
 
 bench-kernel: setup ## measure instructions per operation, compared with other systems; writes target/bench/kernel.json
 	@scripts/bench-kernel
+
+bench-node-map: setup ## measure how long a real node takes for one join into a map of 65,535 nodes
+	@$(LONG) FILTER=large-map/ scripts/check qemu
 
 bench-policy: setup ## measure time and memory for policies of up to a million rules, compared with other systems; writes target/bench/policy.json
 	@scripts/bench-policy

@@ -233,6 +233,10 @@ impl Payload {
         for name in names {
             payload.add(&format!("{GUEST_BIN}/{name}"), programs.join(name));
         }
+        if needs.contains(&Need::FillStore) {
+            let program = programs.join("examples/dsi-fill-store");
+            payload.add(&format!("{GUEST_BIN}/dsi-fill-store"), program);
+        }
         if needs.contains(&Need::Module) {
             let module = build_module(release)?;
             payload.add(GUEST_NEXT_MODULE, module.with_file_name("dsm_next.ko"));

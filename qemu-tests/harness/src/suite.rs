@@ -27,6 +27,8 @@ pub enum Need {
     Machine,
     /// The programs of Kubernetes and the files of `qemu-tests/guest/kubernetes`, in `/opt/kubernetes`.
     Kubernetes,
+    /// `dsi-fill-store`, which adds synthetic nodes to a server's store.
+    FillStore,
 }
 
 /// A test. Its name ends in what happens: `...-ok`, `...-denied`.

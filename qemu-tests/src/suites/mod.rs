@@ -78,6 +78,9 @@ pub const SLOW: &[&str] = &[
     "mesh/encryption-required-by-a-rule-ok",
     "mesh/ten-thousand-peers-ok",
     "module/ten-rounds-under-load-lose-nothing-ok",
+    "on-demand/first-packet-of-a-container-through-nat-ok",
+    "on-demand/first-packet-from-behind-nat-and-to-there-ok",
+    "on-demand/without-a-server-new-peer-denied-stored-key-ok",
     "replacement/hundred-under-load-other-denied-app-ok",
 ];
 
@@ -90,6 +93,7 @@ pub const LONG: &[Suite] = &[
     failover::SUITE,
     failover::UPGRADE,
     kubernetes::SUITE,
+    large_map::SUITE,
     programs::SUITE,
     selftests::SUITE,
     services::SUITE,

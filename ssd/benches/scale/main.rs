@@ -68,9 +68,6 @@ struct Arguments {
     /// Directory for the results
     #[arg(long, default_value = ".")]
     out: PathBuf,
-    /// Measure nothing, but add `--managers` synthetic nodes to the data directory of a stopped single server
-    #[arg(long, requires = "managers")]
-    fill: Option<PathBuf>,
     /// Directory for the clusters, which are kept for the next run
     #[arg(long)]
     keep: Option<PathBuf>,
@@ -93,10 +90,6 @@ fn main() -> ExitCode {
 }
 
 fn run(arguments: &Arguments) -> Result<(), Failure> {
-    if let Some(directory) = &arguments.fill {
-        let nodes = arguments.managers.iter().sum();
-        return load::synthetic::fill(directory, nodes, |_| Ok(None));
-    }
     open_many()?;
     let scratch = tempfile::tempdir_in(&arguments.out)?;
     let clusters = arguments.keep.as_deref().unwrap_or(scratch.path());

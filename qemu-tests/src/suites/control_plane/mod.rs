@@ -5,6 +5,7 @@ pub mod administration;
 pub mod audit;
 pub mod failover;
 pub mod identity;
+pub mod large_map;
 pub mod mesh;
 pub mod perimeter;
 pub mod policy_load;
