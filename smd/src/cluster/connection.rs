@@ -17,6 +17,7 @@ const QUEUE: usize = 4;
 
 /// What a connection reports to the driver.
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "most events are messages")]
 pub enum ConnectionEvent {
     /// Where to look for a server the next time.
     Servers(Vec<ServerAddress>),

@@ -217,6 +217,7 @@ impl OnItsWay {
             file_bytes: 1 << 20,
         };
         let context = Context {
+            introductions: Arc::default(),
             changes: Arc::new(NodeMapHistory::new(0)),
             turns: Arc::default(),
             reports: Arc::default(),
