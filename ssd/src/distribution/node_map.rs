@@ -224,6 +224,16 @@ mod tests {
         }
     }
 
+    pub(super) fn held() -> Quarantine {
+        Quarantine {
+            joined_again: false,
+            key_epoch: 0,
+            since_unix_ms: 1,
+            by: "anna".into(),
+            reason: String::new(),
+        }
+    }
+
     pub(super) fn members(count: SnId) -> State {
         let mut state = State::new(Cluster {
             name: "t".into(),
@@ -290,18 +300,11 @@ mod tests {
         assert_eq!(there.look(&changes, &state), 9);
         assert_eq!(there.look(&changes, &state), 0);
         let mut away = there.clone();
-        let held = Quarantine {
-            joined_again: false,
-            key_epoch: 0,
-            since_unix_ms: 1,
-            by: "anna".into(),
-            reason: String::new(),
-        };
         let steps = [
             Change::PutNode(node(10)),
             Change::DropNode { snid: 2 },
             Change::PutNode(Node {
-                quarantine: Some(held),
+                quarantine: Some(held()),
                 ..node(3)
             }),
             Change::PutNode(node(3)),

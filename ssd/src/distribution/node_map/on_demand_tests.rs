@@ -4,11 +4,10 @@ use dsi_api::v1::to_manager::Body;
 use smd::peers::StoredPeers;
 
 use super::history::FEW;
-use super::tests::{change, members, node};
+use super::tests::{change, held, members, node};
 use super::*;
 use crate::distribution::encode::Encoded;
 use crate::state::network::{NodeNetwork, Tunnel};
-use crate::state::quarantine::Quarantine;
 use crate::state::{Change, Command, Node, NodeSecret};
 
 /// Node 1's manager and its session.
@@ -123,14 +122,7 @@ async fn contact_outlasts_its_quarantine() {
     let (history, mut state) = (NodeMapHistory::new(0), members(4));
     let mut manager = Manager::with(&[2, 3]);
     manager.update(&history, &state).await;
-    let held = Quarantine {
-        joined_again: false,
-        key_epoch: 0,
-        since_unix_ms: 1,
-        by: "anna".into(),
-        reason: String::new(),
-    };
-    for (quarantine, keyed) in [(Some(held), vec![2]), (None, vec![2, 3])] {
+    for (quarantine, keyed) in [(Some(held()), vec![2]), (None, vec![2, 3])] {
         let name = "n3".into();
         run(&mut state, &Command::SetQuarantine { name, quarantine });
         manager.update(&history, &state).await;
