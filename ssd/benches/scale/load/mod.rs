@@ -387,15 +387,21 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
     figures.extend(median.map(|time| ("quarantine: refused by all, ms", 1e3 * time.as_secs_f64())));
 
     say("the keys are rotated");
-    let since = Since::now(&server)?;
-    rotate(&profile, wanted).await?;
-    let took = since.took(&server)?;
-    figures.extend([
-        ("rotation: all send with new keys, s", took.seconds),
-        ("rotation: server's processor, s", took.server),
-        ("rotation: KiB a manager", took.bytes / 1024.0 / count),
-    ]);
     server.check(&profile).await?;
+    let since = Since::now(&server)?;
+    let rotated = rotate(&profile, wanted).await;
+    let took = since.took(&server)?;
+    // The figures so far are valid even then.
+    let is_deposed = server.check(&profile).await.is_err();
+    figures.push(("rotation: leaders lost", u8::from(is_deposed).into()));
+    if !is_deposed {
+        rotated?;
+        figures.extend([
+            ("rotation: all send with new keys, s", took.seconds),
+            ("rotation: server's processor, s", took.server),
+            ("rotation: KiB a manager", took.bytes / 1024.0 / count),
+        ]);
+    }
     fleet.check()?;
     server.stop().await?;
     Ok(figures)
