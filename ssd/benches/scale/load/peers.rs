@@ -122,6 +122,8 @@ impl Inflated {
 #[derive(Default)]
 pub struct View {
     own: u32,
+    /// The number of nodes among which contacts are chosen.
+    choices: u32,
     /// The server's name for it.
     pub tag: Vec<u8>,
     on_demand: bool,
@@ -142,6 +144,7 @@ impl View {
         later.retain(|snid| *snid != own && *snid <= nodes);
         Self {
             own,
+            choices: nodes,
             later,
             ..Self::default()
         }
@@ -151,10 +154,7 @@ impl View {
     pub fn hello(&mut self) -> v1::Contacts {
         let unanswered = self.contacts.extract_if(.., |snid| !self.keyed.has(*snid));
         self.later.extend(unanswered);
-        let snids = match self.on_demand {
-            true => self.contacts.clone(),
-            false => self.all_keyed(),
-        };
+        let snids = self.all_keyed();
         v1::Contacts { snids }
     }
 
@@ -216,7 +216,8 @@ impl View {
         state.node_map_version = map.version;
         for keys in peers.keys {
             for key in keys.send {
-                if self.on_demand && !self.contacts.contains(&key.snid) {
+                let has_asked = || Self::new(key.snid, self.choices).later.contains(&self.own);
+                if self.on_demand && !self.contacts.contains(&key.snid) && !has_asked() {
                     return Err("a key for a node that is no contact".into());
                 }
                 self.keyed.set(key.snid, true);
