@@ -73,6 +73,8 @@ impl Watch<'_> {
     ) -> Result<(), Failure> {
         while let Ok(next) = timeout_at(deadline, progress.message()).await {
             let Some(message) = next.map_err(Failure::server("waiting for the nodes"))? else {
+                // The first message, which the caller has read, was also the last.
+                self.all_answered = true;
                 break;
             };
             if let Some(node) = message.node.as_ref().filter(|node| self.is_for(&node.name)) {
