@@ -1,5 +1,5 @@
 //! Tests keys on demand, in the network of the parent suite. The server gives no key in advance, and a test that needs a
-//! new peer joins a node again. Clients send each packet once, and the receiver's counters show a lost SYN.
+//! new peer joins a node again. Clients send each packet once, and the sender's counters show a lost SYN.
 
 use dsi_harness::cluster::Cluster;
 use dsi_harness::fault::Failure;
@@ -84,21 +84,24 @@ fn client(kind: &str, to: &str) -> String {
     in_zone(APP, &client)
 }
 
-/// Checks that a first exchange succeeds, that its sender held a packet, and that its receiver refused none.
+/// Checks that a first exchange succeeds, that its sender held a packet, and that neither end denied one.
 fn first_contact(
     from: &Node,
     to: &Node,
     exchange: impl FnOnce() -> Result<Output, Failure>,
 ) -> TestResult {
-    let before = [Counters::of(from)?, Counters::of(to)?];
+    let (before, marks) = (Counters::of(from)?, [from.kernel_mark(), to.kernel_mark()]);
     let timeouts = tcp_ext(from, "TCPSynRetrans")?;
     let said = exchange()?.ok()?.stdout;
     println!("     {}", said.trim());
-    let held = Counters::of(from)?.rise(&before[0], "out-held")?;
+    let held = Counters::of(from)?.rise(&before, "out-held")?;
     check!(held > 0, "{} held no packet", from.name);
-    for (node, before) in [from, to].into_iter().zip(&before) {
-        let refusals = Counters::of(node)?.refusals(before)?;
-        check!(refusals.is_empty(), "{} refused {refusals:?}", node.name);
+    // An ICMP error for an early probe may be denied as plaintext, so only the exchange's own packets count.
+    let port = format!(":{DB_PORT} ");
+    for (node, mark) in [from, to].into_iter().zip(marks) {
+        let mut denials = node.kernel_lines_since(mark);
+        denials.retain(|line| line.contains("denied") && line.contains(&port));
+        check!(denials.is_empty(), "{}: {denials:?}", node.name);
     }
     check_eq!(tcp_ext(from, "TCPSynRetrans")?, timeouts, "repeated SYNs");
     Ok(())
