@@ -9,13 +9,13 @@ use super::socket::{told_egress, Way};
 use super::{decide, flows, in_transit, is_open, refuse, seal, unmapped};
 use crate::counters::{self, Event};
 use crate::engine::seal::Seal;
-use crate::engine::{Flow, Label, Peer, Reason, Remote, Start};
+use crate::engine::{Flow, Label, Mode, Peer, Reason, Remote, Start};
 use crate::state::recent::Translation;
 use crate::state::{self, fetching, nodes, policy, transport};
 use crate::sys::net::{Packet, TCP, UDP};
 use crate::sys::prf::KernelPrf;
 use crate::sys::sync::ptrmap::{self, Held};
-use crate::sys::transit::{Fate, Transit};
+use crate::sys::transit::{has_fetched, Fate, Transit};
 
 const HOOK: &str = "transit";
 
@@ -84,7 +84,12 @@ fn evaluate(packet: &Packet<'_>, transit: &Transit<'_>, mut cache: Option<&Trans
     }
     let Some((epoch, mut key)) = receiver.tx() else {
         counters::add(Event::OutNoKey);
-        return if transit.is_delivered() { Fate::Keep } else { Fate::Remove };
+        return match transit.is_delivered() {
+            true => Fate::Keep,
+            // Without its label it would count as `outside`, and a sender could cause that by filling the queue.
+            false if has_fetched() && policy::mode() == Mode::Enforcing => Fate::Drop,
+            false => Fate::Remove,
+        };
     };
     let mut label = Label {
         epoch,

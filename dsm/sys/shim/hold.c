@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 /*
- * Holds packets while the manager fetches their receiver's key, and sends them again. Which packets wait, and for how
- * long, is decided in state/fetching.rs. NFQUEUE cannot do this, since it needs a listener in every network namespace.
+ * Holds packets while the manager fetches their receiver's key, and sends them again. Which packets wait is decided in
+ * state/fetching.rs. NFQUEUE cannot do this, since it needs a listener in every network namespace.
  */
 #include <linux/llist.h>
 #include <linux/netfilter_bridge.h>
