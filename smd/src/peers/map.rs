@@ -36,9 +36,9 @@ pub struct NodeMap {
     /// Whether this node has keys and tunnel ends only for its contacts.
     pub on_demand: bool,
     /// Counts the maps of one run of the manager; 0 outside it.
-    pub(crate) revision: u64,
+    pub revision: u64,
     /// The nodes whose entries or keys may differ from the previous revision's; none if any may.
-    pub(crate) changed: Option<BTreeSet<u32>>,
+    pub changed: Option<BTreeSet<u32>>,
 }
 
 /// Which node has each address and network of a map.
