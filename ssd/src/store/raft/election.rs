@@ -14,7 +14,7 @@ use openraft::error::{Fatal, RaftError};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 use openraft::{AsyncRuntime as _, ServerState};
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
+use tokio::sync::{RwLock, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -77,6 +77,9 @@ pub struct Elections {
     ping: Mutex<Option<(Vote, Instant)>>,
     /// The newest entry that a leader has reported as committed.
     committed: Mutex<Option<LogId>>,
+    /// Shared by appends, and held from the last check for a leader until the election starts. A leader serves reads for a
+    /// while after an append is acknowledged, so this server must not vote for itself right after one.
+    appending: RwLock<()>,
 }
 
 impl Elections {
@@ -88,6 +91,7 @@ impl Elections {
             storage,
             ping: Mutex::default(),
             committed: Mutex::new(committed),
+            appending: RwLock::default(),
         }))
     }
 
@@ -112,7 +116,10 @@ impl Elections {
         }
         let sent = request.entries.last().map(|it| it.log_id);
         let sent = sent.or(request.prev_log_id);
-        let response = self.raft.append_entries(request).await?;
+        let response = {
+            let _appending = self.appending.read().await;
+            self.raft.append_entries(request).await?
+        };
         // The log may have been reverted, and the server may restart before it has caught up.
         if let Some(reported) = reported
             && (Some(reported) > sent || matches!(response, AppendEntriesResponse::Conflict))
@@ -187,7 +194,11 @@ impl Elections {
             return Ok(());
         }
         let request = VoteRequest::new(Vote::new(vote.leader_id.term + 1, own), last);
-        if self.would_win(voters, request).await && self.without_leader(own).await? == Some(vote) {
+        if !self.would_win(voters, request).await {
+            return Ok(());
+        }
+        let _no_append = self.appending.write().await;
+        if self.without_leader(own).await? == Some(vote) {
             tracing::info!("no leader; starting an election");
             self.raft.trigger().elect().await?;
         }
