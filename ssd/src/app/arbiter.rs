@@ -60,7 +60,7 @@ impl Arbiter {
         let member = Member::Arbiter(store.clone());
         Ok(Self {
             directory: config.directory.clone(),
-            listener: listen(config.listen).await?,
+            listener: listen(config.listen)?,
             own,
             credentials: watch::channel(answers).0,
             store,

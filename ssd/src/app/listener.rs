@@ -1,22 +1,37 @@
 //! The listening socket of a server or an arbiter.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 
 use crate::error::StartError;
 
 /// How long connections may take to end when the server stops.
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(crate) async fn listen(address: SocketAddr) -> Result<TcpListener, StartError> {
-    match TcpListener::bind(address).await {
+/// The length of the listen queue, which `net.core.somaxconn` limits. With the default of 128, managers that connect at once
+/// lose their SYNs, and wait for retransmissions while the server is idle.
+const BACKLOG: u32 = 65_535;
+
+pub(crate) fn listen(address: SocketAddr) -> Result<TcpListener, StartError> {
+    match bind(address) {
         // A machine without IPv6 is reached by IPv4 all the same.
         Err(_) if address.ip().is_unspecified() && address.is_ipv6() => {
-            TcpListener::bind((IpAddr::V4(Ipv4Addr::UNSPECIFIED), address.port())).await
+            bind((Ipv4Addr::UNSPECIFIED, address.port()).into())
         }
         other => other,
     }
     .map_err(|source| StartError::Listen { address, source })
+}
+
+fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = match address {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
+    };
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
 }

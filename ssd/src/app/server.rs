@@ -72,7 +72,7 @@ impl Server {
         };
         let store = GroupStore::open(&path, description.as_ref(), Some(credentials)).await?;
         let store = Arc::new(store);
-        let listener = listen(config.listen).await?;
+        let listener = listen(config.listen)?;
         let metrics_listener = match config.metrics {
             Some(address) => Some(
                 dsi_daemon::metrics::bind(address)
