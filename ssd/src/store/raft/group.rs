@@ -360,6 +360,8 @@ impl Store for GroupStore {
         match whole.as_deltas(files.deltas) {
             Some(deltas) if self.usable_format() >= format::DELTAS => {
                 let command = Command::WithDeltas(Box::new(command));
+                // The commit wakes readers, which would rebuild the policy from its deltas before it is in the cache.
+                let _readers_wait = self.reading.lock().await;
                 let outcome = self.commit(command, &deltas).await?;
                 self.disk.keep(whole.whole);
                 Ok(outcome)

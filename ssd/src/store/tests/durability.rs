@@ -787,6 +787,31 @@ async fn policies_that_are_kept_as_deltas_come_back_whole_here_and_on_another_se
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn reader_that_a_delta_wakes_gets_the_proposed_files_instead_of_rebuilding_them() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("a.redb");
+    create(&path).unwrap();
+    let store = open(&path).await.unwrap();
+    change(&store, 1, LONG).await;
+    let (base, new) = (compiled(1, LONG), compiled(2, LONG));
+    let files = NewFiles {
+        deltas: vec![delta::make(base.parts(1), new.parts(2)).unwrap()],
+        ..new.into()
+    };
+    let (proposed, mut news) = (files.policy.clone(), store.news());
+    // The proposal is not polled between its commit and the first poll of the reader.
+    let mut proposal = store.propose(policy(2).0, Some(files));
+    tokio::select! {
+        biased;
+        _ = news.wait_for(|_| store.state().newest_policy() == 2) => {}
+        _ = &mut proposal => panic!("the readers were not woken"),
+    }
+    let (read, outcome) = tokio::join!(biased; store.policy_files(2), proposal);
+    outcome.unwrap();
+    assert!(Arc::ptr_eq(&read.unwrap().unwrap(), &proposed));
+}
+
 /// Makes `b` a server, with ID 2. It never runs.
 pub(super) async fn add_server(store: &GroupStore) {
     let token = ServersCommand::CreateToken(NewToken {
