@@ -8,10 +8,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use dsi_storage::files;
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -32,6 +33,9 @@ const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(12);
 /// How long an address may be silent before the next one is tried as well, as in RFC 8305.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
+/// How long a handshake at one address holds back the next address. A second handshake would add to a busy server's load.
+const HANDSHAKE_DELAY: Duration = Duration::from_secs(10);
+
 /// One for the process, like the system's resolver that it backs up.
 static CACHE: Cache = Cache::new();
 
@@ -47,23 +51,49 @@ pub async fn prefetch(servers: Vec<ServerAddress>) {
     }
 }
 
-/// Calls `attempt` with each of the server's addresses until one succeeds, and remembers the addresses if so.
+/// Connects to the server's addresses until a handshake succeeds, and remembers the addresses if so.
 pub(crate) async fn connect<T, F>(
     server: &ServerAddress,
-    attempt: impl Fn(SocketAddr) -> F,
+    handshake: impl Fn(TcpStream) -> F + Clone + Send + Sync + 'static,
 ) -> io::Result<T>
 where
     T: Send + 'static,
     F: Future<Output = io::Result<T>> + Send + 'static,
 {
-    let attempt = |addresses: Vec<IpAddr>| {
-        let with_port = |address| attempt(SocketAddr::new(address, server.port()));
-        first_success(addresses.into_iter().map(with_port).collect())
+    let port = server.port();
+    let attempt = move |addresses: Vec<IpAddr>| {
+        let with_port = addresses.into_iter().map(|it| SocketAddr::new(it, port));
+        first_handshake(with_port.collect(), handshake.clone())
     };
     match server.host().parse() {
         Ok(address) => attempt(vec![address]).await,
         Err(_) => CACHE.connect(server.host(), look_up(server), attempt).await,
     }
+}
+
+/// Returns the first connection to one of these addresses whose handshake succeeds.
+async fn first_handshake<T, F>(
+    addresses: Vec<SocketAddr>,
+    handshake: impl Fn(TcpStream) -> F + Clone + Send + 'static,
+) -> io::Result<T>
+where
+    T: Send + 'static,
+    F: Future<Output = io::Result<T>> + Send + 'static,
+{
+    let turn = Arc::new(tokio::sync::Mutex::new(()));
+    let attempt = move |address: SocketAddr| {
+        let (turn, handshake) = (turn.clone(), handshake.clone());
+        async move {
+            drop(timeout(HANDSHAKE_DELAY, turn.lock()).await);
+            let tcp = TcpStream::connect(address).await?;
+            tcp.set_nodelay(true)?;
+            let turn = turn.try_lock_owned();
+            // The turn goes with the result, so that no waiting attempt starts after a success.
+            Ok((handshake(tcp).await?, turn))
+        }
+    };
+    let attempts = addresses.into_iter().map(attempt).collect();
+    Ok(first_success(attempts).await?.0)
 }
 
 /// Starts the attempts one after the other, without giving up the earlier ones. If all fail, a failed handshake is
@@ -217,6 +247,7 @@ impl Cache {
 #[cfg(test)]
 mod tests {
     use std::future::{pending, ready};
+    use std::sync::atomic::{AtomicUsize, Ordering};
 
     use super::*;
 
@@ -297,6 +328,31 @@ mod tests {
         let failed = first(&["foreign", "refusing"]).await;
         assert_eq!(failed, Err(io::ErrorKind::InvalidData));
         assert_eq!(first(&[]).await, Err(io::ErrorKind::NotFound));
+    }
+
+    #[tokio::test]
+    async fn slow_handshake_holds_back_the_next_address_until_it_fails() {
+        for (first_succeeds, expected) in [(true, 1), (false, 2)] {
+            let listeners = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+            let addresses = listeners.each_ref().map(|it| it.local_addr().unwrap());
+            let started = Arc::new(AtomicUsize::new(0));
+            let count = started.clone();
+            let handshake = move |tcp: TcpStream| {
+                count.fetch_add(1, Ordering::Relaxed);
+                async move {
+                    tokio::time::sleep(2 * ATTEMPT_DELAY).await;
+                    match tcp.peer_addr()? {
+                        peer if peer == addresses[0] && !first_succeeds => {
+                            Err(io::ErrorKind::InvalidData.into())
+                        }
+                        peer => Ok(peer),
+                    }
+                }
+            };
+            let peer = first_handshake(addresses.into(), handshake).await;
+            assert_eq!(peer.unwrap(), addresses[expected - 1]);
+            assert_eq!(started.load(Ordering::Relaxed), expected);
+        }
     }
 
     #[tokio::test]

@@ -154,14 +154,9 @@ fn connector(
     tower::service_fn(move |_: Uri| {
         let (server, name, config) = (server.clone(), name.clone(), config.clone());
         async move {
-            let connecting = resolve::connect(&server, |address| {
-                let (name, config) = (name.clone(), config.clone());
-                async move {
-                    let tcp = TcpStream::connect(address).await?;
-                    tcp.set_nodelay(true)?;
-                    TlsConnector::from(config).connect(name, tcp).await
-                }
-            });
+            let handshake =
+                move |tcp| TlsConnector::from(config.clone()).connect(name.clone(), tcp);
+            let connecting = resolve::connect(&server, handshake);
             let connected = timeout(CONNECT_TIMEOUT, connecting).await;
             connected
                 .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
