@@ -1,7 +1,13 @@
 //! Single elections on the simulated network: partitions, older releases and reverted logs.
 
+use std::collections::BTreeSet;
+
+use openraft::ServerState;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+
 use super::*;
 use crate::store::interface::Standing;
+use crate::store::log::types::Vote;
 use crate::store::raft::group::standing;
 use crate::store::tests::runtime::simulate;
 
