@@ -78,6 +78,8 @@ pub const SLOW: &[&str] = &[
     "mesh/encryption-required-by-a-rule-ok",
     "mesh/ten-thousand-peers-ok",
     "module/ten-rounds-under-load-lose-nothing-ok",
+    "on-demand/cluster-shrinks-below-the-limit-and-grows-past-it-ok",
+    "on-demand/overflow-and-unload-send-nothing-denied-with-a-key-ok",
     "on-demand/first-packet-of-a-container-through-nat-ok",
     "on-demand/first-packet-from-behind-nat-and-to-there-ok",
     "on-demand/without-a-server-new-peer-denied-stored-key-ok",

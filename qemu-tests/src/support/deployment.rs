@@ -161,7 +161,7 @@ pub fn wait_connected(administrator: &Node, name: &str) -> Result<(), Failure> {
 }
 
 /// Where a server has its configuration.
-const SETTINGS: &str = "/var/lib/dsi/server/ssd.toml";
+pub const SETTINGS: &str = "/var/lib/dsi/server/ssd.toml";
 
 /// Has the server of a node, which does not run yet, take policies that cut off SSH: the harness reaches its nodes without a
 /// network, and few policies here say anything of administrators.

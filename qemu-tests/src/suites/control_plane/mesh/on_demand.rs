@@ -13,7 +13,7 @@ use super::{
     APP, COLBY, DB_PORT, LIMERICK, MUNSTER, OTHER, apply, dsictl, kept, reaches, request,
     setup_with, start_manager, stop_manager,
 };
-use crate::support::deployment::wait_connected;
+use crate::support::deployment::{SETTINGS, start_ssd, wait_connected};
 use crate::support::enrol::{in_zone, load, status, tell_all, unload};
 use crate::support::policies::{Counters, tcp_ext, until};
 use crate::support::verdicts::at;
@@ -30,7 +30,9 @@ pub const SUITE: Suite = Suite {
         "first-packet-from-behind-nat-and-to-there-ok" => behind_nat,
         "key-rotation-loses-no-datagram-ok" => rotation,
         "without-a-server-new-peer-denied-stored-key-ok" => without_server,
+        "overflow-and-unload-send-nothing-denied-with-a-key-ok" => overflow,
         "first-packet-under-required-encryption-ok" => encrypted,
+        "cluster-shrinks-below-the-limit-and-grows-past-it-ok" => limit_crossed,
     ],
     ..super::SUITE
 };
@@ -225,10 +227,88 @@ fn without_server(cluster: &mut Cluster) -> TestResult {
     reaches(limerick, COLBY)
 }
 
+/// A packet that left without a label would count as `outside` at its receiver.
+fn overflow(cluster: &mut Cluster) -> TestResult {
+    let munster = join(cluster, "munster", MUNSTER)?;
+    let server = &kept(cluster)?.control.ssd;
+    let (mark, before) = (cluster.switch.mark(), Counters::of(munster)?);
+    let has_left = || {
+        let frames = cluster.switch.frames_since(mark)?;
+        let mut ports = frames.iter().filter_map(|it| it.ipv4()?.ports());
+        Ok::<_, Failure>(ports.any(|(_, to)| to == DB_PORT))
+    };
+    // Held packets count against their socket's buffer.
+    let flood = format!(
+        "sysctl -qw net.core.wmem_default=16777216 && {}",
+        in_zone(
+            APP,
+            &format!(
+                "bash -c 'for n in {{1..5000}}; do echo; done >/dev/udp/{}/{DB_PORT} 2>&-; true'",
+                COLBY[0]
+            )
+        )
+    );
+    server.signal(SIGSTOP)?;
+    let without = (|| {
+        munster.sh(&flood)?.ok()?;
+        stop_manager(cluster, "munster")?;
+        let after = Counters::of(munster)?;
+        let overflowed = after.rise(&before, "out-hold-failed")?;
+        check!(overflowed > 0, "the queue did not overflow");
+        let dropped = after.rise(&before, "out-no-key")?;
+        check!(dropped <= overflowed, "the held packets have timed out");
+        unload(munster)?;
+        load(munster, &[])?;
+        start_manager(cluster, "munster")
+    })();
+    server.signal(SIGCONT)?;
+    without?;
+    wait_connected(cluster.node("colby")?, "munster")?;
+    check!(!has_left()?, "a packet left without its key");
+    reaches(munster, COLBY)?;
+    until("the capture to show the allowed packets", has_left)
+}
+
 fn encrypted(cluster: &mut Cluster) -> TestResult {
     apply(cluster, REQUIRED, "")?;
     let (colby, munster) = (cluster.node("colby")?, join(cluster, "munster", MUNSTER)?);
     let mark = cluster.switch.mark();
     first_contact(munster, colby, || Ok(munster.sh(&client("udp", COLBY[0]))?))?;
     nothing_in_the_clear(cluster, mark)
+}
+
+/// The limit moves instead of the number of nodes. This replaces the suite's server, so it comes last.
+fn limit_crossed(cluster: &mut Cluster) -> TestResult {
+    let (colby, munster) = (cluster.node("colby")?, cluster.node("munster")?);
+    let limerick = join(cluster, "limerick", LIMERICK)?;
+    let start_with_limit = |limit: u32| {
+        let set = format!("1c keys_in_advance = {limit}");
+        colby.run(&["sed", "-i", &set, SETTINGS])?.ok()?;
+        start_ssd(colby)
+    };
+    kept(cluster)?.control.ssd.stop()?;
+    let server = start_with_limit(3)?;
+    until("every node to have every key", || {
+        Ok(contacts(limerick)?.len() == 2 && contacts(munster)?.len() == 2)
+    })?;
+    reaches(munster, LIMERICK)?;
+
+    server.stop()?;
+    let _server = start_with_limit(2)?;
+    for name in ["colby", "munster", "limerick"] {
+        wait_connected(colby, name)?;
+    }
+    // The existing pairs are contacts, so they get the next keys too.
+    let epoch = status(munster)?["key-epoch"].as_u64().unwrap_or(0);
+    until("a rotation", || {
+        Ok(dsictl(cluster, &["key", "rotate"])?.code == Some(0))
+    })?;
+    check_eq!(status(munster)?["key-epoch"], epoch + 1, "key epoch");
+    let before = Counters::of(munster)?;
+    reaches(munster, LIMERICK)?;
+    let held = Counters::of(munster)?.rise(&before, "out-held")?;
+    check_eq!(held, 0, "packets held for an existing pair");
+    // A new node starts without contacts.
+    let munster = join(cluster, "munster", MUNSTER)?;
+    first_contact(munster, colby, || Ok(munster.sh(&client("udp", COLBY[0]))?))
 }
