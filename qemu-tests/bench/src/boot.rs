@@ -122,11 +122,12 @@ impl Guest {
     }
 
     /// One processor, one instruction a nanosecond, no idle time, and the same random numbers in every run.
-    /// `-erms` because string instructions would otherwise count as one, however much they copy.
+    /// The kernel must not use string instructions (ERMS, FSRM and FSRS, which is bit 395): by its version, QEMU counts one
+    /// as a single instruction or as one for each byte.
     fn qemu(&self, config: Config, out: &Path) -> Command {
         let serial = |kind| format!("file:{}", place(out, config, kind).display());
         let mut line = format!(
-            "console=ttyS0 quiet panic=-1 norandmaps lsm={} {}{}",
+            "console=ttyS0 quiet panic=-1 norandmaps clearcpuid=fsrm,395 lsm={} {}{}",
             config.lsm(),
             config.order(),
             config.tables()
