@@ -12,11 +12,12 @@
 //        workload hold N             opens N/2 TCP connections to itself, prints "ready" and keeps both ends of each
 //        workload hold_udp N         as hold, with N UDP sockets, each of which has sent a datagram
 //        workload hold_processes N   as hold, with N processes
+//        workload serve KIND         the server of shapes.c for udp, tcp or unix
 //        workload exec LEFT ALL T0   inner step of the execve operation
 // With dsi_bench_sockets=N in its environment it starts "hold N" first, between sockets of its own, and measures two
 // operations more: there and back through sockets that are older than those N.
 // With dsi_bench_veth in its environment it measures the network's operations once more, as veth_NAME: from the device
-// "near" to the device "far" of the name space FAR.
+// "near" to the device "far" of the name space FAR. Then it measures the operations of shapes.c.
 // With dsi_bench_path=nat or =wireguard in its environment it measures three network operations and nothing else: as
 // service_NAME and masq_NAME, or as wg_NAME. dsi-bench-init's path.rs sets up these networks.
 // With dsi_bench_only=NAME in its environment it measures that operation alone.
@@ -46,7 +47,9 @@
 #include <unistd.h>
 #include <x86intrin.h>
 
-enum { PAYLOAD = 64, CLIENTS = 16, BATCHES = 21, BULK = 64 * 1024, PORT_A = 4001, PORT_B = 4002, PORT_TCP = 4003, PORT_HOLD = 4005, PORT_OLD = 4006 };
+#include "workload.h"
+
+enum { CLIENTS = 16, BATCHES = 21, PORT_HOLD = 4005, PORT_OLD = 4006 };
 
 static const char *self;
 static const char *only; // name of the one operation to measure; NULL: all
@@ -61,14 +64,22 @@ static struct way {
 	int near_net, far_net;
 } way = { "", INADDR_LOOPBACK, INADDR_LOOPBACK, -1, -1 };
 
-static void die(const char *what)
+void die(const char *what)
 {
 	printf("fault %s: %s\n", what, strerror(errno));
 	exit(2);
 }
 
-#define must(call) ({ typeof(call) r_ = (call); if (r_ < 0) die(#call); r_; })
-#define exactly(call, n) do { if ((call) != (n)) die(#call " moved another number of bytes"); } while (0)
+bool is_selected(const char *what)
+{
+	return !only || strcmp(only, what) == 0;
+}
+
+void say_ready(void)
+{
+	printf("ready\n");
+	fflush(stdout);
+}
 
 static uint64_t monotonic(void)
 {
@@ -109,13 +120,13 @@ __attribute__((noinline)) void profile_end(void) { __asm__ volatile(""); }
 
 // Runs BATCHES batches of `n` and reports the median batch, divided by `n * units`: the timer tick and
 // other work of the kernel falls into some batches and not into others.
-static void measure(const char *what, int n, double units, void (*op)(void))
+void measure(const char *what, int n, double units, void (*op)(void))
 {
 	double batch[BATCHES];
 	char name[32];
 
 	snprintf(name, sizeof(name), "%s%s", way.prefix, what);
-	if (only && strcmp(only, name) != 0)
+	if (!is_selected(name))
 		return;
 	for (int i = 0; i < n; i++)
 		op();
@@ -185,7 +196,7 @@ static void loopback_up(void)
 	close(s);
 }
 
-static char buffer[BULK];
+char buffer[BULK];
 static int a, b;
 static struct sockaddr_in addr_a, addr_b;
 
@@ -278,7 +289,7 @@ static void measure_exec(void)
 	int status;
 	pid_t p;
 
-	if (only && strcmp(only, "execve") != 0)
+	if (!is_selected("execve"))
 		return;
 	fflush(stdout);
 	profile_begin();
@@ -313,8 +324,8 @@ static void pairs(int port, int udp[2], int tcp[2])
 	close(l);
 }
 
-// Another process that holds so many sockets; it stays until the machine is switched off.
-static void start_holder(const char *sockets)
+// Starts another process, and waits until it is ready. It stays until the machine is switched off.
+void start(const char *program, const char *task, const char *argument)
 {
 	char line[64];
 	int ends[2];
@@ -328,15 +339,14 @@ static void start_holder(const char *sockets)
 		must(dup2(ends[1], STDOUT_FILENO));
 		close(ends[0]);
 		close(ends[1]);
-		execl(self, self, "hold", sockets, (char *)NULL);
+		execl(program, program, task, argument, (char *)NULL);
 		die("execl");
 	}
 	close(ends[1]);
 	says = fdopen(ends[0], "r");
 	if (!says || !fgets(line, sizeof(line), says) || strcmp(line, "ready\n") != 0)
-		die("another process was to hold sockets");
+		die(task);
 	fclose(says);
-	printf("fact sockets %s of another process, connected\n", sockets);
 }
 
 // A count of the servers' name space: the number that `format` finds in a line of a file.
@@ -499,7 +509,8 @@ static void measure_all(void)
 	}
 	if (sockets) {
 		pairs(PORT_OLD, old_udp, old_tcp);
-		start_holder(sockets);
+		start(self, "hold", sockets);
+		printf("fact sockets %s of another process, connected\n", sockets);
 		a = old_udp[0];
 		b = old_udp[1];
 		measure("udp_old", 1000, 1, udp_connected);
@@ -516,6 +527,8 @@ static void measure_all(void)
 		way = (struct way){ "veth_", inet_network("10.9.0.1"), inet_network("10.9.0.2"),
 				    must(open("/proc/self/ns/net", O_RDONLY)), must(open(FAR, O_RDONLY)) };
 		measure_network();
+		way.prefix = "";
+		measure_shapes();
 	}
 }
 
@@ -524,8 +537,7 @@ static __attribute__((noreturn)) void echo(int port)
 	struct sockaddr_in from;
 	int s = bound(SOCK_DGRAM, port);
 
-	printf("ready\n");
-	fflush(stdout);
+	say_ready();
 	for (;;) {
 		socklen_t len = sizeof(from);
 		ssize_t n = must(recvfrom(s, buffer, sizeof(buffer), 0, (struct sockaddr *)&from, &len));
@@ -536,8 +548,7 @@ static __attribute__((noreturn)) void echo(int port)
 
 static __attribute__((noreturn)) void stay(void)
 {
-	printf("ready\n");
-	fflush(stdout);
+	say_ready();
 	for (;;)
 		pause();
 }
@@ -635,12 +646,14 @@ int main(int argc, char **argv)
 		return reach(atoi(argv[2]), argv[3], atoi(argv[4]));
 	if (argc == 3 && strcmp(argv[1], "echo") == 0)
 		echo(atoi(argv[2]));
+	if (argc == 3 && strcmp(argv[1], "serve") == 0)
+		serve(argv[2]);
 	if (argc == 3 && strcmp(argv[1], "hold") == 0)
 		hold(atoi(argv[2]));
 	if (argc == 3 && strcmp(argv[1], "hold_udp") == 0)
 		hold_udp(atoi(argv[2]));
 	if (argc == 3 && strcmp(argv[1], "hold_processes") == 0)
 		hold_processes(atoi(argv[2]));
-	fprintf(stderr, "usage: workload measure | echo PORT | hold N | hold_udp N | hold_processes N | reach PORT FROM USER\n");
+	fprintf(stderr, "usage: workload measure | echo PORT | serve KIND | hold N | hold_udp N | hold_processes N | reach PORT FROM USER\n");
 	return 2;
 }

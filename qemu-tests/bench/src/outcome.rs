@@ -177,22 +177,19 @@ impl Config {
         }
     }
 
-    /// What else is on the kernel's command line. The kernel's own table of TCP connections is as large as on a machine
-    /// with memory for many, or its chains would be what grows.
+    /// What else is on the kernel's command line. The kernel's own tables of sockets are as large as on a machine
+    /// with memory for many, or their chains would be what grows.
     pub fn tables(self) -> &'static str {
         match self {
             Self::Rules(_) | Self::Sockets(_) | Self::BareSockets(_) => " thash_entries=131072",
+            _ if Self::ALL.contains(&self) => " uhash_entries=65536",
             _ => "",
         }
     }
 
     /// The guest's memory in MiB: the same for all that are compared with each other.
     pub fn memory(self) -> u32 {
-        if Self::ALL.contains(&self) || self.group().is_some() {
-            512
-        } else {
-            2048
-        }
+        if self.group().is_some() { 512 } else { 2048 }
     }
 }
 
@@ -282,9 +279,29 @@ pub const VETH_OPERATIONS: [(&str, &str); 7] = [
     ),
 ];
 
+/// Further shapes on loopback, which are measured in [`Config::ALL`].
+pub const SHAPES: [(&str, &str); 16] = [
+    ("udp_400", "UDP round trip, 400 bytes"),
+    ("udp_1200", "UDP round trip, 1,200 bytes"),
+    ("udp_mmsg", "sendmmsg and recvmmsg, a datagram"),
+    ("udp_segment", "UDP_SEGMENT, a datagram of 1,200 bytes"),
+    ("udp_stub", "UDP socket, connect, round trip, close"),
+    ("udp_4k_peers", "UDP round trip, 4,096 clients in turn"),
+    ("udp_100k_peers", "UDP round trip, 100,000 clients in turn"),
+    ("udp6_conn", "IPv6: UDP round trip, 64 bytes"),
+    ("udp6_1200", "IPv6: UDP round trip, 1,200 bytes"),
+    ("tcp6_pp", "IPv6: TCP round trip"),
+    ("tcp6_crc", "IPv6: TCP socket, connect, accept, close"),
+    ("unix_pp", "AF_UNIX round trip"),
+    ("zones_udp", "two zones: UDP round trip"),
+    ("zones_tcp_pp", "two zones: TCP round trip"),
+    ("zones_tcp_crr", "two zones: TCP connect, round trip, close"),
+    ("zones_unix", "two zones: AF_UNIX round trip"),
+];
+
 /// Those on loopback, then those over veth.
 pub fn operations() -> impl Iterator<Item = (&'static str, &'static str)> {
-    OPERATIONS.into_iter().chain(VETH_OPERATIONS)
+    OPERATIONS.into_iter().chain(SHAPES).chain(VETH_OPERATIONS)
 }
 
 /// Operations that are measured beside many sockets only: the sockets in use are older than those.

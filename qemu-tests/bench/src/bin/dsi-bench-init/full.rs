@@ -21,6 +21,10 @@ use crate::twin::{Companion, Failure, PERMITTED, expect, reach};
 const OURS: &str = "10";
 /// ScID of a zone that may use its own sockets and reach nobody else's.
 const THEIRS: &str = "20";
+/// ScID of the servers that the workload reaches in another process.
+const SERVERS: &str = "30";
+/// The workload under the label of that zone.
+pub const SERVER: &str = "/server";
 /// The ScID in question on a program's file.
 const LABEL: &str = "security.dsi";
 /// The workload under the label of the other zone.
@@ -65,6 +69,7 @@ impl Full {
         fs::copy("/workload", STRANGER)?;
         label("/workload", OURS)?;
         label(STRANGER, THEIRS)?;
+        label(SERVER, SERVERS)?;
 
         let signer = signature::generate_signer("dsi-bench")?;
         let mut netlink = Netlink::open()?;
@@ -289,7 +294,7 @@ fn bystander(index: u32) -> RuleBody {
 /// The policy of the workload's zone and the other one, with so many network permissions of others in the document.
 fn document(bystanders: u32) -> Result<Dsp, Failure> {
     let mut rules = String::new();
-    let mut contexts = format!("{}{}", context(OURS), context(THEIRS));
+    let mut contexts = [OURS, THEIRS, SERVERS].map(context).concat();
     for scid in BYSTANDER..=BYSTANDER + bystanders {
         contexts += &context(&scid.to_string());
     }
@@ -310,7 +315,7 @@ fn document(bystanders: u32) -> Result<Dsp, Failure> {
             "<socket_label><protocol>{protocol}</protocol><port>{port}</port><new_ScID>{OURS}</new_ScID></socket_label>"
         );
     }
-    for zone in [OURS, THEIRS] {
+    for zone in [OURS, THEIRS, SERVERS] {
         rules += &format!(
             "<socket_permission><source_ScID>{zone}</source_ScID><target_ScID>{zone}</target_ScID>\
              <grant>create bind connect listen accept send receive</grant></socket_permission>\
@@ -318,12 +323,19 @@ fn document(bystanders: u32) -> Result<Dsp, Failure> {
              <transition><parent_ScID>2</parent_ScID><binary_ScID>{zone}</binary_ScID><new_ScID>{zone}</new_ScID></transition>"
         );
     }
+    rules += &format!(
+        "<transition><parent_ScID>{OURS}</parent_ScID><binary_ScID>{SERVERS}</binary_ScID><new_ScID>{SERVERS}</new_ScID></transition>\
+         <process_permission><source_ScID>{OURS}</source_ScID><target_ScID>{SERVERS}</target_ScID><grant>unix_connect</grant></process_permission>"
+    );
     let mut by_ports = String::new();
     if std::env::var_os("dsi_bench_ports").is_some() {
-        by_ports =
-            format!(r#"<allow from="{OURS}" to="{OURS}" tcp="4001-{PORT}" udp="4001-{PORT}"/>"#);
+        by_ports = format!(
+            r#"<allow from="{OURS}" to="{OURS} {SERVERS}" tcp="4001-{PORT}" udp="4001-{PORT}"/>"#
+        );
     } else {
-        rules += &network_permission(OURS, OURS, "send receive connect");
+        for (source, target) in [(OURS, OURS), (OURS, SERVERS), (SERVERS, OURS)] {
+            rules += &network_permission(source, target, "send receive connect");
+        }
     }
     let encryption = match std::env::var_os("dsi_bench_encryption") {
         Some(_) => r#" encryption="required""#,

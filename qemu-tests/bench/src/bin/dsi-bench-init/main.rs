@@ -65,6 +65,7 @@ fn run(answer: &mut File) -> Result<(), Failure> {
     if std::env::var_os("dsi_bench_veth").is_some() {
         veth::make()?;
     }
+    std::fs::copy("/workload", full::SERVER)?;
     let path = Path::make()?;
     match config.as_str() {
         "bare" => {}

@@ -98,6 +98,9 @@ impl Peer {
             &["cipsov4", "add", "pass", "doi:16", "tags:1"][..],
             &["map", "del", "default"],
             &["map", "add", "default", "protocol:cipsov4,16"],
+            // CALIPSO is the same for IPv6.
+            &["calipso", "add", "pass", "doi:17"],
+            &["map", "add", "default", "protocol:calipso,17"],
         ] {
             tool("netlabelctl", arguments)?;
         }

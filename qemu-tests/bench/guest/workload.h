@@ -1,0 +1,27 @@
+// SPDX-License-Identifier: GPL-2.0 OR Apache-2.0
+//
+// What the parts of the benchmark's workload share.
+
+#ifndef WORKLOAD_H
+#define WORKLOAD_H
+
+#include <stdbool.h>
+
+enum { PAYLOAD = 64, BULK = 64 * 1024, PORT_A = 4001, PORT_B = 4002, PORT_TCP = 4003 };
+
+#define must(call) ({ typeof(call) r_ = (call); if (r_ < 0) die(#call); r_; })
+#define exactly(call, n) do { if ((call) != (n)) die(#call " moved another number of bytes"); } while (0)
+
+// workload.c
+extern char buffer[BULK];
+__attribute__((noreturn)) void die(const char *what);
+bool is_selected(const char *what);
+void measure(const char *what, int n, double units, void (*op)(void));
+void start(const char *program, const char *task, const char *argument);
+void say_ready(void);
+
+// shapes.c
+void measure_shapes(void);
+__attribute__((noreturn)) void serve(const char *kind);
+
+#endif
