@@ -233,6 +233,16 @@ entries! {
         socket::may_send_again(sock, task, word, port, &held)
     }
 
+    fn dsm_known_local(
+        sk: *const bindings::sock,
+        task: *const bindings::task_struct,
+        peer: *const bindings::sock,
+    ) -> bool {
+        // SAFETY: as above.
+        let (sock, task, held) = unsafe { call(sk, task) };
+        unix::may_go_on(sock, peer as usize, task, &held)
+    }
+
     fn dsm_known_receiver(
         sk: *const bindings::sock,
         task: *const bindings::task_struct,

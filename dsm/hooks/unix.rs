@@ -11,8 +11,10 @@ use super::{carry_out, identity, is_open, process, recorded, workload, Object, Q
 use crate::engine::{Decision, ProcessPermission, ScId};
 use crate::state::{self, nodes, policy, sockets, tasks};
 use crate::sys::net::SockRef;
-use crate::sys::sync::ptrmap::{self, Context};
+use crate::sys::sync::ptrmap::{self, Context, Held};
+use crate::sys::task::TaskRef;
 use crate::sys::{local::UnixName, task};
+use core::sync::atomic::Ordering;
 
 /// Asks whether the running process may do something to the owner of a socket, which is not known
 /// where it could not be kept.
@@ -104,11 +106,21 @@ pub(crate) fn is_within_zone() -> bool {
     !sockets::are_others()
 }
 
+/// Whether [`go_on`] is known to allow a task to send. `peer` is the address of the other end.
+#[inline(always)]
+pub(crate) fn may_go_on(own: SockRef<'_>, peer: usize, task: TaskRef<'_>, held: &Held<'_>) -> bool {
+    match sockets::other(own.key(), held) {
+        Some(own) => own.allowed.load(Ordering::Relaxed) == state::generation() || tasks::scid(task, held) != own.owner,
+        None => sockets::other(peer, held).is_none() || tasks::scid(task, held) != ScId::DEFAULT,
+    }
+}
+
 /// May the process go on sending over a connection to a peer? One of the two zones may connect to the
 /// other. A socket that the process has from somebody else is whoever's it was: what is inherited or
 /// handed over has been asked about there.
 pub(crate) fn go_on(own: SockRef<'_>, peer: SockRef<'_>, hook: &'static str) -> Verdict {
-    if is_open(state::generation()) {
+    let generation = state::generation();
+    if is_open(generation) {
         return Ok(());
     }
     let (subject, ours, theirs) = ptrmap::read(|held| {
@@ -118,34 +130,35 @@ pub(crate) fn go_on(own: SockRef<'_>, peer: SockRef<'_>, hook: &'static str) -> 
             sockets::owner(peer, held),
         )
     });
-    match (ours, theirs) {
-        (Some(ours), Some(theirs)) if subject == ours && theirs != ours => {
-            either([(own, ours), (peer, theirs)], hook)
-        }
-        _ => Ok(()),
+    let is_by_right = match (ours, theirs) {
+        (Some(ours), Some(theirs)) if subject == ours => theirs == ours || either([(own, ours), (peer, theirs)], hook)?,
+        _ => false,
+    };
+    if is_by_right {
+        // A connection keeps its peer, and both ends keep their zones.
+        ptrmap::read(|held| sockets::other(own.key(), held).map(|own| own.allowed.store(generation, Ordering::Relaxed)));
     }
+    Ok(())
 }
 
-/// May the owner of either end of a connection connect to the other end? Which one did is not recorded.
+/// May the owner of either end of a connection connect to the other end? Which one did is not recorded. Returns
+/// whether the answer may be cached.
 #[inline(never)] // The names take room on the stack.
-fn either([own, peer]: [(SockRef<'_>, ScId); 2], hook: &'static str) -> Verdict {
+fn either([own, peer]: [(SockRef<'_>, ScId); 2], hook: &'static str) -> Result<bool, Refused> {
     let check = |(client, subject): (SockRef<'_>, ScId), (server, target)| {
         let permission = ProcessPermission::UnixConnect;
         Access::check((subject, target), permission, server, || client.init_listens())
     };
     let forth = check(own, peer);
     if forth.decision.is_by_right() {
-        return Ok(());
+        return Ok(true);
     }
     let back = check(peer, own);
     // Where the decisions are alike, the end that has a name is the server.
     let is_server = forth.name.as_bytes().is_empty() && !back.name.as_bytes().is_empty();
     let (first, second) = if is_server { (back, forth) } else { (forth, back) };
-    if first.decision.or(|| second.decision) == first.decision {
-        first.conclude(hook)
-    } else {
-        second.conclude(hook)
-    }
+    let access = if first.decision.or(|| second.decision) == first.decision { first } else { second };
+    access.conclude(hook).map(|()| access.decision.is_by_right())
 }
 
 /// May the process send datagrams to a socket?

@@ -134,13 +134,16 @@ static OTHERS: PtrMap<Other, OTHER_BUCKETS> = PtrMap::new();
 const OTHER_BUCKETS: usize = 1 << 12;
 
 /// The state beside one of them.
-struct Other {
-    owner: ScId,
+pub(crate) struct Other {
+    /// Its zone.
+    pub(crate) owner: ScId,
     lent: Lent,
     // Whether a reference may be taken, as in `Socket`. No raw or ICMP socket is a clone.
     live: bool,
     // As in `Socket`.
     swept: AtomicU64,
+    /// The last generation in which its owner was allowed to send on its AF_UNIX connection.
+    pub(crate) allowed: AtomicU64,
 }
 
 impl Other {
@@ -150,6 +153,7 @@ impl Other {
             lent: Lent::new(),
             live,
             swept: AtomicU64::new(0),
+            allowed: AtomicU64::new(0),
         }
     }
 }
@@ -296,6 +300,12 @@ pub(crate) fn forget(sock: SockRef<'_>) {
 #[inline]
 pub(crate) fn are_others() -> bool {
     OTHERS.count() != 0
+}
+
+/// The entry of the socket at this address, if it is neither TCP nor UDP, nor the default zone's.
+#[inline(always)]
+pub(crate) fn other<'a>(key: usize, held: &'a Held<'_>) -> Option<&'a Other> {
+    OTHERS.get(key, held)
 }
 
 /// Notes whose a socket is that nothing else has to be known of. Most are the default zone's, and

@@ -14,6 +14,7 @@
 #include <linux/socket.h>
 #include <linux/uio.h>
 #include <linux/unaligned.h>
+#include <net/af_unix.h>
 #include <net/inet_sock.h>
 #include <net/ip.h>
 #include <net/sock.h>
@@ -77,6 +78,9 @@ int dsm_hook_socket_sendmsg(struct socket *sock, struct msghdr *msg, int size)
 			sends_to_many(sock, msg, size);
 	else if (dsm_is_connected(sk) && !(msg->msg_flags & MSG_FASTOPEN))
 		known = dsm_known_stream(sk, current, READ_ONCE(inet_sk(sk)->inet_num));
+	else if (sk->sk_family == AF_UNIX)
+		/* A datagram passes unix_may_send. */
+		known = sk->sk_type == SOCK_DGRAM || dsm_known_local(sk, current, READ_ONCE(unix_sk(sk)->peer));
 	rcu_read_unlock_sched();
 	return likely(known) ? 0 : dsm_on_sendmsg(sock, msg, size);
 }
@@ -86,9 +90,11 @@ static __always_inline bool receives(const struct socket *sock)
 	const struct sock *sk = sock->sk;
 	bool known;
 
-	/* Of other sockets of these families there is no state. */
-	if (unlikely(!sk || !dsm_task_acts() || !dsm_is_inet(sk)))
+	if (unlikely(!sk || !dsm_task_acts()))
 		return false;
+	/* AF_UNIX is checked at the sender. Other sockets of IP than TCP's and UDP's have no state. */
+	if (!dsm_is_inet(sk))
+		return sk->sk_family == AF_UNIX;
 	rcu_read_lock_sched();
 	known = dsm_known_receiver(sk, current, READ_ONCE(inet_sk(sk)->inet_num));
 	rcu_read_unlock_sched();

@@ -182,6 +182,8 @@ bool dsm_known_datagram(const struct sock *sk, const struct task_struct *task, u
 /* The same, if not the last one: of any lately. */
 bool dsm_recent_datagram(const struct sock *sk, const struct task_struct *task, u64 word,
 			 u32 port);
+/* Of an AF_UNIX connection. The peer may be NULL, and is only a key. */
+bool dsm_known_local(const struct sock *sk, const struct task_struct *task, const struct sock *peer);
 bool dsm_known_receiver(const struct sock *sk, const struct task_struct *task, u32 port);
 bool dsm_known_segment(const struct sock *sk);
 /* Of packets: addresses and ports as they stand in the headers. */
