@@ -5,7 +5,7 @@
 use super::define::entries;
 use super::errno::errno;
 use crate::hooks::{arrival, departure, unix};
-use crate::sys::net::{Departure, Ends, Incoming, LabelWords, Packet, SockRef};
+use crate::sys::net::{self, Departure, Ends, Incoming, LabelWords, Packet, SockRef};
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::bindings;
 use kernel::ffi::c_int;
@@ -33,32 +33,12 @@ entries! {
         unsafe { arrival::is_believed(SockRef::from_raw(sk), &Held::assume()) }
     }
 
-    fn dsm_known_arrival(
-        sk: *const bindings::sock,
-        addrs: u64,
-        ports: u32,
-        label0: u64,
-        label1: u64,
-        label2: u32,
-    ) -> bool {
+    fn dsm_known_arrival(sk: *const bindings::sock, headers: *const u8, len: usize) -> bool {
         // SAFETY: as above, of UDP.
         let (sock, held) = unsafe { (SockRef::from_raw(sk), Held::assume()) };
-        let label = [label0, label1, u64::from(label2)];
-        arrival::is_known_datagram(sock, Ends { addrs, ports }, label, &held)
-    }
-
-    fn dsm_recent_arrival(
-        sk: *const bindings::sock,
-        addrs: u64,
-        ports: u32,
-        label0: u64,
-        label1: u64,
-        label2: u32,
-    ) -> bool {
-        // SAFETY: as above.
-        let (sock, held) = unsafe { (SockRef::from_raw(sk), Held::assume()) };
-        let label = [label0, label1, u64::from(label2)];
-        arrival::is_recent_datagram(sock, Ends { addrs, ports }, label, &held)
+        // SAFETY: UDP has pulled its header into the packet's linear part, which also has all that is before it.
+        let headers = unsafe { core::slice::from_raw_parts(headers, len) };
+        arrival::is_known_datagram(sock, headers, &held)
     }
 
     fn dsm_known_bare(sk: *const bindings::sock) -> bool {
@@ -75,23 +55,17 @@ entries! {
     ) -> bool {
         // SAFETY: the packet's socket lives while the hook runs; netfilter hooks run under the RCU read lock.
         let (sock, held) = unsafe { (SockRef::from_raw(sk), Held::assume()) };
-        let Some(words) = departure::known_label(sock, Ends { addrs, ports }, &held) else {
-            return false;
-        };
         // SAFETY: the shim's buffer has room for three words.
-        unsafe { label.cast::<LabelWords>().write(words) };
-        true
+        let write = move |words| unsafe { label.cast::<LabelWords>().write(words) };
+        departure::known_label(sock, Ends { addrs, ports }, &held, write)
     }
 
-    fn dsm_recent_label(
-        sk: *const bindings::sock,
-        addrs: u64,
-        ports: u32,
-        label: *mut u64,
-    ) -> bool {
+    fn dsm_known_label6(sk: *const bindings::sock, header: *const u8, ports: u32, label: *mut u64) -> bool {
         // SAFETY: as above.
         let (sock, held) = unsafe { (SockRef::from_raw(sk), Held::assume()) };
-        let Some(words) = departure::recent_label(sock, Ends { addrs, ports }, &held) else {
+        // SAFETY: the shim has found the fixed header in the packet's linear part.
+        let addrs = net::addrs6_of(unsafe { &*header.cast() });
+        let Some(words) = departure::known_label6(sock, addrs, ports, &held) else {
             return false;
         };
         // SAFETY: the shim's buffer has room for three words.

@@ -222,15 +222,17 @@ entries! {
         socket::may_send_datagram(sock, task, word, port, &held)
     }
 
-    fn dsm_recent_datagram(
+    fn dsm_known_datagram6(
         sk: *const bindings::sock,
         task: *const bindings::task_struct,
         word: u64,
         port: u32,
+        daddr_high: u64,
+        daddr_low: u64,
     ) -> bool {
         // SAFETY: as above.
         let (sock, task, held) = unsafe { call(sk, task) };
-        socket::may_send_again(sock, task, word, port, &held)
+        socket::may_send_datagram6(sock, task, (word, port), [daddr_high, daddr_low], &held)
     }
 
     fn dsm_known_local(

@@ -13,7 +13,7 @@ use crate::engine::{Class, Decision, Flow, Peer, Policy, Reason, Remote, ScId, S
 use crate::state::recent::{self, Asked, Handshake, Shown};
 use crate::state::sockets::{self, Proof, Role, Socket, Turn};
 use crate::state::{self, nodes, policy};
-use crate::sys::net::{Ends, Incoming, LabelWords, Packet, SockRef, TCP, UDP};
+use crate::sys::net::{self, Ends, Incoming, LabelWords, Packet, SockRef, TCP, UDP};
 use crate::sys::prf::KernelPrf;
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit;
@@ -27,37 +27,55 @@ pub(crate) fn is_believed(sock: SockRef<'_>, held: &Held<'_>) -> bool {
     sockets::get(sock, held).is_some_and(|socket| socket.believes(socket.era(state::generation())))
 }
 
-/// Whether a datagram over IPv4, with a label and no other option, is like the last one that the socket
-/// was let have.
+/// Whether a datagram with a label and no other option is like one that the socket was let have. `headers` are those of
+/// IP and UDP.
 #[inline(always)]
-pub(crate) fn is_known_datagram(
-    sock: SockRef<'_>,
-    ends: Ends,
-    label: LabelWords,
-    held: &Held<'_>,
-) -> bool {
-    sockets::get(sock, held).is_some_and(|socket| {
-        let words = words_of(socket.era(state::generation()), ends, label);
-        socket.arrived.is(&words)
-    })
+pub(crate) fn is_known_datagram(sock: SockRef<'_>, headers: &[u8], held: &Held<'_>) -> bool {
+    let Some(socket) = sockets::get(sock, held) else {
+        return false;
+    };
+    match <&[u8; 48]>::try_from(headers) {
+        // Version 4, and 40 bytes.
+        Ok(headers @ [0x4A, ..]) => {
+            socket.arrived.is(&datagram_words(socket, headers).1) || is_recent_datagram(socket, headers)
+        }
+        _ => is_known_datagram6(socket, headers),
+    }
 }
 
-/// The same of any lately.
 #[inline(always)]
-pub(crate) fn is_recent_datagram(
-    sock: SockRef<'_>,
-    ends: Ends,
-    label: LabelWords,
-    held: &Held<'_>,
-) -> bool {
-    sockets::get(sock, held).is_some_and(|socket| {
-        let words = words_of(socket.era(state::generation()), ends, label);
-        let known = recent::has_arrived(socket.id(), ends.ports, words);
-        if known && socket.is_again(Turn::Arrived, ends.number()) {
-            socket.arrived.set(words);
-        }
-        known
-    })
+fn datagram_words(socket: &Socket, headers: &[u8; 48]) -> (Ends, [u64; 5]) {
+    let ends = Ends {
+        addrs: u64::from_ne_bytes(net::bytes_at(headers, 12)),
+        ports: u32::from_ne_bytes(net::bytes_at(headers, 40)),
+    };
+    let label = net::words_of(&net::bytes_at(headers, 20));
+    (ends, words_of(socket.era(state::generation()), ends, label))
+}
+
+/// For a socket with many peers.
+#[inline(never)]
+fn is_recent_datagram(socket: &Socket, headers: &[u8; 48]) -> bool {
+    let (ends, words) = datagram_words(socket, headers);
+    let known = recent::has_arrived(socket.id(), ends.ports, words);
+    if known && socket.is_again(Turn::Arrived, ends.number()) {
+        socket.arrived.set(words);
+    }
+    known
+}
+
+#[inline(never)]
+fn is_known_datagram6(socket: &Socket, headers: &[u8]) -> bool {
+    let Some((fixed @ [0x60..=0x6F, _, _, _, _, _, first, ..], rest)) = headers.split_first_chunk::<40>() else {
+        return false;
+    };
+    let Some((label, udp @ [_, _, _, _, _, _, _, _])) = rest.split_first_chunk::<24>() else {
+        return false;
+    };
+    let ports = u32::from_be_bytes(net::bytes_at(udp, 0));
+    let era = socket.era(state::generation());
+    let words = words_of6(era, (net::addrs6_of(fixed), ports), (*first, label), net::words_of6(label));
+    socket.arrived.is(&words) || recent::has_arrived6(socket.id(), ports, words)
 }
 
 /// See above.
@@ -279,21 +297,19 @@ fn remember(socket: &Socket, generation: u64, packet: &Packet<'_>) {
 /// As [`words`], of an IPv6 packet.
 #[inline(always)]
 fn words6(generation: u64, packet: &Packet<'_>) -> Option<[u64; 9]> {
-    let [a, b, c] = packet.header_words()?;
-    let [s0, s1, d0, d1] = packet.addrs6();
-    let (first, extensions) = packet.extensions();
+    let label = packet.header_words()?;
+    Some(words_of6(generation, (packet.addrs6(), packet.ports()), packet.extensions(), label))
+}
+
+#[inline(always)]
+fn words_of6(
+    generation: u64,
+    ([s0, s1, d0, d1], ports): ([u64; 4], u32),
+    (first, extensions): (u8, &[u8]),
+    [a, b, c]: LabelWords,
+) -> [u64; 9] {
     let shape = u64::from(first) << 8 | extensions.len() as u64;
-    Some([
-        generation | sockets::V6,
-        u64::from(packet.ports()) << 32 | shape,
-        s0,
-        s1,
-        d0,
-        d1,
-        a,
-        b,
-        c,
-    ])
+    [generation | sockets::V6, u64::from(ports) << 32 | shape, s0, s1, d0, d1, a, b, c]
 }
 
 /// What is the same for packets that get the same verdict, in one socket and generation.

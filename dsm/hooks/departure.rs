@@ -131,32 +131,47 @@ fn probe(packet: &Packet<'_>, held: &Held<'_>) -> Departure {
     make(packet, ScId::MANAGEMENT, None, held).map_or(Departure::Bare, Departure::Label)
 }
 
-/// The label of a process' datagram over IPv4 without options, if it is its socket's last one and no other
-/// zone's.
+/// Gives `write` the cached label of a process' datagram over IPv4 without options. Returns whether there is one.
 #[inline(always)]
-pub(crate) fn known_label(sock: SockRef<'_>, ends: Ends, held: &Held<'_>) -> Option<LabelWords> {
-    let socket = sockets::get(sock, held)?;
-    let scid = socket.sole_speaker()?;
-    let era = socket.era(state::generation());
-    socket.departed.behind(&key(era, ends, scid))
+pub(crate) fn known_label(sock: SockRef<'_>, ends: Ends, held: &Held<'_>, write: impl FnOnce(LabelWords)) -> bool {
+    let Some(socket) = sockets::get(sock, held) else {
+        return false;
+    };
+    let last = |scid| socket.departed.behind(&key(socket.era(state::generation()), ends, scid));
+    match socket.sole_speaker().and_then(last) {
+        Some(label) => {
+            write(label);
+            true
+        }
+        None => recent_label(socket, ends, held, write),
+    }
 }
 
-/// The same, if it has been made lately, for whichever zone.
+/// The cached label of a datagram over IPv6, if it is its socket's last one and no other zone's.
 #[inline(always)]
-pub(crate) fn recent_label(sock: SockRef<'_>, ends: Ends, held: &Held<'_>) -> Option<LabelWords> {
+pub(crate) fn known_label6(sock: SockRef<'_>, addrs: [u64; 4], ports: u32, held: &Held<'_>) -> Option<LabelWords> {
     let socket = sockets::get(sock, held)?;
-    // The table is of all sockets: another one may have sent to there from the same port.
-    if socket.creator().is_exempt() {
-        return None;
-    }
-    let scid = socket.speaker(|| tasks::current(held), |_| false)?;
-    let key = key(socket.era(state::generation()), ends, scid);
-    let [x, y, z] = recent::label(ends.ports, key)?;
-    if socket.is_again(Turn::Departed, ends.number()) {
-        let [era, addrs, ports_scid] = key;
-        socket.departed.set([era, addrs, ports_scid, x, y, z]);
-    }
-    Some([x, y, z])
+    socket.departed.behind(&key6(socket.era(state::generation()), addrs, ports, socket.sole_speaker()?))
+}
+
+/// For a socket with many peers, or one that several zones use.
+#[inline(never)]
+fn recent_label(socket: &Socket, ends: Ends, held: &Held<'_>, write: impl FnOnce(LabelWords)) -> bool {
+    let find = || {
+        // The table is of all sockets: another one may have sent to there from the same port.
+        if socket.creator().is_exempt() {
+            return None;
+        }
+        let scid = socket.speaker(|| tasks::current(held), |_| false)?;
+        let key = key(socket.era(state::generation()), ends, scid);
+        let [x, y, z] = recent::label(ends.ports, key)?;
+        if socket.is_again(Turn::Departed, ends.number()) {
+            let [era, addrs, ports_scid] = key;
+            socket.departed.set([era, addrs, ports_scid, x, y, z]);
+        }
+        Some([x, y, z])
+    };
+    find().map(write).is_some()
 }
 
 /// What a label depends on.
@@ -169,7 +184,13 @@ fn key(era: u64, ends: Ends, scid: ScId) -> [u64; 3] {
     ]
 }
 
-/// The same for an IPv6 packet. Other extension headers than the label's may not be such that a
+/// The same over IPv6.
+#[inline(always)]
+fn key6(era: u64, [s0, s1, d0, d1]: [u64; 4], ports: u32, scid: ScId) -> [u64; 6] {
+    [era | sockets::V6, u64::from(ports) << 32 | u64::from(scid.0), s0, s1, d0, d1]
+}
+
+/// The label of an IPv6 packet. Other extension headers than the label's may not be such that a
 /// receiver would refuse or misread the label, nor send the packet elsewhere than it says.
 #[inline(always)]
 fn departure6(
@@ -187,23 +208,17 @@ fn departure6(
             _ => return Departure::Drop,
         }
     }
-    let [s0, s1, d0, d1] = packet.addrs6();
-    let era = era | sockets::V6;
-    let ports_scid = u64::from(packet.ports()) << 32 | u64::from(scid.0);
-    if let Some([g, p, a, b, c, d, x, y, z]) = memory.and_then(|socket| socket.departed.get()) {
-        let differs = (g ^ era) | (p ^ ports_scid);
-        if differs | (a ^ s0) | (b ^ s1) | (c ^ d0) | (d ^ d1) == 0 {
-            return Departure::Label([x, y, z]);
-        }
+    let key = key6(era, packet.addrs6(), packet.ports(), scid);
+    if let Some(words) = memory.and_then(|socket| socket.departed.behind(&key)) {
+        return Departure::Label(words);
     }
     let [x, y, z] = match make() {
         Ok(words) => words,
         Err(why) => return unlabelled(why, socket, packet, scid, generation, held),
     };
     if let Some(socket) = memory {
-        socket
-            .departed
-            .set([era, ports_scid, s0, s1, d0, d1, x, y, z]);
+        let [era, ports_scid, s0, s1, d0, d1] = key;
+        socket.departed.set([era, ports_scid, s0, s1, d0, d1, x, y, z]);
     }
     Departure::Label([x, y, z])
 }

@@ -674,7 +674,7 @@ pub(crate) fn may_stream(sock: SockRef<'_>, task: TaskRef<'_>, port: u32, held: 
     })
 }
 
-/// Whether a process may send a datagram, which needs no room for its label, to an IPv4 address is
+/// Whether a process may send a datagram, whatever room for its label it needs, to an IPv4 address is
 /// known, and it may; `word` is the call's (see [`SockView::word`]), the port as it stands in a header.
 #[inline(always)]
 pub(crate) fn may_send_datagram(
@@ -687,29 +687,34 @@ pub(crate) fn may_send_datagram(
     sockets::get(sock, held).is_some_and(|socket| {
         let subject = tasks::scid(task, held);
         let era = socket.era(state::generation());
-        let words = send_words(era, subject, port, word);
-        covers(socket.sent.get(), words, SockView::ROOM)
+        let words @ [_, port_subject, _] = send_words(era, subject, port, word);
+        covers(socket.sent.get(), words, SockView::ROOM) || has_sent(socket, era, port_subject, word)
     })
 }
 
-/// The same of any that was let through lately.
+/// For a socket with many peers.
+#[inline(never)]
+fn has_sent(socket: &Socket, era: u64, port_subject: u64, word: u64) -> bool {
+    let words = [era, port_subject, word];
+    let known = recent::has_sent(socket.id(), words);
+    if known && socket.is_again(Turn::Sent, ((port_subject ^ word) >> 32) as u32) {
+        socket.sent.set(words);
+    }
+    known
+}
+
+/// As [`may_send_datagram`], to an IPv6 address.
 #[inline(always)]
-pub(crate) fn may_send_again(
+pub(crate) fn may_send_datagram6(
     sock: SockRef<'_>,
     task: TaskRef<'_>,
-    word: u64,
-    port: u32,
+    (word, port): (u64, u32),
+    address: [u64; 2],
     held: &Held<'_>,
 ) -> bool {
     sockets::get(sock, held).is_some_and(|socket| {
-        let subject = tasks::scid(task, held);
-        let era = socket.era(state::generation());
-        let words = send_words(era, subject, port, word);
-        let known = recent::has_sent(socket.id(), words);
-        if known && socket.is_again(Turn::Sent, port ^ (word >> 32) as u32) {
-            socket.sent.set(words);
-        }
-        known
+        let words = send_words(socket.era(state::generation()), tasks::scid(task, held), port, word);
+        covers(socket.sent.get(), send_words6(words, address), SockView::ROOM)
     })
 }
 

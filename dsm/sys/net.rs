@@ -515,17 +515,7 @@ impl<'a> Packet<'a> {
     /// Source and destination address of an IPv6 packet, each as two words.
     #[inline(always)]
     pub(crate) fn addrs6(&self) -> [u64; 4] {
-        let Some(addresses) = self
-            .headers6()
-            .and_then(|(fixed, _)| fixed.last_chunk::<32>())
-        else {
-            return [0; 4];
-        };
-        let word = |at: usize| {
-            let bytes = addresses.get(at..).and_then(|tail| tail.first_chunk::<8>());
-            u64::from_be_bytes(bytes.copied().unwrap_or_default())
-        };
-        [word(0), word(8), word(16), word(24)]
+        self.headers6().map_or([0; 4], |(fixed, _)| addrs6_of(fixed))
     }
 
     /// The fixed header of an IPv6 packet, and its extension headers.
@@ -845,6 +835,19 @@ impl Incoming<'_> {
         // SAFETY: as above.
         unsafe { bindings::dsm_segment_establishes(self.sk, self.skb) }
     }
+}
+
+/// Source and destination address in a fixed IPv6 header, each as two words.
+#[inline(always)]
+pub(crate) fn addrs6_of(header: &[u8; 40]) -> [u64; 4] {
+    let word = |at| u64::from_be_bytes(bytes_at(header, at));
+    [word(8), word(16), word(24), word(32)]
+}
+
+/// Some bytes of a header; zeros if they lie outside it.
+#[inline(always)]
+pub(crate) fn bytes_at<const N: usize>(header: &[u8], at: usize) -> [u8; N] {
+    header.get(at..).and_then(<[u8]>::first_chunk).copied().unwrap_or([0; N])
 }
 
 /// A label's bytes as words.

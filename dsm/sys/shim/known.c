@@ -13,10 +13,10 @@
 #include <linux/skbuff.h>
 #include <linux/socket.h>
 #include <linux/uio.h>
-#include <linux/unaligned.h>
 #include <net/af_unix.h>
 #include <net/inet_sock.h>
 #include <net/ip.h>
+#include <net/ipv6.h>
 #include <net/sock.h>
 #include <net/tcp.h>
 #include <net/udp.h>
@@ -27,41 +27,65 @@
 #include "net6.h"
 #include "shim.h"
 
-/*
- * Whether a datagram that needs no room for its label may go where it goes, over IPv4 and, as far as the
- * socket has not been told that it may, not to a group.
- */
-static __always_inline bool sends(const struct sock *sk, const struct msghdr *msg, int size,
-				  typeof(dsm_known_datagram) *ask)
+static __always_inline bool sends4(const struct sock *sk, __be32 daddr, __be16 dport)
 {
-	const struct inet_sock *inet = inet_sk(sk);
-	const struct sockaddr_in *in = msg->msg_name;
-	__be32 daddr;
-	__be16 dport;
-
-	if (size > DSM_SMALL || msg->msg_flags & MSG_MORE || udp_test_bit(CORK, sk) ||
-	    sock_flag(sk, SOCK_BROADCAST))
-		return false;
-	if (!in) {
-		dport = inet->inet_dport;
-		daddr = inet->inet_daddr;
-		if (!dport)
-			return false;
-	} else {
-		if (msg->msg_namelen < (int)sizeof(*in) || in->sin_family != AF_INET)
-			return false;
-		dport = in->sin_port;
-		daddr = in->sin_addr.s_addr;
-	}
-	return ask(sk, current,
-		   dsm_call_word((__force u32)daddr, READ_ONCE(inet->inet_num), DSM_DEST_IPV4),
-		   (__force u16)dport);
+	return dsm_known_datagram(sk, current,
+				  dsm_call_word((__force u32)daddr, READ_ONCE(inet_sk(sk)->inet_num), DSM_DEST_IPV4),
+				  (__force u16)dport);
 }
 
-/* A socket that talks to many in turn. */
-static noinline bool sends_to_many(const struct socket *sock, const struct msghdr *msg, int size)
+static __always_inline bool socket4_sends(const struct sock *sk, const struct msghdr *msg)
 {
-	return sends(sock->sk, msg, size, dsm_recent_datagram);
+	const struct inet_sock *inet = inet_sk(sk);
+	const struct sockaddr_in *to = msg->msg_name;
+
+	if (!to)
+		return inet->inet_dport && sends4(sk, inet->inet_daddr, inet->inet_dport);
+	return msg->msg_namelen >= (int)sizeof(*to) && to->sin_family == AF_INET &&
+	       sends4(sk, to->sin_addr.s_addr, to->sin_port);
+}
+
+static noinline bool socket4_sends_large(const struct sock *sk, const struct msghdr *msg)
+{
+	return dsm_room_suits(sk, msg, DSM_FAMILY_IPV4) && socket4_sends(sk, msg);
+}
+
+static noinline bool socket6_sends(const struct sock *sk, const struct msghdr *msg, int size)
+{
+#if IS_ENABLED(CONFIG_IPV6)
+	const struct sockaddr_in6 *to = msg->msg_name;
+	const struct in6_addr *daddr = &sk->sk_v6_daddr;
+	__be16 dport = inet_sk(sk)->inet_dport;
+	u64 words[2] __uninitialized;
+
+	if (to) {
+		if (msg->msg_namelen < SIN6_LEN_RFC2133 || to->sin6_family != AF_INET6)
+			return false;
+		daddr = &to->sin6_addr;
+		dport = to->sin6_port;
+	} else if (!dport) {
+		return false;
+	}
+	if (size > DSM_SMALL && !dsm_room_suits(sk, msg, ipv6_addr_v4mapped(daddr) ? DSM_FAMILY_IPV4 : DSM_FAMILY_IPV6))
+		return false;
+	if (ipv6_addr_v4mapped(daddr))
+		return sends4(sk, daddr->s6_addr32[3], dport);
+	dsm_words6(daddr, words);
+	return dsm_known_datagram6(sk, current, dsm_call_word(0, READ_ONCE(inet_sk(sk)->inet_num), DSM_DEST_IPV6),
+				   (__force u16)dport, words[0], words[1]);
+#else
+	return false;
+#endif
+}
+
+/* Whether a datagram may go where it goes, and nothing has to be prepared for it. Never true of one to a group. */
+static __always_inline bool sends(const struct sock *sk, const struct msghdr *msg, int size)
+{
+	if (!dsm_is_inet(sk) || msg->msg_flags & MSG_MORE || udp_test_bit(CORK, sk) || sock_flag(sk, SOCK_BROADCAST))
+		return false;
+	if (sk->sk_family != AF_INET)
+		return socket6_sends(sk, msg, size);
+	return likely(size <= DSM_SMALL) ? socket4_sends(sk, msg) : socket4_sends_large(sk, msg);
 }
 
 int dsm_hook_socket_sendmsg(struct socket *sock, struct msghdr *msg, int size)
@@ -73,9 +97,8 @@ int dsm_hook_socket_sendmsg(struct socket *sock, struct msghdr *msg, int size)
 		return dsm_on_sendmsg(sock, msg, size);
 	/* The state of sockets and tasks is freed a grace period after it was last found. */
 	rcu_read_lock_sched();
-	if (sk->sk_family == AF_INET && dsm_is_udp(sk))
-		known = likely(sends(sk, msg, size, dsm_known_datagram)) ||
-			sends_to_many(sock, msg, size);
+	if (dsm_is_udp(sk))
+		known = sends(sk, msg, size);
 	else if (dsm_is_connected(sk) && !(msg->msg_flags & MSG_FASTOPEN))
 		known = dsm_known_stream(sk, current, READ_ONCE(inet_sk(sk)->inet_num));
 	else if (sk->sk_family == AF_UNIX)
@@ -141,40 +164,15 @@ int dsm_hook_file_permission(struct file *file, int mask)
 	return !sock || receives(sock) ? 0 : dsm_on_file_read(sock);
 }
 
-/* Asks of a datagram over IPv4 with a label alone. */
-#define ASK_DATAGRAM(ask, sk, skb)							\
-	({										\
-		const struct iphdr *_iph = ip_hdr(skb);					\
-		const u8 *_label = (const u8 *)(_iph + 1);				\
-											\
-		ask(sk, get_unaligned((const u64 *)&_iph->saddr),			\
-		    get_unaligned((const u32 *)skb_transport_header(skb)),		\
-		    get_unaligned((const u64 *)_label),					\
-		    get_unaligned((const u64 *)(_label + 8)),				\
-		    get_unaligned((const u32 *)(_label + 16)));				\
-	})
-
-/* A socket that hears many in turn. */
-static noinline int hears_many(struct sock *sk, struct sk_buff *skb)
-{
-	if (!ASK_DATAGRAM(dsm_recent_arrival, sk, skb))
-		return dsm_on_arrival(sk, skb);
-	dsm_count_one(DSM_COUNT_IN_LABELLED);
-	return 0;
-}
-
 /*
  * Most packets are like one that the socket was let have before: a segment of its connection without
- * options of IP's, or a datagram over IPv4 with a label alone. Under rcu_read_lock, by the IP layer.
+ * options of IP's, or a datagram with a label alone. Under rcu_read_lock, by the IP layer.
  */
 static __always_inline int arrives(struct sock *sk, struct sk_buff *skb)
 {
 	if (dsm_is_udp(sk)) {
-		if (skb->protocol != htons(ETH_P_IP) ||
-		    ip_hdr(skb)->ihl != (sizeof(struct iphdr) + DSM_LABEL_LEN) / 4)
+		if (!dsm_known_arrival(sk, skb_network_header(skb), skb_network_header_len(skb) + sizeof(struct udphdr)))
 			return dsm_on_arrival(sk, skb);
-		if (unlikely(!ASK_DATAGRAM(dsm_known_arrival, sk, skb)))
-			return hears_many(sk, skb);
 		dsm_count_one(DSM_COUNT_IN_LABELLED);
 		return 0;
 	}

@@ -319,6 +319,20 @@ static bool is_strict(const struct sock *sk, const struct msghdr *msg)
 	return false;
 }
 
+/* Under RCU. */
+static bool has_room4(const struct sock *sk)
+{
+	const struct ip_options_rcu *opt = rcu_dereference_check(inet_sk(sk)->inet_opt, rcu_read_lock_sched_held());
+
+	return opt && is_placeholder(opt->opt.__data, opt->opt.optlen);
+}
+
+/* Whether a large datagram can be sent as the socket is: with room for its label, unless it must have none. Under RCU. */
+bool dsm_room_suits(const struct sock *sk, const struct msghdr *msg, enum dsm_family family)
+{
+	return (family == DSM_FAMILY_IPV4 ? has_room4(sk) : dsm_reserved6(sk)) != is_strict(sk, msg);
+}
+
 /*
  * The socket, and where a message or connection of it goes: to the message's or the given
  * address, otherwise to the peer. False if the socket is none that the module mediates. Under
@@ -328,7 +342,6 @@ bool dsm_sock_of(const struct socket *socket, const struct msghdr *msg, int size
 		 const struct sockaddr *address, int addrlen, struct dsm_sock *view)
 {
 	const struct sock *sk = socket->sk;
-	const struct ip_options_rcu *opt;
 	const struct inet_sock *inet;
 
 	if (!sk || !dsm_is_mediated(sk))
@@ -346,9 +359,7 @@ bool dsm_sock_of(const struct socket *socket, const struct msghdr *msg, int size
 	view->unspec = !msg && address && addrlen >= (int)sizeof(address->sa_family) &&
 		       address->sa_family == AF_UNSPEC;
 	view->closed = sk->sk_state == TCP_CLOSE;
-	opt = rcu_dereference(inet->inet_opt);
-	view->reserved = opt && is_placeholder(opt->opt.__data, opt->opt.optlen) ?
-				 DSM_FAMILY_IPV4 : 0;
+	view->reserved = has_room4(sk) ? DSM_FAMILY_IPV4 : 0;
 	if (sk->sk_family == AF_INET6 && dsm_reserved6(sk))
 		view->reserved |= DSM_FAMILY_IPV6;
 	/* An MPTCP socket sends nothing itself. */
@@ -685,12 +696,7 @@ static u32 write_label(u8 *to, const u64 *label)
 /* The sum of the complement of what stands in a label's place. */
 static u32 sum_of_other(const u8 *label)
 {
-	u32 sum = 0;
-	int i;
-
-	for (i = 0; i < DSM_LABEL_LEN; i += 2)
-		sum += (u16)~get_unaligned((const u16 *)(label + i));
-	return sum;
+	return (__force u16)ip_fast_csum(label, DSM_LABEL_LEN / 4);
 }
 
 /*
@@ -911,6 +917,31 @@ void dsm_segment_out(const struct nf_hook_state *state, const struct sk_buff *sk
 	}
 }
 
+/* Writes a label into the room that is reserved for it, or else inserts it. */
+static unsigned int put_label(struct sk_buff *skb, const struct nf_hook_state *state, bool reserved, const u64 *label)
+{
+	struct iphdr *iph;
+	u32 sum;
+
+	if (!reserved) {
+		if (!insert(skb, label)) {
+			/* A process may fill the header by IP_RETOPTS: it must not shed its label so. */
+			dsm_count_one(DSM_COUNT_OUT_NO_ROOM);
+			return NF_DROP;
+		}
+		allow_fragments(state, skb);
+		return NF_ACCEPT;
+	}
+	if (skb_cow_head(skb, 0))
+		return NF_DROP;
+	dsm_allow_padding(skb);
+	iph = ip_hdr(skb);
+	sum = sum_of_other((u8 *)(iph + 1));
+	adjust_check(iph, sum + write_label((u8 *)(iph + 1), label));
+	dsm_count_one(DSM_COUNT_OUT_LABELLED);
+	return NF_ACCEPT;
+}
+
 /* Any packet on its way out. */
 static noinline unsigned int departs(struct sk_buff *skb, const struct nf_hook_state *state)
 {
@@ -920,7 +951,6 @@ static noinline unsigned int departs(struct sk_buff *skb, const struct nf_hook_s
 	struct dsm_packet packet;
 	bool reserved, ours;
 	u64 label[3];
-	u32 sum;
 
 	/* Not every header here is the kernel's work: ipvlan and VRF bring back what a packet socket or tc wrote. */
 	if (unlikely(iph->ihl < 5 || !pskb_may_pull(skb, iph->ihl * 4)))
@@ -978,26 +1008,7 @@ static noinline unsigned int departs(struct sk_buff *skb, const struct nf_hook_s
 	packet.sent = !ours && iph->protocol == IPPROTO_UDP && dsm_is_sent(sk);
 	switch (dsm_departure(sk, &packet, label)) {
 	case DSM_OUT_LABEL:
-		if (!reserved) {
-			if (!insert(skb, label)) {
-				/*
-				 * A process may fill the header by IP_RETOPTS: it must not shed its
-				 * label so.
-				 */
-				dsm_count_one(DSM_COUNT_OUT_NO_ROOM);
-				return NF_DROP;
-			}
-			allow_fragments(state, skb);
-			break;
-		}
-		if (skb_cow_head(skb, 0))
-			return NF_DROP;
-		dsm_allow_padding(skb);
-		iph = ip_hdr(skb);
-		sum = sum_of_other((u8 *)(iph + 1));
-		adjust_check(iph, sum + write_label((u8 *)(iph + 1), label));
-		dsm_count_one(DSM_COUNT_OUT_LABELLED);
-		break;
+		return put_label(skb, state, reserved, label);
 	case DSM_OUT_BARE:
 		if (!reserved)
 			break;
@@ -1014,20 +1025,37 @@ static noinline unsigned int departs(struct sk_buff *skb, const struct nf_hook_s
 	return NF_ACCEPT;
 }
 
-/* A datagram without options of a socket. Most go with the label of the one before. */
+/* A socket's datagram that is large, or has options. Most have none but the room for a label, and get a cached label. */
+static noinline unsigned int large_departs(struct sk_buff *skb, const struct nf_hook_state *state)
+{
+	const struct iphdr *iph = ip_hdr(skb);
+	const unsigned int len = iph->ihl * 4;
+	const bool reserved = len == sizeof(*iph) + DSM_LABEL_LEN;
+	u64 label[3] __uninitialized;
+
+	if (skb_headlen(skb) < len + sizeof(struct udphdr) || ip_is_fragment(iph) ||
+	    IPCB(skb)->flags & IPSKB_XFRM_TRANSFORMED ||
+	    (reserved ? !is_placeholder((const u8 *)(iph + 1), DSM_LABEL_LEN) : len != sizeof(*iph)) ||
+	    !dsm_known_label(state->sk, get_unaligned((const u64 *)&iph->saddr),
+			     get_unaligned((const u32 *)((const u8 *)iph + len)), label))
+		return departs(skb, state);
+	return put_label(skb, state, reserved, label);
+}
+
+/* A socket's datagram. Most are small, and get a cached label. */
 static noinline unsigned int datagram_departs(struct sk_buff *skb, const struct nf_hook_state *state)
 {
 	struct iphdr *iph = ip_hdr(skb);
 	u64 label[3] __uninitialized;
 
-	/* ESP in UDP has other ports than the datagram in it, so it misses the caches and is skipped in departs(). */
-	if (ip_is_fragment(iph) || !is_movable(skb))
-		return departs(skb, state);
-	/* Whatever else sends in a socket's name (a tunnel for a socket of TCP) has no datagram's label there. */
+	if (iph->ihl != 5 || ip_is_fragment(iph) || !is_movable(skb))
+		return large_departs(skb, state);
+	/*
+	 * ESP in UDP has other ports than the datagram in it, so it misses the caches and is skipped in departs(). Whatever
+	 * else sends in a socket's name (a tunnel for a socket of TCP) has no datagram's label there.
+	 */
 	if (!dsm_known_label(state->sk, get_unaligned((const u64 *)&iph->saddr),
-			     get_unaligned((const u32 *)(iph + 1)), label) &&
-	    !dsm_recent_label(state->sk, get_unaligned((const u64 *)&iph->saddr),
-			      get_unaligned((const u32 *)(iph + 1)), label))
+			     get_unaligned((const u32 *)(iph + 1)), label))
 		return departs(skb, state);
 	move(skb, iph);
 	stamp(skb, iph, label);
@@ -1093,10 +1121,10 @@ unsigned int dsm_on_local_out(void *priv, struct sk_buff *skb, const struct nf_h
 {
 	const struct iphdr *iph = ip_hdr(skb);
 
-	if (iph->ihl == 5 && state->sk) {
+	if (state->sk) {
 		if (iph->protocol == IPPROTO_UDP)
 			return datagram_departs(skb, state);
-		if (iph->protocol == IPPROTO_TCP)
+		if (iph->protocol == IPPROTO_TCP && iph->ihl == 5)
 			return segment_departs(skb, state);
 	}
 	return departs(skb, state);

@@ -179,28 +179,23 @@ bool dsm_is_raw(const struct sock *sk);
 bool dsm_known_stream(const struct sock *sk, const struct task_struct *task, u32 port);
 bool dsm_known_datagram(const struct sock *sk, const struct task_struct *task, u64 word,
 			u32 port);
-/* The same, if not the last one: of any lately. */
-bool dsm_recent_datagram(const struct sock *sk, const struct task_struct *task, u64 word,
-			 u32 port);
+bool dsm_known_datagram6(const struct sock *sk, const struct task_struct *task, u64 word, u32 port, u64 daddr_high,
+			 u64 daddr_low);
 /* Of an AF_UNIX connection. The peer may be NULL, and is only a key. */
 bool dsm_known_local(const struct sock *sk, const struct task_struct *task, const struct sock *peer);
 bool dsm_known_receiver(const struct sock *sk, const struct task_struct *task, u32 port);
 bool dsm_known_segment(const struct sock *sk);
-/* Of packets: addresses and ports as they stand in the headers. */
-bool dsm_known_arrival(const struct sock *sk, u64 addrs, u32 ports, u64 label0, u64 label1,
-		       u32 label2);
-/* The same, if not the last one: of any lately. */
-bool dsm_recent_arrival(const struct sock *sk, u64 addrs, u32 ports, u64 label0, u64 label1,
-			u32 label2);
+/* Of a datagram, by all its headers from the network header on. */
+bool dsm_known_arrival(const struct sock *sk, const u8 *headers, size_t len);
 /* Likewise: a segment goes without label, since the peer of the connection has it. */
 bool dsm_known_bare(const struct sock *sk);
 /*
- * Likewise: a datagram goes with the same label as the one before, which is written to `label`: three words, of
+ * Likewise: a datagram goes with a cached label, which is written to `label`: three words, of
  * which the upper half of the last is the sum of the others' halves of words, as a header's checksum takes them.
  */
 bool dsm_known_label(const struct sock *sk, u64 addrs, u32 ports, u64 *label);
-/* The same, if not the one before: as any lately. */
-bool dsm_recent_label(const struct sock *sk, u64 addrs, u32 ports, u64 *label);
+/* The same over IPv6, by the fixed header and the ports in host order: the three words are the label's header. */
+bool dsm_known_label6(const struct sock *sk, const u8 *header, u32 ports, u64 *label);
 
 /* In dsm/entry/: the hooks of known.c in full. */
 int dsm_on_sendmsg(struct socket *sock, struct msghdr *msg, int size);

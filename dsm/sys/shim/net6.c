@@ -6,6 +6,7 @@
  */
 #include <linux/netfilter.h>
 #include <linux/skbuff.h>
+#include <linux/unaligned.h>
 #include <net/inet_connection_sock.h>
 #include <net/inet_sock.h>
 #include <net/ip6_route.h>
@@ -16,6 +17,7 @@
 #include <net/udp.h>
 
 #include "count.h"
+#include "known.h"
 #include "net6.h"
 #include "shim.h"
 
@@ -53,7 +55,7 @@ static bool holds_placeholder(const struct ipv6_txoptions *opt)
 
 bool dsm_reserved6(const struct sock *sk)
 {
-	return holds_placeholder(rcu_dereference(inet6_sk(sk)->opt));
+	return holds_placeholder(rcu_dereference_check(inet6_sk(sk)->opt, rcu_read_lock_sched_held()));
 }
 
 static struct ipv6_txoptions *placeholder(gfp_t gfp)
@@ -258,9 +260,29 @@ void dsm_close_gap6(struct sk_buff *skb, u8 protocol)
 	set_payload_len(skb);
 }
 
-/* LOCAL_OUT, last in line, as in net.c. */
-unsigned int dsm_on_local_out6(void *priv, struct sk_buff *skb,
-			       const struct nf_hook_state *state)
+/* Writes a label's header into the room that is reserved for it, or else inserts it at the transport header. */
+static unsigned int put_label(struct sk_buff *skb, bool reserved, unsigned int at, const void *header)
+{
+	if (reserved) {
+		if (skb_cow_head(skb, 0))
+			return NF_DROP;
+		dsm_allow_padding(skb);
+		at = sizeof(struct ipv6hdr);
+	} else if (!open_gap(skb, at)) {
+		dsm_count_one(DSM_COUNT_OUT_NO_ROOM);
+		return NF_DROP;
+	} else {
+		dsm_count_one(DSM_COUNT_OUT_INSERTED);
+		/* It fitted without the label, and may now need fragments. */
+		skb->ignore_df = 1;
+	}
+	memcpy(skb_network_header(skb) + at, header, DSM_HEADER_LEN);
+	dsm_count_one(DSM_COUNT_OUT_LABELLED);
+	return NF_ACCEPT;
+}
+
+/* Any packet on its way out. */
+static noinline unsigned int departs(struct sk_buff *skb, const struct nf_hook_state *state)
 {
 	const struct ipv6hdr *iph = ipv6_hdr(skb);
 	struct nf_hook_state resent;
@@ -273,11 +295,6 @@ unsigned int dsm_on_local_out6(void *priv, struct sk_buff *skb,
 	bool reserved = false;
 	u32 verdict;
 
-	if (protocol == IPPROTO_TCP && state->sk && dsm_is_connected(state->sk) &&
-	    !inet_csk(state->sk)->icsk_retransmits && dsm_known_bare(state->sk)) {
-		dsm_count_one(DSM_COUNT_OUT_BARE);
-		return NF_ACCEPT;
-	}
 	if (protocol == NEXTHDR_DEST && skb_headlen(skb) >= sizeof(*iph) + DSM_HEADER_LEN) {
 		const u8 *first = (const u8 *)(iph + 1);
 
@@ -329,22 +346,7 @@ unsigned int dsm_on_local_out6(void *priv, struct sk_buff *skb,
 	verdict = dsm_departure6(sk, &packet, header);
 	switch (verdict) {
 	case DSM_OUT_LABEL:
-		if (reserved) {
-			if (skb_cow_head(skb, 0))
-				return NF_DROP;
-			dsm_allow_padding(skb);
-			at = sizeof(*iph);
-		} else if (!open_gap(skb, at)) {
-			dsm_count_one(DSM_COUNT_OUT_NO_ROOM);
-			return NF_DROP;
-		} else {
-			dsm_count_one(DSM_COUNT_OUT_INSERTED);
-			/* It fitted without the label, and may now need fragments. */
-			skb->ignore_df = 1;
-		}
-		memcpy(skb_network_header(skb) + at, header, DSM_HEADER_LEN);
-		dsm_count_one(DSM_COUNT_OUT_LABELLED);
-		break;
+		return put_label(skb, reserved, at, header);
 	case DSM_OUT_BARE:
 		if (!reserved)
 			break;
@@ -359,6 +361,35 @@ unsigned int dsm_on_local_out6(void *priv, struct sk_buff *skb,
 		return dsm_refusal(protocol);
 	}
 	return NF_ACCEPT;
+}
+
+/* A UDP socket's datagram, as in net.c. */
+static noinline unsigned int datagram_departs(struct sk_buff *skb, const struct nf_hook_state *state)
+{
+	const struct ipv6hdr *iph = ipv6_hdr(skb);
+	const u8 *first = (const u8 *)(iph + 1);
+	const bool reserved = iph->nexthdr == NEXTHDR_DEST;
+	const unsigned int at = sizeof(*iph) + (reserved ? DSM_HEADER_LEN : 0);
+	u64 header[3] __uninitialized;
+
+	if (skb_headlen(skb) < at + sizeof(struct udphdr) || IP6CB(skb)->flags & IP6SKB_XFRM_TRANSFORMED ||
+	    (reserved ? first[0] != IPPROTO_UDP || !is_placeholder(first) : iph->nexthdr != IPPROTO_UDP) ||
+	    !dsm_known_label6(state->sk, (const u8 *)iph, get_unaligned_be32((const u8 *)iph + at), header))
+		return departs(skb, state);
+	return put_label(skb, reserved, at, header);
+}
+
+/* LOCAL_OUT, last in line, as in net.c. */
+unsigned int dsm_on_local_out6(void *priv, struct sk_buff *skb, const struct nf_hook_state *state)
+{
+	const struct sock *sk = state->sk;
+
+	if (sk && ipv6_hdr(skb)->nexthdr == IPPROTO_TCP && dsm_is_connected(sk) &&
+	    !inet_csk(sk)->icsk_retransmits && dsm_known_bare(sk)) {
+		dsm_count_one(DSM_COUNT_OUT_BARE);
+		return NF_ACCEPT;
+	}
+	return sk && sk_fullsock(sk) && dsm_is_udp(sk) ? datagram_departs(skb, state) : departs(skb, state);
 }
 
 #endif

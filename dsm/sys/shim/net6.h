@@ -10,6 +10,7 @@
 
 #include "net.h"
 
+struct msghdr;
 struct nf_hook_state;
 struct request_sock;
 struct sk_buff;
@@ -21,6 +22,7 @@ struct tcphdr;
 /* net.c */
 bool dsm_is_mediated(const struct sock *sk);
 bool dsm_is_sent(const struct sock *sk);
+bool dsm_room_suits(const struct sock *sk, const struct msghdr *msg, enum dsm_family family);
 bool dsm_is_label(const u8 *option, unsigned int len);
 void dsm_close_gap(struct sk_buff *skb);
 bool dsm_resend(const struct sk_buff *skb, struct nf_hook_state *state);
@@ -93,7 +95,7 @@ static inline void dsm_words6(const struct in6_addr *address, u64 *words)
 
 /* net6.c */
 #if IS_ENABLED(CONFIG_IPV6)
-bool dsm_reserved6(const struct sock *sk);	/* under rcu_read_lock */
+bool dsm_reserved6(const struct sock *sk);	/* under RCU */
 int dsm_reserve6(struct sock *sk);		/* sleeps */
 int dsm_reserve_locked6(struct sock *sk);	/* sleeps */
 void dsm_unreserve6(struct sock *sk);		/* the socket is locked */
