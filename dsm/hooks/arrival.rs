@@ -278,17 +278,19 @@ fn remember(socket: &Socket, generation: u64, packet: &Packet<'_>) {
     if packet.is_listening() || packet.is_syn() {
         return;
     }
-    let datagram = packet.protocol() == UDP;
+    // A socket's first peer of a generation stays out of the shared table, so most clients never write to that.
+    let has_peers = |generation| packet.protocol() == UDP && socket.arrived.is(&[generation]);
+    let has_peers = has_peers(generation) || has_peers(generation | sockets::V6);
     if packet.is_ipv4() {
         if let Some(words) = words(generation, packet) {
             socket.arrived.set(words);
-            if datagram {
+            if has_peers {
                 recent::note_arrived(socket.id(), packet.ends().ports, words);
             }
         }
     } else if let Some(words) = words6(generation, packet) {
         socket.arrived.set(words);
-        if datagram {
+        if has_peers {
             recent::note_arrived6(socket.id(), packet.ports(), words);
         }
     }

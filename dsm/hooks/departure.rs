@@ -106,7 +106,11 @@ pub(crate) fn departure(
         Ok(words) => words,
         Err(why) => return unlabelled(why, socket, packet, scid, generation, held),
     };
-    if datagram {
+    // A socket's first label of a generation stays out of the shared table, unless several zones use the socket.
+    let is_first = |socket: &Socket| {
+        socket.sole_speaker().is_some() && !socket.departed.is(&[era]) && !socket.departed.is(&[era | sockets::V6])
+    };
+    if datagram && !memory.is_some_and(is_first) {
         recent::note_label(ends.ports, key, [x, y, z]);
     }
     if let Some(socket) = memory {

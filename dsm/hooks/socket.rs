@@ -835,11 +835,12 @@ pub(crate) fn send(view: &SockView<'_>) -> Verdict {
             let words = send_words(era, call.subject, port, view.word());
             match view.words6() {
                 None => {
-                    socket.sent.set(words);
-                    if view.protocol() == UDP {
+                    // A socket's first peer of a generation stays out of the shared table.
+                    if view.protocol() == UDP && (socket.sent.is(&[era]) || socket.sent.is(&[era | sockets::V6])) {
                         let [era, subject, word] = words;
                         recent::note_sent(socket.id(), [era, subject, word & !SockView::ROOM]);
                     }
+                    socket.sent.set(words);
                 }
                 Some(address) => socket.sent.set(send_words6(words, address)),
             }

@@ -22,6 +22,12 @@ impl<const N: usize> SeqCell<N> {
         }
     }
 
+    /// Rises with each write.
+    #[inline(always)]
+    pub(crate) fn writes(&self) -> u64 {
+        self.sequence.load(Ordering::Relaxed)
+    }
+
     /// The first words as they were at one moment.
     #[inline(always)]
     pub(crate) fn get<const M: usize>(&self) -> Option<[u64; M]> {
