@@ -63,6 +63,8 @@ const TESTS: &[Test] = tests! {
     "group-beside-the-rule-denied" => |c| group(c, ["239.8.7.7", "ff05::8:7"], false),
     "verdict-on-one-port-is-none-on-another-out-denied" => |c| remembered_out(c, false),
     "both-ports-by-rule-out-ok" => |c| remembered_out(c, true),
+    "cached-verdict-on-one-address-another-denied" => |c| cached_address(c, false),
+    "both-addresses-by-rule-ok" => |c| cached_address(c, true),
     "verdict-on-one-port-is-none-on-another-in-denied" => |c| remembered_in(c, false),
     "both-ports-by-rule-in-ok" => |c| remembered_in(c, true),
     "stream-out-whose-port-is-closed-aborted-its-twin-ok" => stream_out,
@@ -609,6 +611,33 @@ fn remembered_out(cluster: &mut Cluster, both: bool) -> TestResult {
             output
                 .exits_with(12)?
                 .says(&format!("send errno={EACCES}\n"))?;
+        }
+    }
+    Ok(())
+}
+
+/// The same with another address, for small and large datagrams, and for IPv4 on an IPv6 socket.
+fn cached_address(cluster: &mut Cluster, both: bool) -> TestResult {
+    let places = NEAR_ONLY.iter().chain(FAR_ONLY.iter().filter(|_| both));
+    enforce(cluster, &places.map(|it| asks(it)).collect::<Vec<_>>())?;
+    let munster = cluster.node("munster")?;
+    let mapped = [NEAR[0], FAR[0]].map(|it| format!("::ffff:{it}"));
+    let pairs = [
+        [NEAR[0], FAR[0]],
+        [NEAR[1], FAR[1]],
+        [&mapped[0], &mapped[1]],
+    ];
+    for ([near, far], size) in pairs.into_iter().flat_map(|it| [(it, 8), (it, 1000)]) {
+        let send = |to| format!(" send,s,{},{}", "x".repeat(size), at(to, PORT));
+        // The first call binds the socket, and the second is cached.
+        let steps = socket("udp", near) + &send(near).repeat(3) + &send(far);
+        let mark = munster.kernel_mark();
+        let output = run(cluster, "munster", &steps)?;
+        let sent = output.stdout.matches("send ok").count();
+        check_eq!(sent, 3 + usize::from(both), "{size} bytes to {far}");
+        if !both {
+            let head = "denied sscid=10 ssnid=1 tscid=outside tsnid=0 udp";
+            Denial::wait(munster, mark, head)?.says("hook", "socket_sendmsg")?;
         }
     }
     Ok(())
