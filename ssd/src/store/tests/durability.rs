@@ -787,7 +787,8 @@ async fn policies_that_are_kept_as_deltas_come_back_whole_here_and_on_another_se
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+/// On one thread, the proposal cannot finish before the readers are woken.
+#[tokio::test]
 async fn reader_that_a_delta_wakes_gets_the_proposed_files_instead_of_rebuilding_them() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("a.redb");
@@ -800,16 +801,17 @@ async fn reader_that_a_delta_wakes_gets_the_proposed_files_instead_of_rebuilding
         ..new.into()
     };
     let (proposed, mut news) = (files.policy.clone(), store.news());
-    // The proposal is not polled between its commit and the first poll of the reader.
     let mut proposal = store.propose(policy(2).0, Some(files));
     tokio::select! {
         biased;
         _ = news.wait_for(|_| store.state().newest_policy() == 2) => {}
         _ = &mut proposal => panic!("the readers were not woken"),
     }
-    let (read, outcome) = tokio::join!(biased; store.policy_files(2), proposal);
-    outcome.unwrap();
-    assert!(Arc::ptr_eq(&read.unwrap().unwrap(), &proposed));
+    let mut read = store.policy_files(2);
+    let early = tokio::time::timeout(std::time::Duration::from_millis(200), &mut read).await;
+    assert!(early.is_err(), "the reader did not wait for the proposer");
+    proposal.await.unwrap();
+    assert!(Arc::ptr_eq(&read.await.unwrap().unwrap(), &proposed));
 }
 
 /// Makes `b` a server, with ID 2. It never runs.
