@@ -14,7 +14,7 @@ use std::time::Duration;
 use dsi_storage::files;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::address::ServerAddress;
 
@@ -34,7 +34,7 @@ const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(12);
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// How long a handshake at one address holds back the next address. A second handshake would add to a busy server's load.
-const HANDSHAKE_DELAY: Duration = Duration::from_secs(10);
+const HANDSHAKE_DELAY: Duration = Duration::from_secs(5);
 
 /// One for the process, like the system's resolver that it backs up.
 static CACHE: Cache = Cache::new();
@@ -84,10 +84,11 @@ where
     let attempt = move |address: SocketAddr| {
         let (turn, handshake) = (turn.clone(), handshake.clone());
         async move {
-            drop(timeout(HANDSHAKE_DELAY, turn.lock()).await);
+            let until = Instant::now() + HANDSHAKE_DELAY;
+            drop(timeout_at(until, turn.lock()).await);
             let tcp = TcpStream::connect(address).await?;
             tcp.set_nodelay(true)?;
-            let turn = turn.try_lock_owned();
+            let turn = timeout_at(until, turn.lock_owned()).await;
             // The turn goes with the result, so that no waiting attempt starts after a success.
             Ok((handshake(tcp).await?, turn))
         }
