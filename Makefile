@@ -121,7 +121,8 @@ bench-kernel: setup ## measure instructions per operation, compared with other s
 	@scripts/bench-kernel
 
 bench-node-map: setup ## measure how long a real node takes for one join into a map of 65,535 nodes
-	@$(LONG) FILTER=large-map/ scripts/check qemu
+	@cargo build --locked --workspace --release --bins --examples
+	@"$${CARGO_TARGET_DIR:-target}/release/dsi-qemu-tests" --no-build --bound 1800 --filter large-map/
 
 bench-policy: setup ## measure time and memory for policies of up to a million rules, compared with other systems; writes target/bench/policy.json
 	@scripts/bench-policy
