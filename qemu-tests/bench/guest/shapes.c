@@ -31,12 +31,24 @@ struct address {
 	socklen_t len;
 };
 
+// Whether this process is one of the workers of turns.c, and its CPU. Workers use the same ports, at addresses of their own.
+static bool is_worker;
+static int worker;
+
+static void run(const char *name, int n, double units, void (*op)(void))
+{
+	if (is_worker)
+		take_turns(name, op);
+	else
+		measure(name, n, units, op);
+}
+
 static struct address local(int family, int port)
 {
 	struct address at = { .any.sa_family = family };
 
 	if (family == AF_INET) {
-		at.in.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
+		at.in.sin_addr.s_addr = htonl(INADDR_LOOPBACK + worker);
 		at.in.sin_port = htons(port);
 		at.len = sizeof(at.in);
 	} else if (family == AF_INET6) {
@@ -44,7 +56,7 @@ static struct address local(int family, int port)
 		at.in6.sin6_port = htons(port);
 		at.len = sizeof(at.in6);
 	} else {
-		at.len = sizeof(at.un.sun_family) + 1 + sprintf(at.un.sun_path + 1, "bench-%d", port);
+		at.len = sizeof(at.un.sun_family) + 1 + sprintf(at.un.sun_path + 1, "bench-%d-%d", worker, port);
 	}
 	return at;
 }
@@ -127,7 +139,7 @@ static void on_udp_pair(const char *name, int family, int bytes, void (*op)(void
 	if (op == send_segments)
 		must(setsockopt(client, SOL_UDP, UDP_SEGMENT, &bytes, sizeof(bytes)));
 	size = bytes;
-	measure(name, 400 / units, units, op);
+	run(name, 400 / units, units, op);
 	close(client);
 	close(server);
 }
@@ -150,11 +162,11 @@ static void on_stream(const char *name, const char *opening, int family)
 	no_delay(client, family);
 	no_delay(server, family);
 	size = PAYLOAD;
-	measure(name, 400, 1, round_trip);
+	run(name, 400, 1, round_trip);
 	close(client);
 	close(server);
 	if (opening)
-		measure(opening, 100, 1, open_close);
+		run(opening, 100, 1, open_close);
 	close(listener);
 }
 
@@ -184,13 +196,13 @@ static void with_peers(const char *name, int count)
 	for (int i = 0; i < count; i++) {
 		struct address from = local(AF_INET, 10000 + i / 4);
 
-		from.in.sin_addr.s_addr = htonl(INADDR_LOOPBACK + 256 + i % 4);
+		from.in.sin_addr.s_addr = htonl(INADDR_LOOPBACK + 256 + 4 * worker + i % 4);
 		client = peers[i] = bound(SOCK_DGRAM, from);
 		must(connect(client, &server_address.any, server_address.len));
 		query();
 	}
 	turn = 0;
-	measure(name, 400, 1, next_peer);
+	run(name, 400, 1, next_peer);
 	for (int i = 0; i < count; i++)
 		close(peers[i]);
 	free(peers);
@@ -264,4 +276,20 @@ void measure_shapes(void)
 	with_peers("udp_4k_peers", 4096);
 	with_peers("udp_100k_peers", 100000);
 	close(server);
+}
+
+void shapes_in_turns(int cpu)
+{
+	is_worker = true;
+	worker = cpu;
+	on_udp_pair("udp_conn", AF_INET, PAYLOAD, round_trip);
+
+	server_address = local(AF_INET, PORT_B);
+	server = bound(SOCK_DGRAM, server_address);
+	with_peers("udp_2k_peers", 2048);
+	take_turns("udp_stub", stub_query);
+	close(server);
+
+	on_stream("tcp_pp", "tcp_crc", AF_INET);
+	on_stream("unix_pp", NULL, AF_UNIX);
 }

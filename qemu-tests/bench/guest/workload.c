@@ -13,6 +13,8 @@
 //        workload hold_udp N         as hold, with N UDP sockets, each of which has sent a datagram
 //        workload hold_processes N   as hold, with N processes
 //        workload serve KIND         the server of shapes.c for udp, tcp or unix
+//        workload turns              some operations on all CPUs in turn (turns.c); one line "window NAME OPERATIONS" each
+//        workload exit               does nothing
 //        workload exec LEFT ALL T0   inner step of the execve operation
 // With dsi_bench_sockets=N in its environment it starts "hold N" first, between sockets of its own, and measures two
 // operations more: there and back through sockets that are older than those N.
@@ -268,6 +270,27 @@ static void fork_exit(void)
 	if (p == 0)
 		_exit(0);
 	must(waitpid(p, &status, 0));
+}
+
+static void fork_exec(void)
+{
+	int status;
+	pid_t p = must(fork());
+
+	if (p == 0) {
+		execl(self, self, "exit", (char *)NULL);
+		die("execl");
+	}
+	must(waitpid(p, &status, 0));
+	if (status != 0)
+		die("the executed program failed");
+}
+
+static void work_in_turns(int cpu)
+{
+	shapes_in_turns(cpu);
+	take_turns("fork_exit", fork_exit);
+	take_turns("fork_execve", fork_exec);
 }
 
 static void exec_step(int left, const char *all, const char *t0)
@@ -636,10 +659,16 @@ int main(int argc, char **argv)
 		printf("op execve %.1f %.1f %.1f %s\n", each, each, each, argv[3]);
 		return 0;
 	}
+	if (argc == 2 && strcmp(argv[1], "exit") == 0)
+		return 0;
 	setvbuf(stdout, NULL, _IOFBF, 4096);
 	loopback_up();
 	if (argc == 2 && strcmp(argv[1], "measure") == 0) {
 		measure_all();
+		return 0;
+	}
+	if (argc == 2 && strcmp(argv[1], "turns") == 0) {
+		on_each_cpu(work_in_turns);
 		return 0;
 	}
 	if (argc == 5 && strcmp(argv[1], "reach") == 0)
@@ -654,6 +683,6 @@ int main(int argc, char **argv)
 		hold_udp(atoi(argv[2]));
 	if (argc == 3 && strcmp(argv[1], "hold_processes") == 0)
 		hold_processes(atoi(argv[2]));
-	fprintf(stderr, "usage: workload measure | echo PORT | serve KIND | hold N | hold_udp N | hold_processes N | reach PORT FROM USER\n");
+	fprintf(stderr, "usage: workload measure | turns | echo PORT | serve KIND | hold N | hold_udp N | hold_processes N | reach PORT FROM USER\n");
 	return 2;
 }

@@ -19,9 +19,16 @@ bool is_selected(const char *what);
 void measure(const char *what, int n, double units, void (*op)(void));
 void start(const char *program, const char *task, const char *argument);
 void say_ready(void);
+void profile_begin(void);
+void profile_end(void);
 
 // shapes.c
 void measure_shapes(void);
+void shapes_in_turns(int cpu);
 __attribute__((noreturn)) void serve(const char *kind);
+
+// turns.c
+void on_each_cpu(void (*work)(int cpu));
+void take_turns(const char *what, void (*op)(void));
 
 #endif

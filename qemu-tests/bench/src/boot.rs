@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::cpio::Archive;
 use crate::outcome::{Config, Fault, Outcome};
+use crate::shared_writes::CPUS;
 
 /// A whole run takes about half a minute on an idle core; this is for a machine that is far from idle.
 const DEADLINE: Duration = Duration::from_secs(1800);
@@ -22,19 +23,27 @@ pub struct Guest {
     /// The workload (`guest/workload.c`, statically linked).
     pub workload: PathBuf,
     /// What the systems need that DSI is compared with (`scripts/bench-peers`).
-    pub peers: PathBuf,
-    /// Where instructions go, if that is asked.
-    pub profiler: Option<Profiler>,
+    pub peers: Option<PathBuf>,
+    /// What the guest measures.
+    pub mode: Mode,
 }
 
-/// The plugin that counts instructions by address, and the operation it is to watch.
-pub struct Profiler {
-    /// The shared object made of `profile/plugin.c`.
-    pub plugin: PathBuf,
+/// What a run measures.
+pub enum Mode {
+    /// The instructions of every operation.
+    Operations,
+    /// The instructions of this operation by address (`profile/plugin.c`).
+    Profile(String, Plugin),
+    /// The cache lines that several CPUs write (`profile/writes.c`).
+    SharedWrites(Plugin),
+}
+
+/// A plugin of QEMU that observes the guest.
+pub struct Plugin {
+    /// The shared object.
+    pub path: PathBuf,
     /// Addresses in the workload where counting begins and ends.
     pub marks: (u64, u64),
-    /// The one operation that the guest measures.
-    pub operation: String,
 }
 
 impl Guest {
@@ -90,11 +99,13 @@ impl Guest {
         if let Some(line) = splat(&read(&console)?) {
             return Err(complaint(format!("the kernel complained: {line}")));
         }
-        Outcome::parse(config, self.only(), &read(&answer)?).map_err(complaint)
-    }
-
-    fn only(&self) -> Option<&str> {
-        self.profiler.as_ref().map(|p| p.operation.as_str())
+        let answer = read(&answer)?;
+        match &self.mode {
+            Mode::Operations => Outcome::parse(config, None, &answer),
+            Mode::Profile(operation, _) => Outcome::parse(config, Some(operation), &answer),
+            Mode::SharedWrites(_) => Outcome::read(config, &answer),
+        }
+        .map_err(complaint)
     }
 
     /// The same files for every configuration, so that memory looks alike to all of them.
@@ -107,10 +118,13 @@ impl Guest {
         ] {
             archive.program(name, &fs::read(path).map_err(file(path))?);
         }
+        let Some(directory) = &self.peers else {
+            return Ok(archive.finish());
+        };
         archive.directory("peers");
-        let entries = fs::read_dir(&self.peers).map_err(file(&self.peers))?;
+        let entries = fs::read_dir(directory).map_err(file(directory))?;
         let mut peers = entries
-            .map(|entry| Ok(entry.map_err(file(&self.peers))?.path()))
+            .map(|entry| Ok(entry.map_err(file(directory))?.path()))
             .collect::<Result<Vec<PathBuf>, Fault>>()?;
         peers.sort();
         for path in peers {
@@ -121,7 +135,7 @@ impl Guest {
         Ok(archive.finish())
     }
 
-    /// One processor, one instruction a nanosecond, no idle time, and the same random numbers in every run.
+    /// One instruction a nanosecond, no idle time, and the same random numbers in every run.
     /// The kernel must not use string instructions (ERMS, FSRM and FSRS, which is bit 395): by its version, QEMU counts one
     /// as a single instruction or as one for each byte.
     fn qemu(&self, config: Config, out: &Path) -> Command {
@@ -132,17 +146,20 @@ impl Guest {
             config.order(),
             config.tables()
         );
-        if let Some(operation) = self.only() {
-            line += &format!(" dsi_bench_only={operation}");
-        }
         let mut qemu = Command::new("qemu-system-x86_64");
+        match &self.mode {
+            Mode::Operations => {}
+            Mode::Profile(operation, _) => line += &format!(" dsi_bench_only={operation}"),
+            Mode::SharedWrites(_) => {
+                line += " dsi_bench_mode=shared-writes";
+                qemu.args(numa_nodes(config.memory()));
+            }
+        }
         qemu.args([
             "-accel",
             "tcg",
             "-icount",
             "shift=0,sleep=off",
-            "-smp",
-            "1",
             "-m",
             &config.memory().to_string(),
         ])
@@ -161,9 +178,9 @@ impl Guest {
         .arg("-initrd")
         .arg(place(out, config, "cpio"))
         .args(["-append", &line]);
-        if let Some(profiler) = &self.profiler {
-            let (begin, end) = profiler.marks;
-            let plugin = profiler.plugin.display();
+        if let Mode::Profile(_, plugin) | Mode::SharedWrites(plugin) = &self.mode {
+            let (begin, end) = plugin.marks;
+            let plugin = plugin.path.display();
             let counts = place(out, config, "counts");
             qemu.args([
                 "-plugin",
@@ -175,6 +192,20 @@ impl Guest {
         }
         qemu
     }
+}
+
+/// QEMU's arguments for several CPUs in place of one, each a NUMA node with its share of the memory.
+fn numa_nodes(memory_mib: u32) -> Vec<String> {
+    let mut arguments = vec!["-smp".into(), format!("{CPUS},sockets={CPUS}")];
+    for cpu in 0..CPUS {
+        arguments.extend([
+            "-object".into(),
+            format!("memory-backend-ram,id=m{cpu},size={}M", memory_mib / CPUS),
+            "-numa".into(),
+            format!("node,cpus={cpu},memdev=m{cpu}"),
+        ]);
+    }
+    arguments
 }
 
 /// Where in `out` a configuration's file of this kind is.

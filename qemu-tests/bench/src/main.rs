@@ -2,7 +2,8 @@
 //! reads how many instructions each operation took, prints one table and writes it as JSON.
 //!
 //! It must never report a figure of a run that was not complete and checked: whatever is missing or strange
-//! in a guest's answer ends the whole run with a message and exit code 2.
+//! in a guest's answer ends the whole run with a message and exit code 2. Exit code 1 means that the search for
+//! shared writes has found a hot cache line.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -11,15 +12,18 @@ mod boot;
 mod cpio;
 mod outcome;
 mod profile;
+mod shared_writes;
 mod table;
 
-use boot::{Guest, Profiler};
+use boot::{Guest, Mode, Plugin};
 use outcome::{Config, Fault, Outcome};
+use serde_json::json;
+use shared_writes::Report;
 
 const USAGE: &str = "usage: dsi-bench --kernel VMLINUZ --module DSM.KO --init PROGRAM --workload PROGRAM \
---peers DIRECTORY --out DIRECTORY --release RELEASE --revision REVISION \
+[--peers DIRECTORY] --out DIRECTORY --release RELEASE --revision REVISION \
 [--config bare,hooks,dsm,ports,nft_map,bpf_lsm,cipso,nat,wireguard,scale,memory] \
-[--profile OPERATION --plugin SHARED-OBJECT --marks BEGIN,END]";
+[--profile OPERATION | --mode shared-writes] [--plugin SHARED-OBJECT --marks BEGIN,END]";
 
 /// What is measured where nothing is asked for.
 const EVERYTHING: &str = "bare,hooks,dsm,ports,nft_map,bpf_lsm,cipso,nat,wireguard,scale,memory";
@@ -35,7 +39,7 @@ struct Arguments {
 
 fn main() -> ExitCode {
     match arguments().and_then(|a| run(&a)) {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(code) => code,
         Err(fault) => {
             eprintln!("error: {fault}");
             ExitCode::from(2)
@@ -43,20 +47,48 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(arguments: &Arguments) -> Result<(), Fault> {
+fn run(arguments: &Arguments) -> Result<ExitCode, Fault> {
     let outcomes = outcomes(arguments)?;
-    if let Some(profiler) = &arguments.guest.profiler {
-        print!(
-            "{}",
-            profile::text(&outcomes, &profiler.operation, &arguments.out)?
-        );
-        return Ok(());
+    let Arguments {
+        out,
+        release,
+        revision,
+        ..
+    } = arguments;
+    match &arguments.guest.mode {
+        Mode::Operations => {
+            let table = table::Table::new(&outcomes);
+            print!("{}", table.text(release, revision));
+            write(out.join("kernel.json"), &table.json(release, revision))?;
+        }
+        Mode::Profile(operation, _) => print!("{}", profile::text(&outcomes, operation, out)?),
+        Mode::SharedWrites(_) => return report_shared_writes(arguments, &outcomes),
     }
-    let table = table::Table::new(&outcomes);
-    print!("{}", table.text(&arguments.release, &arguments.revision));
-    let file = arguments.out.join("kernel.json");
-    let json = table.json(&arguments.release, &arguments.revision);
-    std::fs::write(&file, json).map_err(|source| Fault::File { path: file, source })
+    Ok(ExitCode::SUCCESS)
+}
+
+fn report_shared_writes(arguments: &Arguments, outcomes: &[Outcome]) -> Result<ExitCode, Fault> {
+    let (mut configs, mut defects) = (Vec::new(), Vec::new());
+    for outcome in outcomes {
+        let report = Report::read(outcome, &arguments.out)?;
+        println!("{}", report.text());
+        configs.push(report.json());
+        defects.extend(report.defects());
+    }
+    let json =
+        json!({"kernel": arguments.release, "revision": arguments.revision, "configs": configs});
+    write(
+        arguments.out.join("shared-writes.json"),
+        &format!("{json:#}\n"),
+    )?;
+    for defect in &defects {
+        eprintln!("error: hot cache line in {defect}");
+    }
+    Ok(ExitCode::from(u8::from(!defects.is_empty())))
+}
+
+fn write(path: PathBuf, text: &str) -> Result<(), Fault> {
+    std::fs::write(&path, text).map_err(|source| Fault::File { path, source })
 }
 
 /// One guest for each configuration, as many at a time as there are processors; memory for more may be missing.
@@ -91,13 +123,18 @@ fn arguments() -> Result<Arguments, Fault> {
             .ok_or_else(|| Fault::Usage(USAGE.into()))
     };
     let configs = take("--config").unwrap_or_else(|_| EVERYTHING.into());
-    let profiler = match take("--profile") {
-        Ok(operation) => Some(Profiler {
-            plugin: take("--plugin")?.into(),
+    let chosen = (take("--profile").ok(), take("--mode").ok());
+    let mut plugin = || {
+        Ok::<_, Fault>(Plugin {
+            path: take("--plugin")?.into(),
             marks: marks(&take("--marks")?)?,
-            operation: known(operation)?,
-        }),
-        Err(_) => None,
+        })
+    };
+    let mode = match (chosen.0, chosen.1.as_deref()) {
+        (None, None) => Mode::Operations,
+        (Some(operation), None) => Mode::Profile(known(operation)?, plugin()?),
+        (None, Some("shared-writes")) => Mode::SharedWrites(plugin()?),
+        _ => return Err(Fault::Usage(USAGE.into())),
     };
     let arguments = Arguments {
         guest: Guest {
@@ -105,8 +142,8 @@ fn arguments() -> Result<Arguments, Fault> {
             module: take("--module")?.into(),
             init: take("--init")?.into(),
             workload: take("--workload")?.into(),
-            peers: take("--peers")?.into(),
-            profiler,
+            peers: take("--peers").ok().map(PathBuf::from),
+            mode,
         },
         out: take("--out")?.into(),
         release: take("--release")?,

@@ -251,6 +251,8 @@ pub struct Outcome {
     pub facts: BTreeMap<String, String>,
     /// The guest's kernel symbols by address; only a guest that is profiled tells them.
     pub symbols: BTreeMap<u64, String>,
+    /// The workloads that ran on several CPUs, in their order, each with its number of operations.
+    pub windows: Vec<(String, u32)>,
 }
 
 /// Operations in the order of the table, and what each is.
@@ -347,15 +349,15 @@ pub enum Fault {
 }
 
 impl Outcome {
-    /// Reads a guest's answer. `Err` names the first thing that is wrong with it.
-    /// With `only`, the guest measured that operation and no other.
-    pub fn parse(config: Config, only: Option<&str>, answer: &str) -> Result<Self, String> {
+    /// Reads a guest's answer, whatever it has measured. `Err` names the first thing that is wrong with it.
+    pub fn read(config: Config, answer: &str) -> Result<Self, String> {
         let mut outcome = Self {
             config,
             costs: BTreeMap::new(),
             growths: BTreeMap::new(),
             facts: BTreeMap::new(),
             symbols: BTreeMap::new(),
+            windows: Vec::new(),
         };
         let mut done = false;
         for line in answer
@@ -385,6 +387,10 @@ impl Outcome {
                         symbol(rest).ok_or_else(|| format!("cannot read '{line}'"))?;
                     outcome.symbols.insert(address, name);
                 }
+                "window" => {
+                    let window = window(rest).ok_or_else(|| format!("cannot read '{line}'"))?;
+                    outcome.windows.push(window);
+                }
                 "done" => done = true,
                 "fault" => return Err(rest.into()),
                 _ => return Err(format!("cannot read '{line}'")),
@@ -393,6 +399,13 @@ impl Outcome {
         if !done {
             return Err("the guest ended before its work was done".into());
         }
+        Ok(outcome)
+    }
+
+    /// As [`Self::read`], and checks that the answer has all of the configuration's figures.
+    /// With `only`, the guest measured that operation and no other.
+    pub fn parse(config: Config, only: Option<&str>, answer: &str) -> Result<Self, String> {
+        let outcome = Self::read(config, answer)?;
         let kinds = match config {
             Config::Memory => &MEMORY[..],
             Config::BareMemory => &MEMORY[..3],
@@ -429,6 +442,11 @@ fn growth(text: &str) -> Option<(String, u32, String, i64)> {
     let (kind, count, place, bytes) = (word()?, word()?, word()?, word()?);
     let count = count.parse().ok().filter(|count| *count > 0)?;
     Some((kind, count, place, bytes.parse().ok()?))
+}
+
+fn window(text: &str) -> Option<(String, u32)> {
+    let (name, operations) = text.split_once(' ')?;
+    Some((name.to_owned(), operations.parse().ok().filter(|n| *n > 0)?))
 }
 
 fn symbol(text: &str) -> Option<(u64, String)> {

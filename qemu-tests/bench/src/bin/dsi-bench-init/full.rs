@@ -168,9 +168,6 @@ impl Full {
     /// it, their data bare on both sides, and nothing refused; and whether, as things
     /// stand, a packet of the other zone is refused where one of the workload's own is delivered.
     pub fn prove(&mut self, answer: &mut File, path: Option<path::Path>) -> Result<(), Failure> {
-        let after = self.netlink.status()?;
-        let moved =
-            |name: &str| Ok::<u64, Failure>(value(&after, name)? - value(&self.before, name)?);
         let (datagrams, segments) = match path {
             None => (PACKETS, SEGMENTS),
             Some(_) => (path::PACKETS, path::PACKETS),
@@ -184,7 +181,22 @@ impl Full {
             ("out-bare", segments),
             ("in-bare", segments),
         ];
-        for (name, least) in expected.into_iter().chain(resealed) {
+        let expected: Vec<_> = expected.into_iter().chain(resealed).collect();
+        self.prove_traffic(answer, &expected)?;
+        self.prove_by_twin(answer)
+    }
+
+    /// Checks that each of these counters has risen by at least its number since the policy was installed, and that
+    /// nothing was refused or left without a label.
+    pub fn prove_traffic(
+        &mut self,
+        answer: &mut File,
+        expected: &[(&str, u64)],
+    ) -> Result<(), Failure> {
+        let after = self.netlink.status()?;
+        let moved =
+            |name: &str| Ok::<u64, Failure>(value(&after, name)? - value(&self.before, name)?);
+        for &(name, least) in expected {
             let moved = moved(name)?;
             writeln!(answer, "fact {name} {moved}")?;
             expect(moved >= least, || {
@@ -198,9 +210,7 @@ impl Full {
         let refused = refusals(&after) - refusals(&self.before);
         expect(refused == 0, || {
             format!("{refused} acts or packets of the workload were refused")
-        })?;
-
-        self.prove_by_twin(answer)
+        })
     }
 
     /// Whether a packet of the other zone is refused where one of the workload's own is delivered.

@@ -21,6 +21,7 @@ mod full;
 mod memory;
 mod path;
 mod peers;
+mod shared_writes;
 mod twin;
 mod veth;
 
@@ -62,7 +63,8 @@ fn run(answer: &mut File) -> Result<(), Failure> {
             maximum: most,
         },
     )?;
-    if std::env::var_os("dsi_bench_veth").is_some() {
+    let mode = std::env::var("dsi_bench_mode").ok();
+    if mode.is_none() && std::env::var_os("dsi_bench_veth").is_some() {
         veth::make()?;
     }
     std::fs::copy("/workload", full::SERVER)?;
@@ -90,7 +92,11 @@ fn run(answer: &mut File) -> Result<(), Failure> {
         other => return Err(format!("dsi_bench={other} is no configuration").into()),
     }
     std::thread::sleep(SETTLE);
-    measure(answer)?;
+    match (mode.as_deref(), &mut full) {
+        (None, _) => run_workload(answer, "measure")?,
+        (Some("shared-writes"), Some(full)) => return shared_writes::run(answer, full),
+        (Some(mode), _) => return Err(format!("{config} does not support {mode}").into()),
+    }
     if std::env::var_os("dsi_bench_only").is_some() {
         return tell_symbols(answer);
     }
@@ -131,9 +137,9 @@ fn tell_symbols(answer: &mut File) -> Result<(), Failure> {
 }
 
 /// The workload, which writes its own lines.
-fn measure(answer: &File) -> Result<(), Failure> {
+fn run_workload(answer: &File, task: &str) -> Result<(), Failure> {
     let status = Command::new("/workload")
-        .arg("measure")
+        .arg(task)
         .stdin(Stdio::null())
         .stdout(answer.try_clone()?)
         .status()
