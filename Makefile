@@ -13,7 +13,7 @@ LONG = QEMU_LIMIT=43200 TEST_LIMIT=43200
 export DSI_CACHE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo check check-all check-host check-qemu check-packages check-attack check-boot check-containers check-docker check-faults check-kubernetes check-programs check-schedules check-selftests check-services check-tutorial check-upgrade check-kernels check-debug soak fuzz build package repo module guest bench-containers bench-failover bench-history bench-identity bench-kernel bench-node-map bench-policy bench-scale bench-shared-writes bench-wire kernels reference fmt clean
+.PHONY: help setup demo check check-all check-host check-qemu check-packages check-attack check-boot check-containers check-docker check-faults check-kubernetes check-programs check-schedules check-selftests check-services check-tutorial check-upgrade check-kernels check-debug soak fuzz build package repo module guest bench-containers bench-failover bench-history bench-identity bench-kernel bench-node-map bench-policy bench-programs bench-scale bench-shared-writes bench-wire kernels reference fmt clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -126,6 +126,9 @@ bench-node-map: setup ## measure how long a real node takes for one join into a 
 
 bench-policy: setup ## measure time and memory for policies of up to a million rules, compared with other systems; writes target/bench/policy.json
 	@scripts/bench-policy
+
+bench-programs: setup ## measure instructions per request of nginx, Redis and unbound, with and without DSI; writes target/bench/programs.json
+	@scripts/bench-kernel --programs
 
 bench-scale: setup ## measure two servers with up to 10,000 simulated managers; writes target/bench/scale.json
 	@scripts/bench-scale

@@ -14,6 +14,7 @@
 //        workload hold_processes N   as hold, with N processes
 //        workload serve KIND         the server of shapes.c for udp, tcp or unix
 //        workload turns              some operations on all CPUs in turn (turns.c); one line "window NAME OPERATIONS" each
+//        workload loopback           only brings the loopback device up
 //        workload exit               does nothing
 //        workload exec LEFT ALL T0   inner step of the execve operation
 // With dsi_bench_sockets=N in its environment it starts "hold N" first, between sockets of its own, and measures two
@@ -663,6 +664,8 @@ int main(int argc, char **argv)
 		return 0;
 	setvbuf(stdout, NULL, _IOFBF, 4096);
 	loopback_up();
+	if (argc == 2 && strcmp(argv[1], "loopback") == 0)
+		return 0;
 	if (argc == 2 && strcmp(argv[1], "measure") == 0) {
 		measure_all();
 		return 0;

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::cpio::Archive;
 use crate::outcome::{Config, Fault, Outcome};
+use crate::programs;
 use crate::shared_writes::CPUS;
 
 /// A whole run takes about half a minute on an idle core; this is for a machine that is far from idle.
@@ -22,7 +23,8 @@ pub struct Guest {
     pub init: PathBuf,
     /// The workload (`guest/workload.c`, statically linked).
     pub workload: PathBuf,
-    /// What the systems need that DSI is compared with (`scripts/bench-peers`).
+    /// What the systems need that DSI is compared with (`scripts/bench-peers`), or the real programs
+    /// (`scripts/bench-servers`).
     pub peers: Option<PathBuf>,
     /// What the guest measures.
     pub mode: Mode,
@@ -36,6 +38,8 @@ pub enum Mode {
     Profile(String, Plugin),
     /// The cache lines that several CPUs write (`profile/writes.c`).
     SharedWrites(Plugin),
+    /// The instructions of requests to real servers.
+    Programs,
 }
 
 /// A plugin of QEMU that observes the guest.
@@ -104,6 +108,7 @@ impl Guest {
             Mode::Operations => Outcome::parse(config, None, &answer),
             Mode::Profile(operation, _) => Outcome::parse(config, Some(operation), &answer),
             Mode::SharedWrites(_) => Outcome::read(config, &answer),
+            Mode::Programs => programs::parse(config, &answer),
         }
         .map_err(complaint)
     }
@@ -149,6 +154,7 @@ impl Guest {
         let mut qemu = Command::new("qemu-system-x86_64");
         match &self.mode {
             Mode::Operations => {}
+            Mode::Programs => line += " dsi_bench_mode=programs",
             Mode::Profile(operation, _) => line += &format!(" dsi_bench_only={operation}"),
             Mode::SharedWrites(_) => {
                 line += " dsi_bench_mode=shared-writes";

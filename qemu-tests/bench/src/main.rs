@@ -12,18 +12,19 @@ mod boot;
 mod cpio;
 mod outcome;
 mod profile;
+mod programs;
 mod shared_writes;
 mod table;
 
 use boot::{Guest, Mode, Plugin};
 use outcome::{Config, Fault, Outcome};
-use serde_json::json;
+use serde_json::{Value, json};
 use shared_writes::Report;
 
 const USAGE: &str = "usage: dsi-bench --kernel VMLINUZ --module DSM.KO --init PROGRAM --workload PROGRAM \
 [--peers DIRECTORY] --out DIRECTORY --release RELEASE --revision REVISION \
 [--config bare,hooks,dsm,ports,nft_map,bpf_lsm,cipso,nat,wireguard,scale,memory] \
-[--profile OPERATION | --mode shared-writes] [--plugin SHARED-OBJECT --marks BEGIN,END]";
+[--profile OPERATION | --mode shared-writes|programs] [--plugin SHARED-OBJECT --marks BEGIN,END]";
 
 /// What is measured where nothing is asked for.
 const EVERYTHING: &str = "bare,hooks,dsm,ports,nft_map,bpf_lsm,cipso,nat,wireguard,scale,memory";
@@ -63,6 +64,10 @@ fn run(arguments: &Arguments) -> Result<ExitCode, Fault> {
         }
         Mode::Profile(operation, _) => print!("{}", profile::text(&outcomes, operation, out)?),
         Mode::SharedWrites(_) => return report_shared_writes(arguments, &outcomes),
+        Mode::Programs => {
+            print!("{}", programs::text(&outcomes));
+            write_json(arguments, "programs.json", &programs::json(&outcomes))?;
+        }
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -75,16 +80,17 @@ fn report_shared_writes(arguments: &Arguments, outcomes: &[Outcome]) -> Result<E
         configs.push(report.json());
         defects.extend(report.defects());
     }
-    let json =
-        json!({"kernel": arguments.release, "revision": arguments.revision, "configs": configs});
-    write(
-        arguments.out.join("shared-writes.json"),
-        &format!("{json:#}\n"),
-    )?;
+    write_json(arguments, "shared-writes.json", &configs)?;
     for defect in &defects {
         eprintln!("error: hot cache line in {defect}");
     }
     Ok(ExitCode::from(u8::from(!defects.is_empty())))
+}
+
+fn write_json(arguments: &Arguments, name: &str, configs: &[Value]) -> Result<(), Fault> {
+    let json =
+        json!({"kernel": arguments.release, "revision": arguments.revision, "configs": configs});
+    write(arguments.out.join(name), &format!("{json:#}\n"))
 }
 
 fn write(path: PathBuf, text: &str) -> Result<(), Fault> {
@@ -134,6 +140,7 @@ fn arguments() -> Result<Arguments, Fault> {
         (None, None) => Mode::Operations,
         (Some(operation), None) => Mode::Profile(known(operation)?, plugin()?),
         (None, Some("shared-writes")) => Mode::SharedWrites(plugin()?),
+        (None, Some("programs")) => Mode::Programs,
         _ => return Err(Fault::Usage(USAGE.into())),
     };
     let arguments = Arguments {

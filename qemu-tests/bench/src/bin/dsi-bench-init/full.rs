@@ -18,11 +18,11 @@ use crate::path;
 use crate::twin::{Companion, Failure, PERMITTED, expect, reach};
 
 /// ScID of the workload, of its ports and of its binary.
-const OURS: &str = "10";
+pub const OURS: &str = "10";
 /// ScID of a zone that may use its own sockets and reach nobody else's.
-const THEIRS: &str = "20";
+pub const THEIRS: &str = "20";
 /// ScID of the servers that the workload reaches in another process.
-const SERVERS: &str = "30";
+pub const SERVERS: &str = "30";
 /// The workload under the label of that zone.
 pub const SERVER: &str = "/server";
 /// The ScID in question on a program's file.
@@ -182,15 +182,22 @@ impl Full {
             ("in-bare", segments),
         ];
         let expected: Vec<_> = expected.into_iter().chain(resealed).collect();
-        self.prove_traffic(answer, &expected)?;
+        self.prove_traffic(answer, "", &expected)?;
         self.prove_by_twin(answer)
     }
 
-    /// Checks that each of these counters has risen by at least its number since the policy was installed, and that
-    /// nothing was refused or left without a label.
+    /// Makes [`Self::prove_traffic`] count from now on, and not from the installation of the policy.
+    pub fn reset_baseline(&mut self) -> Result<(), Failure> {
+        self.before = self.netlink.status()?;
+        Ok(())
+    }
+
+    /// Checks that each of these counters has risen by at least its number, and that nothing was refused or left without
+    /// a label. Reports the counters with `prefix` before their names.
     pub fn prove_traffic(
         &mut self,
         answer: &mut File,
+        prefix: &str,
         expected: &[(&str, u64)],
     ) -> Result<(), Failure> {
         let after = self.netlink.status()?;
@@ -198,7 +205,7 @@ impl Full {
             |name: &str| Ok::<u64, Failure>(value(&after, name)? - value(&self.before, name)?);
         for &(name, least) in expected {
             let moved = moved(name)?;
-            writeln!(answer, "fact {name} {moved}")?;
+            writeln!(answer, "fact {prefix}{name} {moved}")?;
             expect(moved >= least, || {
                 format!("{name} rose by {moved}, expected at least {least}")
             })?;
@@ -219,17 +226,25 @@ impl Full {
         expect(reach("/workload", PORT, &PERMITTED)?, || {
             "a datagram of the workload's own zone was not answered".into()
         })?;
-        let before = value(&self.netlink.status()?, REFUSAL)?;
-        expect(!reach(STRANGER, PORT, &PERMITTED)?, || {
-            "a datagram of another zone was answered".into()
-        })?;
-        let refused = value(&self.netlink.status()?, REFUSAL)? - before;
-        expect(refused > 0, || {
-            "the datagram of another zone was not counted as refused".into()
-        })?;
+        self.prove_refusal(|| reach(STRANGER, PORT, &PERMITTED))?;
         echo.stop()?;
         writeln!(answer, "fact twin own zone answered, other zone refused")?;
         Ok(())
+    }
+
+    /// Checks that a client of the other zone gets no answer, and that the module counts a refusal meanwhile.
+    pub fn prove_refusal(
+        &mut self,
+        is_answered: impl FnOnce() -> Result<bool, Failure>,
+    ) -> Result<(), Failure> {
+        let before = value(&self.netlink.status()?, REFUSAL)?;
+        expect(!is_answered()?, || {
+            "a client of another zone was answered".into()
+        })?;
+        let refused = value(&self.netlink.status()?, REFUSAL)? - before;
+        expect(refused > 0, || {
+            "the client of another zone was not counted as refused".into()
+        })
     }
 }
 
@@ -369,7 +384,8 @@ fn network_permission(source: &str, target: &str, grant: &str) -> String {
     )
 }
 
-fn label(program: impl AsRef<Path>, scid: &str) -> Result<(), Failure> {
+/// Puts a program into a zone.
+pub fn label(program: impl AsRef<Path>, scid: &str) -> Result<(), Failure> {
     Ok(setxattr(
         program.as_ref(),
         LABEL,

@@ -17,10 +17,12 @@ use rustix::process::{Resource, Rlimit, setrlimit};
 use rustix::system::{RebootCommand, finit_module, reboot};
 use twin::Failure;
 
+mod clients;
 mod full;
 mod memory;
 mod path;
 mod peers;
+mod programs;
 mod shared_writes;
 mod twin;
 mod veth;
@@ -95,6 +97,7 @@ fn run(answer: &mut File) -> Result<(), Failure> {
     match (mode.as_deref(), &mut full) {
         (None, _) => run_workload(answer, "measure")?,
         (Some("shared-writes"), Some(full)) => return shared_writes::run(answer, full),
+        (Some("programs"), full) => return programs::run(answer, full.as_mut()),
         (Some(mode), _) => return Err(format!("{config} does not support {mode}").into()),
     }
     if std::env::var_os("dsi_bench_only").is_some() {

@@ -15,7 +15,7 @@ pub fn run(answer: &mut File, full: &mut Full) -> Result<(), Failure> {
     })?;
     keep_objects_on_their_nodes()?;
     crate::run_workload(answer, "turns")?;
-    full.prove_traffic(answer, &[("out-labelled", 1), ("flow-bound", 1)])?;
+    full.prove_traffic(answer, "", &[("out-labelled", 1), ("flow-bound", 1)])?;
     full.prove_by_twin(answer)?;
     let mut lines = String::new();
     for symbol in fs::read_to_string("/proc/kallsyms")?.lines() {
