@@ -14,6 +14,14 @@ use crate::sys::handover::{Record, Sink};
 #[derive(Clone, Copy)]
 #[repr(u32)]
 pub(crate) enum Event {
+    /// A packet left with a label.
+    OutLabelled = count::OUT_LABELLED,
+    /// Its socket had reserved no room for that.
+    OutInserted = count::OUT_INSERTED,
+    /// A packet was dropped, because its options leave no room for a label.
+    OutNoRoom = count::OUT_NO_ROOM,
+    /// A packet was dropped, because its own IPv6 extension headers hold a label or a route.
+    OutDeceiving = count::OUT_DECEIVING,
     /// A packet with a verified label came in.
     InLabelled = count::IN_LABELLED,
     /// A TCP segment without a label came in, of a flow whose peer is known.

@@ -40,7 +40,7 @@ struct Dsm {
 /// Hooks and labelling, as long as it lives.
 struct Hooks {
     claimed: Option<sys::lsm::Claimed>,
-    out: Option<sys::net::Out>,
+    out: Option<sys::output::Out>,
     _tables: Tables,
 }
 
@@ -73,7 +73,7 @@ impl Hooks {
         let out = if sys::params::hooks_only() {
             None
         } else {
-            Some(sys::net::Out::register()?)
+            Some(sys::output::Out::register()?)
         };
         if let (Some(predecessor), Some(out)) = (predecessor, &out) {
             let taken = predecessor.take_over(&found, out);

@@ -23,7 +23,7 @@ use crate::state::{
 use crate::sys::{
     addrs, cms,
     genl::{self, attribute},
-    net, params,
+    net, packet, params,
     secret::Secret,
     sync::{lock, ptrmap},
     task::TaskRef,
@@ -376,7 +376,7 @@ pub(crate) fn transport_set(
 ) -> Result<(), Refusal> {
     match option {
         Some(found) if !network::is_label_option(found) => return Err(Refusal::LabelOption { found }),
-        Some(number) => net::set_label_option(number as u8),
+        Some(number) => packet::set_label_option(number as u8),
         None => {}
     }
     if let Some(fetches) = fetches {

@@ -4,11 +4,13 @@
 
 use super::define::entries;
 use crate::engine::ScId;
+use crate::engine::packet::Headers;
 use crate::hooks::flows;
 use crate::netlink::records;
 use crate::state::{levels, sockets, tasks};
 use crate::sys::bindings;
-use crate::sys::net::{Packet, SockRef};
+use crate::sys::net::SockRef;
+use crate::sys::packet::Packet;
 use crate::sys::sync::ptrmap::Held;
 use kernel::{alloc::KVVec, ffi::c_int, prelude::*};
 
@@ -45,10 +47,14 @@ entries! {
         levels::set(level, zones).map_or_else(|error| error.to_errno(), |()| 0)
     }
 
-    fn dsm_on_unanswered(packet: *const bindings::dsm_packet, ipv4: bool, filtered: bool) {
-        // SAFETY: the shim has filled the packet in from a copy that outlives the call, and holds the RCU read lock.
-        let (packet, held) = unsafe { (Packet::from_raw(&*packet, ipv4), Held::assume()) };
-        flows::unanswered(&packet, filtered, &held);
+    fn dsm_on_unanswered(skb: *const bindings::sk_buff, bytes: *const u8, len: u32, ipv4: bool, filtered: bool) {
+        // SAFETY: the shim's copy of the packet's first bytes outlives the call, and the shim holds the RCU read lock.
+        let (bytes, held) = unsafe { (core::slice::from_raw_parts(bytes, len as usize), Held::assume()) };
+        let has_version = bytes.first().is_some_and(|first| first >> 4 == if ipv4 { 4 } else { 6 });
+        if let (true, Ok(headers)) = (has_version, Headers::parse(ipv4, bytes, bytes.len())) {
+            // SAFETY: the packet is freed after the call.
+            flows::unanswered(&unsafe { Packet::new(headers, skb) }, filtered, &held);
+        }
     }
 
     fn dsm_is_of_zone(sk: *const bindings::sock, sends_datagram: bool, scid: u32) -> bool {

@@ -4,11 +4,11 @@
 
 use super::define::entries;
 use super::errno::{errno, status};
+use crate::engine::packet;
 use crate::hooks::socket;
 use crate::state::recent::Handshake;
 use crate::sys::net::{self, SockRef};
 use crate::sys::bindings;
-use core::net::IpAddr;
 use kernel::ffi::c_int;
 use kernel::prelude::*;
 
@@ -62,24 +62,16 @@ entries! {
     ) {
         // SAFETY: the socket has just been made and is not shown to anybody yet.
         if let Some(child) = unsafe { mediated(newsk) } {
-            let mut from = [0; 16];
-            // SAFETY: the request is the socket's and lives while the hook runs; `from` has 16 bytes.
-            let len = unsafe { bindings::dsm_request_peer(newsk, req, from.as_mut_ptr()) };
-            let [a, b, c, d, ..] = from;
-            let from = match len {
-                4 => Some(IpAddr::from([a, b, c, d])),
-                16 => Some(IpAddr::from(from)),
-                _ => None,
-            };
+            let mut tuple = bindings::dsm_tuple::default();
+            // SAFETY: the request is the socket's and lives while the hook runs.
+            let ipv4 = unsafe { bindings::dsm_request_tuple(req, &mut tuple) };
+            // The subflows of an MPTCP socket send for it.
+            let from = (!child.is_mptcp()).then(|| packet::address(ipv4, tuple.saddr));
             let (mut theirs, mut ours) = (0, 0);
             // SAFETY: as above; it is a TCP request.
             unsafe { bindings::dsm_request_starts(req, &mut theirs, &mut ours) };
-            let (mut addrs, mut ports) = ([0; 4], 0);
-            // SAFETY: as above; there is room for four words.
-            unsafe { bindings::dsm_request_ends(req, addrs.as_mut_ptr(), &mut ports) };
             let of = Handshake {
-                addrs,
-                ports,
+                tuple: tuple.into(),
                 starts: [theirs, ours],
             };
             // SAFETY: as above; the socket takes its options from it after this hook.

@@ -8,12 +8,15 @@
 
 use super::{carry_out, decide, flows, is_open, plaintext, refuse, reply, resolver, seal, unmapped, Object, Question, Verdict};
 use crate::counters::{self, Event};
+use crate::engine::header6::HEADER_LEN;
+use crate::engine::packet::{Ends, LabelWords, Tuple, TCP, UDP};
 use crate::engine::seal::Seal;
 use crate::engine::{Class, Decision, Flow, Peer, Policy, Reason, Remote, ScId, Start};
 use crate::state::recent::{self, Asked, Handshake, Shown};
 use crate::state::sockets::{self, Proof, Role, Socket, Turn};
 use crate::state::{self, nodes, policy};
-use crate::sys::net::{self, Ends, Incoming, LabelWords, Packet, SockRef, TCP, UDP};
+use crate::sys::net::SockRef;
+use crate::sys::packet::{Incoming, Packet};
 use crate::sys::prf::KernelPrf;
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit;
@@ -34,29 +37,19 @@ pub(crate) fn is_known_datagram(sock: SockRef<'_>, headers: &[u8], held: &Held<'
     let Some(socket) = sockets::get(sock, held) else {
         return false;
     };
-    match <&[u8; 48]>::try_from(headers) {
-        // Version 4, and 40 bytes.
-        Ok(headers @ [0x4A, ..]) => {
-            socket.arrived.is(&datagram_words(socket, headers).1) || is_recent_datagram(socket, headers)
-        }
-        _ => is_known_datagram6(socket, headers),
-    }
-}
-
-#[inline(always)]
-fn datagram_words(socket: &Socket, headers: &[u8; 48]) -> (Ends, [u64; 5]) {
-    let ends = Ends {
-        addrs: u64::from_ne_bytes(net::bytes_at(headers, 12)),
-        ports: u32::from_ne_bytes(net::bytes_at(headers, 40)),
+    let Some((ends, label)) = Ends::of_labelled_datagram(headers) else {
+        return is_known_datagram6(socket, headers);
     };
-    let label = net::words_of(&net::bytes_at(headers, 20));
-    (ends, words_of(socket.era(state::generation()), ends, label))
+    socket.arrived.is(&words_of(socket.era(state::generation()), ends, label)) || is_recent_datagram(socket, headers)
 }
 
 /// For a socket with many peers.
 #[inline(never)]
-fn is_recent_datagram(socket: &Socket, headers: &[u8; 48]) -> bool {
-    let (ends, words) = datagram_words(socket, headers);
+fn is_recent_datagram(socket: &Socket, headers: &[u8]) -> bool {
+    let Some((ends, label)) = Ends::of_labelled_datagram(headers) else {
+        return false;
+    };
+    let words = words_of(socket.era(state::generation()), ends, label);
     let known = recent::has_arrived(socket.id(), ends.ports, words);
     if known && socket.is_again(Turn::Arrived, ends.number()) {
         socket.arrived.set(words);
@@ -66,16 +59,11 @@ fn is_recent_datagram(socket: &Socket, headers: &[u8; 48]) -> bool {
 
 #[inline(never)]
 fn is_known_datagram6(socket: &Socket, headers: &[u8]) -> bool {
-    let Some((fixed @ [0x60..=0x6F, _, _, _, _, _, first, ..], rest)) = headers.split_first_chunk::<40>() else {
+    let Some((tuple, first, label)) = Tuple::of_labelled_datagram6(headers) else {
         return false;
     };
-    let Some((label, udp @ [_, _, _, _, _, _, _, _])) = rest.split_first_chunk::<24>() else {
-        return false;
-    };
-    let ports = u32::from_be_bytes(net::bytes_at(udp, 0));
-    let era = socket.era(state::generation());
-    let words = words_of6(era, (net::addrs6_of(fixed), ports), (*first, label), net::words_of6(label));
-    socket.arrived.is(&words) || recent::has_arrived6(socket.id(), ports, words)
+    let words = words_of6(socket.era(state::generation()), tuple, (first, HEADER_LEN), label);
+    socket.arrived.is(&words) || recent::has_arrived6(socket.id(), tuple.ports, words)
 }
 
 /// See above.
@@ -95,7 +83,7 @@ pub(crate) fn arrival(
     let era = socket.map_or(generation, |socket| socket.era(generation));
     if socket.is_some_and(|socket| is_known(socket, era, packet)) {
         counters::add(match socket {
-            _ if packet.has_options() => Event::InLabelled,
+            _ if !packet.options().is_empty() => Event::InLabelled,
             Some(socket) if socket.is_bound() => Event::InBare,
             _ => Event::InUnlabelled,
         });
@@ -263,7 +251,7 @@ fn is_known(socket: &Socket, generation: u64, packet: &Packet<'_>) -> bool {
         words(generation, packet).is_some_and(|words| {
             socket.arrived.is(&words)
                 || packet.protocol() == UDP
-                    && recent::has_arrived(socket.id(), packet.ends().ports, words)
+                    && recent::has_arrived(socket.id(), Ends::of(packet.tuple()).ports, words)
         })
     } else {
         words6(generation, packet).is_some_and(|words| {
@@ -285,7 +273,7 @@ fn remember(socket: &Socket, generation: u64, packet: &Packet<'_>) {
         if let Some(words) = words(generation, packet) {
             socket.arrived.set(words);
             if has_peers {
-                recent::note_arrived(socket.id(), packet.ends().ports, words);
+                recent::note_arrived(socket.id(), Ends::of(packet.tuple()).ports, words);
             }
         }
     } else if let Some(words) = words6(generation, packet) {
@@ -299,18 +287,18 @@ fn remember(socket: &Socket, generation: u64, packet: &Packet<'_>) {
 /// As [`words`], of an IPv6 packet.
 #[inline(always)]
 fn words6(generation: u64, packet: &Packet<'_>) -> Option<[u64; 9]> {
-    let label = packet.header_words()?;
-    Some(words_of6(generation, (packet.addrs6(), packet.ports()), packet.extensions(), label))
+    let label = packet.label_words()?;
+    Some(words_of6(generation, packet.tuple(), (packet.next_header(), packet.options().len()), label))
 }
 
 #[inline(always)]
 fn words_of6(
     generation: u64,
-    ([s0, s1, d0, d1], ports): ([u64; 4], u32),
-    (first, extensions): (u8, &[u8]),
+    Tuple { saddr: [s0, s1], daddr: [d0, d1], ports }: Tuple,
+    (first, len): (u8, usize),
     [a, b, c]: LabelWords,
 ) -> [u64; 9] {
-    let shape = u64::from(first) << 8 | extensions.len() as u64;
+    let shape = u64::from(first) << 8 | len as u64;
     [generation | sockets::V6, u64::from(ports) << 32 | shape, s0, s1, d0, d1, a, b, c]
 }
 
@@ -318,7 +306,7 @@ fn words_of6(
 #[inline(always)]
 fn words(generation: u64, packet: &Packet<'_>) -> Option<[u64; 5]> {
     let label = packet.label_words()?;
-    Some(words_of(generation, packet.ends(), label))
+    Some(words_of(generation, Ends::of(packet.tuple()), label))
 }
 
 #[inline(always)]
@@ -668,36 +656,24 @@ fn note_opened(packet: &Packet<'_>, shown: Sender, generation: Option<u64>) {
     if shown.proof == Proof::None {
         return;
     }
-    let addrs = if packet.is_ipv4() {
-        [packet.addrs(), 0, 0, 0]
-    } else {
-        packet.addrs6()
-    };
     // Where it is not the first one behind the SYN, the first one is on its way to the socket.
     let before = |number: u32| number.wrapping_sub(1);
     Handshake {
-        addrs,
-        ports: packet.ports(),
+        tuple: packet.tuple(),
         starts: [before(packet.seq()), before(packet.ack())],
     }
     .note(&Shown {
         peer: shown.peer,
         proof: shown.proof,
         generation: generation.unwrap_or_default(),
-        label: generation.and(packet.label_words()).unwrap_or_default(),
+        label: generation.filter(|_| packet.is_ipv4()).and(packet.label_words()).unwrap_or_default(),
     });
 }
 
 /// What a connection's socket is let have after its handshake: a segment with the label that ended that. It covers the
 /// same starts, and the listener was asked about it as the socket would be.
 pub(super) fn remember_opened(socket: &Socket, handshake: &Handshake, shown: &Shown) {
-    let [addrs, 0, 0, 0] = handshake.addrs else {
-        return;
-    };
-    let ends = Ends {
-        addrs: addrs.to_be(),
-        ports: handshake.ports.to_be(),
-    };
+    let ends = Ends::of(handshake.tuple);
     if shown.label != [0; 3] {
         socket
             .arrived

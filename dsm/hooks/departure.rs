@@ -8,29 +8,78 @@
 use super::socket::{egress, may_leave, peer, told_egress, Way};
 use super::{carry_out, decide, flows, is_open, refuse, seal, Object, Question};
 use crate::counters::{self, Event};
+use crate::engine::packet::rewrite::{self, Room};
+use crate::engine::packet::{Ends, LabelWords, Tuple, FIXED6, TCP, UDP};
 use crate::engine::seal::Seal;
-use crate::engine::{header6, Class, Label, Peer, Reason, ScId, SocketPermission, Start};
+use crate::engine::{header6, network, Class, Label, Peer, Reason, ScId, SocketPermission, Start};
 use crate::state::sockets::{self, Socket, Turn};
 use crate::state::{self, fetching, nodes, policy, recent, tasks, transport};
-use crate::sys::net::{Departure, Ends, LabelWords, Packet, SockRef, SockView, TCP, UDP};
+use crate::sys::net::{SockRef, SockView};
+use crate::sys::output::{Outgoing, Sender};
+use crate::sys::packet::Packet;
 use crate::sys::prf::KernelPrf;
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit;
 
 const HOOK: &str = "local_out";
 
-/// See above. Without a socket, it is the kernel that speaks.
-#[inline]
-pub(crate) fn departure(
-    sock: Option<SockRef<'_>>,
-    packet: &Packet<'_>,
-    held: &Held<'_>,
-    peer_start: impl FnOnce(SockRef<'_>) -> Option<u32>,
-) -> Departure {
-    let generation = state::generation();
-    if let (true, Some(sock)) = (packet.is_raw(), sock) {
-        return raw(sock, packet, generation, held);
+/// What becomes of a packet on its way out.
+pub(super) enum Departure {
+    /// It goes with this label.
+    Label(LabelWords),
+    /// It goes without label, and without room for one.
+    Bare,
+    /// It does not go.
+    Drop,
+    /// It does not go, and its sender learns so at once.
+    Refuse,
+}
+
+/// A packet on its way out.
+pub(super) struct Leaving<'a, 'hook> {
+    pub(super) packet: &'a Packet<'a>,
+    pub(super) out: &'a Outgoing<'hook>,
+    /// Whether it has room for a label.
+    pub(super) reserved: bool,
+}
+
+impl Leaving<'_, '_> {
+    /// Whether it is a datagram as its socket sent it, and not what a tunnel makes of another packet.
+    #[inline(always)]
+    pub(super) fn is_sent(&self) -> bool {
+        self.out.sender() == Sender::Udp && self.packet.protocol() == UDP
     }
+
+    /// Whether a segment is sent again after a timeout. One that a label would split into fragments counts every other
+    /// time, because the network may drop fragments.
+    #[inline(always)]
+    fn is_again(&self) -> bool {
+        let timeouts = self.out.timeouts();
+        timeouts != 0 && (timeouts % 2 == 0 || self.out.fits_with_label())
+    }
+
+    /// The initial sequence numbers, if it answers a SYN for a listener.
+    #[inline(always)]
+    fn answer(&self) -> Option<Start> {
+        let is_listeners = matches!(self.out.sender(), Sender::Listener | Sender::Request | Sender::None);
+        (is_listeners && self.packet.is_syn_ack()).then(|| Start {
+            sender: self.packet.seq(),
+            receiver: Some(self.out.client_start(self.packet)),
+        })
+    }
+
+    /// The port of its socket if IPVS has replaced that; otherwise 0.
+    #[inline(always)]
+    fn hidden_port(&self, sock: Option<SockRef<'_>>) -> u16 {
+        let own = sock.filter(|_| self.out.is_by_ipvs()).map(SockRef::port);
+        own.filter(|port| u32::from(*port) != self.packet.ports() >> 16).unwrap_or(0)
+    }
+}
+
+/// See above. Without a socket, it is the kernel that speaks.
+#[inline(always)]
+pub(super) fn departure(sock: Option<SockRef<'_>>, leaving: &Leaving<'_, '_>, held: &Held<'_>) -> Departure {
+    let (generation, packet) = (state::generation(), leaving.packet);
     let socket = sock.and_then(|sock| sockets::get(sock, held));
     // What is remembered of this flow's labels carries it.
     let era = socket.map_or(generation, |socket| socket.era_of_labels(generation));
@@ -40,7 +89,7 @@ pub(crate) fn departure(
             let owner = sockets::owner_of(socket);
             if is_unlabelled(sock, socket, packet.protocol()) {
                 return match owner {
-                    ScId::MANAGEMENT if packet.is_probe() => probe(packet, held),
+                    ScId::MANAGEMENT if packet.protocol() == UDP && leaving.out.mark() == network::MARK_PROBE => probe(packet, held),
                     _ => Departure::Bare,
                 };
             }
@@ -49,16 +98,16 @@ pub(crate) fn departure(
                     return drop;
                 }
             }
-            if packet.is_routed() {
+            if packet.is_source_routed() {
                 if let Some(drop) = refused(Reason::SourceRoute, owner, packet, generation) {
                     return drop;
                 }
             }
-            if socket.is_some_and(|socket| is_told(socket, packet)) {
+            if socket.is_some_and(|socket| is_told(socket, leaving)) {
                 counters::add(Event::OutBare);
                 return Departure::Bare;
             }
-            match speaker(packet, owner, socket, held) {
+            match speaker(leaving, owner, socket, held) {
                 Some(ScId::MANAGEMENT) => return Departure::Bare,
                 Some(scid) => scid,
                 None => match refused(Reason::NoPermission, owner, packet, generation) {
@@ -69,25 +118,25 @@ pub(crate) fn departure(
         }
     };
     if let Some(socket) = socket.filter(|_| !is_open(generation)) {
-        flows::leaving(socket, packet, scid, held);
+        flows::leaving(socket, leaving, scid, held);
     }
     let make = || {
-        let start = start(socket, packet, || sock.and_then(peer_start))?;
-        make(packet, scid, start, held)
+        let start = start(socket, leaving)?;
+        make(packet, (scid, leaving.hidden_port(sock)), start, held)
     };
     // The label of a SYN is good for that one.
     let memory = socket.filter(|_| !packet.is_syn());
     if !packet.is_ipv4() {
         return departure6(
             [memory, socket],
-            packet,
+            leaving,
             scid,
             [generation, era],
             held,
             make,
         );
     }
-    let ends = packet.ends();
+    let ends = Ends::of(packet.tuple());
     let datagram = packet.protocol() == UDP;
     let key = key(
         if datagram { era } else { era | sockets::STREAM },
@@ -104,7 +153,7 @@ pub(crate) fn departure(
     }
     let [x, y, z] = match make() {
         Ok(words) => words,
-        Err(why) => return unlabelled(why, socket, packet, scid, generation, held),
+        Err(why) => return unlabelled(why, socket, leaving, scid, generation, held),
     };
     // A socket's first label of a generation stays out of the shared table, unless several zones use the socket.
     let is_first = |socket: &Socket| {
@@ -132,50 +181,45 @@ pub(super) fn is_unlabelled(sock: SockRef<'_>, socket: Option<&Socket>, protocol
 /// A manager tests whether labels reach a node.
 #[cold]
 fn probe(packet: &Packet<'_>, held: &Held<'_>) -> Departure {
-    make(packet, ScId::MANAGEMENT, None, held).map_or(Departure::Bare, Departure::Label)
+    make(packet, (ScId::MANAGEMENT, 0), None, held).map_or(Departure::Bare, Departure::Label)
 }
 
-/// Gives `write` the cached label of a process' datagram over IPv4 without options. Returns whether there is one.
+/// Inserts the cached label of a process' IPv4 datagram without options, if it has one. The buffer has room at its tail.
 #[inline(always)]
-pub(crate) fn known_label(sock: SockRef<'_>, ends: Ends, held: &Held<'_>, write: impl FnOnce(LabelWords)) -> bool {
-    let Some(socket) = sockets::get(sock, held) else {
-        return false;
-    };
-    let last = |scid| socket.departed.behind(&key(socket.era(state::generation()), ends, scid));
-    match socket.sole_speaker().and_then(last) {
-        Some(label) => {
-            write(label);
-            true
-        }
-        None => recent_label(socket, ends, held, write),
-    }
-}
-
-/// The cached label of a datagram over IPv6, if it is its socket's last one and no other zone's.
-#[inline(always)]
-pub(crate) fn known_label6(sock: SockRef<'_>, addrs: [u64; 4], ports: u32, held: &Held<'_>) -> Option<LabelWords> {
+pub(crate) fn insert_known4(sock: SockRef<'_>, buffer: &mut [u8], held: &Held<'_>) -> Option<()> {
+    let ends = Ends::of_plain_datagram(buffer)?;
     let socket = sockets::get(sock, held)?;
-    socket.departed.behind(&key6(socket.era(state::generation()), addrs, ports, socket.sole_speaker()?))
+    let last = |scid| socket.departed.behind(&key(socket.era(state::generation()), ends, scid));
+    let label = socket.sole_speaker().and_then(last).or_else(|| recent_label(socket, ends, held))?;
+    rewrite::insert4(buffer, Room::Tail, label);
+    Some(())
+}
+
+/// The same over IPv6, if it is its socket's last label and no other zone's.
+#[inline(always)]
+pub(crate) fn insert_known6(sock: SockRef<'_>, buffer: &mut [u8], held: &Held<'_>) -> Option<()> {
+    let tuple = Tuple::of_plain_datagram6(buffer)?;
+    let socket = sockets::get(sock, held)?;
+    let label = socket.departed.behind(&key6(socket.era(state::generation()), tuple, socket.sole_speaker()?))?;
+    rewrite::insert6(buffer, Room::Tail, FIXED6, buffer.len(), label);
+    Some(())
 }
 
 /// For a socket with many peers, or one that several zones use.
 #[inline(never)]
-fn recent_label(socket: &Socket, ends: Ends, held: &Held<'_>, write: impl FnOnce(LabelWords)) -> bool {
-    let find = || {
-        // The table is of all sockets: another one may have sent to there from the same port.
-        if socket.creator().is_exempt() {
-            return None;
-        }
-        let scid = socket.speaker(|| tasks::current(held), |_| false)?;
-        let key = key(socket.era(state::generation()), ends, scid);
-        let [x, y, z] = recent::label(ends.ports, key)?;
-        if socket.is_again(Turn::Departed, ends.number()) {
-            let [era, addrs, ports_scid] = key;
-            socket.departed.set([era, addrs, ports_scid, x, y, z]);
-        }
-        Some([x, y, z])
-    };
-    find().map(write).is_some()
+fn recent_label(socket: &Socket, ends: Ends, held: &Held<'_>) -> Option<LabelWords> {
+    // The table is of all sockets: another one may have sent to there from the same port.
+    if socket.creator().is_exempt() {
+        return None;
+    }
+    let scid = socket.speaker(|| tasks::current(held), |_| false)?;
+    let key = key(socket.era(state::generation()), ends, scid);
+    let [x, y, z] = recent::label(ends.ports, key)?;
+    if socket.is_again(Turn::Departed, ends.number()) {
+        let [era, addrs, ports_scid] = key;
+        socket.departed.set([era, addrs, ports_scid, x, y, z]);
+    }
+    Some([x, y, z])
 }
 
 /// What a label depends on.
@@ -190,7 +234,7 @@ fn key(era: u64, ends: Ends, scid: ScId) -> [u64; 3] {
 
 /// The same over IPv6.
 #[inline(always)]
-fn key6(era: u64, [s0, s1, d0, d1]: [u64; 4], ports: u32, scid: ScId) -> [u64; 6] {
+fn key6(era: u64, Tuple { saddr: [s0, s1], daddr: [d0, d1], ports }: Tuple, scid: ScId) -> [u64; 6] {
     [era | sockets::V6, u64::from(ports) << 32 | u64::from(scid.0), s0, s1, d0, d1]
 }
 
@@ -199,26 +243,29 @@ fn key6(era: u64, [s0, s1, d0, d1]: [u64; 4], ports: u32, scid: ScId) -> [u64; 6
 #[inline(always)]
 fn departure6(
     [memory, socket]: [Option<&Socket>; 2],
-    packet: &Packet<'_>,
+    leaving: &Leaving<'_, '_>,
     scid: ScId,
     [generation, era]: [u64; 2],
     held: &Held<'_>,
     make: impl FnOnce() -> core::result::Result<LabelWords, Unlabelled>,
 ) -> Departure {
-    let (first, extensions) = packet.extensions();
-    if !extensions.is_empty() && !nodes::own().is_none() {
-        match header6::survey(first, extensions, packet.protocol()) {
+    let packet = leaving.packet;
+    if !packet.options().is_empty() && !leaving.reserved && !nodes::own().is_none() {
+        match header6::survey(packet.next_header(), packet.options(), packet.protocol()) {
             Ok(survey) if survey.label.is_none() && !survey.routed => {}
-            _ => return Departure::Drop,
+            _ => {
+                counters::add(Event::OutDeceiving);
+                return Departure::Drop;
+            }
         }
     }
-    let key = key6(era, packet.addrs6(), packet.ports(), scid);
+    let key = key6(era, packet.tuple(), scid);
     if let Some(words) = memory.and_then(|socket| socket.departed.behind(&key)) {
         return Departure::Label(words);
     }
     let [x, y, z] = match make() {
         Ok(words) => words,
-        Err(why) => return unlabelled(why, socket, packet, scid, generation, held),
+        Err(why) => return unlabelled(why, socket, leaving, scid, generation, held),
     };
     if let Some(socket) = memory {
         let [era, ports_scid, s0, s1, d0, d1] = key;
@@ -230,7 +277,8 @@ fn departure6(
 /// What a raw or ICMP socket sends says whose it is, whatever its header says otherwise. What it
 /// may send to is only known here: the header may name another destination than the call.
 #[inline(never)]
-fn raw(sock: SockRef<'_>, packet: &Packet<'_>, generation: u64, held: &Held<'_>) -> Departure {
+pub(super) fn raw(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> Departure {
+    let generation = state::generation();
     // They are never cloned, so whose they are is known.
     let owner = sockets::owner(sock, held).unwrap_or(ScId::DEFAULT);
     let scid = match sockets::other_speaker(sock, tasks::current(held), held) {
@@ -247,14 +295,15 @@ fn raw(sock: SockRef<'_>, packet: &Packet<'_>, generation: u64, held: &Held<'_>)
         // A part of a packet has no label of its own: it could become a part of another zone's.
         let fault = match packet {
             _ if packet.is_fragment() => Some(Reason::NoLabel),
-            _ if packet.is_routed() => Some(Reason::SourceRoute),
+            _ if packet.is_source_routed() => Some(Reason::SourceRoute),
             _ => None,
         };
         if let Some(drop) = fault.and_then(|reason| refused(reason, scid, packet, generation)) {
             return drop;
         }
-        let outside = packet.to_group() || nodes::get(packet.daddr(), held).is_none();
-        let way = if packet.to_group() {
+        let to_group = packet.leaves_to_group();
+        let outside = to_group || nodes::get(packet.daddr(), held).is_none();
+        let way = if to_group {
             Way::Group
         } else {
             Way::Datagram
@@ -266,7 +315,7 @@ fn raw(sock: SockRef<'_>, packet: &Packet<'_>, generation: u64, held: &Held<'_>)
             return Departure::Drop;
         }
     }
-    match make(packet, scid, None, held) {
+    match make(packet, (scid, 0), None, held) {
         Ok(words) if !packet.is_fragment() => Departure::Label(words),
         _ => Departure::Bare,
     }
@@ -301,18 +350,18 @@ fn refused(reason: Reason, scid: ScId, packet: &Packet<'_>, generation: u64) -> 
 /// nobody knows.
 #[inline(always)]
 fn speaker(
-    packet: &Packet<'_>,
+    leaving: &Leaving<'_, '_>,
     owner: ScId,
     socket: Option<&Socket>,
     held: &Held<'_>,
 ) -> Option<ScId> {
     // What a tunnel makes of a packet goes in the name of who sent that.
-    if !packet.is_sent() {
+    if !leaving.is_sent() {
         return Some(owner);
     }
     let running = || tasks::current(held);
     match socket {
-        Some(socket) => socket.speaker(running, |scid| may_lend(scid, socket, packet)),
+        Some(socket) => socket.speaker(running, |scid| may_lend(scid, socket, leaving.packet)),
         // Older than the hooks: nothing is known of it.
         None => Some(match running() {
             ScId::KERNEL => owner,
@@ -345,23 +394,22 @@ pub(crate) fn is_bare(sock: SockRef<'_>, held: &Held<'_>) -> bool {
 /// Whether a segment's receiver has its flow's label already. One that had to be sent again carries
 /// it: the receiver may have lost what it knew.
 #[inline(always)]
-fn is_told(socket: &Socket, packet: &Packet<'_>) -> bool {
+fn is_told(socket: &Socket, leaving: &Leaving<'_, '_>) -> bool {
+    let packet = leaving.packet;
     // A racing disconnect can leave the state of the socket's previous connection behind.
-    packet.protocol() == TCP && socket.is_bare() && policy::handshake() && !packet.is_again() && !packet.is_first()
+    packet.protocol() == TCP && socket.is_bare() && policy::handshake() && !leaving.is_again() && !packet.is_first()
 }
 
 /// What the label of a segment covers beside addresses and ports; `None` for one that covers no
 /// more, such as the kernel's own.
-fn start(
-    socket: Option<&Socket>,
-    packet: &Packet<'_>,
-    peer_start: impl FnOnce() -> Option<u32>,
-) -> core::result::Result<Option<Start>, Unlabelled> {
+#[inline(always)]
+fn start(socket: Option<&Socket>, leaving: &Leaving<'_, '_>) -> core::result::Result<Option<Start>, Unlabelled> {
+    let packet = leaving.packet;
     let (TCP, Some(socket)) = (packet.protocol(), socket) else {
         return Ok(None);
     };
     let handshake = policy::handshake();
-    if let Some(start) = packet.answer() {
+    if let Some(start) = leaving.answer() {
         return Ok(handshake.then_some(start));
     }
     if packet.is_first() {
@@ -372,7 +420,7 @@ fn start(
         }));
     }
     let by_start = handshake && !socket.labels_each();
-    match socket.starts_or(peer_start) {
+    match socket.starts_or(|| leaving.out.peer_start()) {
         Some([ours, theirs]) => Ok(by_start.then_some(Start {
             sender: ours,
             receiver: Some(theirs),
@@ -391,10 +439,10 @@ enum Unlabelled {
     NoStart,
 }
 
-/// A label for the packet.
+/// A zone's label for the packet. `port` is as in [`Seal`].
 fn make(
     packet: &Packet<'_>,
-    scid: ScId,
+    (scid, port): (ScId, u16),
     start: Option<Start>,
     held: &Held<'_>,
 ) -> core::result::Result<LabelWords, Unlabelled> {
@@ -418,7 +466,7 @@ fn make(
         scid,
         mac: 0,
     };
-    let made = Seal::new::<KernelPrf>(label, packet.hidden_port(), &packet.flow(), start, key);
+    let made = Seal::new::<KernelPrf>(label, port, &packet.flow(), start, key);
     Ok(seal::words(&made, packet))
 }
 
@@ -427,7 +475,7 @@ fn make(
 fn unlabelled(
     why: Unlabelled,
     socket: Option<&Socket>,
-    packet: &Packet<'_>,
+    leaving: &Leaving<'_, '_>,
     scid: ScId,
     generation: u64,
     held: &Held<'_>,
@@ -435,9 +483,10 @@ fn unlabelled(
     let (Unlabelled::NoKey, Some(socket)) = (why, socket) else {
         return Departure::Bare;
     };
+    let packet = leaving.packet;
     let is_unchecked = match transit::has_nat() {
-        true => packet.is_sent() || packet.is_first(),
-        false => packet.is_sent() && !is_asked(socket, packet, scid, generation),
+        true => leaving.is_sent() || packet.is_first(),
+        false => leaving.is_sent() && !is_asked(socket, packet, scid, generation),
     };
     if is_unchecked {
         check_egress(socket, packet, scid, generation, held)
@@ -452,13 +501,13 @@ fn is_asked(socket: &Socket, packet: &Packet<'_>, scid: ScId, generation: u64) -
     let era = socket.era(generation);
     let to = u64::from(packet.dport().to_be()) << 32 | u64::from(scid.0);
     if packet.is_ipv4() {
-        let word = packet.call_word();
+        let word = SockView::word_of(packet.tuple());
         let last = socket.sent.get().is_some_and(|[asked, at, call]| {
             (asked ^ era) | (at ^ to) | ((call ^ word) & !SockView::ROOM) == 0
         });
         last || recent::has_sent(socket.id(), [era, to, word])
     } else {
-        let [_, _, d0, d1] = packet.addrs6();
+        let [d0, d1] = packet.tuple().daddr;
         socket.sent.get().is_some_and(|[asked, at, _, a, b]| {
             (asked ^ (era | sockets::V6)) | (at ^ to) | (a ^ d0) | (b ^ d1) == 0
         })

@@ -6,17 +6,19 @@
 //! it, or the sender's if it leaves the cluster. Later packets take the fast path, until the next period invalidates the
 //! caches: the flow is then recorded as still active, with a count of 0.
 
+use super::departure::Leaving;
 use super::resolver;
 use super::socket::{may_leave, peer, Way};
 use crate::audit;
 use crate::engine::counting::{Age, Seen};
 use crate::engine::outside::Address;
+use crate::engine::packet::{TCP, UDP};
 use crate::engine::records::{FlowKey, Level, Verdict};
 use crate::engine::{Decision, Flow, Peer, Policy, ScId};
 use crate::state::replies::ANYWHERE;
 use crate::state::sockets::{Role, Socket};
 use crate::state::{levels, nodes, policy, records};
-use crate::sys::net::{Packet, TCP, UDP};
+use crate::sys::packet::Packet;
 use crate::sys::sync::ptrmap::{self, Held};
 
 /// Flows that have been counted. SYNs and denials have a table of their own, so that a flood of them does not make
@@ -185,10 +187,11 @@ fn count_arrival(
 
 /// A TCP or UDP socket sends a packet for the zone `scid`.
 #[inline(always)]
-pub(super) fn leaving(socket: &Socket, packet: &Packet<'_>, scid: ScId, held: &Held<'_>) {
+pub(super) fn leaving(socket: &Socket, leaving: &Leaving<'_, '_>, scid: ScId, held: &Held<'_>) {
+    let packet = leaving.packet;
     let is_due = match packet.protocol() {
         TCP => packet.is_first() || socket.is_due(records::period(), || is_client(socket, packet.ports())),
-        _ => packet.is_sent(),
+        _ => leaving.is_sent(),
     };
     if is_due {
         count_departure(socket, packet, scid, held);
@@ -275,8 +278,12 @@ pub(super) fn count_on_its_way(decision: Decision, [source, target]: [Peer; 2], 
     }
 }
 
-/// The kernel has dropped a TCP segment without ACK or a datagram, because no socket has its port or by a packet filter.
+/// The kernel has dropped a packet, because no socket has its port or by a packet filter.
 pub(crate) fn unanswered(packet: &Packet<'_>, is_filtered: bool, held: &Held<'_>) {
+    // Acknowledgements and resets belong to a connection that has ended.
+    if !matches!(packet.protocol(), TCP | UDP) || !packet.has_transport() || packet.is_ack_or_reset() {
+        return;
+    }
     let flow = packet.flow();
     let is_own = nodes::get(flow.daddr, held).is_some_and(|node| node.snid() == nodes::own());
     if !is_own || flow.protocol == UDP && flow.dport >= EPHEMERAL {

@@ -4,17 +4,17 @@
 
 use super::{nat, seal};
 use crate::state::{fetching, nodes};
-use crate::sys::net::Packet;
+use crate::sys::packet::Packet;
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit::{Transit, Wait};
 
 /// Checks a packet that is about to leave its network namespace. One that is only routed here never waits.
-pub(crate) fn leaving(packet: &Packet<'_>, transit: &Transit<'_>, is_translated: bool, held: &Held<'_>) -> Wait {
+pub(crate) fn leaving(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<'_>) -> Wait {
     let Ok(Some(found)) = seal::find(packet) else {
         return Wait::No;
     };
     let is_provisional = fetching::provisional_key(&found.label, held).is_some();
-    if found.label.scid.is_exempt() || !is_provisional && !is_translated {
+    if found.label.scid.is_exempt() || !is_provisional && !transit.is_translated() {
         return Wait::No;
     }
     let is_genuine = || nat::verifies(&found, &transit.before(), packet, transit, held);

@@ -6,13 +6,14 @@
 //! packet as it was, and only then sealed for the packet as it is. Any context; RCU is held.
 
 use super::socket::{told_egress, Way};
-use super::{decide, flows, in_transit, is_open, refuse, seal, unmapped};
+use super::{decide, flows, in_transit, is_open, refuse, seal};
 use crate::counters::{self, Event};
+use crate::engine::packet::{Tuple, TCP, UDP};
 use crate::engine::seal::Seal;
 use crate::engine::{Flow, Label, Mode, Peer, Reason, Remote, Start};
 use crate::state::recent::Translation;
 use crate::state::{self, fetching, nodes, policy, transport};
-use crate::sys::net::{Packet, TCP, UDP};
+use crate::sys::packet::Packet;
 use crate::sys::prf::KernelPrf;
 use crate::sys::sync::ptrmap::{self, Held};
 use crate::sys::transit::{has_fetched, Fate, Transit};
@@ -22,9 +23,6 @@ const HOOK: &str = "transit";
 /// Decides what becomes of the label of a translated packet.
 #[inline(always)]
 pub(crate) fn translated(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<'_>) -> Fate {
-    if transit.opens_unlabelled() {
-        return unmapped::forwarded(packet, transit, held);
-    }
     let translation = translation(packet, transit);
     match translation.as_ref().and_then(Translation::label) {
         Some(words) => {
@@ -41,15 +39,14 @@ fn translation(packet: &Packet<'_>, transit: &Transit<'_>) -> Option<Translation
     if packet.protocol() != UDP {
         return None;
     }
-    let ([a, b, c], [s0, s1, d0, d1], header) = match packet.is_ipv4() {
-        true => (packet.label_words()?, [packet.addrs(), 0, 0, 0], 1 << 8),
-        false => (packet.header_words()?, packet.addrs6(), u64::from(packet.extensions().0)),
-    };
+    let [a, b, c] = packet.label_words()?;
+    let header = if packet.is_ipv4() { 1 << 8 } else { u64::from(packet.next_header()) };
     let way = header << 3
         | u64::from(transit.is_delivered()) << 2
         | u64::from(transit.is_reply()) << 1
         | u64::from(transit.is_from_inside());
-    let (ports, [w, x, y, z]) = transit.before_words();
+    let Tuple { saddr: [w, x], daddr: [y, z], ports } = transit.origin();
+    let Tuple { saddr: [s0, s1], daddr: [d0, d1], .. } = packet.tuple();
     let ports = u64::from(ports) << 32 | u64::from(packet.ports());
     Some(Translation([a, b, c, state::generation(), way, ports, w, x, y, z, s0, s1, d0, d1]))
 }

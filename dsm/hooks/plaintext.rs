@@ -4,10 +4,12 @@
 //! tunnel; this check holds when they are missing. Any context; RCU is held.
 
 use super::{in_transit, seal};
+use crate::engine::packet::{TCP, UDP};
 use crate::engine::{Peer, Policy, Reason, ScId};
 use crate::state::sockets::{self, Socket};
 use crate::state::{nodes, policy};
-use crate::sys::net::{Incoming, Packet, SockRef, TCP, UDP};
+use crate::sys::net::SockRef;
+use crate::sys::packet::{Incoming, Packet};
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit::{Fate, Transit};
 

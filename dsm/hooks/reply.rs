@@ -6,10 +6,11 @@
 //! Any context; only reached on the slow path.
 
 use crate::engine::outside::Address;
+use crate::engine::packet::UDP;
 use crate::engine::{Flow, Policy};
 use crate::state::replies::{ANYWHERE, RECEIVED, SENT};
 use crate::state::sockets::Socket;
-use crate::sys::net::{Packet, UDP};
+use crate::sys::packet::Packet;
 
 /// The id under which a socket's flows are recorded, if they are.
 #[inline(always)]

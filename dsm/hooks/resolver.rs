@@ -6,7 +6,8 @@
 //! name a server's own port, which nobody knows in this case. Any context.
 
 use crate::engine::ScId;
-use crate::sys::net::{Packet, SockRef};
+use crate::sys::net::SockRef;
+use crate::sys::packet::Packet;
 use core::net::Ipv4Addr;
 
 pub(super) const PORT: u16 = 53;

@@ -11,14 +11,15 @@
 use super::arrival::{flow, moved, reach};
 use super::{decide, refuse, workload};
 use crate::engine::outside::Address;
+use crate::engine::packet::TCP;
 use crate::engine::{Peer, Policy, Reason, Remote, ScId, SocketPermission};
 use crate::state::sockets::{self, Socket};
 use crate::state::{self, nodes, policy, replies};
-use crate::sys::{clock, sync::lock};
-use crate::sys::net::{HeldSock, TCP};
-use crate::sys::sync::ptrmap::{self, Held};
+use crate::sys::net::HeldSock;
 use crate::sys::revoke::{self, Established, Holders, Sweep};
+use crate::sys::sync::ptrmap::{self, Held};
 use crate::sys::task::TaskRef;
+use crate::sys::{clock, sync::lock};
 use kernel::prelude::*;
 
 /// Ends the connections that may not go on as things now are, and takes the datagrams back that may not be read.

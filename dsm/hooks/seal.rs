@@ -2,10 +2,11 @@
 
 //! Reads a packet's label, encodes one, and chooses the key for a label that is delivered on this node. Any context.
 
+use crate::engine::packet::{header_words, option_words, LabelWords};
 use crate::engine::seal::Seal;
 use crate::engine::{LabelError, Reason, SnId};
 use crate::state::nodes;
-use crate::sys::net::{label_option, summed_words_of, words_of6, LabelWords, Packet};
+use crate::sys::packet::{label_option, Packet};
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit;
 use core::net::IpAddr;
@@ -16,18 +17,17 @@ pub(super) fn find(packet: &Packet<'_>) -> Result<Option<Seal>, LabelError> {
     if packet.is_ipv4() {
         Seal::find(packet.options(), label_option())
     } else {
-        let (first, extensions) = packet.extensions();
-        Seal::find6(first, extensions, packet.protocol())
+        Seal::find6(packet.next_header(), packet.options(), packet.protocol())
     }
 }
 
-/// A label as the shim writes it into this packet.
+/// A label as it is written into this packet.
 #[inline(always)]
 pub(super) fn words(seal: &Seal, packet: &Packet<'_>) -> LabelWords {
     if packet.is_ipv4() {
-        summed_words_of(&seal.option(label_option()))
+        option_words(&seal.option(label_option()))
     } else {
-        words_of6(&seal.header(packet.protocol()))
+        header_words(&seal.header(packet.protocol()))
     }
 }
 

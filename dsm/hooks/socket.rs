@@ -9,11 +9,12 @@
 use super::arrival::remember_opened;
 use super::{carry_out, contexts, decide, flows, is_open, refuse, reply, Grant, Object, Question, Refused, Verdict};
 use crate::counters::{self, Event};
+use crate::engine::packet::{TCP, UDP};
 use crate::engine::{Class, Decision, Flow, Peer, Policy, Reason, Remote, ScId, SocketPermission};
 use crate::state::recent::{self, Asked, Handshake};
 use crate::state::sockets::{self, Role, Socket, Turn};
 use crate::state::{self, launch, nodes, policy, tasks};
-use crate::sys::net::{Cloned, Destination, Family, Sleeper, SockRef, SockView, TCP, UDP};
+use crate::sys::net::{Cloned, Destination, Family, Sleeper, SockRef, SockView};
 use crate::sys::sync::ptrmap::{self, Context, Held};
 use crate::sys::{task::TaskRef, transit};
 use core::net::IpAddr;

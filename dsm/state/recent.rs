@@ -7,9 +7,9 @@
 //! taken by another packet is as if nothing had been remembered.
 
 use super::sockets::{Proof, Role};
+use crate::engine::packet::{LabelWords, Tuple};
 use crate::engine::{Peer, ScId, SnId, SocketPermission};
 use crate::sys::count;
-use crate::sys::net::LabelWords;
 use crate::sys::sync::seqcell::SeqCell;
 
 const BITS: u32 = 9;
@@ -209,26 +209,24 @@ pub(crate) struct Shown {
     pub(crate) proof: Proof,
     /// The generation in which it was let in.
     pub(crate) generation: u64,
-    /// Its label, as [`crate::sys::net::Packet::label_words`].
+    /// Its label, as [`crate::engine::packet::Headers::label_words`].
     pub(crate) label: LabelWords,
 }
 
 /// A handshake: addresses and ports as its connecting end's packets have them, and where the sequence
 /// numbers start, the connecting end's first.
 pub(crate) struct Handshake {
-    /// Source and destination; over IPv4 both in the first word.
-    pub(crate) addrs: [u64; 4],
-    /// Source and destination.
-    pub(crate) ports: u32,
+    /// Its addresses and ports.
+    pub(crate) tuple: Tuple,
     /// The connecting end's, and ours.
     pub(crate) starts: [u32; 2],
 }
 
 impl Handshake {
     fn words(&self) -> [u64; 6] {
-        let ([a, b, c, d], [theirs, ours]) = (self.addrs, self.starts);
+        let (Tuple { saddr: [a, b], daddr: [c, d], ports }, [theirs, ours]) = (self.tuple, self.starts);
         let starts = u64::from(theirs) << 32 | u64::from(ours);
-        [a, b, c, d, u64::from(self.ports), starts]
+        [a, b, c, d, u64::from(ports), starts]
     }
 
     /// The kernel runs on one processor from the segment that ends a handshake to the socket that it makes.

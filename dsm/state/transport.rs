@@ -8,7 +8,7 @@ use super::{nodes, policy};
 use crate::engine::{Mode, SnId};
 use crate::handover::kind;
 use crate::sys::handover::{Record, Sink};
-use crate::sys::{net, transit};
+use crate::sys::{packet, transit};
 use core::sync::atomic::{AtomicBool, Ordering};
 use kernel::error::Result;
 
@@ -43,7 +43,7 @@ pub(crate) fn is_settled(snid: SnId) -> bool {
 
 /// Passes on the settings of `transport-set`, and the verified paths.
 pub(crate) fn export(sink: &mut Sink) {
-    let settings = [net::label_option().into(), PROBING.load(Ordering::Relaxed).into(), transit::is_fetching().into()];
+    let settings = [packet::label_option().into(), PROBING.load(Ordering::Relaxed).into(), transit::is_fetching().into()];
     sink.put(kind::TRANSPORT, &settings, &[]);
     for (index, word) in (0..).zip(&VERIFIED.0) {
         sink.put(kind::VERIFIED, &[index, word.load(Ordering::Relaxed)], &[]);
@@ -54,7 +54,7 @@ pub(crate) fn export(sink: &mut Sink) {
 pub(crate) fn import(record: &Record<'_>) -> Result {
     let [first, second, fetching] = record.first();
     if record.kind == kind::TRANSPORT {
-        net::set_label_option(first as u8);
+        packet::set_label_option(first as u8);
         set_probing(second != 0);
         transit::set_fetching(fetching != 0)?;
     } else if let Some(word) = VERIFIED.0.get(first as usize) {

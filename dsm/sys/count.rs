@@ -6,6 +6,14 @@ use super::bindings;
 
 /// The first counter that is Rust's.
 pub(crate) const C_END: u32 = bindings::DSM_COUNT_C_END;
+/// A packet left with a label.
+pub(crate) const OUT_LABELLED: u32 = bindings::DSM_COUNT_OUT_LABELLED;
+/// Its label was inserted.
+pub(crate) const OUT_INSERTED: u32 = bindings::DSM_COUNT_OUT_INSERTED;
+/// A packet had no room for its label.
+pub(crate) const OUT_NO_ROOM: u32 = bindings::DSM_COUNT_OUT_NO_ROOM;
+/// An IPv6 packet was dropped on its way out.
+pub(crate) const OUT_DECEIVING: u32 = bindings::DSM_COUNT_OUT_DECEIVING;
 /// A packet with a verified label came in.
 pub(crate) const IN_LABELLED: u32 = bindings::DSM_COUNT_IN_LABELLED;
 /// A TCP segment without a label came in, of a flow whose peer is known.

@@ -19,7 +19,7 @@ impl Predecessor {
     }
 
     /// Copies its state, and handles the hooks from then on. On failure, the predecessor keeps handling them.
-    pub(crate) fn take_over(&self, _slots: &super::lsm::Found, _out: &super::net::Out) -> Result {
+    pub(crate) fn take_over(&self, _slots: &super::lsm::Found, _out: &super::output::Out) -> Result {
         // SAFETY: the arguments show that the slots are found and the netfilter hooks registered.
         to_result(unsafe { bindings::dsm_predecessor_take_over() })
     }

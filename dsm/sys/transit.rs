@@ -3,9 +3,11 @@
 //! The hooks that see a packet after NAT and routing. They are registered only on a node that needs them.
 
 use super::bindings;
-use super::net::LabelWords;
+use super::net::SockRef;
+use super::packet::Packet;
+use super::skb::Skb;
+use crate::engine::packet::{LabelWords, Tuple, TCP, UDP, UDP_LITE};
 use crate::engine::{Flow, SnId};
-use core::net::IpAddr;
 use core::sync::atomic::{AtomicBool, Ordering};
 use kernel::{error::to_result, prelude::*};
 
@@ -92,42 +94,82 @@ pub(crate) enum Fate {
     Drop,
 }
 
-/// How a packet passes through this node.
-pub(crate) struct Transit<'a> {
-    raw: &'a bindings::dsm_transit,
-    flow: Flow,
-}
+/// What the kernel knows about a packet in these hooks, beside its bytes.
+pub(crate) struct Passage<'a>(&'a bindings::dsm_passage);
 
-impl<'a> Transit<'a> {
-    /// `flow` is the packet's present one.
-    pub(crate) fn new(raw: &'a bindings::dsm_transit, flow: Flow) -> Self {
-        Self { raw, flow }
+impl<'a> Passage<'a> {
+    /// It, and its packet.
+    ///
+    /// # Safety
+    ///
+    /// The shim has filled `raw` in for a hook, which runs under the RCU read lock while the values live.
+    #[inline(always)]
+    pub(crate) unsafe fn from_raw(raw: &'a bindings::dsm_passage) -> (Self, Skb<'a>) {
+        // SAFETY: by the caller's promise.
+        (Self(raw), unsafe { Skb::from_raw(raw.skb, raw.data, raw.ipv4) })
     }
 
-    /// The addresses and ports for which its label was made.
-    #[inline]
-    pub(crate) fn before(&self) -> Flow {
-        let before = &self.raw.before;
-        let address = |bytes: [u8; 16]| match (self.flow.saddr, bytes) {
-            (IpAddr::V4(_), [a, b, c, d, ..]) => IpAddr::from([a, b, c, d]),
-            _ => IpAddr::from(bytes),
-        };
-        Flow {
-            protocol: self.flow.protocol,
-            saddr: address(before.saddr),
-            daddr: address(before.daddr),
-            sport: u16::from_be(before.sport),
-            dport: u16::from_be(before.dport),
+    /// The socket that has sent the packet here. Set only if the policy requires encryption.
+    pub(crate) fn sock(&self) -> Option<SockRef<'a>> {
+        // SAFETY: the packet's socket lives while the hook runs.
+        (!self.0.sk.is_null()).then(|| unsafe { SockRef::from_raw(self.0.sk) })
+    }
+
+    /// Queues the packet until a node is ready, or gives it back. The hook then has to answer that it is held.
+    pub(crate) fn hold(&self, skb: Skb<'a>, snid: SnId) -> core::result::Result<(), Skb<'a>> {
+        // SAFETY: by the promise of `from_raw`. The packet is not used again if the queue takes it.
+        match unsafe { bindings::dsm_hold_packet(skb.as_raw(), self.0.state, snid.get()) } {
+            true => Ok(()),
+            false => Err(skb),
         }
     }
 
-    /// The same as words for comparison: the ports, then the addresses.
+    /// The way of its packet.
     #[inline(always)]
-    pub(crate) fn before_words(&self) -> (u32, [u64; 4]) {
-        let before = &self.raw.before;
-        let [s, d] = [before.saddr, before.daddr].map(u128::from_ne_bytes);
-        let ports = u32::from(before.sport) << 16 | u32::from(before.dport);
-        (ports, [s as u64, (s >> 64) as u64, d as u64, (d >> 64) as u64])
+    pub(crate) fn of(&self, packet: &Packet<'_>) -> Transit<'a> {
+        let (raw, now, origin) = (self.0, packet.tuple(), Tuple::from(self.0.origin));
+        let tracked = || {
+            let ports = if matches!(packet.protocol(), TCP | UDP | UDP_LITE) { origin.ports } else { 0 };
+            match raw.forwarded {
+                true => Tuple { ports, ..origin },
+                // A packet that was sent here got its label after the translation of its destination.
+                false => Tuple { saddr: origin.saddr, daddr: now.daddr, ports: ports & !0xFFFF | now.ports & 0xFFFF },
+            }
+        };
+        let (before, is_reply) = match u32::from(raw.origin_kind) {
+            kind @ (bindings::DSM_ORIGIN_REQUEST | bindings::DSM_ORIGIN_REPLY) => (tracked(), kind == bindings::DSM_ORIGIN_REPLY),
+            bindings::DSM_ORIGIN_IPVS => (origin, (origin.daddr, origin.ports as u16) == (now.daddr, now.ports as u16)),
+            kind => (now, kind == bindings::DSM_ORIGIN_IPVS_UNKNOWN),
+        };
+        Transit { raw, before, protocol: packet.protocol(), is_reply, is_translated: before != now }
+    }
+}
+
+/// How a packet passes through this node.
+pub(crate) struct Transit<'a> {
+    raw: &'a bindings::dsm_passage,
+    before: Tuple,
+    protocol: u8,
+    is_reply: bool,
+    is_translated: bool,
+}
+
+impl Transit<'_> {
+    /// The addresses and ports for which its label was made.
+    #[inline(always)]
+    pub(crate) fn origin(&self) -> Tuple {
+        self.before
+    }
+
+    /// The same as a flow.
+    #[inline(always)]
+    pub(crate) fn before(&self) -> Flow {
+        self.before.flow(self.raw.ipv4, self.protocol)
+    }
+
+    /// Whether it has others now.
+    pub(crate) fn is_translated(&self) -> bool {
+        self.is_translated
     }
 
     /// Whether it is about to be delivered in this network namespace.
@@ -140,14 +182,14 @@ impl<'a> Transit<'a> {
         self.raw.forwarded
     }
 
-    /// Whether it has no label, has arrived on a device, and belongs to a flow that has had no reply yet.
-    pub(crate) fn opens_unlabelled(&self) -> bool {
-        self.raw.opens_unlabelled
+    /// Whether it has arrived on a device, and belongs to a flow that has had no reply yet.
+    pub(crate) fn opens(&self) -> bool {
+        self.raw.opens
     }
 
     /// Whether it goes from the server of a translated flow to the client.
     pub(crate) fn is_reply(&self) -> bool {
-        self.raw.reply
+        self.is_reply
     }
 
     /// Whether it was sent here, or has arrived on a device that connects containers.

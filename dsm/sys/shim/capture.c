@@ -11,8 +11,7 @@
 
 #include "commands.h"
 #include "count.h"
-#include "known.h"
-#include "net6.h"
+#include "inet.h"
 #include "shim.h"
 
 /* Serializes start and stop. */

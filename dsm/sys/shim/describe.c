@@ -9,8 +9,7 @@
 #include <net/inet_sock.h>
 #include <net/ipv6.h>
 
-#include "known.h"
-#include "net6.h"
+#include "inet.h"
 #include "shim.h"
 
 /* Enough for a unit in a user's slices. */

@@ -11,7 +11,7 @@
 /* The netfilter hooks that must see a packet exactly once. Modules of different releases share these numbers. */
 enum dsm_nf { DSM_NF_OUT4, DSM_NF_OUT6, DSM_NF_LOCAL_IN, DSM_NF_POST_ROUTING, DSM_NF_HOOKS };
 
-nf_hookfn dsm_on_local_out, dsm_on_local_in, dsm_on_post_routing;
+nf_hookfn dsm_on_local_out, dsm_on_local_out6, dsm_on_local_in, dsm_on_post_routing;
 
 /* handover.c */
 DECLARE_STATIC_KEY_FALSE(dsm_handing_over);

@@ -12,7 +12,7 @@
 
 #include "commands.h"
 #include "gate.h"
-#include "net6.h"
+#include "inet.h"
 #include "shim.h"
 
 /* Rises with any change to the structures below or to the records. A module takes over from every earlier version. */

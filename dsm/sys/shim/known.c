@@ -7,6 +7,7 @@
 #include <linux/in.h>
 #include <linux/ip.h>
 #include <linux/net.h>
+#include <linux/netlink.h>
 #include <linux/preempt.h>
 #include <linux/rcupdate.h>
 #include <linux/sched.h>
@@ -23,8 +24,7 @@
 
 #include "commands.h"
 #include "count.h"
-#include "known.h"
-#include "net6.h"
+#include "inet.h"
 #include "shim.h"
 
 static __always_inline bool sends4(const struct sock *sk, __be32 daddr, __be16 dport)
@@ -45,12 +45,7 @@ static __always_inline bool socket4_sends(const struct sock *sk, const struct ms
 	       sends4(sk, to->sin_addr.s_addr, to->sin_port);
 }
 
-static noinline bool socket4_sends_large(const struct sock *sk, const struct msghdr *msg)
-{
-	return dsm_room_suits(sk, msg, DSM_FAMILY_IPV4) && socket4_sends(sk, msg);
-}
-
-static noinline bool socket6_sends(const struct sock *sk, const struct msghdr *msg, int size)
+static noinline bool socket6_sends(const struct sock *sk, const struct msghdr *msg)
 {
 #if IS_ENABLED(CONFIG_IPV6)
 	const struct sockaddr_in6 *to = msg->msg_name;
@@ -66,8 +61,6 @@ static noinline bool socket6_sends(const struct sock *sk, const struct msghdr *m
 	} else if (!dport) {
 		return false;
 	}
-	if (size > DSM_SMALL && !dsm_room_suits(sk, msg, ipv6_addr_v4mapped(daddr) ? DSM_FAMILY_IPV4 : DSM_FAMILY_IPV6))
-		return false;
 	if (ipv6_addr_v4mapped(daddr))
 		return sends4(sk, daddr->s6_addr32[3], dport);
 	dsm_words6(daddr, words);
@@ -81,11 +74,12 @@ static noinline bool socket6_sends(const struct sock *sk, const struct msghdr *m
 /* Whether a datagram may go where it goes, and nothing has to be prepared for it. Never true of one to a group. */
 static __always_inline bool sends(const struct sock *sk, const struct msghdr *msg, int size)
 {
-	if (!dsm_is_inet(sk) || msg->msg_flags & MSG_MORE || udp_test_bit(CORK, sk) || sock_flag(sk, SOCK_BROADCAST))
+	if (!dsm_is_inet(sk) || dsm_is_corked(sk, msg) || sock_flag(sk, SOCK_BROADCAST))
 		return false;
-	if (sk->sk_family != AF_INET)
-		return socket6_sends(sk, msg, size);
-	return likely(size <= DSM_SMALL) ? socket4_sends(sk, msg) : socket4_sends_large(sk, msg);
+	/* Room for its label may have to be reserved, or given back. */
+	if (unlikely(size > DSM_SMALL) && (size > DSM_FRAME || dsm_has_options(sk)))
+		return false;
+	return sk->sk_family == AF_INET ? socket4_sends(sk, msg) : socket6_sends(sk, msg);
 }
 
 int dsm_hook_socket_sendmsg(struct socket *sock, struct msghdr *msg, int size)
@@ -164,6 +158,16 @@ int dsm_hook_file_permission(struct file *file, int mask)
 	return !sock || receives(sock) ? 0 : dsm_on_file_read(sock);
 }
 
+static noinline int any_arrives(struct sock *sk, struct sk_buff *skb)
+{
+	struct dsm_incoming in __uninitialized;
+
+	if (dsm_skb_incoming(sk, skb, &in))
+		return dsm_on_arrival(sk, skb, &in);
+	/* What the kernel itself sends to a netlink socket has no port. */
+	return sk->sk_family == AF_NETLINK && NETLINK_CB(skb).portid ? dsm_on_message(sk) : 0;
+}
+
 /*
  * Most packets are like one that the socket was let have before: a segment of its connection without
  * options of IP's, or a datagram with a label alone. Under rcu_read_lock, by the IP layer.
@@ -172,7 +176,7 @@ static __always_inline int arrives(struct sock *sk, struct sk_buff *skb)
 {
 	if (dsm_is_udp(sk)) {
 		if (!dsm_known_arrival(sk, skb_network_header(skb), skb_network_header_len(skb) + sizeof(struct udphdr)))
-			return dsm_on_arrival(sk, skb);
+			return any_arrives(sk, skb);
 		dsm_count_one(DSM_COUNT_IN_LABELLED);
 		return 0;
 	}
@@ -180,7 +184,7 @@ static __always_inline int arrives(struct sock *sk, struct sk_buff *skb)
 	    skb_network_header_len(skb) != (skb->protocol == htons(ETH_P_IP) ?
 					    sizeof(struct iphdr) : sizeof(struct ipv6hdr)) ||
 	    !dsm_known_segment(sk))
-		return dsm_on_arrival(sk, skb);
+		return any_arrives(sk, skb);
 	dsm_count_one(DSM_COUNT_IN_BARE);
 	return 0;
 }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: GPL-2.0 */
 /*
- * What Rust sees of packets and sockets: plain values in host order, read in one call each.
+ * What Rust sees of sockets: plain values in host order, read in one call each.
  * Pointers in here are only good as long as the hook that got them runs.
  */
 #ifndef DSM_SYS_NET_H
@@ -8,6 +8,7 @@
 
 #include <linux/types.h>
 
+struct dsm_tuple;
 struct file;
 struct msghdr;
 struct request_sock;
@@ -16,55 +17,6 @@ struct sock;
 struct sockaddr;
 struct socket;
 struct task_struct;
-
-#define DSM_LABEL_LEN 20	/* an IPv4 option */
-#define DSM_HEADER_LEN 24	/* an IPv6 destination options header */
-
-/* What a socket receives, as far as the module is concerned. */
-enum dsm_arrival {
-	DSM_ARRIVAL_FOREIGN,	/* for a socket that nothing is known of */
-	DSM_ARRIVAL_IPV4,
-	DSM_ARRIVAL_IPV6,
-};
-
-/* A TCP or UDP packet, or any IPv4 packet of a raw or ICMP socket. */
-struct dsm_packet {
-	u64 addrs;		/* source << 32 | destination, IPv4 */
-	u32 ports;		/* source << 16 | destination */
-	u8 protocol;
-	u8 tcp_flags;		/* byte 13 of the TCP header, 0 for UDP */
-	bool empty;		/* TCP without payload */
-	bool listening;		/* the receiving socket is a listener */
-	bool raw;		/* of a raw or ICMP socket; ports of TCP, UDP and UDP-Lite only */
-	bool group;		/* to a multicast or broadcast address */
-	bool fragment;
-	bool routed;		/* with a source route: the destination is a way station */
-	u8 icmp_type;
-	u32 mark;		/* on the way out */
-	u16 own_port;		/* on the way out: the socket's port if IPVS may have replaced it, otherwise 0 */
-	/* TCP only, but on a raw socket: */
-	bool again;		/* on the way out: it is sent again after a time-out */
-	bool answer;		/* on the way out: it answers a SYN in a listener's name */
-	u32 seq;		/* its sequence number */
-	u32 ack;		/* on the way in: what it acknowledges */
-	u32 peer_start;		/* of an answer: where the peer's sequence numbers start */
-	/*
-	 * The IPv4 header's options; for IPv6 the whole header and its extension headers, up to the
-	 * transport header, on the way out without a placeholder.
-	 */
-	u16 options_len;
-	const u8 *options;
-	const struct sk_buff *skb;	/* in LOCAL_OUT: itself */
-	bool sent;			/* in LOCAL_OUT: it is a datagram as its socket sent it */
-};
-
-/* What becomes of a packet on its way out. */
-enum dsm_departure {
-	DSM_OUT_LABEL,		/* with this label, inserted if there is no room reserved */
-	DSM_OUT_BARE,		/* without label and placeholder */
-	DSM_OUT_DROP,		/* not at all */
-	DSM_OUT_REFUSE,		/* not at all, and its sender learns so at once */
-};
 
 /* How a process may read the errors of a socket; or not at all, by an errno. */
 enum dsm_errors {
@@ -117,11 +69,9 @@ struct dsm_sock {
 	bool unspec;		/* the call's address is of no family */
 };
 
-/* net.c */
-u32 dsm_arrival(const struct sock *sk, const struct sk_buff *skb, struct dsm_packet *packet);
+/* sock.c */
 bool dsm_sock_of(const struct socket *socket, const struct msghdr *msg, int size,
 		 const struct sockaddr *address, int addrlen, struct dsm_sock *view);
-bool dsm_was_broadcast(const struct sock *sk, const struct sk_buff *skb);
 const struct sock *dsm_sock_mediated(const struct sock *sk);
 const struct sock *dsm_sock(const struct socket *socket);
 struct socket *dsm_file_socket(struct file *file);
@@ -130,24 +80,22 @@ bool dsm_sock_quotes(const struct sock *sk);
 bool dsm_sock_stamps(const struct sock *sk);
 bool dsm_sock_pings(const struct socket *socket);
 void dsm_sock_source6(const struct sock *sk, u8 *address);
+u16 dsm_sock_port(const struct sock *sk);
+bool dsm_is_raw(const struct sock *sk);
+bool dsm_is_ping(const struct sock *sk);
+bool dsm_is_part(const struct sock *child);
+bool dsm_request_tuple(const struct request_sock *req, struct dsm_tuple *tuple);
+struct sock *dsm_sock_get(const struct sock *sk);
+void dsm_sock_put(struct sock *sk);
+void dsm_sock_lose(struct sock *sk);
+bool dsm_sock_lost(const struct sock *sk);
+
+/* room.c */
 int dsm_reserve(const struct sock *sk, u32 family);
 int dsm_reserve_locked(struct sock *sk);
 void dsm_unreserve(struct sock *sk);
 void dsm_request_prepare(struct request_sock *req);
 bool dsm_reserve_child(const struct request_sock *req);
-void dsm_hide_label(const struct sock *sk, struct sk_buff *skb);
-void dsm_reject(struct sk_buff *skb);	/* reject.c */
-bool dsm_is_part(const struct sock *child);
-u32 dsm_request_peer(const struct sock *child, const struct request_sock *req, u8 *address);
-bool dsm_is_message(const struct sock *sk, const struct sk_buff *skb);
-struct sock *dsm_sock_get(const struct sock *sk);
-void dsm_sock_put(struct sock *sk);
-void dsm_sock_lose(struct sock *sk);
-bool dsm_sock_lost(const struct sock *sk);
-bool dsm_leaves_to_group(const struct sk_buff *skb);
-u32 dsm_before_nat(const struct sk_buff *skb, u8 *address, u16 *port);
-int dsm_out_register(void);
-void dsm_out_unregister(void);
 
 /* local.c */
 #define DSM_UNIX_PATH 108
@@ -165,12 +113,10 @@ unsigned long dsm_local_sender(const struct sock *sk, const struct sk_buff *skb)
 /* stream.c */
 bool dsm_peer_start(const struct sock *sk, u32 *start);
 void dsm_request_starts(const struct request_sock *req, u32 *theirs, u32 *ours);
-void dsm_request_ends(const struct request_sock *req, u64 *addrs, u32 *ports);
 bool dsm_handshake_starts(const struct sock *sk, const struct sk_buff *skb, u32 *theirs,
 			  u32 *ours);
 bool dsm_segment_stray(const struct sock *sk, const struct sk_buff *skb);
 bool dsm_segment_establishes(const struct sock *sk, const struct sk_buff *skb);
-bool dsm_is_raw(const struct sock *sk);
 
 /*
  * In dsm/entry/, under rcu_read_lock or rcu_read_lock_sched: whether the same was let go ahead before, and
@@ -184,18 +130,6 @@ bool dsm_known_datagram6(const struct sock *sk, const struct task_struct *task, 
 /* Of an AF_UNIX connection. The peer may be NULL, and is only a key. */
 bool dsm_known_local(const struct sock *sk, const struct task_struct *task, const struct sock *peer);
 bool dsm_known_receiver(const struct sock *sk, const struct task_struct *task, u32 port);
-bool dsm_known_segment(const struct sock *sk);
-/* Of a datagram, by all its headers from the network header on. */
-bool dsm_known_arrival(const struct sock *sk, const u8 *headers, size_t len);
-/* Likewise: a segment goes without label, since the peer of the connection has it. */
-bool dsm_known_bare(const struct sock *sk);
-/*
- * Likewise: a datagram goes with a cached label, which is written to `label`: three words, of
- * which the upper half of the last is the sum of the others' halves of words, as a header's checksum takes them.
- */
-bool dsm_known_label(const struct sock *sk, u64 addrs, u32 ports, u64 *label);
-/* The same over IPv6, by the fixed header and the ports in host order: the three words are the label's header. */
-bool dsm_known_label6(const struct sock *sk, const u8 *header, u32 ports, u64 *label);
 
 /* In dsm/entry/: the hooks of known.c in full. */
 int dsm_on_sendmsg(struct socket *sock, struct msghdr *msg, int size);
@@ -203,10 +137,5 @@ int dsm_on_recvmsg(const struct socket *sock, bool errors);
 int dsm_on_errors(bool more);
 int dsm_on_file_read(const struct socket *sock);
 int dsm_on_device(void);
-int dsm_on_arrival(struct sock *sk, struct sk_buff *skb);
-
-/* In dsm/entry/: asks what becomes of a packet; fills the label for DSM_OUT_LABEL. */
-u32 dsm_departure(const struct sock *sk, const struct dsm_packet *packet, u64 *label);
-u32 dsm_departure6(const struct sock *sk, const struct dsm_packet *packet, u8 *header);
 
 #endif

@@ -13,21 +13,22 @@
 #include <linux/spinlock.h>
 #include <asm/ioctls.h>
 #include <net/checksum.h>
+#include <net/route.h>
 #include <net/sock.h>
 #include <net/udp.h>
 
-#include "known.h"
+#include "inet.h"
 #include "shim.h"
 
 static bool may_stay(const struct sock *sk, const struct sk_buff *skb)
 {
-	struct dsm_packet packet = {};
-	u32 kind = dsm_arrival(sk, skb, &packet);
+	struct dsm_incoming in;
 
-	if (kind == DSM_ARRIVAL_FOREIGN)
+	if (!dsm_skb_incoming(sk, skb, &in))
 		return true;
-	packet.group |= dsm_was_broadcast(sk, skb);
-	return dsm_may_stay(sk, &packet, kind == DSM_ARRIVAL_IPV4);
+	/* A queued packet may have lost its route. */
+	in.group_route |= in.ipv4 && inet_addr_type(sock_net(sk), ip_hdr(skb)->daddr) == RTN_BROADCAST;
+	return dsm_may_stay(sk, skb, &in);
 }
 
 /* Makes a datagram one that was damaged on its way. Its queue's lock is held. */

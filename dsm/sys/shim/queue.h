@@ -5,12 +5,13 @@
 
 #include <linux/types.h>
 
-struct dsm_packet;
+struct dsm_incoming;
+struct sk_buff;
 struct sock;
 
 u32 dsm_queue_withdraw(struct sock *sk);
 
 /* In entry/packet.rs: whether a datagram may be read that lies in the queue. Under rcu_read_lock and the queue's lock. */
-bool dsm_may_stay(const struct sock *sk, const struct dsm_packet *packet, bool ipv4);
+bool dsm_may_stay(const struct sock *sk, const struct sk_buff *skb, const struct dsm_incoming *in);
 
 #endif

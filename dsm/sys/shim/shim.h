@@ -19,6 +19,7 @@
 #include "queue.h"
 #include "records.h"
 #include "revoke.h"
+#include "skb.h"
 #include "transit.h"
 
 /* params.c: the module's parameters, fixed from insmod on. */

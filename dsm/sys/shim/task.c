@@ -31,7 +31,7 @@
 
 #include <asm/syscall.h>
 
-#include "known.h"
+#include "inet.h"
 #include "shim.h"
 
 #define LABEL "security.dsi"

@@ -7,7 +7,6 @@
 #include <linux/module.h>
 #include <linux/netdevice.h>
 #include <linux/netfilter.h>
-#include <linux/netfilter_bridge.h>
 #include <linux/netfilter_ipv4.h>
 #include <linux/skbuff.h>
 #include <net/inet_sock.h>
@@ -19,7 +18,7 @@
 #include <net/tcp.h>
 
 #include "gate.h"
-#include "net6.h"
+#include "inet.h"
 #include "shim.h"
 
 /* In dsm/sys/transit.rs. */
@@ -61,61 +60,6 @@ bool dsm_in_host_namespace(const struct sock *sk)
 	return net_eq(sock_net(sk), &init_net);
 }
 
-/* Describes a packet whose data starts at its IP header. Returns the length of its IP headers; 0 if it is malformed. */
-static unsigned int describe(struct sk_buff *skb, bool ipv4, struct dsm_packet *packet, struct dsm_tuple *tuple)
-{
-	union {
-		struct tcphdr tcp;
-		__be16 ports[2];
-	} buffer;
-	const struct tcphdr *th;
-	const __be16 *ports;
-	__be16 fragment = 0;
-	int at;
-
-	if (ipv4) {
-		at = ip_hdrlen(skb);
-		packet->protocol = ip_hdr(skb)->protocol;
-		fragment = ip_hdr(skb)->frag_off & htons(IP_MF | IP_OFFSET);
-	} else {
-		packet->protocol = ipv6_hdr(skb)->nexthdr;
-		at = ipv6_skip_exthdr(skb, sizeof(struct ipv6hdr), &packet->protocol, &fragment);
-	}
-	if (at < (int)sizeof(struct iphdr) || at > U16_MAX || !pskb_may_pull(skb, at))
-		return 0;
-	packet->fragment = fragment;
-	if (ipv4) {
-		const struct iphdr *iph = ip_hdr(skb);
-
-		packet->addrs = (u64)be32_to_cpu(iph->saddr) << 32 | be32_to_cpu(iph->daddr);
-		packet->options = (const u8 *)(iph + 1);
-		packet->options_len = at - sizeof(*iph);
-		memcpy(tuple->saddr, &iph->saddr, 4);
-		memcpy(tuple->daddr, &iph->daddr, 4);
-	} else {
-		packet->options = skb_network_header(skb);
-		packet->options_len = at;
-		memcpy(tuple->saddr, &ipv6_hdr(skb)->saddr, 16);
-		memcpy(tuple->daddr, &ipv6_hdr(skb)->daddr, 16);
-	}
-	if (fragment || (packet->protocol != IPPROTO_TCP && packet->protocol != IPPROTO_UDP))
-		return at;
-	ports = skb_header_pointer(skb, at, packet->protocol == IPPROTO_TCP ? sizeof(*th) : sizeof(buffer.ports),
-				   &buffer);
-	if (!ports)
-		return 0;
-	tuple->sport = (__force u16)ports[0];
-	tuple->dport = (__force u16)ports[1];
-	packet->ports = be16_to_cpu(ports[0]) << 16 | be16_to_cpu(ports[1]);
-	if (packet->protocol == IPPROTO_TCP) {
-		th = (const struct tcphdr *)ports;
-		packet->tcp_flags = tcp_flag_byte(th);
-		packet->seq = be32_to_cpu(th->seq);
-		packet->ack = be32_to_cpu(th->ack_seq);
-	}
-	return at;
-}
-
 /*
  * IPVS keeps no record of what it has translated, unless it uses conntrack. It translates an arriving packet and passes
  * it on within one softirq, so the packet's tuple is kept for that time. A label is verified against it, so a stale one
@@ -129,12 +73,11 @@ static DEFINE_PER_CPU(struct {
 static unsigned int before_ipvs(void *priv, struct sk_buff *skb, const struct nf_hook_state *state)
 {
 	const bool ipv4 = state->pf == NFPROTO_IPV4;
-	struct dsm_packet packet = {};
-	struct dsm_tuple tuple = {};
+	struct dsm_tuple tuple;
 
 	if (ipv4 ? ip_hdr(skb)->ihl == 5 : ipv6_hdr(skb)->nexthdr != NEXTHDR_DEST)
 		return NF_ACCEPT;
-	if (describe(skb, ipv4, &packet, &tuple)) {
+	if (dsm_read_tuple(skb, dsm_data_of(skb), ipv4, &tuple)) {
 		get_cpu_ptr(&arrived)->skb = skb;
 		this_cpu_ptr(&arrived)->tuple = tuple;
 		put_cpu_ptr(&arrived);
@@ -162,124 +105,46 @@ static bool opens(const struct sk_buff *skb)
 	return skb->skb_iif && nf_ct_get(skb, &info) && info == IP_CT_NEW;
 }
 
-/* Turns the present tuple in `transit` into the one for which the label was made. Returns whether they differ. */
-static bool undo_nat(const struct sk_buff *skb, u8 protocol, struct dsm_transit *transit)
+/* Finds a packet's addresses and ports before NAT or IPVS. */
+static enum dsm_origin find_origin(const struct sk_buff *skb, struct dsm_tuple *origin)
 {
-	struct dsm_tuple *before = &transit->before;
-	const struct dsm_tuple now = *before;
 	enum ip_conntrack_info info;
-	const struct nf_conn *ct = translating(skb, &info);
+	bool is_kept;
 
-	if (ct) {
-		const struct nf_conntrack_tuple *tuple = &ct->tuplehash[CTINFO2DIR(info)].tuple;
-		const bool ports = protocol == IPPROTO_TCP || protocol == IPPROTO_UDP;
-
-		transit->reply = CTINFO2DIR(info) == IP_CT_DIR_REPLY;
-		memcpy(before->saddr, &tuple->src.u3, 16);
-		before->sport = ports ? (__force u16)tuple->src.u.all : 0;
-		/* A packet that was sent here got its label after the translation of its destination. */
-		if (transit->forwarded) {
-			memcpy(before->daddr, &tuple->dst.u3, 16);
-			before->dport = ports ? (__force u16)tuple->dst.u.all : 0;
-		}
-	} else if (dsm_by_ipvs(skb) && transit->forwarded) {
-		if (get_cpu_ptr(&arrived)->skb == skb)
-			*before = this_cpu_ptr(&arrived)->tuple;
-		this_cpu_ptr(&arrived)->skb = NULL;
-		put_cpu_ptr(&arrived);
-		transit->reply = before->dport == now.dport && !memcmp(before->daddr, now.daddr, 16);
-	}
-	return memcmp(before, &now, sizeof(now));
-}
-
-/* Changes the label of a packet whose IP headers have `len` bytes. It is where a sender puts it. */
-static bool change(struct sk_buff *skb, bool ipv4, unsigned int len, u32 fate, const u64 *label)
-{
-	u8 *at;
-
-	if (skb_ensure_writable(skb, len))
-		return false;
-	if (skb->ip_summed == CHECKSUM_COMPLETE)
-		skb->ip_summed = CHECKSUM_NONE;
-	at = skb_network_header(skb) + (ipv4 ? sizeof(struct iphdr) : len - DSM_HEADER_LEN);
-	if (fate == DSM_FATE_REMOVE && (ipv4 || len == sizeof(struct ipv6hdr) + DSM_HEADER_LEN)) {
-		if (ipv4)
-			dsm_close_gap(skb);
-		else
-			dsm_close_gap6(skb, at[0]);
-		/* A bridge sends the link's header that precedes the packet. */
-		if (nf_bridge_info_exists(skb))
-			skb_mac_header_rebuild(skb);
-	} else if (fate == DSM_FATE_SEAL) {
-		if (ipv4)
-			memcpy(at, label, DSM_LABEL_LEN);
-		else
-			memcpy(at, label, DSM_HEADER_LEN);
-	} else if (ipv4) {
-		memset(at, IPOPT_NOOP, DSM_LABEL_LEN);
-	} else {
-		/* Linux refuses so much padding, but skips this experimental option (RFC 4727). */
-		at[4] = 0x3e;
-		memset(at + 6, 0, DSM_HEADER_LEN - 6);
-	}
-	if (ipv4)
-		ip_send_check(ip_hdr(skb));
-	return true;
+	if (translating(skb, &info) && dsm_skb_before_nat(skb, origin))
+		return CTINFO2DIR(info) == IP_CT_DIR_REPLY ? DSM_ORIGIN_REPLY : DSM_ORIGIN_REQUEST;
+	if (!dsm_by_ipvs(skb) || !skb->skb_iif)
+		return DSM_ORIGIN_NONE;
+	is_kept = get_cpu_ptr(&arrived)->skb == skb;
+	*origin = this_cpu_ptr(&arrived)->tuple;
+	this_cpu_ptr(&arrived)->skb = NULL;
+	put_cpu_ptr(&arrived);
+	return is_kept ? DSM_ORIGIN_IPVS : DSM_ORIGIN_IPVS_UNKNOWN;
 }
 
 static noinline unsigned int passes(struct sk_buff *skb, const struct nf_hook_state *state, bool encrypting)
 {
-	struct dsm_transit transit = {
+	const struct net_device *in = skb->skb_iif ? dev_get_by_index_rcu(state->net, skb->skb_iif) : NULL;
+	struct dsm_passage passage = {
+		.skb = skb,
+		.data = dsm_data_of(skb),
+		.state = state,
 		.ipv4 = state->pf == NFPROTO_IPV4,
 		.delivered = state->hook == NF_INET_LOCAL_IN,
 		.forwarded = skb->skb_iif,
+		.opens = opens(skb),
+		.from_inside = !skb->skb_iif || (in && (netif_is_bridge_master(in) || is_pipe(in))),
 	};
-	struct dsm_packet packet = {};
-	const struct net_device *in;
-	struct sock *sk = NULL;
-	u32 fate = DSM_FATE_KEEP;
-	bool labelled, translated;
-	unsigned int len;
-	u64 label[3];
 
-	len = describe(skb, transit.ipv4, &packet, &transit.before);
-	if (!len)
-		return NF_ACCEPT;
-	if (transit.ipv4)
-		labelled = dsm_is_label(packet.options, packet.options_len);
-	else
-		labelled = len >= sizeof(struct ipv6hdr) + DSM_HEADER_LEN &&
-			   dsm_is_label6(packet.options + len - DSM_HEADER_LEN);
-	translated = undo_nat(skb, packet.protocol, &transit);
-	in = transit.forwarded ? dev_get_by_index_rcu(state->net, skb->skb_iif) : NULL;
-	transit.from_inside = !transit.forwarded || (in && (netif_is_bridge_master(in) || is_pipe(in)));
-	if (READ_ONCE(dsm_has_fetched) && labelled && !transit.delivered && !packet.fragment) {
-		const u32 wait = dsm_on_leaving(&packet, &transit, translated);
-
-		if (wait != DSM_WAIT_NO && wait != DSM_WAIT_OVER && dsm_hold_packet(skb, state, wait))
-			return NF_STOLEN;
-		translated |= wait != DSM_WAIT_NO;
-	}
+	passage.origin_kind = find_origin(skb, &passage.origin);
 	if (encrypting) {
-		transit.plain_in = transit.forwarded && is_plain(in);
+		passage.plain_in = passage.forwarded && is_plain(in);
 		/* A VRF passes the packet here again, with the real device. */
-		transit.plain_out = is_plain(state->out) && !netif_is_l3_master(state->out);
-		if (!transit.forwarded)
-			sk = sk_to_full_sk(state->sk ?: skb->sk);
-		if (transit.plain_in || transit.plain_out)
-			fate = dsm_on_plaintext(sk, &packet, &transit);
+		passage.plain_out = is_plain(state->out) && !netif_is_l3_master(state->out);
+		if (!passage.forwarded)
+			passage.sk = sk_to_full_sk(state->sk ?: skb->sk);
 	}
-	transit.opens_unlabelled = !labelled && opens(skb);
-	if (fate == DSM_FATE_KEEP && !packet.fragment && (labelled ? translated : transit.opens_unlabelled))
-		fate = dsm_on_translated(&packet, &transit, label);
-	/* With its own reason, so that drops.c does not count it again as filtered. */
-	if (fate == DSM_FATE_DROP && transit.forwarded)
-		return NF_DROP_REASON(skb, SKB_DROP_REASON_SECURITY_HOOK, EPERM);
-	if (fate == DSM_FATE_DROP)
-		return dsm_refusal(packet.protocol);
-	if (fate == DSM_FATE_KEEP || !labelled)
-		return NF_ACCEPT;
-	return change(skb, transit.ipv4, len, fate, label) ? NF_ACCEPT : NF_DROP;
+	return dsm_verdict(skb, dsm_on_passage(&passage));
 }
 
 static __always_inline bool may_have_label(const struct sk_buff *skb, const struct nf_hook_state *state)

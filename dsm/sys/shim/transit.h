@@ -5,42 +5,37 @@
 
 #include <linux/types.h>
 
-struct dsm_packet;
+#include "skb.h"
+
 struct net_device;
-struct sk_buff;
-struct sock;
 
 /* As in dsm/engine/src/engine/network.rs. */
 #define DSM_TUNNEL_PREFIX "dsi"
 
-/* In network order. IPv4 uses the first four bytes of an address, and the rest is zero. */
-struct dsm_tuple {
-	u8 saddr[16];
-	u8 daddr[16];
-	u16 sport;
-	u16 dport;
+/* What is known about a packet's addresses and ports before translation. */
+enum dsm_origin {
+	DSM_ORIGIN_NONE,
+	DSM_ORIGIN_REQUEST,		/* conntrack has them, and it goes to the server */
+	DSM_ORIGIN_REPLY,		/* likewise, to the client */
+	DSM_ORIGIN_IPVS,		/* it has arrived with them */
+	DSM_ORIGIN_IPVS_UNKNOWN,
 };
 
-/* See Transit in dsm/sys/transit.rs. */
-struct dsm_transit {
-	struct dsm_tuple before;
+/* See Passage and Transit in dsm/sys/transit.rs. */
+struct dsm_passage {
+	struct sk_buff *skb;
+	struct dsm_data data;
+	const struct nf_hook_state *state;
+	const struct sock *sk;
+	struct dsm_tuple origin;
+	u8 origin_kind;		/* enum dsm_origin */
 	bool ipv4;
 	bool delivered;
 	bool forwarded;
-	bool opens_unlabelled;
-	bool reply;
+	bool opens;
 	bool from_inside;
 	bool plain_in;
 	bool plain_out;
-};
-
-/* See Fate in dsm/sys/transit.rs. */
-enum dsm_fate {
-	DSM_FATE_KEEP,
-	DSM_FATE_SEAL,
-	DSM_FATE_BLANK,
-	DSM_FATE_REMOVE,
-	DSM_FATE_DROP,
 };
 
 /* transit.c */
@@ -53,10 +48,7 @@ bool dsm_is_plaintext(const struct sock *sk, const struct sk_buff *skb);
 
 /* In dsm/entry/. */
 bool dsm_is_exempt_datagram(const struct sock *sk);
-
-/* In dsm/entry/; each returns an enum dsm_fate. */
-u32 dsm_on_translated(const struct dsm_packet *packet, const struct dsm_transit *transit, u64 *label);
-u32 dsm_on_plaintext(const struct sock *sk, const struct dsm_packet *packet,
-		     const struct dsm_transit *transit);
+bool dsm_read_tuple(struct sk_buff *skb, struct dsm_data data, bool ipv4, struct dsm_tuple *tuple);
+u32 dsm_on_passage(const struct dsm_passage *passage);
 
 #endif

@@ -32,7 +32,7 @@ pub(super) fn u64_at(bytes: &[u8], offset: usize) -> u64 {
 }
 
 /// The `N` bytes at `offset`, or zeros if the slice ends before they do.
-#[inline]
+#[inline(always)]
 pub(super) fn array_at<const N: usize>(bytes: &[u8], offset: usize) -> [u8; N] {
     match bytes.get(offset..).and_then(|tail| tail.first_chunk::<N>()) {
         Some(chunk) => *chunk,

@@ -19,9 +19,9 @@ const OPTION_AT: usize = 4;
 
 const HOP_BY_HOP: u8 = 0;
 const ROUTING: u8 = 43;
-const FRAGMENT: u8 = 44;
+pub(super) const FRAGMENT: u8 = 44;
 const AUTHENTICATION: u8 = 51;
-const DESTINATION: u8 = 60;
+pub(super) const DESTINATION: u8 = 60;
 
 const PAD1: u8 = 0;
 const PADN: u8 = 1;
@@ -68,6 +68,23 @@ pub fn encode(label: &Label, protocol: u8) -> [u8; HEADER_LEN] {
     ]
 }
 
+/// Bytes of an extension header, by its number and its length field; `None` if the number is another protocol's.
+#[inline(always)]
+pub(super) fn extension_len(kind: u8, units: u8) -> Option<usize> {
+    match kind {
+        HOP_BY_HOP | ROUTING | DESTINATION => Some(8 * (units as usize + 1)),
+        FRAGMENT => Some(8),
+        AUTHENTICATION => Some(4 * (units as usize + 2)),
+        _ => None,
+    }
+}
+
+/// Whether a header of options has the shape of a label's, stamped or placeholder.
+#[inline(always)]
+pub(super) fn is_label(header: &[u8; HEADER_LEN]) -> bool {
+    matches!(header, [_, 2, PADN, 0, OPTION_TYPE, DATA_LEN, ..])
+}
+
 /// Reads the extension headers of a packet: `first` is what the fixed header says that comes next, `area` all up to
 /// the transport header, `protocol` whose that is. Each header takes 8 bytes at least, so the length of `area` bounds
 /// the work.
@@ -84,16 +101,8 @@ pub fn survey(first: u8, area: &[u8], protocol: u8) -> Result<Survey, LabelError
         else {
             return Err(LabelError::Truncated { offset });
         };
-        let len = match kind {
-            HOP_BY_HOP | DESTINATION => 8 * (units as usize + 1),
-            ROUTING => {
-                found.routed = true;
-                8 * (units as usize + 1)
-            }
-            FRAGMENT => 8,
-            AUTHENTICATION => 4 * (units as usize + 2),
-            other => return Err(LabelError::Header { found: other }),
-        };
+        let len = extension_len(kind, units).ok_or(LabelError::Header { found: kind })?;
+        found.routed |= kind == ROUTING;
         let end = offset.wrapping_add(len);
         let Some(header) = area.get(offset..end) else {
             return Err(LabelError::Truncated { offset });
@@ -119,7 +128,7 @@ pub fn survey(first: u8, area: &[u8], protocol: u8) -> Result<Survey, LabelError
 /// Whether a header of options is a label's; an error if it has a label's option and another shape.
 #[inline]
 fn labels(header: &[u8], at: usize) -> Result<bool, LabelError> {
-    if let Some([_, 2, PADN, 0, OPTION_TYPE, DATA_LEN, ..]) = header.first_chunk::<HEADER_LEN>() {
+    if header.first_chunk().is_some_and(is_label) {
         return Ok(true);
     }
     let mut offset: usize = 2;

@@ -43,8 +43,8 @@ pub const PLACEHOLDER: [u8; OPTION_LEN] = [
     0,
 ];
 
-const EOL: u8 = 0;
-const NOP: u8 = 1;
+pub(super) const EOL: u8 = 0;
+pub(super) const NOP: u8 = 1;
 
 /// Keyed pseudo-random function: SipHash-2-4 over little-endian words.
 pub trait Prf {

@@ -23,6 +23,7 @@ pub mod instance;
 pub mod label;
 pub mod network;
 pub mod outside;
+pub mod packet;
 pub mod permission;
 pub mod policy;
 pub mod reason;

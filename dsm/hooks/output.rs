@@ -1,0 +1,96 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! A packet in LOCAL_OUT: finds who answers for it, lets [`departure`] choose its label, and writes that. Any context; RCU is
+//! held.
+
+use super::departure::{self, Departure, Leaving};
+use crate::counters::{self, Event};
+use crate::engine::packet::{ICMP, TCP, UDP};
+use crate::sys::net::SockRef;
+use crate::sys::output::{Outgoing, Sender};
+use crate::sys::packet::{label_option, Packet};
+use crate::sys::skb::{Skb, Verdict};
+use crate::sys::sync::ptrmap::Held;
+
+/// Who answers for a packet.
+enum Speaker<'a> {
+    /// Nobody: it is not labelled.
+    Nobody,
+    /// The kernel, as for a reset or an acknowledgement in TIME_WAIT.
+    Kernel,
+    /// A process' raw IPv4 or ICMP socket.
+    Raw(SockRef<'a>),
+    /// A TCP or UDP socket.
+    Socket(SockRef<'a>),
+}
+
+/// See above.
+#[inline(always)]
+pub(crate) fn output<'a>(out: &Outgoing<'a>, skb: &mut Skb<'a>, held: &Held<'_>) -> Verdict {
+    let Some(packet) = skb.packet() else {
+        // Only a raw IPv6 socket sends invalid extension headers, and those are not mediated.
+        return Verdict::of(!skb.is_ipv4());
+    };
+    let reserved = packet.has_label_first(label_option());
+    let leaving = Leaving { packet: &packet, out, reserved };
+    let departure = match speaker(&leaving) {
+        Speaker::Nobody => return Verdict::Accept,
+        Speaker::Raw(sock) => departure::raw(sock, &packet, held),
+        Speaker::Kernel => departure::departure(None, &leaving, held),
+        Speaker::Socket(sock) => departure::departure(Some(sock), &leaving, held),
+    };
+    let (ip_len, protocol) = (packet.ip_len(), packet.protocol());
+    match departure {
+        Departure::Label(label) => {
+            if reserved {
+                if !out.fill(skb, ip_len, label) {
+                    return Verdict::Drop;
+                }
+            } else if out.insert(skb, (ip_len, protocol), label) {
+                counters::add(Event::OutInserted);
+            } else {
+                // A process may fill the header by IP_RETOPTS. It must not lose its label that way.
+                counters::add(Event::OutNoRoom);
+                return Verdict::Drop;
+            }
+            counters::add(Event::OutLabelled);
+            Verdict::Accept
+        }
+        Departure::Bare => Verdict::of(!reserved || skb.remove_label()),
+        Departure::Drop => Verdict::Drop,
+        Departure::Refuse => Verdict::refusal(protocol),
+    }
+}
+
+#[inline(always)]
+fn speaker<'a>(Leaving { packet, out, reserved }: &Leaving<'_, 'a>) -> Speaker<'a> {
+    let (ipv4, protocol) = (packet.is_ipv4(), packet.protocol());
+    let or_kernel = |sock: Option<SockRef<'a>>| sock.map_or(Speaker::Kernel, Speaker::Socket);
+    match out.sender() {
+        Sender::Raw if ipv4 => out.sock().map_or(Speaker::Nobody, Speaker::Raw),
+        _ if !is_labelled(packet) => Speaker::Nobody,
+        // The kernel answers a stray segment in the name of the socket that it came to (orig_sk of ip_send_unicast_reply).
+        // That answer belongs to no connection, so the zone's label would cover no initial sequence numbers, and whoever
+        // provokes it could use it on a connection of their own. IPv6 sends these from a control socket.
+        Sender::Listener | Sender::Connecting if ipv4 && protocol == TCP && !packet.is_syn() => Speaker::Kernel,
+        Sender::Listener | Sender::Connecting | Sender::Connected | Sender::Request => or_kernel(out.sock()),
+        // A tunnel makes datagrams of anything, but only a TCP socket can be asked about a segment: tc can rewrite a header.
+        Sender::Udp | Sender::Mptcp if protocol != TCP => or_kernel(out.sock()),
+        Sender::TimeWait => Speaker::Kernel,
+        Sender::Control if protocol != UDP => Speaker::Kernel,
+        // Without a socket, only a packet from another namespace has a label already.
+        Sender::None if protocol != TCP || *reserved => Speaker::Nobody,
+        Sender::None if !ipv4 && packet.is_syn() => Speaker::Nobody,
+        // Under a SYN flood, a SYN-ACK has no socket.
+        Sender::None if packet.is_syn_ack() => or_kernel(out.find_listener(packet.tuple())),
+        Sender::None => Speaker::Kernel,
+        Sender::Raw | Sender::Udp | Sender::Mptcp | Sender::Control | Sender::Other => Speaker::Nobody,
+    }
+}
+
+/// Whether packets of its kind have labels, unless a raw socket sends them.
+#[inline(always)]
+fn is_labelled(packet: &Packet<'_>) -> bool {
+    let protocol = packet.protocol();
+    (matches!(protocol, TCP | UDP) || protocol == ICMP && packet.is_ipv4()) && packet.has_transport() && !packet.is_fragment()
+}

@@ -1,0 +1,65 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! A packet after NAT and routing: it may wait for a key, need the tunnel, or need a new label. Any context; RCU is held.
+
+use super::{hold, nat, plaintext};
+use crate::engine::packet::{TCP, UDP};
+use crate::sys::packet::label_option;
+use crate::sys::skb::{Skb, Verdict};
+use crate::sys::sync::ptrmap::Held;
+use crate::sys::transit::{has_fetched, Fate, Passage, Wait};
+
+/// See above.
+#[inline(always)]
+pub(crate) fn passes<'a>(passage: &Passage<'a>, mut skb: Skb<'a>, held: &Held<'_>) -> Verdict {
+    let mut has_waited = false;
+    if has_fetched() {
+        match wait(passage, &mut skb, held) {
+            Wait::No => {}
+            Wait::Over => has_waited = true,
+            Wait::For(snid) => match passage.hold(skb, snid) {
+                Ok(()) => return Verdict::Held,
+                Err(kept) => (skb, has_waited) = (kept, true),
+            },
+        }
+    }
+    let Some(packet) = skb.packet() else {
+        return Verdict::Accept;
+    };
+    let (ip_len, protocol) = (packet.ip_len(), packet.protocol());
+    if matches!(protocol, TCP | UDP) && !packet.has_transport() && !packet.is_fragment() {
+        return Verdict::Accept;
+    }
+    let transit = passage.of(&packet);
+    let has_label = packet.has_label(label_option());
+    let mut fate = Fate::Keep;
+    if transit.entered_in_plaintext() || transit.leaves_in_plaintext() {
+        fate = plaintext::passes(passage.sock(), &packet, &transit, held);
+    }
+    if matches!(fate, Fate::Keep) && !packet.is_fragment() {
+        if has_label && (has_waited || transit.is_translated()) {
+            fate = nat::translated(&packet, &transit, held);
+        } else if !has_label && transit.opens() {
+            fate = super::unmapped::forwarded(&packet, &transit, held);
+        }
+    }
+    match fate {
+        Fate::Drop if transit.is_forwarded() => Verdict::Deny,
+        Fate::Drop => Verdict::refusal(protocol),
+        Fate::Seal(label) if has_label => Verdict::of(skb.replace_label(ip_len, label)),
+        Fate::Blank if has_label => Verdict::of(skb.blank_label(ip_len)),
+        Fate::Remove => Verdict::of(skb.remove_label()),
+        Fate::Keep | Fate::Seal(_) | Fate::Blank => Verdict::Accept,
+    }
+}
+
+#[inline(never)]
+fn wait(passage: &Passage<'_>, skb: &mut Skb<'_>, held: &Held<'_>) -> Wait {
+    let Some(packet) = skb.packet().filter(|packet| packet.has_label(label_option()) && !packet.is_fragment()) else {
+        return Wait::No;
+    };
+    match passage.of(&packet) {
+        transit if transit.is_delivered() => Wait::No,
+        transit => hold::leaving(&packet, &transit, held),
+    }
+}

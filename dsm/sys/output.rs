@@ -1,0 +1,166 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! The LOCAL_OUT hook: who has sent a packet, and how it gets its label.
+
+use super::bindings;
+use super::net::SockRef;
+use super::packet::Packet;
+use super::skb::Skb;
+use crate::engine::header6::HEADER_LEN;
+use crate::engine::packet::{LabelWords, Tuple};
+use kernel::{error::to_result, prelude::*};
+
+/// The kind of socket that has sent a packet.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Sender {
+    /// None.
+    None,
+    /// A connection in TIME_WAIT.
+    TimeWait,
+    /// A request for a connection.
+    Request,
+    /// One of the kernel's, for resets and ICMP.
+    Control,
+    /// A process' raw IPv4 or ICMP socket.
+    Raw,
+    /// A UDP socket.
+    Udp,
+    /// A TCP socket that listens.
+    Listener,
+    /// One that has sent its SYN.
+    Connecting,
+    /// One in any other state.
+    Connected,
+    /// An MPTCP socket, which is not one of its subflows.
+    Mptcp,
+    /// Any other.
+    Other,
+}
+
+/// What the kernel knows about a packet in LOCAL_OUT, beside its bytes.
+pub(crate) struct Outgoing<'a>(&'a bindings::dsm_outgoing);
+
+impl<'a> Outgoing<'a> {
+    /// It, and its packet.
+    ///
+    /// # Safety
+    ///
+    /// The shim has filled `raw` in for the hook, which runs under the RCU read lock while the values live.
+    #[inline(always)]
+    pub(crate) unsafe fn from_raw(raw: &'a bindings::dsm_outgoing) -> (Self, Skb<'a>) {
+        // SAFETY: by the caller's promise.
+        (Self(raw), unsafe { Skb::from_raw(raw.skb, raw.data, raw.ipv4) })
+    }
+
+    /// The kind of its socket.
+    #[inline(always)]
+    pub(crate) fn sender(&self) -> Sender {
+        match u32::from(self.0.sender) {
+            bindings::DSM_SENDER_NONE => Sender::None,
+            bindings::DSM_SENDER_TIME_WAIT => Sender::TimeWait,
+            bindings::DSM_SENDER_REQUEST => Sender::Request,
+            bindings::DSM_SENDER_CONTROL => Sender::Control,
+            bindings::DSM_SENDER_RAW => Sender::Raw,
+            bindings::DSM_SENDER_UDP => Sender::Udp,
+            bindings::DSM_SENDER_LISTENER => Sender::Listener,
+            bindings::DSM_SENDER_CONNECTING => Sender::Connecting,
+            bindings::DSM_SENDER_CONNECTED => Sender::Connected,
+            bindings::DSM_SENDER_MPTCP => Sender::Mptcp,
+            _ => Sender::Other,
+        }
+    }
+
+    /// Its socket; for a request, the listener if that has one.
+    #[inline(always)]
+    pub(crate) fn sock(&self) -> Option<SockRef<'a>> {
+        // SAFETY: the packet's socket, and a request's listener, live while the hook runs.
+        (!self.0.sk.is_null()).then(|| unsafe { SockRef::from_raw(self.0.sk) })
+    }
+
+    /// The listener that has sent an IPv4 SYN-ACK without a socket.
+    #[cold]
+    pub(crate) fn find_listener(&self, Tuple { saddr, daddr, ports }: Tuple) -> Option<SockRef<'a>> {
+        let [saddr, daddr] = [saddr, daddr].map(|[_, address]| address as u32);
+        // SAFETY: by the promise of `from_raw`.
+        let sk = unsafe { bindings::dsm_find_listener(self.0.state, saddr, daddr, ports) };
+        // SAFETY: a listener is freed after a grace period.
+        (!sk.is_null()).then(|| unsafe { SockRef::from_raw(sk) })
+    }
+
+    /// The initial sequence number of its connection's peer, once that is known.
+    pub(crate) fn peer_start(&self) -> Option<u32> {
+        let mut start = 0;
+        // SAFETY: it is a TCP socket, which is locked while it sends.
+        (self.sender() == Sender::Connected && unsafe { bindings::dsm_peer_start(self.0.sk, &mut start) }).then_some(start)
+    }
+
+    /// The same for a SYN-ACK. Without a request it is a cookie, and acknowledges only the SYN.
+    pub(crate) fn client_start(&self, packet: &Packet<'_>) -> u32 {
+        // SAFETY: by the promise of `from_raw`.
+        unsafe { bindings::dsm_skb_peer_start(self.0.skb, packet.ack().wrapping_sub(1)) }
+    }
+
+    /// How often its connection has timed out since the last acknowledgement.
+    #[inline(always)]
+    pub(crate) fn timeouts(&self) -> u8 {
+        self.0.timeouts
+    }
+
+    /// Whether it would leave in one piece with a label.
+    #[cold]
+    pub(crate) fn fits_with_label(&self) -> bool {
+        // SAFETY: by the promise of `from_raw`; the packet has a route.
+        let (is_segmented, mtu) = unsafe { (bindings::dsm_skb_is_segmented(self.0.skb), bindings::dsm_skb_mtu(self.0.skb)) };
+        !is_segmented && self.0.data.len.saturating_add(HEADER_LEN as u32) <= mtu
+    }
+
+    /// Its firewall mark.
+    pub(crate) fn mark(&self) -> u32 {
+        self.0.mark
+    }
+
+    /// Whether IPVS has handled it. IPVS translates the source of a local server's reply before this hook.
+    #[inline(always)]
+    pub(crate) fn is_by_ipvs(&self) -> bool {
+        self.0.by_ipvs
+    }
+
+    /// Writes a label into the room that its socket has reserved. False without memory.
+    pub(crate) fn fill(&self, skb: &mut Skb<'a>, ip_len: usize, label: LabelWords) -> bool {
+        // SAFETY: by the promise of `from_raw`; the packet has a route.
+        unsafe { bindings::dsm_skb_allow_padding(self.0.skb) };
+        skb.replace_label(ip_len, label)
+    }
+
+    /// Inserts a label. False without memory, or without room in the headers.
+    #[inline(always)]
+    pub(crate) fn insert(&self, skb: &mut Skb<'a>, (ip_len, protocol): (usize, u8), label: LabelWords) -> bool {
+        // SAFETY: by the promise of `from_raw`, which has made `skb`.
+        unsafe {
+            let is_inserted = skb.insert_label(ip_len, label);
+            if is_inserted {
+                bindings::dsm_skb_allow_fragments(self.0.skb, self.0.state, self.0.ipv4, protocol);
+            }
+            is_inserted
+        }
+    }
+}
+
+/// The hook is registered while this lives.
+pub(crate) struct Out(());
+
+impl Out {
+    /// Starts to label packets.
+    pub(crate) fn register() -> Result<Self> {
+        // SAFETY: process context, once.
+        to_result(unsafe { bindings::dsm_out_register() })?;
+        Ok(Self(()))
+    }
+}
+
+impl Drop for Out {
+    fn drop(&mut self) {
+        // SAFETY: registered by `register`.
+        unsafe { bindings::dsm_out_unregister() };
+    }
+}

@@ -1,0 +1,194 @@
+// SPDX-License-Identifier: GPL-2.0
+/* The operations on a packet's buffer that sys/skb.rs needs. Rust reads and writes the bytes. */
+#include <linux/netfilter_bridge.h>
+#include <linux/skbuff.h>
+#include <net/ip.h>
+#include <net/netfilter/nf_conntrack.h>
+#include <net/request_sock.h>
+#include <net/route.h>
+#include <net/tcp.h>
+
+#include "inet.h"
+#include "shim.h"
+
+/* A struct dsm_data that these functions return is empty on failure. They invalidate earlier ones. */
+
+/* Makes the first bytes linear. */
+struct dsm_data dsm_skb_pull(struct sk_buff *skb, u32 len)
+{
+	return pskb_may_pull(skb, len) ? dsm_data_of(skb) : (struct dsm_data){};
+}
+
+/* Makes the IP headers writable. */
+struct dsm_data dsm_skb_unshare(struct sk_buff *skb)
+{
+	if (skb_cow_head(skb, 0))
+		return (struct dsm_data){};
+	if (skb->ip_summed == CHECKSUM_COMPLETE)
+		skb->ip_summed = CHECKSUM_NONE;
+	return dsm_data_of(skb);
+}
+
+/*
+ * The options behind the label's place have moved. The kernel has noted where they are, and copies as many bytes
+ * as it finds written there into an ICMP error's 40 (__ip_options_echo).
+ */
+static void options_moved(struct sk_buff *skb, int by)
+{
+	struct ip_options *opt = &IPCB(skb)->opt;
+	u8 *places[] = { &opt->srr, &opt->rr, &opt->ts, &opt->router_alert, &opt->cipso };
+	unsigned int i;
+
+	for (i = 0; i < ARRAY_SIZE(places); i++)
+		if (*places[i])
+			*places[i] += by;
+}
+
+/* Adds a label's length to an outgoing packet, at its tail or else at its head, and makes those bytes writable. */
+struct dsm_data dsm_skb_grow(struct sk_buff *skb, bool ipv4, bool *at_tail)
+{
+	const unsigned int by = ipv4 ? DSM_LABEL_LEN : DSM_HEADER_LEN;
+
+	*at_tail = dsm_may_grow_tail(skb, by);
+	if (*at_tail) {
+		dsm_grow_tail(skb, by);
+	} else {
+		if (skb_cow_head(skb, by + LL_RESERVED_SPACE(skb_dst_dev(skb))))
+			return (struct dsm_data){};
+		__skb_push(skb, by);
+		skb_reset_network_header(skb);
+		dsm_follow_segments(skb);
+	}
+	if (ipv4) {
+		if (unlikely(IPCB(skb)->opt.optlen))
+			options_moved(skb, DSM_LABEL_LEN);
+		IPCB(skb)->opt.optlen += DSM_LABEL_LEN;
+	}
+	return dsm_data_of(skb);
+}
+
+/* Takes a label's length from the head of a packet. Its IP headers are linear. */
+struct dsm_data dsm_skb_shrink(struct sk_buff *skb, bool ipv4)
+{
+	skb_pull(skb, ipv4 ? DSM_LABEL_LEN : DSM_HEADER_LEN);
+	skb_reset_network_header(skb);
+	/* Of a header that a process has written itself (IP_HDRINCL), the kernel has counted no options. */
+	if (ipv4 && IPCB(skb)->opt.optlen >= DSM_LABEL_LEN) {
+		IPCB(skb)->opt.optlen -= DSM_LABEL_LEN;
+		options_moved(skb, -DSM_LABEL_LEN);
+	}
+	/* A bridge sends the link's header that precedes the packet. */
+	if (nf_bridge_info_exists(skb))
+		skb_mac_header_rebuild(skb);
+	return dsm_data_of(skb);
+}
+
+/* Lets an outgoing packet that only its inserted label makes too large leave in fragments. */
+void dsm_skb_allow_fragments(struct sk_buff *skb, const struct nf_hook_state *state, bool ipv4, u8 protocol)
+{
+	unsigned int mtu;
+
+	if (!ipv4 || protocol == IPPROTO_TCP) {
+		skb->ignore_df = 1;
+		return;
+	}
+	if (skb->len <= DSM_SMALL)
+		return;
+	mtu = ip_skb_dst_mtu(state->sk ?: skb->sk, skb);
+	if (skb->len <= mtu || (!skb_is_gso(skb) && skb->len - DSM_LABEL_LEN > mtu))
+		return;
+	skb->ignore_df = 1;
+	/* The kernel gives no ID to a datagram that it does not expect to fragment. */
+	if (!ip_hdr(skb)->id) {
+		__ip_select_ident(state->net, ip_hdr(skb), skb_shinfo(skb)->gso_segs ?: 1);
+		ip_send_check(ip_hdr(skb));
+	}
+}
+
+/* IPsec's MTU assumes no options. In transport mode a label changes the padding, so a full packet may need fragments. */
+void dsm_skb_allow_padding(struct sk_buff *skb)
+{
+	if (unlikely(dst_xfrm(skb_dst(skb))))
+		skb->ignore_df = 1;
+}
+
+bool dsm_skb_is_segmented(const struct sk_buff *skb)
+{
+	return skb_is_gso(skb);
+}
+
+/* Of an outgoing packet. */
+u32 dsm_skb_mtu(const struct sk_buff *skb)
+{
+	return dst_mtu(skb_dst(skb));
+}
+
+/* Whether an IPv4 packet's route leads to a group, such as a subnet's broadcast address. */
+bool dsm_skb_has_group_route(const struct sk_buff *skb)
+{
+	const struct rtable *rt = skb_rtable(skb);
+
+	return rt && rt->rt_flags & (RTCF_MULTICAST | RTCF_BROADCAST);
+}
+
+/* The peer's initial sequence number if a request has sent the packet; otherwise the given one. */
+u32 dsm_skb_peer_start(const struct sk_buff *skb, u32 otherwise)
+{
+	return skb->sk && skb->sk->sk_state == TCP_NEW_SYN_RECV ? tcp_rsk(inet_reqsk(skb->sk))->rcv_isn : otherwise;
+}
+
+/* A packet's addresses and ports before this node translated them. False if no connection is tracked. */
+bool dsm_skb_before_nat(const struct sk_buff *skb, struct dsm_tuple *out)
+{
+#if IS_ENABLED(CONFIG_NF_CONNTRACK)
+	enum ip_conntrack_info info;
+	const struct nf_conn *ct = nf_ct_get(skb, &info);
+	const struct nf_conntrack_tuple *tuple;
+
+	if (!ct)
+		return false;
+	tuple = &ct->tuplehash[CTINFO2DIR(info)].tuple;
+	if (tuple->src.l3num == NFPROTO_IPV4) {
+		dsm_words4(tuple->src.u3.ip, out->saddr);
+		dsm_words4(tuple->dst.u3.ip, out->daddr);
+	} else {
+		dsm_words6(&tuple->src.u3.in6, out->saddr);
+		dsm_words6(&tuple->dst.u3.in6, out->daddr);
+	}
+	out->ports = be16_to_cpu(tuple->src.u.all) << 16 | be16_to_cpu(tuple->dst.u.all);
+	return true;
+#else
+	return false;
+#endif
+}
+
+/* Delimits the headers of a packet that a socket receives, or has queued. False if the socket's are not checked. */
+bool dsm_skb_incoming(const struct sock *sk, const struct sk_buff *skb, struct dsm_incoming *in)
+{
+	in->ipv4 = skb->protocol == htons(ETH_P_IP);
+	in->raw = !dsm_is_mediated(sk);
+	in->listening = sk->sk_state == TCP_LISTEN;
+	in->len = skb->len;
+	in->ip = skb_network_header(skb);
+	if (likely(!in->raw)) {
+		/* TCP and UDP have made their header linear. */
+		in->protocol = sk->sk_protocol;
+		in->ip_len = in->ipv4 ? ip_hdrlen(skb) : skb_network_header_len(skb);
+		in->transport = skb_transport_header(skb);
+		in->transport_len = in->protocol == IPPROTO_TCP ? sizeof(struct tcphdr) : sizeof(struct udphdr);
+	} else if (dsm_is_raw(sk)) {
+		const int at = skb_network_offset(skb) + ip_hdrlen(skb);
+
+		in->ipv4 = true;
+		in->protocol = ip_hdr(skb)->protocol;
+		in->ip_len = ip_hdrlen(skb);
+		in->transport = in->copy;
+		in->transport_len = clamp_t(int, skb->len - at, 0, sizeof(in->copy));
+		if (skb_copy_bits(skb, at, in->copy, in->transport_len))
+			in->transport_len = 0;
+	} else {
+		return false;
+	}
+	in->group_route = in->ipv4 && (in->raw || in->protocol == IPPROTO_UDP) && dsm_skb_has_group_route(skb);
+	return true;
+}

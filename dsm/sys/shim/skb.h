@@ -1,0 +1,119 @@
+/* SPDX-License-Identifier: GPL-2.0 */
+/* What Rust sees of a packet's buffer. The pointers are valid while the hook that got them runs. */
+#ifndef DSM_SYS_SKB_H
+#define DSM_SYS_SKB_H
+
+#include <linux/types.h>
+
+struct nf_hook_state;
+struct sk_buff;
+struct sock;
+
+#define DSM_LABEL_LEN 20	/* an IPv4 option */
+#define DSM_HEADER_LEN 24	/* an IPv6 destination options header */
+
+/* A packet of `len` bytes, of which the first `linear` are at `bytes`. */
+struct dsm_data {
+	u8 *bytes;
+	u32 linear;
+	u32 len;
+};
+
+/* See Tuple in dsm/engine/src/engine/packet. */
+struct dsm_tuple {
+	u64 saddr[2];
+	u64 daddr[2];
+	u32 ports;
+};
+
+/* A packet for a TCP, UDP, raw IPv4 or ICMP socket. */
+struct dsm_incoming {
+	const u8 *ip;
+	const u8 *transport;
+	u32 ip_len;
+	u32 transport_len;
+	u32 len;		/* of a TCP segment, with its header */
+	u8 protocol;
+	bool ipv4;
+	bool raw;
+	bool listening;
+	bool group_route;
+	u8 copy[20];		/* the transport header, if it may not be linear */
+};
+
+/* See Sender in dsm/sys/output.rs. */
+enum dsm_sender {
+	DSM_SENDER_NONE,
+	DSM_SENDER_TIME_WAIT,
+	DSM_SENDER_REQUEST,
+	DSM_SENDER_CONTROL,
+	DSM_SENDER_RAW,
+	DSM_SENDER_UDP,
+	DSM_SENDER_LISTENER,
+	DSM_SENDER_CONNECTING,
+	DSM_SENDER_CONNECTED,
+	DSM_SENDER_MPTCP,
+	DSM_SENDER_OTHER,
+};
+
+/* A packet in LOCAL_OUT. */
+struct dsm_outgoing {
+	struct sk_buff *skb;
+	struct dsm_data data;
+	const struct nf_hook_state *state;
+	const struct sock *sk;	/* for a request, its listener; may be NULL */
+	u32 mark;
+	u8 sender;		/* enum dsm_sender */
+	u8 timeouts;		/* of a TCP connection, since its last acknowledgement */
+	bool ipv4;
+	bool by_ipvs;
+};
+
+/* See Verdict in dsm/sys/skb.rs. */
+enum dsm_verdict {
+	DSM_VERDICT_ACCEPT,
+	DSM_VERDICT_DROP,
+	DSM_VERDICT_DENY,
+	DSM_VERDICT_REFUSE,
+	DSM_VERDICT_REFUSE_SEGMENT,
+	DSM_VERDICT_HELD,
+};
+
+/* skb.c */
+struct dsm_data dsm_skb_pull(struct sk_buff *skb, u32 len);
+struct dsm_data dsm_skb_unshare(struct sk_buff *skb);
+struct dsm_data dsm_skb_grow(struct sk_buff *skb, bool ipv4, bool *at_tail);
+struct dsm_data dsm_skb_shrink(struct sk_buff *skb, bool ipv4);
+void dsm_skb_allow_fragments(struct sk_buff *skb, const struct nf_hook_state *state, bool ipv4, u8 protocol);
+void dsm_skb_allow_padding(struct sk_buff *skb);
+bool dsm_skb_is_segmented(const struct sk_buff *skb);
+u32 dsm_skb_mtu(const struct sk_buff *skb);
+bool dsm_skb_has_group_route(const struct sk_buff *skb);
+u32 dsm_skb_peer_start(const struct sk_buff *skb, u32 otherwise);
+bool dsm_skb_before_nat(const struct sk_buff *skb, struct dsm_tuple *tuple);
+bool dsm_skb_incoming(const struct sock *sk, const struct sk_buff *skb, struct dsm_incoming *in);
+
+/* reject.c */
+void dsm_reject(struct sk_buff *skb);
+
+/* output.c */
+const struct sock *dsm_find_listener(const struct nf_hook_state *state, u32 saddr, u32 daddr, u32 ports);
+int dsm_out_register(void);
+void dsm_out_unregister(void);
+
+/* In dsm/entry/, under rcu_read_lock: whether the same was allowed before, and nothing has changed since. */
+bool dsm_known_segment(const struct sock *sk);
+/* Of a datagram, by all its headers from the network header on. */
+bool dsm_known_arrival(const struct sock *sk, const u8 *headers, size_t len);
+/* A segment leaves without a label. */
+bool dsm_known_bare(const struct sock *sk);
+/* A datagram has got its cached label. The buffer has the whole packet, and then a label's length of spare bytes. */
+bool dsm_insert_known4(const struct sock *sk, u8 *buffer, u32 len);
+bool dsm_insert_known6(const struct sock *sk, u8 *buffer, u32 len);
+
+/* In dsm/entry/: any packet. */
+int dsm_on_arrival(struct sock *sk, struct sk_buff *skb, const struct dsm_incoming *in);
+int dsm_on_message(struct sock *sk);
+u32 dsm_on_departure(const struct dsm_outgoing *out);
+
+#endif
