@@ -45,14 +45,16 @@ struct Hooks {
 }
 
 /// The tables of tasks and sockets.
-struct Tables;
+struct Tables {
+    _memory: sys::lsm::Memory,
+}
 
 impl Tables {
-    fn new() -> Self {
-        sys::lsm::prepare();
+    fn new() -> Result<Self> {
+        let memory = sys::lsm::Memory::new()?;
         state::replies::init();
         state::records::init();
-        Self
+        Ok(Self { _memory: memory })
     }
 }
 
@@ -69,7 +71,7 @@ impl Hooks {
     /// Packets are labelled before any is refused for the lack of a label.
     fn start(predecessor: Option<&Predecessor>) -> Result<Self> {
         let found = sys::lsm::find()?;
-        let tables = Tables::new();
+        let tables = Tables::new()?;
         let out = if sys::params::hooks_only() {
             None
         } else {

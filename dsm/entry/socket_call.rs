@@ -74,10 +74,6 @@ unsafe fn on_other(sock: *const bindings::socket, hook: &'static str) -> c_int {
 /// The socket is that of `socket_sendmsg`, which is running.
 unsafe fn on_other_message(sock: *const bindings::socket) -> c_int {
     const HOOK: &str = "socket_sendmsg";
-    if unix::is_within_zone() {
-        // SAFETY: by the caller's promise.
-        return unsafe { on_other(sock, HOOK) };
-    }
     // On the rt flavour the socket's lock sleeps: unloading waits for a reader.
     // SAFETY: by the caller's promise.
     let own = unsafe { net::sock_of(sock) };

@@ -43,10 +43,10 @@ struct Packets<'a> {
 }
 
 impl Packets<'_> {
-    /// How many new flows a packet makes; `None` if its flow was recorded in this period. `detail` tells flows with the
+    /// Whether a packet makes a new flow; `None` if its flow was recorded in this period. `detail` tells flows with the
     /// same ends apart.
     #[inline(always)]
-    fn news(&self, is_refused: bool, detail: u32) -> Option<u64> {
+    fn news(&self, is_refused: bool, detail: u32) -> Option<bool> {
         let Flow {
             protocol, sport, dport, ..
         } = *self.flow;
@@ -61,13 +61,13 @@ impl Packets<'_> {
             _ => ATTEMPTS.touch(hash, records::period(), false),
         };
         match age {
-            Age::Unseen => Some(1),
-            Age::Previous => Some(0),
+            Age::Unseen => Some(true),
+            Age::Previous => Some(false),
             Age::Current => None,
         }
     }
 
-    fn record(&self, policy: Option<&Policy<'_>>, verdict: Verdict, decision: Decision, count: u64, held: &Held<'_>) {
+    fn record(&self, policy: Option<&Policy<'_>>, verdict: Verdict, decision: Decision, is_new: bool, held: &Held<'_>) {
         let level = levels::of([self.source.scid, self.target.scid]);
         let least = if verdict == Verdict::Allowed { Level::Flows } else { Level::Denied };
         if level < least {
@@ -91,7 +91,7 @@ impl Packets<'_> {
             multicast: self.multicast,
             address: if has_address { self.remote } else { Address(0, 0) },
         };
-        records::add_flow(&key, count, held);
+        records::add_flow(&key, is_new, held);
     }
 }
 
@@ -175,13 +175,13 @@ fn count_arrival(
         },
         multicast: packet.to_group(),
     };
-    let count = match flow.protocol {
+    let is_new = match flow.protocol {
         TCP if packet.is_first() => packets.news(!decision.permit, packet.seq()),
-        TCP if decision.permit => Some(0),
+        TCP if decision.permit => Some(false),
         _ => packets.news(!decision.permit, decision.reason.number() << 8),
     };
-    if let Some(count) = count {
-        packets.record(policy, verdict(decision), decision, count, held);
+    if let Some(is_new) = is_new {
+        packets.record(policy, verdict(decision), decision, is_new, held);
     }
 }
 
@@ -224,13 +224,13 @@ fn count_departure(socket: &Socket, packet: &Packet<'_>, scid: ScId, held: &Held
         reply: is_datagram && !sent_first(),
         multicast,
     };
-    let count = match flow.protocol {
+    let is_new = match flow.protocol {
         _ if !is_outside => None,
         TCP if packet.is_first() => packets.news(false, packet.seq()),
-        TCP => Some(0),
+        TCP => Some(false),
         _ => packets.news(false, 0),
     };
-    let Some(count) = count else {
+    let Some(is_new) = is_new else {
         return;
     };
     let policy = policy::get(held);
@@ -243,7 +243,7 @@ fn count_departure(socket: &Socket, packet: &Packet<'_>, scid: ScId, held: &Held
     let decision = may_leave(policy, scid, way, &flow);
     // A denial is counted where it is carried out.
     if decision.permit {
-        packets.record(policy, verdict(decision), decision, count, held);
+        packets.record(policy, verdict(decision), decision, is_new, held);
     }
 }
 
@@ -269,12 +269,12 @@ pub(super) fn count_on_its_way(decision: Decision, [source, target]: [Peer; 2], 
         multicast,
     };
     // A socket has no port before its first call that is allowed.
-    let count = match flow.protocol {
-        TCP | UDP if flow.sport == 0 => Some(1),
+    let is_new = match flow.protocol {
+        TCP | UDP if flow.sport == 0 => Some(true),
         _ => packets.news(true, decision.reason.number() << 8),
     };
-    if let Some(count) = count {
-        packets.record(policy::get(held).as_ref(), verdict(decision), decision, count, held);
+    if let Some(is_new) = is_new {
+        packets.record(policy::get(held).as_ref(), verdict(decision), decision, is_new, held);
     }
 }
 
@@ -301,8 +301,8 @@ pub(crate) fn unanswered(packet: &Packet<'_>, is_filtered: bool, held: &Held<'_>
         reply: false,
         multicast: false,
     };
-    if let Some(count) = packets.news(true, packet.seq()) {
+    if let Some(is_new) = packets.news(true, packet.seq()) {
         let verdict = if is_filtered { Verdict::Filtered } else { Verdict::Closed };
-        packets.record(policy::get(held).as_ref(), verdict, Decision::PERMIT, count, held);
+        packets.record(policy::get(held).as_ref(), verdict, Decision::PERMIT, is_new, held);
     }
 }

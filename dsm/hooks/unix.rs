@@ -100,12 +100,6 @@ pub(crate) fn connect(client: SockRef<'_>, listener: SockRef<'_>, end: SockRef<'
     sockets::own(end, owner, Context::Atomic).map_err(|_| Refused)
 }
 
-/// Whether all sockets of this kind are the default zone's.
-#[inline]
-pub(crate) fn is_within_zone() -> bool {
-    !sockets::are_others()
-}
-
 /// Whether [`go_on`] is known to allow a task to send. `peer` is the address of the other end.
 #[inline(always)]
 pub(crate) fn may_go_on(own: SockRef<'_>, peer: usize, task: TaskRef<'_>, held: &Held<'_>) -> bool {

@@ -27,7 +27,7 @@ static LOGGED: AtomicU64 = AtomicU64::new(u64::MAX);
 fn note(address: IpAddr, peer: IpAddr) {
     counters::add(Event::Unmapped);
     let period = audit::seconds() / PERIOD;
-    if LOGGED.swap(period, Ordering::Relaxed) != period {
+    if LOGGED.load(Ordering::Relaxed) != period && LOGGED.swap(period, Ordering::Relaxed) != period {
         pr_notice!(
             "{} is not in the node map, so its traffic with {} is treated as outside: see dsictl status\n",
             Text::<45>::of(&address).as_str(),

@@ -9,6 +9,7 @@
 use crate::handover::{Entry, Table};
 use crate::sys::handover::{Record, Sink};
 use crate::sys::sync::ptrmap::{self, Context, PtrMap};
+use crate::sys::sync::size::Size;
 use crate::sys::task::{self, TaskRef};
 use core::sync::atomic::{AtomicU64, Ordering};
 use kernel::prelude::*;
@@ -25,7 +26,7 @@ pub(crate) enum Launch {
 /// Stands for [`Launch::Launcher`]; any other value is the [`task::sandbox`] that systemd built.
 const LAUNCHER: u64 = u64::MAX;
 
-static TASKS: PtrMap<AtomicU64, { 1 << 10 }> = PtrMap::new();
+static TASKS: PtrMap<AtomicU64, { 1 << 10 }> = PtrMap::new(Size::Launches);
 
 /// Frees the table; no hook runs any more.
 pub(crate) fn exit() {
@@ -34,9 +35,6 @@ pub(crate) fn exit() {
 
 #[inline]
 fn mark() -> Option<u64> {
-    if TASKS.count() == 0 {
-        return None;
-    }
     let task = task::current()?;
     ptrmap::read(|held| Some(TASKS.get(task.key(), held)?.load(Ordering::Relaxed)))
 }
@@ -80,9 +78,7 @@ pub(crate) fn leave(task: TaskRef<'_>) {
 /// It no longer matters where a task came from. Any context.
 #[inline]
 pub(crate) fn forget(task: TaskRef<'_>) {
-    if TASKS.count() != 0 {
-        TASKS.remove(task.key());
-    }
+    TASKS.remove(task.key());
 }
 
 /// The table, for a successor.

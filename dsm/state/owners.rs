@@ -8,6 +8,7 @@ use crate::engine::ScId;
 use crate::handover::{kind, Entry, Table};
 use crate::sys::handover::{Record, Sink};
 use crate::sys::sync::ptrmap::{self, Context, Held, PtrMap};
+use crate::sys::sync::size::Size;
 use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use kernel::prelude::*;
 
@@ -19,9 +20,9 @@ pub(crate) struct Owners<const BUCKETS: usize> {
 }
 
 /// Files, by who asked for their signals.
-pub(crate) static FILES: Owners<{ 1 << 8 }> = Owners::new();
+pub(crate) static FILES: Owners<{ 1 << 8 }> = Owners::new(Size::Files);
 /// Credentials, by who made them.
-pub(crate) static CREDS: Owners<{ 1 << 12 }> = Owners::new();
+pub(crate) static CREDS: Owners<{ 1 << 12 }> = Owners::new(Size::Creds);
 
 /// Frees the tables; no hook runs any more.
 pub(crate) fn exit() {
@@ -30,9 +31,9 @@ pub(crate) fn exit() {
 }
 
 impl<const BUCKETS: usize> Owners<BUCKETS> {
-    const fn new() -> Self {
+    const fn new(size: Size) -> Self {
         Self {
-            zones: PtrMap::new(),
+            zones: PtrMap::new(size),
             lost: AtomicBool::new(false),
         }
     }
@@ -71,9 +72,7 @@ impl<const BUCKETS: usize> Owners<BUCKETS> {
     /// It is no more. Any context.
     #[inline]
     pub(crate) fn forget(&self, object: usize) {
-        if self.zones.count() != 0 {
-            self.zones.remove(object);
-        }
+        self.zones.remove(object);
     }
 }
 

@@ -7,6 +7,7 @@
 //! taken by another packet is as if nothing had been remembered.
 
 use super::sockets::{Proof, Role};
+use crate::engine::counting::Lane;
 use crate::engine::packet::{LabelWords, Tuple};
 use crate::engine::{Peer, ScId, SnId, SocketPermission};
 use crate::sys::count;
@@ -199,7 +200,7 @@ impl Asked {
 
 /// Who has ended a handshake by a labelled segment, by its addresses, ports and sequence numbers, on each
 /// processor: in the same softirq the kernel makes the socket of the connection.
-static OPENED: [SeqCell<11>; 1 << BITS] = [const { SeqCell::new() }; 1 << BITS];
+static OPENED: [Lane<SeqCell<11>>; 1 << BITS] = [const { Lane(SeqCell::new()) }; 1 << BITS];
 
 /// What the segment that ends a handshake has shown.
 pub(crate) struct Shown {
@@ -232,7 +233,7 @@ impl Handshake {
     /// The kernel runs on one processor from the segment that ends a handshake to the socket that it makes.
     fn line() -> &'static SeqCell<11> {
         // The index is below the table's length.
-        &OPENED[count::processor() as usize & ((1 << BITS) - 1)]
+        &OPENED[count::processor() & ((1 << BITS) - 1)].0
     }
 
     /// Its connecting end has shown who it is, by the segment that ends it. Softirq.

@@ -5,11 +5,11 @@
 //! There are two sets of tables. Hooks add to one under the RCU read lock. [`take`] switches to the other, waits for a
 //! grace period and empties the first, so every count is either reported once or reported as lost.
 
-use crate::engine::counting::{self, Counts};
+use crate::engine::counting::{self, BusyCounts, Counts, Lane, LANES};
 use crate::engine::outside::Address;
 use crate::engine::records::{header, kind, process, FlowKey, Verdict};
 use crate::engine::Peer;
-use crate::sys::prf;
+use crate::sys::{count, prf};
 use crate::sys::sync::lock;
 use crate::sys::sync::ptrmap::{self, Held};
 use core::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize, Ordering};
@@ -18,7 +18,7 @@ use kernel::{alloc::KVVec, prelude::*};
 /// Seconds after which what is still active is recorded again.
 const PERIOD_SECONDS: u64 = 60;
 
-type Flows = Counts<4096, 6>;
+type Flows = BusyCounts<4096, 6>;
 
 struct Tables {
     // Four tables of flows, so that a flood of one kind displaces no other.
@@ -29,8 +29,8 @@ struct Tables {
     rules: Counts<4096, 2>,
     ports: Counts<16384, 1>,
     processes: Counts<512, { process::WORDS }>,
-    lost_flows: AtomicU64,
-    lost_details: AtomicU64,
+    // Flows and details that had no room.
+    lost: [Lane<[AtomicU64; 2]>; LANES],
 }
 
 static TABLES: [Tables; 2] = [const { Tables::new() }; 2];
@@ -68,12 +68,12 @@ fn active<'a>(_held: &'a Held<'_>) -> &'a Tables {
     }
 }
 
-/// Counts flows; none if an older one is still active. Any context.
-pub(crate) fn add_flow(key: &FlowKey, count: u64, held: &Held<'_>) {
+/// Records a flow, and counts it if it is new. Any context.
+pub(crate) fn add_flow(key: &FlowKey, is_new: bool, held: &Held<'_>) {
     let tables = active(held);
     let add = |table: &Flows, key: &FlowKey| {
         let words = key.encode();
-        table.add(hash(&words), &words, count)
+        table.add(count::processor(), hash(&words), &words, is_new)
     };
     let is_added = match key.verdict {
         Verdict::Allowed => {
@@ -89,8 +89,7 @@ pub(crate) fn add_flow(key: &FlowKey, count: u64, held: &Held<'_>) {
         _ => add(&tables.refused_from_zones, key),
     };
     if !is_added {
-        let lost = if count == 0 { &tables.lost_details } else { &tables.lost_flows };
-        lost.fetch_add(count.max(1), Ordering::Relaxed);
+        tables.lose(is_new);
     }
 }
 
@@ -119,7 +118,7 @@ fn add_detail<const SLOTS: usize, const WORDS: usize>(
     let tables = active(held);
     let is_added = table(tables).add(hash(key), key, 0);
     if !is_added {
-        tables.lost_details.fetch_add(1, Ordering::Relaxed);
+        tables.lose(false);
     }
     is_added
 }
@@ -159,15 +158,14 @@ pub(crate) fn take(now: u64) -> KVVec<u64> {
 impl Tables {
     const fn new() -> Self {
         Self {
-            allowed: Counts::new(),
-            allowed_with_address: Counts::new(),
-            refused_from_zones: Counts::new(),
-            refused_from_outside: Counts::new(),
+            allowed: Flows::new(),
+            allowed_with_address: Flows::new(),
+            refused_from_zones: Flows::new(),
+            refused_from_outside: Flows::new(),
             rules: Counts::new(),
             ports: Counts::new(),
             processes: Counts::new(),
-            lost_flows: AtomicU64::new(0),
-            lost_details: AtomicU64::new(0),
+            lost: [const { Lane([const { AtomicU64::new(0) }; 2]) }; LANES],
         }
     }
 
@@ -175,12 +173,18 @@ impl Tables {
         [&self.allowed, &self.allowed_with_address, &self.refused_from_zones, &self.refused_from_outside]
     }
 
+    fn lose(&self, is_flow: bool) {
+        // The index is below the number of lanes.
+        let [flows, details] = &self.lost[count::processor() % LANES].0;
+        if is_flow { flows } else { details }.fetch_add(1, Ordering::Relaxed);
+    }
+
     fn lost(&self) -> [u64; 2] {
-        [&self.lost_flows, &self.lost_details].map(|lost| lost.load(Ordering::Relaxed))
+        [0, 1].map(|kind| self.lost.iter().map(|lane| lane.0[kind].load(Ordering::Relaxed)).sum())
     }
 
     fn is_empty(&self) -> bool {
-        self.flows().into_iter().all(Counts::is_empty)
+        self.flows().into_iter().all(Flows::is_empty)
             && self.rules.is_empty()
             && self.ports.is_empty()
             && self.processes.is_empty()
@@ -197,8 +201,9 @@ impl Tables {
         self.ports.drain(|key, _| push(reply, kind::PORT, [key, &[]]))?;
         if self.lost() != [0; 2] {
             push(reply, kind::LOST, [&self.lost(), &[]])?;
-            self.lost_flows.store(0, Ordering::Relaxed);
-            self.lost_details.store(0, Ordering::Relaxed);
+            for lost in self.lost.iter().flat_map(|lane| &lane.0) {
+                lost.store(0, Ordering::Relaxed);
+            }
         }
         Ok(())
     }

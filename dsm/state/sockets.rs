@@ -12,6 +12,7 @@ use crate::sys::net::{Family, HeldSock, SockRef};
 use crate::sys::params;
 use crate::sys::sync::ptrmap::{self, Context, Held, Object, PtrMap};
 use crate::sys::sync::seqcell::SeqCell;
+use crate::sys::sync::size::Size;
 use crate::sys::sockets as live;
 use core::sync::atomic::{fence, AtomicBool, AtomicU16, AtomicU32, AtomicU64, AtomicU8, Ordering};
 use kernel::prelude::*;
@@ -127,10 +128,10 @@ mod stream {
     pub(super) const PORT_SHIFT: u32 = 16;
 }
 
-static SOCKETS: PtrMap<Socket, { live::BUCKETS }> = PtrMap::new();
+static SOCKETS: PtrMap<Socket, { live::BUCKETS }> = PtrMap::new(Size::Sockets);
 
 /// Whose the sockets are that are neither TCP nor UDP, and not the default zone's.
-static OTHERS: PtrMap<Other, OTHER_BUCKETS> = PtrMap::new();
+static OTHERS: PtrMap<Other, OTHER_BUCKETS> = PtrMap::new(Size::OtherSockets);
 const OTHER_BUCKETS: usize = 1 << 12;
 
 /// The state beside one of them.
@@ -216,9 +217,6 @@ impl Lent {
     }
 }
 
-/// The last socket's number.
-static LAST_ID: AtomicU64 = AtomicU64::new(0);
-
 /// Frees the table; no hook runs any more.
 pub(crate) fn exit() {
     SOCKETS.destroy();
@@ -227,7 +225,7 @@ pub(crate) fn exit() {
 
 /// How many sockets have an entry.
 pub(crate) fn count() -> u64 {
-    SOCKETS.count()
+    Size::Sockets.exact()
 }
 
 /// The entry of a socket.
@@ -240,9 +238,23 @@ pub(crate) fn get<'a>(sock: SockRef<'_>, held: &'a Held<'_>) -> Option<&'a Socke
 static FULL: AtomicBool = AtomicBool::new(false);
 
 /// Whether there may be one more, for all but the kernel and the management.
+#[inline(always)]
 fn room(owner: ScId) -> Result {
+    match is_far_from_limit() {
+        true => Ok(()),
+        false => room_near_limit(owner),
+    }
+}
+
+#[inline(always)]
+fn is_far_from_limit() -> bool {
+    Size::most_sockets() < u64::from(params::sockets()) && !FULL.load(Ordering::Relaxed)
+}
+
+#[cold]
+fn room_near_limit(owner: ScId) -> Result {
     let most = u64::from(params::sockets());
-    let count = SOCKETS.count() + OTHERS.count();
+    let count = count() + Size::OtherSockets.exact();
     if count < most || owner.is_exempt() {
         if FULL.load(Ordering::Relaxed) && count < most - most / 8 {
             FULL.store(false, Ordering::Relaxed);
@@ -259,10 +271,10 @@ fn room(owner: ScId) -> Result {
 /// Whether a socket of an owner may be asked to make a connection's.
 #[inline]
 pub(crate) fn may_accept(listener: SockRef<'_>) -> Result {
-    if SOCKETS.count() + OTHERS.count() < u64::from(params::sockets()) {
+    if is_far_from_limit() {
         return Ok(());
     }
-    room(ptrmap::read(|held| owner_of(get(listener, held))))
+    room_near_limit(ptrmap::read(|held| owner_of(get(listener, held))))
 }
 
 /// Makes the entry of a new socket.
@@ -290,16 +302,9 @@ pub(crate) fn clone(parent: SockRef<'_>, child: SockRef<'_>) -> Result {
 
 /// A socket is no more.
 pub(crate) fn forget(sock: SockRef<'_>) {
-    SOCKETS.remove(sock.key());
-    if OTHERS.count() != 0 {
+    if !SOCKETS.remove(sock.key()) {
         OTHERS.remove(sock.key());
     }
-}
-
-/// Whether there are sockets, neither TCP nor UDP, of other zones than the default one.
-#[inline]
-pub(crate) fn are_others() -> bool {
-    OTHERS.count() != 0
 }
 
 /// The entry of the socket at this address, if it is neither TCP nor UDP, nor the default zone's.
@@ -419,9 +424,6 @@ pub(crate) fn for_each(generation: u64, mut f: impl FnMut(HeldSock, bool)) {
             ptrmap::resched();
         }
     }
-    if !are_others() {
-        return;
-    }
     for index in 0..OTHER_BUCKETS {
         while let Some(sock) = next_other(index, generation) {
             f(sock, false);
@@ -486,7 +488,7 @@ impl Socket {
     #[inline(always)]
     fn new(owner: ScId, reserved: u8, live: bool) -> Self {
         Self {
-            id: LAST_ID.fetch_add(1, Ordering::Relaxed) + 1,
+            id: live::next_id(),
             owner: AtomicU32::new(owner.0),
             role: AtomicU32::new(Role::Unknown as u32),
             lent: Lent::new(),

@@ -7,6 +7,7 @@ use crate::engine::ScId;
 use crate::handover::{Entry, Table};
 use crate::sys::handover::{Record, Sink};
 use crate::sys::sync::ptrmap::{self, Context, Held, PtrMap};
+use crate::sys::sync::size::Size;
 use crate::sys::task::{self, Hold, TaskRef};
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use kernel::prelude::*;
@@ -33,7 +34,7 @@ fn step(from: ScId, to: ScId) -> u64 {
     u64::from(from.0) << 32 | u64::from(to.0)
 }
 
-static TASKS: PtrMap<Task, { 1 << 13 }> = PtrMap::new();
+static TASKS: PtrMap<Task, { 1 << 13 }> = PtrMap::new(Size::Tasks);
 
 /// Frees the table; no hook runs any more.
 pub(crate) fn exit() {
@@ -42,7 +43,7 @@ pub(crate) fn exit() {
 
 /// How many tasks have a ScID of their own.
 pub(crate) fn count() -> u64 {
-    TASKS.count()
+    Size::Tasks.exact()
 }
 
 /// The ScID of a task.
@@ -112,9 +113,6 @@ pub(crate) fn set_process(task: TaskRef<'_>, scid: ScId) -> Result {
 
 /// A task is being made by the running one, whose ScID it gets.
 pub(crate) fn inherit(child: TaskRef<'_>) -> Result {
-    if TASKS.count() == 0 {
-        return Ok(());
-    }
     let Some(parent) = task::current() else {
         return Ok(());
     };

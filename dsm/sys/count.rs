@@ -30,10 +30,11 @@ pub(crate) fn add(counter: u32) {
     unsafe { bindings::dsm_count(counter) };
 }
 
-/// The processor that runs this: of use where none other can take over. Any context.
-pub(crate) fn processor() -> u32 {
+/// The processor that runs this: a task may move to another at any time. Any context.
+#[inline(always)]
+pub(crate) fn processor() -> usize {
     // SAFETY: it reads a number.
-    unsafe { bindings::dsm_processor() }
+    unsafe { bindings::dsm_processor() as usize }
 }
 
 /// The sum over all CPUs.

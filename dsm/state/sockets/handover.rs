@@ -2,10 +2,11 @@
 
 //! The sockets' records for a successor.
 
-use super::{Other, Socket, LAST_ID, OTHERS, SOCKETS};
+use super::{Other, Socket, OTHERS, SOCKETS};
 use crate::engine::ScId;
 use crate::handover::{kind, Entry, Table};
 use crate::sys::handover::{Record, Sink};
+use crate::sys::sockets as live;
 use core::sync::atomic::Ordering::Relaxed;
 
 /// TCP and UDP sockets.
@@ -13,15 +14,15 @@ pub(crate) static TABLE: &dyn Table = &SOCKETS;
 /// All others.
 pub(crate) static OTHER_TABLE: &dyn Table = &OTHERS;
 
-/// Passes on the last socket's number. The tables of replies hold these numbers.
+/// Passes on the highest number of a socket. The tables of replies hold these numbers.
 pub(crate) fn export(sink: &mut Sink) {
-    sink.put(kind::LAST_SOCKET, &[LAST_ID.load(Relaxed)], &[]);
+    sink.put(kind::LAST_SOCKET, &[live::highest_id()], &[]);
 }
 
 /// Takes it.
 pub(crate) fn import(record: &Record<'_>) {
     let [id] = record.first();
-    LAST_ID.store(id, Relaxed);
+    live::skip_ids(id);
 }
 
 impl Entry for Socket {

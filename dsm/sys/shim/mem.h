@@ -37,13 +37,31 @@ enum dsm_counter {
 };
 #define DSM_COUNTERS 72
 
+/* See Size in dsm/sys/sync/size.rs. */
+enum dsm_size {
+	DSM_SIZE_TASKS,
+	DSM_SIZE_LAUNCHES,
+	DSM_SIZE_FILES,
+	DSM_SIZE_CREDS,
+	DSM_SIZE_SOCKETS,
+	DSM_SIZE_OTHER_SOCKETS,
+	DSM_SIZES,
+};
+
 /* mem.c */
-void dsm_mem_init(void);
+int dsm_mem_init(void);	/* sleeps */
+void dsm_mem_exit(void);	/* sleeps */
+void dsm_size_add(u32 size, int entries);
+u64 dsm_size_sum(u32 size);
+u64 dsm_most_sockets(void);
+u64 dsm_id_next(void);
+u64 dsm_id_highest(void);
+void dsm_ids_skip(u64 highest);
 void *dsm_alloc(size_t size, bool atomic);
 void dsm_free(void *p);
 void dsm_free_rcu(void *p);	/* p starts with a struct rcu_head */
-unsigned long dsm_lock(u32 n);
-void dsm_unlock(u32 n, unsigned long flags);
+unsigned long dsm_lock(unsigned long *word);
+void dsm_unlock(unsigned long *word, unsigned long flags);
 void dsm_rcu_lock(void);
 void dsm_rcu_unlock(void);
 void dsm_synchronize(void);	/* sleeps */

@@ -6,3 +6,4 @@ pub(crate) mod lock;
 pub(crate) mod ptrmap;
 pub(crate) mod rcu;
 pub(crate) mod seqcell;
+pub(crate) mod size;

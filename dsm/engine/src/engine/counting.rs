@@ -51,18 +51,24 @@ impl<const SLOTS: usize, const WORDS: usize> Counts<SLOTS, WORDS> {
     #[inline]
     #[must_use]
     pub fn add(&self, hash: u64, key: &[u64; WORDS], count: u64) -> bool {
+        let index = self.index(hash, key);
+        if let Some(index) = index {
+            self.add_at(index, count);
+        }
+        index.is_some()
+    }
+
+    /// The slot that has a key, or takes it now.
+    #[inline(always)]
+    fn index(&self, hash: u64, key: &[u64; WORDS]) -> Option<usize> {
         let ready = hash | 1 << 63;
         for probe in 0..PROBES {
-            let Some(slot) = self.slots.get((hash as usize).wrapping_add(probe) % SLOTS) else {
-                break;
-            };
+            let index = (hash as usize).wrapping_add(probe) % SLOTS;
+            let slot = self.slots.get(index)?;
             let state = slot.state.load(Ordering::Acquire);
             let mut words = slot.key.iter().zip(key);
             if state == ready && words.all(|(has, word)| has.load(Ordering::Relaxed) == *word) {
-                if count != 0 {
-                    slot.count.fetch_add(count, Ordering::Relaxed);
-                }
-                return true;
+                return Some(index);
             }
             let claim = |free| {
                 slot.state
@@ -72,13 +78,22 @@ impl<const SLOTS: usize, const WORDS: usize> Counts<SLOTS, WORDS> {
                 for (has, word) in slot.key.iter().zip(key) {
                     has.store(*word, Ordering::Relaxed);
                 }
-                slot.count.store(count, Ordering::Relaxed);
+                slot.count.store(0, Ordering::Relaxed);
                 slot.state.store(ready, Ordering::Release);
-                self.is_used.store(true, Ordering::Relaxed);
-                return true;
+                if self.is_empty() {
+                    self.is_used.store(true, Ordering::Relaxed);
+                }
+                return Some(index);
             }
         }
-        false
+        None
+    }
+
+    #[inline(always)]
+    fn add_at(&self, index: usize, count: u64) {
+        if let Some(slot) = self.slots.get(index).filter(|_| count != 0) {
+            slot.count.fetch_add(count, Ordering::Relaxed);
+        }
     }
 
     /// Whether it holds no key.
@@ -110,6 +125,88 @@ impl<const SLOTS: usize, const WORDS: usize> Counts<SLOTS, WORDS> {
 }
 
 impl<const SLOTS: usize, const WORDS: usize> Default for Counts<SLOTS, WORDS> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+/// Processors whose numbers differ by a multiple of this share their [`Lane`].
+pub const LANES: usize = 256;
+
+/// A value for one processor, in cache lines of its own.
+#[derive(Debug, Default)]
+#[repr(align(64))]
+pub struct Lane<T>(pub T);
+
+/// The keys whose counts a processor keeps to itself at a time.
+const PENDING: usize = 16;
+/// A pending entry has the index of a slot above so many bits of count.
+const COUNT_BITS: u32 = 48;
+
+/// [`Counts`] for keys that all processors count at once. Each collects its counts, and writes them to the key's slot only
+/// when another key takes their place.
+pub struct BusyCounts<const SLOTS: usize, const WORDS: usize> {
+    counts: Counts<SLOTS, WORDS>,
+    pending: [Lane<[AtomicU64; PENDING]>; LANES],
+}
+
+impl<const SLOTS: usize, const WORDS: usize> BusyCounts<SLOTS, WORDS> {
+    /// An empty table.
+    pub const fn new() -> Self {
+        const { assert!(SLOTS <= 1 << (u64::BITS - COUNT_BITS)) };
+        Self {
+            counts: Counts::new(),
+            pending: [const { Lane([const { AtomicU64::new(0) }; PENDING]) }; LANES],
+        }
+    }
+
+    /// As [`Counts::add`], for a count of 0 or 1. Any number may be given as the processor's.
+    #[inline]
+    #[must_use]
+    pub fn add(&self, processor: usize, hash: u64, key: &[u64; WORDS], counts: bool) -> bool {
+        let Some(index) = self.counts.index(hash, key) else {
+            return false;
+        };
+        let lane = self.pending.get(processor % LANES).filter(|_| counts);
+        if let Some(entry) = lane.and_then(|lane| lane.0.get(index % PENDING)) {
+            let (old, none) = (entry.load(Ordering::Relaxed), (index as u64) << COUNT_BITS);
+            let is_same = (old ^ none) >> COUNT_BITS == 0;
+            let new = if is_same { old } else { none }.wrapping_add(1);
+            match entry.compare_exchange(old, new, Ordering::Relaxed, Ordering::Relaxed) {
+                Ok(_) if is_same => {}
+                Ok(_) => self.flush(old),
+                Err(_) => self.counts.add_at(index, 1),
+            }
+        }
+        true
+    }
+
+    #[inline]
+    fn flush(&self, entry: u64) {
+        self.counts.add_at((entry >> COUNT_BITS) as usize, entry & ((1 << COUNT_BITS) - 1));
+    }
+
+    /// Whether it holds no key.
+    pub fn is_empty(&self) -> bool {
+        self.counts.is_empty()
+    }
+
+    /// As [`Counts::drain`].
+    ///
+    /// # Errors
+    /// The first error of `take`.
+    pub fn drain<E>(&self, take: impl FnMut(&[u64; WORDS], u64) -> Result<(), E>) -> Result<(), E> {
+        if !self.is_empty() {
+            let entries = self.pending.iter().flat_map(|lane| &lane.0);
+            for entry in entries.filter(|entry| entry.load(Ordering::Relaxed) != 0) {
+                self.flush(entry.swap(0, Ordering::Relaxed));
+            }
+        }
+        self.counts.drain(take)
+    }
+}
+
+impl<const SLOTS: usize, const WORDS: usize> Default for BusyCounts<SLOTS, WORDS> {
     fn default() -> Self {
         Self::new()
     }
