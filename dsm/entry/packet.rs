@@ -29,7 +29,7 @@ entries! {
     fn dsm_known_segment(sk: *const bindings::sock) -> bool {
         // SAFETY: called by the receive hook, for a TCP socket.
         let (sock, held) = unsafe { of_packet(sk) };
-        arrival::is_believed(sock, &held)
+        arrival::is_known_segment(sock, &held)
     }
 
     fn dsm_known_arrival(sk: *const bindings::sock, headers: *const u8, len: usize) -> bool {

@@ -248,7 +248,13 @@ entries! {
     ) -> bool {
         // SAFETY: as above.
         let (sock, task, held) = unsafe { call(sk, task) };
-        socket::may_receive(sock, task, port, &held)
+        socket::may_receive((sock, false), task, port, &held)
+    }
+
+    fn dsm_known_stream_receiver(sk: *const bindings::sock, task: *const bindings::task_struct, port: u32) -> bool {
+        // SAFETY: as above.
+        let (sock, task, held) = unsafe { call(sk, task) };
+        socket::may_receive((sock, true), task, port, &held)
     }
 
     fn dsm_on_sendmsg(
@@ -256,14 +262,9 @@ entries! {
         msg: *mut bindings::msghdr,
         size: c_int,
     ) -> c_int {
-        let view = ptrmap::read(|held| {
-            // SAFETY: the hook's arguments; the message's address is the kernel's copy.
-            let view = unsafe { SockView::from_raw(sock, (msg, size), NOWHERE, held) }?;
-            Some((!socket::may_send(&view, held)).then_some(view))
-        });
-        match view {
-            Some(Some(view)) => errno(socket::send(&view), EACCES),
-            Some(None) => 0,
+        // SAFETY: the hook's arguments; the message's address is the kernel's copy.
+        match ptrmap::read(|held| unsafe { SockView::from_raw(sock, (msg, size), NOWHERE, held) }) {
+            Some(view) => errno(socket::send(&view), EACCES),
             // SAFETY: the hook's argument.
             None => unsafe { on_other_message(sock) },
         }

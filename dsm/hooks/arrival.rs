@@ -12,8 +12,9 @@ use crate::engine::header6::HEADER_LEN;
 use crate::engine::packet::{Ends, LabelWords, Tuple, TCP, UDP};
 use crate::engine::seal::Seal;
 use crate::engine::{Class, Decision, Flow, Peer, Policy, Reason, Remote, ScId, Start};
-use crate::state::recent::{self, Asked, Handshake, Shown};
-use crate::state::sockets::{self, Proof, Role, Socket, Turn};
+use crate::state::recent::{Asked, Handshake, Shown};
+use crate::state::sockets::{self, Proof, Role, Socket, Udp};
+use crate::state::verdicts::{self, ARRIVED};
 use crate::state::{self, nodes, policy};
 use crate::sys::net::SockRef;
 use crate::sys::packet::{Incoming, Packet};
@@ -24,46 +25,43 @@ use core::net::IpAddr;
 
 const HOOK: &str = "socket_sock_rcv_skb";
 
-/// Whether a segment of a connection, without label or any other option, is known to be let in.
+/// Whether a connection's segment, without label or any other option, is known to be allowed. Counts it.
 #[inline(always)]
-pub(crate) fn is_believed(sock: SockRef<'_>, held: &Held<'_>) -> bool {
-    sockets::get(sock, held).is_some_and(|socket| socket.believes(socket.era(state::generation())))
+pub(crate) fn is_known_segment(sock: SockRef<'_>, held: &Held<'_>) -> bool {
+    sockets::tcp(sock, held).is_some_and(|socket| is_trusted(socket, socket.era(state::generation())))
 }
 
-/// Whether a datagram with a label and no other option is like one that the socket was let have. `headers` are those of
-/// IP and UDP.
+#[inline(always)]
+fn is_trusted(socket: &Socket, era: u64) -> bool {
+    let count = |is_bound| counters::add(if is_bound { Event::InBare } else { Event::InUnlabelled });
+    socket.trusts(era).map(count).is_some()
+}
+
+/// Whether a datagram with a label and no other option is known to be allowed. `headers` are those of IP and UDP.
 #[inline(always)]
 pub(crate) fn is_known_datagram(sock: SockRef<'_>, headers: &[u8], held: &Held<'_>) -> bool {
-    let Some(socket) = sockets::get(sock, held) else {
+    let Some(udp) = sockets::udp(sock, held) else {
         return false;
     };
-    let Some((ends, label)) = Ends::of_labelled_datagram(headers) else {
-        return is_known_datagram6(socket, headers);
+    let Some(headers) = Ends::labelled_datagram(headers) else {
+        return is_known_datagram6(udp, headers);
     };
-    socket.arrived.is(&words_of(socket.era(state::generation()), ends, label)) || is_recent_datagram(socket, headers)
-}
-
-/// For a socket with many peers.
-#[inline(never)]
-fn is_recent_datagram(socket: &Socket, headers: &[u8]) -> bool {
-    let Some((ends, label)) = Ends::of_labelled_datagram(headers) else {
-        return false;
+    let key = move || {
+        let (ends, label) = Ends::of_labelled_datagram(headers);
+        key4(udp.era(state::generation()), ends, label)
     };
-    let words = words_of(socket.era(state::generation()), ends, label);
-    let known = recent::has_arrived(socket.id(), ends.ports, words);
-    if known && socket.is_again(Turn::Arrived, ends.number()) {
-        socket.arrived.set(words);
-    }
-    known
+    ARRIVED.get((udp, &udp.arrived), key).is_some()
 }
 
 #[inline(never)]
-fn is_known_datagram6(socket: &Socket, headers: &[u8]) -> bool {
-    let Some((tuple, first, label)) = Tuple::of_labelled_datagram6(headers) else {
-        return false;
-    };
-    let words = words_of6(socket.era(state::generation()), tuple, (first, HEADER_LEN), label);
-    socket.arrived.is(&words) || recent::has_arrived6(socket.id(), tuple.ports, words)
+fn is_known_datagram6(udp: &Udp, headers: &[u8]) -> bool {
+    Tuple::labelled_datagram6(headers).is_some_and(|headers| {
+        let key = move || {
+            let (tuple, first, label) = Tuple::of_labelled_datagram6(headers);
+            key6(udp.era(state::generation()), tuple, (first, HEADER_LEN), label)
+        };
+        ARRIVED.get((udp, &udp.arrived), key).is_some()
+    })
 }
 
 /// See above.
@@ -78,21 +76,16 @@ pub(crate) fn arrival(
     if packet.is_raw() {
         return raw(sock, packet, generation, held, incoming);
     }
-    let socket = sockets::get(sock, held);
+    let (socket, udp) = sockets::of(sock, packet.protocol() == TCP, held);
     // As of this flow: whoever begins another one meanwhile makes the verdict worthless.
     let era = socket.map_or(generation, |socket| socket.era(generation));
-    if socket.is_some_and(|socket| is_known(socket, era, packet)) {
-        counters::add(match socket {
-            _ if !packet.options().is_empty() => Event::InLabelled,
-            Some(socket) if socket.is_bound() => Event::InBare,
-            _ => Event::InUnlabelled,
-        });
+    if socket.is_some_and(|socket| is_known((socket, udp), era, packet)) {
         return Ok(());
     }
     if is_open(generation) {
         return Ok(());
     }
-    let verdict = judge(sock, socket, packet, [generation, era], held, incoming);
+    let verdict = judge(sock, (socket, udp), packet, [generation, era], held, incoming);
     if verdict.is_err() && packet.opens() && is_rejecting(held) {
         incoming.reject();
     }
@@ -241,83 +234,56 @@ fn told(decision: Decision, packet: &Packet<'_>, shown: Sender, target: Peer) ->
     .map(drop)
 }
 
-/// Whether such a packet was the last one that the socket was let have. Those of a handshake are
-/// each looked at: their labels cover what is not compared here.
+/// Whether such a packet is known to be allowed; then counts it. Those of a handshake never are, because their labels cover
+/// what is not compared here.
 #[inline(always)]
-fn is_known(socket: &Socket, generation: u64, packet: &Packet<'_>) -> bool {
-    if packet.is_listening() || packet.is_syn() {
-        false
-    } else if packet.is_ipv4() {
-        words(generation, packet).is_some_and(|words| {
-            socket.arrived.is(&words)
-                || packet.protocol() == UDP
-                    && recent::has_arrived(socket.id(), Ends::of(packet.tuple()).ports, words)
-        })
-    } else {
-        words6(generation, packet).is_some_and(|words| {
-            socket.arrived.is(&words)
-                || packet.protocol() == UDP
-                    && recent::has_arrived6(socket.id(), packet.ports(), words)
-        })
+fn is_known((socket, udp): (&Socket, Option<&Udp>), era: u64, packet: &Packet<'_>) -> bool {
+    let Some(label) = packet.label_words().filter(|_| !packet.is_listening() && !packet.is_syn()) else {
+        return false;
+    };
+    let (has_label, last) = (!packet.options().is_empty(), udp.map(|udp| &udp.arrived));
+    if !has_label && udp.is_none() {
+        return is_trusted(socket, era);
     }
+    let found = match packet.is_ipv4() {
+        true => ARRIVED.find(socket, last, &key4(era, Ends::of(packet.tuple()), label)),
+        false => ARRIVED.find(socket, last, &key6(era, packet.tuple(), (packet.next_header(), packet.options().len()), label)),
+    };
+    if found.is_some() {
+        counters::add(if has_label { Event::InLabelled } else { Event::InUnlabelled });
+    }
+    found.is_some()
 }
 
-fn remember(socket: &Socket, generation: u64, packet: &Packet<'_>) {
-    if packet.is_listening() || packet.is_syn() {
+/// Caches that a packet is allowed.
+#[inline(always)]
+fn remember((socket, udp): (&Socket, Option<&Udp>), era: u64, packet: &Packet<'_>, source: Peer) {
+    let Some(label) = packet.label_words().filter(|_| !packet.is_listening() && !packet.is_syn()) else {
         return;
-    }
-    // A socket's first peer of a generation stays out of the shared table, so most clients never write to that.
-    let has_peers = |generation| packet.protocol() == UDP && socket.arrived.is(&[generation]);
-    let has_peers = has_peers(generation) || has_peers(generation | sockets::V6);
-    if packet.is_ipv4() {
-        if let Some(words) = words(generation, packet) {
-            socket.arrived.set(words);
-            if has_peers {
-                recent::note_arrived(socket.id(), Ends::of(packet.tuple()).ports, words);
-            }
+    };
+    let last = udp.map(|udp| &udp.arrived);
+    match udp {
+        None if packet.options().is_empty() && (source == Peer::OUTSIDE || policy::handshake()) => {
+            socket.trust(era, source != Peer::OUTSIDE);
         }
-    } else if let Some(words) = words6(generation, packet) {
-        socket.arrived.set(words);
-        if has_peers {
-            recent::note_arrived6(socket.id(), packet.ports(), words);
-        }
+        // A bound peer may soon have to label each segment, and one that is outside may yet be bound.
+        None if packet.options().is_empty() || source == Peer::OUTSIDE => {}
+        _ if packet.is_ipv4() => ARRIVED.add(socket, last, key4(era, Ends::of(packet.tuple()), label), []),
+        _ => ARRIVED.add(socket, last, key6(era, packet.tuple(), (packet.next_header(), packet.options().len()), label), []),
     }
 }
 
-/// As [`words`], of an IPv6 packet.
+/// What is the same for a socket's IPv4 packets that get the same verdict.
 #[inline(always)]
-fn words6(generation: u64, packet: &Packet<'_>) -> Option<[u64; 9]> {
-    let label = packet.label_words()?;
-    Some(words_of6(generation, packet.tuple(), (packet.next_header(), packet.options().len()), label))
+fn key4(era: u64, ends: Ends, [a, b, c]: LabelWords) -> [u64; 5] {
+    [era, a, b, ends.addrs, u64::from(ends.ports) << 32 | c]
 }
 
+/// The same for IPv6, with the number and length of the extension headers.
 #[inline(always)]
-fn words_of6(
-    generation: u64,
-    Tuple { saddr: [s0, s1], daddr: [d0, d1], ports }: Tuple,
-    (first, len): (u8, usize),
-    [a, b, c]: LabelWords,
-) -> [u64; 9] {
-    let shape = u64::from(first) << 8 | len as u64;
-    [generation | sockets::V6, u64::from(ports) << 32 | shape, s0, s1, d0, d1, a, b, c]
-}
-
-/// What is the same for packets that get the same verdict, in one socket and generation.
-#[inline(always)]
-fn words(generation: u64, packet: &Packet<'_>) -> Option<[u64; 5]> {
-    let label = packet.label_words()?;
-    Some(words_of(generation, Ends::of(packet.tuple()), label))
-}
-
-#[inline(always)]
-fn words_of(generation: u64, ends: Ends, [a, b, c]: LabelWords) -> [u64; 5] {
-    [
-        generation,
-        ends.addrs,
-        u64::from(ends.ports) << 32 | c,
-        a,
-        b,
-    ]
+fn key6(era: u64, tuple: Tuple, (first, len): (u8, usize), [a, b, c]: LabelWords) -> [u64; 9] {
+    let Tuple { saddr: [s0, s1], daddr: [d0, d1], ports } = tuple;
+    [era | verdicts::V6, a, b, c, d0, d1, s0, s1, u64::from(ports) << 32 | u64::from(first) << 8 | len as u64]
 }
 
 /// Who sent a packet, as far as it can be believed.
@@ -529,7 +495,7 @@ fn start(packet: &Packet<'_>, socket: Option<&Socket>) -> core::result::Result<S
 #[inline(never)]
 fn judge(
     sock: SockRef<'_>,
-    socket: Option<&Socket>,
+    (socket, udp): (Option<&Socket>, Option<&Udp>),
     packet: &Packet<'_>,
     [generation, era]: [u64; 2],
     held: &Held<'_>,
@@ -593,12 +559,9 @@ fn judge(
         if let Some(socket) = socket {
             if packet.protocol() == TCP && source != Peer::OUTSIDE {
                 learn(socket, packet, &shown, [generation, era], held);
-                if is_cached && shown.proof == Proof::None && policy::handshake() {
-                    socket.believe(era);
-                }
             }
             if is_cached {
-                remember(socket, era, packet);
+                remember((socket, udp), era, packet, source);
             }
         }
     } else if is_stray(packet, shown, held, incoming) {
@@ -675,9 +638,7 @@ fn note_opened(packet: &Packet<'_>, shown: Sender, generation: Option<u64>) {
 pub(super) fn remember_opened(socket: &Socket, handshake: &Handshake, shown: &Shown) {
     let ends = Ends::of(handshake.tuple);
     if shown.label != [0; 3] {
-        socket
-            .arrived
-            .set(words_of(socket.era(shown.generation), ends, shown.label));
+        ARRIVED.add(socket, None, key4(socket.era(shown.generation), ends, shown.label), []);
     }
 }
 

@@ -5,16 +5,17 @@
 //! Process context for most datagrams, softirq for most of TCP; RCU is held, may not sleep. A
 //! policy has no say: labels tell who sends, from the first key on.
 
-use super::socket::{egress, may_leave, peer, told_egress, Way};
+use super::socket::{egress, has_sent, may_leave, peer, told_egress, Way};
 use super::{carry_out, decide, flows, is_open, refuse, seal, Object, Question};
 use crate::counters::{self, Event};
 use crate::engine::packet::rewrite::{self, Room};
 use crate::engine::packet::{Ends, LabelWords, Tuple, FIXED6, TCP, UDP};
 use crate::engine::seal::Seal;
 use crate::engine::{header6, network, Class, Label, Peer, Reason, ScId, SocketPermission, Start};
-use crate::state::sockets::{self, Socket, Turn};
-use crate::state::{self, fetching, nodes, policy, recent, tasks, transport};
-use crate::sys::net::{SockRef, SockView};
+use crate::state::sockets::{self, Socket, Udp};
+use crate::state::verdicts::{self, DEPARTED};
+use crate::state::{self, fetching, nodes, policy, tasks, transport};
+use crate::sys::net::SockRef;
 use crate::sys::output::{Outgoing, Sender};
 use crate::sys::packet::Packet;
 use crate::sys::prf::KernelPrf;
@@ -80,9 +81,10 @@ impl Leaving<'_, '_> {
 #[inline(always)]
 pub(super) fn departure(sock: Option<SockRef<'_>>, leaving: &Leaving<'_, '_>, held: &Held<'_>) -> Departure {
     let (generation, packet) = (state::generation(), leaving.packet);
-    let socket = sock.and_then(|sock| sockets::get(sock, held));
-    // What is remembered of this flow's labels carries it.
-    let era = socket.map_or(generation, |socket| socket.era_of_labels(generation));
+    let is_tcp = !matches!(leaving.out.sender(), Sender::Udp | Sender::Mptcp);
+    let (socket, udp) = sock.map_or((None, None), |sock| sockets::of(sock, is_tcp, held));
+    // Before anything that is decided on: another flow may begin meanwhile.
+    let eras = socket.map_or([generation; 2], |socket| [socket.era(generation), socket.era_of_labels(generation)]);
     let scid = match sock {
         None => ScId::KERNEL,
         Some(sock) => {
@@ -120,53 +122,45 @@ pub(super) fn departure(sock: Option<SockRef<'_>>, leaving: &Leaving<'_, '_>, he
     if let Some(socket) = socket.filter(|_| !is_open(generation)) {
         flows::leaving(socket, leaving, scid, held);
     }
-    let make = || {
-        let start = start(socket, leaving)?;
-        make(packet, (scid, leaving.hidden_port(sock)), start, held)
-    };
+    if !packet.is_ipv4() && !packet.options().is_empty() && !leaving.reserved && is_deceiving(packet) {
+        return Departure::Drop;
+    }
+    let [era, era_of_labels] = eras;
+    let era_of_labels = era_of_labels | if packet.protocol() == UDP { 0 } else { verdicts::STREAM };
+    let (key4, key6) = (|| key(era_of_labels, Ends::of(packet.tuple()), scid), || key6(era_of_labels, packet.tuple(), scid));
     // The label of a SYN is good for that one.
-    let memory = socket.filter(|_| !packet.is_syn());
-    if !packet.is_ipv4() {
-        return departure6(
-            [memory, socket],
-            leaving,
-            scid,
-            [generation, era],
-            held,
-            make,
-        );
+    let (cached, last) = (socket.filter(|_| !packet.is_syn()), udp.map(|udp| &udp.departed));
+    let found = cached.and_then(|socket| match packet.is_ipv4() {
+        true => DEPARTED.find(socket, last, &key4()),
+        false => DEPARTED.find(socket, last, &key6()),
+    });
+    if let Some(label) = found {
+        return Departure::Label(label);
     }
-    let ends = Ends::of(packet.tuple());
-    let datagram = packet.protocol() == UDP;
-    let key = key(
-        if datagram { era } else { era | sockets::STREAM },
-        ends,
-        scid,
-    );
-    if let Some(words) = memory.and_then(|socket| socket.departed.behind(&key)) {
-        return Departure::Label(words);
+    let made = start(socket, leaving).and_then(|start| make(packet, (scid, leaving.hidden_port(sock)), start, held));
+    match (made, cached) {
+        (Ok(label), Some(socket)) if packet.is_ipv4() => DEPARTED.add(socket, last, key4(), label),
+        (Ok(label), Some(socket)) => DEPARTED.add(socket, last, key6(), label),
+        (Err(Unlabelled::Outside), Some(socket)) if packet.protocol() == TCP => socket.note_outside(era),
+        _ => {}
     }
-    if datagram {
-        if let Some(words) = recent::label(ends.ports, key) {
-            return Departure::Label(words);
-        }
+    match (made, socket) {
+        (Ok(label), _) => Departure::Label(label),
+        (Err(Unlabelled::Outside | Unlabelled::NoKey), Some(socket)) => unlabelled((socket, udp), leaving, scid, generation, held),
+        (Err(_), _) => Departure::Bare,
     }
-    let [x, y, z] = match make() {
-        Ok(words) => words,
-        Err(why) => return unlabelled(why, socket, leaving, scid, generation, held),
-    };
-    // A socket's first label of a generation stays out of the shared table, unless several zones use the socket.
-    let is_first = |socket: &Socket| {
-        socket.sole_speaker().is_some() && !socket.departed.is(&[era]) && !socket.departed.is(&[era | sockets::V6])
-    };
-    if datagram && !memory.is_some_and(is_first) {
-        recent::note_label(ends.ports, key, [x, y, z]);
+}
+
+/// Whether an IPv6 packet's own extension headers would make a receiver refuse or misread its label, or send it elsewhere than
+/// it says.
+#[cold]
+fn is_deceiving(packet: &Packet<'_>) -> bool {
+    let survey = header6::survey(packet.next_header(), packet.options(), packet.protocol());
+    let is_deceiving = !nodes::own().is_none() && !survey.is_ok_and(|survey| survey.label.is_none() && !survey.routed);
+    if is_deceiving {
+        counters::add(Event::OutDeceiving);
     }
-    if let Some(socket) = memory {
-        let [era, addrs, ports_scid] = key;
-        socket.departed.set([era, addrs, ports_scid, x, y, z]);
-    }
-    Departure::Label([x, y, z])
+    is_deceiving
 }
 
 /// Whether a socket's packets go without labels, whatever the policy.
@@ -188,38 +182,32 @@ fn probe(packet: &Packet<'_>, held: &Held<'_>) -> Departure {
 #[inline(always)]
 pub(crate) fn insert_known4(sock: SockRef<'_>, buffer: &mut [u8], held: &Held<'_>) -> Option<()> {
     let ends = Ends::of_plain_datagram(buffer)?;
-    let socket = sockets::get(sock, held)?;
-    let last = |scid| socket.departed.behind(&key(socket.era(state::generation()), ends, scid));
-    let label = socket.sole_speaker().and_then(last).or_else(|| recent_label(socket, ends, held))?;
+    let (udp, scid) = sender(sock, held)?;
+    let label = DEPARTED.get((udp, &udp.departed), move || key(udp.era(state::generation()), ends, scid))?;
     rewrite::insert4(buffer, Room::Tail, label);
     Some(())
 }
 
-/// The same over IPv6, if it is its socket's last label and no other zone's.
+/// The same over IPv6.
 #[inline(always)]
 pub(crate) fn insert_known6(sock: SockRef<'_>, buffer: &mut [u8], held: &Held<'_>) -> Option<()> {
-    let tuple = Tuple::of_plain_datagram6(buffer)?;
-    let socket = sockets::get(sock, held)?;
-    let label = socket.departed.behind(&key6(socket.era(state::generation()), tuple, socket.sole_speaker()?))?;
+    let headers = Tuple::plain_datagram6(buffer)?;
+    let (udp, scid) = sender(sock, held)?;
+    let key = move || key6(udp.era(state::generation()), Tuple::of_plain_datagram6(headers), scid);
+    let label = DEPARTED.get((udp, &udp.departed), key)?;
     rewrite::insert6(buffer, Room::Tail, FIXED6, buffer.len(), label);
     Some(())
 }
 
-/// For a socket with many peers, or one that several zones use.
-#[inline(never)]
-fn recent_label(socket: &Socket, ends: Ends, held: &Held<'_>) -> Option<LabelWords> {
-    // The table is of all sockets: another one may have sent to there from the same port.
-    if socket.creator().is_exempt() {
-        return None;
+/// A UDP socket's entry, and the zone that sends through it.
+#[inline(always)]
+fn sender<'a>(sock: SockRef<'_>, held: &'a Held<'_>) -> Option<(&'a Udp, ScId)> {
+    #[inline(never)]
+    fn of_shared(udp: &Udp, held: &Held<'_>) -> Option<ScId> {
+        udp.speaker(|| tasks::current(held), |_| false)
     }
-    let scid = socket.speaker(|| tasks::current(held), |_| false)?;
-    let key = key(socket.era(state::generation()), ends, scid);
-    let [x, y, z] = recent::label(ends.ports, key)?;
-    if socket.is_again(Turn::Departed, ends.number()) {
-        let [era, addrs, ports_scid] = key;
-        socket.departed.set([era, addrs, ports_scid, x, y, z]);
-    }
-    Some([x, y, z])
+    let udp = sockets::udp(sock, held)?;
+    Some((udp, udp.sole_speaker().or_else(|| of_shared(udp, held))?))
 }
 
 /// What a label depends on.
@@ -235,43 +223,7 @@ fn key(era: u64, ends: Ends, scid: ScId) -> [u64; 3] {
 /// The same over IPv6.
 #[inline(always)]
 fn key6(era: u64, Tuple { saddr: [s0, s1], daddr: [d0, d1], ports }: Tuple, scid: ScId) -> [u64; 6] {
-    [era | sockets::V6, u64::from(ports) << 32 | u64::from(scid.0), s0, s1, d0, d1]
-}
-
-/// The label of an IPv6 packet. Other extension headers than the label's may not be such that a
-/// receiver would refuse or misread the label, nor send the packet elsewhere than it says.
-#[inline(always)]
-fn departure6(
-    [memory, socket]: [Option<&Socket>; 2],
-    leaving: &Leaving<'_, '_>,
-    scid: ScId,
-    [generation, era]: [u64; 2],
-    held: &Held<'_>,
-    make: impl FnOnce() -> core::result::Result<LabelWords, Unlabelled>,
-) -> Departure {
-    let packet = leaving.packet;
-    if !packet.options().is_empty() && !leaving.reserved && !nodes::own().is_none() {
-        match header6::survey(packet.next_header(), packet.options(), packet.protocol()) {
-            Ok(survey) if survey.label.is_none() && !survey.routed => {}
-            _ => {
-                counters::add(Event::OutDeceiving);
-                return Departure::Drop;
-            }
-        }
-    }
-    let key = key6(era, packet.tuple(), scid);
-    if let Some(words) = memory.and_then(|socket| socket.departed.behind(&key)) {
-        return Departure::Label(words);
-    }
-    let [x, y, z] = match make() {
-        Ok(words) => words,
-        Err(why) => return unlabelled(why, socket, leaving, scid, generation, held),
-    };
-    if let Some(socket) = memory {
-        let [era, ports_scid, s0, s1, d0, d1] = key;
-        socket.departed.set([era, ports_scid, s0, s1, d0, d1, x, y, z]);
-    }
-    Departure::Label([x, y, z])
+    [era | verdicts::V6, s0, s1, d0, d1, u64::from(ports) << 32 | u64::from(scid.0)]
 }
 
 /// What a raw or ICMP socket sends says whose it is, whatever its header says otherwise. What it
@@ -384,11 +336,16 @@ fn may_lend(scid: ScId, socket: &Socket, packet: &Packet<'_>) -> bool {
     })
 }
 
-/// Whether a segment of a connection goes without its label, if nothing is special about it: its
-/// receiver has it already.
-#[inline]
+/// Whether a connection's segment is known to leave without a label: its receiver has that already, or is no node. Counts it.
+#[inline(always)]
 pub(crate) fn is_bare(sock: SockRef<'_>, held: &Held<'_>) -> bool {
-    sockets::get(sock, held).is_some_and(Socket::is_bare) && policy::handshake()
+    sockets::tcp(sock, held).is_some_and(|socket| {
+        if socket.is_bare() && policy::handshake() {
+            counters::add(Event::OutBare);
+            return true;
+        }
+        socket.goes_outside(socket.era(state::generation()))
+    })
 }
 
 /// Whether a segment's receiver has its flow's label already. One that had to be sent again carries
@@ -431,8 +388,11 @@ fn start(socket: Option<&Socket>, leaving: &Leaving<'_, '_>) -> core::result::Re
 }
 
 /// Why a packet gets no label.
+#[derive(Clone, Copy)]
 enum Unlabelled {
-    /// It goes to no node, this one is none, or there is no key.
+    /// It goes to no node.
+    Outside,
+    /// This one is none, labels do not reach the other, or there is no key.
     NoKey,
     /// It is no part of the connection that its socket is opening. A label over addresses and ports alone
     /// could be copied onto the opening of another one.
@@ -450,7 +410,7 @@ fn make(
     if own.is_none() {
         return Err(Unlabelled::NoKey);
     }
-    let node = nodes::get(packet.daddr(), held).ok_or(Unlabelled::NoKey)?;
+    let node = nodes::get(packet.daddr(), held).ok_or(Unlabelled::Outside)?;
     let provisional = fetching::provisional(node, scid, held);
     if provisional.is_none() && !transport::carries_labels(node.snid()) && scid != ScId::MANAGEMENT {
         return Err(Unlabelled::NoKey);
@@ -473,44 +433,21 @@ fn make(
 /// What becomes of a packet that gets no label. If it goes outside and its call was not checked for that, it is now.
 #[inline(always)]
 fn unlabelled(
-    why: Unlabelled,
-    socket: Option<&Socket>,
+    (socket, udp): (&Socket, Option<&Udp>),
     leaving: &Leaving<'_, '_>,
     scid: ScId,
     generation: u64,
     held: &Held<'_>,
 ) -> Departure {
-    let (Unlabelled::NoKey, Some(socket)) = (why, socket) else {
-        return Departure::Bare;
-    };
     let packet = leaving.packet;
     let is_unchecked = match transit::has_nat() {
         true => leaving.is_sent() || packet.is_first(),
-        false => leaving.is_sent() && !is_asked(socket, packet, scid, generation),
+        false => leaving.is_sent() && !udp.is_some_and(|udp| has_sent(udp, packet, scid, generation)),
     };
     if is_unchecked {
         check_egress(socket, packet, scid, generation, held)
     } else {
         Departure::Bare
-    }
-}
-
-/// Whether a datagram goes where its sender was let send to through its socket, under the policy in force.
-#[inline(always)]
-fn is_asked(socket: &Socket, packet: &Packet<'_>, scid: ScId, generation: u64) -> bool {
-    let era = socket.era(generation);
-    let to = u64::from(packet.dport().to_be()) << 32 | u64::from(scid.0);
-    if packet.is_ipv4() {
-        let word = SockView::word_of(packet.tuple());
-        let last = socket.sent.get().is_some_and(|[asked, at, call]| {
-            (asked ^ era) | (at ^ to) | ((call ^ word) & !SockView::ROOM) == 0
-        });
-        last || recent::has_sent(socket.id(), [era, to, word])
-    } else {
-        let [d0, d1] = packet.tuple().daddr;
-        socket.sent.get().is_some_and(|[asked, at, _, a, b]| {
-            (asked ^ (era | sockets::V6)) | (at ^ to) | (a ^ d0) | (b ^ d1) == 0
-        })
     }
 }
 

@@ -11,10 +11,12 @@ use super::{carry_out, contexts, decide, flows, is_open, refuse, reply, Grant, O
 use crate::counters::{self, Event};
 use crate::engine::packet::{TCP, UDP};
 use crate::engine::{Class, Decision, Flow, Peer, Policy, Reason, Remote, ScId, SocketPermission};
-use crate::state::recent::{self, Asked, Handshake};
-use crate::state::sockets::{self, Role, Socket, Turn};
+use crate::state::recent::{Asked, Handshake};
+use crate::state::sockets::{self, Role, Socket, Udp};
+use crate::state::verdicts::{self, SENT};
 use crate::state::{self, launch, nodes, policy, tasks};
 use crate::sys::net::{Cloned, Destination, Family, Sleeper, SockRef, SockView};
+use crate::sys::packet::Packet;
 use crate::sys::sync::ptrmap::{self, Context, Held};
 use crate::sys::{task::TaskRef, transit};
 use core::net::IpAddr;
@@ -398,8 +400,9 @@ pub(crate) fn adopt_part(
 }
 
 /// A socket that is older than the module is the default zone's from its first call on. Sleeps.
+#[cold]
 fn adopt(view: &SockView<'_>) {
-    if ptrmap::read(|held| sockets::get(view.sock(), held).is_some()) || view.sock().is_lost() {
+    if view.sock().is_lost() {
         return;
     }
     let _inside = ptrmap::read(|_| Sleeper::enter());
@@ -411,7 +414,19 @@ fn adopt(view: &SockView<'_>) {
 
 /// Has room for labels made, if packets are to be labelled and may need it; that of a stream which
 /// needs no labels any more is given back.
+#[inline(always)]
 fn make_room(view: &SockView<'_>) {
+    let is_idle = match view.is_stream() {
+        true => policy::handshake() && !view.has_room(),
+        false => !view.is_strict(),
+    };
+    if view.is_large() || !is_idle {
+        adjust_room(view);
+    }
+}
+
+#[inline(never)]
+fn adjust_room(view: &SockView<'_>) {
     let Destination::Ip(address) = view.destination() else {
         return;
     };
@@ -468,6 +483,7 @@ struct Call<'a> {
     generation: u64,
     subject: ScId,
     socket: Option<&'a Socket>,
+    udp: Option<&'a Udp>,
     held: &'a Held<'a>,
 }
 
@@ -582,15 +598,31 @@ fn with_call<R>(view: &SockView<'_>, hook: &'static str, f: impl FnOnce(&Call<'_
     // Before anything that is decided on.
     let generation = state::generation();
     ptrmap::read(|held| {
+        let (socket, udp) = sockets::of(view.sock(), view.is_stream(), held);
         f(&Call {
             view,
             hook,
             generation,
             subject: tasks::current(held),
-            socket: sockets::get(view.sock(), held),
+            socket,
+            udp,
             held,
         })
     })
+}
+
+/// The same, after [`adopt`] if the socket has no entry.
+#[inline(always)]
+fn with_adopted(view: &SockView<'_>, hook: &'static str, f: impl Fn(&Call<'_>) -> Verdict) -> Verdict {
+    let mut is_adopted = false;
+    // At most twice.
+    loop {
+        match with_call(view, hook, |call| (is_adopted || call.socket.is_some()).then(|| f(call))) {
+            Some(verdict) => return verdict,
+            None => adopt(view),
+        }
+        is_adopted = true;
+    }
 }
 
 /// May the process bind the socket to the address?
@@ -608,8 +640,7 @@ pub(crate) fn connect(view: &SockView<'_>) -> Verdict {
         // It is being disconnected.
         return Ok(());
     }
-    adopt(view);
-    with_call(view, "socket_connect", |call| {
+    with_adopted(view, "socket_connect", |call| {
         call.ask(SocketPermission::Connect, view.local_port(), true)?;
         if let (Some(socket), true) = (call.socket, view.is_closed() && view.protocol() == TCP) {
             socket.begin(Role::Active);
@@ -622,8 +653,7 @@ pub(crate) fn connect(view: &SockView<'_>) -> Verdict {
 
 /// May the process have the socket wait for connections?
 pub(crate) fn listen(view: &SockView<'_>) -> Verdict {
-    adopt(view);
-    with_call(view, "socket_listen", |call| {
+    with_adopted(view, "socket_listen", |call| {
         call.ask(SocketPermission::Listen, view.local_port(), false)?;
         // Others are asked for it, too, and cannot.
         if let (Some(socket), true) = (call.socket, view.is_closed() && view.protocol() == TCP) {
@@ -643,13 +673,8 @@ pub(crate) fn accept(view: &SockView<'_>) -> Verdict {
 
 /// Whether a process may receive through the socket is known, and it may.
 #[inline(always)]
-pub(crate) fn may_receive(
-    sock: SockRef<'_>,
-    task: TaskRef<'_>,
-    port: u32,
-    held: &Held<'_>,
-) -> bool {
-    sockets::get(sock, held).is_some_and(|socket| {
+pub(crate) fn may_receive((sock, is_tcp): (SockRef<'_>, bool), task: TaskRef<'_>, port: u32, held: &Held<'_>) -> bool {
+    sockets::of(sock, is_tcp, held).0.is_some_and(|socket| {
         let subject = tasks::scid(task, held);
         socket
             .received
@@ -666,45 +691,26 @@ fn receive_words(generation: u64, subject: ScId, port: u32) -> [u64; 2] {
 /// before.
 #[inline(always)]
 pub(crate) fn may_stream(sock: SockRef<'_>, task: TaskRef<'_>, port: u32, held: &Held<'_>) -> bool {
-    sockets::get(sock, held).is_some_and(|socket| {
+    sockets::tcp(sock, held).is_some_and(|socket| {
         let subject = tasks::scid(task, held);
         let era = socket.era(state::generation());
-        socket.is_bare()
+        (socket.is_bare() || socket.goes_outside(era))
             && !socket.may_hold_room()
             && socket.streamed.is(&receive_words(era, subject, port))
     })
 }
 
-/// Whether a process may send a datagram, whatever room for its label it needs, to an IPv4 address is
-/// known, and it may; `word` is the call's (see [`SockView::word`]), the port as it stands in a header.
+/// Whether a process is known to be allowed to send a datagram to an IPv4 address. `word` is as [`SockView::word`], and the
+/// port as in a header.
 #[inline(always)]
-pub(crate) fn may_send_datagram(
-    sock: SockRef<'_>,
-    task: TaskRef<'_>,
-    word: u64,
-    port: u32,
-    held: &Held<'_>,
-) -> bool {
-    sockets::get(sock, held).is_some_and(|socket| {
+pub(crate) fn may_send_datagram(sock: SockRef<'_>, task: TaskRef<'_>, word: u64, port: u32, held: &Held<'_>) -> bool {
+    sockets::udp(sock, held).is_some_and(|udp| {
         let subject = tasks::scid(task, held);
-        let era = socket.era(state::generation());
-        let words @ [_, port_subject, _] = send_words(era, subject, port, word);
-        covers(socket.sent.get(), words, SockView::ROOM) || has_sent(socket, era, port_subject, word)
+        SENT.get((udp, &udp.sent), move || send_key(udp.era(state::generation()), subject, port, word)).is_some()
     })
 }
 
-/// For a socket with many peers.
-#[inline(never)]
-fn has_sent(socket: &Socket, era: u64, port_subject: u64, word: u64) -> bool {
-    let words = [era, port_subject, word];
-    let known = recent::has_sent(socket.id(), words);
-    if known && socket.is_again(Turn::Sent, ((port_subject ^ word) >> 32) as u32) {
-        socket.sent.set(words);
-    }
-    known
-}
-
-/// As [`may_send_datagram`], to an IPv6 address.
+/// The same to an IPv6 address.
 #[inline(always)]
 pub(crate) fn may_send_datagram6(
     sock: SockRef<'_>,
@@ -713,9 +719,10 @@ pub(crate) fn may_send_datagram6(
     address: [u64; 2],
     held: &Held<'_>,
 ) -> bool {
-    sockets::get(sock, held).is_some_and(|socket| {
-        let words = send_words(socket.era(state::generation()), tasks::scid(task, held), port, word);
-        covers(socket.sent.get(), send_words6(words, address), SockView::ROOM)
+    sockets::udp(sock, held).is_some_and(|udp| {
+        let subject = tasks::scid(task, held);
+        let key = move || send_key6(send_key(udp.era(state::generation()), subject, port, word), address);
+        SENT.get((udp, &udp.sent), key).is_some()
     })
 }
 
@@ -755,95 +762,68 @@ pub(crate) fn receive(
     })
 }
 
-/// Whether the process may send through the socket to where the message goes is known, and it
-/// may.
+/// What the verdict on a datagram depends on, but for an IPv6 address.
 #[inline(always)]
-pub(crate) fn may_send(view: &SockView<'_>, held: &Held<'_>) -> bool {
-    sockets::get(view.sock(), held).is_some_and(|socket| {
-        let subject = tasks::current(held);
-        let era = socket.era(state::generation());
-        let port = view.remote_port().to_be().into();
-        let words = send_words(era, subject, port, view.word());
-        let known = match view.words6() {
-            None => covers(socket.sent.get(), words, SockView::LARGE),
-            Some(address) => covers(
-                socket.sent.get(),
-                send_words6(words, address),
-                SockView::LARGE,
-            ),
-        };
-        let gives_back = || view.is_strict() || view.is_stream() && socket.is_bare();
-        known && !view.opening() && !(view.has_room() && gives_back())
-    })
-}
-
-/// Whether words of a call are those that are remembered, the third of them the call's own, in which the
-/// remembered one may have `more`: room that was made for a large message does for a small one.
-#[inline(always)]
-fn covers<const N: usize>(found: Option<[u64; N]>, words: [u64; N], more: u64) -> bool {
-    found.is_some_and(|found| {
-        // Word by word in registers: a comparison of arrays is a call.
-        let mut differs = 0;
-        for (at, (a, b)) in found.iter().zip(words).enumerate() {
-            let more = if at == 2 { a & more } else { 0 };
-            differs |= (a ^ b) & !more;
-        }
-        differs == 0
-    })
-}
-
-/// What the verdict on a message depends on, but for an IPv6 address.
-#[inline(always)]
-fn send_words(generation: u64, subject: ScId, port: u32, word: u64) -> [u64; 3] {
-    [
-        generation,
-        u64::from(port) << 32 | u64::from(subject.0),
-        word,
-    ]
+fn send_key(era: u64, subject: ScId, port: u32, word: u64) -> [u64; 3] {
+    [era, word, u64::from(port) << 32 | u64::from(subject.0)]
 }
 
 #[inline(always)]
-fn send_words6([generation, subject, word]: [u64; 3], [a, b]: [u64; 2]) -> [u64; 5] {
-    [generation | sockets::V6, subject, word, a, b]
+fn send_key6([era, word, subject]: [u64; 3], [high, low]: [u64; 2]) -> [u64; 5] {
+    [era | verdicts::V6, word, high, low, subject]
+}
+
+/// Whether a zone's call to send this datagram was allowed in a generation.
+pub(super) fn has_sent(udp: &Udp, packet: &Packet<'_>, subject: ScId, generation: u64) -> bool {
+    let word = SockView::word_of(packet.is_ipv4(), packet.tuple());
+    let key = send_key(udp.era(generation), subject, packet.dport().to_be().into(), word);
+    is_sent(udp, key, (!packet.is_ipv4()).then_some(packet.tuple().daddr))
+}
+
+#[inline(always)]
+fn is_sent(udp: &Udp, key: [u64; 3], address6: Option<[u64; 2]>) -> bool {
+    match address6 {
+        None => SENT.find(udp, Some(&udp.sent), &key).is_some(),
+        Some(address) => SENT.find(udp, Some(&udp.sent), &send_key6(key, address)).is_some(),
+    }
 }
 
 /// May the process send through the socket, to where the message goes? Makes room for labels
 /// before the first packet that needs it.
+#[inline(always)]
 pub(crate) fn send(view: &SockView<'_>) -> Verdict {
     if view.opening() {
         connect(view)?;
     }
-    adopt(view);
-    with_call(view, "socket_sendmsg", |call| {
-        let era = call.socket.map(|socket| socket.era(call.generation));
-        // An accepted connection was let in by its peer's permission, not by ours.
-        let passive = view.protocol() == TCP
-            && call
-                .socket
-                .is_some_and(|socket| socket.role() == Role::Passive);
-        let grant = call.ask(SocketPermission::Send, view.local_port(), !passive)?;
-        if let Some(socket) = call.socket {
-            socket.sends_for(call.subject);
-            let flow = || (view.flow(), view.to_group());
-            reply::sending(policy::get(call.held).as_ref(), socket, view.protocol(), flow);
+    with_adopted(view, "socket_sendmsg", |call| {
+        let era = call.socket.map_or(0, |socket| socket.era(call.generation));
+        let key = send_key(era, call.subject, view.remote_port().to_be().into(), view.word());
+        // A TCP socket has one destination in an era. In era 0, an entry only names the sender for a revocation.
+        let has_peer = view.is_stream() && !view.opening() && view.destination() != Destination::None;
+        let stream_key = |era| receive_words(era, call.subject, view.local_port().into());
+        let is_known = match (call.udp, call.socket) {
+            (Some(udp), _) => !view.opening() && is_sent(udp, key, view.words6()),
+            (None, socket) => has_peer && socket.is_some_and(|socket| socket.streamed.is(&stream_key(era))),
+        };
+        if is_known {
+            return Ok(());
         }
-        if let (Some(socket), Some(era), Grant::ByRight) = (call.socket, era, grant) {
-            if view.is_stream() && !view.opening() {
-                let words = receive_words(era, call.subject, view.local_port().into());
-                socket.streamed.set(words);
+        // An accepted connection was let in by its peer's permission, not by ours.
+        let passive = view.protocol() == TCP && call.socket.is_some_and(|socket| socket.role() == Role::Passive);
+        let grant = call.ask(SocketPermission::Send, view.local_port(), !passive)?;
+        let Some(socket) = call.socket else {
+            return Ok(());
+        };
+        socket.sends_for(call.subject);
+        reply::sending(policy::get(call.held).as_ref(), socket, view.protocol(), || (view.flow(), view.to_group()));
+        if grant == Grant::ByRight {
+            if view.protocol() == TCP {
+                socket.streamed.set(stream_key(if has_peer { era } else { 0 }));
             }
-            let port = view.remote_port().to_be().into();
-            let words = send_words(era, call.subject, port, view.word());
-            match view.words6() {
-                None => {
-                    // A socket's first peer of a generation stays out of the shared table.
-                    if view.protocol() == UDP && (socket.sent.is(&[era]) || socket.sent.is(&[era | sockets::V6])) {
-                        let [era, subject, word] = words;
-                        recent::note_sent(socket.id(), [era, subject, word & !SockView::ROOM]);
-                    }
-                    socket.sent.set(words);
-                }
-                Some(address) => socket.sent.set(send_words6(words, address)),
+            match (call.udp, view.words6()) {
+                (Some(udp), None) => SENT.add(udp, Some(&udp.sent), key, []),
+                (Some(udp), Some(address)) => SENT.add(udp, Some(&udp.sent), send_key6(key, address), []),
+                (None, _) => {}
             }
         }
         Ok(())

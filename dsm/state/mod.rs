@@ -21,6 +21,7 @@ mod snid_set;
 pub(crate) mod sockets;
 pub(crate) mod tasks;
 pub(crate) mod transport;
+pub(crate) mod verdicts;
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 

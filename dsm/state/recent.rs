@@ -1,8 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What was decided on datagrams lately, for sockets that talk with many peers in turn and remember
-//! the last one only; on the ends of handshakes, for the sockets that come of them; and what the policy has
-//! answered, for all that open connections between the same zones. Each line is
+//! Caches that are of no single socket: translated labels, the policy's grants, and the ends of handshakes. Each line is
 //! found by a hash, or by the processor, and holds all that its answer depends on; a line that has been
 //! taken by another packet is as if nothing had been remembered.
 
@@ -14,56 +12,6 @@ use crate::sys::count;
 use crate::sys::sync::seqcell::SeqCell;
 
 const BITS: u32 = 9;
-const SETS: usize = 1 << 12;
-const WAYS: usize = 4;
-
-/// An entry for each peer of a socket. With a single line for each hash, half of 4,096 peers would evict each other.
-struct Peers<const N: usize>([[SeqCell<N>; WAYS]; SETS]);
-
-impl<const N: usize> Peers<N> {
-    const fn new() -> Self {
-        Self([const { [const { SeqCell::new() }; WAYS] }; SETS])
-    }
-
-    /// What follows these words in an entry.
-    #[inline(always)]
-    fn behind<const M: usize, const L: usize>(&self, ports: u32, address: u64, key: &[u64; M]) -> Option<[u64; L]> {
-        line(&self.0, ports, address).iter().find_map(|way| way.behind(key))
-    }
-
-    #[inline(always)]
-    fn has<const M: usize>(&self, ports: u32, address: u64, key: &[u64; M]) -> bool {
-        self.behind::<M, 0>(ports, address, key).is_some()
-    }
-
-    /// Replaces the oldest entry of the set, unless the set has this one.
-    fn set<const M: usize>(&self, ports: u32, address: u64, words: [u64; M]) {
-        let oldest = line(&self.0, ports, address).iter().min_by_key(|way| way.writes());
-        if let Some(way) = oldest.filter(|_| !self.has(ports, address, &words)) {
-            way.set(words);
-        }
-    }
-}
-
-/// Datagrams that were let in, by socket, generation, addresses, ports and label.
-static ARRIVED: Peers<10> = Peers::new();
-/// Labels that were made, by generation, addresses, ports and ScID.
-static DEPARTED: Peers<6> = Peers::new();
-
-/// Calls to send a datagram over IPv4 that were let through, by socket, generation, port, sender and
-/// address, whatever room for a label they need.
-static SENT: Peers<4> = Peers::new();
-
-/// Whether such a call was let through.
-#[inline(always)]
-pub(crate) fn has_sent(socket: u64, [g, subject, word]: [u64; 3]) -> bool {
-    SENT.has((subject >> 32) as u32, word, &[subject, word, socket, g])
-}
-
-/// It was let through.
-pub(crate) fn note_sent(socket: u64, [g, subject, word]: [u64; 3]) {
-    SENT.set((subject >> 32) as u32, word, [subject, word, socket, g]);
-}
 
 /// The line of ports and an address.
 #[inline(always)]
@@ -71,41 +19,6 @@ fn line<T, const LINES: usize>(table: &[T; LINES], ports: u32, address: u64) -> 
     let mixed = (u64::from(ports) ^ address.rotate_left(23)).wrapping_mul(0x9E37_79B9_7F4A_7C15);
     // The index is below the table's length.
     &table[(mixed >> (u64::BITS - LINES.ilog2())) as usize]
-}
-
-/// Whether a datagram was let in to a socket, over IPv4.
-#[inline(always)]
-pub(crate) fn has_arrived(socket: u64, ports: u32, [g, addrs, p, a, b]: [u64; 5]) -> bool {
-    ARRIVED.has(ports, addrs, &[p, g, socket, addrs, a, b])
-}
-
-/// It was let in.
-pub(crate) fn note_arrived(socket: u64, ports: u32, [g, addrs, p, a, b]: [u64; 5]) {
-    ARRIVED.set(ports, addrs, [p, g, socket, addrs, a, b]);
-}
-
-/// As [`has_arrived`], over IPv6.
-#[inline(always)]
-pub(crate) fn has_arrived6(socket: u64, ports: u32, words: [u64; 9]) -> bool {
-    let [g, p, s0, s1, d0, d1, a, b, c] = words;
-    ARRIVED.has(ports, s1, &[p, g, socket, s0, s1, d0, d1, a, b, c])
-}
-
-/// As [`note_arrived`], over IPv6.
-pub(crate) fn note_arrived6(socket: u64, ports: u32, words: [u64; 9]) {
-    let [g, p, s0, s1, d0, d1, a, b, c] = words;
-    ARRIVED.set(ports, s1, [p, g, socket, s0, s1, d0, d1, a, b, c]);
-}
-
-/// The label of a datagram over IPv4 in a generation.
-#[inline(always)]
-pub(crate) fn label(ports: u32, [g, addrs, p]: [u64; 3]) -> Option<[u64; 3]> {
-    DEPARTED.behind(ports, addrs, &[p, addrs, g])
-}
-
-/// It was made.
-pub(crate) fn note_label(ports: u32, [g, addrs, p]: [u64; 3], [x, y, z]: [u64; 3]) {
-    DEPARTED.set(ports, addrs, [p, addrs, g, x, y, z]);
 }
 
 /// Labels that were sealed again after NAT, by a [`Translation`].
@@ -131,11 +44,7 @@ impl Translation {
 
     /// Caches the new label. The old one has been verified.
     pub(crate) fn note(&self, label: LabelWords) {
-        let mut words = [0; 17];
-        for (word, value) in words.iter_mut().zip(self.0.into_iter().chain(label)) {
-            *word = value;
-        }
-        self.line().set(words);
+        self.line().set_both(self.0, label);
     }
 }
 

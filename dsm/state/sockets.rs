@@ -6,6 +6,7 @@
 pub(crate) mod handover;
 
 use crate::counters::{self, Event};
+use super::verdicts::Last;
 use super::{policy, records};
 use crate::engine::{Peer, Policy, ScId, SnId};
 use crate::sys::net::{Family, HeldSock, SockRef};
@@ -14,6 +15,7 @@ use crate::sys::sync::ptrmap::{self, Context, Held, Object, PtrMap};
 use crate::sys::sync::seqcell::SeqCell;
 use crate::sys::sync::size::Size;
 use crate::sys::sockets as live;
+use core::ops::Deref;
 use core::sync::atomic::{fence, AtomicBool, AtomicU16, AtomicU32, AtomicU64, AtomicU8, Ordering};
 use kernel::prelude::*;
 
@@ -28,19 +30,12 @@ pub(crate) enum Role {
     Passive,
 }
 
-/// Added to the generation in what is remembered of IPv6, so that it never looks like what is of
-/// IPv4, which takes fewer words.
-pub(crate) const V6: u64 = 1 << 46;
-
-/// Likewise in the labels of a connection's segments, so that none looks like a datagram's.
-pub(crate) const STREAM: u64 = 1 << 45;
-
-/// The state beside a socket.
+/// The state of a TCP or UDP socket.
 pub(crate) struct Socket {
     // No other socket has ever had it.
     id: u64,
     owner: AtomicU32,
-    role: AtomicU32,
+    role: AtomicU8,
     lent: Lent,
     // The label that the flow's peer has shown: ScID << 32 | SnID; 0 before the first.
     peer: AtomicU64,
@@ -54,41 +49,55 @@ pub(crate) struct Socket {
     live: AtomicBool,
     // The last generation in which it was asked whether its connection may go on, or its datagrams be read.
     swept: AtomicU64,
-    // The flow that was ended because it is forbidden, as `era` has it; one more, so that 0 is none.
-    ended: AtomicU64,
+    // The flow that was ended because it is forbidden; one more, so that 0 is none.
+    ended: AtomicU32,
     // The families that room for labels has been asked for, successfully or not.
     reserved: AtomicU8,
-    // The era in which a segment without label was let in last, under a policy of labels by handshake.
-    believed: AtomicU64,
+    // The era in which a segment without label was last allowed in; with `UNBOUND` if its peer is outside.
+    trusted: AtomicU64,
+    // The era in which a segment last left for an address that is no node's.
+    outside: AtomicU64,
     // The last period in which its connection was recorded.
     recorded: AtomicU16,
     // The process, port and period that were last recorded for it.
     user: AtomicU64,
     label: SeqCell<2>,
-    // Whom each table of `recent` was last asked about.
-    turns: [AtomicU32; 3],
-    /// Remembers the last message that was let through.
-    pub(crate) sent: SeqCell<5>,
-    /// Remembers the last call to send on its connection that was let through.
+    /// The last call to send on its connection that was allowed.
     pub(crate) streamed: SeqCell<2>,
-    /// Remembers the last call to receive that was let through.
+    /// The last call to receive that was allowed.
     pub(crate) received: SeqCell<2>,
-    /// Remembers the last label that was made.
-    pub(crate) departed: SeqCell<9>,
-    /// Remembers the last packet that was let in.
-    pub(crate) arrived: SeqCell<9>,
 }
 
-/// What is looked up in `recent`, where it was not the last of its socket.
-#[derive(Clone, Copy)]
-pub(crate) enum Turn {
-    /// A call to send.
-    Sent,
-    /// A label.
-    Departed,
-    /// A packet that came in.
-    Arrived,
+/// The state of a UDP socket, or of an MPTCP socket, whose calls are cached by their destination too.
+pub(crate) struct Udp {
+    socket: Socket,
+    /// Its last call to send.
+    pub(crate) sent: Last<5>,
+    /// Its last label.
+    pub(crate) departed: Last<9>,
+    /// The last datagram that it received.
+    pub(crate) arrived: Last<9>,
 }
+
+impl Udp {
+    #[inline(always)]
+    fn new(socket: Socket) -> Self {
+        Self { socket, sent: Last::new(), departed: Last::new(), arrived: Last::new() }
+    }
+}
+
+impl Deref for Udp {
+    type Target = Socket;
+
+    #[inline(always)]
+    fn deref(&self) -> &Socket {
+        &self.socket
+    }
+}
+
+/// The bits of an era below the number of its flow.
+const FLOW_SHIFT: u32 = 48;
+const UNBOUND: u64 = 1 << 44;
 
 /// What a packet shows of its sender, beside a label that verifies.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -128,7 +137,22 @@ mod stream {
     pub(super) const PORT_SHIFT: u32 = 16;
 }
 
-static SOCKETS: PtrMap<Socket, { live::BUCKETS }> = PtrMap::new(Size::Sockets);
+static STREAMS: PtrMap<Socket, STREAM_BUCKETS> = PtrMap::new(Size::Sockets);
+const STREAM_BUCKETS: usize = 1 << 15;
+
+static DATAGRAMS: PtrMap<Udp, UDP_BUCKETS> = PtrMap::new(Size::Sockets);
+const UDP_BUCKETS: usize = 1 << 14;
+
+/// Of both tables.
+const BUCKETS: usize = STREAM_BUCKETS + UDP_BUCKETS;
+
+/// Calls `f` with each socket of a bucket, while that is locked.
+fn with_bucket(index: usize, mut f: impl FnMut(&Object<'_>, &Socket)) {
+    match index.checked_sub(STREAM_BUCKETS) {
+        None => STREAMS.with_bucket(index, f),
+        Some(index) => DATAGRAMS.with_bucket(index, |object, udp| f(object, udp)),
+    }
+}
 
 /// Whose the sockets are that are neither TCP nor UDP, and not the default zone's.
 static OTHERS: PtrMap<Other, OTHER_BUCKETS> = PtrMap::new(Size::OtherSockets);
@@ -219,7 +243,8 @@ impl Lent {
 
 /// Frees the table; no hook runs any more.
 pub(crate) fn exit() {
-    SOCKETS.destroy();
+    STREAMS.destroy();
+    DATAGRAMS.destroy();
     OTHERS.destroy();
 }
 
@@ -231,7 +256,34 @@ pub(crate) fn count() -> u64 {
 /// The entry of a socket.
 #[inline(always)]
 pub(crate) fn get<'a>(sock: SockRef<'_>, held: &'a Held<'_>) -> Option<&'a Socket> {
-    SOCKETS.get(sock.key(), held)
+    at(sock.key(), held)
+}
+
+#[inline(always)]
+fn at<'a>(key: usize, held: &'a Held<'_>) -> Option<&'a Socket> {
+    STREAMS.get(key, held).or_else(|| DATAGRAMS.get(key, held).map(Udp::deref))
+}
+
+/// The entry of a TCP socket.
+#[inline(always)]
+pub(crate) fn tcp<'a>(sock: SockRef<'_>, held: &'a Held<'_>) -> Option<&'a Socket> {
+    STREAMS.get(sock.key(), held)
+}
+
+/// The entry of a UDP or MPTCP socket.
+#[inline(always)]
+pub(crate) fn udp<'a>(sock: SockRef<'_>, held: &'a Held<'_>) -> Option<&'a Udp> {
+    DATAGRAMS.get(sock.key(), held)
+}
+
+/// The entry of a socket whose protocol is known, also as UDP's if it is that.
+#[inline(always)]
+pub(crate) fn of<'a>(sock: SockRef<'_>, is_tcp: bool, held: &'a Held<'_>) -> (Option<&'a Socket>, Option<&'a Udp>) {
+    if is_tcp {
+        return (tcp(sock, held), None);
+    }
+    let udp = udp(sock, held);
+    (udp.map(Udp::deref), udp)
 }
 
 /// Set from when there is no room until there is some again, so that each time is told once.
@@ -279,8 +331,17 @@ pub(crate) fn may_accept(listener: SockRef<'_>) -> Result {
 
 /// Makes the entry of a new socket.
 pub(crate) fn insert(sock: SockRef<'_>, owner: ScId, context: Context) -> Result {
+    add(sock, owner, context, (0, true))
+}
+
+#[inline(never)]
+fn add(sock: SockRef<'_>, owner: ScId, context: Context, (reserved, live): (u8, bool)) -> Result {
+    const { assert!(ptrmap::entry_bytes::<Socket>() <= 192 && ptrmap::entry_bytes::<Udp>() <= 512) };
     room(owner)?;
-    SOCKETS.insert(sock.key(), context, || Socket::new(owner, 0, true))
+    match sock.is_tcp() {
+        true => STREAMS.insert(sock.key(), context, || Socket::new(owner, reserved, live)),
+        false => DATAGRAMS.insert(sock.key(), context, || Udp::new(Socket::new(owner, reserved, live))),
+    }
 }
 
 /// A socket is being cloned from another one, whose owner's it is. Softirq.
@@ -294,15 +355,12 @@ pub(crate) fn clone(parent: SockRef<'_>, child: SockRef<'_>) -> Result {
         let reserved = entry.map_or(0, |parent| parent.reserved.load(Ordering::Relaxed));
         Ok((entry.map_or(ScId::DEFAULT, Socket::creator), reserved))
     })?;
-    room(owner)?;
-    SOCKETS.insert(child.key(), Context::Atomic, || {
-        Socket::new(owner, reserved, false)
-    })
+    add(child, owner, Context::Atomic, (reserved, false))
 }
 
 /// A socket is no more.
 pub(crate) fn forget(sock: SockRef<'_>) {
-    if !SOCKETS.remove(sock.key()) {
+    if !STREAMS.remove(sock.key()) && !DATAGRAMS.remove(sock.key()) {
         OTHERS.remove(sock.key());
     }
 }
@@ -370,8 +428,8 @@ pub(crate) fn creator(sock: SockRef<'_>, held: &Held<'_>) -> Option<ScId> {
 
 /// Calls `f` with each complete TCP and UDP socket, while its bucket is locked. Process context; `f` must not sleep.
 pub(crate) fn list(mut f: impl FnMut(&Object<'_>, &Socket)) {
-    for index in 0..live::BUCKETS {
-        SOCKETS.with_bucket(index, |object, socket| {
+    for index in 0..BUCKETS {
+        with_bucket(index, |object, socket| {
             if socket.live.load(Ordering::Acquire) {
                 f(object, socket);
             }
@@ -384,7 +442,7 @@ pub(crate) fn list(mut f: impl FnMut(&Object<'_>, &Socket)) {
 
 /// Whose the TCP or UDP socket at this address is.
 pub(crate) fn owner_at(key: usize, held: &Held<'_>) -> ScId {
-    owner_of(SOCKETS.get(key, held))
+    owner_of(at(key, held))
 }
 
 /// Gives a socket without a connection to a zone. The caller then invalidates the cached verdicts. Does not sleep.
@@ -416,7 +474,7 @@ pub(crate) fn owner_of(socket: Option<&Socket>) -> ScId {
 /// Calls `f` with each socket that has not been asked in this generation or a later one, and whether it may have
 /// a connection. Process context; `f` may sleep.
 pub(crate) fn for_each(generation: u64, mut f: impl FnMut(HeldSock, bool)) {
-    for index in 0..live::BUCKETS {
+    for index in 0..BUCKETS {
         while let Some((sock, connected)) = next(index, generation) {
             f(sock, connected);
         }
@@ -436,7 +494,7 @@ pub(crate) fn for_each(generation: u64, mut f: impl FnMut(HeldSock, bool)) {
 
 fn next(index: usize, generation: u64) -> Option<(HeldSock, bool)> {
     let mut found = None;
-    SOCKETS.with_bucket(index, |object, socket| {
+    with_bucket(index, |object, socket| {
         if found.is_none()
             && socket.live.load(Ordering::Acquire)
             && socket.swept.fetch_max(generation, Ordering::Relaxed) < generation
@@ -463,7 +521,7 @@ fn next_other(index: usize, generation: u64) -> Option<HeldSock> {
 
 /// Takes the room for labels back from all sockets. Process context; sleeps.
 pub(crate) fn unreserve_all() {
-    for index in 0..live::BUCKETS {
+    for index in 0..BUCKETS {
         while let Some(sock) = next_reserved(index) {
             sock.unreserve();
         }
@@ -473,7 +531,7 @@ pub(crate) fn unreserve_all() {
 /// A socket of a bucket that may still hold room for labels; each is found once.
 fn next_reserved(index: usize) -> Option<HeldSock> {
     let mut found = None;
-    SOCKETS.with_bucket(index, |object, socket| {
+    with_bucket(index, |object, socket| {
         if found.is_none()
             && socket.live.load(Ordering::Acquire)
             && socket.reserved.swap(0, Ordering::Relaxed) != 0
@@ -490,7 +548,7 @@ impl Socket {
         Self {
             id: live::next_id(),
             owner: AtomicU32::new(owner.0),
-            role: AtomicU32::new(Role::Unknown as u32),
+            role: AtomicU8::new(Role::Unknown as u8),
             lent: Lent::new(),
             peer: AtomicU64::new(0),
             era: AtomicU64::new(0),
@@ -498,18 +556,15 @@ impl Socket {
             starts: AtomicU64::new(0),
             live: AtomicBool::new(live),
             swept: AtomicU64::new(0),
-            ended: AtomicU64::new(0),
+            ended: AtomicU32::new(0),
             reserved: AtomicU8::new(reserved),
-            believed: AtomicU64::new(0),
+            trusted: AtomicU64::new(0),
+            outside: AtomicU64::new(0),
             recorded: AtomicU16::new(records::period()),
             user: AtomicU64::new(0),
             label: SeqCell::new(),
-            turns: [const { AtomicU32::new(0) }; 3],
             streamed: SeqCell::new(),
-            sent: SeqCell::new(),
             received: SeqCell::new(),
-            departed: SeqCell::new(),
-            arrived: SeqCell::new(),
         }
     }
 
@@ -538,23 +593,6 @@ impl Socket {
     /// Notes which process, port and period were recorded.
     pub(crate) fn set_user(&self, word: u64) {
         self.user.store(word, Ordering::Relaxed);
-    }
-
-    /// Whether `recent` is asked about the same peer as the time before: the socket does not talk with many in
-    /// turn any more, and is to remember this one itself.
-    #[inline(always)]
-    pub(crate) fn is_again(&self, turn: Turn, peer: u32) -> bool {
-        let [sent, departed, arrived] = &self.turns;
-        let last = match turn {
-            Turn::Sent => sent,
-            Turn::Departed => departed,
-            Turn::Arrived => arrived,
-        };
-        let again = last.load(Ordering::Relaxed) == peer;
-        if !again {
-            last.store(peer, Ordering::Relaxed);
-        }
-        again
     }
 
     /// The zone whose socket it is to the policy, which may count the kernel's as the default zone's.
@@ -609,8 +647,8 @@ impl Socket {
     /// Which side it is.
     pub(crate) fn role(&self) -> Role {
         match self.role.load(Ordering::Relaxed) {
-            r if r == Role::Active as u32 => Role::Active,
-            r if r == Role::Passive as u32 => Role::Passive,
+            r if r == Role::Active as u8 => Role::Active,
+            r if r == Role::Passive as u8 => Role::Passive,
             _ => Role::Unknown,
         }
     }
@@ -618,9 +656,9 @@ impl Socket {
     /// It connects, or waits for connections; its old flow, if any, is over, and what is remembered
     /// of it is worth nothing.
     pub(crate) fn begin(&self, role: Role) {
-        self.era.fetch_add(1 << 48, Ordering::Relaxed);
+        self.era.fetch_add(1 << FLOW_SHIFT, Ordering::Relaxed);
         self.ended.store(0, Ordering::Relaxed);
-        self.role.store(role as u32, Ordering::Relaxed);
+        self.role.store(role as u8, Ordering::Relaxed);
         self.stream.store(0, Ordering::Relaxed);
         self.peer.store(0, Ordering::Relaxed);
     }
@@ -634,15 +672,15 @@ impl Socket {
         // A call to connect may overtake the end of the connection before, behind the back of `begin`. What
         // another processor still learns of that one, it learns before the era has changed.
         self.start(ours, handshake);
-        self.role.store(Role::Active as u32, Ordering::Relaxed);
+        self.role.store(Role::Active as u8, Ordering::Relaxed);
         self.peer.store(0, Ordering::Relaxed);
     }
 
     /// A flow begins, with this sequence number of ours.
     fn start(&self, ours: u32, handshake: bool) {
-        self.era.fetch_add(1 << 48, Ordering::Relaxed);
+        self.era.fetch_add(1 << FLOW_SHIFT, Ordering::Relaxed);
         self.ended.store(0, Ordering::Relaxed);
-        self.believed.store(0, Ordering::Relaxed);
+        self.trusted.store(0, Ordering::Relaxed);
         self.starts.store(u64::from(ours) << 32, Ordering::Relaxed);
         let young = if handshake { stream::YOUNG } else { 0 };
         self.stream.store(stream::OURS | young, Ordering::Relaxed);
@@ -671,13 +709,13 @@ impl Socket {
     }
 
     /// Which of its flows it has now.
-    pub(crate) fn flow(&self) -> u64 {
-        self.era.load(Ordering::Relaxed)
+    pub(crate) fn flow(&self) -> u32 {
+        (self.era.load(Ordering::Relaxed) >> FLOW_SHIFT) as u32
     }
 
     /// A flow of its is forbidden: what lies in the queue is not read any more. False if it was ended before. Holds
     /// once all have returned that read now (`ptrmap::wait_for_readers`).
-    pub(crate) fn end(&self, flow: u64) -> bool {
+    pub(crate) fn end(&self, flow: u32) -> bool {
         let ended = flow.wrapping_add(1);
         if self.ended.swap(ended, Ordering::Relaxed) == ended {
             return false;
@@ -861,18 +899,33 @@ impl Socket {
             Ordering::Relaxed,
         );
         self.peer.store(0, Ordering::Relaxed);
-        self.believed.store(0, Ordering::Relaxed);
+        self.trusted.store(0, Ordering::Relaxed);
     }
 
-    /// The flow's segments without label are let in, in this era.
-    pub(crate) fn believe(&self, era: u64) {
-        self.believed.store(era, Ordering::Relaxed);
+    /// Allows the flow's segments without label for an era: those of its bound peer, or else of one that is outside.
+    pub(crate) fn trust(&self, era: u64, is_bound: bool) {
+        self.trusted.store(if is_bound { era } else { era ^ UNBOUND }, Ordering::Relaxed);
     }
 
-    /// Whether they are.
+    /// Whether they are allowed, and then whether their peer is bound.
     #[inline(always)]
-    pub(crate) fn believes(&self, era: u64) -> bool {
-        self.believed.load(Ordering::Relaxed) == era
+    pub(crate) fn trusts(&self, era: u64) -> Option<bool> {
+        match self.trusted.load(Ordering::Relaxed) ^ era {
+            0 => Some(true),
+            UNBOUND if !self.is_bound() => Some(false),
+            _ => None,
+        }
+    }
+
+    /// Notes that the flow's segments leave for an address that is no node's, for an era.
+    pub(crate) fn note_outside(&self, era: u64) {
+        self.outside.store(era, Ordering::Relaxed);
+    }
+
+    /// Whether they do.
+    #[inline(always)]
+    pub(crate) fn goes_outside(&self, era: u64) -> bool {
+        self.outside.load(Ordering::Relaxed) == era
     }
 
     /// Whether it may hold room for labels.
@@ -888,13 +941,9 @@ impl Socket {
 
     /// The ScIDs of the processes that last sent and received through it.
     pub(crate) fn users(&self) -> (Option<ScId>, Option<ScId>) {
-        // The other half of either word is a port.
-        let sent = self.sent.get().map(|[_, subject, _]| ScId(subject as u32));
-        let received = self.received.get();
-        (
-            sent,
-            received.map(|[_, subject]| ScId((subject >> 32) as u32)),
-        )
+        // The other half of the word is a port.
+        let user = |call: &SeqCell<2>| call.get().map(|[_, subject]| ScId((subject >> 32) as u32));
+        (user(&self.streamed), user(&self.received))
     }
 
     /// Binds the flow to the label that its peer shows; false if it was bound to another one.
@@ -910,6 +959,7 @@ impl Socket {
     }
 
     /// The ScID that the policy gives to a port's socket, or its owner's.
+    #[inline(always)]
     pub(crate) fn scid(
         &self,
         policy: Option<&Policy<'_>>,

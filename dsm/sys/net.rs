@@ -30,6 +30,13 @@ impl SockRef<'_> {
         Self(sk, PhantomData)
     }
 
+    /// Whether it is a TCP socket, if it is one of TCP, MPTCP or UDP.
+    #[inline(always)]
+    pub(crate) fn is_tcp(self) -> bool {
+        // SAFETY: the socket is not freed meanwhile, by the type's promise.
+        unsafe { bindings::dsm_sock_is_tcp(self.0) }
+    }
+
     /// Its local port.
     pub(crate) fn port(self) -> u16 {
         // SAFETY: the socket is not freed meanwhile, by the type's promise.
@@ -377,21 +384,16 @@ impl<'a> SockView<'a> {
         self.raw.unspec
     }
 
-    /// Set in [`Self::word`] for what [`Self::is_large`].
-    pub(crate) const LARGE: u64 = bindings::DSM_WORD_LARGE as u64;
-
-    /// All in [`Self::word`] that has to do with room for labels, and not with where the call goes.
-    pub(crate) const ROOM: u64 = Self::LARGE | (Self::LARGE - 1);
-
     /// The call as one word of addresses, to compare it with another one.
     #[inline(always)]
     pub(crate) fn word(&self) -> u64 {
         self.raw.word
     }
 
-    /// The word of a call that would send an IPv4 datagram, without [`Self::ROOM`].
-    pub(crate) fn word_of(Tuple { daddr: [_, daddr], ports, .. }: Tuple) -> u64 {
-        u64::from((daddr as u32).to_be()) << 32 | u64::from(ports & !0xFFFF) | u64::from(bindings::DSM_DEST_IPV4) << 3
+    /// The word of a call that would send a datagram.
+    pub(crate) fn word_of(ipv4: bool, Tuple { daddr: [_, daddr], ports, .. }: Tuple) -> u64 {
+        let (address, kind) = if ipv4 { (daddr as u32, bindings::DSM_DEST_IPV4) } else { (0, bindings::DSM_DEST_IPV6) };
+        u64::from(address.to_be()) << 32 | u64::from(ports & !0xFFFF) | u64::from(kind) << 3
     }
 
     fn source(&self) -> IpAddr {

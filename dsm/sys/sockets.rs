@@ -3,11 +3,9 @@
 //! From the socket table's keys back to sockets, and their numbers.
 
 use super::bindings;
-use super::net::HeldSock;
+use super::handover::Record;
+use super::net::{HeldSock, SockRef};
 use super::sync::ptrmap::Object;
-
-/// Buckets of the socket table, a power of two.
-pub(crate) const BUCKETS: usize = 1 << 15;
 
 /// A number that no socket has had. Any context.
 #[inline(always)]
@@ -26,6 +24,13 @@ pub(crate) fn highest_id() -> u64 {
 pub(crate) fn skip_ids(highest: u64) {
     // SAFETY: it writes only these numbers.
     unsafe { bindings::dsm_ids_skip(highest) };
+}
+
+/// Whether a socket that a predecessor passes on is a TCP socket.
+pub(crate) fn is_tcp(record: &Record<'_>) -> bool {
+    let [key] = record.first();
+    // SAFETY: the predecessor's table has the socket, so it has not been freed, and no hook runs while it is passed on.
+    unsafe { SockRef::from_raw(key as *const bindings::sock) }.is_tcp()
 }
 
 /// A reference on a socket of the socket table, to be asked for only once its entry is live: the

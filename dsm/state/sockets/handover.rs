@@ -2,15 +2,16 @@
 
 //! The sockets' records for a successor.
 
-use super::{Other, Socket, OTHERS, SOCKETS};
+use super::{Other, Socket, Udp, DATAGRAMS, OTHERS, STREAMS};
 use crate::engine::ScId;
 use crate::handover::{kind, Entry, Table};
 use crate::sys::handover::{Record, Sink};
 use crate::sys::sockets as live;
 use core::sync::atomic::Ordering::Relaxed;
+use kernel::prelude::*;
 
 /// TCP and UDP sockets.
-pub(crate) static TABLE: &dyn Table = &SOCKETS;
+pub(crate) static TABLE: &dyn Table = &Both;
 /// All others.
 pub(crate) static OTHER_TABLE: &dyn Table = &OTHERS;
 
@@ -23,6 +24,42 @@ pub(crate) fn export(sink: &mut Sink) {
 pub(crate) fn import(record: &Record<'_>) {
     let [id] = record.first();
     live::skip_ids(id);
+}
+
+/// The two tables have one kind of record, and one count.
+struct Both;
+
+impl Table for Both {
+    fn count(&self) -> u64 {
+        super::count()
+    }
+
+    fn reserve(&self, count: u64) -> Result {
+        STREAMS.reserve(count)?;
+        DATAGRAMS.reserve(count)
+    }
+
+    fn export(&self, kind: u32, sink: &mut Sink) {
+        STREAMS.export(kind, sink);
+        DATAGRAMS.export(kind, sink);
+    }
+
+    fn import(&self, record: &Record<'_>) -> Result {
+        match live::is_tcp(record) {
+            true => STREAMS.import(record),
+            false => DATAGRAMS.import(record),
+        }
+    }
+}
+
+impl Entry for Udp {
+    fn export(&self, kind: u32, object: u64, sink: &mut Sink) {
+        self.socket.export(kind, object, sink);
+    }
+
+    fn import(record: &Record<'_>) -> Self {
+        Self::new(Socket::import(record))
+    }
 }
 
 impl Entry for Socket {
@@ -53,15 +90,15 @@ impl Entry for Socket {
             id,
             ..Self::new(ScId(owner as u32), reserved as u8, live != 0)
         };
-        socket.role.store(role as u32, Relaxed);
+        socket.role.store(role as u8, Relaxed);
         socket.lent.0.store(lent as u32, Relaxed);
         socket.peer.store(peer, Relaxed);
         socket.stream.store(stream as u32, Relaxed);
         socket.starts.store(starts, Relaxed);
         // Its flow is number 0 again, and one more than that marks it as ended.
-        socket.ended.store(ended, Relaxed);
+        socket.ended.store(ended as u32, Relaxed);
         // No generation is 0, so these name the users for a revocation and grant nothing.
-        socket.sent.set([0, sender]);
+        socket.streamed.set([0, sender << 32]);
         socket.received.set([0, receiver << 32]);
         socket
     }

@@ -113,7 +113,10 @@ static __always_inline bool receives(const struct socket *sock)
 	if (!dsm_is_inet(sk))
 		return sk->sk_family == AF_UNIX;
 	rcu_read_lock_sched();
-	known = dsm_known_receiver(sk, current, READ_ONCE(inet_sk(sk)->inet_num));
+	if (sk->sk_protocol == IPPROTO_TCP)
+		known = dsm_known_stream_receiver(sk, current, READ_ONCE(inet_sk(sk)->inet_num));
+	else
+		known = dsm_known_receiver(sk, current, READ_ONCE(inet_sk(sk)->inet_num));
 	rcu_read_unlock_sched();
 	return known;
 }
@@ -185,7 +188,6 @@ static __always_inline int arrives(struct sock *sk, struct sk_buff *skb)
 					    sizeof(struct iphdr) : sizeof(struct ipv6hdr)) ||
 	    !dsm_known_segment(sk))
 		return any_arrives(sk, skb);
-	dsm_count_one(DSM_COUNT_IN_BARE);
 	return 0;
 }
 

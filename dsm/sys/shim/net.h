@@ -41,7 +41,6 @@ enum dsm_destination {
  * A call as one word of addresses, to compare it with another one: where it goes, as it stands in a
  * header, and from which port. Beside it counts daddr6, if that is the destination.
  */
-#define DSM_WORD_LARGE	(1 << 2)	/* dsm_sock.large; below it dsm_sock.reserved */
 #define DSM_WORD_GROUP	(1 << 5)	/* dsm_sock.group */
 
 static inline u64 dsm_call_word(u32 daddr, u16 sport, u8 destination)
@@ -51,7 +50,7 @@ static inline u64 dsm_call_word(u32 daddr, u16 sport, u8 destination)
 
 struct dsm_sock {
 	const struct sock *sk;
-	u64 word;		/* dsm_call_word, and the bits beside it */
+	u64 word;		/* dsm_call_word, and DSM_WORD_GROUP */
 	u32 saddr;
 	u32 daddr;
 	u64 daddr6[2];		/* in host order, for DSM_DEST_IPV6 */
@@ -80,6 +79,7 @@ bool dsm_sock_quotes(const struct sock *sk);
 bool dsm_sock_stamps(const struct sock *sk);
 bool dsm_sock_pings(const struct socket *socket);
 void dsm_sock_source6(const struct sock *sk, u8 *address);
+bool dsm_sock_is_tcp(const struct sock *sk);
 u16 dsm_sock_port(const struct sock *sk);
 bool dsm_is_raw(const struct sock *sk);
 bool dsm_is_ping(const struct sock *sk);
@@ -130,6 +130,7 @@ bool dsm_known_datagram6(const struct sock *sk, const struct task_struct *task, 
 /* Of an AF_UNIX connection. The peer may be NULL, and is only a key. */
 bool dsm_known_local(const struct sock *sk, const struct task_struct *task, const struct sock *peer);
 bool dsm_known_receiver(const struct sock *sk, const struct task_struct *task, u32 port);
+bool dsm_known_stream_receiver(const struct sock *sk, const struct task_struct *task, u32 port);
 
 /* In dsm/entry/: the hooks of known.c in full. */
 int dsm_on_sendmsg(struct socket *sock, struct msghdr *msg, int size);

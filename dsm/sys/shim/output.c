@@ -118,7 +118,6 @@ static noinline unsigned int segment_departs(struct sk_buff *skb, const struct n
 
 	if (!dsm_is_connected(sk) || inet_csk(sk)->icsk_retransmits || !dsm_known_bare(sk))
 		return departs(skb, state);
-	dsm_count_one(DSM_COUNT_OUT_BARE);
 	return NF_ACCEPT;
 }
 

@@ -102,10 +102,10 @@ int dsm_out_register(void);
 void dsm_out_unregister(void);
 
 /* In dsm/entry/, under rcu_read_lock: whether the same was allowed before, and nothing has changed since. */
-bool dsm_known_segment(const struct sock *sk);
+bool dsm_known_segment(const struct sock *sk);	/* counts it */
 /* Of a datagram, by all its headers from the network header on. */
 bool dsm_known_arrival(const struct sock *sk, const u8 *headers, size_t len);
-/* A segment leaves without a label. */
+/* A segment leaves without a label, and has been counted. */
 bool dsm_known_bare(const struct sock *sk);
 /* A datagram has got its cached label. The buffer has the whole packet, and then a label's length of spare bytes. */
 bool dsm_insert_known4(const struct sock *sk, u8 *buffer, u32 len);

@@ -247,8 +247,7 @@ bool dsm_sock_of(const struct socket *socket, const struct msghdr *msg, int size
 	if (view->protocol == IPPROTO_UDP && call_to_group(sk, view))
 		view->group = true;
 	view->word = dsm_call_word((__force u32)cpu_to_be32(view->daddr), view->sport, view->destination) |
-		     (view->large ? DSM_WORD_LARGE : 0) | (view->group ? DSM_WORD_GROUP : 0) |
-		     view->reserved;
+		     (view->group ? DSM_WORD_GROUP : 0);
 	return true;
 }
 
@@ -268,6 +267,11 @@ bool dsm_request_tuple(const struct request_sock *req, struct dsm_tuple *tuple)
 	dsm_words4(ireq->ir_rmt_addr, tuple->saddr);
 	dsm_words4(ireq->ir_loc_addr, tuple->daddr);
 	return true;
+}
+
+bool dsm_sock_is_tcp(const struct sock *sk)
+{
+	return sk->sk_protocol == IPPROTO_TCP;
 }
 
 u16 dsm_sock_port(const struct sock *sk)

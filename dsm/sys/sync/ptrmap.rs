@@ -89,6 +89,11 @@ struct Node<E> {
     value: E,
 }
 
+/// The bytes that an entry takes.
+pub(crate) const fn entry_bytes<E>() -> usize {
+    size_of::<Node<E>>()
+}
+
 type Link<E> = AtomicPtr<Node<E>>;
 
 /// The entries from which a bucket gets a [`Branch`].

@@ -22,7 +22,7 @@ impl<const N: usize> SeqCell<N> {
         }
     }
 
-    /// Rises with each write.
+    /// Rises by two with each write.
     #[inline(always)]
     pub(crate) fn writes(&self) -> u64 {
         self.sequence.load(Ordering::Relaxed)
@@ -57,17 +57,28 @@ impl<const N: usize> SeqCell<N> {
         words: &[u64; M],
     ) -> Option<[u64; L]> {
         const { assert!(M + L <= N) };
+        self.read(words, || true)
+    }
+
+    /// The same, if the cell's last word is `tag`.
+    #[inline(always)]
+    pub(crate) fn tagged<const M: usize, const L: usize>(&self, tag: u64, words: &[u64; M]) -> Option<[u64; L]> {
+        const { assert!(M + L < N) };
+        self.read(words, || self.words.last().is_some_and(|last| last.load(Ordering::Relaxed) == tag))
+    }
+
+    #[inline(always)]
+    fn read<const M: usize, const L: usize>(&self, words: &[u64; M], is_wanted: impl FnOnce() -> bool) -> Option<[u64; L]> {
         let before = self.sequence.load(Ordering::Acquire);
-        if before & 1 != 0 {
-            return None;
-        }
         let (first, rest) = self.words.split_at(M);
-        // One by one: a comparison of arrays is a call, and all of them at a time are more than there
-        // are registers.
-        for (word, cell) in words.iter().zip(first) {
+        // One by one, because a comparison of arrays is a call. The last words differ most often.
+        for (word, cell) in words.iter().zip(first).rev() {
             if cell.load(Ordering::Relaxed) != *word {
                 return None;
             }
+        }
+        if before & 1 != 0 || !is_wanted() {
+            return None;
         }
         let mut found = [0; L];
         for (word, cell) in found.iter_mut().zip(rest) {
@@ -78,8 +89,27 @@ impl<const N: usize> SeqCell<N> {
     }
 
     /// Puts other words in the first places, unless somebody else is doing so.
+    #[inline(always)]
     pub(crate) fn set<const M: usize>(&self, words: [u64; M]) {
-        const { assert!(M <= N) };
+        self.set_both(words, []);
+    }
+
+    /// The same, for [`Self::behind`].
+    #[inline(always)]
+    pub(crate) fn set_both<const M: usize, const L: usize>(&self, words: [u64; M], rest: [u64; L]) {
+        const { assert!(M + L <= N) };
+        self.write(words, rest, None);
+    }
+
+    /// The same, for [`Self::tagged`].
+    #[inline(always)]
+    pub(crate) fn set_tagged<const M: usize, const L: usize>(&self, tag: u64, words: [u64; M], rest: [u64; L]) {
+        const { assert!(M + L < N) };
+        self.write(words, rest, Some(tag));
+    }
+
+    #[inline(always)]
+    fn write<const M: usize, const L: usize>(&self, words: [u64; M], rest: [u64; L], tag: Option<u64>) {
         let before = self.sequence.load(Ordering::Relaxed);
         if before & 1 != 0
             || self
@@ -97,6 +127,12 @@ impl<const N: usize> SeqCell<N> {
         fence(Ordering::Release);
         for (cell, word) in self.words.iter().zip(words) {
             cell.store(word, Ordering::Relaxed);
+        }
+        for (cell, word) in self.words.split_at(M).1.iter().zip(rest) {
+            cell.store(word, Ordering::Relaxed);
+        }
+        if let (Some(cell), Some(tag)) = (self.words.last(), tag) {
+            cell.store(tag, Ordering::Relaxed);
         }
         self.sequence
             .store(before.wrapping_add(2), Ordering::Release);

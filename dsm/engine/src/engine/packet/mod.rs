@@ -69,22 +69,30 @@ impl Tuple {
         }
     }
 
-    /// That of a UDP datagram over IPv6 without extension headers.
+    /// The headers of a UDP datagram over IPv6, if it has no extension headers.
     #[inline(always)]
-    pub fn of_plain_datagram6(bytes: &[u8]) -> Option<Self> {
-        let headers = bytes.first_chunk::<{ FIXED6 + 8 }>()?;
-        let ports = u32::from_be_bytes(array_at(headers, FIXED6));
-        (u8_at(headers, 6) == UDP).then(|| Self::of_ipv6(headers, ports))
+    pub fn plain_datagram6(bytes: &[u8]) -> Option<&[u8; FIXED6 + 8]> {
+        bytes.first_chunk::<{ FIXED6 + 8 }>().filter(|headers| u8_at(*headers, 6) == UDP)
     }
 
-    /// That of one whose only extension header is as long as a label's, with the header's number and words. `bytes` ends
-    /// with the UDP header.
+    /// That of such a datagram.
     #[inline(always)]
-    pub fn of_labelled_datagram6(bytes: &[u8]) -> Option<(Self, u8, LabelWords)> {
-        let headers = <&[u8; FIXED6 + HEADER_LEN + 8]>::try_from(bytes).ok()?;
+    pub fn of_plain_datagram6(headers: &[u8; FIXED6 + 8]) -> Self {
+        Self::of_ipv6(headers, u32::from_be_bytes(array_at(headers, FIXED6)))
+    }
+
+    /// All the headers of a UDP datagram, if they are of IPv6 with an extension header as long as a label's.
+    #[inline(always)]
+    pub fn labelled_datagram6(headers: &[u8]) -> Option<&[u8; FIXED6 + HEADER_LEN + 8]> {
+        headers.try_into().ok().filter(|_| u8_at(headers, 0) >> 4 == 6)
+    }
+
+    /// That of such a datagram, and the number and words of its extension header.
+    #[inline(always)]
+    pub fn of_labelled_datagram6(headers: &[u8; FIXED6 + HEADER_LEN + 8]) -> (Self, u8, LabelWords) {
         let ports = u32::from_be_bytes(array_at(headers, FIXED6 + HEADER_LEN));
         let label = header_words(&array_at::<HEADER_LEN>(headers, FIXED6));
-        (u8_at(headers, 0) >> 4 == 6).then(|| (Self::of_ipv6(headers, ports), u8_at(headers, 6), label))
+        (Self::of_ipv6(headers, ports), u8_at(headers, 6), label)
     }
 
     /// As a flow of this family and protocol.
@@ -128,12 +136,17 @@ impl Ends {
         (u8_at(headers, 0) == 0x45 && is_whole && u8_at(headers, 9) == UDP).then(|| Self::at(headers, FIXED4))
     }
 
-    /// Those of a datagram whose options are as long as a label, with their words. `bytes` ends with the UDP header.
+    /// All the headers of a UDP datagram, if they are of IPv4 with options as long as a label.
     #[inline(always)]
-    pub fn of_labelled_datagram(bytes: &[u8]) -> Option<(Self, LabelWords)> {
-        let headers = <&[u8; FIXED4 + OPTION_LEN + 8]>::try_from(bytes).ok()?;
+    pub fn labelled_datagram(headers: &[u8]) -> Option<&[u8; FIXED4 + OPTION_LEN + 8]> {
+        headers.try_into().ok().filter(|_| u8_at(headers, 0) == 0x4A)
+    }
+
+    /// Those of such a datagram, and the words of its options.
+    #[inline(always)]
+    pub fn of_labelled_datagram(headers: &[u8; FIXED4 + OPTION_LEN + 8]) -> (Self, LabelWords) {
         let label = option_words(&array_at::<OPTION_LEN>(headers, FIXED4));
-        (u8_at(headers, 0) == 0x4A).then(|| (Self::at(headers, FIXED4 + OPTION_LEN), label))
+        (Self::at(headers, FIXED4 + OPTION_LEN), label)
     }
 
     #[inline(always)]
@@ -142,12 +155,6 @@ impl Ends {
             addrs: u64::from_ne_bytes(array_at(headers, 12)),
             ports: u32::from_ne_bytes(array_at(headers, ip_len)),
         }
-    }
-
-    /// A number that differs for most packets that have one end in common.
-    #[inline(always)]
-    pub fn number(self) -> u32 {
-        self.ports ^ (self.addrs >> 32) as u32 ^ self.addrs as u32
     }
 }
 
