@@ -13,7 +13,7 @@ use crate::engine::packet::{Ends, LabelWords, Tuple, TCP, UDP};
 use crate::engine::seal::Seal;
 use crate::engine::{Class, Decision, Flow, Peer, Policy, Reason, Remote, ScId, Start};
 use crate::state::recent::{Asked, Handshake, Shown};
-use crate::state::sockets::{self, Proof, Role, Socket, Udp};
+use crate::state::sockets::{self, Proof, Role, Socket, Trust, Udp};
 use crate::state::verdicts::{self, ARRIVED};
 use crate::state::{self, nodes, policy};
 use crate::sys::net::SockRef;
@@ -33,8 +33,29 @@ pub(crate) fn is_known_segment(sock: SockRef<'_>, held: &Held<'_>) -> bool {
 
 #[inline(always)]
 fn is_trusted(socket: &Socket, era: u64) -> bool {
-    let count = |is_bound| counters::add(if is_bound { Event::InBare } else { Event::InUnlabelled });
-    socket.trusts(era).map(count).is_some()
+    match socket.trust_in(era) {
+        Trust::Bound => counters::add(Event::InBare),
+        Trust::Outside => counters::add(Event::InUnlabelled),
+        Trust::Labelled => return stops_labelling(socket, era),
+        Trust::None => return false,
+    }
+    true
+}
+
+/// The first segment without a label, of a peer whose labelled one was allowed in this era. The same rule allows it.
+#[inline(never)]
+fn stops_labelling(socket: &Socket, era: u64) -> bool {
+    let is_allowed = policy::handshake() && socket.bare_peer(true).is_some();
+    if is_allowed {
+        socket.heard(Proof::None, false, true);
+        socket.trust(era, Trust::Bound);
+        if !socket.is_in(era) {
+            // Another flow has begun.
+            socket.unlearn();
+        }
+        counters::add(Event::InBare);
+    }
+    is_allowed
 }
 
 /// Whether a datagram with a label and no other option is known to be allowed. `headers` are those of IP and UDP.
@@ -50,7 +71,7 @@ pub(crate) fn is_known_datagram(sock: SockRef<'_>, headers: &[u8], held: &Held<'
         let (ends, label) = Ends::of_labelled_datagram(headers);
         key4(udp.era(state::generation()), ends, label)
     };
-    ARRIVED.get((udp, &udp.arrived), key).is_some()
+    ARRIVED.has(udp, &udp.arrived, key)
 }
 
 #[inline(never)]
@@ -60,7 +81,7 @@ fn is_known_datagram6(udp: &Udp, headers: &[u8]) -> bool {
             let (tuple, first, label) = Tuple::of_labelled_datagram6(headers);
             key6(udp.era(state::generation()), tuple, (first, HEADER_LEN), label)
         };
-        ARRIVED.get((udp, &udp.arrived), key).is_some()
+        ARRIVED.has(udp, &udp.arrived, key)
     })
 }
 
@@ -264,7 +285,7 @@ fn remember((socket, udp): (&Socket, Option<&Udp>), era: u64, packet: &Packet<'_
     let last = udp.map(|udp| &udp.arrived);
     match udp {
         None if packet.options().is_empty() && (source == Peer::OUTSIDE || policy::handshake()) => {
-            socket.trust(era, source != Peer::OUTSIDE);
+            socket.trust(era, if source == Peer::OUTSIDE { Trust::Outside } else { Trust::Bound });
         }
         // A bound peer may soon have to label each segment, and one that is outside may yet be bound.
         None if packet.options().is_empty() || source == Peer::OUTSIDE => {}
@@ -453,9 +474,7 @@ fn verify(
         None
     };
     let (key, mismatch) = seal::receive_key((label.snid, label.epoch), packet.saddr(), held)?;
-    let flow = packet.flow();
-    let proves = |start| found.verify::<KernelPrf>(&flow, start, key);
-    if proves(start) {
+    if found.verify::<KernelPrf>(packet.flow_words(), start, key) {
         return Ok(match start {
             None => Proof::Packet,
             Some(Start { receiver: None, .. }) => Proof::First,
@@ -465,7 +484,7 @@ fn verify(
     // Not the first one of its sender's behind the handshake.
     let listening = label.stream && packet.is_listening() && !packet.is_syn();
     match listening.then(&handshake).flatten() {
-        Some(start) if proves(Some(start)) => Ok(Proof::Stream),
+        Some(start) if found.verify::<KernelPrf>(packet.flow_words(), Some(start), key) => Ok(Proof::Stream),
         _ => Err(mismatch),
     }
 }
@@ -561,6 +580,9 @@ fn judge(
                 learn(socket, packet, &shown, [generation, era], held);
             }
             if is_cached {
+                if shown.proof == Proof::Stream && !packet.is_listening() && socket.trust_in(era) == Trust::None {
+                    socket.trust(era, Trust::Labelled);
+                }
                 remember((socket, udp), era, packet, source);
             }
         }
@@ -637,6 +659,9 @@ fn note_opened(packet: &Packet<'_>, shown: Sender, generation: Option<u64>) {
 /// same starts, and the listener was asked about it as the socket would be.
 pub(super) fn remember_opened(socket: &Socket, handshake: &Handshake, shown: &Shown) {
     let ends = Ends::of(handshake.tuple);
+    if shown.generation != 0 && shown.proof == Proof::Stream {
+        socket.trust(socket.era(shown.generation), Trust::Labelled);
+    }
     if shown.label != [0; 3] {
         ARRIVED.add(socket, None, key4(socket.era(shown.generation), ends, shown.label), []);
     }

@@ -181,33 +181,45 @@ fn probe(packet: &Packet<'_>, held: &Held<'_>) -> Departure {
 /// Inserts the cached label of a process' IPv4 datagram without options, if it has one. The buffer has room at its tail.
 #[inline(always)]
 pub(crate) fn insert_known4(sock: SockRef<'_>, buffer: &mut [u8], held: &Held<'_>) -> Option<()> {
-    let ends = Ends::of_plain_datagram(buffer)?;
-    let (udp, scid) = sender(sock, held)?;
-    let label = DEPARTED.get((udp, &udp.departed), move || key(udp.era(state::generation()), ends, scid))?;
-    rewrite::insert4(buffer, Room::Tail, label);
-    Some(())
+    let key = |buffer: &[u8], era, scid| Some(key(era, Ends::of_plain_datagram(buffer)?, scid));
+    insert_known(sock, buffer, held, key, |buffer, label| rewrite::insert4(buffer, Room::Tail, label))
 }
 
 /// The same over IPv6.
 #[inline(always)]
 pub(crate) fn insert_known6(sock: SockRef<'_>, buffer: &mut [u8], held: &Held<'_>) -> Option<()> {
-    let headers = Tuple::plain_datagram6(buffer)?;
-    let (udp, scid) = sender(sock, held)?;
-    let key = move || key6(udp.era(state::generation()), Tuple::of_plain_datagram6(headers), scid);
-    let label = DEPARTED.get((udp, &udp.departed), key)?;
-    rewrite::insert6(buffer, Room::Tail, FIXED6, buffer.len(), label);
-    Some(())
+    let key = |buffer: &[u8], era, scid| Some(key6(era, Tuple::of_plain_datagram6(buffer)?, scid));
+    insert_known(sock, buffer, held, key, |buffer, label| rewrite::insert6(buffer, Room::Tail, FIXED6, buffer.len(), label))
 }
 
-/// A UDP socket's entry, and the zone that sends through it.
 #[inline(always)]
-fn sender<'a>(sock: SockRef<'_>, held: &'a Held<'_>) -> Option<(&'a Udp, ScId)> {
+fn insert_known<const M: usize>(
+    sock: SockRef<'_>,
+    buffer: &mut [u8],
+    held: &Held<'_>,
+    key: impl Fn(&[u8], u64, ScId) -> Option<[u64; M]>,
+    insert: impl Fn(&mut [u8], LabelWords),
+) -> Option<()> {
+    /// For a socket with many peers, or one that several zones use.
     #[inline(never)]
-    fn of_shared(udp: &Udp, held: &Held<'_>) -> Option<ScId> {
-        udp.speaker(|| tasks::current(held), |_| false)
+    fn find<const M: usize>(
+        udp: &Udp,
+        buffer: &[u8],
+        held: &Held<'_>,
+        key: impl Fn(&[u8], u64, ScId) -> Option<[u64; M]>,
+    ) -> Option<LabelWords> {
+        let scid = udp.speaker(|| tasks::current(held), |_| false)?;
+        let key = key(buffer, udp.era(state::generation()), scid)?;
+        DEPARTED.of_any_peer(udp, &udp.departed, key)
     }
     let udp = sockets::udp(sock, held)?;
-    Some((udp, udp.sole_speaker().or_else(|| of_shared(udp, held))?))
+    let last = |scid| udp.departed.get(&key(buffer, udp.era(state::generation()), scid)?);
+    let [a, b, c] = match udp.sole_speaker().and_then(last) {
+        Some([a, b, c]) => [a, b, c],
+        None => find(udp, buffer, held, key)?,
+    };
+    insert(buffer, [a, b, c]);
+    Some(())
 }
 
 /// What a label depends on.
@@ -426,7 +438,7 @@ fn make(
         scid,
         mac: 0,
     };
-    let made = Seal::new::<KernelPrf>(label, port, &packet.flow(), start, key);
+    let made = Seal::new::<KernelPrf>(label, port, packet.flow_words(), start, key);
     Ok(seal::words(&made, packet))
 }
 

@@ -706,8 +706,14 @@ pub(crate) fn may_stream(sock: SockRef<'_>, task: TaskRef<'_>, port: u32, held: 
 pub(crate) fn may_send_datagram(sock: SockRef<'_>, task: TaskRef<'_>, word: u64, port: u32, held: &Held<'_>) -> bool {
     sockets::udp(sock, held).is_some_and(|udp| {
         let subject = tasks::scid(task, held);
-        SENT.get((udp, &udp.sent), move || send_key(udp.era(state::generation()), subject, port, word)).is_some()
+        let [era, word, port_subject] = send_key(udp.era(state::generation()), subject, port, word);
+        udp.sent.get::<3, 0>(&[era, word, port_subject]).is_some() || has_sent_to_other(udp, era, word, port_subject)
     })
+}
+
+#[inline(never)]
+fn has_sent_to_other(udp: &Udp, era: u64, word: u64, port_subject: u64) -> bool {
+    SENT.of_other_peer(udp, &udp.sent, [era, word, port_subject]).is_some()
 }
 
 /// The same to an IPv6 address.
@@ -722,7 +728,7 @@ pub(crate) fn may_send_datagram6(
     sockets::udp(sock, held).is_some_and(|udp| {
         let subject = tasks::scid(task, held);
         let key = move || send_key6(send_key(udp.era(state::generation()), subject, port, word), address);
-        SENT.get((udp, &udp.sent), key).is_some()
+        SENT.has(udp, &udp.sent, key)
     })
 }
 

@@ -53,7 +53,7 @@ pub(crate) struct Socket {
     ended: AtomicU32,
     // The families that room for labels has been asked for, successfully or not.
     reserved: AtomicU8,
-    // The era in which a segment without label was last allowed in; with `UNBOUND` if its peer is outside.
+    // An era, with the `Trust` that holds in it.
     trusted: AtomicU64,
     // The era in which a segment last left for an address that is no node's.
     outside: AtomicU64,
@@ -97,7 +97,20 @@ impl Deref for Udp {
 
 /// The bits of an era below the number of its flow.
 const FLOW_SHIFT: u32 = 48;
-const UNBOUND: u64 = 1 << 44;
+
+/// What is known about a connection's segments without label. No generation reaches these bits.
+#[derive(Clone, Copy, PartialEq, Eq)]
+#[repr(u64)]
+pub(crate) enum Trust {
+    /// They are allowed, as its bound peer's.
+    Bound = 0,
+    /// They are allowed, as from outside.
+    Outside = 1 << 43,
+    /// None has come yet, but its peer's labelled segments are allowed.
+    Labelled = 2 << 43,
+    /// Nothing.
+    None = 3 << 43,
+}
 
 /// What a packet shows of its sender, beside a label that verifies.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -902,19 +915,25 @@ impl Socket {
         self.trusted.store(0, Ordering::Relaxed);
     }
 
-    /// Allows the flow's segments without label for an era: those of its bound peer, or else of one that is outside.
-    pub(crate) fn trust(&self, era: u64, is_bound: bool) {
-        self.trusted.store(if is_bound { era } else { era ^ UNBOUND }, Ordering::Relaxed);
+    /// Notes what is known about the flow's segments without label, for an era.
+    pub(crate) fn trust(&self, era: u64, trust: Trust) {
+        self.trusted.store(era ^ trust as u64, Ordering::Relaxed);
     }
 
-    /// Whether they are allowed, and then whether their peer is bound.
+    /// What is known in an era.
     #[inline(always)]
-    pub(crate) fn trusts(&self, era: u64) -> Option<bool> {
+    pub(crate) fn trust_in(&self, era: u64) -> Trust {
         match self.trusted.load(Ordering::Relaxed) ^ era {
-            0 => Some(true),
-            UNBOUND if !self.is_bound() => Some(false),
-            _ => None,
+            0 => Trust::Bound,
+            trust if trust == Trust::Labelled as u64 => Trust::Labelled,
+            trust if trust == Trust::Outside as u64 && !self.is_bound() => Trust::Outside,
+            _ => Trust::None,
         }
+    }
+
+    /// Whether an era is of its present flow.
+    pub(crate) fn is_in(&self, era: u64) -> bool {
+        self.era(era) >> FLOW_SHIFT == 0
     }
 
     /// Notes that the flow's segments leave for an address that is no node's, for an era.

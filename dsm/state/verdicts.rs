@@ -31,6 +31,12 @@ impl<const N: usize> Last<N> {
         Self { entry: SeqCell::new(), turn: AtomicU32::new(0) }
     }
 
+    /// The value of a key, if it is this entry's.
+    #[inline(always)]
+    pub(crate) fn get<const M: usize, const VALUE: usize>(&self, key: &[u64; M]) -> Option<[u64; VALUE]> {
+        self.entry.behind(key)
+    }
+
     /// Until it has, its socket has nothing in the shared table.
     #[inline(always)]
     fn has_had_several(&self) -> bool {
@@ -73,22 +79,29 @@ impl<const N: usize, const SHARED: usize, const VALUE: usize> Cache<N, SHARED, V
         self.set(hash(socket.id(), key)).iter().find_map(|way| way.tagged(socket.id(), key))
     }
 
-    /// The value of a UDP socket's key. `key` is called again for the shared table, which keeps it out of memory otherwise.
+    /// Whether a UDP socket has a key. `key` is called again for the shared table, so that it stays in registers.
     #[inline(always)]
-    pub(crate) fn get<const M: usize>(
-        &self,
-        (udp, last): (&Udp, &Last<N>),
-        key: impl Fn() -> [u64; M] + Copy,
-    ) -> Option<[u64; VALUE]> {
-        match last.entry.behind(&key()) {
-            None if last.has_had_several() => self.of_other_peer(udp, last, key),
-            found => found,
-        }
+    pub(crate) fn has<const M: usize>(&self, udp: &Udp, last: &Last<N>, key: impl Fn() -> [u64; M]) -> bool {
+        last.entry.is(&key()) || self.has_other_peer(udp, last, key)
     }
 
     #[inline(never)]
-    fn of_other_peer<const M: usize>(&self, udp: &Udp, last: &Last<N>, key: impl Fn() -> [u64; M]) -> Option<[u64; VALUE]> {
-        let key = key();
+    fn has_other_peer<const M: usize>(&self, udp: &Udp, last: &Last<N>, key: impl Fn() -> [u64; M]) -> bool {
+        self.of_other_peer(udp, last, key()).is_some()
+    }
+
+    /// The value of a UDP socket's key.
+    #[inline(always)]
+    pub(crate) fn of_any_peer<const M: usize>(&self, udp: &Udp, last: &Last<N>, key: [u64; M]) -> Option<[u64; VALUE]> {
+        last.get(&key).or_else(|| self.of_other_peer(udp, last, key))
+    }
+
+    /// The same, if it is not the socket's last one.
+    #[inline(always)]
+    pub(crate) fn of_other_peer<const M: usize>(&self, udp: &Udp, last: &Last<N>, key: [u64; M]) -> Option<[u64; VALUE]> {
+        if !last.has_had_several() {
+            return None;
+        }
         let value = self.shared(udp, &key)?;
         // The same peer twice in a row: the socket no longer talks with many in turn.
         match hash(udp.id(), &key) {
@@ -101,9 +114,9 @@ impl<const N: usize, const SHARED: usize, const VALUE: usize> Cache<N, SHARED, V
     /// The value of any socket's key.
     #[inline(always)]
     pub(crate) fn find<const M: usize>(&self, socket: &Socket, last: Option<&Last<N>>, key: &[u64; M]) -> Option<[u64; VALUE]> {
-        match last {
-            Some(last) => last.entry.behind(key).or_else(|| last.has_had_several().then(|| self.shared(socket, key))?),
-            None => self.shared(socket, key),
+        match last.and_then(|last| last.get(key)) {
+            None if last.is_none_or(Last::has_had_several) => self.shared(socket, key),
+            found => found,
         }
     }
 
@@ -119,8 +132,10 @@ impl<const N: usize, const SHARED: usize, const VALUE: usize> Cache<N, SHARED, V
                 return;
             }
         }
-        if let Some(oldest) = self.set(hash(socket.id(), &key)).iter().min_by_key(|way| way.writes()) {
-            oldest.set_tagged(socket.id(), key, value);
-        }
+        let [first, others @ ..] = self.set(hash(socket.id(), &key));
+        // The entries are written in turn, so the oldest is the first with fewer writes than the first.
+        let writes = first.writes();
+        let oldest = others.iter().find(|way| way.writes() < writes).unwrap_or(first);
+        oldest.set_tagged(socket.id(), key, value);
     }
 }

@@ -37,8 +37,8 @@ pub(crate) struct Packet<'a> {
     // These are set only for a packet that has reached a socket.
     raw: bool,
     listening: bool,
-    group: bool,
-    empty_reply: bool,
+    group_route: bool,
+    len: u32,
 }
 
 impl<'a> Deref for Packet<'a> {
@@ -56,7 +56,7 @@ impl<'a> Packet<'a> {
     /// `skb` lives as long as the value.
     #[inline(always)]
     pub(crate) unsafe fn new(headers: Headers<'a>, skb: *const bindings::sk_buff) -> Self {
-        Self { headers, skb, raw: false, listening: false, group: false, empty_reply: false }
+        Self { headers, skb, raw: false, listening: false, group_route: false, len: u32::MAX }
     }
 
     /// One that has reached a socket.
@@ -70,21 +70,20 @@ impl<'a> Packet<'a> {
         let (ip, transport) = unsafe {
             (slice::from_raw_parts(raw.ip, raw.ip_len as usize), slice::from_raw_parts(raw.transport, raw.transport_len as usize))
         };
-        let headers = Headers::new(raw.ipv4, ip, raw.protocol, transport);
         Self {
-            headers,
+            headers: Headers::new(raw.ipv4, ip, raw.protocol, transport),
             skb,
             raw: raw.raw,
             listening: raw.listening,
-            group: raw.group_route || headers.has_group_address(),
-            empty_reply: !raw.raw && headers.is_empty_reply(raw.len as usize),
+            group_route: raw.group_route,
+            len: raw.len,
         }
     }
 
     /// Whether it has reached a TCP socket, and is a reset or acknowledgement without payload, as the kernel's own are.
     #[inline(always)]
     pub(crate) fn is_kernel_reply(&self) -> bool {
-        self.empty_reply
+        !self.raw && self.is_empty_reply(self.len as usize)
     }
 
     /// Whether it is a datagram, or asks a listener for a connection.
@@ -111,7 +110,7 @@ impl<'a> Packet<'a> {
     /// Whether it has reached a socket by a multicast or broadcast address.
     #[inline(always)]
     pub(crate) fn to_group(&self) -> bool {
-        self.group
+        self.group_route || self.has_group_address()
     }
 
     /// Whether it leaves for such an address.

@@ -41,6 +41,13 @@ static inline bool dsm_is_udp(const struct sock *sk)
 	return sk->sk_type == SOCK_DGRAM && sk->sk_protocol == IPPROTO_UDP;
 }
 
+/* TCP, MPTCP or UDP, over IPv4 or IPv6: what the module labels and checks. */
+static __always_inline bool dsm_is_mediated(const struct sock *sk)
+{
+	return dsm_is_inet(sk) && (dsm_is_udp(sk) || (sk->sk_type == SOCK_STREAM &&
+						      (sk->sk_protocol == IPPROTO_TCP || sk->sk_protocol == IPPROTO_MPTCP)));
+}
+
 /*
  * Whether a socket is one of a TCP connection: neither a listener, nor a whole of connections. It may
  * be none that is complete: the state comes first.
@@ -158,9 +165,6 @@ static inline void dsm_words6(const struct in6_addr *address, u64 *words)
 	words[0] = get_unaligned_be64(address->s6_addr);
 	words[1] = get_unaligned_be64(address->s6_addr + 8);
 }
-
-/* sock.c */
-bool dsm_is_mediated(const struct sock *sk);
 
 /* room.c */
 u8 dsm_reserved(const struct sock *sk);

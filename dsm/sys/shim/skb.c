@@ -33,7 +33,7 @@ struct dsm_data dsm_skb_unshare(struct sk_buff *skb)
  * The options behind the label's place have moved. The kernel has noted where they are, and copies as many bytes
  * as it finds written there into an ICMP error's 40 (__ip_options_echo).
  */
-static void options_moved(struct sk_buff *skb, int by)
+static noinline void options_moved(struct sk_buff *skb, int by)
 {
 	struct ip_options *opt = &IPCB(skb)->opt;
 	u8 *places[] = { &opt->srr, &opt->rr, &opt->ts, &opt->router_alert, &opt->cipso };
@@ -53,7 +53,9 @@ struct dsm_data dsm_skb_grow(struct sk_buff *skb, bool ipv4, bool *at_tail)
 	if (*at_tail) {
 		dsm_grow_tail(skb, by);
 	} else {
-		if (skb_cow_head(skb, by + LL_RESERVED_SPACE(skb_dst_dev(skb))))
+		const unsigned int headroom = by + LL_RESERVED_SPACE(skb_dst_dev(skb));
+
+		if (unlikely(skb_headroom(skb) < headroom || skb_header_cloned(skb)) && skb_cow_head(skb, headroom))
 			return (struct dsm_data){};
 		__skb_push(skb, by);
 		skb_reset_network_header(skb);

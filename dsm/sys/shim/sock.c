@@ -21,15 +21,6 @@ static bool mptcp(const struct sock *sk)
 	return sk->sk_protocol == IPPROTO_MPTCP;
 }
 
-/* IPv4 or IPv6, TCP or UDP: what the module labels and checks. */
-bool dsm_is_mediated(const struct sock *sk)
-{
-	return dsm_is_inet(sk) &&
-	       ((sk->sk_type == SOCK_DGRAM && sk->sk_protocol == IPPROTO_UDP) ||
-		(sk->sk_type == SOCK_STREAM &&
-		 (sk->sk_protocol == IPPROTO_TCP || mptcp(sk))));
-}
-
 /* An ICMP socket without privilege: the kernel makes its packets. */
 bool dsm_is_ping(const struct sock *sk)
 {

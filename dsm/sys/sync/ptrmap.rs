@@ -140,6 +140,11 @@ fn hash(key: usize) -> u64 {
     (key as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15)
 }
 
+/// Keeps the code after it out of the usual path.
+#[cold]
+#[inline]
+const fn unlikely() {}
+
 /// The nodes of a chain.
 #[inline(always)]
 fn nodes<'a, E>(first: &'a Link<E>, _held: &'a Held<'_>) -> impl Iterator<Item = &'a Node<E>> {
@@ -174,8 +179,14 @@ impl<E> Bucket<E> {
 
     #[inline(always)]
     fn find<'a>(&'a self, key: usize, held: &'a Held<'_>) -> Option<&'a Node<E>> {
-        let in_chain = |first| nodes(first, held).find(|node| node.key == key);
-        in_chain(&self.first).or_else(|| in_chain(self.branch(held)?.chain(key)))
+        match nodes(&self.first, held).next() {
+            Some(node) if node.key == key => return Some(node),
+            _ => unlikely(),
+        }
+        if let Some(node) = nodes(&self.first, held).find(move |node| node.key == key) {
+            return Some(node);
+        }
+        nodes(self.branch(held)?.chain(key), held).find(move |node| node.key == key)
     }
 
     /// Runs `f` with its lock held and interrupts off.

@@ -5,6 +5,7 @@
 //! kernel and host each bring their own through [`Prf`].
 
 use super::ids::{ScId, SnId};
+use super::packet::{FlowWords, Tuple};
 use core::fmt;
 use core::net::IpAddr;
 
@@ -248,7 +249,7 @@ impl Label {
     }
 
     /// Reads what stands behind type and length, the same in both families.
-    #[inline]
+    #[inline(always)]
     pub fn read(data: &[u8; DATA_LEN]) -> Result<Self, LabelError> {
         let [version_flags, epoch, n0, n1, n2, n3, c0, c1, c2, c3, m0, m1, m2, m3, m4, m5, m6, m7] =
             *data;
@@ -296,7 +297,7 @@ impl Label {
             scid,
             mac: 0,
         };
-        label.mac = mac::<P>(&label, flow, start, pair_key);
+        label.mac = mac::<P>(&label, flow.into(), start, pair_key);
         label
     }
 
@@ -305,7 +306,7 @@ impl Label {
     #[inline]
     pub fn verify<P: Prf>(&self, flow: &Flow, start: Option<Start>, pair_key: &[u8; 16]) -> bool {
         // One comparison of two registers: its time tells nothing about where they differ.
-        self.stream == start.is_some() && mac::<P>(self, flow, start, pair_key) == self.mac
+        self.stream == start.is_some() && mac::<P>(self, flow.into(), start, pair_key) == self.mac
     }
 }
 
@@ -329,6 +330,11 @@ const OPENING: u64 = 1 << 40;
 /// Input of the message authentication code of a label, whose own code has no part in it.
 #[inline]
 pub fn mac_words(label: &Label, flow: &Flow, start: Option<Start>) -> MacWords {
+    mac_input(label, flow.into(), start)
+}
+
+#[inline(always)]
+fn mac_input(label: &Label, flow: FlowWords, start: Option<Start>) -> MacWords {
     let opening = match start {
         Some(Start { receiver: None, .. }) => OPENING,
         _ => 0,
@@ -338,47 +344,22 @@ pub fn mac_words(label: &Label, flow: &Flow, start: Option<Start>) -> MacWords {
         | opening
         | (flow.protocol as u64) << 32
         | label.snid.get() as u64;
-    let ports = (flow.sport as u64) << 16 | flow.dport as u64;
+    let Tuple { saddr: [s0, s1], daddr: [d0, d1], ports } = flow.tuple;
+    let ports = u64::from(ports);
     let scid = (label.scid.0 as u64) << 32;
     let starts =
         start.map(|start| (start.sender as u64) << 32 | start.receiver.unwrap_or(0) as u64);
-    match (flow.saddr, flow.daddr) {
-        (IpAddr::V4(saddr), IpAddr::V4(daddr)) => {
-            let source = scid | u32::from_be_bytes(saddr.octets()) as u64;
-            let target = (u32::from_be_bytes(daddr.octets()) as u64) << 32 | ports;
-            match starts {
-                None => MacWords::V4([head, source, target]),
-                Some(starts) => MacWords::V4Stream([head, source, target, starts]),
-            }
-        }
-        (saddr, daddr) => {
-            let [s0, s1] = halves(saddr);
-            let [d0, d1] = halves(daddr);
-            match starts {
-                None => MacWords::V6([head, scid | ports, s0, s1, d0, d1]),
-                Some(starts) => MacWords::V6Stream([head, scid | ports, s0, s1, d0, d1, starts]),
-            }
-        }
+    match (flow.ipv4, starts) {
+        (true, None) => MacWords::V4([head, scid | s1, d1 << 32 | ports]),
+        (true, Some(starts)) => MacWords::V4Stream([head, scid | s1, d1 << 32 | ports, starts]),
+        (false, None) => MacWords::V6([head, scid | ports, s0, s1, d0, d1]),
+        (false, Some(starts)) => MacWords::V6Stream([head, scid | ports, s0, s1, d0, d1, starts]),
     }
 }
 
-/// An IPv6 address as the two numbers that its bytes spell in network order.
-#[inline]
-fn halves(address: IpAddr) -> [u64; 2] {
-    let address = match address {
-        IpAddr::V4(address) => address.to_ipv6_mapped(),
-        IpAddr::V6(address) => address,
-    };
-    let [a0, a1, a2, a3, a4, a5, a6, a7, b0, b1, b2, b3, b4, b5, b6, b7] = address.octets();
-    [
-        u64::from_be_bytes([a0, a1, a2, a3, a4, a5, a6, a7]),
-        u64::from_be_bytes([b0, b1, b2, b3, b4, b5, b6, b7]),
-    ]
-}
-
-#[inline]
-fn mac<P: Prf>(label: &Label, flow: &Flow, start: Option<Start>, pair_key: &[u8; 16]) -> u64 {
-    match mac_words(label, flow, start) {
+#[inline(always)]
+pub(super) fn mac<P: Prf>(label: &Label, flow: FlowWords, start: Option<Start>, pair_key: &[u8; 16]) -> u64 {
+    match mac_input(label, flow, start) {
         MacWords::V4(words) => P::siphash_u64x3(pair_key, words),
         MacWords::V4Stream(words) => P::siphash_u64x4(pair_key, words),
         MacWords::V6(words) => P::siphash_u64x6(pair_key, words),

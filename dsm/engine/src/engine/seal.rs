@@ -5,7 +5,8 @@
 //! that the client's node evaluates the same rule as the server's.
 
 use super::header6;
-use super::label::{self, Flow, Label, LabelError, Prf, Start, DATA_LEN, OPTION_LEN, VERSION};
+use super::label::{self, Label, LabelError, Prf, Start, DATA_LEN, OPTION_LEN, VERSION};
+use super::packet::FlowWords;
 
 /// Flag: the upper half of the SnID field holds the sender's port before translation.
 pub const PORT: u8 = 2;
@@ -21,15 +22,16 @@ pub struct Seal {
 
 impl Seal {
     /// Makes one under the pair key. `label` gives its epoch and sender.
-    #[inline]
+    #[inline(always)]
     pub fn new<P: Prf>(
-        label: Label,
+        mut label: Label,
         port: u16,
-        flow: &Flow,
+        flow: impl Into<FlowWords>,
         start: Option<Start>,
         key: &[u8; 16],
     ) -> Self {
-        let mut label = Label::sealed::<P>(label.epoch, label.snid, label.scid, flow, start, key);
+        label.stream = start.is_some();
+        label.mac = label::mac::<P>(&label, flow.into(), start, key);
         if port != 0 {
             // The flag in the first byte separates this input from that of any other MAC.
             let head = u64::from(VERSION << 4 | PORT) << 56 | u64::from(port);
@@ -39,19 +41,27 @@ impl Seal {
     }
 
     /// Whether it was made for this packet under this key.
-    #[inline]
-    pub fn verify<P: Prf>(&self, flow: &Flow, start: Option<Start>, key: &[u8; 16]) -> bool {
+    #[inline(always)]
+    pub fn verify<P: Prf>(&self, flow: impl Into<FlowWords>, start: Option<Start>, key: &[u8; 16]) -> bool {
         let made = Self::new::<P>(self.label, self.port, flow, start, key).label;
         made.stream == self.label.stream && made.mac == self.label.mac
     }
 
     /// Reads what follows the option's type and length.
-    #[inline]
+    #[inline(always)]
     pub fn read(data: &[u8; DATA_LEN]) -> Result<Self, LabelError> {
+        match data {
+            [flags, ..] if flags & PORT == 0 => Label::read(data).map(|label| Self { label, port: 0 }),
+            _ => Self::read_with_port(data),
+        }
+    }
+
+    #[inline(never)]
+    fn read_with_port(data: &[u8; DATA_LEN]) -> Result<Self, LabelError> {
         let mut plain = *data;
         let [flags, _, high, low, ..] = &mut plain;
         let mut port = 0;
-        if *flags & PORT != 0 && *high | *low != 0 {
+        if *high | *low != 0 {
             port = u16::from_be_bytes([*high, *low]);
             (*flags, *high, *low) = (*flags & !PORT, 0, 0);
         }
@@ -59,7 +69,7 @@ impl Seal {
     }
 
     /// The IPv4 option, with this number.
-    #[inline]
+    #[inline(always)]
     pub fn option(&self, number: u8) -> [u8; OPTION_LEN] {
         let mut bytes = self.label.encode();
         let [kind, _, flags, _, high, low, ..] = &mut bytes;
@@ -86,14 +96,19 @@ impl Seal {
     }
 
     /// Finds it among IPv4 options. The first one may have `number` instead of the default number.
-    #[inline]
+    #[inline(always)]
     pub fn find(options: &[u8], number: u8) -> Result<Option<Self>, LabelError> {
+        match <&[u8; OPTION_LEN]>::try_from(options) {
+            Ok([kind, len, data @ ..]) if *kind == number && usize::from(*len) == OPTION_LEN => Self::read(data).map(Some),
+            _ if options.is_empty() => Ok(None),
+            _ => Self::find_among_others(options, number),
+        }
+    }
+
+    #[inline(never)]
+    fn find_among_others(options: &[u8], number: u8) -> Result<Option<Self>, LabelError> {
         let is_first = options.starts_with(&[number, OPTION_LEN as u8]);
-        let offset = if is_first && options.len() == OPTION_LEN {
-            Some(0)
-        } else {
-            label::locate(options)?.or(is_first.then_some(0))
-        };
+        let offset = label::locate(options)?.or(is_first.then_some(0));
         offset.map(|at| Self::at(options, at, 2)).transpose()
     }
 

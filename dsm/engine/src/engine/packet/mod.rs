@@ -60,7 +60,7 @@ pub struct Tuple {
 impl Tuple {
     /// The addresses in a fixed IPv6 header, with these ports.
     #[inline(always)]
-    pub fn of_ipv6(header: &[u8], ports: u32) -> Self {
+    fn of_ipv6(header: &[u8], ports: u32) -> Self {
         let word = |at| u64::from_be_bytes(array_at(header, at));
         Self {
             saddr: [word(8), word(16)],
@@ -69,16 +69,12 @@ impl Tuple {
         }
     }
 
-    /// The headers of a UDP datagram over IPv6, if it has no extension headers.
+    /// That of a UDP datagram over IPv6 without extension headers.
     #[inline(always)]
-    pub fn plain_datagram6(bytes: &[u8]) -> Option<&[u8; FIXED6 + 8]> {
-        bytes.first_chunk::<{ FIXED6 + 8 }>().filter(|headers| u8_at(*headers, 6) == UDP)
-    }
-
-    /// That of such a datagram.
-    #[inline(always)]
-    pub fn of_plain_datagram6(headers: &[u8; FIXED6 + 8]) -> Self {
-        Self::of_ipv6(headers, u32::from_be_bytes(array_at(headers, FIXED6)))
+    pub fn of_plain_datagram6(bytes: &[u8]) -> Option<Self> {
+        let headers = bytes.first_chunk::<{ FIXED6 + 8 }>()?;
+        let ports = u32::from_be_bytes(array_at(headers, FIXED6));
+        (u8_at(headers, 6) == UDP).then(|| Self::of_ipv6(headers, ports))
     }
 
     /// All the headers of a UDP datagram, if they are of IPv6 with an extension header as long as a label's.
@@ -158,6 +154,41 @@ impl Ends {
     }
 }
 
+/// A [`Flow`] as words, which take far fewer instructions to build and to read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FlowWords {
+    /// Its addresses and ports.
+    pub tuple: Tuple,
+    /// IP protocol number.
+    pub protocol: u8,
+    /// Whether both addresses are of IPv4.
+    pub ipv4: bool,
+}
+
+impl From<&Flow> for FlowWords {
+    #[inline]
+    fn from(flow: &Flow) -> Self {
+        let ipv4 = flow.saddr.is_ipv4() && flow.daddr.is_ipv4();
+        let words = |address| {
+            let bits = match address {
+                IpAddr::V4(address) if ipv4 => address.to_bits().into(),
+                IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),
+                IpAddr::V6(address) => address.to_bits(),
+            };
+            [(bits >> 64) as u64, bits as u64]
+        };
+        Self {
+            tuple: Tuple {
+                saddr: words(flow.saddr),
+                daddr: words(flow.daddr),
+                ports: u32::from(flow.sport) << 16 | u32::from(flow.dport),
+            },
+            protocol: flow.protocol,
+            ipv4,
+        }
+    }
+}
+
 /// An address of a [`Tuple`].
 #[inline(always)]
 pub fn address(ipv4: bool, [high, low]: [u64; 2]) -> IpAddr {
@@ -175,12 +206,10 @@ pub fn address(ipv4: bool, [high, low]: [u64; 2]) -> IpAddr {
 pub struct Headers<'a> {
     ip: &'a [u8],
     tuple: Tuple,
-    seq: u32,
-    ack: u32,
+    tcp: &'a [u8; TRANSPORT],
     protocol: u8,
     tcp_flags: u8,
-    /// TCP's header length, or ICMP's type.
-    detail: u8,
+    icmp_type: u8,
     ipv4: bool,
     is_fragment: bool,
     has_transport: bool,
@@ -230,36 +259,35 @@ impl<'a> Headers<'a> {
 
     /// Reads a whole packet whose IP headers the kernel has delimited. `transport` is the start of what follows them.
     #[inline(always)]
-    pub fn new(ipv4: bool, ip: &'a [u8], protocol: u8, transport: &[u8]) -> Self {
+    pub fn new(ipv4: bool, ip: &'a [u8], protocol: u8, transport: &'a [u8]) -> Self {
         let word = |bytes: &[u8], at| u32::from_be_bytes(array_at(bytes, at));
         let mut headers = Self {
             ip,
-            tuple: match ipv4 {
-                true => Tuple {
-                    saddr: [0, word(ip, 12).into()],
-                    daddr: [0, word(ip, 16).into()],
+            tuple: if ipv4 {
+                let fixed = ip.first_chunk().unwrap_or(&[0; FIXED4]);
+                Tuple {
+                    saddr: [0, word(fixed, 12).into()],
+                    daddr: [0, word(fixed, 16).into()],
                     ports: 0,
-                },
-                false => Tuple::of_ipv6(ip, 0),
+                }
+            } else {
+                Tuple::of_ipv6(ip.first_chunk().unwrap_or(&[0; FIXED6]), 0)
             },
-            seq: 0,
-            ack: 0,
+            tcp: &[0; TRANSPORT],
             protocol,
             tcp_flags: 0,
-            detail: 0,
+            icmp_type: 0,
             ipv4,
             is_fragment: false,
             has_transport: true,
         };
-        match (protocol, transport.len()) {
-            (TCP, TRANSPORT..) => {
-                headers.tuple.ports = word(transport, 0);
-                (headers.seq, headers.ack) = (word(transport, 4), word(transport, 8));
-                headers.detail = u8_at(transport, 12) >> 4 << 2;
-                headers.tcp_flags = u8_at(transport, 13);
+        match (protocol, transport.first_chunk(), transport.len()) {
+            (TCP, Some(tcp), _) => {
+                (headers.tcp, headers.tcp_flags) = (tcp, u8_at(tcp, 13));
+                headers.tuple.ports = word(tcp, 0);
             }
-            (UDP | UDP_LITE, 8..) => headers.tuple.ports = word(transport, 0),
-            (ICMP, 8..) => headers.detail = u8_at(transport, 0),
+            (UDP | UDP_LITE, _, 8..) => headers.tuple.ports = word(transport, 0),
+            (ICMP, _, 8..) => headers.icmp_type = u8_at(transport, 0),
             _ => headers.has_transport = false,
         }
         headers
@@ -305,6 +333,16 @@ impl<'a> Headers<'a> {
     #[inline(always)]
     pub fn flow(&self) -> Flow {
         self.tuple.flow(self.ipv4, self.protocol)
+    }
+
+    /// The same as words.
+    #[inline(always)]
+    pub fn flow_words(&self) -> FlowWords {
+        FlowWords {
+            tuple: self.tuple,
+            protocol: self.protocol,
+            ipv4: self.ipv4,
+        }
     }
 
     /// Source address.
@@ -423,19 +461,19 @@ impl<'a> Headers<'a> {
     pub fn is_empty_reply(&self, len: usize) -> bool {
         self.is_ack_or_reset()
             && self.tcp_flags & (SYN | FIN) == 0
-            && len <= usize::from(self.detail)
+            && len <= usize::from(u8_at(self.tcp, 12) >> 4 << 2)
     }
 
     /// A segment's sequence number.
     #[inline(always)]
     pub fn seq(&self) -> u32 {
-        self.seq
+        u32::from_be_bytes(array_at(self.tcp, 4))
     }
 
     /// A segment's acknowledgement number.
     #[inline(always)]
     pub fn ack(&self) -> u32 {
-        self.ack
+        u32::from_be_bytes(array_at(self.tcp, 8))
     }
 
     /// Whether it is an ICMP reply or error, such as the kernel sends by itself.
@@ -443,7 +481,7 @@ impl<'a> Headers<'a> {
     pub fn is_icmp_reply(&self) -> bool {
         self.protocol == ICMP
             && self.has_transport
-            && matches!(self.detail, 0 | 3 | 4 | 11 | 12 | 14)
+            && matches!(self.icmp_type, 0 | 3 | 4 | 11 | 12 | 14)
     }
 }
 

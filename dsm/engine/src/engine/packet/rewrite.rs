@@ -14,9 +14,6 @@ const LONGEST4: usize = 60;
 /// An experimental IPv6 option that receivers skip (RFC 4727). Linux refuses as much padding as a label has bytes.
 const SKIPPED_OPTION: u8 = 0x3E;
 
-/// The bytes that are moved in one round of a loop.
-const BLOCK: usize = 128;
-
 /// Where a buffer has as many spare bytes as the label takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Room {
@@ -51,7 +48,7 @@ pub fn fits(ipv4: bool, ip_len: usize, total: usize, is_segmented: bool) -> bool
 /// Inserts a label before the other options of an IPv4 packet that [`fits`] one. The packet then starts the buffer.
 #[inline(always)]
 pub fn insert4(buffer: &mut [u8], room: Room, label: LabelWords) {
-    open::<OPTION_LEN, { OPTION_LEN + BLOCK }>(buffer, room, FIXED4);
+    open::<OPTION_LEN>(buffer, room, FIXED4);
     let Some(ip) = buffer.first_chunk_mut::<{ FIXED4 + OPTION_LEN }>() else {
         return;
     };
@@ -71,7 +68,7 @@ pub fn insert4(buffer: &mut [u8], room: Room, label: LabelWords) {
 /// the buffer.
 #[inline(always)]
 pub fn insert6(buffer: &mut [u8], room: Room, ip_len: usize, total: usize, label: LabelWords) {
-    open::<HEADER_LEN, { HEADER_LEN + BLOCK }>(buffer, room, ip_len);
+    open::<HEADER_LEN>(buffer, room, ip_len);
     // The byte that names the transport header. Each step takes 8 bytes or more.
     let (mut link, mut offset) = (6, FIXED6);
     while offset < ip_len {
@@ -127,9 +124,9 @@ pub fn remove(ipv4: bool, ip: &mut [u8], total: usize) {
     }
 }
 
-/// Turns the `N` spare bytes into a gap at offset `at` of the packet. `WINDOW` is `N + BLOCK`.
+/// Turns the `N` spare bytes into a gap at offset `at` of the packet.
 #[inline(always)]
-fn open<const N: usize, const WINDOW: usize>(buffer: &mut [u8], room: Room, at: usize) {
+fn open<const N: usize>(buffer: &mut [u8], room: Room, at: usize) {
     match room {
         Room::Head => {
             let headers = buffer.get_mut(..at.saturating_add(N));
@@ -137,44 +134,31 @@ fn open<const N: usize, const WINDOW: usize>(buffer: &mut [u8], room: Room, at: 
                 headers.copy_within(N.., 0);
             }
         }
-        Room::Tail => shift::<N, WINDOW>(buffer.get_mut(at..).unwrap_or_default()),
+        Room::Tail => shift::<N>(buffer.get_mut(at..).unwrap_or_default()),
     }
 }
 
 /// Moves all bytes `N` places towards the end. For a small datagram, this takes half the instructions of `memmove`.
 #[inline(always)]
-fn shift<const N: usize, const WINDOW: usize>(mut bytes: &mut [u8]) {
-    let move_word = |bytes: &mut [u8], at: usize| put(bytes, at.wrapping_add(N), array_at::<8>(bytes, at));
-    while let Some(window) = bytes.last_chunk_mut::<WINDOW>() {
-        for at in (0..BLOCK / 8).rev() {
-            move_word(window, at * 8);
-        }
-        bytes = without_last(bytes, BLOCK);
-    }
-    for size in [64, 32, 16, 8] {
-        if let Some(start) = bytes.len().checked_sub(N + size) {
-            let window = bytes.get_mut(start..).unwrap_or_default();
-            for at in (0..size / 8).rev() {
-                move_word(window, at * 8);
-            }
-            bytes = without_last(bytes, size);
-        }
-    }
-    // Fewer than 8 are left. The gap has room for a whole word of them.
-    match bytes.len().checked_sub(N) {
-        Some(0) | None => {}
-        Some(left) => {
-            let last = array_at::<8>(bytes, 0);
-            let word = u64::from_le_bytes(last) << (64_usize.wrapping_sub(left << 3) & 63);
-            put(bytes, bytes.len().wrapping_sub(8), word.to_le_bytes());
-        }
+fn shift<const N: usize>(bytes: &mut [u8]) {
+    let bytes = move_blocks::<N, 64>(bytes);
+    let bytes = move_blocks::<N, 8>(bytes);
+    // The rest of their word lands in the gap.
+    if let Some(left @ 1..=7) = bytes.len().checked_sub(N) {
+        let word = u64::from_le_bytes(array_at(bytes, 0)) << (64 - (left << 3));
+        put(bytes, left + N - 8, word.to_le_bytes());
     }
 }
 
+/// Moves as many whole blocks as there are, from the end. Returns the start of the slice, for which the same is left to do.
 #[inline(always)]
-fn without_last(bytes: &mut [u8], len: usize) -> &mut [u8] {
-    let left = bytes.len().wrapping_sub(len);
-    bytes.get_mut(..left).unwrap_or_default()
+fn move_blocks<const N: usize, const SIZE: usize>(mut bytes: &mut [u8]) -> &mut [u8] {
+    while bytes.len() >= N + SIZE {
+        let end = bytes.len() - SIZE;
+        bytes.split_at_mut(end - N).1.copy_within(..SIZE, N);
+        bytes = bytes.split_at_mut(end).0;
+    }
+    bytes
 }
 
 /// Writes bytes at an offset, if they lie in the buffer.

@@ -496,12 +496,11 @@ impl<'a> Policy<'a> {
     /// owner's ScID. Of nested port ranges the narrower prefix wins.
     pub fn socket_label(&self, protocol: u8, port: u16) -> Option<(ScId, u32)> {
         let mut found = None;
-        let mut prefix: u8 = 17;
-        while found.is_none() && prefix > 0 {
-            prefix = prefix.wrapping_sub(1);
-            if self.meta.port_prefixes & 1_u32.wrapping_shl(prefix as u32) == 0 {
-                continue;
-            }
+        // The lengths from 0 to 16 that the policy uses, longest first.
+        let mut prefixes = self.meta.port_prefixes & 0x1_FFFF;
+        while let (None, Some(prefix)) = (found, prefixes.checked_ilog2()) {
+            prefixes ^= 1 << prefix;
+            let prefix = prefix as u8;
             let base = port & port_mask(prefix);
             self.scan(
                 &self.meta.labels,
