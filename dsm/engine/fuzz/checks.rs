@@ -3,10 +3,12 @@
 //! `tests/fuzz.rs` does with the committed corpus, so that every `cargo test` replays what fuzzing has found.
 
 use dsi_engine::container::{Container, Placement, Pod};
-use dsi_engine::header6;
 use dsi_engine::image::Image;
-use dsi_engine::label::{find, locate, OPTION_LEN};
+use dsi_engine::label::{find, locate, OPTION_LEN, OPTION_TYPE};
 use dsi_engine::outside::Address;
+use dsi_engine::packet::rewrite::{self, Room};
+use dsi_engine::packet::{header_words, option_words, Headers, Unreadable};
+use dsi_engine::{header6, Label};
 use dsi_engine::{
     xattr, Instance, Moment, NetworkPermission, Peer, Phase, Policy, ProcessPermission, Remote,
     ScId, SnId, SocketPermission, SystemPermission,
@@ -34,6 +36,61 @@ pub fn header6(bytes: &[u8]) {
         let header = header6::encode(&label, *protocol);
         assert_eq!(area[area.len() - header6::HEADER_LEN..], header);
     }
+}
+
+/// A packet, of IPv4 unless it says 6. Rewriting it never panics, whatever it is. If its headers can be read, a label that
+/// is inserted is found again, and changes nothing that the policy sees.
+pub fn packet(bytes: &[u8]) {
+    let ipv4 = bytes.first().is_none_or(|first| first >> 4 != 6);
+    let spare = rewrite::label_len(ipv4);
+    let insert = |buffer: &mut [u8], room, ip_len, words| match ipv4 {
+        true => rewrite::insert4(buffer, room, words),
+        false => rewrite::insert6(buffer, room, ip_len, buffer.len(), words),
+    };
+    for room in [Room::Head, Room::Tail] {
+        insert(&mut bytes.to_vec(), room, bytes.len() / 2, [1, 2, 3]);
+    }
+    rewrite::replace(ipv4, &mut bytes.to_vec(), [1, 2, 3]);
+    rewrite::blank(ipv4, &mut bytes.to_vec());
+    rewrite::remove(ipv4, &mut bytes.to_vec(), bytes.len());
+
+    let parsed = Headers::parse(ipv4, bytes, bytes.len());
+    match Headers::parse(ipv4, &bytes[..bytes.len() / 2], bytes.len()) {
+        Err(Unreadable::Short(len)) => assert!(len > bytes.len() / 2 && len <= bytes.len()),
+        half => assert_eq!(half.map(|it| it.flow()), parsed.map(|it| it.flow())),
+    }
+    let Ok(headers) = parsed else {
+        return;
+    };
+    let (ip_len, is_routed) = (headers.ip_len(), headers.is_source_routed());
+    if headers.is_fragment() || !rewrite::fits(ipv4, ip_len, bytes.len(), false) {
+        return;
+    }
+    let label = Label {
+        stream: false,
+        epoch: 1,
+        snid: SnId::from_u16(2),
+        scid: ScId(3),
+        mac: 4,
+    };
+    let words = match ipv4 {
+        true => option_words(&label.encode()),
+        false => header_words(&header6::encode(&label, headers.protocol())),
+    };
+    let (mut tail, mut head) = (
+        [bytes, &vec![0; spare]].concat(),
+        [&vec![0; spare], bytes].concat(),
+    );
+    insert(&mut tail, Room::Tail, ip_len, words);
+    insert(&mut head, Room::Head, ip_len, words);
+    assert_eq!(tail, head);
+    assert_eq!(tail[ip_len + spare..], bytes[ip_len..]);
+    let labelled = Headers::parse(ipv4, &tail, tail.len()).expect("it was readable");
+    assert!(labelled.has_label(OPTION_TYPE));
+    assert_eq!(
+        (labelled.flow(), labelled.is_source_routed()),
+        (headers.flow(), is_routed)
+    );
 }
 
 /// A policy image handed to the kernel: refused, or a policy that answers every question, the same each time.

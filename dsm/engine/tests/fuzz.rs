@@ -115,6 +115,11 @@ fn any_extension_headers_give_an_answer() {
     smoke("header6", &[], checks::header6);
 }
 
+#[test]
+fn any_packet_gives_an_answer() {
+    smoke("packet", &[], checks::packet);
+}
+
 /// With `DSI_FUZZ_SEEDS=<dir>` it also leaves the images there, for a fuzzer to begin with.
 #[test]
 fn any_image_gives_an_answer() {

@@ -183,7 +183,10 @@ impl<const SLOTS: usize, const WORDS: usize> BusyCounts<SLOTS, WORDS> {
 
     #[inline]
     fn flush(&self, entry: u64) {
-        self.counts.add_at((entry >> COUNT_BITS) as usize, entry & ((1 << COUNT_BITS) - 1));
+        self.counts.add_at(
+            (entry >> COUNT_BITS) as usize,
+            entry & ((1 << COUNT_BITS) - 1),
+        );
     }
 
     /// Whether it holds no key.

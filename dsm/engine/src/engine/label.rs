@@ -344,7 +344,11 @@ fn mac_input(label: &Label, flow: FlowWords, start: Option<Start>) -> MacWords {
         | opening
         | (flow.protocol as u64) << 32
         | label.snid.get() as u64;
-    let Tuple { saddr: [s0, s1], daddr: [d0, d1], ports } = flow.tuple;
+    let Tuple {
+        saddr: [s0, s1],
+        daddr: [d0, d1],
+        ports,
+    } = flow.tuple;
     let ports = u64::from(ports);
     let scid = (label.scid.0 as u64) << 32;
     let starts =
@@ -358,7 +362,12 @@ fn mac_input(label: &Label, flow: FlowWords, start: Option<Start>) -> MacWords {
 }
 
 #[inline(always)]
-pub(super) fn mac<P: Prf>(label: &Label, flow: FlowWords, start: Option<Start>, pair_key: &[u8; 16]) -> u64 {
+pub(super) fn mac<P: Prf>(
+    label: &Label,
+    flow: FlowWords,
+    start: Option<Start>,
+    pair_key: &[u8; 16],
+) -> u64 {
     match mac_input(label, flow, start) {
         MacWords::V4(words) => P::siphash_u64x3(pair_key, words),
         MacWords::V4Stream(words) => P::siphash_u64x4(pair_key, words),

@@ -42,7 +42,12 @@ impl Seal {
 
     /// Whether it was made for this packet under this key.
     #[inline(always)]
-    pub fn verify<P: Prf>(&self, flow: impl Into<FlowWords>, start: Option<Start>, key: &[u8; 16]) -> bool {
+    pub fn verify<P: Prf>(
+        &self,
+        flow: impl Into<FlowWords>,
+        start: Option<Start>,
+        key: &[u8; 16],
+    ) -> bool {
         let made = Self::new::<P>(self.label, self.port, flow, start, key).label;
         made.stream == self.label.stream && made.mac == self.label.mac
     }
@@ -51,7 +56,9 @@ impl Seal {
     #[inline(always)]
     pub fn read(data: &[u8; DATA_LEN]) -> Result<Self, LabelError> {
         match data {
-            [flags, ..] if flags & PORT == 0 => Label::read(data).map(|label| Self { label, port: 0 }),
+            [flags, ..] if flags & PORT == 0 => {
+                Label::read(data).map(|label| Self { label, port: 0 })
+            }
             _ => Self::read_with_port(data),
         }
     }
@@ -99,7 +106,9 @@ impl Seal {
     #[inline(always)]
     pub fn find(options: &[u8], number: u8) -> Result<Option<Self>, LabelError> {
         match <&[u8; OPTION_LEN]>::try_from(options) {
-            Ok([kind, len, data @ ..]) if *kind == number && usize::from(*len) == OPTION_LEN => Self::read(data).map(Some),
+            Ok([kind, len, data @ ..]) if *kind == number && usize::from(*len) == OPTION_LEN => {
+                Self::read(data).map(Some)
+            }
             _ if options.is_empty() => Ok(None),
             _ => Self::find_among_others(options, number),
         }

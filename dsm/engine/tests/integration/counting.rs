@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use dsi_engine::counting::{hash, Age, Counts, Seen};
+use dsi_engine::counting::{hash, Age, BusyCounts, Counts, Seen, LANES};
 use dsi_engine::outside::Address;
 use dsi_engine::records::{FlowKey, Verdict};
 use dsi_engine::{Peer, ScId, SnId};
@@ -82,5 +82,35 @@ fn flow_keys_decode_to_themselves() {
             address: Address(1, 2),
         };
         assert_eq!(FlowKey::decode(key.encode()), Some(key));
+    }
+}
+
+#[test]
+fn counts_that_processors_collect_are_drained_exactly() {
+    static TABLE: BusyCounts<1024, 1> = BusyCounts::new();
+    // More keys than a processor keeps to itself, and two threads for each lane.
+    let add_all = |processor| {
+        for n in 0..20_000 {
+            let key = [n / 7 % 50];
+            assert!(TABLE.add(processor, hash(SEED, &key), &key, true));
+        }
+    };
+    for _ in 0..2 {
+        std::thread::scope(|scope| {
+            for processor in [0, 1, LANES, LANES + 1] {
+                scope.spawn(move || add_all(processor));
+            }
+        });
+        assert!(TABLE.add(0, hash(SEED, &[99]), &[99], false));
+        let mut expected = HashMap::from([(99, 0)]);
+        (0..20_000).for_each(|n| *expected.entry(n / 7 % 50).or_default() += 4);
+        let mut sums = HashMap::new();
+        let take = |[key]: &[u64; 1], count| {
+            *sums.entry(*key).or_default() += count;
+            Ok::<_, ()>(())
+        };
+        TABLE.drain(take).unwrap();
+        assert_eq!(sums, expected);
+        assert!(TABLE.is_empty());
     }
 }

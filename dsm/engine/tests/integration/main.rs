@@ -6,6 +6,7 @@ mod identity;
 mod instance;
 mod label;
 mod outside;
+mod packet;
 mod policy;
 mod signers;
 mod version6;

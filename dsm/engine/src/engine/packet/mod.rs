@@ -80,12 +80,17 @@ impl Tuple {
     /// All the headers of a UDP datagram, if they are of IPv6 with an extension header as long as a label's.
     #[inline(always)]
     pub fn labelled_datagram6(headers: &[u8]) -> Option<&[u8; FIXED6 + HEADER_LEN + 8]> {
-        headers.try_into().ok().filter(|_| u8_at(headers, 0) >> 4 == 6)
+        headers
+            .try_into()
+            .ok()
+            .filter(|_| u8_at(headers, 0) >> 4 == 6)
     }
 
     /// That of such a datagram, and the number and words of its extension header.
     #[inline(always)]
-    pub fn of_labelled_datagram6(headers: &[u8; FIXED6 + HEADER_LEN + 8]) -> (Self, u8, LabelWords) {
+    pub fn of_labelled_datagram6(
+        headers: &[u8; FIXED6 + HEADER_LEN + 8],
+    ) -> (Self, u8, LabelWords) {
         let ports = u32::from_be_bytes(array_at(headers, FIXED6 + HEADER_LEN));
         let label = header_words(&array_at::<HEADER_LEN>(headers, FIXED6));
         (Self::of_ipv6(headers, ports), u8_at(headers, 6), label)
@@ -129,13 +134,17 @@ impl Ends {
     pub fn of_plain_datagram(bytes: &[u8]) -> Option<Self> {
         let headers = bytes.first_chunk::<{ FIXED4 + 8 }>()?;
         let is_whole = u16::from_ne_bytes(array_at(headers, 6)) & 0x3FFF_u16.to_be() == 0;
-        (u8_at(headers, 0) == 0x45 && is_whole && u8_at(headers, 9) == UDP).then(|| Self::at(headers, FIXED4))
+        (u8_at(headers, 0) == 0x45 && is_whole && u8_at(headers, 9) == UDP)
+            .then(|| Self::at(headers, FIXED4))
     }
 
     /// All the headers of a UDP datagram, if they are of IPv4 with options as long as a label.
     #[inline(always)]
     pub fn labelled_datagram(headers: &[u8]) -> Option<&[u8; FIXED4 + OPTION_LEN + 8]> {
-        headers.try_into().ok().filter(|_| u8_at(headers, 0) == 0x4A)
+        headers
+            .try_into()
+            .ok()
+            .filter(|_| u8_at(headers, 0) == 0x4A)
     }
 
     /// Those of such a datagram, and the words of its options.

@@ -112,7 +112,11 @@ pub fn remove(ipv4: bool, ip: &mut [u8], total: usize) {
         let fixed = array_at::<FIXED4>(ip, 0);
         let rest = ip.get_mut(OPTION_LEN..).unwrap_or_default();
         put(rest, 0, fixed);
-        put(rest, 0, [u8_at(&fixed, 0).wrapping_sub(OPTION_LEN as u8 / 4)]);
+        put(
+            rest,
+            0,
+            [u8_at(&fixed, 0).wrapping_sub(OPTION_LEN as u8 / 4)],
+        );
         put(rest, 2, length_field(total));
         set_checksum(rest);
     } else {
@@ -178,7 +182,10 @@ fn put_option(ip: &mut [u8], [a, b, c]: LabelWords) {
 
 #[inline(always)]
 fn put_header(ip: &mut [u8], at: usize, [a, b, c]: LabelWords) {
-    if let Some(header) = ip.get_mut(at..).and_then(<[u8]>::first_chunk_mut::<HEADER_LEN>) {
+    if let Some(header) = ip
+        .get_mut(at..)
+        .and_then(<[u8]>::first_chunk_mut::<HEADER_LEN>)
+    {
         put(header, 0, a.to_ne_bytes());
         put(header, 8, b.to_ne_bytes());
         put(header, 16, c.to_ne_bytes());
@@ -198,7 +205,9 @@ fn set_payload_len(ip: &mut [u8], total: usize) {
 
 fn set_checksum(ip: &mut [u8]) {
     put(ip, 10, [0; 2]);
-    let words = ip.chunks_exact(4).map(|word| u32::from_ne_bytes(array_at(word, 0)));
+    let words = ip
+        .chunks_exact(4)
+        .map(|word| u32::from_ne_bytes(array_at(word, 0)));
     let sum = words.fold(0, |sum: u64, word| sum.wrapping_add(word.into()));
     put(ip, 10, (!fold(sum)).to_ne_bytes());
 }
