@@ -26,6 +26,7 @@ pub const SUITE: Suite = Suite {
         "under-load-other-denied-app-ok" => |c| under_load(c, 1, || Ok(())),
         "failed-replacement-other-denied-app-ok" => failed,
         "unloading-the-new-module-refused-the-old-one-ok" => unloading,
+        "thousands-of-sockets-other-denied-own-ok" => many_sockets,
         "through-nat-other-denied-app-ok" => through_nat,
         "hundred-under-load-other-denied-app-ok" => |c| under_load(c, 25, || Ok(())),
     },
@@ -192,4 +193,49 @@ fn through_nat(cluster: &mut Cluster) -> TestResult {
     let resealed = Counters::of(munster)?.rise(&before, "resealed")?;
     check!(resealed > 0, "NAT has changed no packet");
     Ok(())
+}
+
+/// Opens so many sockets that hundreds of the table's buckets grow. A socket whose entry is lost becomes `default`'s, and
+/// receives nothing from the zone.
+const MANY_SOCKETS: &str = r#"
+import os, resource, socket, time
+resource.setrlimit(resource.RLIMIT_NOFILE, (20000, 20000))
+def bound(port):
+    it = socket.socket(type=socket.SOCK_DGRAM)
+    it.bind(("127.0.0.1", port))
+    it.settimeout(60)
+    return it
+def check(sockets):
+    for it in sockets:
+        sockets[0].sendto(b"own", it.getsockname())
+        assert it.recv(9) == b"own"
+sockets = [bound(port) for port in range(15000, 27000)]
+for it in sockets[::2]:
+    it.close()
+sockets[::2] = [bound(port) for port in range(15000, 27000, 2)]
+check(sockets[::10])
+print("open", flush=True)
+while not os.path.exists("/tmp/replaced"):
+    time.sleep(0.2)
+check(sockets)
+"#;
+
+fn many_sockets(cluster: &mut Cluster) -> TestResult {
+    enforce(cluster, "", RULE)?;
+    let colby = cluster.node("colby")?;
+    let sockets = || Ok::<_, Failure>(status(colby)?["sockets"].as_u64().unwrap_or(0));
+    let env = format!("/srv/{DB}/env");
+    let holder = colby.spawn("many-sockets", &[&env, "python3", "-c", MANY_SOCKETS])?;
+    holder.wait_line("open")?;
+    replace(colby)?;
+    check!(sockets()? >= 12_000, "{} sockets are left", sockets()?);
+    let before = Counters::of(colby)?;
+    let intruder =
+        format!("/srv/{OTHER}/dsi-traffic udp-client --to 127.0.0.1:26999 --timeout-ms 500");
+    colby.sh(&intruder)?;
+    let denied = Counters::of(colby)?.rise(&before, "refused-no-permission")?;
+    check!(denied > 0, "another zone's datagram was not denied");
+    colby.write("/tmp/replaced", "")?;
+    check_eq!(holder.join()?, Some(0), "{}", holder.output()?);
+    until("the sockets to be freed", || Ok(sockets()? < 1000))
 }
