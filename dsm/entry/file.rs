@@ -4,9 +4,10 @@
 
 use super::define::entries;
 use super::errno::errno;
+use crate::engine::machine::Part;
 use crate::hooks::{machine, option, process, socket};
 use crate::sys::sync::ptrmap;
-use crate::sys::system::{self, Part};
+use crate::sys::system;
 use crate::sys::bindings;
 use kernel::ffi::{c_char, c_int, c_void};
 use kernel::prelude::*;

@@ -4,7 +4,7 @@
 
 use super::define::entries;
 use super::errno::errno;
-use crate::engine::SystemPermission;
+use crate::engine::{self, SystemPermission};
 use crate::hooks::machine;
 use crate::sys::system;
 use crate::sys::task::CredRef;
@@ -22,6 +22,11 @@ pub(super) fn on_machine(part: Option<SystemPermission>, hook: &'static str, err
 }
 
 entries! {
+    fn dsm_is_network_driver(name: *const u8, len: usize) -> bool {
+        // SAFETY: the name of a module that an open file holds.
+        engine::machine::is_network_driver(unsafe { core::slice::from_raw_parts(name, len) })
+    }
+
     fn dsm_hook_capable(
         cred: *const bindings::cred,
         ns: *mut bindings::user_namespace,

@@ -9,11 +9,11 @@
 //! do: a node has to be able to start.
 
 use super::{carry_out, cred, is_open, recorded, unless_told, Object, Question, Verdict};
+use crate::engine::machine::Capability;
 use crate::engine::{decide, Class, Decision, Peer, ScId, SystemPermission, Told};
 use crate::state::{self, nodes, policy, tasks};
 use crate::sys::params;
 use crate::sys::sync::ptrmap;
-use crate::sys::system::Capability;
 use crate::sys::task::CredRef;
 
 /// May whoever acts use it?

@@ -3,18 +3,12 @@
 //! Which part of the machine something belongs to, and whether the kernel only wonders.
 
 use super::bindings;
-use super::sync::ptrmap::Held;
+use super::sync::ptrmap::{self, Held};
 use super::task::TaskRef;
+use crate::engine::machine::{self, Capability, Part};
 use crate::engine::SystemPermission;
-
-/// What a capability takes besides itself.
-#[derive(Clone, Copy)]
-pub(crate) enum Capability {
-    /// This permission.
-    Of(SystemPermission),
-    /// `sys_admin`, or a zone of the short form.
-    Chroot,
-}
+use core::ptr::null;
+use kernel::str::{CStr, CStrExt};
 
 /// How a process wants to look into another one.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -35,9 +29,7 @@ fn permission(part: u32) -> Option<SystemPermission> {
         bindings::DSM_PART_RAW_IO => Some(SystemPermission::RawIo),
         bindings::DSM_PART_TRACE_KERNEL => Some(SystemPermission::TraceKernel),
         bindings::DSM_PART_NET_ADMIN => Some(SystemPermission::NetAdmin),
-        bindings::DSM_PART_LABEL => Some(SystemPermission::Label),
         bindings::DSM_PART_SYS_ADMIN => Some(SystemPermission::SysAdmin),
-        bindings::DSM_PART_SET_TIME => Some(SystemPermission::SetTime),
         _ => None,
     }
 }
@@ -53,36 +45,51 @@ pub(crate) unsafe fn of_capability(
     capability: i32,
 ) -> Option<Capability> {
     // SAFETY: by the caller's promise.
-    match unsafe { bindings::dsm_part_of_capability(ns, capability) } {
-        bindings::DSM_PART_CHROOT => Some(Capability::Chroot),
-        part => permission(part).map(Capability::Of),
-    }
+    machine::of_capability(capability).filter(|_| unsafe { bindings::dsm_is_initial_user_ns(ns) })
 }
 
-/// What a file belongs to.
-pub(crate) enum Part {
-    /// Nothing that is asked about.
-    None,
-    /// A device that talks to other machines past the sockets.
-    Network,
-    /// What a process shows of itself ([`process_of`]).
-    Process,
-    /// A part of the machine.
-    Machine(SystemPermission),
-}
-
-/// What it takes to open a file as it is being opened.
+/// What it takes to open a file: a disk without its file system, a device that reaches other machines, what a process shows
+/// of itself, or what root may write in the kernel's file systems.
 ///
 /// # Safety
 ///
 /// `file` is a file that is being opened.
 #[inline]
 pub(crate) unsafe fn of_file(file: *const bindings::file) -> Part {
+    let mut opened = bindings::dsm_file::default();
     // SAFETY: by the caller's promise.
-    match unsafe { bindings::dsm_part_of_file(file) } {
-        bindings::DSM_PART_NETWORK => Part::Network,
-        bindings::DSM_PART_PROCESS => Part::Process,
-        part => permission(part).map_or(Part::None, Part::Machine),
+    unsafe { bindings::dsm_opened_file(file, &mut opened) };
+    match opened {
+        _ if opened.is_block_device => Part::Machine(SystemPermission::RawIo),
+        _ if opened.is_char_device => machine::of_device(opened.major, opened.minor),
+        // SAFETY: the file holds its dentry.
+        _ if opened.writes => unsafe { of_kernel_file(opened.dentry) },
+        _ => Part::None,
+    }
+}
+
+/// What the running process changes by writing to a file. Sysctls name programs that the kernel runs, and a cgroup can kill
+/// its processes. A file that was given to another user changes no part of the machine.
+///
+/// # Safety
+///
+/// The dentry lives during the call, and has an inode.
+unsafe fn of_kernel_file(dentry: *const bindings::dentry) -> Part {
+    // SAFETY: by the caller's promise.
+    let magic = unsafe { bindings::dsm_file_system(dentry) };
+    let of_proc = |_: &Held<'_>| {
+        let mut names = [null(); bindings::DSM_TOP_NAMES as usize];
+        // SAFETY: as above. The shim fills in C strings, which live under the RCU read lock and are never renamed.
+        unsafe {
+            bindings::dsm_top_names(dentry, names.as_mut_ptr());
+            let names = names.map(|name| CStr::from_char_ptr(name.cast()).to_bytes());
+            machine::of_proc(names, || bindings::dsm_is_users_own_sysctl(dentry))
+        }
+    };
+    match if magic == machine::PROC { ptrmap::read(of_proc) } else { machine::of_file_system(magic) } {
+        // SAFETY: as above.
+        Part::Machine(_) if !unsafe { bindings::dsm_opens_as_root(dentry, machine::is_cgroups(magic)) } => Part::None,
+        part => part,
     }
 }
 
@@ -101,7 +108,7 @@ pub(crate) unsafe fn process_of<'a>(
     (!task.is_null()).then(|| unsafe { TaskRef::from_raw(task) })
 }
 
-/// What it takes to change a file's attributes so.
+/// What it takes to change a file's attributes so. Another owner, group or mode opens it for others.
 ///
 /// # Safety
 ///
@@ -112,7 +119,10 @@ pub(crate) unsafe fn of_chown(
     attributes: *const bindings::iattr,
 ) -> Option<SystemPermission> {
     // SAFETY: by the caller's promise.
-    permission(unsafe { bindings::dsm_part_of_chown(dentry, attributes) })
+    match unsafe { bindings::dsm_changes_access(attributes).then(|| of_kernel_file(dentry)) } {
+        Some(Part::Machine(permission)) => Some(permission),
+        _ => None,
+    }
 }
 
 /// What a kernel that can be locked down would refuse.

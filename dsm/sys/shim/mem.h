@@ -141,25 +141,39 @@ enum dsm_part {
 	DSM_PART_RAW_IO,
 	DSM_PART_TRACE_KERNEL,
 	DSM_PART_NET_ADMIN,
-	DSM_PART_LABEL,
 	DSM_PART_SYS_ADMIN,
-	DSM_PART_SET_TIME,
-	DSM_PART_CHROOT,	/* a part of DSM_PART_SYS_ADMIN that a zone may have alone */
-	DSM_PART_NETWORK,	/* a device that talks past the sockets: no system permission */
-	DSM_PART_PROCESS,	/* what a process shows of itself: likewise */
 };
 
-/* system.c: which part it is. Any context. */
-u32 dsm_part_of_capability(const struct user_namespace *ns, int cap);
+/* A file that is being opened. */
+struct dsm_file {
+	const struct dentry *dentry;
+	u32 major;
+	u32 minor;
+	bool is_block_device;
+	bool is_char_device;
+	bool writes;
+};
+
+#define DSM_TOP_NAMES 4
+
+/* system.c. Any context. */
+bool dsm_is_initial_user_ns(const struct user_namespace *ns);
 u32 dsm_part_of_lockdown(u32 reason);
 u32 dsm_part_of_perf(int type);
 u32 dsm_part_of_clone(u64 flags);
-u32 dsm_part_of_file(const struct file *file);
+void dsm_opened_file(const struct file *file, struct dsm_file *out);
+u64 dsm_file_system(const struct dentry *dentry);
+void dsm_top_names(const struct dentry *dentry, const char *name[DSM_TOP_NAMES]);
+bool dsm_is_users_own_sysctl(const struct dentry *dentry);
+bool dsm_opens_as_root(const struct dentry *dentry, bool is_cgroups);
 bool dsm_is_past_sockets(const struct file *file);
 const struct task_struct *dsm_process_of_file(const struct file *file);
-u32 dsm_part_of_chown(const struct dentry *dentry, const struct iattr *attr);
+bool dsm_changes_access(const struct iattr *attr);
 bool dsm_capability_quiet(u32 opts);
 u32 dsm_look_of_ptrace(u32 mode);
+
+/* In entry/machine.rs. */
+bool dsm_is_network_driver(const u8 *name, size_t len);
 
 /* In entry/task.rs, called under rcu_read_lock for each thread of a process. */
 int dsm_on_thread(const struct task_struct *thread, u32 scid);

@@ -21,6 +21,7 @@ pub mod ids;
 pub mod image;
 pub mod instance;
 pub mod label;
+pub mod machine;
 pub mod network;
 pub mod outside;
 pub mod packet;

@@ -5,6 +5,7 @@ mod identifiers;
 mod identity;
 mod instance;
 mod label;
+mod machine;
 mod outside;
 mod packet;
 mod policy;

@@ -1,0 +1,144 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Which part of the machine a capability, a device or a file of the kernel belongs to. The numbers are those of Linux's
+//! user-space interface, which never change.
+
+use super::permission::SystemPermission::{
+    self, Boot, Bpf, Label, LoadModule, NetAdmin, RawIo, SetTime, SysAdmin, TraceKernel,
+};
+
+/// What a capability takes besides itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Capability {
+    /// This permission.
+    Of(SystemPermission),
+    /// `sys_admin`, or a zone of the short form: a program takes its loader from the root that it sees.
+    Chroot,
+}
+
+/// What a file belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Part {
+    /// Nothing that is checked.
+    None,
+    /// A device that reaches other machines without sockets.
+    Network,
+    /// What a process shows of itself.
+    Process,
+    /// A part of the machine.
+    Machine(SystemPermission),
+}
+
+/// The first names of a path below the root of its file system; empty where it has none.
+pub type TopNames<'a> = [&'a [u8]; 4];
+
+/// The magic number of /proc, whose files [`of_proc`] classifies.
+pub const PROC: u64 = 0x9FA0;
+const CGROUP: u64 = 0x27_E0EB;
+const CGROUP2: u64 = 0x6367_7270;
+
+/// What a capability takes in the initial user namespace. `CAP_SYS_PTRACE` takes nothing, because zones decide whom a process
+/// may trace.
+#[inline]
+pub fn of_capability(capability: i32) -> Option<Capability> {
+    const NET_ADMIN: i32 = 12;
+    const SYS_MODULE: i32 = 16;
+    const SYS_RAWIO: i32 = 17;
+    const SYS_CHROOT: i32 = 18;
+    const SYS_ADMIN: i32 = 21;
+    const SYS_BOOT: i32 = 22;
+    const SYS_TIME: i32 = 25;
+    const AUDIT_CONTROL: i32 = 30;
+    const MAC_OVERRIDE: i32 = 32;
+    const MAC_ADMIN: i32 = 33;
+    const AUDIT_READ: i32 = 37;
+    const PERFMON: i32 = 38;
+    const BPF: i32 = 39;
+    Some(Capability::Of(match capability {
+        SYS_MODULE => LoadModule,
+        BPF => Bpf,
+        SYS_BOOT => Boot,
+        SYS_RAWIO => RawIo,
+        // Audit rules report the system calls of every process, with their arguments.
+        PERFMON | AUDIT_CONTROL | AUDIT_READ => TraceKernel,
+        NET_ADMIN => NetAdmin,
+        MAC_ADMIN | MAC_OVERRIDE => Label,
+        SYS_ADMIN => SysAdmin,
+        SYS_CHROOT => return Some(Capability::Chroot),
+        // A permission of its own, because rules may end at a time.
+        SYS_TIME => SetTime,
+        _ => return None,
+    }))
+}
+
+/// What a character device belongs to. A vhost device uses a packet socket or tunnel without a check for each call.
+#[inline]
+pub fn of_device(major: u32, minor: u32) -> Part {
+    const MISC: u32 = 10;
+    const SCSI_GENERIC: u32 = 21;
+    const MTD: u32 = 90;
+    const PPP: u32 = 108;
+    const INFINIBAND: u32 = 231;
+    const VHOST_NET: u32 = 238;
+    const VHOST_VSOCK: u32 = 241;
+    match (major, minor) {
+        (SCSI_GENERIC | MTD, _) => Part::Machine(RawIo),
+        (INFINIBAND | PPP, _) | (MISC, VHOST_NET | VHOST_VSOCK) => Part::Network,
+        _ => Part::None,
+    }
+}
+
+/// Whether a module's devices send and receive without sockets, or lend out a whole network card.
+pub fn is_network_driver(module: &[u8]) -> bool {
+    // These get their device numbers when they are loaded.
+    matches!(module, b"tap" | b"vhost_vdpa" | b"vduse" | b"vfio" | b"uio")
+        // These are also checked when they are opened or attached, but can be passed on like any file.
+        || matches!(module, b"tun" | b"vhost_net" | b"vhost_vsock" | b"ppp_generic")
+        || matches!(module, b"ib_uverbs" | b"ib_umad" | b"rdma_ucm")
+        // The kernel connects to any address that it is given.
+        || module == b"nvme_fabrics"
+}
+
+/// Whether a file system is one of cgroups.
+#[inline]
+pub fn is_cgroups(magic: u64) -> bool {
+    matches!(magic, CGROUP | CGROUP2)
+}
+
+/// What writing to a file system other than /proc changes.
+#[inline]
+pub fn of_file_system(magic: u64) -> Part {
+    const DEBUGFS: u64 = 0x6462_6720;
+    const TRACEFS: u64 = 0x7472_6163;
+    const SYSFS: u64 = 0x6265_6572;
+    const CONFIGFS: u64 = 0x6265_6570;
+    const BINFMT_MISC: u64 = 0x4249_4E4D;
+    const EFIVARFS: u64 = 0xDE5E_81E4;
+    const SECURITYFS: u64 = 0x7363_6673;
+    const XENFS: u64 = 0xABBA_1974;
+    match magic {
+        DEBUGFS | TRACEFS => Part::Machine(TraceKernel),
+        SYSFS | CGROUP | CGROUP2 | CONFIGFS | BINFMT_MISC | EFIVARFS | SECURITYFS | XENFS => {
+            Part::Machine(SysAdmin)
+        }
+        _ => Part::None,
+    }
+}
+
+/// What writing to a file in /proc changes. Nothing there is ever renamed. `is_users_own` says whether it is a setting of a
+/// network namespace that the writer's user has made.
+pub fn of_proc(names: TopNames<'_>, is_users_own: impl FnOnce() -> bool) -> Part {
+    match names {
+        [[b'0'..=b'9', ..], b"task", _, file] | [[b'0'..=b'9', ..], file, ..] => match file {
+            b"net" => Part::Machine(NetAdmin),
+            // The kernel asks for the right to trace.
+            b"mem" => Part::None,
+            _ => Part::Process,
+        },
+        // Waiting for pressure changes nothing.
+        [b"pressure", ..] => Part::None,
+        [b"sysrq-trigger", ..] => Part::Machine(Boot),
+        [b"sys", b"net", ..] if is_users_own() => Part::None,
+        [b"sys", b"net", ..] => Part::Machine(NetAdmin),
+        _ => Part::Machine(SysAdmin),
+    }
+}
