@@ -141,7 +141,7 @@ pub(super) fn departure(sock: Option<SockRef<'_>>, leaving: &Leaving<'_, '_>, he
     match (made, cached) {
         (Ok(label), Some(socket)) if packet.is_ipv4() => DEPARTED.add(socket, last, key4(), label),
         (Ok(label), Some(socket)) => DEPARTED.add(socket, last, key6(), label),
-        (Err(Unlabelled::Outside), Some(socket)) if packet.protocol() == TCP => socket.note_outside(era),
+        (Err(Unlabelled::Outside), Some(socket)) if packet.protocol() == TCP && !leaving.out.enters_vrf() => socket.note_outside(era),
         _ => {}
     }
     match (made, socket) {

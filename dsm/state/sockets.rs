@@ -694,6 +694,7 @@ impl Socket {
         self.era.fetch_add(1 << FLOW_SHIFT, Ordering::Relaxed);
         self.ended.store(0, Ordering::Relaxed);
         self.trusted.store(0, Ordering::Relaxed);
+        self.outside.store(0, Ordering::Relaxed);
         self.starts.store(u64::from(ours) << 32, Ordering::Relaxed);
         let young = if handshake { stream::YOUNG } else { 0 };
         self.stream.store(stream::OURS | young, Ordering::Relaxed);

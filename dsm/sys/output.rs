@@ -125,6 +125,11 @@ impl<'a> Outgoing<'a> {
         self.0.by_ipvs
     }
 
+    /// Whether it enters a VRF. It then passes this hook again, and NAT may have changed its destination.
+    pub(crate) fn enters_vrf(&self) -> bool {
+        self.0.to_vrf
+    }
+
     /// Writes a label into the room that its socket has reserved. False without memory.
     pub(crate) fn fill(&self, skb: &mut Skb<'a>, ip_len: usize, label: LabelWords) -> bool {
         // SAFETY: by the promise of `from_raw`; the packet has a route.

@@ -80,6 +80,7 @@ static noinline unsigned int departs(struct sk_buff *skb, const struct nf_hook_s
 	out.state = state;
 	out.mark = skb->mark;
 	out.by_ipvs = dsm_by_ipvs(skb);
+	out.to_vrf = state->out && netif_is_l3_master(state->out);
 	out.sender = sender_of(sk);
 	out.sk = out.sender == DSM_SENDER_REQUEST ? inet_reqsk((struct sock *)sk)->rsk_listener : sk;
 	out.timeouts = out.sender == DSM_SENDER_CONNECTED || out.sender == DSM_SENDER_CONNECTING ?

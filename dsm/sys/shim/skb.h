@@ -67,6 +67,7 @@ struct dsm_outgoing {
 	u8 timeouts;		/* of a TCP connection, since its last acknowledgement */
 	bool ipv4;
 	bool by_ipvs;
+	bool to_vrf;		/* it will pass the hook again, and NAT only then */
 };
 
 /* See Verdict in dsm/sys/skb.rs. */
