@@ -23,7 +23,7 @@ entries! {
     fn dsm_read_tuple(skb: *mut bindings::sk_buff, data: bindings::dsm_data, ipv4: bool, tuple: *mut bindings::dsm_tuple) -> bool {
         // SAFETY: a netfilter hook's packet, and the shim's buffer.
         let (mut skb, tuple) = unsafe { (Skb::from_raw(skb, data, ipv4), &mut *tuple) };
-        let Some(Tuple { saddr, daddr, ports }) = skb.packet().map(|packet| packet.tuple()) else {
+        let Ok(Tuple { saddr, daddr, ports }) = skb.packet().map(|packet| packet.tuple()) else {
             return false;
         };
         *tuple = bindings::dsm_tuple { saddr, daddr, ports };

@@ -5,7 +5,7 @@
 
 use super::departure::{self, Departure, Leaving};
 use crate::counters::{self, Event};
-use crate::engine::packet::{ICMP, TCP, UDP};
+use crate::engine::packet::{Unreadable, ICMP, TCP, UDP};
 use crate::sys::net::SockRef;
 use crate::sys::output::{Outgoing, Sender};
 use crate::sys::packet::{label_option, Packet};
@@ -27,9 +27,12 @@ enum Speaker<'a> {
 /// See above.
 #[inline(always)]
 pub(crate) fn output<'a>(out: &Outgoing<'a>, skb: &mut Skb<'a>, held: &Held<'_>) -> Verdict {
-    let Some(packet) = skb.packet() else {
+    let ipv4 = skb.is_ipv4();
+    let packet = match skb.packet() {
+        Ok(packet) => packet,
         // Only a raw IPv6 socket sends invalid extension headers, and those are not mediated.
-        return Verdict::of(!skb.is_ipv4());
+        Err(Unreadable::Malformed) if !ipv4 => return Verdict::Accept,
+        Err(_) => return Verdict::Drop,
     };
     let reserved = packet.has_label_first(label_option());
     let leaving = Leaving { packet: &packet, out, reserved };

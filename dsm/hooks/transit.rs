@@ -3,7 +3,7 @@
 //! A packet after NAT and routing: it may wait for a key, need the tunnel, or need a new label. Any context; RCU is held.
 
 use super::{hold, nat, plaintext};
-use crate::engine::packet::{TCP, UDP};
+use crate::engine::packet::{Unreadable, TCP, UDP};
 use crate::sys::packet::label_option;
 use crate::sys::skb::{Skb, Verdict};
 use crate::sys::sync::ptrmap::Held;
@@ -23,8 +23,10 @@ pub(crate) fn passes<'a>(passage: &Passage<'a>, mut skb: Skb<'a>, held: &Held<'_
             },
         }
     }
-    let Some(packet) = skb.packet() else {
-        return Verdict::Accept;
+    let packet = match skb.packet() {
+        Ok(packet) => packet,
+        Err(Unreadable::Malformed) => return Verdict::Accept,
+        Err(Unreadable::Short(_)) => return Verdict::Drop,
     };
     let (ip_len, protocol) = (packet.ip_len(), packet.protocol());
     if matches!(protocol, TCP | UDP) && !packet.has_transport() && !packet.is_fragment() {
@@ -55,7 +57,7 @@ pub(crate) fn passes<'a>(passage: &Passage<'a>, mut skb: Skb<'a>, held: &Held<'_
 
 #[inline(never)]
 fn wait(passage: &Passage<'_>, skb: &mut Skb<'_>, held: &Held<'_>) -> Wait {
-    let Some(packet) = skb.packet().filter(|packet| packet.has_label(label_option()) && !packet.is_fragment()) else {
+    let Some(packet) = skb.packet().ok().filter(|packet| packet.has_label(label_option()) && !packet.is_fragment()) else {
         return Wait::No;
     };
     match passage.of(&packet) {

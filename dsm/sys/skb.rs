@@ -8,6 +8,9 @@ use crate::engine::packet::rewrite::{self, Room};
 use crate::engine::packet::{Headers, LabelWords, Unreadable, TCP};
 use core::marker::PhantomData;
 
+/// The most bytes that the headers of an ordinary packet have.
+const ORDINARY: usize = 256;
+
 /// What a netfilter hook answers.
 #[derive(Clone, Copy)]
 #[repr(u32)]
@@ -90,26 +93,28 @@ impl Skb<'_> {
         !data.bytes.is_null()
     }
 
-    /// Reads its headers. `None` if they are malformed, or cannot be made linear.
+    /// Reads its headers. [`Unreadable::Short`] means that there was no memory to make them linear.
     #[inline(always)]
-    pub(crate) fn packet(&mut self) -> Option<Packet<'_>> {
+    pub(crate) fn packet(&mut self) -> Result<Packet<'_>, Unreadable> {
         loop {
             // SAFETY: by the invariant. The slice is not used after the data has moved: the result borrows `self`.
             let bytes = unsafe { core::slice::from_raw_parts(self.data.bytes, self.data.linear as usize) };
             match Headers::parse(self.ipv4, bytes, self.len()) {
                 // SAFETY: as above.
-                Ok(headers) => return Some(unsafe { Packet::new(headers, self.raw) }),
+                Ok(headers) => return Ok(unsafe { Packet::new(headers, self.raw) }),
                 Err(Unreadable::Short(len)) if self.pull(len) => {}
-                Err(_) => return None,
+                Err(error) => return Err(error),
             }
         }
     }
 
-    /// Makes twice as many bytes linear, so that headers of 64 KiB take at most a dozen rounds.
+    /// Makes the first bytes linear. Beyond any ordinary headers it takes twice as many, which bounds the rounds.
     #[cold]
     fn pull(&mut self, len: usize) -> bool {
+        let wanted = if len <= ORDINARY { len } else { len.saturating_mul(2).min(self.len()) };
         // SAFETY: by the invariant.
-        self.update(unsafe { bindings::dsm_skb_pull(self.raw, len.saturating_mul(2).min(self.len()) as u32) })
+        self.data = unsafe { bindings::dsm_skb_pull(self.raw, wanted as u32) };
+        self.data.linear as usize >= wanted
     }
 
     /// Its first bytes; none if fewer are linear.
@@ -151,7 +156,7 @@ impl Skb<'_> {
     /// Removes its label if that follows the fixed header, and blanks one that follows other headers.
     pub(crate) fn remove_label(&mut self) -> bool {
         let number = label_option();
-        let Some(packet) = self.packet().filter(|packet| packet.has_label(number)) else {
+        let Some(packet) = self.packet().ok().filter(|packet| packet.has_label(number)) else {
             return true;
         };
         let (ipv4, ip_len) = (packet.is_ipv4(), packet.ip_len());

@@ -11,12 +11,13 @@
 #include "inet.h"
 #include "shim.h"
 
-/* A struct dsm_data that these functions return is empty on failure. They invalidate earlier ones. */
+/* A struct dsm_data that these functions return replaces earlier ones. It is empty if they fail and move nothing. */
 
-/* Makes the first bytes linear. */
+/* Tries to make the first bytes linear. The data may move even if that fails. */
 struct dsm_data dsm_skb_pull(struct sk_buff *skb, u32 len)
 {
-	return pskb_may_pull(skb, len) ? dsm_data_of(skb) : (struct dsm_data){};
+	pskb_may_pull(skb, len);
+	return dsm_data_of(skb);
 }
 
 /* Makes the IP headers writable. */
@@ -96,6 +97,7 @@ void dsm_skb_allow_fragments(struct sk_buff *skb, const struct nf_hook_state *st
 	}
 	if (skb->len <= DSM_SMALL)
 		return;
+	dsm_skb_allow_padding(skb);
 	mtu = ip_skb_dst_mtu(state->sk ?: skb->sk, skb);
 	if (skb->len <= mtu || (!skb_is_gso(skb) && skb->len - DSM_LABEL_LEN > mtu))
 		return;

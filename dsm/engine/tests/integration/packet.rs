@@ -174,6 +174,15 @@ proptest! {
     }
 
     #[test]
+    fn no_payload_of_another_protocol_is_asked_for(mut packet in packet()) {
+        const SCTP: u8 = 132;
+        packet.flow.protocol = SCTP;
+        let bytes = packet.bytes();
+        let headers = Headers::parse(packet.ipv4(), &bytes[..packet.ip_len()], bytes.len());
+        prop_assert_eq!(headers.map(|headers| headers.protocol()), Ok(SCTP));
+    }
+
+    #[test]
     fn insertion_at_either_end_gives_the_labelled_packet(packet in packet(), label in label()) {
         let (expected, words) = packet.labelled(&label);
         let (ipv4, ip_len, bytes) = (packet.ipv4(), packet.ip_len(), packet.bytes());

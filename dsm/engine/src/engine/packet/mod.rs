@@ -258,7 +258,13 @@ impl<'a> Headers<'a> {
         };
         let headers = Self::new(ipv4, ip, protocol, transport);
         if !headers.has_transport && fragment >> 3 == 0 {
-            first(total.min(len.wrapping_add(TRANSPORT)))?;
+            // Ask for no payload: making it linear would move the boundaries of SCTP's segments.
+            let needed = match protocol {
+                TCP => TRANSPORT,
+                UDP | UDP_LITE | ICMP => 8,
+                _ => 0,
+            };
+            first(total.min(len.wrapping_add(needed)))?;
         }
         Ok(Self {
             is_fragment: fragment != 0,
