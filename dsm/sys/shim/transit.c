@@ -198,10 +198,11 @@ unsigned int dsm_on_post_routing(void *priv, struct sk_buff *skb, const struct n
 /*
  * In IPv6 fragments, the label's header precedes the fragment header. Conntrack's reassembly then leaves the transport
  * offset behind that header, where IPv6 would look for the header itself, and drop the packet.
+ * IPsec passes a packet here again after decryption. IPv6 has then read that header (dst1), and the offset is right.
  */
 static unsigned int after_reassembly(void *priv, struct sk_buff *skb, const struct nf_hook_state *state)
 {
-	if (IP6CB(skb)->flags & IP6SKB_FRAGMENTED && ipv6_hdr(skb)->nexthdr == NEXTHDR_DEST)
+	if (IP6CB(skb)->flags & IP6SKB_FRAGMENTED && !IP6CB(skb)->dst1 && ipv6_hdr(skb)->nexthdr == NEXTHDR_DEST)
 		skb_set_transport_header(skb, sizeof(struct ipv6hdr));
 	return NF_ACCEPT;
 }
