@@ -30,12 +30,14 @@ pub const SUITE: Suite = Suite {
         "bond-other-denied-app-ok" => |c| over(c, 82, "", BOND),
         "bridge-other-denied-app-ok" => |c| over(c, 83, "", "vlan v$n; ip link add test0 type bridge; ip link set v$n master test0; address"),
         "vrf-with-syn-cookies-other-denied-app-ok" => |c| over(c, 84, "ip vrf exec red", VRF),
+        "vrf-with-a-service-address-other-denied-app-ok" => vrf_service,
         "macvlan-other-denied-app-ok" => |c| over(c, 85, CONTAINER, "container macvlan"),
         "ipvlan-l2-other-denied-app-ok" => |c| over(c, 86, CONTAINER, "container ipvlan mode l2"),
         "ipvlan-l3-other-denied-app-ok" => |c| over(c, 87, CONTAINER, IPVLAN_L3),
         "vxlan-other-denied-app-ok" => |c| over(c, 88, "", "ip link add test0 type vxlan id 1 remote 10.77.0.$peer dstport 4789; address"),
         "wireguard-other-denied-app-ok" => |c| over(c, 89, "", "wireguard test0; address"),
         "ipsec-transport-other-denied-app-ok" => |c| over(c, 90, "", "vlan test0; address; ipsec transport"),
+        "ipsec-datagrams-near-the-mtu-ok" => label::ipsec_padding,
         "ipsec-tunnel-other-denied-app-ok" => |c| over(c, 91, "", "vlan test0; address; ipsec tunnel"),
         "ipsec-in-udp-other-denied-app-ok" => |c| over(c, 92, "", ESP_IN_UDP),
         "plaintext-denied-at-both-ends-in-the-tunnel-ok" => plaintext::cluster_wide,
@@ -85,6 +87,11 @@ const BOND: &str = "vlan v$n; ip link set v$n down; ip link add test0 type bond 
 const VRF: &str =
     "vlan test0; ip link add red up type vrf table 84; ip link set test0 master red; address
 sysctl -qw net.ipv4.tcp_syncookies=2";
+/// The first node translates an address of each family that is not in the node map.
+const SERVICE: &str = "[ $me = 1 ] || exit 0
+ip route add 192.0.2.9 dev test0 vrf red; ip route add 2001:db8::9 dev test0 vrf red
+nft \"table inet service { chain output { type nat hook output priority -100;
+  ip daddr 192.0.2.9 dnat ip to 10.$n.0.2; ip6 daddr 2001:db8::9 dnat ip6 to fd$n::2; }; }\"";
 /// In this mode the node routes its container's packets, and passes them through its own hooks again.
 const IPVLAN_L3: &str = "container ipvlan mode l3
 ip addr add 10.1$n.0.$me/24 dev v$n; ip addr add fd1:$n::$me/64 dev v$n nodad
@@ -103,7 +110,7 @@ if os.fork() == 0:
     os.closerange(0, 3)
     signal.pause()'"#;
 
-const CLEAN: &str = "sysctl -qw net.ipv4.tcp_syncookies=1; pkill python3
+const CLEAN: &str = "sysctl -qw net.ipv4.tcp_syncookies=1; pkill python3; nft destroy table inet service
 printf '%s\\n' 'xfrm policy flush' 'xfrm state flush' 'link del test0' 'link del dsi0' 'link del red' | ip -force -batch - 2>/dev/null
 ip -all netns delete";
 
@@ -149,6 +156,23 @@ fn over(cluster: &Cluster, network: u8, prefix: &str, script: &str) -> TestResul
         Route {
             from,
             to,
+            port: PORT,
+        }
+        .gives_both_verdicts(cluster)
+    })
+}
+
+/// A VRF passes each packet through LOCAL_OUT twice: to the service address, which is outside, and then to the node.
+fn vrf_service(cluster: &mut Cluster) -> TestResult {
+    let outside = r#"<allow from="app other" to="outside"/>"#;
+    enforce(cluster, "", &format!("{RULE}{outside}"))?;
+    with_device(cluster, 93, &format!("{VRF}\n{SERVICE}"), |_| {
+        let prefix = "ip vrf exec red";
+        let [from, server] = NODES.map(|node| Place { node, prefix });
+        let _servers = Servers::start(cluster, server)?;
+        Route {
+            from,
+            to: ["192.0.2.9", "2001:db8::9"],
             port: PORT,
         }
         .gives_both_verdicts(cluster)

@@ -64,6 +64,10 @@ pub const SUITE: Suite = Suite {
             run: |c| script(c, &["unshare", "--net"], SHORT),
         },
         Test {
+            name: "sctp-in-bulk-arrives-whole-ok",
+            run: |c| script(c, &["unshare", "--net"], SCTP_BULK),
+        },
+        Test {
             name: "promoted-address-is-the-node's-until-it-is-removed-ok",
             run: |c| script(c, &[], PROMOTED),
         },
@@ -424,6 +428,20 @@ with contextlib.suppress(OSError):
 error = errors.recv(1500)
 end = error[0] % 16 * 4
 assert error[end:end + 2] == bytes([3, 3]) and error[end - len(route):].startswith(route[:2]), error[:end + 2].hex()
+";
+
+/// Sends so much over SCTP that the kernel batches its packets (GSO). The module must leave their buffers as they are.
+const SCTP_BULK: &str = r"
+import os, socket, subprocess, threading
+subprocess.run('modprobe sctp && ip link set lo up mtu 1500', shell=True, check=True)
+socket.setdefaulttimeout(40)
+server, client = (socket.socket(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_SCTP) for _ in range(2))
+server.bind(('127.0.0.1', 0))
+server.listen()
+client.connect(server.getsockname())
+sent = os.urandom(2 << 20)
+threading.Thread(daemon=True, target=lambda: [client.sendall(sent[at:at + 32768]) for at in range(0, len(sent), 32768)]).start()
+assert server.accept()[0].makefile('rb').read(len(sent)) == sent
 ";
 
 /// Has ipvlan bring what a packet socket wrote to LOCAL_OUT: a header that says it has no bytes, then a good one.

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::DIRECT;
+use super::{DIRECT, with_device};
 use crate::support::enrol::tell;
 use crate::support::policies::Denial;
 use crate::support::verdicts::{
@@ -63,6 +63,34 @@ pub(super) fn mtu(cluster: &mut Cluster) -> TestResult {
         .ok()?;
     check_eq!(result?.stdout, "1400 1400 ", "the path's MTU");
     Ok(())
+}
+
+/// Sends datagrams of each size around the most that IPsec takes in one packet, and waits for the echo of each.
+const NEAR_THE_MTU: &str = "
+import socket, sys
+for address, family in zip(sys.argv[1:], (socket.AF_INET, socket.AF_INET6)):
+    s = socket.socket(family, socket.SOCK_DGRAM)
+    s.settimeout(40)
+    s.connect((address, 5432))
+    for size in range(1340, 1440):
+        s.send(bytes(size))
+        assert len(s.recv(65536)) == size
+";
+
+/// In transport mode, a label changes ESP's padding. The kernel's MTU does not allow for that.
+pub(super) fn ipsec_padding(cluster: &mut Cluster) -> TestResult {
+    enforce(cluster, "", RULE)?;
+    with_device(
+        cluster,
+        94,
+        "vlan test0; address; ipsec transport",
+        |[v4, v6]| {
+            let _servers = Servers::start(cluster, Place::host("colby"))?;
+            let env = format!("/srv/{APP}/env");
+            let argv = [&env, "python3", "-c", NEAR_THE_MTU, v4, v6];
+            cluster.node("munster")?.run(&argv)?.ok().map(drop)
+        },
+    )
 }
 
 /// ngtcp2 sets DF, probes the path's MTU and uses `UDP_SEGMENT`.
