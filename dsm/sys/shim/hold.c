@@ -46,14 +46,23 @@ static u16 wanted[1024];
 static size_t wanted_count;
 static unsigned long asked_at;
 
+/* A packet that a bridge is sending has no route by which it could be sent again. */
+static bool is_bridged(const struct sk_buff *skb)
+{
+#if IS_ENABLED(CONFIG_BRIDGE_NETFILTER)
+	return nf_bridge_get_physoutif(skb);
+#else
+	return false;
+#endif
+}
+
 /* Takes a packet from POST_ROUTING. False if it cannot be held; the manager is asked for the key either way. */
 bool dsm_hold_packet(struct sk_buff *skb, const struct nf_hook_state *state, u32 snid)
 {
 	struct held *held = NULL;
 	bool is_taken;
 
-	/* A packet that a bridge is sending has no route by which it could be sent again. */
-	if (atomic_inc_return(&count) <= MAX_PACKETS && !nf_bridge_get_physoutif(skb) && skb_dst_force(skb))
+	if (atomic_inc_return(&count) <= MAX_PACKETS && !is_bridged(skb) && skb_dst_force(skb))
 		held = kmalloc(sizeof(*held), GFP_ATOMIC | __GFP_NOWARN);
 	is_taken = held && maybe_get_net(state->net);
 	if (is_taken) {
