@@ -65,6 +65,8 @@ fn run(answer: &mut File) -> Result<(), Failure> {
             maximum: most,
         },
     )?;
+    // A UDP socket that has received keeps a page reserved. At the default limit, one of 100,000 would lose its datagram.
+    std::fs::write("/proc/sys/net/ipv4/udp_mem", "400000 400000 400000")?;
     let mode = std::env::var("dsi_bench_mode").ok();
     if mode.is_none() && std::env::var_os("dsi_bench_veth").is_some() {
         veth::make()?;
