@@ -15,7 +15,7 @@ use super::{
 };
 use crate::support::deployment::{SETTINGS, start_ssd, wait_connected};
 use crate::support::enrol::{in_zone, load, status, tell_all, unload};
-use crate::support::policies::{Counters, tcp_ext, until};
+use crate::support::policies::{Counters, until};
 use crate::support::verdicts::at;
 
 /// The suite.
@@ -86,14 +86,34 @@ fn client(kind: &str, to: &str) -> String {
     in_zone(APP, &client)
 }
 
-/// Checks that a first exchange succeeds, that its sender held a packet, and that neither end denied one.
+/// Counts the datagrams and SYNs for `db` that pass these netfilter hooks.
+fn start_counting(node: &Node, hooks: &[&str]) -> TestResult {
+    let mut rules = "add table inet first; delete table inet first; add table inet first; add counter inet first n\n".to_owned();
+    for hook in hooks {
+        rules += &format!(
+            "add chain inet first at_{hook} {{ type filter hook {hook} priority 0; }}
+            add rule inet first at_{hook} udp dport {DB_PORT} counter name n
+            add rule inet first at_{hook} tcp dport {DB_PORT} tcp flags == syn counter name n\n"
+        );
+    }
+    let nft = node.command(&["nft", "-f", "-"]);
+    nft.stdin(rules).run()?.ok().map(drop)
+}
+
+fn counted(node: &Node) -> Result<String, Failure> {
+    let script = "nft list counter inet first n | grep -o 'packets [1-9][0-9]*'";
+    Ok(node.sh(script)?.ok()?.stdout)
+}
+
+/// Checks that a first exchange succeeds, that its sender held a packet, and that none was lost or denied.
 fn first_contact(
     from: &Node,
     to: &Node,
     exchange: impl FnOnce() -> Result<Output, Failure>,
 ) -> TestResult {
     let (before, marks) = (Counters::of(from)?, [from.kernel_mark(), to.kernel_mark()]);
-    let timeouts = tcp_ext(from, "TCPSynRetrans")?;
+    start_counting(from, &["output", "forward"])?;
+    start_counting(to, &["input"])?;
     let said = exchange()?.ok()?.stdout;
     println!("     {}", said.trim());
     let held = Counters::of(from)?.rise(&before, "out-held")?;
@@ -105,8 +125,10 @@ fn first_contact(
         denials.retain(|line| line.contains("denied") && line.contains(&port));
         check!(denials.is_empty(), "{}: {denials:?}", node.name);
     }
-    check_eq!(tcp_ext(from, "TCPSynRetrans")?, timeouts, "repeated SYNs");
-    Ok(())
+    // A slow key fetch makes TCP repeat its SYN, which would hide the loss of the first.
+    until("every first packet to arrive", || {
+        Ok(counted(from)? == counted(to)?)
+    })
 }
 
 fn first_packets(cluster: &mut Cluster) -> TestResult {
