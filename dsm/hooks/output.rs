@@ -73,8 +73,8 @@ fn speaker<'a>(Leaving { packet, out, reserved }: &Leaving<'_, 'a>) -> Speaker<'
         Sender::Raw if ipv4 => out.sock().map_or(Speaker::Nobody, Speaker::Raw),
         _ if !is_labelled(packet) => Speaker::Nobody,
         // The kernel answers a stray segment in the name of the socket that it came to (orig_sk of ip_send_unicast_reply).
-        // That answer belongs to no connection, so the zone's label would cover no initial sequence numbers, and whoever
-        // provokes it could use it on a connection of their own. IPv6 sends these from a control socket.
+        // That answer belongs to no connection, so the zone's label would cover no initial sequence numbers, and an attacker
+        // who provokes it could reuse the label on another connection. IPv6 sends these from a control socket.
         Sender::Listener | Sender::Connecting if ipv4 && protocol == TCP && !packet.is_syn() => Speaker::Kernel,
         Sender::Listener | Sender::Connecting | Sender::Connected | Sender::Request => or_kernel(out.sock()),
         // A tunnel makes datagrams of anything, but only a TCP socket can be asked about a segment: tc can rewrite a header.
