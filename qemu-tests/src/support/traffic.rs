@@ -22,7 +22,7 @@ pub const TCP: u16 = 7211;
 /// How long a client waits for what has to come.
 pub const ALLOWED_MS: &str = "170000";
 /// Shortest pause on a kernel with its checkers on: more requests leave it no time for anything else.
-const DEBUG_PAUSE_MS: u32 = 1000;
+pub const DEBUG_PAUSE_MS: u32 = 1000;
 /// The clients of a node go on until this is there.
 const STOP: &str = "/tmp/stop-traffic";
 

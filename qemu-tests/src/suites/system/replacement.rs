@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use crate::support::enrol::{YNL_DO, status, tell};
 use crate::support::policies::{Counters, until};
+use crate::support::traffic::DEBUG_PAUSE_MS;
 use crate::support::verdicts::{
     APP, COLBY, DB, NODES, OTHER, PORT, PROTOCOLS, Place, RULE, Route, Servers, at, enforce,
     install, policy, setup,
@@ -65,9 +66,9 @@ fn spawn(node: &Node, name: &str, command: &str) -> Result<Process, Failure> {
 }
 
 /// Clients that fail at their first loss: long and short flows, and new processes that inherit their zone.
-fn allowed_clients(munster: &Node) -> Result<Vec<Process>, Failure> {
+fn allowed_clients(munster: &Node, pause_ms: u32) -> Result<Vec<Process>, Failure> {
     let [v4, v6] = COLBY.map(|address| at(address, PORT));
-    let load = format!("--until-file {STOP} --timeout-ms 170000 --interval-ms 20");
+    let load = format!("--until-file {STOP} --timeout-ms 170000 --interval-ms {pause_ms}");
     let clients = [
         format!("udp-client --to {v4}"),
         format!("udp-client --to {v6} --unconnected --size 1400"),
@@ -78,7 +79,8 @@ fn allowed_clients(munster: &Node) -> Result<Vec<Process>, Failure> {
         .map(|client| format!("/srv/{APP}/dsi-traffic {client} {load}"))
         .to_vec();
     commands.push(format!(
-        "/srv/{APP}/env sh -ec 'until test -e {STOP}; do dsi-traffic tcp-client --to {v4} --timeout-ms 170000; sleep 0.5; done'"
+        "/srv/{APP}/env sh -ec 'until test -e {STOP}; do dsi-traffic tcp-client --to {v4} --timeout-ms 170000; sleep {}; done'",
+        f64::from(pause_ms) / 40.0
     ));
     let start = |(n, command): (_, &String)| spawn(munster, &format!("allowed-{n}"), command);
     commands.iter().enumerate().map(start).collect()
@@ -91,7 +93,11 @@ fn under_load(cluster: &Cluster, rounds: usize, first: impl FnOnce() -> TestResu
     munster.remove(STOP)?;
     let _servers = Servers::start(cluster, Place::host("colby"))?;
     let before = [Counters::of(munster)?, Counters::of(colby)?];
-    let allowed = allowed_clients(munster)?;
+    let pause_ms = match cluster.images.is_debug() {
+        true => DEBUG_PAUSE_MS,
+        false => 20,
+    };
+    let allowed = allowed_clients(munster, pause_ms)?;
     let (mut traps, mut forbidden) = (Vec::new(), Vec::new());
     for protocol in PROTOCOLS {
         // It exits when anything reaches it.
@@ -101,8 +107,9 @@ fn under_load(cluster: &Cluster, rounds: usize, first: impl FnOnce() -> TestResu
         trap.wait_line("serving")?;
         traps.push(trap);
         let client = format!(
-            "/srv/{OTHER}/dsi-traffic {protocol}-client --to {} --keep-going --timeout-ms 100 --until-file /never",
-            at(COLBY[0], FORBIDDEN)
+            "/srv/{OTHER}/dsi-traffic {protocol}-client --to {} --keep-going --timeout-ms {} --until-file /never",
+            at(COLBY[0], FORBIDDEN),
+            5 * pause_ms
         );
         forbidden.push(spawn(munster, &format!("forbidden-{protocol}"), &client)?);
     }
