@@ -320,6 +320,9 @@ fn limit_crossed(cluster: &mut Cluster) -> TestResult {
     for name in ["colby", "munster", "limerick"] {
         wait_connected(colby, name)?;
     }
+    check_eq!(contacts(munster)?.len(), 2, "keys kept past the limit");
+    // This key arrived while munster still fetched keys, so one packet is held until the module has checked the path.
+    reaches(munster, LIMERICK)?;
     // The existing pairs are contacts, so they get the next keys too.
     let epoch = status(munster)?["key-epoch"].as_u64().unwrap_or(0);
     until("a rotation", || {
