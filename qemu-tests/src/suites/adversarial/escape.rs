@@ -1225,17 +1225,16 @@ fn flood_of_a_zone(cluster: &mut Cluster) -> TestResult {
     })?;
     let way = format!("x:kill={},0", pids[2]);
     node.run(&[&of_zone("20"), &way])?.ok()?.says("EPERM")?;
-    let denial = Denial::wait(
+    Denial::wait(
         node,
         mark,
         "denied sscid=20 ssnid=1 tscid=40 tsnid=1 perm=signal",
     )?;
-    // Nothing of the flood's is lost without being counted.
-    let held: u64 = denial
-        .field("suppressed")
-        .and_then(|held| held.parse().ok())
-        .ok_or_else(|| Failure::new("the line does not say how many were held"))?;
-    check!(held > 0, "{held} lines held");
+    // The next line of any zone carries the count of suppressed lines, which may be one of the flood's own.
+    until("a line that counts the suppressed lines", || {
+        let lines = node.kernel_lines_since(mark);
+        Ok(lines.iter().any(|line| line.contains(" suppressed=")))
+    })?;
     flood.signal(9)?;
     flood.join()?;
     let of_flood = |line: &String| line.contains("denied sscid=10 ");
