@@ -66,7 +66,14 @@ impl Disk {
         let ballot = wire::ballot(vote).encode_to_vec();
         self.write(Durability::Immediate, |transaction| {
             put(transaction, VOTE, &ballot)
-        })
+        })?;
+        *self.saved_vote.write() = Some(*vote);
+        Ok(())
+    }
+
+    /// This server's vote, if it has been raised above one that it had. It does not read the file.
+    pub fn vote_above(&self, former: Vote) -> Option<Vote> {
+        self.saved_vote.read().filter(|saved| *saved > former)
     }
 
     /// The last entry that was deleted, and the last one that is there.

@@ -21,6 +21,7 @@ use redb::{Database, Durability, ReadTransaction, ReadableDatabase as _, WriteTr
 use tokio::sync::watch;
 
 use super::interface::Revision;
+use super::log::types::Vote;
 use super::schema::tables::JOURNAL;
 use crate::error::StoreError;
 use crate::state::State;
@@ -36,6 +37,8 @@ pub struct Disk {
     own: ServerId,
     arbiter: bool,
     format: AtomicU32,
+    /// The last vote that was saved since the file was opened.
+    saved_vote: RwLock<Option<Vote>>,
     state: RwLock<State>,
     /// Files that managers are sent: of the newest policy, and of its way back if it has to be confirmed.
     pub(super) kept: RwLock<PolicyCache>,

@@ -18,6 +18,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::election::{self, Elections};
+use super::fence::Fenced;
 use super::network::{Credentials, Network};
 use super::service::{Certifier, PeersService};
 use super::storage::RaftStorage;
@@ -262,7 +263,7 @@ pub(crate) async fn take_part(
     let raft = openraft::Raft::new(
         disk.own(),
         Arc::new(config),
-        network.clone(),
+        Fenced::new(network.clone(), disk.clone()),
         storage.clone(),
         storage.clone(),
     );

@@ -2,6 +2,7 @@
 
 mod deltas;
 pub mod election;
+pub mod fence;
 pub mod group;
 pub mod handover;
 mod membership;

@@ -186,3 +186,49 @@ fn reverted_leader_does_not_resume_its_term() {
         assert!(all_have(&group, "a") && all_have(&group, "c"));
     });
 }
+
+#[test]
+fn deposed_leader_does_not_send_the_entries_of_its_successor() {
+    simulate(async {
+        let (group, _) = settled(Shape::Five).await;
+        let last = |id| up(&group, id).disk.log_state().unwrap().1;
+        let common = last(1);
+        let after = common.unwrap().index + 1;
+        let tail = |id| up(&group, id).disk.entries(after.., false).unwrap();
+        let append = |id| {
+            let (number, bytes) = (0, Vec::new());
+            let raft = up(&group, id).raft;
+            tokio::spawn(async move { raft.client_write(Proposal::Part { number, bytes }).await });
+            sleep(HEARTBEAT)
+        };
+
+        // Server 5 gets one entry that is never committed. Server 1 keeps trying to send it a second one.
+        cut(&group, 1, &[2, 3, 4]);
+        cut(&group, 5, &[2, 3, 4]);
+        append(1).await;
+        let uncommitted = last(5);
+        assert!(uncommitted > common);
+        cut(&group, 1, &[5]);
+        append(1).await;
+        sleep(LONG).await;
+
+        // The next leader overwrites both on server 1, which can then reach server 5 again.
+        let successor = leaders(&group)[1];
+        append(successor).await;
+        let overwrite = AppendEntriesRequest {
+            vote: vote(&group, successor),
+            prev_log_id: common,
+            leader_commit: common,
+            entries: tail(successor),
+        };
+        let response = up(&group, 1).elections.append(overwrite, false).await;
+        assert_eq!(response.unwrap(), AppendEntriesResponse::Success);
+        group.net.0.lock().cut.remove(&(1, 5));
+        sleep(LONG).await;
+        assert_eq!(last(5), uncommitted);
+
+        heal(&group).await;
+        let ids = |id| Vec::from_iter(tail(id).iter().map(|it| it.log_id));
+        assert_eq!(ids(5), ids(successor));
+    });
+}

@@ -16,6 +16,7 @@ use crate::store::disk::Disk;
 use crate::store::disk::create::InitialState;
 use crate::store::log::types::Raft;
 use crate::store::raft::election::{self, Elections};
+use crate::store::raft::fence::Fenced;
 use crate::store::raft::handover;
 use crate::store::raft::storage::RaftStorage;
 use crate::store::tests::memory_file::MemoryFile;
@@ -174,7 +175,7 @@ impl Group {
         let raft = Raft::new(
             id,
             Arc::new(config),
-            ways.clone(),
+            Fenced::new(ways.clone(), disk.clone()),
             storage.clone(),
             storage.clone(),
         );
