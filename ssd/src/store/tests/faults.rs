@@ -215,14 +215,13 @@ pub async fn run(seed: u64, shape: Shape) -> (State, Option<LogId>) {
     group.net.0.lock().cut.clear();
     let until = Instant::now() + DEADLINE;
     let lost = with_arbiter.then(|| random.u64(1..=2));
-    let is_undetected = || group.net.0.lock().reverted.is_some();
     for id in shape.ids() {
-        if !group.net.is_up(id) && (Some(id) != lost || is_undetected()) {
+        if !group.net.is_up(id) && (Some(id) != lost || !group.is_repaired()) {
             group.start(id).await;
         }
     }
-    while is_undetected() {
-        assert!(Instant::now() < until, "no leader finds the reverted log");
+    while !group.is_repaired() {
+        assert!(Instant::now() < until, "no leader repairs the reverted log");
         sleep(HEARTBEAT).await;
     }
     if let Some(id) = lost {

@@ -27,6 +27,8 @@ pub struct Group {
     /// For what passes through a file.
     directory: tempfile::TempDir,
     pub files: Mutex<BTreeMap<ServerId, MemoryFile>>,
+    /// The last revert, until the server has its entries back.
+    unrepaired: Mutex<Option<Reverted>>,
 }
 
 /// What is in a new server's file.
@@ -78,6 +80,7 @@ impl Group {
         let group = Self {
             files: Mutex::new(shape.ids().map(file).collect()),
             directory: tempfile::tempdir().unwrap(),
+            unrepaired: Mutex::default(),
             net,
         };
         // After the directories, whose names are left to chance, too.
@@ -94,18 +97,28 @@ impl Group {
         self.files.lock()[&id].after_power_loss(random)
     }
 
-    /// Restarts a running server from an earlier copy of its disk, unless another revert is still undetected.
+    /// Restarts a running server from an earlier copy of its disk, unless the last revert is not repaired yet.
     pub async fn revert(&self, id: ServerId, copy: MemoryFile, random: &mut fastrand::Rng) {
         let up = self.net.0.lock().up.get(&id).cloned();
-        let Some(Up { disk, .. }) = up.filter(|_| self.net.0.lock().reverted.is_none()) else {
+        let Some(Up { disk, .. }) = up.filter(|_| self.is_repaired()) else {
             return;
         };
         self.stop(id, random).await;
         let vote = disk.vote().unwrap().unwrap_or_default();
         let last = disk.log_state().unwrap().1;
-        self.net.0.lock().reverted = Some(Reverted { id, vote, last });
+        let reverted = Some(Reverted { id, vote, last });
+        self.net.0.lock().reverted = reverted;
+        *self.unrepaired.lock() = reverted;
         self.files.lock().insert(id, copy);
         self.start(id).await;
+    }
+
+    /// Whether the last reverted server has its entries back. Until then another server may hold their only copy.
+    pub fn is_repaired(&self) -> bool {
+        let (shared, mut unrepaired) = (self.net.0.lock(), self.unrepaired.lock());
+        let last = |id| shared.up.get(&id)?.disk.log_state().unwrap().1;
+        unrepaired.take_if(|it| shared.reverted.is_none() && last(it.id) >= it.last);
+        unrepaired.is_none()
     }
 
     /// Gives all of them a vote, by whoever leads. A change is refused while the one before is under way, and on a busy machine
