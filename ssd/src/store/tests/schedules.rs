@@ -1,6 +1,7 @@
 //! Many runs of [`super::faults`] on simulated time, where the same seed gives the same run, message by message.
 //!
-//! `DSI_SCHEDULES` sets their number. A failing run prints its seed, and `DSI_FAULT_SEED` repeats it.
+//! The default seeds are fixed. `DSI_SCHEDULES` runs that many from a random start. A failing run prints its seed, and
+//! `DSI_FAULT_SEED` repeats it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -40,13 +41,10 @@ const SHAPES: [Shape; 8] = [
 
 #[test]
 fn nothing_acknowledged_is_lost_in_any_schedule() {
-    let repeated = variable("DSI_FAULT_SEED");
-    let (first, count) = match repeated {
-        Some(seed) => (seed, 1),
-        None => (
-            fastrand::u64(..1 << 48),
-            variable("DSI_SCHEDULES").unwrap_or(USUAL),
-        ),
+    let (first, count) = match (variable("DSI_FAULT_SEED"), variable("DSI_SCHEDULES")) {
+        (Some(seed), _) => (seed, 1),
+        (None, Some(count)) => (fastrand::u64(..1 << 48), count),
+        (None, None) => (0, USUAL),
     };
     let next = AtomicU64::new(first);
     let work = || {
@@ -72,8 +70,7 @@ fn nothing_acknowledged_is_lost_in_any_schedule() {
 
 #[test]
 fn the_same_seed_gives_the_same_run() {
-    let first = fastrand::u64(..1 << 48);
-    for seed in first..first + 3 {
+    for seed in 0..3 {
         assert!(run(seed) == run(seed), "seed {seed} gave two runs");
     }
 }
