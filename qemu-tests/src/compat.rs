@@ -20,6 +20,7 @@ pub mod shell {
         input: impl std::io::BufRead,
     ) -> TestResult {
         dsi_harness::shell::run(
+            "newest",
             crate::suites::choice(Some(names)),
             names,
             needs,

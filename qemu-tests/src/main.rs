@@ -31,10 +31,12 @@ fn main() -> ExitCode {
     match options(std::env::args().skip(1)) {
         Ok(Do::Tests(options)) => ExitCode::from(run(choice(options.filter.as_deref()), &options)),
         Ok(Do::Shell {
+            kernel,
             nodes,
             needs,
             no_build,
         }) => match shell::run(
+            &kernel,
             choice(Some(&nodes)),
             &nodes,
             &needs,
@@ -62,6 +64,7 @@ fn main() -> ExitCode {
 enum Do {
     Tests(Options),
     Shell {
+        kernel: String,
         nodes: String,
         needs: Vec<Need>,
         no_build: bool,
@@ -107,6 +110,7 @@ fn options(mut args: impl Iterator<Item = String>) -> Result<Do, String> {
     }
     Ok(match shell {
         Some(nodes) => Do::Shell {
+            kernel: options.kernel,
             nodes,
             needs,
             no_build: options.no_build,

@@ -205,7 +205,19 @@ pub fn boot_with(
     no_build: bool,
     run: impl FnOnce(&mut Cluster) -> TestResult,
 ) -> TestResult {
-    let ready = prepare(needs, "newest", no_build)?;
+    boot_kernel("newest", name, nodes, needs, no_build, run)
+}
+
+/// As [`boot_with`], on this kernel.
+pub(crate) fn boot_kernel(
+    kernel: &str,
+    name: &str,
+    nodes: &[NodeSpec],
+    needs: &[Need],
+    no_build: bool,
+    run: impl FnOnce(&mut Cluster) -> TestResult,
+) -> TestResult {
+    let ready = prepare(needs, kernel, no_build)?;
     let mut cluster = Cluster::boot(nodes, &ready.images, &ready.payload, &ready.dir.join(name))?;
     run(&mut cluster)
 }

@@ -7,12 +7,13 @@ use std::time::Instant;
 
 use crate::cluster::{Cluster, NodeSpec};
 use crate::fault::{Failure, Fault};
-use crate::runner::boot_with;
+use crate::runner::boot_kernel;
 use crate::suite::{Need, Suite, TestResult};
 
 /// Boots nodes with these names (comma-separated), or those of the suite `NAME/`, with all that this checkout builds, and
 /// serves `input`.
 pub fn run(
+    kernel: &str,
     suites: &[Suite],
     names: &str,
     needs: &[Need],
@@ -22,15 +23,20 @@ pub fn run(
     if let Some(name) = names.strip_suffix('/') {
         let suite = suites.iter().find(|suite| suite.name == name);
         let suite = suite.ok_or_else(|| Failure::new(format!("there is no suite '{name}'")))?;
-        return boot_with("shell", suite.nodes, suite.needs, no_build, |cluster| {
-            serve(cluster, Some(suite), input)
-        });
+        return boot_kernel(
+            kernel,
+            "shell",
+            suite.nodes,
+            suite.needs,
+            no_build,
+            |cluster| serve(cluster, Some(suite), input),
+        );
     }
     let nodes: Vec<NodeSpec> = names
         .split(',')
         .map(|name| NodeSpec::new(String::leak(name.to_owned())))
         .collect();
-    boot_with("shell", &nodes, needs, no_build, |cluster| {
+    boot_kernel(kernel, "shell", &nodes, needs, no_build, |cluster| {
         serve(cluster, None, input)
     })
 }
