@@ -5,6 +5,7 @@
 //! may touch the host's network: frames travel between QEMU and the switch over Unix sockets in the run's directory.
 
 pub mod agent;
+pub mod clock;
 pub mod cluster;
 pub mod console;
 pub mod fault;

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
+use crate::clock;
 use crate::console::Console;
 use crate::fault::{Failure, Fault};
 use crate::protocol::{Answer, Ask, Bytes, Command, Ended, Request, Response};
@@ -106,7 +107,7 @@ impl Link {
         let asked = self.began.elapsed().as_secs_f64();
         self.send(&line)
             .map_err(|error| self.lost(format!("cannot be asked: {error}")))?;
-        let answer = receiver.recv_timeout(patience + GRACE);
+        let answer = receiver.recv_timeout(clock::on_host(patience) + GRACE);
         let took = self.began.elapsed().as_secs_f64() - asked;
         let what = described(&request.ask);
         // For who wonders where the time goes; a full disk fails no test.
@@ -767,7 +768,8 @@ impl Node {
     /// Waits for a line of the kernel's log (level info or above) with `text` after a mark.
     pub fn wait_kernel_line(&self, mark: u64, text: &str) -> Result<String, Failure> {
         let console = Console::new(lock(&self.console).path());
-        console.wait_line(mark, text, PATIENCE).ok_or_else(|| {
+        let patience = clock::on_host(PATIENCE);
+        console.wait_line(mark, text, patience).ok_or_else(|| {
             Failure::new(format!(
                 "{}: the kernel's log has no line with '{text}'; it ends:\n{}",
                 self.name,

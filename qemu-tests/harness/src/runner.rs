@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
+use crate::clock;
 use crate::cluster::{Cluster, NodeSpec};
 use crate::fault::{Failure, Fault};
 use crate::images::{Images, Payload, build_programs, program_dir};
@@ -218,6 +219,7 @@ pub(crate) fn boot_kernel(
     run: impl FnOnce(&mut Cluster) -> TestResult,
 ) -> TestResult {
     let ready = prepare(needs, kernel, no_build)?;
+    clock::select(needs, &ready.images);
     let mut cluster = Cluster::boot(nodes, &ready.images, &ready.payload, &ready.dir.join(name))?;
     run(&mut cluster)
 }
@@ -360,6 +362,7 @@ fn run_suite(suite: &Suite, tests: &[Test], ready: &Ready, underway: &Underway) 
         };
     }
     let began = Instant::now();
+    clock::select(suite.needs, &ready.images);
     // Booting has a deadline of its own.
     let booting = underway.of(&format!("{}/boot", suite.name), Vec::new(), || {
         Cluster::boot(suite.nodes, &ready.images, &ready.payload, &dir)

@@ -23,6 +23,8 @@ pub enum Need {
     Programs,
     /// Unmodified SPIFFE clients, in `/opt/spiffe`.
     Spiffe,
+    /// Guests that keep up with timers of about a second. On the debug kernel, their [clocks](crate::clock) are slowed.
+    Timers,
     /// A full Debian machine as every node's root filesystem, and the files of `qemu-tests/guest/services`.
     Machine,
     /// The programs of Kubernetes and the files of `qemu-tests/guest/kubernetes`, in `/opt/kubernetes`.

@@ -8,6 +8,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use crate::clock;
 use crate::fault::Fault;
 use crate::firmware;
 use crate::images::Images;
@@ -216,6 +217,7 @@ impl Vm {
             .stdin(Stdio::from(OwnedFd::from(guest_end)))
             .stdout(output)
             .stderr(errors);
+        clock::configure(&mut command)?;
         let child = command.spawn().map_err(|error| Fault::Qemu {
             node: name.clone(),
             detail: format!("cannot be started: {error}; setpriv (util-linux) and qemu-system-x86_64 are needed: make setup"),

@@ -9,6 +9,7 @@ use dsp_schema::{CompileInput, compile, parse};
 
 use crate::support::enrol::{status, tell};
 use crate::support::signer::{Signer, anchor_request, cluster_uuid, install};
+use dsi_harness::clock;
 use dsi_harness::cluster::Cluster;
 use dsi_harness::fault::{Failure, Fault};
 use dsi_harness::node::{Node, Output, PATIENCE, Process};
@@ -94,7 +95,7 @@ pub fn kept<T: 'static>(cluster: &Cluster) -> Result<&T, Failure> {
 
 /// Asks again and again, ever less often, with the harness' patience: an emulated machine that is always asked gets nothing done.
 pub fn until(what: &str, mut holds: impl FnMut() -> Result<bool, Failure>) -> Result<(), Failure> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + clock::on_host(PATIENCE);
     let mut pause = Duration::from_millis(100);
     while !holds()? {
         check!(Instant::now() < deadline, "waited in vain for {what}");

@@ -31,7 +31,7 @@ pub const SUITE: Suite = Suite {
         NodeSpec::new("limerick"),
         NodeSpec::new("router").memory_mib(256),
     ],
-    needs: &[Need::Module, Need::Servers],
+    needs: &[Need::Module, Need::Servers, Need::Timers],
     setup: |cluster| setup_with(cluster, ""),
     tests: tests![
         "direct-paths-need-no-device-or-rule-ok" => direct_paths,
