@@ -187,11 +187,12 @@ fn container(cluster: &mut Cluster) -> TestResult {
 /// The router drops labels, so a first packet waits for the tunnel. Only the node behind NAT can open that.
 fn behind_nat(cluster: &mut Cluster) -> TestResult {
     let (colby, munster) = (cluster.node("colby")?, cluster.node("munster")?);
+    let before = contacts(munster)?;
     let limerick = join(cluster, "limerick", LIMERICK)?;
     first_contact(limerick, colby, || {
         Ok(limerick.sh(&client("udp", COLBY[0]))?)
     })?;
-    check_eq!(contacts(munster)?, [1], "contacts of a third node");
+    check_eq!(contacts(munster)?, before, "contacts of a third node");
     first_contact(munster, limerick, || {
         Ok(munster.sh(&client("udp", LIMERICK[0]))?)
     })
