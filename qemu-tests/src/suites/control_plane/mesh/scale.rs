@@ -13,6 +13,8 @@ use super::{apply, routes_via, stop_manager};
 use crate::support::deployment::start_smd;
 
 const PEERS: u32 = 10_000;
+/// The debug kernel is far slower. This many still exceed the limit for a thread per peer.
+const DEBUG_PEERS: u32 = 300;
 const STORED: &str = "/var/lib/dsi/node/peers.bin";
 
 fn peer(number: u32) -> v1::Node {
@@ -49,10 +51,15 @@ fn kernel_memory(node: &Node) -> Result<u64, Failure> {
 }
 
 pub(super) fn ten_thousand(cluster: &mut Cluster) -> TestResult {
+    let peers = if cluster.images.is_debug() {
+        DEBUG_PEERS
+    } else {
+        PEERS
+    };
     apply(cluster, "mode='enforcing' encryption='required'", "")?;
     let munster = cluster.node("munster")?;
     routes_via(munster, super::COLBY, "dsi0")?;
-    let all = number(munster, "wg show dsi0 peers | wc -l")? + u64::from(PEERS);
+    let all = number(munster, "wg show dsi0 peers | wc -l")? + u64::from(peers);
     let resident = "busybox awk '/^RssAnon:/ { print $2 }' /proc/$(pgrep -nx smd)/status";
     let resident_before = number(munster, resident)?;
     stop_manager(cluster, "munster")?;
@@ -61,14 +68,14 @@ pub(super) fn ten_thousand(cluster: &mut Cluster) -> TestResult {
     // Protobuf merges a repeated occurrence of a message field, here the node map, with the first.
     let mut stored = munster.read(STORED)?;
     let map = v1::NodeMap {
-        nodes: (1..=PEERS).map(peer).collect(),
+        nodes: (1..=peers).map(peer).collect(),
         ..v1::NodeMap::default()
     };
     prost::encoding::message::encode(1, &map, &mut stored);
     munster.write_mode(STORED, stored, 0o600)?;
     let before = kernel_memory(munster)?;
     let manager = start_smd(munster)?;
-    let line = manager.wait_line_for(&format!("peers={PEERS}"), 3 * PATIENCE)?;
+    let line = manager.wait_line_for(&format!("peers={peers}"), 3 * PATIENCE)?;
     println!("     {line}");
     check_eq!(number(munster, "wg show dsi0 peers | wc -l")?, all, "peers");
     for family in ["-4", "-6"] {
@@ -82,9 +89,12 @@ pub(super) fn ten_thousand(cluster: &mut Cluster) -> TestResult {
         );
     }
     let processes = number(munster, "ls /proc | wc -l")?;
-    check!(processes < 1000, "{processes} processes and kernel threads");
+    check!(
+        processes < u64::from(peers.min(1000)),
+        "{processes} processes and kernel threads"
+    );
     println!(
-        "     {PEERS} peers: kernel +{} KiB, smd +{} KiB",
+        "     {peers} peers: kernel +{} KiB, smd +{} KiB",
         kernel_memory(munster)?.saturating_sub(before),
         number(munster, resident)?.saturating_sub(resident_before),
     );
