@@ -15,6 +15,7 @@
 //        workload serve KIND         the server of shapes.c for udp, tcp or unix
 //        workload turns              some operations on all CPUs in turn (turns.c); one line "window NAME OPERATIONS" each
 //        workload loopback           only brings the loopback device up
+//        workload profile_begin      starts the profile of other programs; profile_end stops it
 //        workload exit               does nothing
 //        workload exec LEFT ALL T0   inner step of the execve operation
 // With dsi_bench_sockets=N in its environment it starts "hold N" first, between sockets of its own, and measures two
@@ -662,6 +663,14 @@ int main(int argc, char **argv)
 	}
 	if (argc == 2 && strcmp(argv[1], "exit") == 0)
 		return 0;
+	if (argc == 2 && strcmp(argv[1], "profile_begin") == 0) {
+		profile_begin();
+		return 0;
+	}
+	if (argc == 2 && strcmp(argv[1], "profile_end") == 0) {
+		profile_end();
+		return 0;
+	}
 	setvbuf(stdout, NULL, _IOFBF, 4096);
 	loopback_up();
 	if (argc == 2 && strcmp(argv[1], "loopback") == 0)

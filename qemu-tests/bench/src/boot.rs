@@ -40,6 +40,8 @@ pub enum Mode {
     SharedWrites(Plugin),
     /// The instructions of requests to real servers.
     Programs,
+    /// The instructions of a request of this load by address.
+    ProgramProfile(String, Plugin),
 }
 
 /// A plugin of QEMU that observes the guest.
@@ -108,7 +110,8 @@ impl Guest {
             Mode::Operations => Outcome::parse(config, None, &answer),
             Mode::Profile(operation, _) => Outcome::parse(config, Some(operation), &answer),
             Mode::SharedWrites(_) => Outcome::read(config, &answer),
-            Mode::Programs => programs::parse(config, &answer),
+            Mode::Programs => programs::parse(config, None, &answer),
+            Mode::ProgramProfile(load, _) => programs::parse(config, Some(load), &answer),
         }
         .map_err(complaint)
     }
@@ -155,6 +158,9 @@ impl Guest {
         match &self.mode {
             Mode::Operations => {}
             Mode::Programs => line += " dsi_bench_mode=programs",
+            Mode::ProgramProfile(load, _) => {
+                line += &format!(" dsi_bench_mode=programs dsi_bench_only={load}");
+            }
             Mode::Profile(operation, _) => line += &format!(" dsi_bench_only={operation}"),
             Mode::SharedWrites(_) => {
                 line += " dsi_bench_mode=shared-writes";
@@ -184,7 +190,10 @@ impl Guest {
         .arg("-initrd")
         .arg(place(out, config, "cpio"))
         .args(["-append", &line]);
-        if let Mode::Profile(_, plugin) | Mode::SharedWrites(plugin) = &self.mode {
+        if let Mode::Profile(_, plugin)
+        | Mode::ProgramProfile(_, plugin)
+        | Mode::SharedWrites(plugin) = &self.mode
+        {
             let (begin, end) = plugin.marks;
             let plugin = plugin.path.display();
             let counts = place(out, config, "counts");

@@ -24,7 +24,7 @@ use shared_writes::Report;
 const USAGE: &str = "usage: dsi-bench --kernel VMLINUZ --module DSM.KO --init PROGRAM --workload PROGRAM \
 [--peers DIRECTORY] --out DIRECTORY --release RELEASE --revision REVISION \
 [--config bare,hooks,dsm,ports,nft_map,bpf_lsm,cipso,nat,wireguard,scale,memory] \
-[--profile OPERATION | --mode shared-writes|programs] [--plugin SHARED-OBJECT --marks BEGIN,END]";
+[--profile OPERATION] [--mode shared-writes|programs] [--plugin SHARED-OBJECT --marks BEGIN,END]";
 
 /// What is measured where nothing is asked for.
 const EVERYTHING: &str = "bare,hooks,dsm,ports,nft_map,bpf_lsm,cipso,nat,wireguard,scale,memory";
@@ -62,7 +62,9 @@ fn run(arguments: &Arguments) -> Result<ExitCode, Fault> {
             print!("{}", table.text(release, revision));
             write(out.join("kernel.json"), &table.json(release, revision))?;
         }
-        Mode::Profile(operation, _) => print!("{}", profile::text(&outcomes, operation, out)?),
+        Mode::Profile(operation, _) | Mode::ProgramProfile(operation, _) => {
+            print!("{}", profile::text(&outcomes, operation, out)?);
+        }
         Mode::SharedWrites(_) => return report_shared_writes(arguments, &outcomes),
         Mode::Programs => {
             print!("{}", programs::text(&outcomes));
@@ -138,7 +140,14 @@ fn arguments() -> Result<Arguments, Fault> {
     };
     let mode = match (chosen.0, chosen.1.as_deref()) {
         (None, None) => Mode::Operations,
-        (Some(operation), None) => Mode::Profile(known(operation)?, plugin()?),
+        (Some(operation), None) => {
+            let operations = outcome::operations().chain(outcome::group_operations());
+            let names = operations.map(|(name, _)| name);
+            Mode::Profile(known(operation, names)?, plugin()?)
+        }
+        (Some(load), Some("programs")) => {
+            Mode::ProgramProfile(known(load, programs::names())?, plugin()?)
+        }
         (None, Some("shared-writes")) => Mode::SharedWrites(plugin()?),
         (None, Some("programs")) => Mode::Programs,
         _ => return Err(Fault::Usage(USAGE.into())),
@@ -167,11 +176,8 @@ fn arguments() -> Result<Arguments, Fault> {
     }
 }
 
-fn known(operation: String) -> Result<String, Fault> {
-    let names: Vec<_> = outcome::operations()
-        .chain(outcome::group_operations())
-        .map(|(name, _)| name)
-        .collect();
+fn known(operation: String, names: impl Iterator<Item = &'static str>) -> Result<String, Fault> {
+    let names: Vec<_> = names.collect();
     if names.contains(&operation.as_str()) {
         Ok(operation)
     } else {

@@ -12,14 +12,17 @@ const LOADS: [(&str, &str, f64); 4] = [
     ("unbound", "unbound under dnsperf", 1.06),
 ];
 
-/// Reads a guest's answer, which must have a figure for every load.
-pub fn parse(config: Config, answer: &str) -> Result<Outcome, String> {
+/// The names of the loads.
+pub fn names() -> impl Iterator<Item = &'static str> {
+    LOADS.into_iter().map(|(name, ..)| name)
+}
+
+/// Reads a guest's answer, which must have a figure for every load, or for `only`.
+pub fn parse(config: Config, only: Option<&str>, answer: &str) -> Result<Outcome, String> {
     let outcome = Outcome::read(config, answer)?;
-    match LOADS
-        .iter()
-        .find(|(name, ..)| !outcome.costs.contains_key(*name))
-    {
-        Some((name, ..)) => Err(format!("the guest measured no {name}")),
+    let mut expected = names().filter(|name| only.is_none_or(|only| only == *name));
+    match expected.find(|name| !outcome.costs.contains_key(*name)) {
+        Some(name) => Err(format!("the guest measured no {name}")),
         None => Ok(outcome),
     }
 }
@@ -91,7 +94,7 @@ mod tests {
     #[test]
     fn each_ratio_is_compared_with_its_own_goal() {
         let outcomes = [(Config::Bare, 1000), (Config::Dsm, 1040)]
-            .map(|(config, instructions)| parse(config, &answer(instructions)).unwrap());
+            .map(|(config, instructions)| parse(config, None, &answer(instructions)).unwrap());
         let text = text(&outcomes);
         assert!(text.contains("1.040  1.03 missed") && text.contains("1.040  1.06 met"));
     }
@@ -99,6 +102,10 @@ mod tests {
     #[test]
     fn an_answer_without_one_of_the_loads_is_refused() {
         let answer = answer(1000).replace("op redis", "op other");
-        assert!(parse(Config::Bare, &answer).unwrap_err().contains("redis"));
+        for only in [None, Some("redis")] {
+            let error = parse(Config::Bare, only, &answer).unwrap_err();
+            assert!(error.contains("redis"));
+        }
+        assert!(parse(Config::Bare, Some("unbound"), &answer).is_ok());
     }
 }

@@ -69,14 +69,21 @@ const LOADS: [Load; 4] = [
     },
 ];
 
-/// Measures every load. With `full`, also checks that the policy was enforced on each.
+/// Measures every load, or profiles the one in `dsi_bench_only`.
+/// With `full`, also checks that the policy was enforced on each.
 pub fn run(answer: &mut File, mut full: Option<&mut Full>) -> Result<(), Failure> {
     prepare(answer)?;
-    for load in &LOADS {
-        load.serve(answer, full.as_deref_mut()).map_err(|e| {
+    let only = std::env::var("dsi_bench_only").ok();
+    let is_selected = |load: &&Load| only.as_ref().is_none_or(|name| name == load.name);
+    for load in LOADS.iter().filter(is_selected) {
+        let served = load.serve(answer, full.as_deref_mut(), only.is_some());
+        served.map_err(|e| {
             let log = fs::read_to_string(LOG).unwrap_or_default();
             format!("{}: {e}; the server's log: {log}", load.name)
         })?;
+    }
+    if only.is_some() {
+        crate::tell_symbols(answer)?;
     }
     Ok(())
 }
@@ -102,7 +109,12 @@ fn prepare(answer: &mut File) -> Result<(), Failure> {
 }
 
 impl Load {
-    fn serve(&self, answer: &mut File, mut full: Option<&mut Full>) -> Result<(), Failure> {
+    fn serve(
+        &self,
+        answer: &mut File,
+        mut full: Option<&mut Full>,
+        is_profiled: bool,
+    ) -> Result<(), Failure> {
         if let Some(full) = &mut full {
             fs::copy(self.client, FORBIDDEN)?;
             full::label(self.server[0], full::SERVERS)?;
@@ -117,7 +129,11 @@ impl Load {
             .stderr(log)
             .spawn()?;
         sleep(SETTLE);
-        let requests = self.measure(answer)?;
+        let requests = if is_profiled {
+            self.profile(answer)?
+        } else {
+            self.measure(answer)?
+        };
         if let Some(full) = full {
             let least = |&(name, each): &(&'static str, u64)| (name, each * requests);
             let expected: Vec<_> = self.counters.iter().map(least).collect();
@@ -139,26 +155,42 @@ impl Load {
 
     /// Reports the instructions per request, and returns the number of all requests.
     fn measure(&self, answer: &mut File) -> Result<u64, Failure> {
-        let count = |length| {
-            let before = busy_instructions()?;
-            let requests = (self.run)(self.client, length)?;
-            sleep(SETTLE);
-            Ok::<_, Failure>((requests, busy_instructions()? - before))
-        };
-        let (warm_up, _) = count(SHORT)?;
-        let (few, short) = count(SHORT)?;
-        let (many, long) = count(LONG)?;
+        let (warm_up, _) = self.count(SHORT)?;
+        let (few, short) = self.count(SHORT)?;
+        let (many, long) = self.count(LONG)?;
         expect(many > 2 * few && long > short, || {
             format!("{few} requests took {short} instructions, and {many} took {long}")
         })?;
-        let requests = many - few;
-        let each = (long - short) as f64 / requests as f64;
+        self.report(answer, many - few, long - short)?;
+        Ok(warm_up + few + many)
+    }
+
+    /// The same for one long run between the plugin's marks, which includes the start of the client.
+    fn profile(&self, answer: &mut File) -> Result<u64, Failure> {
+        let (warm_up, _) = self.count(SHORT)?;
+        crate::run_workload(answer, "profile_begin")?;
+        let (requests, instructions) = self.count(LONG)?;
+        crate::run_workload(answer, "profile_end")?;
+        self.report(answer, requests, instructions)?;
+        Ok(warm_up + requests)
+    }
+
+    /// Runs the client, and returns the numbers of requests and of instructions.
+    fn count(&self, length: u32) -> Result<(u64, u64), Failure> {
+        let before = busy_instructions()?;
+        let requests = (self.run)(self.client, length)?;
+        sleep(SETTLE);
+        Ok((requests, busy_instructions()? - before))
+    }
+
+    fn report(&self, answer: &mut File, requests: u64, instructions: u64) -> Result<(), Failure> {
+        let each = instructions as f64 / requests as f64;
         writeln!(
             answer,
             "op {} {each:.1} {each:.1} {each:.1} {requests}",
             self.name
         )?;
-        Ok(warm_up + few + many)
+        Ok(())
     }
 }
 
