@@ -176,12 +176,15 @@ func peer(listen, address, peer string) {
 
 // flood prints "limited" when smd closes a connection, and continues.
 func flood() {
+	// On a slow machine, the requests would leave no time to open the connections.
+	connected := make(chan struct{})
 	for range 4 {
 		raw, withHeader := rawClient()
 		for range 32 {
 			must(raw.FetchX509SVID(withHeader, &workload.X509SVIDRequest{}))
 		}
 		go func() {
+			<-connected
 			for {
 				must(raw.FetchJWTSVID(withHeader, &workload.JWTSVIDRequest{Audience: []string{audience}}))
 			}
@@ -193,6 +196,7 @@ func flood() {
 	for i := range idle {
 		idle[i] = must(net.Dial("unix", strings.TrimPrefix(address, "unix://")))
 	}
+	close(connected)
 	_, err := idle[len(idle)-1].Read(make([]byte, 1))
 	fmt.Println("limited:", err)
 	time.Sleep(time.Hour)

@@ -5,13 +5,13 @@ use crate::support::policies::until;
 use dsi_harness::check;
 use dsi_harness::cluster::Cluster;
 use dsi_harness::fault::Failure;
-use dsi_harness::node::{Node, Output};
+use dsi_harness::node::{Node, Output, PATIENCE};
 use dsi_harness::suite::TestResult;
 
 pub fn flood(cluster: &mut Cluster) -> TestResult {
     let [_, colby] = nodes(cluster)?;
     let flood = MAIL.command(colby, &[GO, "flood"]).spawn("flood")?;
-    flood.wait_line("limited: EOF")?;
+    flood.wait_line_for("limited: EOF", 3 * PATIENCE)?;
     // At the first attempt.
     DB.go(colby, &["fetch", "."])?.ok()?.says(&DB.id())?;
     apply(cluster, "<allow from='mail' to='db' tcp='25'/>")?;
