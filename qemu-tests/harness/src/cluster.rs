@@ -50,10 +50,16 @@ const CLOCK_ERROR: f64 = 1.25;
 /// How much more memory a kernel with its checkers on (`scripts/debug-kernel`) wants.
 const DEBUG_MEMORY: u32 = 3;
 
-/// What a kernel with its checkers on is told besides: under KASAN, an interrupt that comes while the kernel finds out
-/// what the processor can do takes addresses of five levels for wild ones; and its interpreter of ACPI's language is so
-/// slow that it gives up, half a minute for each device, to read which interrupts they have. They need none of those.
-const DEBUG_ARGS: &[&str] = &["no5lvl", "acpi=noirq"];
+/// Further arguments for the debug kernel.
+/// - `no5lvl`: KASAN reports a five-level address as wild if an interrupt arrives during the detection of CPU features.
+/// - `acpi=noirq`: the ACPI interpreter can time out on interrupt routing, after half a minute for each device. This also
+///   disables the APIC and all CPUs but the first, so a guest with several CPUs must do without it.
+const fn debug_args(cpus: u8) -> &'static [&'static str] {
+    match cpus {
+        1 => &["no5lvl", "acpi=noirq"],
+        _ => &["no5lvl"],
+    }
+}
 
 /// A node that a suite wants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -339,7 +345,11 @@ impl Cluster {
                 kernel_args: spec
                     .kernel_args
                     .iter()
-                    .chain(if images.is_debug() { DEBUG_ARGS } else { &[] })
+                    .chain(if images.is_debug() {
+                        debug_args(spec.cpus)
+                    } else {
+                        &[]
+                    })
                     .chain(if spec.installed { INSTALLED_ARGS } else { &[] })
                     .map(|arg| (*arg).to_owned())
                     .collect(),

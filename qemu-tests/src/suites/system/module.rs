@@ -122,6 +122,8 @@ fn is_loaded(node: &Node) -> Result<bool, Failure> {
 }
 
 fn loads(cluster: &mut Cluster) -> TestResult {
+    // A kernel argument can disable the second CPU without an error.
+    cluster.node("munster")?.run(&["nproc"])?.says("2")?;
     for node in cluster.nodes() {
         let mark = node.kernel_mark();
         load(node, &[])?;
