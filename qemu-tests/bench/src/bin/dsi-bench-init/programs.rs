@@ -7,6 +7,8 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
 
+use rustix::mount::{MountFlags, mount};
+
 use crate::clients;
 use crate::full::{self, Full};
 use crate::peers::tool;
@@ -94,6 +96,8 @@ fn prepare(answer: &mut File) -> Result<(), Failure> {
     for directory in ["/lib", "/lib64"] {
         std::os::unix::fs::symlink("/peers", directory)?;
     }
+    fs::create_dir_all("/cgroup")?;
+    mount("none", "/cgroup", "cgroup", MountFlags::empty(), c"cpuacct")?;
     fs::create_dir_all("/var/lib/nginx")?;
     fs::create_dir_all("/etc")?;
     fs::write("/etc/passwd", "root:x:0:0::/:\n")?;
@@ -195,14 +199,10 @@ impl Load {
 }
 
 /// The nanoseconds in which any task has run, which are instructions. The clock itself is of no use, because it jumps
-/// while the CPU is idle. See Documentation/scheduler/sched-stats.rst.
+/// while the CPU is idle. /proc/schedstat can report more than was executed.
 fn busy_instructions() -> Result<u64, Failure> {
     // The count includes a task's time only once it has left the CPU.
     sleep(Duration::from_millis(1));
-    let statistics = fs::read_to_string("/proc/schedstat")?;
-    let cpu = statistics.lines().find(|line| line.starts_with("cpu0 "));
-    let running = cpu.and_then(|line| line.split(' ').nth(7));
-    Ok(running
-        .ok_or("/proc/schedstat has no running time")?
-        .parse()?)
+    let usage = fs::read_to_string("/cgroup/cpuacct.usage")?;
+    Ok(usage.trim().parse()?)
 }
