@@ -267,7 +267,14 @@ fn killed(cluster: &mut Cluster) -> TestResult {
             control(cluster)?.wait_connected(cluster, "munster")?;
             return Ok(false);
         }
-        output.exits_with(1)?.says("waiting for munster")?;
+        // On a slow machine, the error lists other nodes too.
+        let is_pending =
+            |line: &str| line.contains("not yet in use on") && line.contains("munster");
+        let stderr = output.exits_with(1)?.stderr;
+        check!(
+            stderr.lines().any(is_pending),
+            "munster is not pending: {stderr}"
+        );
         Ok(true)
     })?;
     let ssd = control(cluster)?.ssd.pid().to_string();
