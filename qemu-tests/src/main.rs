@@ -3,22 +3,22 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use dsi_harness::Need;
-use dsi_harness::runner::{Options, run};
+use dsi_harness::runner::{Options, run_with_sequences};
 use dsi_harness::shell;
-use dsi_qemu_tests::suites::{SLOW, choice};
+use dsi_harness::{Need, Suite};
+use dsi_qemu_tests::suites::{ALL, BENCHMARKS, LONG, SEQUENCES, SLOW, choice};
 
 const USAGE: &str =
     "usage: dsi-qemu-tests [--list] [--filter TEXT] [--kernel RELEASE] [--jobs N] [--bound SECONDS]
-                      [--no-build] [--quick]
+                      [--no-build] [--quick] [--suites]
 Boots nodes in QEMU and runs the suites on them. Logs go to target/qemu/SUITE/NODE/.
 --list            list the tests
---filter TEXT     run only tests whose 'suite/test' contains TEXT, or one of TEXT,TEXT,...; the suites 'failover',
-                  'programs', 'selftests', 'services', 'soak', 'tutorial', 'upgrade' and 'wire' run only if TEXT
-                  starts with one of these names
+--suites          list the suites, each with its kind: standard, long or benchmark
+--filter TEXT     run only tests whose 'suite/test' contains TEXT, or one of TEXT,TEXT,...; a long suite or a
+                  benchmark runs only if TEXT starts with its name
 --kernel RELEASE  the stock kernel to boot (default: newest); its logs go to target/qemu/RELEASE/
 --jobs N          the number of suites to run in parallel (default: 1)
---bound SECONDS   the time limit of a test; exceeding it stops the guests and the suite (default: 900)
+--bound SECONDS   the time limit of a test; exceeding it stops the guests (default: 900)
 --no-build        use the programs that are already built
 --quick           leave out the tests that are listed as slow
 --shell NODES     boot the nodes (a,b,...) and read commands from standard input: 'NODE COMMAND',
@@ -29,7 +29,10 @@ exit code: 0 all passed, 1 a test failed, 2 usage error, 3 the harness failed";
 
 fn main() -> ExitCode {
     match options(std::env::args().skip(1)) {
-        Ok(Do::Tests(options)) => ExitCode::from(run(choice(options.filter.as_deref()), &options)),
+        Ok(Do::Tests(options)) => {
+            let suites = choice(options.filter.as_deref());
+            ExitCode::from(run_with_sequences(suites, SEQUENCES, &options))
+        }
         Ok(Do::Shell {
             kernel,
             nodes,
@@ -49,6 +52,15 @@ fn main() -> ExitCode {
                 ExitCode::from(3)
             }
         },
+        Ok(Do::Suites) => {
+            ALL.iter()
+                .for_each(|suite| println!("{} standard", suite.name));
+            for Suite { name, .. } in LONG {
+                let is_benchmark = BENCHMARKS.contains(name);
+                println!("{name} {}", if is_benchmark { "benchmark" } else { "long" });
+            }
+            ExitCode::SUCCESS
+        }
         Ok(Do::Help) => {
             println!("{USAGE}");
             ExitCode::SUCCESS
@@ -69,6 +81,7 @@ enum Do {
         needs: Vec<Need>,
         no_build: bool,
     },
+    Suites,
     Help,
 }
 
@@ -88,6 +101,7 @@ fn options(mut args: impl Iterator<Item = String>) -> Result<Do, String> {
         match arg.as_str() {
             "--help" | "-h" => return Ok(Do::Help),
             "--list" => options.list = true,
+            "--suites" => return Ok(Do::Suites),
             "--quick" => options.exclude = SLOW,
             "--no-build" => options.no_build = true,
             "--filter" => options.filter = Some(value()?),

@@ -11,11 +11,12 @@ use std::time::{Duration, Instant};
 use crate::fault::{Failure, Fault};
 use crate::images::{self, Images};
 use crate::node::{Guest, Node};
+use crate::snapshot::Snapshot;
 use crate::switch::Switch;
 use crate::vm::{Phase, Vm, VmSpec, disk_of};
 
 /// How long a guest may take to boot on a busy machine.
-const BOOT_PATIENCE: Duration = Duration::from_secs(600);
+pub(crate) const BOOT_PATIENCE: Duration = Duration::from_secs(600);
 
 /// Size of a node's own disk.
 const DISK: &str = "128M";
@@ -205,12 +206,19 @@ fn make_disk(node_dir: &Path, size: &str) -> Result<(), Fault> {
 
 /// Whether no node's clock has gone further since it was started than the host's. One that goes slow makes deadlines longer,
 /// and no more. It is a fault when there are no more tries.
-fn are_right(nodes: &[Node], started: Instant, tries: &mut u32) -> Result<bool, Fault> {
+fn are_right<'a>(
+    nodes: impl IntoIterator<Item = &'a Node>,
+    started: Instant,
+    tries: &mut u32,
+) -> Result<bool, Fault> {
     let fault = |detail: String| Fault::Prepare {
         what: "the guests' clocks".into(),
         detail,
     };
-    for node in nodes.iter().filter(|node| node.phase() == Phase::Ready) {
+    for node in nodes
+        .into_iter()
+        .filter(|node| node.phase() == Phase::Ready)
+    {
         let text = node
             .read("/proc/uptime")
             .map_err(|failure| fault(failure.to_string()))?;
@@ -249,15 +257,29 @@ impl Cluster {
         payload: &Path,
         dir: &Path,
     ) -> Result<Self, Fault> {
+        Self::boot_or_restore(specs, images, payload, dir, None)
+    }
+
+    /// As [`Cluster::boot`], but restores the nodes that fit the snapshot.
+    pub(crate) fn boot_or_restore(
+        specs: &[NodeSpec],
+        images: &Images,
+        payload: &Path,
+        dir: &Path,
+        snapshot: Option<&Snapshot>,
+    ) -> Result<Self, Fault> {
         let mut tries = CLOCK_TRIES;
         loop {
             let started = Instant::now();
-            let cluster = Self::boot_once(specs, images, payload, dir)?;
+            let cluster = Self::boot_once(specs, images, payload, dir, snapshot)?;
             // A clock that counts instructions is not to be like ours.
             if specs.iter().any(|spec| spec.qemu_args.contains(&"-icount")) {
                 return Ok(cluster);
             }
-            if are_right(&cluster.nodes, started, &mut tries)? {
+            // The snapshot's clock was checked when it booted.
+            let nodes = cluster.nodes.iter().zip(specs);
+            let booted = nodes.filter(|(_, spec)| !snapshot.is_some_and(|_| Snapshot::fits(spec)));
+            if are_right(booted.map(|(node, _)| node), started, &mut tries)? {
                 return Ok(cluster);
             }
         }
@@ -274,7 +296,7 @@ impl Cluster {
                 node.restart(vm, control)?;
                 // Firmware, a full initramfs and udev take several times as long.
                 node.wait_ready(started + BOOT_PATIENCE * if spec.secure_boot { 3 } else { 1 })?;
-                if are_right(std::slice::from_ref(node), started, &mut tries)? {
+                if are_right([&*node], started, &mut tries)? {
                     break;
                 }
                 node.power_off();
@@ -309,7 +331,9 @@ impl Cluster {
         images: &Images,
         payload: &Path,
         dir: &Path,
+        snapshot: Option<&Snapshot>,
     ) -> Result<Self, Fault> {
+        let snapshot_for = |spec| snapshot.filter(|_| Snapshot::fits(spec));
         let _ = fs::remove_dir_all(dir);
         fs::create_dir_all(dir).map_err(Fault::host("create", dir))?;
         let sockets = File::open(dir).map_err(Fault::host("open", dir))?;
@@ -364,6 +388,8 @@ impl Cluster {
             }
             let (vm, control) = if spec.secure_boot {
                 Vm::off(&vm_spec, dir)?
+            } else if let Some(snapshot) = snapshot_for(spec) {
+                Vm::start(&snapshot.loaded_by(&vm_spec), images, payload, dir)?
             } else {
                 Vm::start(&vm_spec, images, payload, dir)?
             };
@@ -371,9 +397,11 @@ impl Cluster {
             vm_specs.push(vm_spec);
         }
         let deadline = Instant::now() + BOOT_PATIENCE;
-        for (node, spec) in nodes.iter_mut().zip(specs) {
+        for ((node, spec), vm_spec) in nodes.iter_mut().zip(specs).zip(&vm_specs) {
             if spec.secure_boot {
                 node.power_off();
+            } else if snapshot_for(spec).is_some() {
+                Snapshot::resume(node, vm_spec, deadline)?;
             } else {
                 node.wait_ready(deadline)?;
             }
@@ -404,6 +432,11 @@ impl Cluster {
     /// All nodes.
     pub fn nodes(&self) -> &[Node] {
         &self.nodes
+    }
+
+    /// The processor time that the running nodes have used on the host.
+    pub(crate) fn cpu_time(&self) -> Duration {
+        self.nodes.iter().map(Node::cpu_time).sum()
     }
 
     /// What ends the nodes from another thread.

@@ -202,14 +202,10 @@ impl Payload {
     pub fn for_needs(needs: &[Need], release: &str) -> Result<Self, Fault> {
         let (repository, programs) = (repository(), program_dir()?);
         let mut payload = Self::default();
-        payload.add(
-            "/opt/dsi/libexec/init",
-            repository.join("qemu-tests/guest/init"),
-        );
-        payload.add(
-            "/opt/dsi/libexec/ynl-do",
-            repository.join("qemu-tests/guest/ynl-do"),
-        );
+        for name in ["init", "configure", "ynl-do"] {
+            let file = repository.join("qemu-tests/guest").join(name);
+            payload.add(&format!("/opt/dsi/libexec/{name}"), file);
+        }
         payload.add(
             "/opt/dsi/libexec/dsi-guest-agent",
             programs.join("dsi-guest-agent"),
@@ -368,11 +364,12 @@ impl Payload {
     }
 }
 
-/// Copies a file, programs without their debug sections: guests read them over an emulated disk.
+/// Copies a file, programs and modules without their debug sections: guests read them over an emulated disk.
 fn stage(host: &Path, staged: &Path) -> Result<(), Fault> {
     let is_program =
         host.extension().is_none() && fs::metadata(host).is_ok_and(|file| file.mode() & 0o111 != 0);
-    let stripped = is_program
+    let is_module = host.extension().is_some_and(|extension| extension == "ko");
+    let stripped = (is_program || is_module)
         && Command::new("strip")
             .args(["--strip-debug", "-o"])
             .arg(staged)

@@ -591,6 +591,22 @@ impl Node {
         Ok(())
     }
 
+    /// Marks a node that was restored from a snapshot as ready. Its agent reported before the snapshot was taken.
+    pub(crate) fn set_restored(&mut self) {
+        self.boot_time = self.started.elapsed();
+        self.phase = Phase::Ready;
+    }
+
+    /// Fails if its QEMU has ended.
+    pub(crate) fn check_qemu(&self) -> Result<(), Fault> {
+        lock(&self.vm).check_alive()
+    }
+
+    /// The processor time that its QEMU has used since it was last powered on.
+    pub(crate) fn cpu_time(&self) -> Duration {
+        lock(&self.vm).cpu_time().unwrap_or_default()
+    }
+
     /// Where it is in its life.
     pub fn phase(&self) -> Phase {
         self.phase

@@ -1,15 +1,15 @@
 //! Runs suites and reports each test's result.
 //!
 //! A test fails if it returns an error, if it panics, or if a kernel logs a warning while it runs. A fault of the
-//! harness stops its suite, is reported as a fault, and determines the exit code. A test that did not run must never
-//! count as passed.
+//! harness is reported as a fault, and determines the exit code. After either, the suite continues on fresh nodes. A
+//! test that did not run must never count as passed.
 
 use std::any::Any;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use crate::clock;
@@ -18,6 +18,7 @@ use crate::fault::{Failure, Fault};
 use crate::images::{Images, Payload, build_programs, program_dir};
 use crate::leaks;
 use crate::node::Guest;
+use crate::snapshot::Snapshot;
 use crate::suite::{Need, Suite, Test, TestResult};
 
 /// A test that takes so long is told of while it runs.
@@ -26,8 +27,8 @@ const LONG: Duration = Duration::from_secs(300);
 /// How much longer tests may take on a kernel with its checkers on.
 const DEBUG_SLOWNESS: u32 = 8;
 
-/// After so many failures in a row the nodes are not what the tests behind them suppose, and each of those would wait for
-/// its deadlines in vain: the suite ends there.
+/// So many failures in a row, each on fresh nodes, have a common cause. The suite ends there, because each further test
+/// would wait for its deadline.
 const HOPELESS: u32 = 4;
 
 /// What each suite ends with on a kernel that can tell.
@@ -123,6 +124,11 @@ fn select(suites: &[Suite], filter: Option<&str>) -> Vec<(Suite, Vec<Test>)> {
 
 /// Runs the suites as asked and prints what came of them; returns the process' exit code.
 pub fn run(suites: &[Suite], options: &Options) -> u8 {
+    run_with_sequences(suites, &[], options)
+}
+
+/// As [`run`]. In the suites that `sequences` names, each test continues from the one before, so a failure skips the rest.
+pub fn run_with_sequences(suites: &[Suite], sequences: &[&str], options: &Options) -> u8 {
     let mut selected = select(suites, options.filter.as_deref());
     selected.retain_mut(|(suite, tests)| {
         tests.retain(|test| {
@@ -161,7 +167,7 @@ pub fn run(suites: &[Suite], options: &Options) -> u8 {
     needs.sort();
     needs.dedup();
     let counts = match prepare(&needs, &options.kernel, options.no_build) {
-        Ok(ready) => run_selected(selected, options, &ready),
+        Ok(ready) => run_selected(selected, sequences, options, &ready),
         Err(fault) => {
             println!("FAULT {fault}");
             let skipped = u32::try_from(total).unwrap_or(u32::MAX);
@@ -184,8 +190,28 @@ struct Ready {
     images: Images,
     payload: PathBuf,
     dir: PathBuf,
+    snapshot: OnceLock<Result<Snapshot, String>>,
     // Held while the run lasts.
     _lock: File,
+}
+
+impl Ready {
+    /// Starts nodes, from the snapshot where they fit it. The first caller that needs the snapshot takes it.
+    fn start(&self, nodes: &[NodeSpec], dir: &Path) -> Result<Cluster, Fault> {
+        // The debug kernel's suites run at different clock rates, which a kernel measures only when it boots.
+        if self.images.is_debug() || !nodes.iter().any(Snapshot::fits) {
+            return Cluster::boot(nodes, &self.images, &self.payload, dir);
+        }
+        let snapshot = self.snapshot.get_or_init(|| {
+            Snapshot::take(&self.images, &self.payload, &self.dir.join("snapshot"))
+                .map_err(|fault| fault.to_string())
+        });
+        let snapshot = snapshot.as_ref().map_err(|detail| Fault::Prepare {
+            what: "the guests' snapshot".into(),
+            detail: detail.clone(),
+        })?;
+        Cluster::boot_or_restore(nodes, &self.images, &self.payload, dir, Some(snapshot))
+    }
 }
 
 /// Boots nodes for something that is not a suite, and runs it on them; logs go to `target/qemu/NAME`.
@@ -220,7 +246,7 @@ pub(crate) fn boot_kernel(
 ) -> TestResult {
     let ready = prepare(needs, kernel, no_build)?;
     clock::select(needs, &ready.images);
-    let mut cluster = Cluster::boot(nodes, &ready.images, &ready.payload, &ready.dir.join(name))?;
+    let mut cluster = ready.start(nodes, &ready.dir.join(name))?;
     run(&mut cluster)
 }
 
@@ -249,6 +275,7 @@ fn prepare(needs: &[Need], kernel: &str, no_build: bool) -> Result<Ready, Fault>
         images,
         payload,
         dir,
+        snapshot: OnceLock::new(),
         _lock: lock,
     })
 }
@@ -309,7 +336,12 @@ impl Underway {
     }
 }
 
-fn run_selected(selected: Vec<(Suite, Vec<Test>)>, options: &Options, ready: &Ready) -> Counts {
+fn run_selected(
+    selected: Vec<(Suite, Vec<Test>)>,
+    sequences: &[&str],
+    options: &Options,
+    ready: &Ready,
+) -> Counts {
     let slowness = match ready.images.is_debug() {
         true => DEBUG_SLOWNESS,
         false => 1,
@@ -333,7 +365,8 @@ fn run_selected(selected: Vec<(Suite, Vec<Test>)>, options: &Options, ready: &Re
                 loop {
                     let next = queue.lock().unwrap_or_else(PoisonError::into_inner).next();
                     let Some((suite, tests)) = next else { break };
-                    let of_suite = run_suite(&suite, &tests, ready, underway);
+                    let is_sequence = sequences.contains(&suite.name);
+                    let of_suite = run_suite(&suite, &tests, is_sequence, ready, underway);
                     counts
                         .lock()
                         .unwrap_or_else(PoisonError::into_inner)
@@ -346,107 +379,159 @@ fn run_selected(selected: Vec<(Suite, Vec<Test>)>, options: &Options, ready: &Re
     counts.into_inner().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn run_suite(suite: &Suite, tests: &[Test], ready: &Ready, underway: &Underway) -> Counts {
-    let dir = ready.dir.join(suite.name);
-    let mut counts = Counts::default();
-    let rest = |done: usize| u32::try_from(tests.len() - done).unwrap_or(u32::MAX);
+/// Runs a suite's tests, and prints a line with its result and times, which the scripts read.
+fn run_suite(
+    suite: &Suite,
+    tests: &[Test],
+    is_sequence: bool,
+    ready: &Ready,
+    underway: &Underway,
+) -> Counts {
     println!("---- {}: {}", suite.name, suite.proves);
-    if ready.images.is_debug() && suite.needs.contains(&Need::Packages) {
-        println!(
-            "SKIP {}: emulated, this kernel is too slow for systemd's own deadlines",
-            suite.name
-        );
-        return Counts {
-            skipped: rest(0),
-            ..counts
-        };
-    }
     let began = Instant::now();
-    clock::select(suite.needs, &ready.images);
-    // Booting has a deadline of its own.
-    let booting = underway.of(&format!("{}/boot", suite.name), Vec::new(), || {
-        Cluster::boot(suite.nodes, &ready.images, &ready.payload, &dir)
-    });
-    let mut cluster = match booting {
-        Ok(cluster) => cluster,
-        Err(fault) => {
-            println!("FAULT {}: {fault}", suite.name);
-            return Counts {
-                skipped: rest(0),
-                faults: 1,
-                ..counts
-            };
-        }
-    };
-    let booted: Vec<String> = cluster
-        .nodes()
-        .iter()
-        .map(|node| format!("{} in {:.1} s", node.name, node.boot_time.as_secs_f64()))
-        .collect();
-    println!(
-        "     booted {} on {}",
-        booted.join(", "),
-        ready.images.release
-    );
-
-    let marks = cluster.console_marks();
-    let guests = cluster.guests();
-    let setup = underway.of(&format!("{}/setup", suite.name), guests, || {
-        guarded(&mut cluster, suite.setup)
-    });
-    if let Err(failure) = setup {
-        report(&format!("{}/setup", suite.name), &failure, &cluster, &marks);
-        return match failure {
-            Failure::Fault(_) => Counts {
-                skipped: rest(0),
-                faults: 1,
-                ..counts
-            },
-            Failure::Failed(_) => Counts {
-                failed: rest(0),
-                ..counts
-            },
-        };
-    }
     let last = ready.images.is_debug().then_some(LEAKS);
-    let mut in_a_row = 0;
-    for (done, test) in tests.iter().chain(&last).enumerate() {
-        if in_a_row == HOPELESS {
-            println!(
-                "FAULT {}: {HOPELESS} tests in a row have failed; the rest of the suite is not run",
-                suite.name
-            );
-            counts.faults += 1;
-            counts.skipped += rest(done);
-            break;
+    let mut run = SuiteRun {
+        suite,
+        ready,
+        underway,
+        pending: tests.iter().copied().chain(last).collect(),
+        counts: Counts::default(),
+        failures_in_a_row: 0,
+        cpu_time: Duration::ZERO,
+    };
+    let reason = run.all(is_sequence);
+    if !run.pending.is_empty() {
+        println!(
+            "SKIP {}: {} tests, because {reason}",
+            suite.name,
+            run.pending.len()
+        );
+        run.counts.skipped = u32::try_from(run.pending.len()).unwrap_or(u32::MAX);
+    }
+    let result = match run.counts {
+        counts if counts.exit_code() != 0 => "failed",
+        Counts { passed: 0, .. } => "skipped",
+        _ => "passed",
+    };
+    println!(
+        "SUITE {} {result} in {} s, with {} s of processor time",
+        suite.name,
+        began.elapsed().as_secs(),
+        run.cpu_time.as_secs()
+    );
+    run.counts
+}
+
+/// A suite while it runs.
+struct SuiteRun<'a> {
+    suite: &'a Suite,
+    ready: &'a Ready,
+    underway: &'a Underway,
+    pending: VecDeque<Test>,
+    counts: Counts,
+    failures_in_a_row: u32,
+    cpu_time: Duration,
+}
+
+impl SuiteRun<'_> {
+    /// Runs the pending tests, with fresh nodes after each failure. If some remain, returns the reason.
+    fn all(&mut self, is_sequence: bool) -> &'static str {
+        if self.ready.images.is_debug() && self.suite.needs.contains(&Need::Packages) {
+            return "this kernel, emulated, is too slow for systemd's own deadlines";
         }
-        let name = whole_name(suite, test);
-        let begin = Instant::now();
-        let marks = cluster.console_marks();
-        let guests = cluster.guests();
-        match underway.of(&name, guests, || guarded(&mut cluster, test.run)) {
-            Ok(()) => {
-                in_a_row = 0;
-                counts.passed += 1;
-                println!("PASS {name} ({:.1} s)", begin.elapsed().as_secs_f64());
+        clock::select(self.suite.needs, &self.ready.images);
+        let first = self.ready.dir.join(self.suite.name);
+        let mut dir = first.clone();
+        loop {
+            let Some(mut cluster) = self.set_up(&dir) else {
+                return "its setup failed";
+            };
+            self.until_failure(&mut cluster);
+            self.cpu_time += cluster.cpu_time();
+            if self.pending.is_empty() {
+                return "";
             }
-            Err(failure) => {
-                report(&name, &failure, &cluster, &marks);
-                if let Failure::Fault(_) = failure {
-                    return Counts {
-                        skipped: rest(done),
-                        faults: 1,
-                        ..counts
-                    };
-                }
-                in_a_row += 1;
-                counts.failed += 1;
+            if is_sequence {
+                return "they continue from the test that failed";
             }
+            if self.failures_in_a_row == HOPELESS {
+                return "too many tests in a row have failed";
+            }
+            dir = first.join(format!(
+                "after-failure-{}",
+                self.counts.failed + self.counts.faults
+            ));
         }
     }
-    cluster.collect_logs();
-    println!("     {} took {} s", suite.name, began.elapsed().as_secs());
-    counts
+
+    fn set_up(&mut self, dir: &Path) -> Option<Cluster> {
+        let name = self.suite.name;
+        // Booting has a deadline of its own.
+        let started = self.underway.of(&format!("{name}/boot"), Vec::new(), || {
+            self.ready.start(self.suite.nodes, dir)
+        });
+        let mut cluster = match started {
+            Ok(cluster) => cluster,
+            Err(fault) => {
+                println!("FAULT {name}: {fault}");
+                self.counts.faults += 1;
+                return None;
+            }
+        };
+        let nodes = cluster.nodes().iter();
+        let nodes: Vec<String> = nodes
+            .map(|node| format!("{} in {:.1} s", node.name, node.boot_time.as_secs_f64()))
+            .collect();
+        println!(
+            "     started {} on {}",
+            nodes.join(", "),
+            self.ready.images.release
+        );
+        let times = self.step(&mut cluster, "setup", self.suite.setup)?;
+        println!("     {name}/setup {times}");
+        Some(cluster)
+    }
+
+    fn until_failure(&mut self, cluster: &mut Cluster) {
+        while let Some(test) = self.pending.pop_front() {
+            let Some(times) = self.step(cluster, test.name, test.run) else {
+                self.failures_in_a_row += 1;
+                return;
+            };
+            println!("PASS {} {times}", whole_name(self.suite, &test));
+            self.counts.passed += 1;
+            self.failures_in_a_row = 0;
+        }
+        cluster.collect_logs();
+    }
+
+    /// Runs the setup or a test. Returns its times as text if it succeeds, and reports and counts it otherwise.
+    fn step(
+        &mut self,
+        cluster: &mut Cluster,
+        name: &str,
+        run: fn(&mut Cluster) -> TestResult,
+    ) -> Option<String> {
+        let name = format!("{}/{name}", self.suite.name);
+        let (began, cpu_before) = (Instant::now(), cluster.cpu_time());
+        let marks = cluster.console_marks();
+        let result = self
+            .underway
+            .of(&name, cluster.guests(), || guarded(cluster, run));
+        let Err(failure) = result else {
+            return Some(format!(
+                "({:.1} s, {:.1} s of processor time)",
+                began.elapsed().as_secs_f64(),
+                cluster.cpu_time().saturating_sub(cpu_before).as_secs_f64()
+            ));
+        };
+        report(&name, &failure, cluster, &marks);
+        match failure {
+            Failure::Failed(_) => self.counts.failed += 1,
+            Failure::Fault(_) => self.counts.faults += 1,
+        }
+        None
+    }
 }
 
 /// Runs one step; panics and complaints of the nodes' kernels are failures, lost nodes faults.

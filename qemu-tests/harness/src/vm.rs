@@ -7,6 +7,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use crate::clock;
 use crate::fault::Fault;
@@ -60,6 +61,14 @@ pub struct VmSpec {
     pub hosts: Vec<(String, Ipv4Addr)>,
 }
 
+impl VmSpec {
+    /// The hosts in the form that `guest/configure` reads.
+    pub(crate) fn host_list(&self) -> String {
+        let hosts = self.hosts.iter().map(|(name, ip)| format!("{name}:{ip}"));
+        hosts.collect::<Vec<_>>().join(",")
+    }
+}
+
 /// A running QEMU.
 #[derive(Debug)]
 pub struct Vm {
@@ -79,6 +88,10 @@ const KERNEL_ARGS: &str = "console=ttyS0 loglevel=5 printk.devkmsg=on panic=-1 m
                            no_timer_check tsc=reliable rcupdate.rcu_cpu_stall_timeout=120 watchdog_thresh=60 \
                            sysctl.kernel.hung_task_timeout_secs=600 norandmaps cryptomgr.notests";
 
+/// A plain processor with the kernel's protections. Vector instructions, byte-wise string instructions and a fifth level
+/// of page tables would make emulation about 40 % slower.
+const CPU: &str = "qemu64,+rdrand,+smep,+smap,+umip,+popcnt,+ssse3,+sse4.1,+sse4.2";
+
 impl Vm {
     /// Starts QEMU in `dir`, where the switch's sockets are. Returns the control socket with it. The
     /// calling thread must live as long as the guest is to.
@@ -97,15 +110,10 @@ impl Vm {
         let (control, guest_end) =
             UnixStream::pair().map_err(Fault::host("make the control socket of", &node_dir))?;
 
-        let hosts: Vec<String> = spec
-            .hosts
-            .iter()
-            .map(|(name, ip)| format!("{name}:{ip}"))
-            .collect();
         let append = format!(
             "{KERNEL_ARGS} dsi.node={name} dsi.addr={}/24 dsi.hosts={} {}",
             spec.ip,
-            hosts.join(","),
+            spec.host_list(),
             spec.kernel_args.join(" ")
         );
         let drive = |id: &str, image: &Path, readonly: &str| {
@@ -166,7 +174,7 @@ impl Vm {
                 "-accel",
                 "tcg,thread=single",
                 "-cpu",
-                "max",
+                CPU,
             ])
             .args([
                 "-smp",
@@ -273,6 +281,18 @@ impl Vm {
     /// QEMU's process id on the host, or 0 if it was never started.
     pub fn pid(&self) -> u32 {
         self.child.as_ref().map_or(0, Child::id)
+    }
+
+    /// The processor time that QEMU has used on the host, while it runs.
+    pub(crate) fn cpu_time(&self) -> Option<Duration> {
+        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.pid())).ok()?;
+        // After the name, utime and stime are the 12th and 13th fields. Linux counts them in hundredths of a second.
+        let fields = stat.rsplit_once(')')?.1.split_whitespace();
+        let ticks = fields
+            .skip(11)
+            .take(2)
+            .map(|field| field.parse::<u64>().ok());
+        Some(Duration::from_millis(ticks.sum::<Option<u64>>()? * 10))
     }
 
     /// Ends the guest at once, as a power cut does.

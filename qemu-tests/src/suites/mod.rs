@@ -86,6 +86,16 @@ pub const SLOW: &[&str] = &[
     "replacement/hundred-under-load-other-denied-app-ok",
 ];
 
+/// Suites whose tests are steps of one procedure, so that a failure skips the rest. Other suites continue on fresh nodes.
+pub const SEQUENCES: &[&str] = &[
+    "boot",
+    "failover",
+    "installed",
+    "tutorial",
+    "two-operators",
+    "upgrade",
+];
+
 /// Suites that take long: they run only if the filter begins with their name.
 pub const LONG: &[Suite] = &[
     boot::SUITE,
@@ -103,6 +113,9 @@ pub const LONG: &[Suite] = &[
     tutorial::SUITE,
     wire::SUITE,
 ];
+
+/// Those of [`LONG`] that measure, and so need an idle host. `make check-all` leaves them out.
+pub const BENCHMARKS: &[&str] = &["container-starts", "large-map", "wire"];
 
 /// The suites that a filter may choose from.
 pub fn choice(filter: Option<&str>) -> &'static [Suite] {
