@@ -13,7 +13,7 @@ LONG = QEMU_LIMIT=43200 TEST_LIMIT=43200
 export DSI_CACHE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo check check-all check-host check-qemu check-packages check-attack check-boot check-containers check-docker check-faults check-kubernetes check-programs check-schedules check-selftests check-services check-tutorial check-upgrade check-kernels check-debug soak fuzz build package repo module guest bench-containers bench-failover bench-history bench-identity bench-kernel bench-node-map bench-policy bench-programs bench-scale bench-shared-writes bench-wire kernels reference fmt clean
+.PHONY: help setup demo check check-all check-changed check-host check-qemu check-packages check-attack check-boot check-containers check-docker check-faults check-kubernetes check-programs check-schedules check-selftests check-services check-tutorial check-upgrade check-kernels check-debug soak fuzz build package repo module guest bench-containers bench-failover bench-history bench-identity bench-kernel bench-node-map bench-policy bench-programs bench-scale bench-shared-writes bench-wire kernels reference fmt clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -25,11 +25,11 @@ demo: setup ## run the demo step by step: the two telecom operators of 2004, the
 check: setup ## run the standard checks: formatting, lints, host tests, module build, QEMU suites
 	@scripts/check
 
-# Continues after a failure. check-faults, soak and check-kernels take hours each, so they are not included.
-check-all: setup ## run check, its slow tests, and the long suites: services, containers, docker, kubernetes, boot, tutorial, programs, failover, upgrade, selftests, packages
-	@failed=; for target in check-host check-qemu check-services check-containers check-docker check-kubernetes check-boot check-tutorial check-programs 'check-qemu FILTER=failover/' check-upgrade check-selftests check-packages; do \
-	  $(MAKE) --no-print-directory $$target || failed="$$failed '$$target'"; \
-	done; [ -z "$$failed" ] || { echo "FAILED:$$failed"; exit 1; }
+check-changed: setup ## run the suites that the changes since BASE touch (default: the upstream branch), long ones included
+	@scripts/check-changed $(BASE)
+
+check-all: setup ## run every suite that has not passed on this commit (or PARTS), the fault matrix and the debug kernel; takes many hours
+	@set -f; scripts/check-all $(PARTS)
 
 check-host: setup ## run only the checks that need no QEMU: formatting, lints, host tests
 	@scripts/check host
