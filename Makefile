@@ -93,13 +93,13 @@ fuzz: setup ## run coverage-guided fuzzing of the parsers of untrusted input for
 build: setup ## build smd, ssd and dsictl into target/release
 	@cargo build --locked --release --workspace --exclude dsi-qemu-tests --exclude dsi-demo
 
-package: setup ## build the Debian packages of DSI, and of the module for KERNEL (docs/install.md); SIGNING_KEY and SIGNING_CERTIFICATE sign them (docs/boot.md)
+package: setup ## build the Debian packages of DSI, and of the module for KERNEL (docs/getting-started/install.md); SIGNING_KEY and SIGNING_CERTIFICATE sign them (docs/integrations/trusted-boot.md)
 	@scripts/package --metapackages $(KERNEL)
 
-repo: setup ## build an APT repository in target/repo, signed with REPO_KEY, with modules for all supported kernels or for KERNELS (docs/install.md)
+repo: setup ## build an APT repository in target/repo, signed with REPO_KEY, with modules for all supported kernels or for KERNELS (docs/getting-started/install.md)
 	@scripts/repo
 
-module: $(if $(KDIR),,setup) ## build dsm.ko into target/module, for KERNEL or against the kernel build directory KDIR (docs/kernels.md)
+module: $(if $(KDIR),,setup) ## build dsm.ko into target/module, for KERNEL or against the kernel build directory KDIR (docs/getting-started/requirements.md)
 	@$(if $(KDIR),scripts/build-module-kdir "$$KDIR",scripts/build-module $(KERNEL))
 
 guest: setup ## build the disk images of the test nodes

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The state that passes from a running module to its successor (docs/replacement.md), as records of words and bytes.
+//! The state that passes from a running module to its successor (docs/internals/module-replacement.md), as records of words and bytes.
 //!
 //! The records are a format between releases. A successor reads those of every earlier one, so a kind keeps its number and
 //! the meaning of its words; a change adds words or kinds, and raises `VERSION` in `sys/shim/handover.c`. Caches are not passed.

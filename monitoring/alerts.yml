@@ -1,4 +1,4 @@
-# Prometheus alerting rules for DSI (docs/monitoring.md). They expect one cluster; add its label to each `by` for several.
+# Prometheus alerting rules for DSI (docs/observe/monitoring.md). They expect one cluster; add its label to each `by` for several.
 groups:
   - name: dsi-alarms
     rules:

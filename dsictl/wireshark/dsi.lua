@@ -1,5 +1,5 @@
 -- SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
--- Shows DSI's packet labels (docs/wire-format.md) in Wireshark and tshark. It has no keys, so it does not verify them.
+-- Shows DSI's packet labels (docs/internals/wire-format.md) in Wireshark and tshark. It has no keys, so it does not verify them.
 --
 -- It is a postdissector, because Wireshark has no dissector table for IPv6 options.
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Connections to the manager's workload socket (docs/identity.md). The manager takes the owner of the client's socket
+//! Connections to the manager's workload socket (docs/integrations/spiffe.md). The manager takes the owner of the client's socket
 //! for the caller's zone, so a process must not connect with, or keep, another zone's socket.
 
 use super::{carry_out, process, Verdict};

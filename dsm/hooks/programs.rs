@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Which programs may run in the management zone, and in zones that require signed or pinned ones (docs/programs.md).
+//! Which programs may run in the management zone, and in zones that require signed or pinned ones (docs/integrations/programs.md).
 //!
 //! IMA measures a program, and the kernel's PKCS #7 code verifies the signature. Process context; sleeps.
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The keys that the manager has to fetch, in a cluster that is too large for all keys in advance (docs/large-clusters.md).
+//! The keys that the manager has to fetch, in a cluster that is too large for all keys in advance (docs/operate/large-clusters.md).
 //!
 //! A packet to a node without a key gets a provisional label, under this node's key to itself and an epoch that no node
 //! accepts. It is held behind routing until the key is there, and then sealed again like a translated packet. Any context.

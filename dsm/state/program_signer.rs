@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The key that signs programs (docs/programs.md). It is set when the module is loaded, and never changes.
+//! The key that signs programs (docs/integrations/programs.md). It is set when the module is loaded, and never changes.
 
 use crate::engine::signers::brings_certificates;
 use crate::handover::kind;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! The reference page of the policy language, docs/dsp-reference.md, made from the schema and its annotations. Shows that
+//! The reference page of the policy language, docs/reference/policy.md, made from the schema and its annotations. Shows that
 //! the page says what the schema says, and that the schema says something of everything; `make reference` writes the page.
 
 use roxmltree::{Document, Node};
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::fs;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/dsp-reference.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/policy.md");
 
 #[test]
 fn the_reference_page_says_what_the_schema_says() {
@@ -19,7 +19,7 @@ fn the_reference_page_says_what_the_schema_says() {
     }
     assert!(
         fs::read_to_string(PAGE).is_ok_and(|there| there == page),
-        "docs/dsp-reference.md does not say what dsp-schema/dsp.xsd says: run `make reference`"
+        "docs/reference/policy.md does not say what dsp-schema/dsp.xsd says: run `make reference`"
     );
 }
 
@@ -195,11 +195,11 @@ impl<'d> Schema<'d> {
     fn page(&self) -> String {
         let mut page = "# The policy language: reference\n\n\
             Every element, attribute and value of a distributed security policy, with its default and its limits. \
-            [zones.md](zones.md) and [dsp.md](dsp.md) explain the rules and show examples. Generated from `dsp-schema/dsp.xsd` by \
+            [zones.md](../policy/zones.md) and [long-form.md](../policy/long-form.md) explain the rules and show examples. Generated from `dsp-schema/dsp.xsd` by \
             `make reference`; change that file, not this one.\n\n\
             The namespace is `urn:dsi:dsp:1`. Elements may be in any order. White space around values is ignored, and any \
             white space separates the words of a list. There is no DTD. This is the canonical form; \
-            [other spellings](dsp.md#accepted-spellings) are accepted too.\n\n## Elements\n"
+            [other spellings](../policy/long-form.md#accepted-spellings) are accepted too.\n\n## Elements\n"
             .to_owned();
         for element in &self.elements {
             self.element(&mut page, element);

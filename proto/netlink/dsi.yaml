@@ -205,7 +205,7 @@ operations:
     - {name: task-set, doc: 'Set the ScID of a process and all its threads; the default process is the caller', attribute-set: task, do: {request: {attributes: [pid, scid, adopt]}}}
     - {name: denial, doc: "An access was denied, or would have been", attribute-set: event, event: {attributes: [id, time-ns, enforced, reason, class, permission, sscid, ssnid, tscid, tsnid, protocol, saddr, daddr, sport, dport, pid, comm, rule, policy-version, suppressed, hook, instance, phase, path]}, mcgrp: audit}
     - {name: policy-changed, doc: "A policy was installed", attribute-set: event, event: {attributes: [id, time-ns, mode, policy-version]}, mcgrp: audit}
-    - {name: signers-set, doc: "Change the policy signers (docs/signers.md); data is the next set, signed by both the current and the new signers", attribute-set: policy, do: {request: {attributes: [data, signature]}}}
+    - {name: signers-set, doc: "Change the policy signers (docs/operate/signers.md); data is the next set, signed by both the current and the new signers", attribute-set: policy, do: {request: {attributes: [data, signature]}}}
     - {name: networks-set, doc: "Replace the networks and unlisted addresses of a node; a network that another node has moves to this one", attribute-set: networks, do: {request: {attributes: [snid, networks, unlisted]}}}
     - {name: transport-set, doc: "Set the label's option number, which nodes get labels while no policy is enforced, or whether keys are fetched on demand", attribute-set: transport, do: {request: {attributes: [label-option, probing, verified, unverified, fetching]}}}
     - {name: records-take, doc: "Dump and clear the flows, rules, ports and processes that were recorded", attribute-set: records, dump: {reply: {attributes: [data]}}}

@@ -1,4 +1,4 @@
-//! Trusted boot (docs/boot.md): what `smd boot` does for the initramfs, and how the manager continues from there.
+//! Trusted boot (docs/integrations/trusted-boot.md): what `smd boot` does for the initramfs, and how the manager continues from there.
 
 mod follower;
 pub mod record;

@@ -1,4 +1,4 @@
-//! The transport between nodes (docs/network.md): probes each path, and maintains the WireGuard tunnel where it is needed.
+//! The transport between nodes (docs/operate/network.md): probes each path, and maintains the WireGuard tunnel where it is needed.
 //!
 //! `paths`, `path`, `measurement` and `endpoint` decide and do no I/O. `service` connects them to `sockets`, to the
 //! server, and to `tunnel`, which configures the kernel through `wireguard` and `routing`.

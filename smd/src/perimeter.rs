@@ -1,5 +1,5 @@
 //! The perimeter: under `perimeter="closed"`, keeps the nftables table that closes this node to non-members
-//! (docs/perimeter.md). A node whose policy has never asked for it does not run `nft`.
+//! (docs/operate/perimeter.md). A node whose policy has never asked for it does not run `nft`.
 
 mod nft;
 mod openings;

@@ -1,4 +1,4 @@
-//! The zones' identities (docs/identity.md): the SPIFFE Workload API and the PKCS #11 token, on one socket.
+//! The zones' identities (docs/integrations/spiffe.md): the SPIFFE Workload API and the PKCS #11 token, on one socket.
 //!
 //! ```text
 //!  server ──▶ keeper ──material──▶ Issuer ◀──policy── driver

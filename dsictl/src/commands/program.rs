@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl program`: pins and signs the programs of zones (docs/programs.md). It needs no server and no profile.
+//! `dsictl program`: pins and signs the programs of zones (docs/integrations/programs.md). It needs no server and no profile.
 
 use std::{
     collections::BTreeSet,

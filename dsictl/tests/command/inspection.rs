@@ -202,7 +202,7 @@ fn processes_and_sockets_of_another_node_have_their_names() {
     assert!(refused.stderr.contains("manager is too old"), "{refused:?}");
 }
 
-/// The label of docs/wire-format.md's example, without the option's type and length.
+/// The label of docs/internals/wire-format.md's example, without the option's type and length.
 const LABEL: &str = "10 05 0000 0001 0000000a 6e06f52076dd0251";
 
 /// A UDP packet with these IPv4 options.

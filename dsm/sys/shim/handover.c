@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 /*
- * Both sides of a replacement (docs/replacement.md). The module that is being loaded drives it, through the running
+ * Both sides of a replacement (docs/internals/module-replacement.md). The module that is being loaded drives it, through the running
  * module's `dsm_handover`. The two have different names: one is dsm, and the other dsm_next.
  */
 #define pr_fmt(format) "dsm: " format

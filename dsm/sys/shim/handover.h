@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: GPL-2.0 */
-/* The replacement of a running module, as Rust sees it (docs/replacement.md). */
+/* The replacement of a running module, as Rust sees it (docs/internals/module-replacement.md). */
 #ifndef DSM_SYS_HANDOVER_H
 #define DSM_SYS_HANDOVER_H
 

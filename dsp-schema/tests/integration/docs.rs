@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Shows that the policies in the documentation are policies: each XML block of docs/dsp.md and docs/zones.md parses and compiles, a
+//! Shows that the policies in the documentation are policies: each XML block of docs/policy/long-form.md and docs/policy/zones.md parses and compiles, a
 //! bare rule within a document that declares what the page declares. Its expectations are met by the example that they
 //! are about.
 
@@ -10,11 +10,11 @@ use dsp_schema::{CompileInput, compile, parse};
 #[test]
 fn every_policy_of_the_documentation_compiles() {
     let pages = [
-        include_str!("../../../docs/dsp.md"),
-        include_str!("../../../docs/zones.md"),
-        include_str!("../../../docs/identity.md"),
-        include_str!("../../../docs/perimeter.md"),
-        include_str!("../../../docs/programs.md"),
+        include_str!("../../../docs/policy/long-form.md"),
+        include_str!("../../../docs/policy/zones.md"),
+        include_str!("../../../docs/integrations/spiffe.md"),
+        include_str!("../../../docs/operate/perimeter.md"),
+        include_str!("../../../docs/integrations/programs.md"),
     ];
     let mut blocks = 0;
     for block in pages.iter().flat_map(|page| page.split("```xml\n").skip(1)) {
@@ -36,7 +36,7 @@ fn every_policy_of_the_documentation_compiles() {
                  <rules>{block}</rules></DSP>"
             )
         };
-        let dsp = parse("docs/dsp.md", text.as_bytes())
+        let dsp = parse("docs/policy/long-form.md", text.as_bytes())
             .unwrap_or_else(|faults| panic!("{faults}\nin\n{block}"));
         let image = compile(
             &dsp,
@@ -54,7 +54,7 @@ fn every_policy_of_the_documentation_compiles() {
 
 #[test]
 fn the_manual_lists_every_socket_that_a_zone_implies() {
-    let page = include_str!("../../../docs/zones.md");
+    let page = include_str!("../../../docs/policy/zones.md");
     for path in dsp_schema::model::short_form::ZONE_SOCKETS {
         assert!(page.contains(&format!("`{path}`")), "{path}");
     }
@@ -62,7 +62,7 @@ fn the_manual_lists_every_socket_that_a_zone_implies() {
 
 #[test]
 fn the_expectations_of_the_documentation_are_met() {
-    let page = include_str!("../../../docs/policy-tools.md");
+    let page = include_str!("../../../docs/policy/test-and-compare.md");
     let block = page
         .split("```expect\n")
         .nth(1)
@@ -73,7 +73,7 @@ fn the_expectations_of_the_documentation_are_met() {
     let example = include_bytes!("../../examples/outside.xml");
     let policy = Compiled::new(parse("outside.xml", example).unwrap()).unwrap();
     let expectations = policy
-        .expectations("docs/policy-tools.md", block.as_bytes())
+        .expectations("docs/policy/test-and-compare.md", block.as_bytes())
         .unwrap_or_else(|faults| panic!("{faults}"));
     assert_eq!(expectations.len(), 6);
     for expectation in expectations {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Translates Kubernetes NetworkPolicy into the short form (docs/network-policy.md).
+//! Translates Kubernetes NetworkPolicy into the short form (docs/integrations/network-policy.md).
 //!
 //! ```text
 //! files ─yaml, objects─▶ policies ─classes─▶ pods that no selector tells apart ─traffic─▶ ports for each pair
@@ -136,7 +136,7 @@ pub fn import(files: &[File], options: &Options) -> Result<Imported, ImportError
     }
     .build(options)?;
     let note = "kube-proxy and other system pods are denied net_admin and sys_admin; before you apply the policy, \
-                uncomment the <system_permission> at its end (see docs/kubernetes.md#system-pods)";
+                uncomment the <system_permission> at its end (see docs/integrations/kubernetes.md#system-pods)";
     remarks.notes.push(note.to_owned());
     let document = document::write(&zones, &rules, &remarks);
     check(&document)?;

@@ -1,6 +1,6 @@
 //! Policy deltas: a policy encoded as its difference from another. An administrator or a server creates one
 //! ([`make()`]), and servers and managers apply it ([`apply()`]). Servers store deltas, so applying one must give the
-//! same result in every release. `docs/policy-delta.md` describes the format.
+//! same result in every release. `docs/internals/policy-delta.md` describes the format.
 //!
 //! The result is not trusted: [`crate::policy::verify`] checks it like any other policy. The cost of applying a delta
 //! is bounded by [`MAX_IMAGE`](crate::policy::MAX_IMAGE), its own length and that of its base, each section of which is

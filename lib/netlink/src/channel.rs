@@ -37,7 +37,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 const EXTACK_MESSAGE: u16 = 1;
 /// Bytes of a netlink message header; what an extended acknowledgement echoes when capped.
 const HEADER: usize = 16;
-/// Exists while the module is being replaced (docs/replacement.md).
+/// Exists while the module is being replaced (docs/internals/module-replacement.md).
 const REPLACEMENT: &str = "/sys/module/dsm_next";
 /// How long a request waits for a replacement to end, and how often it is repeated meanwhile.
 const REPLACED_WITHIN: Duration = Duration::from_secs(15);

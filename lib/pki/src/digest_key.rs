@@ -1,4 +1,4 @@
-//! A key that signs given digests and leaves no copy in memory, for the PKCS #11 token (docs/pkcs11.md).
+//! A key that signs given digests and leaves no copy in memory, for the PKCS #11 token (docs/integrations/pkcs11.md).
 //!
 //! ring signs only messages that it hashes itself, and neither ring nor rcgen wipes keys. This key therefore never
 //! passes through them: it is certified by its public half.

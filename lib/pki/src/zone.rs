@@ -1,4 +1,4 @@
-//! The zones' SPIFFE identities (docs/identity-ca.md).
+//! The zones' SPIFFE identities (docs/integrations/spiffe-roots.md).
 //!
 //! Each zone is a trust domain with roots of its own. A root certifies a CA for each node that may host the zone, and
 //! that CA issues the X509-SVIDs of the zone's programs. No chain here leads to the cluster's roots.

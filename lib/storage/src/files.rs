@@ -31,7 +31,7 @@ pub enum FileError {
         limit: u64,
     },
     /// A seal cannot be made or opened.
-    #[error("{}: machine seal error: {why}; see \"Keys at rest\" in docs/install.md", path.display())]
+    #[error("{}: machine seal error: {why}; see \"Keys at rest\" in docs/getting-started/install.md", path.display())]
     Sealed {
         /// Which file.
         path: PathBuf,

@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- The policy of the suite `kubernetes`, after docs/kubernetes.md. 10.77.0.3 is a machine outside the cluster. -->
+<!-- The policy of the suite `kubernetes`, after docs/integrations/kubernetes.md. 10.77.0.3 is a machine outside the cluster. -->
 <DSP xmlns="urn:dsi:dsp:1" mode="enforcing" refusal="reject">
   <zone name="shop_web" ScID="10"><workload k8s_namespace="shop" k8s_labels="app=web"/></zone>
   <zone name="shop_db" ScID="11"><workload k8s_namespace="shop" k8s_labels="app=db"/></zone>

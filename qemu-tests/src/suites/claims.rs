@@ -1,11 +1,11 @@
-//! docs/enforcement.md cites tests as evidence. This checks that each cited QEMU test exists, and that each row which says
+//! docs/internals/enforcement.md cites tests as evidence. This checks that each cited QEMU test exists, and that each row which says
 //! what is refused cites a test of the refusal and one of its allowed twin.
 
 use super::{ALL, LONG, SLOW};
 use std::path::Path;
 
 /// The only page that cites tests.
-const DOCUMENT: &str = "docs/enforcement.md";
+const DOCUMENT: &str = "docs/internals/enforcement.md";
 /// Heading of the columns in which each row must name a test of either kind.
 const TWINS: &str = "tests (refused / allowed)";
 /// What a test's name has that shows a refusal.

@@ -1,4 +1,4 @@
-//! Parses labels on the wire as docs/wire-format describes them. It shares no code with the module or its engine.
+//! Parses labels on the wire as docs/internals/wire-format.md describes them. It shares no code with the module or its engine.
 
 use std::net::Ipv4Addr;
 

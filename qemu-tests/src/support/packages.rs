@@ -1,4 +1,4 @@
-//! The steps of docs/install.md, for suites whose nodes run systemd and install DSI's Debian packages.
+//! The steps of docs/getting-started/install.md, for suites whose nodes run systemd and install DSI's Debian packages.
 
 use dsi_harness::cluster::address6;
 use dsi_harness::fault::Failure;

@@ -70,7 +70,7 @@ impl TrustedBoot {
             None => "may be outdated, because the TPM had no readable version at boot".to_owned(),
         };
         let message = format!(
-            "the stored policy {} {cause}. To recover, let the node reach a server, which replaces it; see docs/boot.md",
+            "the stored policy {} {cause}. To recover, let the node reach a server, which replaces it; see docs/integrations/trusted-boot.md",
             policy.version
         );
         tracing::error!("{message}");

@@ -1,4 +1,4 @@
-//! The routes and rules that send traffic into the tunnel (docs/network.md lists them).
+//! The routes and rules that send traffic into the tunnel (docs/operate/network.md lists them).
 
 use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

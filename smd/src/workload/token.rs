@@ -1,4 +1,4 @@
-//! The zones' PKCS #11 tokens, served over p11-kit's remote protocol (docs/pkcs11.md).
+//! The zones' PKCS #11 tokens, served over p11-kit's remote protocol (docs/integrations/pkcs11.md).
 //!
 //! This file reads and writes the frames. `calls` answers them, `wire` encodes them, `objects` has a token's contents,
 //! and `key` creates and wipes its key.

@@ -1,4 +1,4 @@
-//! Detects attack patterns on the leader, and keeps the alarms (docs/alarms.md).
+//! Detects attack patterns on the leader, and keeps the alarms (docs/observe/alarms.md).
 //!
 //! The detectors (`scans`, `denials`, `nodes`) and the table of alarms (`table`) do no I/O, and their memory is bounded.
 //! [`AlarmStore`] keeps the table in the history, and [`run`] feeds it. Nothing here changes the cluster's state, so an

@@ -31,7 +31,7 @@ fn table(kind: &str, destination: &str, more: &str) -> String {
 
 #[test]
 fn examples_in_the_manual_are_valid() {
-    let blocks = include_str!("../../../docs/export.md").split("```toml\n");
+    let blocks = include_str!("../../../docs/observe/export.md").split("```toml\n");
     let blocks = blocks.skip(1).map(|it| it.split("```").next().unwrap());
     let config = load(&blocks.collect::<String>()).unwrap();
     assert_eq!(config.exports.len(), 4);

@@ -1,4 +1,4 @@
-//! The cluster's audit history: flows, events and alarms, in a bounded file outside the Raft log (docs/history.md).
+//! The cluster's audit history: flows, events and alarms, in a bounded file outside the Raft log (docs/internals/history.md).
 //!
 //! ```text
 //! Report ──▶ block ──▶ writer ──▶ tables ──▶ history.redb ──▶ query (Flows), reader (export)

@@ -1,4 +1,4 @@
-//! The zones' identities (docs/identity-ca.md): their roots and token keys, the nodes that hold them, and the CAs that
+//! The zones' identities (docs/integrations/spiffe-roots.md): their roots and token keys, the nodes that hold them, and the CAs that
 //! those nodes were issued.
 //!
 //! A node gets a zone's CA and token key only while the state lists it as a [`Holder`] of that zone. The change that

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Writes policy images. The engine defines the format (`dsi_engine::image`, `docs/policy-image.md`). Every image that
+//! Writes policy images. The engine defines the format (`dsi_engine::image`, `docs/internals/policy-image.md`). Every image that
 //! this module writes is valid.
 
 mod contents;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Rewrites a document that the parser accepts in the spelling of the schema. It changes only what docs/dsp.md lists under
+//! Rewrites a document that the parser accepts in the spelling of the schema. It changes only what docs/policy/long-form.md lists under
 //! "Accepted spellings".
 
 use dsp_schema::{Dsp, input::encoding};

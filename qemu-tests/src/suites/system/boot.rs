@@ -1,4 +1,4 @@
-//! Tests trusted boot (docs/boot.md) on a machine with UEFI Secure Boot and a TPM.
+//! Tests trusted boot (docs/integrations/trusted-boot.md) on a machine with UEFI Secure Boot and a TPM.
 //!
 //! colby is a Debian 13 machine. OVMF starts Debian's shim, which starts a unified kernel image that is signed with the
 //! operator's machine owner key. initramfs-tools made its initramfs. munster runs the server and the clients.

@@ -1,4 +1,4 @@
-//! Tests that the Debian packages alone make a working cluster, as docs/install.md describes. systemd starts the
+//! Tests that the Debian packages alone make a working cluster, as docs/getting-started/install.md describes. systemd starts the
 //! module, the manager and the server, reloads a manager, restarts a killed daemon, and activates the policy before the
 //! services that it confines.
 //!

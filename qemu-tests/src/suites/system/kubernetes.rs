@@ -53,7 +53,7 @@ pub const SUITE: Suite = Suite {
 
 const POLICY: &str = include_str!("../../../guest/kubernetes/policy.xml");
 
-/// The two steps of docs/kubernetes.md.
+/// The two steps of docs/integrations/kubernetes.md.
 const ACCEPT_POD_NETWORK: &str = "dsictl net accept 10.244.0.0/16";
 const LIST_SERVICE_RANGE: &str =
     r#"echo 'private_networks = ["10.96.0.0/12"]' >>/etc/dsi/smd.toml && systemctl reload smd"#;
@@ -149,7 +149,7 @@ fn audited(cluster: &Cluster, test: impl FnOnce(&Cluster) -> TestResult) -> Test
         &[" sscid=10 ", " tscid=21 "],
         &[" sscid=40 ", "class=network"],
         &[&format!(":{UNRULED} ")],
-        // Kubernetes' programs close with unread data, so a last segment can cross a reset (docs/limitations.md).
+        // Kubernetes' programs close with unread data, so a last segment can cross a reset (docs/security/limitations.md).
         &[" sscid=outside ", " tscid=2 ", " reason=no-label "],
     ];
     denials::only(cluster, &marks, &intended)

@@ -1,4 +1,4 @@
-//! Runs the recipe of docs/pkcs11.md for nginx under systemd, as a test of the suite `installed`.
+//! Runs the recipe of docs/integrations/pkcs11.md for nginx under systemd, as a test of the suite `installed`.
 
 use crate::support::packages::show;
 use crate::support::policies::until;
@@ -7,7 +7,7 @@ use dsi_harness::cluster::Cluster;
 use dsi_harness::fault::Failure;
 use dsi_harness::suite::TestResult;
 
-const MANUAL: &str = include_str!("../../../../docs/pkcs11.md");
+const MANUAL: &str = include_str!("../../../../docs/integrations/pkcs11.md");
 
 /// Nginx on colby, and a client in the default zone on munster.
 const POLICY: &str = "<DSP xmlns='urn:dsi:dsp:1' mode='enforcing' unload='permit'>

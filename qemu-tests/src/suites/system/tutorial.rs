@@ -1,4 +1,4 @@
-//! Runs the commands of docs/getting-started.md on two Debian machines, from installing the packages to an explained denial.
+//! Runs the commands of docs/getting-started/first-policy.md on two Debian machines, from installing the packages to an explained denial.
 
 use dsi_harness::images::{GUEST_PACKAGES, GUEST_SERVICES};
 use dsi_harness::node::PATIENCE;
@@ -21,7 +21,7 @@ pub const SUITE: Suite = Suite {
     },
 };
 
-const PAGE: &str = include_str!("../../../../docs/getting-started.md");
+const PAGE: &str = include_str!("../../../../docs/getting-started/first-policy.md");
 /// Stands for the id of an event on the page.
 const EVENT: &str = "1-0badcafe-7";
 

@@ -161,7 +161,7 @@ impl Receivers {
     /// rsyslog with the manual's configuration.
     fn rsyslog(&self) -> Command {
         let kind = Kind::Syslog;
-        let manual = fs::read_to_string(repository("docs/export.md")).unwrap();
+        let manual = fs::read_to_string(repository("docs/observe/export.md")).unwrap();
         let (_, example) = manual.split_once("```rsyslog\n").unwrap();
         let (dir, name) = (self.directory.path().to_str().unwrap(), kind.name());
         let listen = format!(

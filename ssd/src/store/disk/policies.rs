@@ -1,4 +1,4 @@
-//! The files of policies, stored whole or as a delta from an earlier policy (`docs/policy-delta.md`).
+//! The files of policies, stored whole or as a delta from an earlier policy (`docs/internals/policy-delta.md`).
 //!
 //! Callers never see which form is stored. Each server decides that for itself: it writes a policy whole from time to
 //! time, so that none depends on many deltas. A policy that another one depends on is never deleted.

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Look-ups of the programs that a zone may execute (docs/programs.md).
+//! Look-ups of the programs that a zone may execute (docs/integrations/programs.md).
 
 use super::super::ids::ScId;
 use super::super::image::ProgramEntry;

@@ -1,4 +1,4 @@
-//! The zones' PKCS #11 tokens, with Debian's p11-kit, pkcs11-provider, OpenSSL and GnuTLS (docs/pkcs11.md).
+//! The zones' PKCS #11 tokens, with Debian's p11-kit, pkcs11-provider, OpenSSL and GnuTLS (docs/integrations/pkcs11.md).
 //!
 //! The suite `installed` tests the manual's recipe for nginx.
 

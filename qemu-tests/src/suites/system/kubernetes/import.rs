@@ -7,7 +7,7 @@ use dsi_harness::cluster::Cluster;
 use dsi_harness::fault::Failure;
 use dsi_harness::suite::TestResult;
 
-/// The system permissions of docs/kubernetes.md.
+/// The system permissions of docs/integrations/kubernetes.md.
 const SYSTEM_PODS: &str = "<rules><system_permission><source_ScID>kube-system.pods</source_ScID>\
                            <grant>net_admin sys_admin</grant></system_permission></rules></DSP>";
 
