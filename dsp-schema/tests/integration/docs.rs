@@ -12,6 +12,8 @@ fn every_policy_of_the_documentation_compiles() {
     let pages = [
         include_str!("../../../docs/policy/long-form.md"),
         include_str!("../../../docs/policy/zones.md"),
+        include_str!("../../../docs/policy/recipes.md"),
+        include_str!("../../../docs/integrations/containers.md"),
         include_str!("../../../docs/integrations/spiffe.md"),
         include_str!("../../../docs/operate/perimeter.md"),
         include_str!("../../../docs/integrations/programs.md"),
