@@ -151,7 +151,7 @@ pub fn image(file: &str, version: u64) -> Result<Vec<u8>, Fault> {
     image_for(file, version, cluster_uuid())
 }
 
-/// A set of signers, as `docs/operate/signers.md` lays it out. The image that it keeps stays believed.
+/// A set of signers, as `docs/internals/signer-sets.md` lays it out. The image that it keeps stays believed.
 pub fn signer_set(
     version: u64,
     needed: u8,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Finds the zone of a container (docs/policy/zones.md). This is not part of dsm.ko, which asks the manager instead.
+//! Finds the zone of a container (docs/integrations/containers.md). This is not part of dsm.ko, which asks the manager instead.
 
 pub mod pattern;
 mod reference;

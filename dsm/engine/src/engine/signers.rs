@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! A set of policy signers: its layout and its validation. Normative together with `docs/operate/signers.md`.
+//! A set of policy signers: its layout and its validation. Normative together with `docs/internals/signer-sets.md`.
 //!
 //! A set says whose signatures a policy needs from now on, and how many of them. It is signed itself, by the signers in
 //! force before it. Whether a signature is good is not known here, nor what a certificate says.

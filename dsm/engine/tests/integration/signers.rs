@@ -6,7 +6,7 @@ use dsi_engine::signers::{
 };
 use proptest::prelude::*;
 
-/// A set as `docs/operate/signers.md` lays it out.
+/// A set as `docs/internals/signer-sets.md` lays it out.
 fn set(needed: u8, signers: &[(&str, &[u8])]) -> Vec<u8> {
     let mut set = MAGIC.to_vec();
     set.extend(3u64.to_le_bytes());

@@ -129,7 +129,7 @@ const PAUSE_MS: u32 = 500;
 const STORED: &str = " is signed and stored";
 /// What is said after each attempt to apply one.
 const TRIED: &str = "attempt is over";
-/// Not slower than docs/operate/servers.md allows: two servers get 64 KiB each within a second.
+/// Not slower than docs/internals/replication.md allows: two servers get 64 KiB each within a second.
 const SLOW: &str = "delay 100ms 30ms loss 1% rate 4mbit";
 /// So many full segments of a connection pass where a policy is held up: more than a handshake has, fewer than any change.
 const PASS: u32 = 4;

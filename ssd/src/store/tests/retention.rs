@@ -144,7 +144,7 @@ fn ten_years_of_daily_applies_and_key_rotations_stay_within_the_bound() {
         size()
     );
     assert!(*disk.state().read() == before);
-    // The bound in docs/operate/servers.md. The policies alone were 110 MB.
+    // The bound in docs/internals/replication.md. The policies alone were 110 MB.
     assert!(largest <= 40 << 20, "{largest}");
     assert!(size() < largest, "it is compacted");
 }

@@ -167,7 +167,7 @@ pub fn without_module(cluster: &mut Cluster) -> TestResult {
         .run(&["systemctl", "--no-pager", "--full", "status", REDIS.unit])?
         .says("dsi-module")?;
 
-    // What the module's package does when it is installed, and then what docs/getting-started/install.md says.
+    // What the module's package does when it is installed, and then what docs/operate/troubleshooting.md says.
     let restore = format!("mv /root/dsm.ko {MODULE} && modprobe dsm");
     colby.sh(&restore)?.ok()?;
     colby.poll(&["ls", "/run/dsi"], "policy-in-force")?;
