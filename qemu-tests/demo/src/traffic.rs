@@ -4,7 +4,7 @@
 //! `result=denied op=connect errno=13 sent=0 answered=0 lost=0`.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -16,10 +16,12 @@ const USAGE: &str = "usage: dsi-traffic udp-server|tcp-server --bind HOST:PORT [
        dsi-traffic udp-client|tcp-client --to HOST:PORT [options]
        dsi-traffic udp-sink|tcp-sink --bind HOST:PORT --bytes N
        dsi-traffic udp-source|tcp-source --to HOST:PORT --bytes N --size N
+       dsi-traffic COMMAND --and COMMAND...
 Servers send back whatever they receive, until they are stopped or have served --count datagrams
 (connections); they print 'serving HOST:PORT' when they are ready.
 Sources send so many bytes to a sink, and both print what that took of their processor.
 Clients send messages one after the other and wait for the echo of each.
+Commands joined by --and run at the same time, until all have ended or one has failed.
 --count N          messages to send (1)
 --connections N    tcp-client: connections to make, each with --count messages (1)
 --size N           bytes of a message (64; at least 8)
@@ -29,12 +31,19 @@ Clients send messages one after the other and wait for the echo of each.
 --bind HOST:PORT   udp-client: the own address
 --unconnected      udp-client: sends with sendto() instead of connecting the socket
 --keep-going       goes on after a loss or a refusal
+--wait-close       tcp-client: waits until the server has closed each connection, too
+--forbidden        fails as soon as it is connected or answered; a server that receives such a
+                   datagram reports it in /tmp/dsi-traffic-forbidden
 exit code: 0 all answered, 2 usage, 10 refused (ECONNREFUSED), 11 timed out, 12 denied (EPERM or
 EACCES), 13 reset or aborted, 14 another error; of several, the first that happened
 example: dsi-traffic tcp-client --to 10.77.0.1:9001 --count 10";
 
 /// Shortest message: its number.
 const MIN_SIZE: usize = 8;
+/// What follows the number in a datagram that must not be delivered.
+const FORBIDDEN: &[u8] = b"forbidden";
+/// Where a server reports that it has received one.
+const FORBIDDEN_REPORT: &str = "/tmp/dsi-traffic-forbidden";
 
 /// What became of a client's run, as told by its exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,6 +124,8 @@ struct Client {
     until: Option<String>,
     unconnected: bool,
     keep_going: bool,
+    wait_close: bool,
+    forbidden: bool,
 }
 
 #[derive(Default)]
@@ -132,6 +143,20 @@ impl Tally {
 
 /// Runs the tool.
 pub fn run(args: impl IntoIterator<Item = String>) -> Result<(), Exit> {
+    let args: Vec<String> = args.into_iter().collect();
+    if !args.iter().any(|arg| arg == "--and") {
+        return run_one(args);
+    }
+    let (sender, results) = std::sync::mpsc::channel();
+    for command in args.split(|arg| arg == "--and") {
+        let (sender, command) = (sender.clone(), command.to_vec());
+        std::thread::spawn(move || sender.send(run_one(command)));
+    }
+    drop(sender);
+    results.into_iter().collect()
+}
+
+fn run_one(args: Vec<String>) -> Result<(), Exit> {
     let mut args = args.into_iter();
     let mode = args.next().unwrap_or_default();
     let options = [
@@ -148,7 +173,13 @@ pub fn run(args: impl IntoIterator<Item = String>) -> Result<(), Exit> {
     if mode == "--help" {
         return Err(Exit::new(0, USAGE));
     }
-    let args = Args::parse(USAGE, &options, &["--unconnected", "--keep-going"], args)?;
+    let flags = [
+        "--unconnected",
+        "--keep-going",
+        "--wait-close",
+        "--forbidden",
+    ];
+    let args = Args::parse(USAGE, &options, &flags, args)?;
     match mode.as_str() {
         "udp-server" => serve_udp(required(&args, "--bind")?, args.value("--count", u64::MAX)?),
         "tcp-server" => serve_tcp(required(&args, "--bind")?, args.value("--count", u64::MAX)?),
@@ -250,6 +281,14 @@ fn serve_udp(bind: SocketAddr, count: u64) -> Result<(), Exit> {
         match socket.recv_from(&mut buffer) {
             Ok((len, from)) => {
                 served += 1;
+                if buffer[..len]
+                    .get(MIN_SIZE..)
+                    .is_some_and(|rest| rest.starts_with(FORBIDDEN))
+                {
+                    std::fs::write(FORBIDDEN_REPORT, format!("{bind} received from {from}"))
+                        .map_err(Failed::at("write"))
+                        .map_err(server_failure)?;
+                }
                 if let Err(error) = socket.send_to(&buffer[..len], from) {
                     println!("cannot answer {from}: {}", describe(&error));
                 }
@@ -317,6 +356,8 @@ impl Client {
             until: args.text("--until-file").map(str::to_owned),
             unconnected: args.flag("--unconnected"),
             keep_going: args.flag("--keep-going"),
+            wait_close: args.flag("--wait-close"),
+            forbidden: args.flag("--forbidden"),
         })
     }
 
@@ -345,7 +386,22 @@ impl Client {
     fn message(&self, number: u64) -> Vec<u8> {
         let mut message = vec![0x55; self.size];
         message[..MIN_SIZE].copy_from_slice(&number.to_be_bytes());
+        if self.forbidden {
+            message.resize(self.size.max(MIN_SIZE + FORBIDDEN.len()), 0);
+            message[MIN_SIZE..][..FORBIDDEN.len()].copy_from_slice(FORBIDDEN);
+        }
         message
+    }
+
+    /// Fails if a call that has succeeded was meant to be blocked.
+    fn may_succeed(&self, op: &'static str) -> Result<(), Failed> {
+        if self.forbidden {
+            return Err(Failed {
+                op,
+                error: io::Error::other("forbidden traffic got through"),
+            });
+        }
+        Ok(())
     }
 
     fn udp(&self) -> Tally {
@@ -410,7 +466,7 @@ impl Client {
                 .map_err(Failed::at("setsockopt"))?;
             let (len, from) = socket.recv_from(&mut buffer).map_err(Failed::at("recv"))?;
             if from == self.to && buffer[..len] == message[..] {
-                return Ok(());
+                return self.may_succeed("recv");
             }
         }
     }
@@ -443,6 +499,7 @@ impl Client {
     fn converse(&self, tally: &mut Tally, made: u64) -> Result<bool, Failed> {
         let mut stream =
             TcpStream::connect_timeout(&self.to, self.timeout).map_err(Failed::at("connect"))?;
+        self.may_succeed("connect")?;
         stream
             .set_read_timeout(Some(self.timeout))
             .map_err(Failed::at("setsockopt"))?;
@@ -471,6 +528,14 @@ impl Client {
                 });
             }
             tally.answered += 1;
+        }
+        if self.wait_close {
+            stream
+                .shutdown(Shutdown::Write)
+                .map_err(Failed::at("shutdown"))?;
+            stream
+                .read_to_end(&mut buffer)
+                .map_err(Failed::at("recv"))?;
         }
         Ok(last)
     }

@@ -38,6 +38,15 @@ impl Address {
             bytes.extend([0; 4]);
             return Ok(Self(bytes));
         }
+        if let Some(device) = text.strip_prefix("device:") {
+            let index = std::fs::read_to_string(format!("/sys/class/net/{device}/ifindex"))?;
+            let index: u32 = index.trim().parse().map_err(|_| wrong("a device"))?;
+            let mut bytes = (libc::AF_PACKET as u16).to_ne_bytes().to_vec();
+            bytes.extend([0; 2]);
+            bytes.extend(index.to_ne_bytes());
+            bytes.resize(size_of::<libc::sockaddr_ll>(), 0);
+            return Ok(Self(bytes));
+        }
         let address: SocketAddr = text.parse().map_err(|_| wrong("an address"))?;
         let mut bytes = Vec::new();
         match address {

@@ -3,7 +3,7 @@
 //! at once in an emulated guest, and does what no ordinary program would.
 //!
 //! Sockets have names. An address is `1.2.3.4:5`, `[::1]:5`, `@NAME` (AF_UNIX, abstract), `/PATH`
-//! (AF_UNIX), `netlink:PORT` or `unspec`.
+//! (AF_UNIX), `netlink:PORT`, `device:NAME` (AF_PACKET) or `unspec`.
 
 mod address;
 mod ring;
@@ -241,6 +241,7 @@ impl Process {
             }
             ["send", name, data] => self.send(name, data, None, &[], 0),
             ["send", name, data, to] => self.send(name, data, Some(to), &[], 0),
+            ["sendhex", name, data, to] => self.send_to(name, &bytes(data)?, to),
             ["sendmany", name, data, ref to @ ..] => self.send_many(name, data, to),
             ["fastopen", name, data, to] => {
                 self.send(name, data, Some(to), &[], libc::MSG_FASTOPEN)
