@@ -27,6 +27,17 @@ pub fn in_zone(zone: impl Display, script: &str) -> String {
     )
 }
 
+/// Copies programs to `/srv/zoneZONE` for each zone, and labels the copies.
+pub fn label_copies(node: &Node, zones: &[&str], programs: &[&str]) -> Result<(), Failure> {
+    let (zones, programs) = (zones.join(" "), programs.join(" "));
+    let script = format!(
+        "for zone in {zones}; do
+           install -D -t /srv/zone$zone {programs} && setfattr -n security.dsi -v $zone /srv/zone$zone/* || exit
+         done"
+    );
+    node.run(&["sh", "-c", &script])?.ok().map(drop)
+}
+
 /// SipHash-2-4 over 64-bit words.
 pub fn siphash(key: &[u8; 16], words: &[u64]) -> u64 {
     let mut hasher = SipHasher24::new_with_key(key);

@@ -96,22 +96,60 @@ pub fn kept<T: 'static>(cluster: &Cluster) -> Result<&T, Failure> {
 /// Asks again and again, ever less often, with the harness' patience: an emulated machine that is always asked gets nothing done.
 pub fn until(what: &str, mut holds: impl FnMut() -> Result<bool, Failure>) -> Result<(), Failure> {
     let deadline = Instant::now() + clock::on_host(PATIENCE);
-    let mut pause = Duration::from_millis(100);
-    while !holds()? {
+    let mut pause = Duration::from_millis(20);
+    loop {
+        let asked = Instant::now();
+        if holds()? {
+            return Ok(());
+        }
         check!(Instant::now() < deadline, "waited in vain for {what}");
-        std::thread::sleep(pause);
+        // An expensive check gets a pause that is as long as the check.
+        std::thread::sleep(pause.max(asked.elapsed()).min(Duration::from_secs(1)));
         pause = Duration::from_secs(1).min(pause * 3 / 2);
     }
-    Ok(())
 }
 
 /// How many packets of IPv4 a node's kernel has handed up to TCP, UDP and the like: merged ones count once.
 pub fn delivered(node: &Node) -> Result<usize, Failure> {
-    let output = node
-        .sh("awk '$1 == \"Ip:\" && $10 ~ /^[0-9]/ {print $10}' /proc/net/snmp")?
-        .ok()?;
-    let number = output.stdout.trim().parse();
-    number.map_err(|_| Failure::new(output.describe()))
+    Ok(kernel_counter(node, "snmp", "Ip", "InDelivers")? as usize)
+}
+
+/// Reads a counter from a table in `/proc/net`, such as `snmp` or `netstat`.
+pub fn kernel_counter(node: &Node, file: &str, table: &str, name: &str) -> Result<u64, Failure> {
+    let text = proc_net(node, file)?;
+    let mut rows = text
+        .lines()
+        .filter_map(|line| line.strip_prefix(table)?.strip_prefix(':'));
+    let value = rows.next().zip(rows.next()).and_then(|(names, values)| {
+        let mut columns = names.split_whitespace().zip(values.split_whitespace());
+        columns.find(|(column, _)| *column == name)?.1.parse().ok()
+    });
+    value.ok_or_else(|| Failure::new(format!("{}: no counter {table}:{name}", node.name)))
+}
+
+fn proc_net(node: &Node, file: &str) -> Result<String, Failure> {
+    let content = node.read(&format!("/proc/net/{file}"))?;
+    Ok(String::from_utf8_lossy(&content).into_owned())
+}
+
+/// Counts the TCP connections on a local port that are opening, established or closing.
+pub fn connections(node: &Node, port: u16) -> Result<usize, Failure> {
+    const TIME_WAIT: &str = "06";
+    const LISTEN: &str = "0A";
+    let (text, port) = (
+        proc_net(node, "tcp")? + &proc_net(node, "tcp6")?,
+        format!(":{port:04X}"),
+    );
+    let is_connection = |line: &&str| {
+        let columns: Vec<&str> = line.split_whitespace().collect();
+        matches!(columns[..], [_, local, _, state, ..] if local.ends_with(&port) && ![TIME_WAIT, LISTEN].contains(&state))
+    };
+    Ok(text.lines().filter(is_connection).count())
+}
+
+/// Waits until a local port has no TCP connection, so that no late segment changes a counter.
+pub fn wait_closed(node: &Node, port: u16) -> Result<(), Failure> {
+    until("connections to close", || Ok(connections(node, port)? == 0))
 }
 
 /// The numbers that a program has told, one a line.
@@ -130,13 +168,7 @@ pub fn last_number(process: &Process) -> Result<u64, Failure> {
 
 /// A number of `TcpExt` that a node's kernel has counted.
 pub fn tcp_ext(node: &Node, name: &str) -> Result<u64, Failure> {
-    let script = format!(
-        "awk '/^TcpExt:/ {{ if (!n) {{ for (i = 1; i <= NF; i++) if ($i == \"{name}\") n = i }} \
-         else print $n }}' /proc/net/netstat"
-    );
-    let output = node.sh(&script)?.ok()?;
-    let number = output.stdout.trim().parse();
-    number.map_err(|_| Failure::new(output.describe()))
+    kernel_counter(node, "netstat", "TcpExt", name)
 }
 
 impl Regime {

@@ -1,8 +1,9 @@
 //! Shared code for suites that use the socket probe, a native helper program: two nodes with zones 10 and 20, their
 //! initial addresses and policies, and functions that run and check a step. It has no tests of its own.
 
-use crate::support::enrol::{enrol, load, tell};
+use crate::support::enrol::{enrol, label_copies, load, tell};
 use crate::support::policies::{self, Regime, WITHIN_10, ZONES, document};
+use crate::support::traffic::{unanswered, words};
 use dsi_harness::cluster::{Cluster, address6};
 use dsi_harness::fault::Failure;
 use dsi_harness::node::{Node, Output, Process};
@@ -64,26 +65,24 @@ pub fn process_rule(source: &str, target: &str, grant: &str) -> String {
     )
 }
 
+/// Where the kernel has these settings, MPTCP does not wait a minute for new subflows of a connection that has lost all, and
+/// does not fall back to TCP because a slow peer answers a SYN late.
+const MPTCP_SETTINGS: &str = "cd /proc/sys/net/mptcp
+for setting in close_timeout=1 blackhole_timeout=0 syn_retrans_before_tcp_fallback=100; do
+  [ ! -e ${setting%=*} ] || echo ${setting#*=} >${setting%=*} || exit
+done";
+
 /// Loads the module, and makes the zones' programs, the addresses and the other network namespace.
 pub fn setup(cluster: &mut Cluster) -> TestResult {
     for name in NAMES {
         let node = cluster.node(name)?;
         load(node, &[])?;
-        for zone in ["10", "20"] {
-            let copy = program(zone);
-            node.run(&["install", "-D", PROBE, &copy])?.ok()?;
-            node.run(&["setfattr", "-n", "security.dsi", "-v", zone, &copy])?
-                .ok()?;
-        }
+        label_copies(node, &["10", "20"], &[PROBE])?;
         // A zone has the kernel load nothing for it.
         node.sh("modprobe tls && ip route add 224.0.0.0/4 dev eth0 && \
              echo 0 2147483647 >/proc/sys/net/ipv4/ping_group_range")?
             .ok()?;
-        // A connection whose parts are gone waits a minute for others, where the kernel does not know how long it may.
-        node.sh(
-            "[ ! -e /proc/sys/net/mptcp/close_timeout ] || sysctl -qw net.mptcp.close_timeout=1",
-        )?
-        .ok()?;
+        node.run(&["sh", "-c", MPTCP_SETTINGS])?.ok()?;
     }
     let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
     colby
@@ -171,6 +170,18 @@ pub fn start(node: &Node, name: &str, zone: &str, steps: &str) -> Result<Process
     let process = node.spawn(name, &argv)?;
     process.wait_line("say ok ready")?;
     Ok(process)
+}
+
+/// Runs steps that end in a `connect` whose SYN must be dropped. See [`unanswered`].
+pub fn never_connects<T>(
+    node: &Node,
+    zone: &str,
+    steps: &str,
+    server: &Node,
+    denial: impl FnOnce() -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let command = format!("{} {steps}", program(zone));
+    unanswered(node, &words(&command), server, denial)
 }
 
 /// A step fails with this error.

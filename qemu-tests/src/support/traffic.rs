@@ -67,6 +67,70 @@ pub fn serve(node: &Node) -> Result<[Process; 2], Failure> {
     Ok([server("udp-server", UDP)?, server("tcp-server", TCP)?])
 }
 
+/// Where `dsi-traffic` servers report a datagram of a `--forbidden` client.
+const FORBIDDEN_REPORT: &str = "/tmp/dsi-traffic-forbidden";
+
+/// Runs a client whose packets must be dropped, until `denial` has seen the event or counter that proves it.
+///
+/// The client must have a long deadline, and must exit once it is connected or answered. It must still be waiting after the
+/// denial. No `dsi-traffic` server on the node `server` may have received a datagram of a `--forbidden` client.
+pub fn unanswered<T>(
+    node: &Node,
+    argv: &[&str],
+    server: &Node,
+    denial: impl FnOnce() -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    server.write(FORBIDDEN_REPORT, "")?;
+    let client = node.spawn("unanswered", argv)?;
+    let denial = denial();
+    // The server's node finishes with the denied packet before it responds.
+    server.ping()?;
+    check!(
+        client.is_running()?,
+        "the client has ended: {argv:?}: {}",
+        client.output()?
+    );
+    // This also ends the retransmissions, before the next request to the server's node.
+    drop(client);
+    nothing_forbidden_arrived(server)?;
+    denial
+}
+
+/// Checks that no server on a node has received a forbidden datagram since [`unanswered`] began.
+pub fn nothing_forbidden_arrived(server: &Node) -> TestResult {
+    let report = server.read(FORBIDDEN_REPORT)?;
+    check!(
+        report.is_empty(),
+        "a forbidden datagram was delivered: {}",
+        String::from_utf8_lossy(&report)
+    );
+    Ok(())
+}
+
+/// Starts echo servers in one process, for each pair of a protocol and an address, and waits until they listen.
+/// `program` is the command that runs `dsi-traffic`.
+pub fn serve_all(
+    node: &Node,
+    name: &str,
+    program: &str,
+    servers: &[(&str, String)],
+) -> Result<Process, Failure> {
+    let commands = servers
+        .iter()
+        .map(|(protocol, bind)| format!("{protocol}-server --bind {bind}"));
+    let command = format!("{program} {}", commands.collect::<Vec<_>>().join(" --and "));
+    let process = node.spawn(name, &words(&command))?;
+    for _ in servers {
+        process.wait_line("serving")?;
+    }
+    Ok(process)
+}
+
+/// Splits a command line that has no quotes.
+pub fn words(command: &str) -> Vec<&str> {
+    command.split_whitespace().collect()
+}
+
 /// Requests from one node to another that go on until they are stopped, and those of zone 10. One at a time from a node.
 pub struct Traffic {
     allowed: Vec<Process>,

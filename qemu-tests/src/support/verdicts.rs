@@ -1,6 +1,7 @@
 //! One policy, `app` may reach `db` at one port and `other` may not, and a check that a route gives both verdicts over
 //! UDP and TCP, IPv4 and IPv6. No servers run.
 
+use crate::support::traffic::{ALLOWED_MS, serve_all, unanswered, words};
 use dsi_harness::cluster::Cluster;
 use dsi_harness::fault::Failure;
 use dsi_harness::node::{Node, Output, Process};
@@ -41,9 +42,10 @@ pub fn setup(cluster: &mut Cluster) -> TestResult {
         let node = cluster.node(name)?;
         load(node, &[])?;
         node.sh(&format!(
-            "for zone in {APP} {DB} {OTHER}; do for program in /opt/dsi/bin/dsi-traffic /opt/dsi/bin/dsi-sock-probe /usr/bin/env; do
-               install -D -t /srv/$zone $program && setfattr -n security.dsi -v $zone /srv/$zone/${{program##*/}} || exit
-             done; done"
+            "for zone in {APP} {DB} {OTHER}; do
+               install -D -t /srv/$zone /opt/dsi/bin/dsi-traffic /opt/dsi/bin/dsi-sock-probe /usr/bin/env &&
+               setfattr -n security.dsi -v $zone /srv/$zone/* || exit
+             done"
         ))?
         .ok()?;
     }
@@ -96,35 +98,21 @@ impl<'a> Place<'a> {
 }
 
 /// Echo servers of the database's zone, which stop when this is dropped.
-pub struct Servers(Vec<Process>);
+pub struct Servers(Process);
 
 impl Servers {
     /// Starts one for each protocol, on [`PORT`] of all addresses.
     pub fn start(cluster: &Cluster, place: Place<'_>) -> Result<Self, Failure> {
-        let mut servers = Self(Vec::new());
-        for protocol in PROTOCOLS {
-            let command = format!(
-                "exec {} /srv/{DB}/dsi-traffic {protocol}-server --bind [::]:{PORT}",
-                place.prefix
-            );
-            let node = cluster.node(place.node)?;
-            servers
-                .0
-                .push(node.spawn(protocol, &["sh", "-c", &command])?);
-        }
-        for server in &servers.0 {
-            server.wait_line("serving")?;
-        }
-        Ok(servers)
+        let program = format!("{} /srv/{DB}/dsi-traffic", place.prefix);
+        let servers = PROTOCOLS.map(|protocol| (protocol, format!("[::]:{PORT}")));
+        serve_all(cluster.node(place.node)?, "servers", &program, &servers).map(Self)
     }
 }
 
 impl Drop for Servers {
     fn drop(&mut self) {
-        for server in &self.0 {
-            // One that stays makes the next test fail to bind its port.
-            let _ = server.stop();
-        }
+        // One that stays makes the next test fail to bind its port.
+        let _ = self.0.stop();
     }
 }
 
@@ -161,7 +149,7 @@ impl Route<'_> {
             self.to.map(|address| {
                 let (prefix, to) = (self.from.prefix, at(address, self.port));
                 format!(
-                    "echo {protocol} {to}; {prefix} /srv/{zone}/dsi-traffic {protocol}-client --to {to} {options}; test $? = {code}"
+                    "echo {protocol} {to}; {prefix} /srv/{zone}/dsi-traffic {protocol}-client --to {to} --timeout-ms {ALLOWED_MS} {options}; test $? = {code}"
                 )
             })
         });
@@ -170,14 +158,30 @@ impl Route<'_> {
         node.sh(&script.collect::<Vec<_>>().join(" && "))?.ok()
     }
 
+    /// The command that runs a client of a zone for each of these protocols and each family, in one process.
+    pub fn command(&self, zone: u32, protocols: &[&str], options: &str) -> String {
+        let clients = protocols.iter().flat_map(|protocol| {
+            self.to.map(|address| {
+                let to = at(address, self.port);
+                format!("{protocol}-client --to {to} --timeout-ms {ALLOWED_MS} {options}")
+            })
+        });
+        let clients = clients.collect::<Vec<_>>().join(" --and ");
+        format!("{} /srv/{zone}/dsi-traffic {clients}", self.from.prefix)
+    }
+
     /// Checks that a zone gets its answers, and that neither node denies anything. The messages exceed the MTU.
     pub fn allows(&self, cluster: &Cluster, zone: u32) -> TestResult {
         // IPVS does not fragment, with or without labels.
         let size = if self.port == IPVS_PORT { 1400 } else { 4000 };
-        let options = format!("--count 3 --size {size} --timeout-ms 40000");
+        let command = self.command(
+            zone,
+            &PROTOCOLS,
+            &format!("--count 3 --size {size} --wait-close"),
+        );
         let counters = |name| Counters::of(cluster.node(name)?);
         let before = [counters(NODES[0])?, counters(NODES[1])?];
-        self.clients(cluster, zone, &options, [0, 0])?;
+        cluster.node(self.from.node)?.run(&words(&command))?.ok()?;
         for (name, before) in NODES.into_iter().zip(before) {
             let refusals = counters(name)?.refusals(&before)?;
             check!(refusals.is_empty(), "{name} denied {refusals:?}");
@@ -194,10 +198,14 @@ impl Route<'_> {
         head: &str,
         reason: &str,
     ) -> Result<Vec<Denial>, Failure> {
-        const TIMED_OUT: i32 = 11;
-        let mark = node.kernel_mark();
-        self.clients(cluster, zone, "--timeout-ms 250", [TIMED_OUT; 2])?;
-        denials(node, mark, head, reason)
+        let (client, server) = (cluster.node(self.from.node)?, cluster.node(NODES[1])?);
+        let (mark, command) = (
+            node.kernel_mark(),
+            self.command(zone, &PROTOCOLS, "--forbidden"),
+        );
+        unanswered(client, &words(&command), server, || {
+            denials(node, mark, head, reason)
+        })
     }
 
     /// Checks that `app` reaches the database, and that its node denies `other` at the database's own port.
