@@ -11,8 +11,8 @@
 use crate::support::enrol::tell_all;
 use crate::support::policies::{self, Counters, Denial, Regime, network, until};
 use crate::support::probe::{
-    ALLOWED_MS, DENIED_MS, EACCES, EAGAIN, EPERM, GO, Kind, OUTSIDE, OUTSIDE6, PLAIN, PLAIN6,
-    enforce, fails, nodes, policy, process_rule, program, run, setup, socket_rule, start,
+    ALLOWED_MS, EACCES, EAGAIN, EPERM, GO, Kind, OUTSIDE, OUTSIDE6, PLAIN, PLAIN6, enforce, fails,
+    never_connects, nodes, policy, process_rule, program, run, setup, socket_rule, start,
 };
 use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Failure;
@@ -199,18 +199,11 @@ fn ktls_denied(cluster: &mut Cluster, kind: Kind) -> TestResult {
     let (munster, colby) = nodes(cluster)?;
     let _server = kind.greeter(colby)?;
     let mark = colby.kernel_mark();
-    run(
-        munster,
-        "20",
-        &format!(
-            "socket,a,{},1,0 timeout,a,{DENIED_MS} connect,a,{}:7015",
-            kind.family, kind.colby
-        ),
-    )?
-    .exits_with(12)?
-    .says("connect errno=")?;
-    Denial::wait(colby, mark, "denied sscid=20 ssnid=1 tscid=10 tsnid=2 tcp")?
-        .says("reason", "no-permission")?;
+    let steps = format!("socket,a,{},1,0 connect,a,{}:7015", kind.family, kind.colby);
+    never_connects(munster, "20", &steps, colby, || {
+        Denial::wait(colby, mark, "denied sscid=20 ssnid=1 tscid=10 tsnid=2 tcp")
+    })?
+    .says("reason", "no-permission")?;
     // Between zones by permission, until that is withdrawn.
     let with = policy(&[&network("20", "", "10", "connect")]);
     enforce(cluster, &with)?;

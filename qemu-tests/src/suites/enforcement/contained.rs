@@ -4,6 +4,7 @@
 use crate::support::enrol::{enrol, in_zone, load, status, tell, unload};
 use crate::support::policies::kept;
 use crate::support::signer::{Signer, anchor_request, cluster_uuid, install};
+use crate::support::traffic::{self, ALLOWED_MS, serve_all};
 use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Failure;
 use dsi_harness::node::{Node, Output, Process};
@@ -240,35 +241,15 @@ fn resolver(cluster: &mut Cluster) -> TestResult {
                ip netns exec c iptables -t nat -A OUTPUT -d 127.0.0.11 -p $protocol --dport 53 -j DNAT --to :40000 || exit
              done")?
         .ok()?;
-    let mut servers = Vec::new();
-    for mode in ["udp-server", "tcp-server"] {
-        for bind in ["127.0.0.11:40000", "0.0.0.0:40001"] {
-            let argv = [
-                "nsenter",
-                "--net=/run/netns/c",
-                "dsi-traffic",
-                mode,
-                "--bind",
-                bind,
-            ];
-            servers.push(node.spawn(&format!("{mode}-{}", servers.len()), &argv)?);
-        }
-    }
-    for server in &servers {
-        server.wait_line("serving")?;
-    }
-    let ask = |protocol: &str, port: u16, timeout: u32| {
-        let client = format!(
-            "exec dsi-traffic {protocol}-client --to 127.0.0.11:{port} --timeout-ms {timeout}"
-        );
-        node.run(&[
-            "nsenter",
-            "--net=/run/netns/c",
-            "sh",
-            "-c",
-            &in_zone(WEB, &client),
-        ])
-    };
+    let servers = ["udp", "tcp"].map(|protocol| {
+        ["127.0.0.11:40000", "0.0.0.0:40001"].map(|bind| (protocol, bind.to_owned()))
+    });
+    let _servers = serve_all(
+        node,
+        "resolver",
+        "nsenter --net=/run/netns/c dsi-traffic",
+        &servers.concat(),
+    )?;
     for (ports, asked, denied) in [
         ("54", 53, Some(":53 ")),
         ("53", 53, None),
@@ -279,11 +260,27 @@ fn resolver(cluster: &mut Cluster) -> TestResult {
         enforce(cluster, &format!("{ZONES}{rule}"))?;
         for protocol in ["udp", "tcp"] {
             let mark = node.kernel_mark();
-            if let Some(port) = denied {
-                ask(protocol, asked, 200)?.says_not("result=ok")?;
-                node.wait_kernel_line(mark, &format!("127.0.0.11{port}"))?;
+            let flag = if denied.is_some() {
+                "--forbidden"
             } else {
-                ask(protocol, asked, 60_000)?.says("result=ok")?;
+                "--wait-close"
+            };
+            let client = format!(
+                "exec dsi-traffic {protocol}-client --to 127.0.0.11:{asked} --timeout-ms {ALLOWED_MS} {flag}"
+            );
+            let argv = [
+                "nsenter",
+                "--net=/run/netns/c",
+                "sh",
+                "-c",
+                &in_zone(WEB, &client),
+            ];
+            if let Some(port) = denied {
+                traffic::unanswered(node, &argv, node, || {
+                    node.wait_kernel_line(mark, &format!("127.0.0.11{port}"))
+                })?;
+            } else {
+                node.run(&argv)?.says("result=ok")?;
             }
         }
     }

@@ -54,9 +54,10 @@ const DIRECT: Route<'static> = Route {
     port: PORT,
 };
 
-/// Shell functions for the node `$me`, its `$peer` and the network `$n`. The device is `test0`.
+/// Shell functions for the node `$me`, its `$peer` and the network `$n`. The device is `test0`. [`CLEAN`] runs `/run/undo`.
 const FUNCTIONS: &str = r#"set -e
-sysctl -qw net.ipv6.conf.default.accept_dad=0
+echo 0 >/proc/sys/net/ipv6/conf/default/accept_dad
+: >/run/undo
 vlan() { ip link add link eth0 name $1 up type vlan id $n; }
 address() {
   printf '%s\n' "link set ${1:-test0} up" "addr add 10.$n.0.$me/24 dev ${1:-test0}" "addr add fd$n::$me/64 dev ${1:-test0} nodad" | ip $inside -batch -
@@ -89,6 +90,7 @@ const VRF: &str =
 sysctl -qw net.ipv4.tcp_syncookies=2";
 /// The first node translates an address of each family that is not in the node map.
 const SERVICE: &str = "[ $me = 1 ] || exit 0
+echo 'nft destroy table inet service' >/run/undo
 ip route add 192.0.2.9 dev test0 vrf red; ip route add 2001:db8::9 dev test0 vrf red
 nft \"table inet service { chain output { type nat hook output priority -100;
   ip daddr 192.0.2.9 dnat ip to 10.$n.0.2; ip6 daddr 2001:db8::9 dnat ip6 to fd$n::2; }; }\"";
@@ -98,6 +100,7 @@ ip addr add 10.1$n.0.$me/24 dev v$n; ip addr add fd1:$n::$me/64 dev v$n nodad
 ip route add 10.$n.0.$peer via 10.1$n.0.$peer; ip route add fd$n::$peer via fd1:$n::$peer";
 /// An IKE daemon would hold the socket that receives ESP in UDP (`UDP_ENCAP`, `UDP_ENCAP_ESPINUDP`).
 const ESP_IN_UDP: &str = r#"vlan test0; address; ipsec transport udp
+echo 'pkill python3' >/run/undo
 python3 -c '
 import os, signal, socket
 sockets = [socket.socket(family, socket.SOCK_DGRAM) for family in (socket.AF_INET, socket.AF_INET6)]
@@ -110,7 +113,7 @@ if os.fork() == 0:
     os.closerange(0, 3)
     signal.pause()'"#;
 
-const CLEAN: &str = "sysctl -qw net.ipv4.tcp_syncookies=1; pkill python3; nft destroy table inet service
+const CLEAN: &str = "echo 1 >/proc/sys/net/ipv4/tcp_syncookies; eval \"$(</run/undo)\"
 printf '%s\\n' 'xfrm policy flush' 'xfrm state flush' 'link del test0' 'link del dsi0' 'link del red' | ip -force -batch - 2>/dev/null
 ip -all netns delete";
 

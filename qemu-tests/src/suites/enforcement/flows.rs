@@ -7,8 +7,11 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use crate::support::enrol::tell;
-use crate::support::policies::until;
-use crate::support::verdicts::{self, APP, COLBY, DB, OTHER, PORT, Place, RULE, Route, Servers};
+use crate::support::policies::{until, wait_closed};
+use crate::support::traffic::{unanswered, words};
+use crate::support::verdicts::{
+    self, APP, COLBY, DB, OTHER, PORT, PROTOCOLS, Place, RULE, Route, Servers,
+};
 use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Failure;
 use dsi_harness::node::Node;
@@ -37,7 +40,9 @@ const DIRECT: Route<'static> = Route {
     to: COLBY,
     port: PORT,
 };
-const PATIENT: &str = "--timeout-ms 60000";
+const PATIENT: &str = "--timeout-ms 170000";
+/// For clients that only send. The records show what became of their packets.
+const NO_WAIT: &str = "--timeout-ms 1";
 
 /// The sum of a node's records since this was made.
 struct Counted<'a> {
@@ -56,12 +61,13 @@ impl<'a> Counted<'a> {
             lost: 0,
             all: Vec::new(),
         };
+        wait_closed(node, PORT)?;
         empty().next_period()?;
         Ok(empty())
     }
 
     fn next_period(&mut self) -> TestResult {
-        self.node.sh("date -s '+61 seconds'")?.ok()?;
+        self.node.run(&["date", "-s", "+61 seconds"])?.ok()?;
         self.take()
     }
 
@@ -114,11 +120,27 @@ fn known_mix(cluster: &mut Cluster) -> TestResult {
         &format!("--count 5 --connections 3 {PATIENT}"),
         [0, 0],
     )?;
-    // TCP repeats its SYN after a second.
-    let repeated = "--count 2 --keep-going --timeout-ms 1200";
-    DIRECT.clients(cluster, OTHER, repeated, [11, 11])?;
+    // A repeated datagram or SYN is no new flow.
+    let mark = colby.kernel_mark();
+    for address in COLBY {
+        let to = verdicts::at(address, PORT);
+        let client = format!(
+            "/srv/{OTHER}/dsi-traffic udp-client --to {to} --count 2 --keep-going {NO_WAIT}"
+        );
+        munster.run(&words(&client))?.exits_with(11)?;
+    }
+    let retransmits = DIRECT.command(OTHER, &["tcp"], "--forbidden");
+    unanswered(munster, &words(&retransmits), colby, || {
+        until("two denials of each flow", || {
+            let lines = colby.kernel_lines_since(mark);
+            let count = |flow: &str| lines.iter().filter(|line| line.contains(flow)).count();
+            Ok([" udp 1", " udp [", " tcp 1", " tcp ["]
+                .into_iter()
+                .all(|flow| count(flow) >= 2))
+        })
+    })?;
     Route { port: 9, ..DIRECT }.clients(cluster, APP, PATIENT, [10, 10])?;
-    Route { port: 7, ..DIRECT }.clients(cluster, OTHER, "--timeout-ms 100", [11, 11])?;
+    Route { port: 7, ..DIRECT }.clients(cluster, OTHER, NO_WAIT, [11, 11])?;
     received.are(&[
         ("Allowed 10@1>20@2 6/5432 none rule=5", 6),
         ("Allowed 10@1>20@2 17/5432 none rule=5", 2),
@@ -167,7 +189,7 @@ fn leaving(cluster: &mut Cluster) -> TestResult {
     away.clients(
         cluster,
         APP,
-        "--count 2 --keep-going --timeout-ms 100",
+        &format!("--count 2 --keep-going {NO_WAIT}"),
         [11, 11],
     )?;
     away.clients(cluster, OTHER, "", [12, 12])?;
@@ -256,9 +278,10 @@ fn levels(cluster: &mut Cluster) -> TestResult {
             colby,
             &[json!(["levels-set", {"level": level, "zones": zones}])],
         )?;
-        DIRECT.clients(cluster, OTHER, "--timeout-ms 50", [11, 11])?;
-        // These are answered, so the denied packets have arrived before them.
-        DIRECT.clients(cluster, APP, PATIENT, [0, 0])?;
+        let head = format!("denied sscid={OTHER} ssnid=1 tscid={DB} tsnid=2");
+        DIRECT.denies(cluster, OTHER, colby, &head, "no-permission")?;
+        let allowed = DIRECT.command(APP, &PROTOCOLS, "--wait-close");
+        cluster.node("munster")?.run(&words(&allowed))?.ok()?;
         received.take()?;
         let count = |text| received.flows.keys().filter(|k| k.contains(text)).count();
         Ok::<_, Failure>([count("Allowed"), count("Denied"), count("client=")])

@@ -9,12 +9,13 @@ use std::net::IpAddr;
 use serde_json::json;
 
 use crate::attack::fate::{checksum, transport_checksum};
-use crate::support::enrol::{enrol, load, pair_key, siphash, tell};
+use crate::support::enrol::{enrol, label_copies, load, pair_key, siphash, tell};
 use crate::support::label::{LEN, Label, OPTION, claim};
 use crate::support::policies::{
     self, Counters, Regime, WITHIN_10, ZONES, delivered, document, every_packet, network, tcp_ext,
-    until,
+    until, wait_closed,
 };
+use crate::support::traffic::{unanswered, words};
 use dsi_harness::cluster::{Cluster, NodeSpec, address, address6};
 use dsi_harness::fault::Failure;
 use dsi_harness::node::{Node, Output, Process};
@@ -109,7 +110,6 @@ const OPTION6: u8 = 0x1e;
 const V4: &str = "10.77.0.2";
 const V6: &str = "[fd77::2]";
 const ALLOWED_MS: &str = "170000";
-const DENIED_MS: &str = "1500";
 const STOP: &str = "/tmp/stop";
 
 struct Kept {
@@ -130,14 +130,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     for name in NAMES {
         let node = cluster.node(name)?;
         load(node, &[])?;
-        for zone in ["10", "20"] {
-            for program in [TRAFFIC, PROBE] {
-                let copy = of_zone(program, zone);
-                node.run(&["install", "-D", program, &copy])?.ok()?;
-                node.run(&["setfattr", "-n", "security.dsi", "-v", zone, &copy])?
-                    .ok()?;
-            }
-        }
+        label_copies(node, &["10", "20"], &[TRAFFIC, PROBE])?;
         // Without a cookie: the first SYN brings data.
         node.sh("sysctl -qw net.ipv4.tcp_fastopen=1543")?.ok()?;
     }
@@ -219,6 +212,7 @@ fn client_of(
         to,
         "--timeout-ms",
         timeout_ms,
+        "--wait-close",
     ];
     argv.extend(more);
     Ok(cluster.node("munster")?.run(&argv)?)
@@ -395,19 +389,7 @@ fn handled(cluster: &Cluster, program: &str) -> Result<(usize, usize), Failure> 
     let size = ["--size", "300000", "--count", "3"];
     client_of(cluster, program, "10.77.0.2:7010", ALLOWED_MS, &size)?.ok()?;
     // Once the connection has ended at colby, all that munster has sent over it has come.
-    until("the connection's end", || {
-        let open = "sport = :7010";
-        let output = colby.run(&[
-            "ss",
-            "-Htn",
-            "exclude",
-            "listening",
-            "exclude",
-            "time-wait",
-            open,
-        ])?;
-        Ok(output.ok()?.stdout.trim().is_empty())
-    })?;
+    wait_closed(colby, 7010)?;
     let sent = segments(cluster, mark, 7010)?
         .iter()
         .filter(|packet| packet.ports().is_some_and(|(_, to)| to == 7010))
@@ -1329,10 +1311,13 @@ fn judged(cluster: &Cluster, to: &str, granted: bool) -> TestResult {
         client(cluster, "20", &to, ALLOWED_MS, &many)?.ok()?;
         unrefused(cluster, &before)
     } else {
-        client(cluster, "10", &to, DENIED_MS, &[])?
-            .exits_with(11)?
-            .says("result=timeout")?;
-        refused(cluster, &before[1], "no-permission", 1)
+        let program = of_zone(TRAFFIC, "10");
+        let command =
+            format!("{program} tcp-client --to {to} --timeout-ms {ALLOWED_MS} --forbidden");
+        let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
+        unanswered(munster, &words(&command), colby, || {
+            refused(cluster, &before[1], "no-permission", 1)
+        })
     }
 }
 
@@ -1496,15 +1481,17 @@ fn fast_open(cluster: &mut Cluster, to: &str, granted: bool) -> TestResult {
     let client = steps(
         if granted { "20" } else { "10" },
         &format!(
-            "socket,a,{family},1,0 timeout,a,{} fastopen,a,hello,{to}:7021 recv,a send,a,more recv,a",
-            if granted { ALLOWED_MS } else { DENIED_MS }
+            "socket,a,{family},1,0 timeout,a,{ALLOWED_MS} fastopen,a,hello,{to}:7021 recv,a send,a,more recv,a"
         ),
     );
     let client: Vec<&str> = client.iter().map(String::as_str).collect();
     let opened = tcp_ext(colby, FAST_OPENED)?;
-    let output = munster.run(&client)?;
     if granted {
-        output.ok()?.says("recv ok answer")?.says("recv ok again")?;
+        munster
+            .run(&client)?
+            .ok()?
+            .says("recv ok answer")?
+            .says("recv ok again")?;
         check_eq!(process.join()?, Some(0), "exit code of the server");
         check!(
             tcp_ext(colby, FAST_OPENED)? > opened,
@@ -1512,7 +1499,9 @@ fn fast_open(cluster: &mut Cluster, to: &str, granted: bool) -> TestResult {
         );
         return unrefused(cluster, &before);
     }
-    refused(cluster, &before[1], "no-permission", 1)?;
+    unanswered(munster, &client, colby, || {
+        refused(cluster, &before[1], "no-permission", 1)
+    })?;
     check!(
         !process.output()?.contains("hello"),
         "it was delivered: {}",

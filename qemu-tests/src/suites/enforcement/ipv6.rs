@@ -8,10 +8,13 @@ use std::net::Ipv6Addr;
 
 use serde_json::json;
 
-use crate::support::enrol::{CLUSTER, enrol, hex, load, pair_key, secret, siphash, tell, unload};
+use crate::support::enrol::{
+    CLUSTER, enrol, hex, label_copies, load, pair_key, secret, siphash, tell, unload,
+};
 use crate::support::policies::{
     self, Counters, Denial, Regime, WITHIN_10, ZONES, document, every_packet, network, tcp_ext,
 };
+use crate::support::traffic::{nothing_forbidden_arrived, serve_all, unanswered, words};
 use dsi_harness::cluster::{Cluster, NodeSpec, address6};
 use dsi_harness::fault::Failure;
 use dsi_harness::node::{Node, Output, Process};
@@ -126,9 +129,6 @@ const LARGE_WITHIN: Way = Way {
     ..WITHIN
 };
 const TRAFFIC: &str = "/opt/dsi/bin/dsi-traffic";
-/// How long a client waits for what must not come. What is denied stays so, however long. A SYN is sent again each
-/// second: not just when the test goes on.
-const DENIED_MS: &str = "1500";
 const ALLOWED_MS: &str = "170000";
 const UDP: u8 = 17;
 const TCP: u8 = 6;
@@ -164,12 +164,8 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     for name in NAMES {
         let node = cluster.node(name)?;
         load(node, &[])?;
-        for (zone, program) in [("10", TRAFFIC), ("20", TRAFFIC), ("10", "/usr/bin/python3")] {
-            let copy = of_zone(program, zone);
-            node.run(&["install", "-D", program, &copy])?.ok()?;
-            node.run(&["setfattr", "-n", "security.dsi", "-v", zone, &copy])?
-                .ok()?;
-        }
+        label_copies(node, &["10"], &[TRAFFIC, "/usr/bin/python3"])?;
+        label_copies(node, &["20"], &[TRAFFIC])?;
     }
     enrol(cluster, &NAMES, EPOCH)?;
     let regime = Regime::establish(cluster, &NAMES)?;
@@ -179,20 +175,18 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     let colby = cluster.node("colby")?;
     let mut servers = Vec::new();
     for (zone, port) in [("10", ZONE_10.port), ("20", ZONE_20.port), ("", DEFAULT)] {
-        for protocol in ["udp", "tcp"] {
-            let program = if zone.is_empty() {
-                TRAFFIC.to_owned()
-            } else {
-                of_zone(TRAFFIC, zone)
-            };
-            let (mode, bind) = (format!("{protocol}-server"), format!("[::]:{port}"));
-            let server = colby.spawn(
-                &format!("{mode}-{port}"),
-                &[&program, &mode, "--bind", &bind],
-            )?;
-            server.wait_line("serving")?;
-            servers.push(server);
-        }
+        let program = if zone.is_empty() {
+            TRAFFIC.to_owned()
+        } else {
+            of_zone(TRAFFIC, zone)
+        };
+        let both = ["udp", "tcp"].map(|protocol| (protocol, format!("[::]:{port}")));
+        servers.push(serve_all(
+            colby,
+            &format!("servers-{port}"),
+            &program,
+            &both,
+        )?);
     }
     cluster.kept = Some(Box::new(Kept {
         regime,
@@ -243,6 +237,7 @@ fn client(
         to,
         "--timeout-ms",
         timeout_ms,
+        "--wait-close",
     ];
     argv.extend(more);
     Ok(node.run(&argv)?)
@@ -289,15 +284,21 @@ fn is_refused(cluster: &Cluster, protocol: &str, way: Way, from: Zone, to: Zone)
     let mark = colby.kernel_mark();
     let before = Counters::of(colby)?;
     let target = format!("{}:{}", way.to, to.port);
-    let size = ["--size", way.size];
-    client(node, protocol, from.scid, &target, DENIED_MS, &size)?
-        .exits_with(11)?
-        .says("result=timeout")?;
+    let command = format!(
+        "{} {protocol}-client --to {target} --timeout-ms {ALLOWED_MS} --size {} --forbidden",
+        of_zone(TRAFFIC, &from.scid.to_string()),
+        way.size
+    );
     let head = format!(
         "denied sscid={} ssnid={} tscid={} tsnid=2 {protocol} {}:",
         from.scid, node.index, to.scid, way.source
     );
-    let denial = Denial::wait(colby, mark, &head)?;
+    let denial = unanswered(node, &words(&command), colby, || {
+        Denial::wait(colby, mark, &head)
+    })?;
+    // The server handles this request of its own zone after anything that has reached it.
+    client(node, protocol, to.scid, &target, ALLOWED_MS, &[])?.ok()?;
+    nothing_forbidden_arrived(colby)?;
     let destination = target.replace("[::ffff:10.77.0.2]", "10.77.0.2");
     check_eq!(denial.ends()?.1, destination, "destination");
     denial.says("reason", "no-permission")?;
@@ -365,7 +366,7 @@ fn outside_denied(cluster: &mut Cluster, protocol: &str) -> TestResult {
     enforce(cluster, &policy(&[]))?;
     let munster = cluster.node("munster")?;
     let mark = munster.kernel_mark();
-    client(munster, protocol, 10, NOBODY, DENIED_MS, &[])?
+    client(munster, protocol, 10, NOBODY, ALLOWED_MS, &[])?
         .exits_with(12)?
         .says("result=denied")?;
     let denial = Denial::wait(
@@ -380,7 +381,7 @@ fn outside_denied(cluster: &mut Cluster, protocol: &str) -> TestResult {
         protocol,
         10,
         "[fe80::5054:ff:fe77:2]:7010",
-        DENIED_MS,
+        ALLOWED_MS,
         &[],
     )?
     .exits_with(12)?;
@@ -393,19 +394,21 @@ fn outside_allowed(cluster: &mut Cluster) -> TestResult {
     let munster = cluster.node("munster")?;
     let mark = cluster.switch.mark();
     // It is sent for, in vain.
-    let output = client(munster, "udp", 10, NOBODY, DENIED_MS, &[])?;
-    check!(
-        !output.stdout.contains("result=denied"),
-        "{}",
-        output.describe()
+    let command = format!(
+        "{} udp-client --to {NOBODY} --timeout-ms {ALLOWED_MS}",
+        of_zone(TRAFFIC, "10")
     );
-    let asked = cluster
-        .switch
-        .frames_since(mark)?
-        .iter()
-        .filter_map(Frame::ipv6)
-        .any(|packet| packet.protocol == 58 && packet.payload.first() == Some(&135));
-    check!(asked, "nobody was asked for the address");
+    unanswered(munster, &words(&command), munster, || {
+        policies::until("a neighbour solicitation for the address", || {
+            let target = Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, 0x99).octets();
+            let frames = cluster.switch.frames_since(mark)?;
+            Ok(frames.iter().filter_map(Frame::ipv6).any(|packet| {
+                packet.protocol == 58
+                    && packet.payload.first() == Some(&135)
+                    && packet.payload.get(8..24) == Some(&target[..])
+            }))
+        })
+    })?;
     enforce(cluster, &policy(&[]))
 }
 
@@ -959,6 +962,9 @@ connection.recv(1)
 tell('get-dstopts', lambda: connection.getsockopt(V, 59, 64))
 tell('replace-dstopts', lambda: connection.setsockopt(V, 59, b''))
 connection.sendall(bytes(3000))
+connection.shutdown(S.SHUT_WR)
+while connection.recv(4096):
+    pass
 ";
 
 fn options(cluster: &Cluster, python: &str, port: u16) -> Result<Vec<String>, Failure> {

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::support::enrol::{YNL_DO, enrol, load, members, pair_key, requests, secret, tell};
+use crate::support::enrol::{enrol, in_zone, load, members, pair_key, requests, secret, tell};
 use crate::support::label::{LEN, Label, OPTION};
 use crate::support::policies::until;
 use dsi_harness::cluster::{Cluster, NodeSpec};
@@ -200,8 +200,13 @@ fn tcp(cluster: &mut Cluster) -> TestResult {
         "a conversation of {} segments",
         packets.len()
     );
-    for packet in &packets {
-        let (from, to) = if packet.ports().is_some_and(|(_, to)| to == 7002) {
+    authentic_segments(&packets, 7002)
+}
+
+/// Checks every segment of a connection between colby and munster's port.
+fn authentic_segments(packets: &[Ipv4], port: u16) -> TestResult {
+    for packet in packets {
+        let (from, to) = if packet.ports().is_some_and(|(_, to)| to == port) {
             (COLBY, MUNSTER)
         } else {
             (MUNSTER, COLBY)
@@ -342,7 +347,7 @@ fn bulk(cluster: &mut Cluster) -> TestResult {
         .max()
         .unwrap_or(0);
     check_eq!(largest, 1500, "octets of the largest packet");
-    all_authentic(&packets, 7005, 1, DEFAULT_SCID)
+    authentic_segments(&packets, 7005)
 }
 
 fn fragments(cluster: &mut Cluster) -> TestResult {
@@ -432,10 +437,9 @@ fn loopback(cluster: &mut Cluster) -> TestResult {
 fn zone(cluster: &mut Cluster) -> TestResult {
     let mark = cluster.switch.mark();
     let server = serve(cluster, "udp-server", 7008)?;
-    // By the kernel's own client.
-    let script = format!(
-        "echo \"[\\\"task-set\\\", {{\\\"pid\\\": $$, \\\"scid\\\": 10}}]\" | {YNL_DO} && \
-         exec dsi-traffic udp-client --to 10.77.0.1:7008 --timeout-ms 170000"
+    let script = in_zone(
+        10,
+        "exec dsi-traffic udp-client --to 10.77.0.1:7008 --timeout-ms 170000",
     );
     cluster.node("colby")?.sh(&script)?.ok()?;
     server.stop()?;

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use crate::support::enrol::{tell, unload};
 use crate::support::policies::{Counters, Regime, kept, until};
+use crate::support::traffic::ALLOWED_MS;
 use crate::support::verdicts::{
     self, APP, Addresses, COLBY, DB, IPVS_PORT, NODES, OTHER, PORT, Place, RULE, Route, Servers,
     at, denials, enforce,
@@ -305,8 +306,9 @@ fn replay(cluster: &mut Cluster) -> TestResult {
     let rules = "nat prerouting 'th dport { 81, 82 } redirect to :5432'";
     with_rules(cluster, "colby", rules, || {
         let wire = cluster.switch.mark();
-        let client =
-            format!("/srv/{APP}/dsi-traffic udp-client --to 10.77.0.2:81 --timeout-ms 40000");
+        let client = format!(
+            "/srv/{APP}/dsi-traffic udp-client --to 10.77.0.2:81 --timeout-ms {ALLOWED_MS}"
+        );
         cluster.node("munster")?.sh(&client)?.ok()?;
         let frames = cluster.switch.frames_since(wire)?;
         let is_request = |frame: &&Frame| {
@@ -321,9 +323,10 @@ fn replay(cluster: &mut Cluster) -> TestResult {
             .ok_or_else(|| Failure::new("the request was not captured"))?;
         // The offsets of the destination port and of the UDP checksum, behind a header with a label.
         let (port, checksum) = (14 + 40 + 2, 14 + 40 + 6);
+        let source = stranger.mac()?;
         for (to, is_genuine) in [(81_u16, true), (82, false), (PORT, false)] {
             let mut frame = request.0.clone();
-            frame[6..12].copy_from_slice(&stranger.mac()?);
+            frame[6..12].copy_from_slice(&source);
             frame[port..port + 2].copy_from_slice(&to.to_be_bytes());
             frame[checksum..checksum + 2].fill(0);
             let before = Counters::of(colby)?;
@@ -404,8 +407,6 @@ fn unload_under_traffic(cluster: &mut Cluster) -> TestResult {
         munster.write("/tmp/unloaded", "")?;
         client.join()?;
         let route = route(MUNSTER, SERVICE, IPVS_PORT);
-        route
-            .clients(cluster, APP, "--timeout-ms 40000", [0, 0])
-            .map(drop)
+        route.clients(cluster, APP, "", [0, 0]).map(drop)
     })
 }

@@ -5,8 +5,9 @@
 //!
 //! munster is the cluster. colby is the outside machine and has no module. No servers run.
 
-use crate::support::enrol::{enrol, load, tell};
+use crate::support::enrol::{enrol, label_copies, load, tell};
 use crate::support::policies::{self, Counters, Denial, Regime, document, until};
+use crate::support::traffic::{serve_all, unanswered, words};
 use dsi_harness::cluster::{Cluster, NodeSpec, address6};
 use dsi_harness::fault::Failure;
 use dsi_harness::node::{Node, Output, Process};
@@ -91,9 +92,6 @@ const ECONNRESET: i32 = 104;
 const PORT: u16 = 7110;
 /// Where zone 10 answers on munster, on this port and the next one.
 const OWN: u16 = 7010;
-/// How long is waited for what must not come. What is denied stays so, however long. A SYN is sent again each second: not
-/// just when the test goes on.
-const DENIED_MS: &str = "1500";
 const ALLOWED_MS: &str = "170000";
 
 /// One address of each family.
@@ -158,25 +156,12 @@ fn setup(cluster: &mut Cluster) -> TestResult {
             NEAR[0], NEAR[1]
         ))?
         .ok()?;
-    let mut servers = Vec::new();
-    for address in [NEAR, FAR].concat() {
-        for port in [PORT, PORT + 1] {
-            for protocol in ["udp", "tcp"] {
-                servers.push(serve(colby, TRAFFIC, protocol, address, port)?);
-            }
-        }
-    }
+    let mut servers = vec![serve(colby, TRAFFIC, &[NEAR, FAR].concat(), PORT)?];
     munster
         .sh("ip route add 224.0.0.0/4 dev eth0 && echo 0 2147483647 >/proc/sys/net/ipv4/ping_group_range")?
         .ok()?;
     load(munster, &[])?;
-    for program in [PROBE, TRAFFIC] {
-        let copy = of_zone(program);
-        munster.run(&["install", "-D", program, &copy])?.ok()?;
-        munster
-            .run(&["setfattr", "-n", "security.dsi", "-v", "10", &copy])?
-            .ok()?;
-    }
+    label_copies(munster, &["10"], &[PROBE, TRAFFIC])?;
     enrol(cluster, &["munster"], 1)?;
     let both = [NODE[0].to_owned(), address6(1).to_string()];
     tell(
@@ -186,11 +171,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     .ok()?;
     let regime = Regime::establish(cluster, &["munster"])?;
     regime.enforce(munster, &policy(&[]))?;
-    for port in [OWN, OWN + 1] {
-        for protocol in ["udp", "tcp"] {
-            servers.push(serve(munster, &of_zone(TRAFFIC), protocol, "::", port)?);
-        }
-    }
+    servers.push(serve(munster, &of_zone(TRAFFIC), &["::"], OWN)?);
     cluster.kept = Some(Box::new(Kept {
         regime,
         _servers: servers,
@@ -218,18 +199,15 @@ fn at(address: &str, port: u16) -> String {
     }
 }
 
-fn serve(
-    node: &Node,
-    program: &str,
-    protocol: &str,
-    address: &str,
-    port: u16,
-) -> Result<Process, Failure> {
-    let (mode, bind) = (format!("{protocol}-server"), at(address, port));
-    let name = format!("{mode}-{}-{port}", address.replace(':', "."));
-    let server = node.spawn(&name, &[program, &mode, "--bind", &bind])?;
-    server.wait_line("serving")?;
-    Ok(server)
+/// Starts UDP and TCP servers on a port and the next one of each address.
+fn serve(node: &Node, program: &str, addresses: &[&str], port: u16) -> Result<Process, Failure> {
+    let binds = addresses
+        .iter()
+        .flat_map(|address| [at(address, port), at(address, port + 1)]);
+    let servers: Vec<_> = binds
+        .flat_map(|bind| [("udp", bind.clone()), ("tcp", bind)])
+        .collect();
+    serve_all(node, "servers", program, &servers)
 }
 
 fn policy(rules: &[String]) -> String {
@@ -369,19 +347,20 @@ fn is_asked_well(cluster: &Cluster, protocol: &str, from: &str, port: u16) -> Te
 fn is_asked_in_vain(cluster: &Cluster, protocol: &str, from: &str, port: u16) -> TestResult {
     let munster = cluster.node("munster")?;
     let (mark, before) = (munster.kernel_mark(), Counters::of(munster)?);
-    let step = if protocol == "tcp" { "connect" } else { "recv" };
-    run(
-        cluster,
-        "colby",
-        &ask(protocol, Some(from), own(from), port, DENIED_MS),
-    )?
-    .exits_with(12)?
-    .says(&format!("{step} errno="))?;
-    let denial = Denial::wait(
-        munster,
-        mark,
-        &format!("denied sscid=outside ssnid=0 tscid=10 tsnid=1 {protocol}"),
-    )?;
+    let (to, bind) = (at(own(from), port), at(from, 0));
+    let command = match protocol {
+        "tcp" => format!(
+            "{PROBE} {} bind,s,{bind} connect,s,{to}",
+            socket(protocol, from)
+        ),
+        _ => format!(
+            "{TRAFFIC} udp-client --bind {bind} --to {to} --timeout-ms {ALLOWED_MS} --forbidden"
+        ),
+    };
+    let head = format!("denied sscid=outside ssnid=0 tscid=10 tsnid=1 {protocol}");
+    let denial = unanswered(cluster.node("colby")?, &words(&command), munster, || {
+        Denial::wait(munster, mark, &head)
+    })?;
     denial.says("reason", "no-label")?;
     check_eq!(denial.ends()?.1, at(own(from), port), "destination");
     let refusals = Counters::of(munster)?.refusals(&before)?;

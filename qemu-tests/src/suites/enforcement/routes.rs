@@ -4,10 +4,11 @@
 
 use serde_json::json;
 
-use crate::support::enrol::{enrol, hex, load, pair_key, tell};
+use crate::support::enrol::{enrol, hex, label_copies, load, pair_key, tell};
 use crate::support::policies::{
-    self, Counters, Denial, Regime, WITHIN_10, ZONES, document, every_packet, until,
+    self, Counters, Denial, Regime, WITHIN_10, ZONES, document, every_packet,
 };
+use crate::support::traffic::{ALLOWED_MS, unanswered, words};
 use dsi_harness::cluster::{Cluster, NodeSpec, address6};
 use dsi_harness::fault::Failure;
 use dsi_harness::node::{Node, Output, Process};
@@ -58,10 +59,6 @@ const EPOCH: u8 = 1;
 const TCP: &str = "1";
 const UDP: &str = "2";
 
-/// How long is waited for what must not come. What is denied stays so, however long. A SYN is sent again each second: not
-/// just when the test goes on.
-const DENIED_MS: &str = "1500";
-
 /// Family of addresses, any of them, and colby's.
 #[derive(Clone, Copy)]
 struct Ends {
@@ -109,13 +106,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     for name in NAMES {
         let node = cluster.node(name)?;
         load(node, &[])?;
-        for zone in ["10", "20"] {
-            for (program, copy) in [(PROBE, program(zone)), (TRAFFIC, traffic(zone))] {
-                node.run(&["install", "-D", program, &copy])?.ok()?;
-                node.run(&["setfattr", "-n", "security.dsi", "-v", zone, &copy])?
-                    .ok()?;
-            }
-        }
+        label_copies(node, &["10", "20"], &[PROBE, TRAFFIC])?;
     }
     enrol(cluster, &NAMES, EPOCH)?;
     for name in NAMES {
@@ -194,12 +185,37 @@ fn server(cluster: &Cluster, kind: &str, ends: Ends) -> Result<Process, Failure>
 }
 
 /// What a client says to it.
-fn question(kind: &str, ends: Ends, ms: &str) -> String {
+fn question(kind: &str, ends: Ends) -> String {
     let (family, colby) = (ends.family, ends.colby);
     let answer = if kind == TCP { "recv,s" } else { "" };
     format!(
-        "socket,s,{family},{kind},0 timeout,s,{ms} connect,s,{colby}:7010 send,s,question {answer}"
+        "socket,s,{family},{kind},0 timeout,s,{ALLOWED_MS} connect,s,{colby}:7010 send,s,question {answer}"
     )
+}
+
+/// Sends a question from a zone on a node, and returns colby's denial, which starts with `head` and the protocol.
+fn denied_question(
+    cluster: &Cluster,
+    (node, zone): (&Node, &str),
+    kind: &str,
+    ends: Ends,
+    head: &str,
+) -> Result<Denial, Failure> {
+    let colby = cluster.node("colby")?;
+    let mark = colby.kernel_mark();
+    if kind == UDP {
+        run(node, zone, &question(kind, ends))?.ok()?;
+        return Denial::wait(colby, mark, &format!("{head} udp"));
+    }
+    let command = format!(
+        "{} socket,s,{},{TCP},0 connect,s,{}:7010",
+        program(zone),
+        ends.family,
+        ends.colby
+    );
+    unanswered(node, &words(&command), colby, || {
+        Denial::wait(colby, mark, &format!("{head} tcp"))
+    })
 }
 
 /// How often each packet to colby's port was on the wire since a mark: once to relay and once from it.
@@ -226,7 +242,7 @@ fn allowed(cluster: &mut Cluster, kind: &str, ends: Ends) -> TestResult {
         Counters::of(colby)?,
         Counters::of(relay)?,
     );
-    run(munster, "10", &question(kind, ends, "170000"))?.ok()?;
+    run(munster, "10", &question(kind, ends))?.ok()?;
     server.wait_line("recv ok question")?;
     check_eq!(
         server.join()?,
@@ -253,17 +269,9 @@ fn allowed(cluster: &mut Cluster, kind: &str, ends: Ends) -> TestResult {
 fn denied(cluster: &mut Cluster, kind: &str, ends: Ends) -> TestResult {
     let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
     let server = server(cluster, kind, ends)?;
-    let (mark, before) = (colby.kernel_mark(), Counters::of(colby)?);
-    let output = run(munster, "20", &question(kind, ends, DENIED_MS))?;
-    if kind == TCP {
-        output.exits_with(12)?.says("connect errno=")?;
-    }
-    let protocol = if kind == TCP { "tcp" } else { "udp" };
-    let denial = Denial::wait(
-        colby,
-        mark,
-        &format!("denied sscid=20 ssnid=1 tscid=10 tsnid=2 {protocol}"),
-    )?;
+    let before = Counters::of(colby)?;
+    let head = "denied sscid=20 ssnid=1 tscid=10 tsnid=2";
+    let denial = denied_question(cluster, (munster, "20"), kind, ends, head)?;
     denial.says("reason", "no-permission")?;
     let (source, _) = denial.ends()?;
     check!(
@@ -282,19 +290,16 @@ fn denied(cluster: &mut Cluster, kind: &str, ends: Ends) -> TestResult {
 
 /// Relay itself hosts no zone: what its own process of zone 10 says is refused, over the same wire.
 fn own_name(cluster: &mut Cluster) -> TestResult {
-    let (relay, colby) = (cluster.node("relay")?, cluster.node("colby")?);
+    let relay = cluster.node("relay")?;
     for (ends, to) in [(FAR, "10.77.0.2"), (FAR6, "[fd77::2]")] {
         for kind in [UDP, TCP] {
             let server = server(cluster, kind, ends)?;
-            let mark = colby.kernel_mark();
-            run(
-                relay,
-                "10",
-                &question(kind, Ends { colby: to, ..ends }, DENIED_MS),
-            )?;
-            let protocol = if kind == TCP { "tcp" } else { "udp" };
-            let head = format!("denied sscid=10 ssnid=3 tscid=10 tsnid=2 {protocol}");
-            Denial::wait(colby, mark, &head)?.says("reason", "not-hosted")?;
+            let (ends, head) = (
+                Ends { colby: to, ..ends },
+                "denied sscid=10 ssnid=3 tscid=10 tsnid=2",
+            );
+            denied_question(cluster, (relay, "10"), kind, ends, head)?
+                .says("reason", "not-hosted")?;
             check!(server.is_running()?, "it ended: {}", server.output()?);
         }
     }
@@ -375,7 +380,8 @@ fn stream_through_a_smaller_hop(cluster: &mut Cluster, ends: Ends, each: bool) -
         "--count",
         "3",
         "--timeout-ms",
-        "170000",
+        ALLOWED_MS,
+        "--wait-close",
     ];
     cluster.node("munster")?.run(&argv)?.ok()?;
     let (told, longest) = too_big(cluster, mark, ends)?;
@@ -420,29 +426,23 @@ fn datagrams_through_a_smaller_hop(cluster: &mut Cluster, ends: Ends, zone: &str
     );
     let to = format!("{}:7012", ends.colby);
     let program = traffic(zone);
-    let ask = || {
-        let argv = [
-            &program,
-            "udp-client",
-            "--to",
-            &to,
-            "--size",
-            "1400",
-            "--timeout-ms",
-            DENIED_MS,
-        ];
-        munster.run(&argv)
-    };
+    let command = format!("{program} udp-client --to {to} --size 1400 --timeout-ms {ALLOWED_MS}");
+    // The router's ICMP error ends the first client with EMSGSIZE.
+    munster
+        .run(&words(&command))?
+        .exits_with(14)?
+        .says("errno=90 ")?;
     if zone == "10" {
-        until("an answer", || Ok(ask()?.code == Some(0)))?;
+        munster.run(&words(&command))?.ok()?;
     } else {
-        until("a refusal of the whole datagram", || {
-            check!(ask()?.code != Some(0), "it was answered");
-            let after = Counters::of(colby)?;
-            Ok(after.rise(&before, "refused-no-permission")? > 0)
-        })?;
-        let head = "denied sscid=20 ssnid=1 tscid=10 tsnid=2 udp";
-        Denial::wait(colby, kernel, head)?.says("reason", "no-permission")?;
+        let (command, head) = (
+            command + " --forbidden",
+            "denied sscid=20 ssnid=1 tscid=10 tsnid=2 udp",
+        );
+        unanswered(munster, &words(&command), colby, || {
+            Denial::wait(colby, kernel, head)
+        })?
+        .says("reason", "no-permission")?;
     }
     let (told, longest) = too_big(cluster, mark, ends)?;
     narrow(cluster, 1500)?;

@@ -7,12 +7,13 @@
 use crate::support::enrol::{addresses, members, requests, tell};
 use crate::support::label::Label;
 use crate::support::policies::{
-    self, Counters, Denial, Regime, WITHIN_10, ZONES, document, every_packet, network, until,
+    self, Counters, Denial, Regime, WITHIN_10, ZONES, document, every_packet, kernel_counter,
+    network, until, wait_closed,
 };
 use crate::support::probe::{
-    ALLOWED_MS, DENIED_MS, EACCES, EAGAIN, EPERM, FROM_10, GO, INNER, INNER6, Kind, NAMES, OUTSIDE,
-    OUTSIDE6, PLAIN, PLAIN6, SECOND, SECOND6, enforce, fails, nodes, of_munster, policy, program,
-    run, setup, socket_rule, start,
+    ALLOWED_MS, EACCES, EAGAIN, EPERM, FROM_10, GO, INNER, INNER6, Kind, NAMES, OUTSIDE, OUTSIDE6,
+    PLAIN, PLAIN6, SECOND, SECOND6, enforce, fails, never_connects, nodes, of_munster, policy,
+    program, run, setup, socket_rule, start,
 };
 use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Failure;
@@ -285,6 +286,7 @@ fn ip_options_of_default(cluster: &mut Cluster) -> TestResult {
         "2",
         "socket,u,2,2,0 bind,u,0.0.0.0:7002 say,ready recv,u",
     )?;
+    wait_closed(colby, 7015)?;
     let before = Counters::of(colby)?;
     run(
         munster,
@@ -502,14 +504,13 @@ fn mptcp_server(kind: &Kind, colby: &Node) -> Result<Process, Failure> {
     )
 }
 
-fn mptcp(cluster: &Cluster, kind: &Kind, zone: &str) -> Result<Output, Failure> {
+fn mptcp(cluster: &Cluster, kind: &Kind) -> Result<Output, Failure> {
     let (munster, _) = nodes(cluster)?;
-    let ms = if zone == "10" { ALLOWED_MS } else { DENIED_MS };
     run(
         munster,
-        zone,
+        "10",
         &format!(
-            "socket,a,{},1,262 timeout,a,{ms} connect,a,{}:7012 fill,a,{BULK} drain,a,{BULK}",
+            "socket,a,{},1,262 timeout,a,{ALLOWED_MS} connect,a,{}:7012 fill,a,{BULK} drain,a,{BULK}",
             kind.family, kind.colby
         ),
     )
@@ -517,14 +518,17 @@ fn mptcp(cluster: &Cluster, kind: &Kind, zone: &str) -> Result<Output, Failure> 
 
 fn mptcp_denied(cluster: &mut Cluster, kind: Kind) -> TestResult {
     enforce(cluster, &policy(&[]))?;
-    let (_, colby) = nodes(cluster)?;
+    let (munster, colby) = nodes(cluster)?;
     let _server = mptcp_server(&kind, colby)?;
     let mark = colby.kernel_mark();
-    mptcp(cluster, &kind, "20")?
-        .exits_with(12)?
-        .says("connect errno=")?;
-    Denial::wait(colby, mark, "denied sscid=20 ssnid=1 tscid=10 tsnid=2 tcp")?
-        .says("reason", "no-permission")
+    let steps = format!(
+        "socket,a,{},1,262 connect,a,{}:7012",
+        kind.family, kind.colby
+    );
+    never_connects(munster, "20", &steps, colby, || {
+        Denial::wait(colby, mark, "denied sscid=20 ssnid=1 tscid=10 tsnid=2 tcp")
+    })?
+    .says("reason", "no-permission")
 }
 
 fn mptcp_by_handshake(cluster: &mut Cluster, kind: Kind) -> TestResult {
@@ -532,7 +536,7 @@ fn mptcp_by_handshake(cluster: &mut Cluster, kind: Kind) -> TestResult {
     let (_, colby) = nodes(cluster)?;
     let before = Counters::of(colby)?;
     let server = mptcp_server(&kind, colby)?;
-    mptcp(cluster, &kind, "10")?.ok()?;
+    mptcp(cluster, &kind)?.ok()?;
     check_eq!(
         server.join()?,
         Some(0),
@@ -553,7 +557,7 @@ fn mptcp_allowed(cluster: &mut Cluster, kind: Kind) -> TestResult {
     let server = mptcp_server(&kind, colby)?;
     let mark = cluster.switch.mark();
     let before = Counters::of(colby)?;
-    mptcp(cluster, &kind, "10")?.ok()?;
+    mptcp(cluster, &kind)?.ok()?;
     check_eq!(
         server.join()?,
         Some(0),
@@ -585,22 +589,6 @@ fn mptcp_allowed(cluster: &mut Cluster, kind: Kind) -> TestResult {
     Ok(())
 }
 
-/// A counter of the kernel's of the network, as `MPTcpExt` and `MPJoinAckRx`.
-fn netstat(node: &Node, group: &str, name: &str) -> Result<u64, Failure> {
-    let output = node.run(&["cat", "/proc/net/netstat"])?.ok()?;
-    let mut lines = output
-        .stdout
-        .lines()
-        .filter_map(|line| line.strip_prefix(group)?.strip_prefix(':'));
-    let (names, values) = (lines.next(), lines.next());
-    let both = names.zip(values);
-    both.and_then(|(names, values)| {
-        let mut both = names.split_whitespace().zip(values.split_whitespace());
-        both.find(|(of, _)| *of == name)?.1.parse().ok()
-    })
-    .ok_or_else(|| Failure::new(format!("{}: no counter {name}", node.name)))
-}
-
 /// A connection within zone 10, of which munster would make another part from this address.
 struct Joining {
     server: Process,
@@ -623,7 +611,7 @@ impl Joining {
             ))?
             .ok()?;
         let before = [Counters::of(munster)?, Counters::of(colby)?];
-        let joined = netstat(colby, "MPTcpExt", "MPJoinAckRx")?;
+        let joined = kernel_counter(colby, "netstat", "MPTcpExt", "MPJoinAckRx")?;
         let mark = cluster.switch.mark();
         let server = start(
             colby,
@@ -656,7 +644,7 @@ impl Joining {
     }
 
     fn joins(&self, colby: &Node) -> Result<u64, Failure> {
-        Ok(netstat(colby, "MPTcpExt", "MPJoinAckRx")? - self.joined)
+        Ok(kernel_counter(colby, "netstat", "MPTcpExt", "MPJoinAckRx")? - self.joined)
     }
 
     /// Both ends go on, and end with this code.
@@ -856,9 +844,8 @@ fn flow_reversed(cluster: &Cluster, kind: Kind, granted: bool, same_socket: bool
         &format!(
             "socket,l,{family},1,0 option,l,1,2,1 bind,l,{}:7024 listen,l say,ready accept,c,l send,c,hello \
              until,{GO} end,c close,c close,l socket,b,{family},1,0 option,b,1,2,1 bind,b,{at_colby}:7024 \
-             timeout,b,{} connect,b,{at_munster}:7014",
+             timeout,b,{ALLOWED_MS} connect,b,{at_munster}:7014",
             kind.any,
-            if granted { ALLOWED_MS } else { DENIED_MS }
         ),
     )?;
     let bound = format!("socket,a,{family},1,0 option,a,1,2,1 bind,a,{at_munster}:7014");
@@ -889,7 +876,6 @@ fn flow_reversed(cluster: &Cluster, kind: Kind, granted: bool, same_socket: bool
     };
     let before = Counters::of(munster)?;
     colby.write(GO, "")?;
-    let peer_code = peer.join()?;
     if !granted {
         until("the refusal", || {
             Ok(Counters::of(munster)?.rise(&before, "refused-no-permission")? > 0)
@@ -897,8 +883,14 @@ fn flow_reversed(cluster: &Cluster, kind: Kind, granted: bool, same_socket: bool
     }
     munster.write(GO, "")?;
     own.join()?;
+    // A peer whose SYN was dropped is still connecting.
+    let peer_code = if granted { peer.join()? } else { peer.stop()? };
     let (said, peer_said) = (own.output()?, peer.output()?);
-    check_eq!(peer_code == Some(0), granted, "connected: {peer_said}");
+    check_eq!(
+        peer_code,
+        granted.then_some(0),
+        "exit code of the peer: {peer_said}"
+    );
     let accepted = said.contains("accept ok");
     check_eq!(accepted, granted, "accepted: {said}{peer_said}");
     Ok(())
@@ -1267,24 +1259,24 @@ pub(super) fn to_no_address(cluster: &mut Cluster, zone: &str) -> TestResult {
                 &format!("socket,l,10,{kind},0 option,l,1,2,1 bind,l,[::]:{port} {serve}"),
             )?;
             let mark = munster.kernel_mark();
-            let timeout = if zone == "10" { ALLOWED_MS } else { DENIED_MS };
-            let client = run(
-                munster,
-                "10",
-                &format!(
-                    "socket,c,{family},{kind},0 timeout,c,{timeout} connect,c,{to}:{port} send,c,message"
-                ),
-            )?;
+            let connect =
+                format!("socket,c,{family},{kind},0 timeout,c,{ALLOWED_MS} connect,c,{to}:{port}");
+            let send = || run(munster, "10", &format!("{connect} send,c,message"))?.ok();
             if zone == "10" {
-                client.ok()?;
+                send()?;
                 server.wait_line("recv ok message")?;
                 continue;
             }
             // It leaves, and is refused where it arrives.
             let told = format!("denied sscid=10 ssnid=1 tscid=20 tsnid=1 {protocol}");
-            Denial::wait(munster, mark, &told)?;
+            let denial = || Denial::wait(munster, mark, &told);
+            if protocol == "tcp" {
+                never_connects(munster, "10", &connect, munster, denial)?;
+            } else {
+                send()?;
+                denial()?;
+            }
             check!(server.is_running()?, "it ended: {}", server.output()?);
-            check!(!client.stdout.contains("errno=13"), "refused to leave");
             server.stop()?;
         }
     }
@@ -1354,12 +1346,15 @@ const MAY_LACK: [&str; 4] = ["SMC", "SMC6", "UDP-Lite", "UDPLITEv6"];
 
 /// Has the kernel load what it has of these, so that none is refused for want of its module, and tells which it has.
 fn with_modules(node: &Node) -> Result<Vec<(&'static Unlabelled, bool)>, Failure> {
-    for kind in &UNLABELLED {
-        if !kind.module.is_empty() {
-            // What is missing then shows.
-            node.run(&["modprobe", kind.module])?;
-        }
-    }
+    let mut modprobe = vec!["modprobe", "--all"];
+    modprobe.extend(
+        UNLABELLED
+            .iter()
+            .map(|kind| kind.module)
+            .filter(|module| !module.is_empty()),
+    );
+    // What is missing then shows.
+    node.run(&modprobe)?;
     let protocols = node.run(&["cat", "/proc/net/protocols"])?.ok()?.stdout;
     let has = |name: &str| {
         let mut names = protocols

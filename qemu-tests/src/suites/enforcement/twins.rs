@@ -11,11 +11,14 @@
 
 mod instances;
 
-use crate::support::enrol::{enrol, in_zone, load};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::support::enrol::{enrol, in_zone, label_copies, load};
 use crate::support::label::{Claim, Label, claim};
 use crate::support::policies::{
     self, Counters, Denial, Regime, ZONES, document, last_number, network, numbers, until,
 };
+use crate::support::traffic::{nothing_forbidden_arrived, serve_all, unanswered, words};
 use dsi_harness::cluster::{Cluster, NodeSpec, address6};
 use dsi_harness::fault::Failure;
 use dsi_harness::node::{Node, Output, Process};
@@ -98,8 +101,6 @@ const ZONE_20: Zone = Zone {
     scid: "20",
     port: 7020,
 };
-/// How long a client waits for what must not come. What is denied stays so, however long.
-const DENIED_MS: &str = "1500";
 const ALLOWED_MS: &str = "170000";
 const TRAFFIC: &str = "/opt/dsi/bin/dsi-traffic";
 /// Servers that are older than the module: protocol, where they wait, and their port.
@@ -214,11 +215,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     for name in NAMES {
         let node = cluster.node(name)?;
         load(node, &[])?;
-        for zone in ["10", "20"] {
-            for program in [TRAFFIC, "/usr/bin/env"] {
-                labelled_copy(node, program, zone)?;
-            }
-        }
+        label_copies(node, &["10", "20"], &[TRAFFIC, "/usr/bin/env"])?;
     }
     enrol(cluster, &NAMES, 1)?;
     let regime = Regime::establish(cluster, &NAMES)?;
@@ -227,9 +224,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     }
     let mut servers = Vec::new();
     for zone in [ZONE_10, ZONE_20] {
-        for protocol in ["udp", "tcp"] {
-            servers.push(serve(cluster.node("colby")?, zone, protocol)?);
-        }
+        servers.push(serve(colby, zone)?);
     }
     cluster.kept = Some(Box::new(Kept {
         regime,
@@ -249,6 +244,7 @@ struct Kept {
 /// Servers on colby and clients on munster whose sockets were there before the module.
 struct Older {
     clients: Vec<Process>,
+    stopped: AtomicBool,
     _servers: Vec<Process>,
 }
 
@@ -289,17 +285,21 @@ impl Older {
         }
         Ok(Self {
             clients,
+            stopped: AtomicBool::new(false),
             _servers: servers,
         })
     }
-}
 
-fn labelled_copy(node: &Node, program: &str, zone: &str) -> TestResult {
-    let copy = of_zone(program, zone);
-    node.run(&["install", "-D", program, &copy])?.ok()?;
-    node.run(&["setfattr", "-n", "security.dsi", "-v", zone, &copy])?
-        .ok()?;
-    Ok(())
+    /// Ends the clients, whose packets would otherwise be counted in other tests.
+    fn stop(&self, munster: &Node) -> TestResult {
+        if !self.stopped.swap(true, Ordering::Relaxed) {
+            munster.write(OLD_STOP, "")?;
+            for client in &self.clients {
+                client.join()?;
+            }
+        }
+        Ok(())
+    }
 }
 
 /// The copy of a program that has a zone's label.
@@ -308,18 +308,10 @@ fn of_zone(program: &str, zone: &str) -> String {
     format!("/srv/zone{zone}/{name}")
 }
 
-fn serve(node: &Node, zone: Zone, protocol: &str) -> Result<Process, Failure> {
-    let (mode, bind) = (
-        format!("{protocol}-server"),
-        format!("0.0.0.0:{}", zone.port),
-    );
-    let program = of_zone(TRAFFIC, zone.scid);
-    let server = node.spawn(
-        &format!("zone{}-{mode}", zone.scid),
-        &[&program, &mode, "--bind", &bind],
-    )?;
-    server.wait_line("serving")?;
-    Ok(server)
+fn serve(node: &Node, zone: Zone) -> Result<Process, Failure> {
+    let servers = ["udp", "tcp"].map(|protocol| (protocol, format!("0.0.0.0:{}", zone.port)));
+    let name = format!("zone{}-servers", zone.scid);
+    serve_all(node, &name, &of_zone(TRAFFIC, zone.scid), &servers)
 }
 
 fn kept(cluster: &Cluster) -> Result<&Kept, Failure> {
@@ -328,53 +320,50 @@ fn kept(cluster: &Cluster) -> Result<&Kept, Failure> {
 
 /// Has a policy in force on both nodes.
 fn enforce(cluster: &Cluster, policy: &str) -> TestResult {
-    let regime = &kept(cluster)?.regime;
+    let Kept { regime, older, .. } = kept(cluster)?;
+    older.stop(cluster.node("munster")?)?;
     NAMES
         .iter()
         .try_for_each(|name| regime.enforce(cluster.node(name)?, policy))
 }
 
 /// Runs a client of a zone against a zone's server on colby.
-fn client(
+fn client(cluster: &Cluster, way: &Way, from: Zone, port: u16) -> Result<Output, Failure> {
+    let argv = command(cluster, way, from, port, "--wait-close")?;
+    let argv: Vec<&str> = argv.iter().map(String::as_str).collect();
+    Ok(cluster.node(way.from)?.run(&argv)?)
+}
+
+/// The command line of such a client.
+fn command(
     cluster: &Cluster,
     way: &Way,
     from: Zone,
     port: u16,
-    timeout_ms: &str,
-) -> Result<Output, Failure> {
-    let node = cluster.node(way.from)?;
-    let (mode, to) = (
-        format!("{}-client", way.protocol),
-        format!("{}:{port}", way.ends(cluster)?[1]),
+    flag: &str,
+) -> Result<Vec<String>, Failure> {
+    let [_, to] = way.ends(cluster)?;
+    let args = format!(
+        "{}-client --to {to}:{port} --timeout-ms {ALLOWED_MS} --size {} {flag}",
+        way.protocol, way.size
     );
-    let args = [
-        mode.as_str(),
-        "--to",
-        &to,
-        "--timeout-ms",
-        timeout_ms,
-        "--size",
-        way.size,
-    ];
-    let output = match way.by {
+    Ok(match way.by {
         By::Exec => {
-            let program = of_zone(TRAFFIC, from.scid);
-            let argv: Vec<&str> = [program.as_str()].into_iter().chain(args).collect();
-            node.run(&argv)?
+            let command = format!("{} {args}", of_zone(TRAFFIC, from.scid));
+            words(&command).into_iter().map(str::to_owned).collect()
         }
         By::TaskSet => {
-            let script = format!("exec {TRAFFIC} {}", args.join(" "));
-            node.sh(&in_zone(from.scid, &script))?
+            let script = in_zone(from.scid, &format!("exec {TRAFFIC} {args}"));
+            vec!["sh".into(), "-c".into(), script]
         }
-    };
-    Ok(output)
+    })
 }
 
 /// A message and its answer pass, and the receiver's node refuses nothing.
 fn passes(cluster: &Cluster, way: &Way, from: Zone, to: Zone) -> TestResult {
     let colby = cluster.node("colby")?;
     let before = Counters::of(colby)?;
-    client(cluster, way, from, to.port, ALLOWED_MS)?
+    client(cluster, way, from, to.port)?
         .ok()?
         .says("result=ok sent=1 answered=1 lost=0")?;
     let after = Counters::of(colby)?;
@@ -395,15 +384,26 @@ fn is_refused(cluster: &Cluster, way: &Way, from: Zone, to: Zone, reason: &str) 
     let (colby, node) = (cluster.node("colby")?, cluster.node(way.from)?);
     let mark = colby.kernel_mark();
     let before = Counters::of(colby)?;
-    client(cluster, way, from, to.port, DENIED_MS)?
-        .exits_with(11)?
-        .says("result=timeout")?;
+    let argv = command(cluster, way, from, to.port, "--forbidden")?;
+    let argv: Vec<&str> = argv.iter().map(String::as_str).collect();
     let [source, destination] = way.ends(cluster)?;
     let head = format!(
         "denied sscid={} ssnid={} tscid={} tsnid=2 {} {source}:",
         from.scid, node.index, to.scid, way.protocol
     );
-    let denial = Denial::wait(colby, mark, &head)?;
+    let denial = unanswered(node, &argv, colby, || Denial::wait(colby, mark, &head))?;
+    // The server handles this request of its own zone after anything that has reached it.
+    let program = if to.scid == "2" {
+        TRAFFIC.to_owned()
+    } else {
+        of_zone(TRAFFIC, to.scid)
+    };
+    let marker = format!(
+        "{program} {}-client --to {destination}:{} --timeout-ms {ALLOWED_MS} --wait-close",
+        way.protocol, to.port
+    );
+    colby.run(&words(&marker))?.ok()?;
+    nothing_forbidden_arrived(colby)?;
     check_eq!(
         denial.ends()?.1,
         format!("{destination}:{}", to.port),
@@ -505,7 +505,6 @@ fn claims(cluster: &Cluster, mark: u64, port: &str) -> Result<Vec<(bool, Option<
 }
 
 fn older_sockets(cluster: &mut Cluster) -> TestResult {
-    enforce(cluster, &base())?;
     let older = &kept(cluster)?.older;
     for (_, _, port) in OLD {
         let mark = cluster.switch.mark();
@@ -525,7 +524,7 @@ fn older_sockets(cluster: &mut Cluster) -> TestResult {
         let adopted = Counters::of(cluster.node(name)?)?.value("socket-adopted")?;
         check!(adopted > 0, "{name}: no socket was adopted");
     }
-    cluster.node("munster")?.write(OLD_STOP, "")?;
+    older.stop(cluster.node("munster")?)?;
     for client in &older.clients {
         check_eq!(
             client.join()?,
@@ -561,7 +560,7 @@ fn older_socket_of_default(cluster: &mut Cluster) -> TestResult {
 
 fn closed_port(cluster: &mut Cluster) -> TestResult {
     enforce(cluster, &base())?;
-    client(cluster, &TCP_ACROSS, ZONE_10, 7019, ALLOWED_MS)?
+    client(cluster, &TCP_ACROSS, ZONE_10, 7019)?
         .exits_with(10)?
         .says("result=refused")?;
     Ok(())
@@ -711,28 +710,35 @@ fn exec_allowed(cluster: &mut Cluster) -> TestResult {
     Ok(())
 }
 
-/// A child of a process of zone 20, by way of programs without labels, sends to a zone's server.
-fn forked(cluster: &Cluster, to: Zone, timeout_ms: &str) -> Result<Output, Failure> {
-    let colby = cluster.node("colby")?;
-    let script = format!(
-        "( ( {TRAFFIC} udp-client --to {}:{} --timeout-ms {timeout_ms}; exit $? ); exit $? ); exit $?",
+/// A script in which a child, by way of programs without labels, sends to a zone's server.
+fn forked(colby: &Node, to: Zone, flag: &str) -> String {
+    format!(
+        "( ( {TRAFFIC} udp-client --to {}:{} --timeout-ms {ALLOWED_MS} {flag}; exit $? ); exit $? ); exit $?",
         colby.ip, to.port
-    );
-    Ok(colby.run(&["/srv/zone20/env", "bash", "-c", &script])?)
+    )
 }
 
 fn fork_denied(cluster: &mut Cluster) -> TestResult {
     enforce(cluster, &base())?;
     let colby = cluster.node("colby")?;
     let mark = colby.kernel_mark();
-    forked(cluster, ZONE_10, DENIED_MS)?.exits_with(11)?;
-    Denial::wait(colby, mark, "denied sscid=20 ssnid=2 tscid=10 tsnid=2 udp")?
-        .says("reason", "no-permission")
+    let argv = [
+        "/srv/zone20/env",
+        "bash",
+        "-c",
+        &forked(colby, ZONE_10, "--forbidden"),
+    ];
+    unanswered(colby, &argv, colby, || {
+        Denial::wait(colby, mark, "denied sscid=20 ssnid=2 tscid=10 tsnid=2 udp")
+    })?
+    .says("reason", "no-permission")
 }
 
 fn fork_allowed(cluster: &mut Cluster) -> TestResult {
     enforce(cluster, &base())?;
-    forked(cluster, ZONE_20, ALLOWED_MS)?
+    let colby = cluster.node("colby")?;
+    colby
+        .run(&["/srv/zone20/env", "bash", "-c", &forked(colby, ZONE_20, "")])?
         .ok()?
         .says("result=ok")?;
     Ok(())
@@ -791,7 +797,7 @@ fn permissive(cluster: &mut Cluster) -> TestResult {
     let colby = cluster.node("colby")?;
     for way in [&UDP_ACROSS, &TCP_ACROSS] {
         let (mark, before) = (colby.kernel_mark(), Counters::of(colby)?);
-        client(cluster, way, ZONE_10, ZONE_20.port, ALLOWED_MS)?
+        client(cluster, way, ZONE_10, ZONE_20.port)?
             .ok()?
             .says("result=ok")?;
         let head = format!(

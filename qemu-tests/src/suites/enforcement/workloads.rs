@@ -94,12 +94,14 @@ fn in_unit(unit: &str, command: &str) -> String {
         return format!("exec {command}");
     }
     let cgroup = format!("/sys/fs/cgroup/system.slice/{unit}");
-    format!("mkdir -p {cgroup} && echo $$ >{cgroup}/cgroup.procs && exec {command}")
+    format!(
+        "{{ [ -d {cgroup} ] || mkdir -p {cgroup}; }} && echo $$ >{cgroup}/cgroup.procs && exec {command}"
+    )
 }
 
 /// Runs steps of the probe in a unit.
 fn run(node: &Node, unit: &str, steps: &str) -> Result<Output, Failure> {
-    Ok(node.sh(&in_unit(unit, &format!("{PROBE} {steps}")))?)
+    Ok(node.run(&["sh", "-c", &in_unit(unit, &format!("{PROBE} {steps}"))])?)
 }
 
 /// Starts them in the background, and waits for the step `say,ready`.

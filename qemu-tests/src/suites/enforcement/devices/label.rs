@@ -5,14 +5,15 @@ use serde_json::json;
 use super::{DIRECT, with_device};
 use crate::support::enrol::tell;
 use crate::support::policies::Denial;
+use crate::support::traffic::{ALLOWED_MS, unanswered, words};
 use crate::support::verdicts::{
     APP, COLBY, DB, NODES, OTHER, PORT, Place, RULE, Servers, enforce, install, policy,
 };
+use dsi_harness::check_eq;
 use dsi_harness::cluster::Cluster;
 use dsi_harness::fault::Failure;
 use dsi_harness::pcap::Frame;
 use dsi_harness::suite::TestResult;
-use dsi_harness::{check, check_eq};
 
 /// Sends the largest datagrams that the kernel's MTU allows, with DF set, and waits for the echo of each.
 const LARGEST: &str = "
@@ -22,7 +23,7 @@ for address, family, level, discover, mtu, headers in [
         (sys.argv[1], socket.AF_INET, 0, 10, 14, 28), (sys.argv[2], socket.AF_INET6, 41, 23, 24, 48)]:
     for mode, segments, by_option in [(DO, 1, False), (PROBE, 1, False), (DO, 4, False), (DO, 4, True)]:
         s = socket.socket(family, socket.SOCK_DGRAM)
-        s.settimeout(40)
+        s.settimeout(170)
         s.connect((address, 5432))
         # A large datagram that may be fragmented makes the module reserve room.
         s.send(bytes(3000))
@@ -70,7 +71,7 @@ const NEAR_THE_MTU: &str = "
 import socket, sys
 for address, family in zip(sys.argv[1:], (socket.AF_INET, socket.AF_INET6)):
     s = socket.socket(family, socket.SOCK_DGRAM)
-    s.settimeout(40)
+    s.settimeout(170)
     s.connect((address, 5432))
     for size in range(1340, 1440):
         s.send(bytes(size))
@@ -93,6 +94,8 @@ pub(super) fn ipsec_padding(cluster: &mut Cluster) -> TestResult {
     )
 }
 
+const QUIC_OPTIONS: &str = "--quiet --handshake-timeout 170s --timeout 170s";
+
 /// ngtcp2 sets DF, probes the path's MTU and uses `UDP_SEGMENT`.
 pub(super) fn quic(cluster: &mut Cluster) -> TestResult {
     enforce(cluster, "", RULE)?;
@@ -101,21 +104,20 @@ pub(super) fn quic(cluster: &mut Cluster) -> TestResult {
         openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=colby -keyout key -out certificate";
     colby.sh(prepare)?.ok()?;
     COLBY.iter().try_for_each(|address| {
-        let server = format!("exec /srv/{DB}/env gtlsserver --quiet --htdocs /srv/www {address} {PORT} /srv/key /srv/certificate");
+        let server = format!("exec /srv/{DB}/env gtlsserver {QUIC_OPTIONS} --htdocs /srv/www {address} {PORT} /srv/key /srv/certificate");
         let server = colby.spawn("quic", &["sh", "-c", &server])?;
         colby.poll(&["ss", "-Hlun"], ":5432")?;
-        let fetch = |zone: u32, timeout: &str| {
-            munster.sh(&format!(
-                "rm -f /tmp/numbers; /srv/{zone}/env gtlsclient --quiet --handshake-timeout {timeout} --download /tmp \
-                 --exit-on-all-streams-close {address} {PORT} https://colby/numbers; seq 100000 | cmp - /tmp/numbers"
-            ))
+        let fetch = |zone: u32| {
+            format!(
+                "/srv/{zone}/env gtlsclient {QUIC_OPTIONS} --download /tmp --exit-on-all-streams-close {address} {PORT} \
+                 https://colby/numbers"
+            )
         };
-        let mark = colby.kernel_mark();
-        let (allowed, denied) = (fetch(APP, "40s")?, fetch(OTHER, "1s")?);
-        server.stop()?;
-        allowed.ok()?;
-        check!(denied.code != Some(0), "another zone got the file");
-        Denial::wait(colby, mark, &format!("denied sscid={OTHER} ssnid=1 tscid={DB}")).map(drop)
+        let (mark, head) = (colby.kernel_mark(), format!("denied sscid={OTHER} ssnid=1 tscid={DB}"));
+        unanswered(munster, &words(&fetch(OTHER)), colby, || Denial::wait(colby, mark, &head))?;
+        munster.run(&["test", "!", "-s", "/tmp/numbers"])?.ok()?;
+        munster.sh(&format!("{}; seq 100000 | cmp - /tmp/numbers && rm /tmp/numbers", fetch(APP)))?.ok()?;
+        server.stop().map(drop)
     })
 }
 
@@ -124,7 +126,7 @@ const RAW: &str = "
 import socket
 for protocol, address, message in [(8, '127.0.0.1', b'payload!'), (1, '10.77.0.2', bytes([8, 0, 0xF7, 0xFF, 0, 0, 0, 0]))]:
     s = socket.socket(socket.AF_INET, socket.SOCK_RAW, protocol)
-    s.settimeout(40)
+    s.settimeout(170)
     s.sendto(message, (address, 0))
     packet = s.recv(100)
     total = sum(int.from_bytes(packet[at:at + 2]) for at in range(0, 20, 2))
@@ -141,7 +143,7 @@ pub(super) fn raw(cluster: &mut Cluster) -> TestResult {
         "header, packet, total length, checksum"
     );
     munster
-        .sh("ping -c 1 -W 40 -M do -s 1472 10.77.0.2")?
+        .sh("ping -c 1 -W 170 -M do -s 1472 10.77.0.2")?
         .ok()
         .map(drop)
 }
@@ -154,8 +156,9 @@ fn set_transport(cluster: &Cluster, attributes: &serde_json::Value) -> TestResul
 /// The first option byte of each IPv4 request of `app` to the database; `None` for one without options.
 fn options_sent(cluster: &Cluster) -> Result<Vec<Option<u8>>, Failure> {
     let wire = cluster.switch.mark();
-    let client =
-        format!("/srv/{APP}/dsi-traffic udp-client --to 10.77.0.2:{PORT} --timeout-ms 40000");
+    let client = format!(
+        "/srv/{APP}/dsi-traffic udp-client --to 10.77.0.2:{PORT} --timeout-ms {ALLOWED_MS}"
+    );
     cluster.node("munster")?.sh(&client)?.ok()?;
     let frames = cluster.switch.frames_since(wire)?;
     let packets = frames.iter().filter_map(Frame::ipv4);

@@ -3,11 +3,12 @@
 //! The program is labelled 20. A process that enters zone 10 by executing it reaches that zone's server; one that stays
 //! in zone 20 does not. The guest has no systemd, so the tests create cgroups as systemd would.
 
-use super::{ALLOWED_MS, DENIED_MS, TRAFFIC, ZONE_10, enforce, of_zone, policy};
+use super::{ALLOWED_MS, TRAFFIC, ZONE_10, enforce, of_zone, policy};
 use crate::support::policies::Denial;
+use crate::support::traffic::unanswered;
 use dsi_harness::cluster::Cluster;
 use dsi_harness::fault::Failure;
-use dsi_harness::node::Output;
+
 use dsi_harness::suite::TestResult;
 
 /// Who executes the program.
@@ -29,8 +30,9 @@ const SOUTH: Job<'static> = Job {
     ..NORTH
 };
 
-/// Has the program of zone 20 make processes of zone 10 under a condition, and a job ask that zone's server.
-fn ask(cluster: &Cluster, whose: &str, job: &Job<'_>, timeout_ms: &str) -> Result<Output, Failure> {
+/// Has the program of zone 20 make processes of zone 10 under a condition. Returns a script in which a job asks that
+/// zone's server.
+fn prepare(cluster: &Cluster, whose: &str, job: &Job<'_>, flag: &str) -> Result<String, Failure> {
     let transition = format!(
         "<transition {whose}><parent_ScID>2</parent_ScID><binary_ScID>20</binary_ScID><new_ScID>10</new_ScID></transition>"
     );
@@ -45,16 +47,19 @@ fn ask(cluster: &Cluster, whose: &str, job: &Job<'_>, timeout_ms: &str) -> Resul
     let script = format!(
         "mkdir -p {all}{cgroup} && echo $$ >{all}{seen_from}/cgroup.procs && exec unshare --cgroup sh -c '\
          echo $$ >{all}{cgroup}/cgroup.procs && exec setpriv {user} --clear-groups {} udp-client \
-         --to {}:{} --timeout-ms {timeout_ms}'",
+         --to {}:{} --timeout-ms {ALLOWED_MS} {flag}'",
         of_zone(TRAFFIC, "20"),
         colby.ip,
         ZONE_10.port
     );
-    Ok(colby.sh(&script)?)
+    Ok(script)
 }
 
 fn enters(cluster: &Cluster, whose: &str, job: &Job<'_>) -> TestResult {
-    ask(cluster, whose, job, ALLOWED_MS)?
+    let script = prepare(cluster, whose, job, "")?;
+    cluster
+        .node("colby")?
+        .run(&["sh", "-c", &script])?
         .ok()?
         .says("result=ok")?;
     Ok(())
@@ -63,11 +68,11 @@ fn enters(cluster: &Cluster, whose: &str, job: &Job<'_>) -> TestResult {
 fn stays_out(cluster: &Cluster, whose: &str, job: &Job<'_>) -> TestResult {
     let colby = cluster.node("colby")?;
     let mark = colby.kernel_mark();
-    ask(cluster, whose, job, DENIED_MS)?
-        .exits_with(11)?
-        .says("result=timeout")?;
-    Denial::wait(colby, mark, "denied sscid=20 ssnid=2 tscid=10 tsnid=2 udp")?
-        .says("reason", "no-permission")
+    let script = prepare(cluster, whose, job, "--forbidden")?;
+    unanswered(colby, &["sh", "-c", &script], colby, || {
+        Denial::wait(colby, mark, "denied sscid=20 ssnid=2 tscid=10 tsnid=2 udp")
+    })?
+    .says("reason", "no-permission")
 }
 
 const UNIT: &str = "unit=\"db@north.service\"";

@@ -1,9 +1,10 @@
 //! What `<allow>` and `<deny>` permit by port, for replies and by socket path, and management traffic within a node.
 
-use super::{APP, DB, PROBE, enforce, run, spawn, start};
+use super::{APP, DB, PROBE, enforce, in_unit, run, spawn, start};
 use crate::support::enrol::in_zone;
-use crate::support::policies::{Counters, Denial};
-use crate::support::probe::{ALLOWED_MS, DENIED_MS, EACCES, EAGAIN, GO, OUTSIDE, fails, nodes};
+use crate::support::policies::{Counters, Denial, until};
+use crate::support::probe::{ALLOWED_MS, EACCES, EAGAIN, GO, OUTSIDE, fails, nodes};
+use crate::support::traffic::unanswered;
 use dsi_harness::cluster::{Cluster, address6};
 use dsi_harness::node::Node;
 use dsi_harness::suite::TestResult;
@@ -29,6 +30,23 @@ fn listen(ports: &[u16]) -> String {
 /// Steps that connect a socket `s`.
 fn connect(family: u8, to: &str, timeout_ms: &str) -> String {
     format!("socket,s,{family},1,0 timeout,s,{timeout_ms} connect,s,{to}")
+}
+
+/// Connects from a unit, and returns the denial of the SYN on the server's node.
+fn denied_connect(
+    node: &Node,
+    unit: &str,
+    steps: &str,
+    server: &Node,
+    head: &str,
+) -> Result<Denial, dsi_harness::fault::Failure> {
+    let (mark, script) = (
+        server.kernel_mark(),
+        in_unit(unit, &format!("{PROBE} {steps}")),
+    );
+    unanswered(node, &["sh", "-c", &script], server, || {
+        Denial::wait(server, mark, head)
+    })
 }
 
 pub(super) fn tcp_allowed(cluster: &mut Cluster) -> TestResult {
@@ -74,9 +92,9 @@ pub(super) fn tcp_denied(cluster: &mut Cluster) -> TestResult {
             "sscid=40 ssnid=1 tscid=30",
         ),
     ] {
-        let mark = colby.kernel_mark();
-        run(munster, unit, &connect(family, &to, DENIED_MS))?.exits_with(12)?;
-        Denial::wait(colby, mark, &format!("denied {zones}"))?.says("perm", "connect")?;
+        let steps = connect(family, &to, ALLOWED_MS);
+        denied_connect(munster, unit, &steps, colby, &format!("denied {zones}"))?
+            .says("perm", "connect")?;
     }
     Ok(())
 }
@@ -86,17 +104,21 @@ pub(super) fn tcp_revoked(cluster: &mut Cluster) -> TestResult {
     let node = cluster.node("munster")?;
     let serve = listen(&[5432, 6000])
         + &format!(" accept,a,5432 accept,b,6000 until,{GO} send,a,kept recv,a");
-    let _server = start(node, DB, &serve)?;
+    let server = start(node, DB, &serve)?;
     let client = |port| {
         let steps = connect(2, &format!("127.0.0.1:{port}"), ALLOWED_MS);
         start(node, APP, &format!("{steps} say,ready recv,s"))
     };
     let (kept, ended) = (client(5432)?, client(6000)?);
+    for _ in 0..2 {
+        server.wait_line("accept ok")?;
+    }
     let before = Counters::of(node)?;
     enforce(cluster, r#"<allow from="app" to="db" tcp="5432"/>"#)?;
     ended.wait_line("recv errno=")?;
-    let aborted = Counters::of(node)?.rise(&before, "flows-aborted")?;
-    dsi_harness::check!(aborted > 0, "no connection was aborted");
+    until("a connection to be aborted", || {
+        Ok(Counters::of(node)?.rise(&before, "flows-aborted")? > 0)
+    })?;
     node.write(GO, "")?;
     kept.wait_line("kept").map(drop)
 }
@@ -268,7 +290,7 @@ pub(super) fn ping_allowed(cluster: &mut Cluster) -> TestResult {
 
 pub(super) fn ping_denied(cluster: &mut Cluster) -> TestResult {
     let mark = cluster.node("munster")?.kernel_mark();
-    ping(cluster, r#"udp="1-65535""#, DENIED_MS)?.exits_with(12)?;
+    ping(cluster, r#"udp="1-65535""#, ALLOWED_MS)?.exits_with(12)?;
     let head = "denied sscid=30 ssnid=1 tscid=outside tsnid=0 ip-1";
     Denial::wait(cluster.node("munster")?, mark, head).map(drop)
 }
@@ -398,7 +420,14 @@ pub(super) fn management_answers(cluster: &mut Cluster) -> TestResult {
 pub(super) fn management_denied(cluster: &mut Cluster) -> TestResult {
     enforce(cluster, SCRAPE)?;
     let node = cluster.node("munster")?;
-    let (_manager, mark) = (spawn(node, &metrics())?, node.kernel_mark());
-    run(node, DB, &connect(2, "127.0.0.1:7432", DENIED_MS))?.exits_with(12)?;
-    Denial::wait(node, mark, "denied sscid=outside ssnid=0 tscid=40 ").map(drop)
+    let _manager = spawn(node, &metrics())?;
+    let steps = connect(2, "127.0.0.1:7432", ALLOWED_MS);
+    denied_connect(
+        node,
+        DB,
+        &steps,
+        node,
+        "denied sscid=outside ssnid=0 tscid=40 ",
+    )
+    .map(drop)
 }

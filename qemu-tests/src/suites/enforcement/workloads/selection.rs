@@ -231,7 +231,7 @@ pub(super) fn adopted(cluster: &mut Cluster) -> TestResult {
 }
 
 pub(super) fn not_adopted(cluster: &mut Cluster) -> TestResult {
-    let node = cluster.node("munster")?;
+    let node = munster(cluster)?;
     let process = start(node, APP, WAIT)?;
     adopt(node, &process, 40)?
         .exits_with(1)?
