@@ -5,18 +5,17 @@
 //! - A grant for one phase does not apply in another, and `dsictl phase set` switches between phases.
 
 use crate::support::deployment::{Control, Families};
-use crate::support::enrol::load;
+use crate::support::enrol::{label_copies, load};
 use crate::support::policies::{self, Denial};
+use crate::support::traffic::{ALLOWED_MS, unanswered};
 use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Failure;
-use dsi_harness::node::{Node, Output};
+use dsi_harness::node::Node;
 use dsi_harness::suite::{Need, Suite, TestResult};
 
 use dsi_harness::{check, check_eq, tests};
 
-use super::revoke::{
-    ABORTED, DENIED_MS, OWN_10, Stream, TRAFFIC, Twin, V4, ZONE_10, ZONE_20, of_zone, policy,
-};
+use super::revoke::{ABORTED, OWN_10, PROBE, Stream, TRAFFIC, Twin, V4, ZONE_10, of_zone, policy};
 
 /// The suite.
 pub const SUITE: Suite = Suite {
@@ -46,14 +45,7 @@ const POLICY: &str = "/root/conditions.xml";
 fn setup(cluster: &mut Cluster) -> TestResult {
     let munster = cluster.node("munster")?;
     load(munster, &[])?;
-    for zone in [ZONE_10, ZONE_20] {
-        for program in [TRAFFIC, "/usr/bin/env"] {
-            let copy = of_zone(program, zone);
-            munster.run(&["install", "-D", program, &copy])?.ok()?;
-            let label = ["dsictl", "label", "set", &copy, "--scid", zone.scid];
-            munster.run(&label)?.ok()?;
-        }
-    }
+    label_copies(munster, &["10", "20"], &[TRAFFIC, PROBE, "/usr/bin/env"])?;
     let control = Control::start(cluster, "munster", &[("munster", 1)], Families::Found)?;
     cluster.kept = Some(Box::new(control));
     Ok(())
@@ -107,8 +99,8 @@ fn told(cluster: &Cluster, reason: &str) -> TestResult {
     stream.stands()
 }
 
-/// Asks a server of zone 10 from within its zone.
-fn ask(munster: &Node) -> Result<Output, Failure> {
+/// Asks a server of zone 10 from within its zone, and returns the denial.
+fn ask(munster: &Node) -> Result<Denial, Failure> {
     let (program, address) = (
         of_zone(TRAFFIC, ZONE_10),
         V4.at(&V4.of(munster), ZONE_10.port),
@@ -122,11 +114,16 @@ fn ask(munster: &Node) -> Result<Output, Failure> {
         "--to",
         &address,
         "--timeout-ms",
-        DENIED_MS,
+        ALLOWED_MS,
+        "--forbidden",
     ];
-    let output = munster.run(&argv)?;
-    server.stop()?;
-    Ok(output)
+    let (mark, head) = (
+        munster.kernel_mark(),
+        "denied sscid=10 ssnid=1 tscid=10 tsnid=1 tcp",
+    );
+    unanswered(munster, &argv, munster, || {
+        Denial::wait(munster, mark, head)
+    })
 }
 
 /// It is refused, for this reason.
@@ -136,11 +133,7 @@ fn refused(cluster: &Cluster, reason: &str) -> TestResult {
 
 /// The same, with what the kernel's log says of it.
 fn denial(cluster: &Cluster, reason: &str) -> Result<Denial, Failure> {
-    let munster = cluster.node("munster")?;
-    let mark = munster.kernel_mark();
-    ask(munster)?.exits_with(11)?.says("result=timeout")?;
-    let head = "denied sscid=10 ssnid=1 tscid=10 tsnid=1 tcp";
-    let denial = Denial::wait(munster, mark, head)?;
+    let denial = ask(cluster.node("munster")?)?;
     denial.says("reason", reason)?;
     Ok(denial)
 }
@@ -175,33 +168,36 @@ fn time(node: &Node) -> Result<u64, Failure> {
 /// A policy comes into force while its grant holds, so that it leaves the connection alone; then the grant ends.
 fn ends(cluster: &mut Cluster) -> TestResult {
     let munster = cluster.node("munster")?;
-    let mut ahead = 15;
-    loop {
-        apply(cluster, &[&connects("")])?;
-        let stream = Stream::start(munster, munster, ZONE_10, V4)?;
-        let twin = Twin::start(munster, munster, V4)?;
-        let mark = munster.kernel_mark();
-        let end = time(munster)? + ahead;
-        let until = munster
-            .run(&["date", "-u", "-d", &format!("@{end}"), "+%FT%TZ"])?
-            .ok()?;
-        apply(
-            cluster,
-            &[&connects(&format!(" until=\"{}\"", until.stdout.trim()))],
-        )?;
-        if time(munster)? >= end {
-            // A slow guest: the policy itself may have ended the connection, which shows nothing.
-            twin.lost_nothing(cluster)?;
-            ahead *= 2;
-            continue;
-        }
-        munster.wait_kernel_line(mark, "a rule has expired")?;
-        stream.acceptor.wait_line(ABORTED)?;
-        stream.connector.wait_line(ABORTED)?;
-        check!(time(munster)? >= end, "it has ended before its time");
-        twin.lost_nothing(cluster)?;
-        return refused(cluster, "no-permission");
-    }
+    apply(cluster, &[&connects("")])?;
+    let stream = Stream::start(munster, munster, ZONE_10, V4)?;
+    let twin = Twin::start(munster, munster, V4)?;
+    // The grant outlasts every deadline of the test, which then moves the clock. The module notices that within a minute, or
+    // when another rule expires. The unrelated rules only shorten this wait.
+    let now = time(munster)?;
+    let end = now + 600;
+    let times = [end].into_iter().chain((1..=10).map(|step| now + 2 * step));
+    let times: String = times.map(|time| format!("@{time}\n")).collect();
+    let date = munster.command(&["date", "-u", "-f", "-", "+ until=\"%FT%TZ\""]);
+    let conditions = date.stdin(times).run()?.ok()?.stdout;
+    let rules = conditions.lines().enumerate().map(|(index, until)| match index {
+        0 => connects(until),
+        port => format!(
+            "<network_permission{until}><source_ScID>20</source_ScID><target_ScID>outside</target_ScID>\
+             <port>{port}</port><grant>send</grant></network_permission>"
+        ),
+    });
+    apply(cluster, &[&rules.collect::<String>()])?;
+    stream.stands()?;
+    let mark = munster.kernel_mark();
+    munster
+        .run(&["date", "-s", &format!("@{}", end - 3)])?
+        .ok()?;
+    munster.wait_kernel_line(mark, "a rule has expired")?;
+    stream.acceptor.wait_line(ABORTED)?;
+    stream.connector.wait_line(ABORTED)?;
+    check!(time(munster)? >= end, "it has ended before its time");
+    twin.lost_nothing(cluster)?;
+    refused(cluster, "no-permission")
 }
 
 const ADMINISTERS: &str =

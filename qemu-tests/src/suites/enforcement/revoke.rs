@@ -7,8 +7,11 @@
 
 use serde_json::json;
 
-use crate::support::enrol::{enrol, load, members, requests, tell, unload};
-use crate::support::policies::{self, Counters, Regime, document, last_number, network, until};
+use crate::support::enrol::{enrol, label_copies, load, members, requests, tell, unload};
+use crate::support::policies::{
+    self, Counters, Regime, connections, document, last_number, network, until,
+};
+use crate::support::traffic::{unanswered, words};
 use dsi_harness::cluster::{Cluster, NodeSpec, address6};
 use dsi_harness::fault::Failure;
 use dsi_harness::node::{Node, Output, Process};
@@ -95,12 +98,11 @@ pub(super) const ZONE_20: Zone = Zone {
     port: "7120",
 };
 pub(super) const TRAFFIC: &str = "/opt/dsi/bin/dsi-traffic";
+pub(super) const PROBE: &str = "/opt/dsi/bin/dsi-sock-probe";
 const STOP: &str = "/tmp/stop-revoke";
 const ALLOWED_MS: &str = "170000";
-/// What is denied stays so, however long.
-pub(super) const DENIED_MS: &str = "1500";
-pub(super) const ABORTED: &str = "error=103";
-const RESET: &str = "error=104";
+pub(super) const ABORTED: &str = "recv errno=103";
+const RESET: &str = "recv errno=104";
 
 const COMMON: &str = "
 <socket_label><protocol>tcp</protocol><port>7110-7119</port><new_ScID>10</new_ScID></socket_label>
@@ -134,6 +136,11 @@ impl Family {
         } else {
             address6(node.index).to_string()
         }
+    }
+
+    /// The probe's step that makes a socket of this type.
+    fn socket(self, name: &str, kind: u8) -> String {
+        format!("socket,{name},{},{kind},0", if self == V4 { 2 } else { 10 })
     }
 
     /// With a port.
@@ -176,15 +183,9 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     for name in NAMES {
         let node = cluster.node(name)?;
         load(node, &[])?;
-        for zone in [ZONE_10, ZONE_20] {
-            for program in [TRAFFIC, "/usr/bin/env"] {
-                let copy = of_zone(program, zone);
-                node.run(&["install", "-D", program, &copy])?.ok()?;
-                node.run(&["setfattr", "-n", "security.dsi", "-v", zone.scid, &copy])?
-                    .ok()?;
-            }
-        }
+        label_copies(node, &["10", "20"], &[TRAFFIC, PROBE, "/usr/bin/env"])?;
     }
+    limit_icmp(cluster.node("colby")?, 0)?;
     enrol(cluster, &NAMES, 1)?;
     let regime = Regime::establish(cluster, &NAMES)?;
     cluster.kept = Some(Box::new(regime));
@@ -205,54 +206,17 @@ fn enforce(cluster: &Cluster, names: &[&str], policy: &str) -> TestResult {
         .try_for_each(|name| regime.enforce(cluster.node(name)?, policy))
 }
 
-/// Takes or makes a connection, and waits for what never comes; tells how that ended.
-const WAITER: &str = "
-import socket, sys
-try:
-    if sys.argv[1] == 'accept':
-        family = socket.AF_INET6 if ':' in sys.argv[2] else socket.AF_INET
-        listener = socket.create_server((sys.argv[2], int(sys.argv[3])), family=family)
-        print('serving', flush=True)
-        connection, _ = listener.accept()
-        connection.sendall(b'x')
-    else:
-        connection = socket.create_connection((sys.argv[2], int(sys.argv[3])))
-        connection.recv(1)
-        connection.sendall(b'y')
-    if sys.argv[1] == 'accept':
-        connection.recv(1)
-    print('waiting', flush=True)
-    connection.recv(1)
-    print('eof', flush=True)
-except OSError as error:
-    print(f'error={error.errno}', flush=True)
-";
+/// The probe's steps at the accepting and the connecting end of a connection `c`. Both wait for data that never comes.
+const WAITER: [&str; 2] = [
+    "send,c,x recv,c say,waiting recv,c",
+    "recv,c send,c,y say,waiting recv,c",
+];
 
-/// Takes or makes a connection over which nobody says anything, until there is a certain file; then the connector
-/// sends a byte, and the acceptor takes it.
-const IDLER: &str = "
-import os, socket, sys, time
-go = sys.argv[4]
-try:
-    if sys.argv[1] == 'accept':
-        family = socket.AF_INET6 if ':' in sys.argv[2] else socket.AF_INET
-        listener = socket.create_server((sys.argv[2], int(sys.argv[3])), family=family)
-        print('serving', flush=True)
-        connection, _ = listener.accept()
-        print('waiting', flush=True)
-        connection.recv(1)
-        print('heard', flush=True)
-    else:
-        connection = socket.create_connection((sys.argv[2], int(sys.argv[3])))
-        print('waiting', flush=True)
-        while not os.path.exists(go):
-            time.sleep(0.05)
-        connection.sendall(b'x')
-        print('said', flush=True)
-        connection.recv(1)
-except OSError as error:
-    print(f'error={error.errno}', flush=True)
-";
+/// The same for a connection that is idle until [`STOP`] exists. Then the connector sends a byte.
+const IDLER: [&str; 2] = [
+    "say,waiting recv,c say,heard",
+    "say,waiting until,/tmp/stop-revoke send,c,x say,said recv,c",
+];
 
 /// Both ends have connected, and say nothing. The acceptor's node takes over a policy that forbids it: it ends its end,
 /// although no packet has come over the connection. That of the other zone stands, and carries what is sent then.
@@ -269,7 +233,7 @@ fn idle(cluster: &mut Cluster, family: Family) -> TestResult {
     stream.acceptor.wait_line(ABORTED)?;
     twin.stands()?;
     munster.write(STOP, "")?;
-    stream.connector.wait_line("error=")?;
+    stream.connector.wait_line("errno=")?;
     twin.connector.wait_line("said")?;
     twin.acceptor.wait_line("heard")?;
     Ok(())
@@ -292,26 +256,38 @@ impl Stream {
         Self::of(WAITER, to, from, zone, family)
     }
 
-    /// Makes one by such a program.
+    /// Makes one whose ends then take these steps.
     fn of(
-        program: &str,
+        [accepted, connected]: [&str; 2],
         to: &Node,
         from: &Node,
         zone: Zone,
         family: Family,
     ) -> Result<Self, Failure> {
-        let (env, address) = (of_zone("/usr/bin/env", zone), family.of(to));
-        let start = |node: &Node, side: &str, address: &str| {
-            let argv = [
-                &env, "python3", "-c", program, side, address, zone.port, STOP,
-            ];
-            node.spawn(&format!("{side}-{}", zone.scid), &argv)
+        let start = |node: &Node, side: &str, steps: String| {
+            let command = format!("{} {steps}", of_zone(PROBE, zone));
+            node.spawn(&format!("{side}-{}", zone.scid), &words(&command))
         };
-        let acceptor = start(to, "accept", family.any)?;
+        let (listener, any) = (family.socket("l", 1), family.at(family.any, zone.port));
+        let steps = format!(
+            "{listener} option,l,1,2,1 bind,l,{any} listen,l say,serving accept,c,l {accepted}"
+        );
+        let acceptor = start(to, "accept", steps)?;
         acceptor.wait_line("serving")?;
-        let connector = start(from, "connect", &address)?;
-        connector.wait_line("waiting")?;
-        acceptor.wait_line("waiting")?;
+        let (socket, address) = (family.socket("c", 1), family.at(&family.of(to), zone.port));
+        let connector = start(
+            from,
+            "connect",
+            format!("{socket} connect,c,{address} {connected}"),
+        )?;
+        for (node, end) in [(from, &connector), (to, &acceptor)] {
+            end.wait_line("waiting")?;
+            // A change must find it inside its call, which would otherwise be denied as it begins.
+            until("the process to block", || {
+                let stat = node.read(&format!("/proc/{}/stat", end.pid()))?;
+                Ok(String::from_utf8_lossy(&stat).contains(") S "))
+            })?;
+        }
         Ok(Self {
             acceptor,
             connector,
@@ -362,11 +338,15 @@ impl Twin {
             "--until-file",
             STOP,
             "--interval-ms",
-            "5",
+            "20",
             "--timeout-ms",
             ALLOWED_MS,
         ];
         let client = from.spawn(&format!("twin-{mode}"), &argv)?;
+        if protocol == "tcp" {
+            let port = ZONE_20.port.parse().unwrap_or_default();
+            until("the twin's connection", || Ok(connections(to, port)? > 0))?;
+        }
         Ok(Self {
             server,
             client,
@@ -456,12 +436,16 @@ fn expelled(cluster: &mut Cluster, family: Family) -> TestResult {
         "--to",
         &to,
         "--timeout-ms",
-        DENIED_MS,
+        ALLOWED_MS,
+        "--forbidden",
     ];
-    munster.run(&argv)?.exits_with(11)?.says("result=timeout")?;
-    until("its labels to be refused as an unknown node's", || {
-        Ok(Counters::of(colby)?.rise(&after, "refused-unknown-node")? > 0)
+    let mark = colby.kernel_mark();
+    let denial = unanswered(munster, &argv, colby, || {
+        colby.wait_kernel_line(mark, &format!("-> {to} "))
     })?;
+    check!(denial.contains("reason=unknown-node"), "{denial}");
+    let refused = Counters::of(colby)?.rise(&after, "refused-unknown-node")?;
+    check!(refused > 0, "no label was counted as an unknown node's");
     twin.lost_nothing(cluster)?;
     drop(stream);
     let members = members(cluster, &NAMES)?;
@@ -642,14 +626,6 @@ receiver.setblocking(True)
 print('last=' + read(), flush=True)
 ";
 
-/// Sends each of its arguments, the last of them some times over.
-const SAY: &str = "
-import socket, sys
-sender = socket.socket(socket.AF_INET6 if ':' in sys.argv[1] else socket.AF_INET, socket.SOCK_DGRAM)
-for data in sys.argv[4:] + sys.argv[-1:] * int(sys.argv[3]):
-    sender.sendto(data.encode(), (sys.argv[1], int(sys.argv[2])))
-";
-
 const GO: &str = "/tmp/go-revoke";
 
 /// Zone 20 may send to zone 10, and zone 10 also, or not any more.
@@ -659,13 +635,13 @@ fn piling(own: bool, more: &str) -> String {
     policy("enforcing", &[OWN_10, &own, &other, more])
 }
 
-/// Has a process of a zone send to zone 10's port.
-fn say(from: &Node, zone: Zone, to: &str, again: &str, data: &[&str]) -> TestResult {
-    let env = of_zone("/usr/bin/env", zone);
-    let mut argv = vec![env.as_str(), "python3", "-c", SAY, to, ZONE_10.port, again];
-    argv.extend(data);
-    from.run(&argv)?.ok()?;
-    Ok(())
+/// Has a process of a zone send datagrams to zone 10's port.
+fn say(from: &Node, zone: Zone, to: &str, data: &[&str]) -> TestResult {
+    let family = if to.contains(':') { V6 } else { V4 };
+    let to = family.at(to, ZONE_10.port);
+    let mut command = format!("{} {}", of_zone(PROBE, zone), family.socket("u", 2));
+    command.extend(data.iter().map(|data| format!(" send,u,{data},{to}")));
+    from.run(&words(&command))?.ok().map(drop)
 }
 
 /// Starts a receiver of zone 10 on colby.
@@ -695,10 +671,10 @@ fn queued(cluster: &mut Cluster, family: Family, forbids: bool) -> TestResult {
     let name = format!("pile-{forbids}-{}", family.any.len());
     let receiver = pile(colby, &name, family.any, "6")?;
     let to = family.of(colby);
-    say(munster, ZONE_20, &to, "0", &["a"])?;
-    say(munster, ZONE_10, &to, "0", &["B", ""])?;
-    say(colby, ZONE_20, &to, "0", &["", "c"])?;
-    say(colby, ZONE_10, &to, "0", &["D"])?;
+    say(munster, ZONE_20, &to, &["a"])?;
+    say(munster, ZONE_10, &to, &["B", ""])?;
+    say(colby, ZONE_20, &to, &["", "c"])?;
+    say(colby, ZONE_10, &to, &["D"])?;
     receiver.wait_line("queued")?;
     let before = Counters::of(colby)?;
     enforce(cluster, &["colby"], &piling(!forbids, ""))?;
@@ -708,7 +684,7 @@ fn queued(cluster: &mut Cluster, family: Family, forbids: bool) -> TestResult {
         if forbids { 3 } else { 0 },
         "datagrams taken back"
     );
-    say(colby, ZONE_20, &to, "0", &["e"])?;
+    say(colby, ZONE_20, &to, &["e"])?;
     colby.write(GO, "")?;
     // Who looks through the queue goes on where he was.
     receiver.wait_line("peeked=e.")?;
@@ -732,7 +708,7 @@ fn queued(cluster: &mut Cluster, family: Family, forbids: bool) -> TestResult {
         "of zone 10 in {read:?}"
     );
     check!(!all.contains("room"), "{all}");
-    say(munster, ZONE_20, &to, "0", &["f"])?;
+    say(munster, ZONE_20, &to, &["f"])?;
     receiver.wait_line("last=f")?;
     Ok(())
 }
@@ -744,7 +720,7 @@ fn full(cluster: &mut Cluster, family: Family, forbids: bool) -> TestResult {
     let name = format!("full-{forbids}-{}", family.any.len());
     let receiver = pile(colby, &name, family.any, "0")?;
     let to = family.of(colby);
-    say(colby, ZONE_10, &to, "2000", &["B"])?;
+    say(colby, ZONE_10, &to, &["B"; 2000])?;
     let before = Counters::of(colby)?;
     enforce(cluster, &["colby"], &piling(!forbids, ""))?;
     let withdrawn = Counters::of(colby)?.rise(&before, "datagrams-withdrawn")?;
@@ -765,7 +741,7 @@ fn full(cluster: &mut Cluster, family: Family, forbids: bool) -> TestResult {
         let all = receiver.output()?;
         check!(!all.contains("room"), "{all}");
     }
-    say(munster, ZONE_20, &to, "0", &["e"])?;
+    say(munster, ZONE_20, &to, &["e"])?;
     receiver.wait_line("last=e")?;
     Ok(())
 }
@@ -779,10 +755,10 @@ fn queued_raw(cluster: &mut Cluster, forbids: bool) -> TestResult {
     let receiver = pile(colby, &format!("pile-raw-{forbids}"), "raw", "0")?;
     let to = V4.of(colby);
     // On one node each has come by the time that it is sent.
-    say(colby, ZONE_20, &to, "0", &["a"])?;
-    say(colby, ZONE_10, &to, "0", &["B"])?;
-    say(colby, ZONE_20, &to, "0", &["c"])?;
-    say(colby, ZONE_10, &to, "0", &["D"])?;
+    say(colby, ZONE_20, &to, &["a"])?;
+    say(colby, ZONE_10, &to, &["B"])?;
+    say(colby, ZONE_20, &to, &["c"])?;
+    say(colby, ZONE_10, &to, &["D"])?;
     let before = Counters::of(colby)?;
     enforce(cluster, &["colby"], &piling(!forbids, raw))?;
     let withdrawn = Counters::of(colby)?.rise(&before, "datagrams-withdrawn")?;
@@ -797,7 +773,7 @@ fn queued_raw(cluster: &mut Cluster, forbids: bool) -> TestResult {
     } else {
         "read=a+B+c+D."
     })?;
-    say(colby, ZONE_20, &to, "0", &["e"])?;
+    say(colby, ZONE_20, &to, &["e"])?;
     receiver.wait_line("last=e")?;
     Ok(())
 }
@@ -890,35 +866,60 @@ fn rejecting(mode: &str) -> String {
     policy(mode, &[OWN_10, &own, &label]).replace(UNLOAD, &format!("{UNLOAD} refusal=\"reject\""))
 }
 
-/// A client of a zone asks a server of zone 10 on colby; how long it waits.
+/// Starts a server of zone 10 on colby. Returns it, and the command by which a client of a zone asks it.
+fn serve(
+    colby: &Node,
+    zone: Zone,
+    protocol: &str,
+    family: Family,
+) -> Result<(Process, String), Failure> {
+    let (mode, bind) = (
+        format!("{protocol}-server"),
+        family.at(family.any, REJECT_PORT),
+    );
+    let argv = [&of_zone(TRAFFIC, ZONE_10), &mode, "--bind", &bind];
+    let server = colby.spawn(&format!("reject-{mode}"), &argv)?;
+    server.wait_line("serving")?;
+    let (program, to) = (
+        of_zone(TRAFFIC, zone),
+        family.at(&family.of(colby), REJECT_PORT),
+    );
+    Ok((
+        server,
+        format!("{program} {protocol}-client --to {to} --timeout-ms {ALLOWED_MS}"),
+    ))
+}
+
+/// A client of a zone asks a server of zone 10 on colby.
 fn ask(
     cluster: &Cluster,
     from: &str,
     zone: Zone,
     protocol: &str,
     family: Family,
-    ms: &str,
 ) -> Result<Output, Failure> {
+    let (_server, client) = serve(cluster.node("colby")?, zone, protocol, family)?;
+    Ok(cluster.node(from)?.run(&words(&client))?)
+}
+
+/// Checks that colby drops such a request of zone 20, and counts it.
+fn is_dropped(cluster: &Cluster, from: &str, protocol: &str, family: Family) -> TestResult {
     let colby = cluster.node("colby")?;
-    let program = of_zone(TRAFFIC, ZONE_10);
-    let (mode, bind) = (
-        format!("{protocol}-server"),
-        family.at(family.any, REJECT_PORT),
+    let (_server, client) = serve(colby, ZONE_20, protocol, family)?;
+    let (before, client) = (Counters::of(colby)?, client + " --forbidden");
+    unanswered(cluster.node(from)?, &words(&client), colby, || {
+        until("the refusal", || {
+            Ok(Counters::of(colby)?.rise(&before, "refused-no-permission")? > 0)
+        })
+    })
+}
+
+/// Sets the least time between two ICMP errors to one host. With the default, the host's speed decides which are sent.
+fn limit_icmp(node: &Node, ms: u32) -> TestResult {
+    let script = format!(
+        "cd /proc/sys/net && echo {ms} >ipv4/icmp_ratelimit && echo {ms} >ipv6/icmp/ratelimit"
     );
-    let server = colby.spawn(
-        &format!("reject-{mode}"),
-        &[&program, &mode, "--bind", &bind],
-    )?;
-    server.wait_line("serving")?;
-    let (mode, to) = (
-        format!("{protocol}-client"),
-        family.at(&family.of(colby), REJECT_PORT),
-    );
-    let program = of_zone(TRAFFIC, zone);
-    let argv = [program.as_str(), &mode, "--to", &to, "--timeout-ms", ms];
-    let output = cluster.node(from)?.run(&argv)?;
-    server.stop()?;
-    Ok(output)
+    node.run(&["sh", "-c", &script])?.ok().map(drop)
 }
 
 /// Zone 20 is told that it may not reach zone 10, long before its patience ends; zone 10 reaches it.
@@ -932,12 +933,12 @@ fn rejected(cluster: &mut Cluster, from: &str, protocol: &str, family: Family) -
     } else {
         (12, "errno=13 ")
     };
-    ask(cluster, from, ZONE_20, protocol, family, ALLOWED_MS)?
+    ask(cluster, from, ZONE_20, protocol, family)?
         .exits_with(code)?
         .says(errno)?;
     let after = Counters::of(colby)?;
     check!(after.rise(&before, "rejected")? > 0, "none was answered");
-    ask(cluster, from, ZONE_10, protocol, family, ALLOWED_MS)?
+    ask(cluster, from, ZONE_10, protocol, family)?
         .ok()?
         .says("result=ok")?;
     let twin = Counters::of(colby)?;
@@ -984,47 +985,22 @@ fn flooded(cluster: &mut Cluster, protocol: &str, family: Family) -> TestResult 
     const SENT: u64 = 100;
     enforce(cluster, &NAMES, &rejecting("enforcing"))?;
     let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
-    let bind = family.at(family.any, REJECT_PORT);
-    let argv = [
-        &of_zone(TRAFFIC, ZONE_10),
-        &format!("{protocol}-server"),
-        "--bind",
-        &bind,
-    ];
-    let server = colby.spawn(&format!("flooded-{protocol}"), &argv)?;
-    server.wait_line("serving")?;
+    let (server, client) = serve(colby, ZONE_20, protocol, family)?;
     let (before, mark) = (Counters::of(colby)?, cluster.switch.mark());
     let kept_before = kept_back(colby)?;
-    let to = family.at(&family.of(colby), REJECT_PORT);
-    let (program, mode, sent) = (
-        of_zone(TRAFFIC, ZONE_20),
-        format!("{protocol}-client"),
-        SENT.to_string(),
-    );
+    let code = if family == V4 { 14 } else { 12 };
+    munster.run(&words(&client))?.exits_with(code)?;
+    // The flood falls within one interval of the limit, however slow it is.
+    limit_icmp(colby, 3_600_000)?;
     let many = if protocol == "udp" {
         "--count"
     } else {
         "--connections"
     };
-    let argv = [
-        program.as_str(),
-        &mode,
-        "--to",
-        &to,
-        many,
-        &sent,
-        "--timeout-ms",
-        "20",
-        "--keep-going",
-    ];
-    let output = munster.run(&argv)?;
-    check!(
-        output.code != Some(0),
-        "it was let in: {}",
-        output.describe()
-    );
+    let flood = format!("{client} {many} {SENT} --timeout-ms 1 --keep-going");
+    munster.run(&words(&flood))?.says("answered=0")?;
     until("the refusals", || {
-        Ok(Counters::of(colby)?.rise(&before, "refused-no-permission")? >= SENT)
+        Ok(Counters::of(colby)?.rise(&before, "refused-no-permission")? > SENT)
     })?;
     let kept = kept_back(colby)? - kept_before;
     let answers = prohibited(cluster, mark, colby, family)?;
@@ -1039,22 +1015,14 @@ fn flooded(cluster: &mut Cluster, protocol: &str, family: Family) -> TestResult 
         "{answers} answers and {kept} kept back, of {rejected}"
     );
     server.stop()?;
+    limit_icmp(colby, 0)?;
     // Its twin is served all the same, and who is refused later on is told so again.
-    ask(cluster, "munster", ZONE_10, protocol, family, ALLOWED_MS)?
+    ask(cluster, "munster", ZONE_10, protocol, family)?
         .ok()?
         .says("result=ok")?;
-    let code = if family == V4 { 14 } else { 12 };
-    until("an answer to a later one", || {
-        let output = ask(cluster, "munster", ZONE_20, protocol, family, DENIED_MS)?;
-        Ok(output.code == Some(code))
-    })
-}
-
-/// It was the policy that let nothing through, not a slow machine.
-fn is_refused(colby: &Node, before: &Counters) -> TestResult {
-    until("the refusal", || {
-        Ok(Counters::of(colby)?.rise(before, "refused-no-permission")? > 0)
-    })
+    ask(cluster, "munster", ZONE_20, protocol, family)?
+        .exits_with(code)
+        .map(drop)
 }
 
 fn dropped(cluster: &mut Cluster, protocol: &str, family: Family) -> TestResult {
@@ -1062,10 +1030,7 @@ fn dropped(cluster: &mut Cluster, protocol: &str, family: Family) -> TestResult 
     enforce(cluster, &NAMES, &policy)?;
     let colby = cluster.node("colby")?;
     let before = Counters::of(colby)?;
-    ask(cluster, "munster", ZONE_20, protocol, family, DENIED_MS)?
-        .exits_with(11)?
-        .says("result=timeout")?;
-    is_refused(colby, &before)?;
+    is_dropped(cluster, "munster", protocol, family)?;
     check_eq!(
         Counters::of(colby)?.rise(&before, "rejected")?,
         0,
@@ -1078,7 +1043,7 @@ fn permissive_reject(cluster: &mut Cluster, family: Family) -> TestResult {
     enforce(cluster, &NAMES, &rejecting("permissive"))?;
     let colby = cluster.node("colby")?;
     let before = Counters::of(colby)?;
-    ask(cluster, "munster", ZONE_20, "udp", family, ALLOWED_MS)?
+    ask(cluster, "munster", ZONE_20, "udp", family)?
         .ok()?
         .says("result=ok")?;
     let after = Counters::of(colby)?;
@@ -1114,9 +1079,7 @@ fn unload_refused(cluster: &mut Cluster) -> TestResult {
         .exits_with(1)?
         .says("in use")?;
     // It goes on as if it had not been asked.
-    let before = Counters::of(colby)?;
-    ask(cluster, "colby", ZONE_20, "tcp", V4, DENIED_MS)?.exits_with(11)?;
-    is_refused(colby, &before)
+    is_dropped(cluster, "colby", "tcp", V4)
 }
 
 fn unload_permitted(cluster: &mut Cluster) -> TestResult {
