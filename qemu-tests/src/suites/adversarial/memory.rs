@@ -50,6 +50,8 @@ type Places = BTreeMap<(u32, u8), BTreeSet<u64>>;
 /// What the tests leave each other: which nodes are members.
 struct Kept {
     members: Vec<u32>,
+    /// Whether epochs 2 and 3 have replaced epoch 1.
+    is_rotated: bool,
 }
 
 fn setup(cluster: &mut Cluster) -> TestResult {
@@ -67,6 +69,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     tell(node, &requests)?.ok()?;
     cluster.kept = Some(Box::new(Kept {
         members: OTHERS.collect(),
+        is_rotated: false,
     }));
     wash(cluster)
 }
@@ -253,7 +256,10 @@ fn expelled(cluster: &mut Cluster) -> TestResult {
     tell(cluster.node(NODE)?, &requests)?.ok()?;
     wiped(cluster, &gone_keys, &places)?;
     found(cluster, &keys(&stay, 1))?;
-    cluster.kept = Some(Box::new(Kept { members: stay }));
+    cluster.kept = Some(Box::new(Kept {
+        members: stay,
+        is_rotated: false,
+    }));
     Ok(())
 }
 
@@ -268,11 +274,19 @@ fn retired(cluster: &mut Cluster) -> TestResult {
     for epoch in [2, 3] {
         found(cluster, &keys(&members, epoch))?;
     }
+    cluster.kept = Some(Box::new(Kept {
+        members,
+        is_rotated: true,
+    }));
     Ok(())
 }
 
 fn unloaded(cluster: &mut Cluster) -> TestResult {
     let members = members(cluster)?;
+    if !policies::kept::<Kept>(cluster)?.is_rotated {
+        tell(cluster.node(NODE)?, &[key_set(2), key_set(3)])?.ok()?;
+        wash(cluster)?;
+    }
     let mut all = keys(&members, 2);
     all.extend(keys(&members, 3));
     let places = found(cluster, &all)?;

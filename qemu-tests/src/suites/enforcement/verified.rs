@@ -11,6 +11,7 @@ use dsi_harness::suite::{Need, Suite, TestResult};
 use dsi_harness::{check_eq, tests};
 use dsp_schema::{CompileInput, compile, compile_for_boot, parse};
 use serde_json::json;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The suite.
 pub const SUITE: Suite = Suite {
@@ -39,12 +40,15 @@ const MIN_VERSION: u64 = 5;
 struct Keys {
     policy: Signer,
     programs: Signer,
+    /// Whether the module was loaded with the signer of programs.
+    has_program_signer: AtomicBool,
 }
 
 fn setup(cluster: &mut Cluster) -> TestResult {
     let keys = Keys {
         policy: Signer::new(cluster.dir(), "policy")?,
         programs: Signer::new(cluster.dir(), "programs")?,
+        has_program_signer: AtomicBool::new(false),
     };
     let node = cluster.node("munster")?;
     load(node, &["enrolled=1", &format!("min_version={MIN_VERSION}")])?;
@@ -73,7 +77,11 @@ fn install_as(cluster: &Cluster, version: u64, elements: &str) -> Result<Output,
 }
 
 fn enforce(cluster: &Cluster, elements: &str) -> TestResult {
-    let active = status(cluster.node("munster")?)?["policy-version"].as_u64();
+    let status = status(cluster.node("munster")?)?;
+    if status["snid"] != 1 {
+        enrol(cluster, &["munster"], 1)?;
+    }
+    let active = status["policy-version"].as_u64();
     let version = active.unwrap_or_default().max(MIN_VERSION) + 1;
     install_as(cluster, version, elements)?.ok().map(drop)
 }
@@ -187,15 +195,36 @@ fn sign(node: &Node, signer: &Signer, purpose: &str, path: &str) -> TestResult {
     node.write(&format!("/etc/dsi/signatures/{digest}.p7s"), signature)
 }
 
-/// The guest's agent sends the tests' netlink requests, so it stands for the manager.
-fn manager(cluster: &mut Cluster) -> TestResult {
+/// Reloads the module with the signer of programs, and returns the agent's pid.
+fn reload_with_signer(cluster: &Cluster) -> Result<i32, Failure> {
     let (node, keys) = (cluster.node("munster")?, kept::<Keys>(cluster)?);
+    // This policy permits unloading.
+    enforce(cluster, "")?;
     unload(node)?;
     node.sh("mkdir -p -m 700 /etc/dsi/signatures")?.ok()?;
     node.write("/tmp/programs.der", keys.programs.certificate()?)?;
     load(node, &["program_signer=/tmp/programs.der"])?;
+    keys.has_program_signer.store(true, Ordering::Relaxed);
     let agent = node.sh("echo $PPID")?.ok()?.stdout.trim().parse();
-    let agent = agent.map_err(|_| Failure::new("the agent has no pid"))?;
+    agent.map_err(|_| Failure::new("the agent has no pid"))
+}
+
+/// Makes the module verify programs, unless an earlier test has.
+fn verify_programs(cluster: &Cluster) -> TestResult {
+    let (node, keys) = (cluster.node("munster")?, kept::<Keys>(cluster)?);
+    if !keys.has_program_signer.load(Ordering::Relaxed) {
+        let agent = reload_with_signer(cluster)?;
+        sign(node, &keys.programs, "dsi-management", AGENT)?;
+        move_to(node, agent, 1)?.ok()?;
+        tell(node, &[anchor_request(&keys.policy)?])?.ok()?;
+    }
+    Ok(())
+}
+
+/// The guest's agent sends the tests' netlink requests, so it stands for the manager.
+fn manager(cluster: &mut Cluster) -> TestResult {
+    let (node, keys) = (cluster.node("munster")?, kept::<Keys>(cluster)?);
+    let agent = reload_with_signer(cluster)?;
 
     let anchor = [anchor_request(&keys.policy)?];
     tell(node, &anchor)?.exits_with(1)?.says("signed smd")?;
@@ -235,6 +264,7 @@ fn is_denied(node: &Node, zone: u32, path: &str) -> TestResult {
 }
 
 fn pinned(cluster: &mut Cluster) -> TestResult {
+    verify_programs(cluster)?;
     let (node, keys) = (cluster.node("munster")?, kept::<Keys>(cluster)?);
     let (pinned, signed) = (variant(node, "pinned")?, variant(node, "signed")?);
     sign(node, &keys.programs, "dsi-program", &signed)?;
@@ -255,6 +285,7 @@ fn pinned(cluster: &mut Cluster) -> TestResult {
 }
 
 fn signed(cluster: &mut Cluster) -> TestResult {
+    verify_programs(cluster)?;
     let (node, keys) = (cluster.node("munster")?, kept::<Keys>(cluster)?);
     enforce(cluster, r#"<zone name="web" ScID="10" programs="signed"/>"#)?;
     let program = variant(node, "new")?;
@@ -272,6 +303,7 @@ fn signed(cluster: &mut Cluster) -> TestResult {
 }
 
 fn adopted(cluster: &mut Cluster) -> TestResult {
+    verify_programs(cluster)?;
     let node = cluster.node("munster")?;
     let zones = format!(
         r#"<zone name="web" ScID="10"><program sha256="{}"/></zone><zone name="db" ScID="20" programs="signed"/>"#,
