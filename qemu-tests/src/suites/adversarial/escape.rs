@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use crate::support::deployment::insmod;
-use crate::support::enrol::{enrol, in_zone, tell_all, ynl_all};
+use crate::support::enrol::{enrol, in_zone, load, tell_all, unload, ynl_all};
 use crate::support::policies::{Counters, Denial, Regime, kept, until};
 use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Failure;
@@ -183,7 +183,7 @@ const TESTS: &[Test] = tests! {
     "refusals-are-told-by-system-call-ok" => told_by_call,
     "list-of-all-processes-is-told-of-once-ok" => told_of_list,
     "hold-on-a-process-is-told-of-each-time-ok" => told_of_attach,
-    // The last one: it uses up what is told of a zone, for seconds.
+    // The last one: it reloads the module with the default limits of the log.
     "flood-of-refusals-of-a-zone-leaves-room-in-the-log-ok" => flood_of_a_zone,
 };
 
@@ -533,7 +533,8 @@ const OWN_NAMESPACE: &[&str] = &[
 
 fn setup(cluster: &mut Cluster) -> TestResult {
     let node = cluster.node("munster")?;
-    insmod(node, &[])?;
+    // With the default limits of the log, the host's speed would decide which denials it has.
+    load(node, &["unload=1"])?;
     enrol(cluster, &["munster"], 1)?;
     let regime = Regime::establish(cluster, &["munster"])?;
     // Somebody's file system, which says of its program what it likes.
@@ -1205,6 +1206,10 @@ while True:
 /// A zone that is refused more than the log has room for hides no other one's refusal.
 fn flood_of_a_zone(cluster: &mut Cluster) -> TestResult {
     let node = cluster.node("munster")?;
+    unload(node)?;
+    insmod(node, &[])?;
+    enrol(cluster, &["munster"], 1)?;
+    Regime::establish(cluster, &["munster"])?.enforce(node, POLICY)?;
     let mut victims = Vec::new();
     for zone in ["20", "30", "40"] {
         victims.push(Victim::start(node, zone, false)?);
@@ -1253,6 +1258,9 @@ const LIST: &str = "for round in 1 2 3 4 5; do readlink /proc/[0-9]*/exe; done; 
 /// Of all that a list of the processes is refused, each kind is told once: the zone, whose processes, the system call.
 fn told_of_list(cluster: &mut Cluster) -> TestResult {
     let node = cluster.node("munster")?;
+    // The module logs a kind again every 600 seconds of the clock. Start such a period, so that none starts meanwhile.
+    node.sh("date -s @$((EPOCHSECONDS / 600 * 600 + 600))")?
+        .ok()?;
     let (mark, before) = (node.kernel_mark(), Counters::of(node)?);
     node.run(&["bash", "-c", &in_zone(10, LIST)])?.ok()?;
     let after = Counters::of(node)?;
