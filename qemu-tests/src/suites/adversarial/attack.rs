@@ -10,6 +10,8 @@ mod paths;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use rustix::process::Signal;
+
 use crate::attack::{
     ECHO_PORT, FLOW_PORT, Family, Flood, OPEN_PORT, Plan, Running, SECOND6, Sender, Tally, ZONE,
     ZONE_PORTS,
@@ -94,10 +96,6 @@ const FLOWS: [&str; 2] = ["ipv4-flow", "ipv6-flow"];
 /// The file that ends a connection's pause, but for the connection's name.
 const OVER: &str = "/tmp/over";
 
-/// Opens a packet socket on a device as standard input of a program.
-const WITH_SOCKET: &str = "import os, socket, sys; s = socket.socket(socket.AF_PACKET, socket.SOCK_RAW); \
-                           s.bind((sys.argv[1], 0)); os.dup2(s.fileno(), 0); os.execvp(sys.argv[2], sys.argv[2:])";
-
 struct Kept {
     zone: Process,
     open: Process,
@@ -129,7 +127,7 @@ fn policy() -> String {
 
 fn in_zone(node: &Node, name: &str, args: &str) -> Result<Process, Failure> {
     let script = enrol::in_zone(ZONE, &format!("exec dsi-attack {args}"));
-    node.spawn(name, &["bash", "-c", &script])
+    node.spawn(name, &["sh", "-c", &script])
 }
 
 fn setup(cluster: &mut Cluster) -> TestResult {
@@ -328,7 +326,16 @@ fn send(
         u64::from(running.acknowledged),
     ];
     let [seed, frames, port, next, acknowledged] = words.map(|word| word.to_string());
-    let mut argv = vec!["python3", "-c", WITH_SOCKET, device, "dsi-attack", verb];
+    // The probe opens a packet socket on the device as standard input.
+    let bind = format!("bind,p,device:{device}");
+    let mut argv = vec![
+        "dsi-sock-probe",
+        "socket,p,17,3,0",
+        &bind,
+        "keep,p,0",
+        "exec,dsi-attack",
+        verb,
+    ];
     argv.extend(names);
     argv.extend([&seed, &frames, mac, &port, &next, &acknowledged]);
     cluster
@@ -465,7 +472,7 @@ fn claims_by_events(cluster: &mut Cluster) -> TestResult {
     listener.wait_line("listening")?;
     let before = Counters::of(munster)?;
     // A running listener would slow the flood down to the limit. Its socket buffers the events meanwhile.
-    munster.run(&["pkill", "-STOP", "python3"])?.ok()?;
+    listener.signal(Signal::STOP.as_raw())?;
     send(
         cluster,
         ["colby", "eth0", "send"],
@@ -473,7 +480,7 @@ fn claims_by_events(cluster: &mut Cluster) -> TestResult {
         &kept.text,
         ["claimant", "ipv4"],
     )?;
-    munster.run(&["pkill", "-CONT", "python3"])?.ok()?;
+    listener.signal(Signal::CONT.as_raw())?;
     munster.sh(&format!(
         "dsi-attack say {RIGHTFUL} munster {} forged",
         ZONE_PORTS[0]

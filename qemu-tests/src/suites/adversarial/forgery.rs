@@ -9,11 +9,13 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use crate::attack::fate::{checksum, transport_checksum};
-use crate::support::enrol::{enrol, in_zone, load, pair_key, siphash};
+use crate::support::deployment::insmod;
+use crate::support::enrol::{enrol, in_zone, pair_key, siphash};
 use crate::support::label::{LEN, OPTION};
 use crate::support::policies::{
     self, Counters, Denial, Regime, document, every_packet, network, until,
 };
+use crate::support::traffic::words;
 use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Failure;
 use dsi_harness::node::{Node, Process};
@@ -126,13 +128,6 @@ print('connected', flush=True)
 signal.pause()
 ";
 
-/// Sends a datagram under an IPv4 header of its own making.
-const RAW_IP: &str = "
-import socket, sys
-raw = socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_RAW)
-raw.sendto(bytes.fromhex(sys.argv[1]), (sys.argv[2], 0))
-";
-
 /// What the tests share.
 struct Kept {
     regime: Regime,
@@ -164,16 +159,13 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     let mac = munster.mac()?;
     for node in cluster.nodes() {
         node.write(
-            "/srv/send-frames.py",
-            include_str!("../../../guest/send-frames.py"),
-        )?;
-        node.write(
             "/srv/scapy-label.py",
             include_str!("../../../guest/scapy-label.py"),
         )?;
     }
     for name in MEMBERS {
-        load(cluster.node(name)?, &[])?;
+        // Enough for every denial before the sweep, whose thousands of lines would keep the serial console busy.
+        insmod(cluster.node(name)?, &["log_lines=1000"])?;
     }
     enrol(cluster, &MEMBERS, EPOCH)?;
     let regime = Regime::establish(cluster, &MEMBERS)?;
@@ -398,27 +390,33 @@ impl Packet {
 
 /// Puts packets on the wire from a node's packet socket; returns when munster has handled them.
 fn send(cluster: &Cluster, sender: &str, packets: &[Packet]) -> TestResult {
+    /// Frames between two echoes, so that no queue on the way overflows.
+    const WINDOW: usize = 32;
+    const ECHO: &str = " send,u,barrier recv,u";
+    let munster = cluster.node("munster")?.ip;
+    let mut steps = format!("socket,u,2,2,0 connect,u,{munster}:{ECHO_PORT}{ECHO}");
+    for window in packets.chunks(WINDOW) {
+        steps += &frame_steps(cluster, window)?;
+        steps += ECHO;
+    }
+    probe(cluster.node(sender)?, &steps)
+}
+
+/// The probe's steps that put packets on the wire through its socket `p`.
+fn frame_steps(cluster: &Cluster, packets: &[Packet]) -> Result<String, Failure> {
     let mac = kept(cluster)?.mac;
-    let lines: String = packets
-        .iter()
-        .map(|packet| {
-            let Frame(bytes) = packet.frame(mac);
-            bytes
-                .iter()
-                .map(|byte| format!("{byte:02x}"))
-                .collect::<String>()
-                + "\n"
-        })
-        .collect();
-    let munster = cluster.node("munster")?.ip.to_string();
-    cluster
-        .node(sender)?
-        .command(&["python3", "/srv/send-frames.py", &munster, ECHO_PORT])
-        .stdin(lines)
-        .run()?
-        .ok()?
-        .says(&format!("sent {}", packets.len()))?;
-    Ok(())
+    let step = |packet: &Packet| format!(" sendhex,p,{},device:eth0", hex(&packet.frame(mac).0));
+    Ok(packets.iter().map(step).collect())
+}
+
+/// Runs steps of the probe, which has a packet socket `p`.
+fn probe(node: &Node, steps: &str) -> TestResult {
+    let command = format!("dsi-sock-probe socket,p,17,3,0 {steps}");
+    node.run(&words(&command))?.ok().map(drop)
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// What the receivers have told so far.
@@ -498,7 +496,7 @@ fn right_label(cluster: &mut Cluster) -> TestResult {
 /// Has scapy on colby make and send a datagram with a label under a key.
 fn scapy(cluster: &Cluster, key: &[u8; 16], data: &str) -> TestResult {
     let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
-    let key: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
+    let key = hex(key);
     let (snid, epoch, scid) = (COLBY.to_string(), EPOCH.to_string(), "10");
     let (source, destination) = (colby.ip.to_string(), munster.ip.to_string());
     let (sport, dport) = ("5556", ZONE_PORT.to_string());
@@ -560,15 +558,14 @@ fn no_label(cluster: &mut Cluster, sender: &str) -> TestResult {
 fn raw_ip(cluster: &mut Cluster, sender: &str) -> TestResult {
     let node = cluster.node(sender)?;
     let packet = Packet::new("forged-raw").from(node.ip);
-    let hex: String = packet
-        .bytes()
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
-    let to = packet.destination.to_string();
+    let steps = format!(
+        "socket,r,2,3,255 sendhex,r,{},{}:0",
+        hex(&packet.bytes()),
+        packet.destination
+    );
     // The module labels what a raw socket sends as what its process is, and that is of the default zone.
     refuses(cluster, &[("no-permission", 1)], || {
-        node.run(&["python3", "-c", RAW_IP, &hex, &to])?.ok()?;
+        probe(node, &steps)?;
         send(cluster, "colby", &[])
     })?;
     twin(cluster, &format!("twin of raw from {sender}"))
@@ -767,18 +764,8 @@ fn outside_denied(cluster: &mut Cluster) -> TestResult {
     ];
     // The stranger's echoes are outside's, too: its frames are waited for instead.
     let result = refuses(cluster, &[("no-label", 2)], || {
-        let mac = kept(cluster)?.mac;
         let before = Counters::of(munster)?;
-        for packet in &packets {
-            let Frame(bytes) = packet.frame(mac);
-            let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-            let script = "import socket, sys; s = socket.socket(socket.AF_PACKET, socket.SOCK_RAW); s.bind(('eth0', 0)); \
-                          s.send(bytes.fromhex(sys.argv[1]))";
-            cluster
-                .node("stranger")?
-                .run(&["python3", "-c", script, &hex])?
-                .ok()?;
-        }
+        probe(cluster.node("stranger")?, &frame_steps(cluster, &packets)?)?;
         until("the refusals", || {
             Ok(Counters::of(munster)?.rise(&before, "refused-no-label")? >= 2)
         })
@@ -950,8 +937,9 @@ fn sweep(cluster: &mut Cluster) -> TestResult {
     let right = Packet::new("").label(&right());
     let (mut certain, mut uncertain) = (Vec::new(), Vec::new());
     let mut expected: BTreeMap<&str, u64> = BTreeMap::new();
-    for at in 0..LEN {
-        for value in (0..=u8::MAX).filter(|value| *value != right[at]) {
+    // In this order, each reason is logged before the log's limit is reached.
+    for value in 0..=u8::MAX {
+        for at in (0..LEN).filter(|at| value != right[*at]) {
             let mut label = right;
             label[at] = value;
             let packet = Packet::new(&format!("forged-{at}-{value}")).options(&label);

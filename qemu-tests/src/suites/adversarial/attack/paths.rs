@@ -22,7 +22,7 @@ wg set tunnel listen-port 51820 private-key /run/key peer $(key $peer | wg pubke
 ip link add trap up type dummy; tc qdisc add dev trap clsact
 tc filter add dev trap egress matchall action mirred egress redirect dev tunnel"#;
 /// The tunnel keeps its order, so this returns after all that was sent through it.
-const PING: &str = "ping -c 1 -w 100 10.88.0.1";
+const PING: &str = "ping -c 1 -w 170 10.88.0.1";
 
 /// Sends a flood of each family, and returns how many packets may be delivered.
 fn floods(cluster: &Cluster, node: &str, sender: Sender, device: &str) -> Result<u64, Failure> {
