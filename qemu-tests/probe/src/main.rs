@@ -241,6 +241,14 @@ impl Process {
             }
             ["send", name, data] => self.send(name, data, None, &[], 0),
             ["send", name, data, to] => self.send(name, data, Some(to), &[], 0),
+            ["sendhex", name, data] => {
+                let data = bytes(data)?;
+                // SAFETY: the buffer is as long as it says.
+                check(
+                    unsafe { libc::write(self.fd(name)?, data.as_ptr().cast(), data.len()) } as i64,
+                )
+                .map(text)
+            }
             ["sendhex", name, data, to] => self.send_to(name, &bytes(data)?, to),
             ["sendmany", name, data, ref to @ ..] => self.send_many(name, data, to),
             ["fastopen", name, data, to] => {

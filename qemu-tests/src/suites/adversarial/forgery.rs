@@ -405,13 +405,13 @@ fn send(cluster: &Cluster, sender: &str, packets: &[Packet]) -> TestResult {
 /// The probe's steps that put packets on the wire through its socket `p`.
 fn frame_steps(cluster: &Cluster, packets: &[Packet]) -> Result<String, Failure> {
     let mac = kept(cluster)?.mac;
-    let step = |packet: &Packet| format!(" sendhex,p,{},device:eth0", hex(&packet.frame(mac).0));
+    let step = |packet: &Packet| format!(" sendhex,p,{}", hex(&packet.frame(mac).0));
     Ok(packets.iter().map(step).collect())
 }
 
 /// Runs steps of the probe, which has a packet socket `p`.
 fn probe(node: &Node, steps: &str) -> TestResult {
-    let command = format!("dsi-sock-probe socket,p,17,3,0 {steps}");
+    let command = format!("dsi-sock-probe socket,p,17,3,0 bind,p,device:eth0 {steps}");
     node.run(&words(&command))?.ok().map(drop)
 }
 
