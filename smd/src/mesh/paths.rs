@@ -3,7 +3,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,8 +18,10 @@ use super::path::{Mode, Path, Setup, Verdict};
 use super::settings::Settings;
 use crate::peers::Peers;
 
-/// How long a round waits for answers, and the shortest time between two rounds of a path.
+/// The shortest time that a round waits for answers, and the shortest time between two rounds of a path.
 const ROUND: Duration = Duration::from_secs(1);
+/// The longest time that a round waits. Within these limits, it waits for twice the path's last round-trip time.
+const LONGEST_ROUND: Duration = Duration::from_secs(8);
 /// How long a measuring step waits for answers. After the last one it waits [`STEP_GRACE`] for reordered ones.
 const STEP: Duration = Duration::from_secs(4);
 const STEP_GRACE: Duration = Duration::from_millis(400);
@@ -41,6 +43,7 @@ const LOGGED_PER_BURST: usize = 5;
 struct Round {
     nonce: u64,
     started: Instant,
+    deadline: Instant,
     probes: Vec<(Via, IpAddr, Option<Verdict>)>,
 }
 
@@ -72,6 +75,9 @@ struct Entry {
     path: Path,
     round: Option<Round>,
     last_round: Option<Instant>,
+    /// The nonce and start of recent rounds that timed out. A late answer only measures the round-trip time.
+    timed_out: Vec<(u64, Instant)>,
+    round_trip: Duration,
     /// The start of its next round, as in [`Paths::queue`].
     due: Option<Instant>,
     /// Whether no probe has come from the peer yet.
@@ -102,8 +108,8 @@ pub(super) struct Paths {
     random: fn() -> u64,
     entries: BTreeMap<u16, Entry>,
     queue: BTreeSet<(Instant, u16)>,
-    /// The deadlines of open rounds, oldest first.
-    open: VecDeque<(Instant, u16)>,
+    /// The deadlines of open rounds.
+    open: BTreeSet<(Instant, u16)>,
     /// The peers whose probes were not sent because the module lacked their key. They are probed as soon as it has it.
     withheld: BTreeSet<u16>,
     next_burst: Instant,
@@ -133,7 +139,7 @@ impl Paths {
             random,
             entries: BTreeMap::new(),
             queue: BTreeSet::new(),
-            open: VecDeque::new(),
+            open: BTreeSet::new(),
             withheld: BTreeSet::new(),
             next_burst: now,
             logged: 0,
@@ -178,6 +184,8 @@ impl Paths {
                 path: Path::new(new.map.prefixes(snid.into()).any(|it| routed.contains(&it))),
                 round: None,
                 last_round: None,
+                timed_out: Vec::new(),
+                round_trip: Duration::ZERO,
                 due: None,
                 is_new: true,
                 address: 0,
@@ -242,7 +250,7 @@ impl Paths {
     pub(super) fn next_tick(&self) -> Option<Instant> {
         let running = self.measuring.iter().filter(|it| !it.finished);
         let steps = running.map(|it| it.until.unwrap_or(self.next_burst));
-        let rounds = self.queue.first().into_iter().chain(self.open.front());
+        let rounds = self.queue.first().into_iter().chain(self.open.first());
         let earliest = rounds.map(|it| it.0).chain(steps).min();
         earliest.map(|at| at.max(self.next_burst))
     }
@@ -254,10 +262,12 @@ impl Paths {
             return probes;
         }
         self.logged = 0;
-        while let Some(&(deadline, snid)) = self.open.front().filter(|it| it.0 <= now) {
-            self.open.pop_front();
-            let round = self.entries.get(&snid).and_then(|it| it.round.as_ref());
-            if round.is_some_and(|round| round.started + ROUND == deadline) {
+        while let Some(&(deadline, snid)) = self.open.first().filter(|it| it.0 <= now) {
+            self.open.pop_first();
+            if let Some(entry) = self.entries.get_mut(&snid)
+                && let Some(round) = entry.round.as_ref().filter(|it| it.deadline == deadline)
+            {
+                entry.timed_out.push((round.nonce, round.started));
                 self.end_round(snid, now);
             }
         }
@@ -350,12 +360,15 @@ impl Paths {
             return Vec::new();
         }
         entry.last_round = Some(now);
+        entry.timed_out.retain(|it| now < it.1 + LONGEST_ROUND);
+        let deadline = now + (2 * entry.round_trip).clamp(ROUND, LONGEST_ROUND);
         entry.round = Some(Round {
             nonce,
             started: now,
+            deadline,
             probes: probes.clone(),
         });
-        self.open.push_back((now + ROUND, snid));
+        self.open.insert((deadline, snid));
         let probes = probes.into_iter().enumerate();
         let probes = probes.map(|(index, (via, to, _))| self.probe(snid, nonce, index, via, to));
         probes.collect()
@@ -475,10 +488,18 @@ impl Paths {
                 it.until = it.until.min(Some(now + STEP_GRACE));
             }
         }
-        let round = self.entries.get_mut(&snid).and_then(|it| it.round.as_mut());
-        let Some(round) = round.filter(|round| round.nonce == nonce) else {
+        let Some(entry) = self.entries.get_mut(&snid) else {
             return;
         };
+        let Some(round) = entry.round.as_mut().filter(|round| round.nonce == nonce) else {
+            if let Some(index) = entry.timed_out.iter().position(|it| it.0 == nonce) {
+                let (_, started) = entry.timed_out.swap_remove(index);
+                entry.round_trip = now.saturating_duration_since(started);
+                self.probe_soon(snid, now);
+            }
+            return;
+        };
+        entry.round_trip = now.saturating_duration_since(round.started);
         if let Some((via, _, result)) = round.probes.get_mut(usize::from(index))
             && (*via == Via::Tunnel) == (answer.via == Via::Tunnel)
         {

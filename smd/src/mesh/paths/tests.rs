@@ -71,6 +71,9 @@ struct Pair {
     nodes: [Paths; 2],
     now: Instant,
     sent: Vec<Datagram>,
+    /// How long a datagram takes in each direction, and those under way with their time of arrival.
+    delay: Duration,
+    flying: Vec<(Instant, Datagram)>,
 }
 
 impl Pair {
@@ -81,6 +84,8 @@ impl Pair {
             nodes,
             now,
             sent: Vec::new(),
+            delay: Duration::ZERO,
+            flying: Vec::new(),
         }
     }
 
@@ -91,8 +96,11 @@ impl Pair {
                 .nodes
                 .iter_mut()
                 .filter(|it| it.next_tick().is_some_and(|at| at <= self.now));
-            let mut flying: Vec<_> = due.flat_map(|node| node.tick(self.now)).collect();
-            while let Some(datagram) = flying.pop() {
+            let arrival = self.now + self.delay;
+            let probes = due.flat_map(|node| node.tick(self.now));
+            self.flying.extend(probes.map(|it| (arrival, it)));
+            while let Some(index) = self.flying.iter().rposition(|it| it.0 <= self.now) {
+                let (_, datagram) = self.flying.remove(index);
                 self.sent.push(datagram);
                 let Message { from, to, .. } = datagram.message;
                 let port = self.nodes[0].settings.port(datagram.via);
@@ -100,7 +108,8 @@ impl Pair {
                 let usable = datagram.via != Via::Tunnel || self.setups().iter().all(|it| it.peer);
                 let arrived = network(from, Datagram { peer, ..datagram }).filter(|_| usable);
                 let node = &mut self.nodes[usize::from(to) - 1];
-                flying.extend(arrived.and_then(|it| node.receive(it, self.now)));
+                let answer = arrived.and_then(|it| node.receive(it, self.now));
+                self.flying.extend(answer.map(|it| (arrival, it)));
             }
         }
         self
@@ -174,6 +183,30 @@ fn each_fault_moves_both_ends_into_the_tunnel_with_its_reason() {
         let keepalive = pair.setups().map(|it| it.keepalive);
         assert_eq!(keepalive, [reason == Reason::Translated, false]);
     }
+}
+
+#[test]
+fn slow_path_is_verified_and_its_faults_are_found() {
+    for delay_ms in [600, 1500, 3500] {
+        let mut pair = Pair::new(Mode::Auto);
+        pair.delay = Duration::from_millis(delay_ms);
+        pair.run(20, CLEAN);
+        for _ in 0..100 {
+            pair.run(1, CLEAN).is(Direct, false, Some(true));
+        }
+        assert!(pair.sent.iter().all(|it| it.via != Via::Tunnel));
+        pair.run(80, DROPS_LABELS).is(Tunnelled, true, Some(true));
+    }
+}
+
+#[test]
+fn rounds_are_short_again_when_a_slow_path_recovers() {
+    let mut pair = Pair::new(Mode::Auto);
+    pair.delay = Duration::from_secs(3);
+    pair.run(30, CLEAN).delay = Duration::ZERO;
+    pair.run(20, CLEAN)
+        .run(15, DROPS_LABELS)
+        .is(Tunnelled, true, Some(true));
 }
 
 #[test]
