@@ -3,11 +3,13 @@
 
 use serde_json::Value;
 
+use crate::support::enrol::status;
 use crate::support::policies::until;
+use dsi_harness::check;
 use dsi_harness::cluster::{Cluster, address6};
 use dsi_harness::fault::Failure;
 use dsi_harness::images::GUEST_MODULE;
-use dsi_harness::node::{Node, Output, PATIENCE, Process};
+use dsi_harness::node::{CommandOn, Node, Output, PATIENCE, Process};
 
 /// Port of the server in the tests' clusters.
 pub const PORT: u16 = 7430;
@@ -57,14 +59,8 @@ impl Control {
         members: &[(&str, u32)],
         families: Families,
     ) -> Result<Self, Failure> {
-        let help = ["dsictl", "cluster", "init", "--help"];
-        let help = cluster.node(server)?.run(&help)?.ok()?.stdout;
-        // An earlier release has no other transport.
-        let options: &[&str] = match help.contains("--transport") {
-            true => &["--transport", "direct"],
-            false => &[],
-        };
-        Self::start_with(cluster, server, members, families, options, "")
+        let direct = ["--transport", "direct"];
+        Self::start_with(cluster, server, members, families, &direct, "")
     }
 
     /// The same with options for `cluster init`, and lines for the top of the server's configuration.
@@ -79,7 +75,12 @@ impl Control {
         let on = cluster.node(server)?;
         let address = format!("{}:{PORT}", on.ip);
         let init = ["dsictl", "cluster", "init", "telecom", "--server", &address];
-        on.run(&[&init[..], init_options].concat())?.ok()?;
+        let mut created = on.run(&[&init[..], init_options].concat())?;
+        // An earlier release has only the transport `direct`.
+        if created.stderr.contains("unexpected argument '--transport'") {
+            created = on.run(&init)?;
+        }
+        created.ok()?;
         without_fail_safe(on)?;
         if !settings.is_empty() {
             let insert = format!("1i {settings}");
@@ -118,6 +119,7 @@ impl Control {
         node.run(&argv)?.ok()?.says(&format!("{v4}, {v6}"))?;
         let smd = start_smd(node)?;
         self.smd.push((name.into(), smd));
+        wait_for_keys(node)?;
         self.wait_connected(cluster, name)
     }
 
@@ -142,6 +144,40 @@ impl Control {
         self.dsictl(cluster, &["policy", "apply", "--timeout", "170s", file])?
             .ok()
     }
+
+    /// Writes a policy to a file on the server's node and applies it, unless the file already has this text. The suite must
+    /// apply no other file.
+    pub fn ensure_policy(&self, cluster: &Cluster, file: &str, text: &str) -> Result<(), Failure> {
+        let server = cluster.node(&self.server)?;
+        if server.read(file).is_ok_and(|old| old == text.as_bytes()) {
+            return Ok(());
+        }
+        server.write(file, text)?;
+        self.apply(cluster, file).map(drop)
+    }
+}
+
+/// Waits until a node's module has label keys. Unlike [`wait_connected`], this starts no process in a guest.
+pub fn wait_for_keys(node: &Node) -> Result<(), Failure> {
+    until(&format!("the keys of {}", node.name), || {
+        Ok(status(node)?["key-epoch"].as_u64() > Some(0))
+    })
+}
+
+/// Starts a client that has a long timeout, waits for the evidence of its denial, checks that the client is still waiting
+/// for an answer, and kills it.
+pub fn unanswered<T>(
+    client: CommandOn<'_>,
+    denial: impl FnOnce() -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let client = client.spawn("unanswered")?;
+    let denial = denial();
+    check!(
+        client.is_running()?,
+        "the denied client has exited: {}",
+        client.output()?
+    );
+    denial
 }
 
 /// Waits until the server counts a node as connected, with its keys in its kernel. It is asked from where the administrator is.
