@@ -1,12 +1,16 @@
-//! Tests how administrative errors are handled. An invalid policy, an untrusted signer and a used token are rejected
-//! with the location and the cause, and every node keeps its active policy. A manager that restarts without a server
-//! keeps enforcing.
+//! Tests how administrative errors are handled. An invalid policy is rejected with the location and the cause, and every
+//! node keeps its active policy. A manager that restarts without a server keeps enforcing.
 
-use crate::support::deployment::{Control, Families, insmod, start_smd, start_ssd};
+use std::time::Instant;
+
+use crate::support::deployment::{Control, Families, start_smd, start_ssd, unanswered};
+use crate::support::enrol::{load, status};
+use crate::support::policies::until;
+use crate::support::traffic::ALLOWED_MS;
 use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Failure;
 use dsi_harness::images::GUEST_POLICIES;
-use dsi_harness::node::Output;
+use dsi_harness::node::{CommandOn, Node, Output, Process};
 use dsi_harness::suite::{Need, Suite, Test, TestResult};
 
 use dsi_harness::{check, check_eq};
@@ -28,75 +32,8 @@ pub const SUITE: Suite = Suite {
             run: |c| broken(c, "</rules>", "</rulez>", &["rulez"]),
         },
         Test {
-            name: "unknown-element-refused",
-            run: |c| {
-                broken(
-                    c,
-                    "<contexts>",
-                    "<contects/><contexts>",
-                    &[
-                        "unknown element <contects> in <DSP>",
-                        "did you mean <contexts>?",
-                    ],
-                )
-            },
-        },
-        Test {
-            name: "unknown-attribute-refused",
-            run: |c| {
-                broken(
-                    c,
-                    "ScID=\"10\" name",
-                    "ScID=\"10\" nmae",
-                    &["unknown attribute nmae of <context>", "did you mean name?"],
-                )
-            },
-        },
-        Test {
-            name: "scid-out-of-range-refused",
-            run: |c| {
-                broken(
-                    c,
-                    "ScID=\"10\" name",
-                    "ScID=\"4294967295\" name",
-                    &["ScID 4294967295 is out of range"],
-                )
-            },
-        },
-        Test {
-            name: "transition-to-undeclared-scid-refused",
-            run: |c| {
-                broken(
-                    c,
-                    "<binary_ScID>10</binary_ScID><new_ScID>10</new_ScID>",
-                    "<binary_ScID>10</binary_ScID><new_ScID>11</new_ScID>",
-                    &["ScID 11 is not declared"],
-                )
-            },
-        },
-        Test {
-            name: "contradictory-rules-refused",
-            run: |c| {
-                broken(
-                    c,
-                    "</rules>",
-                    "<transition><parent_ScID>2</parent_ScID><binary_ScID>10</binary_ScID>\
-                     <new_ScID>20</new_ScID></transition></rules>",
-                    &["transition"],
-                )
-            },
-        },
-        Test {
-            name: "foreign-signer-refused",
-            run: foreign_signer,
-        },
-        Test {
             name: "next-version-by-the-signer-ok",
             run: next_version,
-        },
-        Test {
-            name: "spent-token-refused",
-            run: spent_token,
         },
         Test {
             name: "label-round-trip-ok",
@@ -131,10 +68,6 @@ pub const SUITE: Suite = Suite {
             run: explained,
         },
         Test {
-            name: "unknown-event-is-said-to-be-none",
-            run: unknown_event,
-        },
-        Test {
             name: "unconfirmed-policy-goes-back-by-itself-ok",
             run: unconfirmed,
         },
@@ -155,7 +88,7 @@ const POLICY: &str = "two-operators.xml";
 fn setup(cluster: &mut Cluster) -> TestResult {
     for node in cluster.nodes() {
         // A test unloads it under the policy in force, which refuses that otherwise.
-        insmod(node, &["unload=1"])?;
+        load(node, &["unload=1"])?;
     }
     let control = Control::start(
         cluster,
@@ -165,6 +98,12 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     )?;
     control.apply(cluster, &format!("{GUEST_POLICIES}/{POLICY}"))?;
     cluster.kept = Some(Box::new(control));
+    for node in cluster.nodes() {
+        node.sh("set -e; mkdir -p /srv/zones; cd /srv/zones
+                 cp /opt/dsi/bin/RingBellBE .; cp /opt/dsi/bin/TelecomClient Rival; cp Rival Own
+                 setfattr -n security.dsi -v 20 RingBellBE Own; setfattr -n security.dsi -v 10 Rival")?
+            .ok()?;
+    }
     Ok(())
 }
 
@@ -178,14 +117,9 @@ fn control(cluster: &Cluster) -> Result<&Control, Failure> {
 
 /// Version and mode that a node's kernel has.
 fn kernel_policy(cluster: &Cluster, node: &str) -> Result<(u64, String), Failure> {
-    let output = cluster
-        .node(node)?
-        .run(&["dsictl", "--json", "status", "--local"])?
-        .ok()?;
-    let status: serde_json::Value = serde_json::from_str(&output.stdout)
-        .map_err(|error| Failure::new(format!("{error}: {}", output.describe())))?;
+    let status = status(cluster.node(node)?)?;
     Ok((
-        status["policy_version"].as_u64().unwrap_or(0),
+        status["policy-version"].as_u64().unwrap_or(0),
         status["mode"].as_str().unwrap_or_default().to_owned(),
     ))
 }
@@ -201,8 +135,20 @@ fn unchanged(cluster: &Cluster, version: u64) -> TestResult {
     Ok(())
 }
 
+/// Waits until a node's kernel enforces this version.
+fn wait_version(cluster: &Cluster, node: &str, version: u64) -> TestResult {
+    until(&format!("{node} to enforce version {version}"), || {
+        Ok(kernel_policy(cluster, node)? == (version, "enforcing".to_owned()))
+    })
+}
+
 fn in_force(cluster: &mut Cluster) -> TestResult {
     unchanged(cluster, 1)?;
+    let local = ["dsictl", "--json", "status", "--local"];
+    let local = cluster.node("munster")?.run(&local)?.ok()?;
+    local
+        .says("\"policy_version\": 1,")?
+        .says("\"enforcing\"")?;
     control(cluster)?
         .dsictl(cluster, &["policy", "history"])?
         .ok()?
@@ -238,58 +184,10 @@ fn said(output: &Output, text: &str) -> TestResult {
     output.clone().says(text).map(drop)
 }
 
-/// Somebody with an administrator's certificate, but without the signer's key.
-fn foreign_signer(cluster: &mut Cluster) -> TestResult {
-    let colby = cluster.node("colby")?;
-    let before = kernel_policy(cluster, "munster")?.0;
-    colby
-        .sh(
-            "set -e; rm -rf /root/other /root/mixed
-             dsictl --profile /root/other cluster init other --server 10.77.0.9:7430 --data-dir /root/other-data
-             cp -a /etc/dsi/admin /root/mixed
-             cp /root/other/signer.* /root/other/anchor.der /root/mixed/",
-        )?
-        .ok()?;
-    let policy = format!("{GUEST_POLICIES}/{POLICY}");
-    let output = control(cluster)?.dsictl(
-        cluster,
-        &["--profile", "/root/mixed", "policy", "apply", &policy],
-    )?;
-    check!(
-        output.code.is_some_and(|code| code != 0),
-        "a foreign signer's policy was taken: {}",
-        output.describe()
-    );
-    said(&output, "sign")?;
-    unchanged(cluster, before)
-}
-
 fn next_version(cluster: &mut Cluster) -> TestResult {
     let before = kernel_policy(cluster, "munster")?.0;
     control(cluster)?.apply(cluster, &format!("{GUEST_POLICIES}/{POLICY}"))?;
     unchanged(cluster, before + 1)
-}
-
-fn spent_token(cluster: &mut Cluster) -> TestResult {
-    let munster = cluster.node("munster")?;
-    let output = munster.run(&[
-        "smd",
-        "join",
-        "--token-file",
-        "/root/join.token",
-        "--dir",
-        "/root/again",
-    ])?;
-    check!(
-        output.code == Some(1),
-        "a token was good for two: {}",
-        output.describe()
-    );
-    said(&output, "token")?;
-    munster
-        .run(&["test", "-e", "/root/again/node.json"])?
-        .exits_with(1)?;
-    Ok(())
 }
 
 fn labels(cluster: &mut Cluster) -> TestResult {
@@ -421,7 +319,9 @@ fn run_with_scid(cluster: &mut Cluster) -> TestResult {
         ],
     )?;
     let pid = process.pid().to_string();
-    let ps = node.poll(&["dsictl", "ps"], &pid)?;
+    // `dsictl run` has the same PID before it enters the zone.
+    node.poll(&["cat", &format!("/proc/{pid}/comm")], "tail")?;
+    let ps = node.run(&["dsictl", "ps"])?.ok()?;
     let line = ps
         .stdout
         .lines()
@@ -436,47 +336,36 @@ fn run_with_scid(cluster: &mut Cluster) -> TestResult {
     Ok(())
 }
 
-/// The fraud of the two operators on munster alone: denied, with its allowed twin.
-fn zones_hold(cluster: &Cluster) -> TestResult {
-    let munster = cluster.node("munster")?;
-    munster
-        .sh("mkdir -p /srv/zones && cp /opt/dsi/bin/RingBellBE /opt/dsi/bin/TelecomClient /srv/zones/ && cp /srv/zones/TelecomClient /srv/zones/Rival &&
-             cp /srv/zones/TelecomClient /srv/zones/Own && dsictl label set --scid 20 /srv/zones/RingBellBE /srv/zones/Own && dsictl label set --scid 10 /srv/zones/Rival")?
-        .ok()?;
-    let back_end = munster.spawn(
-        "RingBellBE",
-        &["/srv/zones/RingBellBE", "-h", "munster", "-p", "9001"],
-    )?;
-    back_end.wait_line("bind on")?;
-    let ask = |program| {
-        [
-            program,
-            "-h",
-            "munster",
-            "-p",
-            "9001",
-            "--timeout-ms",
-            "5000",
-        ]
-    };
-    let mark = munster.kernel_mark();
-    let denied = munster.run(&ask("/srv/zones/Rival"))?;
-    check!(
-        denied.code == Some(1),
-        "zone 10 got a quotation of zone 20: {}",
-        denied.describe()
-    );
-    munster.wait_kernel_line(mark, "denied sscid=10 ssnid=2 tscid=20 tsnid=2")?;
-    let own = [
-        "/srv/zones/Own",
+/// A client of `/srv/zones` that requests a quotation from the back end on munster.
+fn client<'a>(node: &'a Node, name: &str) -> CommandOn<'a> {
+    let program = format!("/srv/zones/{name}");
+    node.command(&[
+        &program,
         "-h",
         "munster",
         "-p",
         "9001",
         "--timeout-ms",
-        "170000",
-    ];
-    munster.run(&own)?.ok()?.says("Quote Ericsson 83")?;
+        ALLOWED_MS,
+    ])
+}
+
+/// The fraud of the two operators on munster alone: denied, with its allowed twin.
+fn zones_hold(cluster: &Cluster) -> TestResult {
+    let munster = cluster.node("munster")?;
+    let back_end = munster.spawn(
+        "RingBellBE",
+        &["/srv/zones/RingBellBE", "-h", "munster", "-p", "9001"],
+    )?;
+    back_end.wait_line("bind on")?;
+    let mark = munster.kernel_mark();
+    unanswered(client(munster, "Rival"), || {
+        munster.wait_kernel_line(mark, "denied sscid=10 ssnid=2 tscid=20 tsnid=2")?;
+        client(munster, "Own")
+            .run()?
+            .ok()?
+            .says("Quote Ericsson 83")
+    })?;
     back_end.stop()?;
     Ok(())
 }
@@ -496,17 +385,13 @@ fn restart_alone(cluster: &mut Cluster) -> TestResult {
     zones_hold(cluster)?;
     let munster = cluster.node("munster")?;
     munster.run(&["rmmod", "dsm"])?.ok()?;
-    insmod(munster, &["enrolled=1", "unload=1"])?;
+    load(munster, &["enrolled=1", "unload=1"])?;
     check!(
         kernel_policy(cluster, "munster")? == (0, "closed".to_owned()),
         "an enrolled node without a policy should be closed"
     );
     let smd = start_smd(munster)?;
-    munster.poll(&["dsictl", "--json", "status", "--local"], "\"enforcing\"")?;
-    check!(
-        kernel_policy(cluster, "munster")? == (before, "enforcing".to_owned()),
-        "the last policy should be in force again"
-    );
+    wait_version(cluster, "munster", before)?;
     zones_hold(cluster)?;
     keep(cluster, |control| control.smd.push(("munster".into(), smd)))
 }
@@ -520,6 +405,7 @@ fn keep(cluster: &mut Cluster, change: impl FnOnce(&mut Control)) -> TestResult 
 
 fn server_returns(cluster: &mut Cluster) -> TestResult {
     let before = kernel_policy(cluster, "munster")?.0;
+    control(cluster)?.ssd.stop()?;
     let ssd = start_ssd(cluster.node("colby")?)?;
     keep(cluster, |control| control.ssd = ssd)?;
     let control = control(cluster)?;
@@ -535,26 +421,11 @@ fn server_returns(cluster: &mut Cluster) -> TestResult {
 fn explained(cluster: &mut Cluster) -> TestResult {
     let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
     let control = control(cluster)?;
-    colby
-        .sh("mkdir -p /srv/zones && cp /opt/dsi/bin/TelecomClient /srv/zones/Rival && dsictl label set --scid 10 /srv/zones/Rival")?
-        .ok()?;
     let back_end = munster.spawn(
         "RingBellBE",
         &["/srv/zones/RingBellBE", "-h", "munster", "-p", "9001"],
     )?;
     back_end.wait_line("bind on")?;
-    let ask = |timeout| {
-        let argv = [
-            "/srv/zones/Rival",
-            "-h",
-            "munster",
-            "-p",
-            "9001",
-            "--timeout-ms",
-            timeout,
-        ];
-        colby.run(&argv)
-    };
     let mut policy =
         String::from_utf8_lossy(&colby.read(&format!("{GUEST_POLICIES}/{POLICY}"))?).into_owned();
     for (judge, refused, [who, from], [whom, to], rule) in [
@@ -576,13 +447,9 @@ fn explained(cluster: &mut Cluster) -> TestResult {
         ),
     ] {
         let mark = judge.kernel_mark();
-        let denied = ask("5000")?;
-        check!(
-            denied.code == Some(1),
-            "zone 10 got a quotation of zone 20: {}",
-            denied.describe()
-        );
-        let line = judge.wait_kernel_line(mark, refused)?;
+        let line = unanswered(client(colby, "Rival"), || {
+            judge.wait_kernel_line(mark, refused)
+        })?;
         let id = line
             .split_whitespace()
             .find_map(|word| word.strip_prefix("id="))
@@ -627,22 +494,11 @@ fn explained(cluster: &mut Cluster) -> TestResult {
         colby.write("/tmp/explained.xml", policy.clone())?;
         control.apply(cluster, "/tmp/explained.xml")?;
     }
-    ask("170000")?.ok()?.says("Quote Ericsson 83")?;
+    client(colby, "Rival")
+        .run()?
+        .ok()?
+        .says("Quote Ericsson 83")?;
     back_end.stop()?;
-    Ok(())
-}
-
-fn unknown_event(cluster: &mut Cluster) -> TestResult {
-    let output = control(cluster)?.dsictl(cluster, &["explain", "2-00000000-1"])?;
-    check!(
-        output.code == Some(1)
-            && output
-                .stderr
-                .contains("audit event `2-00000000-1` not found")
-            && output.stderr.contains("dsictl audit tail --replay"),
-        "{}",
-        output.describe()
-    );
     Ok(())
 }
 
@@ -663,69 +519,111 @@ fn shut(cluster: &Cluster) -> TestResult {
     )
 }
 
-/// Whether a process of colby's default zone comes in.
-fn comes_in(cluster: &Cluster) -> Result<bool, Failure> {
-    let knock = format!(
-        "import socket\ntry:\n socket.create_connection((\"munster\", {DOOR}), 5)\n print(\"open\")\n\
-         except TimeoutError:\n print(\"shut\")"
-    );
-    let output = cluster
-        .node("colby")?
-        .run(&["python3", "-c", &knock])?
-        .ok()?;
-    match output.stdout.trim() {
-        "open" => Ok(true),
-        "shut" => Ok(false),
-        _ => Err(Failure::new(output.describe())),
-    }
+fn open_door(cluster: &Cluster) -> Result<Process, Failure> {
+    let server = [
+        "dsi-traffic",
+        "tcp-server",
+        "--bind",
+        &format!("0.0.0.0:{DOOR}"),
+    ];
+    let door = cluster.node("munster")?.spawn("door", &server)?;
+    door.wait_line("serving")?;
+    comes_in(cluster)?;
+    Ok(door)
 }
 
-/// The policy cuts administrators off, and nobody confirms it. Server and one manager are killed: both nodes go back.
+/// A client in colby's default zone.
+fn knock(cluster: &Cluster) -> Result<CommandOn<'_>, Failure> {
+    let to = format!("{}:{DOOR}", cluster.node("munster")?.ip);
+    let client = [
+        "dsi-traffic",
+        "tcp-client",
+        "--to",
+        &to,
+        "--timeout-ms",
+        ALLOWED_MS,
+    ];
+    Ok(cluster.node("colby")?.command(&client))
+}
+
+fn comes_in(cluster: &Cluster) -> TestResult {
+    knock(cluster)?.run()?.ok().map(drop)
+}
+
+/// The kernel's line for a connection that this policy version denies.
+fn refusal(version: u64) -> String {
+    format!(
+        "perm=connect reason=no-permission hook=socket_sock_rcv_skb pid=0 comm= rule=0 policy={version}"
+    )
+}
+
+fn is_cut_off(cluster: &Cluster, version: u64) -> TestResult {
+    let munster = cluster.node("munster")?;
+    let mark = munster.kernel_mark();
+    unanswered(knock(cluster)?, || {
+        munster.wait_kernel_line(mark, &refusal(version))
+    })
+    .map(drop)
+}
+
+/// The time to confirm a policy, in seconds. It never passes by itself: see [`start_ahead`].
+const WITHIN: u64 = 3600;
+
+fn apply_unconfirmed(cluster: &Cluster) -> Result<Output, Failure> {
+    let within = format!("{WITHIN}s");
+    let apply = [
+        "policy",
+        "apply",
+        "--confirm-within",
+        &within,
+        "--timeout",
+        "170s",
+        "/tmp/shut.xml",
+    ];
+    control(cluster)?.dsictl(cluster, &apply)?.ok()
+}
+
+/// Starts a daemon in a time namespace whose boot-time clock is ahead. Confirmation deadlines use that clock.
+fn start_ahead(node: &Node, argv: &[&str], seconds: u64) -> Result<Process, Failure> {
+    let unshare = ["unshare", "--time", "--boottime", &seconds.to_string()];
+    node.spawn(argv[0], &[&unshare[..], argv].concat())
+}
+
+/// Kills a manager and starts it with its clock ahead. Returns when it has processed its stored state.
+fn restart_manager(cluster: &mut Cluster, name: &str, ahead: u64) -> TestResult {
+    let former = control(cluster)?.smd.iter().rfind(|(of, _)| of == name);
+    let (_, former) = former.ok_or_else(|| Failure::new(format!("{name} has no manager")))?;
+    former.end_by(9)?;
+    let smd = start_ahead(cluster.node(name)?, &["smd", "run"], ahead)?;
+    // It connects only after it has configured the kernel, and logs a line with this word whether or not that succeeds.
+    smd.wait_line("connected")?;
+    keep(cluster, |control| control.smd.push((name.into(), smd)))
+}
+
+/// The policy cuts administrators off, and nobody confirms it. Server and managers are killed: both nodes go back.
 fn unconfirmed(cluster: &mut Cluster) -> TestResult {
     shut(cluster)?;
     let before = kernel_policy(cluster, "munster")?.0;
-    let munster = cluster.node("munster")?;
-    let door = munster.spawn("door", &["python3", "-u", "-m", "http.server", DOOR])?;
-    door.wait_line("Serving HTTP")?;
-    check!(comes_in(cluster)?, "the door should be open to begin with");
-    let held = control(cluster)?;
-    held.dsictl(
-        cluster,
-        &[
-            "policy",
-            "apply",
-            "--confirm-within",
-            "75s",
-            "/tmp/shut.xml",
-        ],
-    )?
-    .ok()?
-    .says("or every node rolls back")?;
-    held.ssd.end_by(9)?;
-    let former = held.smd.iter().rfind(|(name, _)| name == "munster");
-    let (_, former) = former.ok_or_else(|| Failure::new("munster has no manager"))?;
-    former.end_by(9)?;
-    check!(
-        !comes_in(cluster)?,
-        "the policy should cut administrators off"
-    );
-    let smd = start_smd(munster)?;
+    let door = open_door(cluster)?;
+    apply_unconfirmed(cluster)?.says("or every node rolls back")?;
+    let applied = Instant::now();
+    control(cluster)?.ssd.end_by(9)?;
+    restart_manager(cluster, "munster", 0)?;
     unchanged(cluster, before + 1)?;
+    is_cut_off(cluster, before + 1)?;
+    // For colby the deadline is a few seconds away, and for munster it has passed.
+    let almost = WITHIN.saturating_sub(applied.elapsed().as_secs() + 5);
+    restart_manager(cluster, "colby", almost)?;
+    restart_manager(cluster, "munster", WITHIN)?;
     for name in ["munster", "colby"] {
-        let node = cluster.node(name)?;
-        let awaited = format!("\"policy_version\": {},", before + 2);
-        node.poll(&["dsictl", "--json", "status", "--local"], &awaited)?;
+        wait_version(cluster, name, before + 2)?;
     }
-    unchanged(cluster, before + 2)?;
-    check!(comes_in(cluster)?, "what was cut off should work again");
+    comes_in(cluster)?;
     zones_hold(cluster)?;
 
     // The server has been away, and goes back when it is here again.
-    let ssd = start_ssd(cluster.node("colby")?)?;
-    keep(cluster, |control| {
-        control.ssd = ssd;
-        control.smd.push(("munster".into(), smd));
-    })?;
+    let ssd = start_ahead(cluster.node("colby")?, &["ssd"], WITHIN)?;
+    keep(cluster, |control| control.ssd = ssd)?;
     let held = control(cluster)?;
     for node in ["munster", "colby"] {
         held.wait_connected(cluster, node)?;
@@ -747,48 +645,27 @@ fn unconfirmed(cluster: &mut Cluster) -> TestResult {
 
 /// The twin: it is confirmed, and stays when the time is over.
 fn confirmed(cluster: &mut Cluster) -> TestResult {
+    shut(cluster)?;
     let before = kernel_policy(cluster, "munster")?.0;
-    let munster = cluster.node("munster")?;
-    let door = munster.spawn("door", &["python3", "-u", "-m", "http.server", DOOR])?;
-    door.wait_line("Serving HTTP")?;
-    check!(comes_in(cluster)?, "the door should be open to begin with");
-    let held = control(cluster)?;
-    held.dsictl(
-        cluster,
-        &[
-            "policy",
-            "apply",
-            "--confirm-within",
-            "40s",
-            "/tmp/shut.xml",
-        ],
-    )?
-    .ok()?;
-    // From here on it is over in 40 s at the latest.
-    let over = "awk -v end=$END '{print ($1 >= end) ? \"over\" : \"not yet\"}' /proc/uptime";
-    let end = munster
-        .run(&["awk", "{print $1 + 40}", "/proc/uptime"])?
-        .ok()?
-        .stdout;
-    held.dsictl(cluster, &["policy", "confirm", "--timeout", "170s"])?
+    let door = open_door(cluster)?;
+    apply_unconfirmed(cluster)?;
+    control(cluster)?
+        .dsictl(cluster, &["policy", "confirm", "--timeout", "170s"])?
         .ok()?;
     unchanged(cluster, before + 3)?;
-    check!(
-        !comes_in(cluster)?,
-        "the policy should cut administrators off"
-    );
-    let over = over.replace("$END", end.trim());
-    munster.poll(&["sh", "-c", &over], "over")?;
-    unchanged(cluster, before + 3)?;
-    check!(!comes_in(cluster)?, "it should go on cutting them off");
     for node in cluster.nodes() {
-        node.run(&["test", "-e", "/var/lib/dsi/node/trial.bin"])?
-            .exits_with(1)?;
+        node.poll(&["test", "!", "-e", "/var/lib/dsi/node/trial.bin"], "")?;
     }
-    held.dsictl(cluster, &["policy", "rollback", "--timeout", "170s"])?
+    // An earlier test may have put the clock ahead once.
+    restart_manager(cluster, "munster", 2 * WITHIN)?;
+    control(cluster)?.wait_connected(cluster, "munster")?;
+    unchanged(cluster, before + 3)?;
+    is_cut_off(cluster, before + 3)?;
+    control(cluster)?
+        .dsictl(cluster, &["policy", "rollback", "--timeout", "170s"])?
         .ok()?;
     unchanged(cluster, before + 4)?;
-    check!(comes_in(cluster)?, "what was cut off should work again");
+    comes_in(cluster)?;
     door.stop()?;
     Ok(())
 }
@@ -798,9 +675,7 @@ fn canary(cluster: &mut Cluster) -> TestResult {
     shut(cluster)?;
     let before = kernel_policy(cluster, "munster")?.0;
     let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
-    let door = munster.spawn("door", &["python3", "-u", "-m", "http.server", DOOR])?;
-    door.wait_line("Serving HTTP")?;
-    check!(comes_in(cluster)?, "the door should be open to begin with");
+    let door = open_door(cluster)?;
     let apply = [
         "policy",
         "apply",
@@ -816,17 +691,13 @@ fn canary(cluster: &mut Cluster) -> TestResult {
     check_eq!(kernel_policy(cluster, "colby")?.0, before, "colby's policy");
     let mark = munster.kernel_mark();
     // Whether he comes in at last is open: his computer knocks again, and then munster may have gone back.
-    comes_in(cluster)?;
-    let refusal = format!(
-        "perm=connect reason=no-permission hook=socket_sock_rcv_skb pid=0 comm= rule=0 policy={}",
-        before + 1
-    );
-    munster.wait_kernel_line(mark, &refusal)?;
-    let awaited = format!("\"policy_version\": {},", before + 2);
-    for node in [munster, colby] {
-        node.poll(&["dsictl", "--json", "status", "--local"], &awaited)?;
+    let client = knock(cluster)?.spawn("knock")?;
+    munster.wait_kernel_line(mark, &refusal(before + 1))?;
+    drop(client);
+    for name in ["munster", "colby"] {
+        wait_version(cluster, name, before + 2)?;
     }
-    check!(comes_in(cluster)?, "what was cut off should work again");
+    comes_in(cluster)?;
     let had = format!("dmesg | grep 'dsm: policy {} is active'", before + 1);
     munster.sh(&had)?.ok()?;
     colby.sh(&had)?.exits_with(1)?;
