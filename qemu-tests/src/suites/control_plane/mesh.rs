@@ -12,14 +12,16 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Failure;
-use dsi_harness::node::{Node, Output, Process};
+use dsi_harness::node::{CommandOn, Node, Output, Process};
 use dsi_harness::suite::{Need, Suite, TestResult};
 use dsi_harness::{check, tests};
 use serde_json::Value;
 
-use crate::support::deployment::{Control, Families, start_smd};
+use crate::support::deployment::{Control, Families, start_smd, unanswered};
 use crate::support::enrol::{in_zone, load};
 use crate::support::policies::{self, Counters, until};
+use crate::support::traffic::ALLOWED_MS;
+use crate::support::verdicts::at;
 
 /// The suite.
 pub const SUITE: Suite = Suite {
@@ -171,7 +173,7 @@ fn setup_with(cluster: &mut Cluster, settings: &str) -> TestResult {
     apply(cluster, "mode='permissive'", "")
 }
 
-/// Applies the policy with these attributes on its root element and on the rule from `app` to `db`.
+/// Applies the policy with these attributes on its root element and on the rule from `app` to `db`, unless it is active.
 fn apply(cluster: &Cluster, root: &str, rule: &str) -> TestResult {
     let policy = format!(
         "<DSP xmlns='urn:dsi:dsp:1' unload='permit' {root}>\
@@ -179,31 +181,68 @@ fn apply(cluster: &Cluster, root: &str, rule: &str) -> TestResult {
          <allow from='app' to='db' tcp='{DB_PORT}' udp='{DB_PORT}' {rule}/>\
          <allow from='default' to='default outside'/><allow from='outside' to='default'/></DSP>"
     );
-    cluster.node("colby")?.write("/root/mesh.xml", policy)?;
     let control = &kept(cluster)?.control;
-    control.apply(cluster, "/root/mesh.xml").map(drop)
+    control.ensure_policy(cluster, "/root/mesh.xml", &policy)
 }
 
-/// Sends requests to `db` from a zone.
-fn request(node: &Node, zone: u32, kind: &str, to: &str, size: usize) -> Result<Output, Failure> {
-    let to = if to.contains(':') {
-        format!("[{to}]")
-    } else {
-        to.to_owned()
-    };
-    let client =
-        format!("dsi-traffic {kind}-client --to {to}:{DB_PORT} --size {size} --timeout-ms 1500");
-    Ok(node.sh(&in_zone(zone, &client))?)
+fn client(kind: &str, to: &str, size: usize, timeout_ms: &str) -> String {
+    let to = at(to, DB_PORT);
+    format!("dsi-traffic {kind}-client --to {to} --size {size} --timeout-ms {timeout_ms}")
+}
+
+/// A request to `db` from a zone, which waits for its answer.
+fn request<'a>(node: &'a Node, zone: u32, kind: &str, to: &str) -> CommandOn<'a> {
+    let client = format!("exec {}", client(kind, to, 64, ALLOWED_MS));
+    node.command(&["sh", "-c", &in_zone(zone, &client)])
+}
+
+/// Sends a datagram from `app` that cannot arrive, and checks that it gets no immediate answer.
+fn send_in_vain(node: &Node, to: &str) -> TestResult {
+    let client = in_zone(APP, &client("udp", to, 64, "500"));
+    node.sh(&client)?.says("answered=0").map(drop)
+}
+
+/// Waits until clients succeed on a path that is still changing. Their timeout doubles with each attempt.
+fn until_answered(what: &str, run: impl Fn(&str) -> Result<Output, Failure>) -> TestResult {
+    let (mut timeout_ms, mut last) = (750, String::new());
+    let waited = until(what, || {
+        timeout_ms = 24_000.min(2 * timeout_ms);
+        let output = run(&timeout_ms.to_string())?;
+        last = output.describe();
+        Ok(output.code == Some(0))
+    });
+    match waited {
+        Err(Failure::Failed(text)) => Err(Failure::new(format!("{text}; {last}"))),
+        other => other,
+    }
 }
 
 /// Waits until `app` gets answers over both families, to TCP messages and datagrams larger than the MTU.
 fn reaches(node: &Node, server: [&str; 2]) -> TestResult {
-    for (to, kind) in server.iter().flat_map(|to| [(to, "tcp"), (to, "udp")]) {
-        until(&format!("{} to reach {to} over {kind}", node.name), || {
-            Ok(request(node, APP, kind, to, 4000)?.code == Some(0))
-        })?;
+    until_answered(
+        &format!("{} to reach {server:?}", node.name),
+        |timeout_ms| {
+            let clients =
+                server.map(|to| ["tcp", "udp"].map(|kind| client(kind, to, 4000, timeout_ms)));
+            let script = in_zone(APP, &clients.concat().join(" && "));
+            Ok(node.run(&["sh", "-c", &script])?)
+        },
+    )
+}
+
+/// Joins the node behind NAT, unless it is a member, and waits for its tunnel to colby.
+fn join_limerick(cluster: &Cluster) -> TestResult {
+    if managers(cluster)?.contains_key("limerick") {
+        return Ok(());
     }
-    Ok(())
+    let limerick = cluster.node("limerick")?;
+    let token = dsictl(cluster, &["node", "join-token", "limerick", "--snid", "3"])?.ok()?;
+    limerick.write_mode("/root/join.token", token.stdout, 0o600)?;
+    let [v4, v6] = LIMERICK;
+    let join = format!("smd join --token-file /root/join.token --address {v4} --address {v6}");
+    limerick.sh(&join)?.ok()?;
+    start_manager(cluster, "limerick")?;
+    routes_via(limerick, COLBY, "dsi0")
 }
 
 /// Waits until `dsictl status` has a line.
@@ -245,14 +284,25 @@ fn routes_via(node: &Node, addresses: [&str; 2], device: &str) -> TestResult {
     Ok(())
 }
 
-/// Adds or deletes routes that send the traffic between colby and munster through the router.
-fn detour(cluster: &Cluster, verb: &str) -> TestResult {
+/// Sets whether the traffic between colby and munster goes through the router.
+fn detour(cluster: &Cluster, is_on: bool) -> TestResult {
     for (name, [v4, v6]) in [("colby", MUNSTER), ("munster", COLBY)] {
-        let routes =
-            format!("ip route {verb} {v4} via 10.77.0.4 && ip route {verb} {v6} via fd77::4");
-        cluster.node(name)?.sh(&routes)?.ok()?;
+        let routes = match is_on {
+            true => {
+                format!("ip route replace {v4} via 10.77.0.4 && ip route replace {v6} via fd77::4")
+            }
+            false => format!("ip -4 route flush {v4} && ip -6 route flush {v6}"),
+        };
+        cluster.node(name)?.run(&["sh", "-c", &routes])?.ok()?;
     }
     Ok(())
+}
+
+/// Turns the detour on, and waits until colby and munster use the tunnel.
+fn tunnel_munster(cluster: &Cluster) -> TestResult {
+    detour(cluster, true)?;
+    routes_via(cluster.node("munster")?, COLBY, "dsi0")?;
+    routes_via(cluster.node("colby")?, MUNSTER, "dsi0")
 }
 
 fn direct_paths(cluster: &mut Cluster) -> TestResult {
@@ -273,14 +323,8 @@ fn direct_paths(cluster: &mut Cluster) -> TestResult {
 }
 
 fn behind_nat(cluster: &mut Cluster) -> TestResult {
+    join_limerick(cluster)?;
     let limerick = cluster.node("limerick")?;
-    let token = dsictl(cluster, &["node", "join-token", "limerick", "--snid", "3"])?.ok()?;
-    limerick.write_mode("/root/join.token", token.stdout, 0o600)?;
-    let [v4, v6] = LIMERICK;
-    let join = format!("smd join --token-file /root/join.token --address {v4} --address {v6}");
-    limerick.sh(&join)?.ok()?;
-    start_manager(cluster, "limerick")?;
-    routes_via(limerick, COLBY, "dsi0")?;
     reaches(limerick, COLBY)?;
     status_says(
         cluster,
@@ -303,18 +347,17 @@ fn behind_nat(cluster: &mut Cluster) -> TestResult {
 }
 
 fn dropping_link(cluster: &mut Cluster) -> TestResult {
-    detour(cluster, "add")?;
-    let munster = cluster.node("munster")?;
-    routes_via(munster, COLBY, "dsi0")?;
+    tunnel_munster(cluster)?;
     status_says(
         cluster,
         "munster: the path to colby is tunnelled: the network drops packets with",
     )?;
-    reaches(munster, COLBY)?;
-    routes_via(cluster.node("colby")?, MUNSTER, "dsi0")
+    reaches(cluster.node("munster")?, COLBY)
 }
 
 fn enforced(cluster: &mut Cluster) -> TestResult {
+    join_limerick(cluster)?;
+    tunnel_munster(cluster)?;
     apply(cluster, "mode='enforcing'", "")?;
     let colby = cluster.node("colby")?;
     for name in ["munster", "limerick"] {
@@ -322,22 +365,23 @@ fn enforced(cluster: &mut Cluster) -> TestResult {
         reaches(node, COLBY)?;
         for to in COLBY {
             let mark = colby.kernel_mark();
-            request(node, OTHER, "tcp", to, 64)?.says("answered=0")?;
-            colby.wait_kernel_line(mark, &format!("sscid={OTHER}"))?;
+            let denial = format!("sscid={OTHER} ssnid={}", node.index);
+            unanswered(request(node, OTHER, "tcp", to), || {
+                colby.wait_kernel_line(mark, &denial)
+            })?;
         }
     }
     Ok(())
 }
 
 fn container(cluster: &mut Cluster) -> TestResult {
-    let munster = cluster.node("munster")?;
+    tunnel_munster(cluster)?;
+    apply(cluster, "mode='enforcing'", "")?;
+    let (colby, munster) = (cluster.node("colby")?, cluster.node("munster")?);
     munster.sh(CONTAINER)?.ok()?;
-    let from_box = |zone| {
-        let client = format!(
-            "dsi-traffic tcp-client --to {}:{DB_PORT} --size 4000 --timeout-ms 1500",
-            COLBY[0]
-        );
-        munster.run(&[
+    let from_box = |zone, timeout_ms: &str| {
+        let client = format!("exec {}", client("tcp", COLBY[0], 4000, timeout_ms));
+        munster.command(&[
             "nsenter",
             "--net=/run/netns/box",
             "sh",
@@ -345,14 +389,18 @@ fn container(cluster: &mut Cluster) -> TestResult {
             &in_zone(zone, &client),
         ])
     };
-    until("the container to reach db", || {
-        Ok(from_box(APP)?.code == Some(0))
+    until_answered("the container to reach db", |timeout_ms| {
+        Ok(from_box(APP, timeout_ms).run()?)
     })?;
-    from_box(OTHER)?.says("answered=0")?;
+    let mark = colby.kernel_mark();
+    unanswered(from_box(OTHER, ALLOWED_MS), || {
+        colby.wait_kernel_line(mark, &format!("sscid={OTHER}"))
+    })?;
     munster.sh(REMOVE_CONTAINER)?.ok().map(drop)
 }
 
 fn blocked_tunnel(cluster: &mut Cluster) -> TestResult {
+    tunnel_munster(cluster)?;
     apply(cluster, "mode='permissive'", "")?;
     let (munster, router) = (cluster.node("munster")?, cluster.node("router")?);
     router
@@ -363,7 +411,7 @@ fn blocked_tunnel(cluster: &mut Cluster) -> TestResult {
     routes_via(munster, COLBY, "eth0")?;
     router.sh("nft flush chain inet router blocked")?.ok()?;
     routes_via(munster, COLBY, "dsi0")?;
-    detour(cluster, "delete")?;
+    detour(cluster, false)?;
     paths_are(cluster, &[("colby", "munster", "direct", 1500)])?;
     let before = Counters::of(cluster.node("colby")?)?;
     reaches(munster, COLBY)?;
@@ -372,5 +420,5 @@ fn blocked_tunnel(cluster: &mut Cluster) -> TestResult {
         refusals.is_empty(),
         "the labels do not arrive: {refusals:?}"
     );
-    detour(cluster, "add")
+    Ok(())
 }

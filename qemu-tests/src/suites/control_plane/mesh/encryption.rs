@@ -8,8 +8,8 @@ use dsi_harness::pcap::Frame;
 use dsi_harness::suite::TestResult;
 
 use super::{
-    APP, COLBY, DB_PORT, LIMERICK, MUNSTER, apply, detour, dsictl, has_tunnel, paths_are, reaches,
-    request, routes_via, start_manager, status_says, stop_manager,
+    APP, COLBY, DB_PORT, LIMERICK, MUNSTER, apply, detour, dsictl, has_tunnel, join_limerick,
+    paths_are, reaches, routes_via, send_in_vain, start_manager, status_says, stop_manager,
 };
 use crate::support::deployment::wait_connected;
 use crate::support::enrol::{in_zone, load, unload};
@@ -84,7 +84,8 @@ fn set_transport(cluster: &Cluster, transport: &str) -> TestResult {
 }
 
 pub(super) fn transports(cluster: &mut Cluster) -> TestResult {
-    detour(cluster, "delete")?;
+    join_limerick(cluster)?;
+    detour(cluster, false)?;
     apply(cluster, "mode='enforcing'", "")?;
     let (colby, munster) = (cluster.node("colby")?, cluster.node("munster")?);
     set_transport(cluster, "direct")?;
@@ -122,6 +123,7 @@ pub(super) fn transports(cluster: &mut Cluster) -> TestResult {
 }
 
 fn require_encryption(cluster: &Cluster) -> TestResult {
+    join_limerick(cluster)?;
     apply(cluster, REQUIRED, "")?;
     reaches(cluster.node("munster")?, COLBY)?;
     reaches(cluster.node("limerick")?, COLBY)
@@ -178,7 +180,7 @@ pub(super) fn deleted(cluster: &mut Cluster) -> TestResult {
         munster.sh(damage)?.ok()?;
         let kernel = munster.kernel_mark();
         for to in COLBY {
-            request(munster, APP, "udp", to, 64)?.says("answered=0")?;
+            send_in_vain(munster, to)?;
         }
         munster.wait_kernel_line(kernel, "reason=plaintext")?;
     }
@@ -216,7 +218,7 @@ pub(super) fn start(cluster: &mut Cluster) -> TestResult {
     load(munster, &["enrolled=1"])?;
     let [v4, v6] = COLBY;
     let send = format!("echo {MARKER} >/dev/udp/{v4}/9; echo {MARKER} >/dev/udp/{v6}/9");
-    let send = format!("while :; do {send}; echo tried; sleep 0.05; done 2>/dev/null");
+    let send = format!("while :; do {send}; echo tried; sleep 0.2; done 2>/dev/null");
     let sender = munster.spawn("sender", &["bash", "-c", &send])?;
     sender.wait_line("tried")?;
     start_manager(cluster, "munster")?;
@@ -250,7 +252,7 @@ pub(super) fn quarantine(cluster: &mut Cluster) -> TestResult {
         Ok(!peers()?.stdout.contains(&key))
     })?;
     routes_via(colby, LIMERICK, "eth0")?;
-    request(limerick, APP, "udp", COLBY[0], 64)?.says("answered=0")?;
+    send_in_vain(limerick, COLBY[0])?;
     dsictl(cluster, &["node", "restore", "limerick"])?.ok()?;
     reaches(limerick, COLBY)?;
     peers()?

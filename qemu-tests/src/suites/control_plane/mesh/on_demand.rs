@@ -10,12 +10,13 @@ use dsi_harness::{check, check_eq, tests};
 
 use super::encryption::{REQUIRED, nothing_in_the_clear};
 use super::{
-    APP, COLBY, DB_PORT, LIMERICK, MUNSTER, OTHER, apply, dsictl, kept, reaches, request,
-    setup_with, start_manager, stop_manager,
+    APP, COLBY, DB_PORT, LIMERICK, MUNSTER, OTHER, apply, dsictl, kept, managers, reaches, request,
+    send_in_vain, setup_with, start_manager, stop_manager,
 };
-use crate::support::deployment::{SETTINGS, start_ssd, wait_connected};
+use crate::support::deployment::{SETTINGS, start_ssd, unanswered, wait_connected};
 use crate::support::enrol::{in_zone, load, status, tell_all, unload};
 use crate::support::policies::{Counters, until};
+use crate::support::traffic::ALLOWED_MS;
 use crate::support::verdicts::at;
 
 /// The suite.
@@ -58,8 +59,8 @@ fn contacts(node: &Node) -> Result<Vec<u64>, Failure> {
 /// Joins a node under a new SnID, so that it has no contact and is nobody's.
 fn join<'a>(cluster: &'a Cluster, name: &str, [v4, v6]: [&str; 2]) -> Result<&'a Node, Failure> {
     let (node, colby) = (cluster.node(name)?, cluster.node("colby")?);
-    stop_manager(cluster, name)?;
-    if dsictl(cluster, &["node", "list"])?.stdout.contains(name) {
+    if managers(cluster)?.contains_key(name) {
+        stop_manager(cluster, name)?;
         dsictl(cluster, &["node", "remove", name])?.ok()?;
     }
     let token = dsictl(cluster, &["node", "join-token", name])?.ok()?;
@@ -81,9 +82,7 @@ fn join<'a>(cluster: &'a Cluster, name: &str, [v4, v6]: [&str; 2]) -> Result<&'a
 
 /// One exchange of `app` with `db`, which may take long.
 fn client(kind: &str, to: &str) -> String {
-    let to = at(to, DB_PORT);
-    let client = format!("dsi-traffic {kind}-client --to {to} --size 1000 --timeout-ms 60000");
-    in_zone(APP, &client)
+    in_zone(APP, &super::client(kind, to, 1000, ALLOWED_MS))
 }
 
 /// Counts the datagrams and SYNs for `db` that pass these netfilter hooks.
@@ -159,8 +158,9 @@ fn first_packets(cluster: &mut Cluster) -> TestResult {
 fn other_zone(cluster: &mut Cluster) -> TestResult {
     let (colby, munster) = (cluster.node("colby")?, join(cluster, "munster", MUNSTER)?);
     let mark = colby.kernel_mark();
-    request(munster, OTHER, "udp", COLBY[1], 64)?.says("answered=0")?;
-    let denial = colby.wait_kernel_line(mark, &format!("sscid={OTHER}"))?;
+    let denial = unanswered(request(munster, OTHER, "udp", COLBY[1]), || {
+        colby.wait_kernel_line(mark, &format!("sscid={OTHER}"))
+    })?;
     check!(denial.contains("no-permission"), "{denial}");
     reaches(munster, COLBY)
 }
@@ -204,7 +204,7 @@ fn rotation(cluster: &mut Cluster) -> TestResult {
     reaches(munster, COLBY)?;
     let to = at(COLBY[0], DB_PORT);
     let client = format!(
-        "exec dsi-traffic udp-client --to {to} --until-file {STOP} --interval-ms 50 --timeout-ms 60000"
+        "exec dsi-traffic udp-client --to {to} --until-file {STOP} --interval-ms 50 --timeout-ms {ALLOWED_MS}"
     );
     let client = munster.spawn("rotation", &["sh", "-c", &in_zone(APP, &client)])?;
     let epoch = status(munster)?["key-epoch"].as_u64().unwrap_or(0);
@@ -238,7 +238,7 @@ fn without_server(cluster: &mut Cluster) -> TestResult {
         start_manager(cluster, "munster")?;
         reaches(munster, COLBY)?;
         let before = Counters::of(limerick)?;
-        request(limerick, APP, "udp", COLBY[0], 64)?.says("answered=0")?;
+        send_in_vain(limerick, COLBY[0])?;
         until("the held packet to time out", || {
             Ok(Counters::of(limerick)?.rise(&before, "out-no-key")? > 0)
         })
@@ -253,39 +253,33 @@ fn without_server(cluster: &mut Cluster) -> TestResult {
 /// A packet that left without a label would count as `outside` at its receiver.
 fn overflow(cluster: &mut Cluster) -> TestResult {
     let munster = join(cluster, "munster", MUNSTER)?;
-    let server = &kept(cluster)?.control.ssd;
+    // Nothing fetches the key from here on.
+    stop_manager(cluster, "munster")?;
     let (mark, before) = (cluster.switch.mark(), Counters::of(munster)?);
     let has_left = || {
         let frames = cluster.switch.frames_since(mark)?;
         let mut ports = frames.iter().filter_map(|it| it.ipv4()?.ports());
         Ok::<_, Failure>(ports.any(|(_, to)| to == DB_PORT))
     };
-    // Held packets count against their socket's buffer.
+    // Held packets count against their socket's buffer. The module scans all held packets whenever its worker gets the CPU,
+    // so the sender has real-time priority.
+    let send = format!(
+        "chrt --fifo 1 dd if=/dev/zero bs=1 count=5000 >/dev/udp/{}/{DB_PORT}; true",
+        COLBY[0]
+    );
     let flood = format!(
         "sysctl -qw net.core.wmem_default=16777216 && {}",
-        in_zone(
-            APP,
-            &format!(
-                "bash -c 'for n in {{1..5000}}; do echo; done >/dev/udp/{}/{DB_PORT} 2>&-; true'",
-                COLBY[0]
-            )
-        )
+        in_zone(APP, &format!("{{ {send}; }}"))
     );
-    server.signal(SIGSTOP)?;
-    let without = (|| {
-        munster.sh(&flood)?.ok()?;
-        stop_manager(cluster, "munster")?;
-        let after = Counters::of(munster)?;
-        let overflowed = after.rise(&before, "out-hold-failed")?;
-        check!(overflowed > 0, "the queue did not overflow");
-        let dropped = after.rise(&before, "out-no-key")?;
-        check!(dropped <= overflowed, "the held packets have timed out");
-        unload(munster)?;
-        load(munster, &[])?;
-        start_manager(cluster, "munster")
-    })();
-    server.signal(SIGCONT)?;
-    without?;
+    munster.sh(&flood)?.ok()?;
+    let after = Counters::of(munster)?;
+    unload(munster)?;
+    let overflowed = after.rise(&before, "out-hold-failed")?;
+    check!(overflowed > 0, "the queue did not overflow");
+    let dropped = after.rise(&before, "out-no-key")?;
+    check!(dropped <= overflowed, "the held packets have timed out");
+    load(munster, &[])?;
+    start_manager(cluster, "munster")?;
     wait_connected(cluster.node("colby")?, "munster")?;
     check!(!has_left()?, "a packet left without its key");
     reaches(munster, COLBY)?;
@@ -302,6 +296,7 @@ fn encrypted(cluster: &mut Cluster) -> TestResult {
 
 /// The limit moves instead of the number of nodes. This replaces the suite's server, so it comes last.
 fn limit_crossed(cluster: &mut Cluster) -> TestResult {
+    apply(cluster, REQUIRED, "")?;
     let (colby, munster) = (cluster.node("colby")?, cluster.node("munster")?);
     let limerick = join(cluster, "limerick", LIMERICK)?;
     let start_with_limit = |limit: u32| {
@@ -321,6 +316,12 @@ fn limit_crossed(cluster: &mut Cluster) -> TestResult {
     for name in ["colby", "munster", "limerick"] {
         wait_connected(colby, name)?;
     }
+    // This returns when the modules have the new node map, and so fetch keys again.
+    dsictl(
+        cluster,
+        &["net", "accept", "10.99.0.0/24", "--timeout", "170s"],
+    )?
+    .ok()?;
     check_eq!(contacts(munster)?.len(), 2, "keys kept past the limit");
     // This key arrived while munster still fetched keys, so one packet is held until the module has checked the path.
     reaches(munster, LIMERICK)?;
