@@ -4,9 +4,8 @@
 
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
-
-use crate::support::deployment::{Control, Families, insmod, start_ssd};
+use crate::support::deployment::{Control, Families, insmod, start_ssd, unanswered};
+use crate::support::enrol::status;
 use crate::support::policies::{self, Counters, document, network, until};
 use crate::support::traffic::{
     self, ALLOWED_MS, Family, Traffic, UDP, V4, V6, ZONE_10, ends, frames,
@@ -14,7 +13,7 @@ use crate::support::traffic::{
 use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Failure;
 use dsi_harness::images::GUEST_MODULE;
-use dsi_harness::node::{Node, Output, Process};
+use dsi_harness::node::{CommandOn, Node, Process};
 use dsi_harness::pcap::Frame;
 use dsi_harness::suite::{Need, Suite, Test, TestResult};
 
@@ -61,7 +60,7 @@ pub const SUITE: Suite = Suite {
 
 const NAMES: [&str; 3] = ["munster", "colby", "limerick"];
 /// Between two requests: dozens fall into each change of keys, and leave emulated machines time for it.
-const PAUSE_MS: u32 = 20;
+const PAUSE_MS: u32 = 100;
 /// The server's patience with managers that are away when it starts.
 const RETURN: Duration = Duration::from_secs(30);
 const SMD_LOG: &str = "/var/log/dsi-test/smd.log";
@@ -106,16 +105,9 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     Ok(())
 }
 
-/// What a node's kernel says of itself.
-fn status(node: &Node) -> Result<Value, Failure> {
-    let output = node.run(&["dsictl", "--json", "status", "--local"])?.ok()?;
-    serde_json::from_str(&output.stdout)
-        .map_err(|error| Failure::new(format!("{error}: {}", output.describe())))
-}
-
 /// Key epoch that a node's kernel stamps with.
 fn epoch(node: &Node) -> Result<u64, Failure> {
-    Ok(status(node)?["key_epoch"].as_u64().unwrap_or_default())
+    Ok(status(node)?["key-epoch"].as_u64().unwrap_or_default())
 }
 
 /// Answers of colby's datagram server to a node.
@@ -135,7 +127,8 @@ fn answered(cluster: &Cluster, mark: u64, from: &str, family: Family) -> Result<
     first.ok_or_else(|| Failure::new("no datagram was answered"))
 }
 
-fn rotate(cluster: &Cluster, epoch_after: u64) -> TestResult {
+fn rotate(cluster: &Cluster) -> TestResult {
+    let epoch_after = epoch(cluster.node("colby")?)? + 1;
     // As soon as the nodes have come through the last change.
     until("the keys to be changed", || {
         let rotate = ["key", "rotate", "--timeout", "170s"];
@@ -192,7 +185,7 @@ fn under_traffic(cluster: &mut Cluster) -> TestResult {
         })
         .into_iter()
         .collect::<Result<_, Failure>>()?;
-    rotate(cluster, 2)?;
+    rotate(cluster)?;
     traffic.flows(cluster)?;
     traffic.lost_nothing(cluster)?;
     no_key_refused(cluster, &before)?;
@@ -214,13 +207,20 @@ fn served(cluster: &Cluster, family: Family, frame: &Frame) -> TestResult {
 }
 
 fn old_keys(cluster: &mut Cluster) -> TestResult {
-    let first = kept(cluster)?.first.clone();
-    check_eq!(first.len(), 2, "datagrams that were kept");
+    let mut first = std::mem::take(&mut kept(cluster)?.first);
+    if first.is_empty() {
+        for family in [V4, V6] {
+            let mark = cluster.switch.mark();
+            message(cluster, "munster", "colby", family)?;
+            first.push((family, answered(cluster, mark, "munster", family)?));
+        }
+        rotate(cluster)?;
+    }
     // Valid for one change more: what is on its way must arrive.
     for (family, frame) in &first {
         served(cluster, *family, frame)?;
     }
-    rotate(cluster, 3)?;
+    rotate(cluster)?;
     let colby = cluster.node("colby")?;
     for (family, frame) in first {
         let (before, mark) = (Counters::of(colby)?, cluster.switch.mark());
@@ -229,7 +229,7 @@ fn old_keys(cluster: &mut Cluster) -> TestResult {
             Ok(Counters::of(colby)?.rise(&before, "refused-unknown-epoch")? == 1)
         })?;
         // Its twin, under the keys in use.
-        message(cluster, "munster", "colby", family, ALLOWED_MS)?.ok()?;
+        message(cluster, "munster", "colby", family)?;
         let now = answered(cluster, mark, "munster", family)?;
         check_eq!(
             echoes(cluster, mark, "munster", family)?.len(),
@@ -253,33 +253,28 @@ fn killed(cluster: &mut Cluster) -> TestResult {
     let traffic = Traffic::start(cluster, "munster", "colby", PAUSE_MS)?;
     let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
     let manager = smd(cluster, "munster")?;
-    let mut former = 3;
+    let mut former = epoch(colby)?;
     until("the change to begin", || {
         munster.run(&["kill", "-STOP", &manager])?.ok()?;
-        let rotate = ["key", "rotate", "--timeout", "10s"];
-        let output = control(cluster)?.dsictl(cluster, &rotate)?;
+        let rotate = colby.spawn("rotate", &["dsictl", "key", "rotate", "--timeout", "170s"])?;
+        let progress = rotate.wait_line("waiting for ");
+        if progress.is_ok_and(|line| line.contains("verify with") && line.contains("munster")) {
+            return Ok(true);
+        }
         // On a slow machine the server has given the manager up by now, and has gone on without it.
-        let is_over = output.stdout.contains("until they reconnect: munster");
+        let is_over = rotate.join()? == Some(0);
         former += u64::from(is_over);
         // Or the change before has not come to its end.
-        if is_over || output.stderr.contains("are still in use because of") {
-            munster.run(&["kill", "-CONT", &manager])?.ok()?;
-            control(cluster)?.wait_connected(cluster, "munster")?;
-            return Ok(false);
-        }
-        // On a slow machine, the error lists other nodes too.
-        let is_pending =
-            |line: &str| line.contains("not yet in use on") && line.contains("munster");
-        let stderr = output.exits_with(1)?.stderr;
+        let output = rotate.output()?;
         check!(
-            stderr.lines().any(is_pending),
-            "munster is not pending: {stderr}"
+            is_over || output.contains("are still in use because of"),
+            "{output}"
         );
-        Ok(true)
+        munster.run(&["kill", "-CONT", &manager])?.ok()?;
+        control(cluster)?.wait_connected(cluster, "munster")?;
+        Ok(false)
     })?;
-    let ssd = control(cluster)?.ssd.pid().to_string();
-    colby.run(&["kill", "-KILL", &ssd])?.ok()?;
-    control(cluster)?.ssd.join()?;
+    control(cluster)?.ssd.end_by(9)?;
     let started = Instant::now();
     let ssd = start_ssd(colby)?;
     // On a slow machine it may be over by now.
@@ -314,7 +309,7 @@ fn killed(cluster: &mut Cluster) -> TestResult {
 fn reloaded(cluster: &mut Cluster) -> TestResult {
     let limerick = cluster.node("limerick")?;
     for family in [V4, V6] {
-        message(cluster, "limerick", "colby", family, ALLOWED_MS)?.ok()?;
+        message(cluster, "limerick", "colby", family)?;
     }
     let before = status(limerick)?;
     check_eq!(before["mode"], "enforcing", "mode");
@@ -326,10 +321,10 @@ fn reloaded(cluster: &mut Cluster) -> TestResult {
         let same = |name: &str| now[name] == before[name];
         Ok([
             "mode",
-            "policy_version",
+            "policy-version",
             "snid",
             "cluster",
-            "key_epoch",
+            "key-epoch",
             "nodes",
         ]
         .iter()
@@ -340,19 +335,18 @@ fn reloaded(cluster: &mut Cluster) -> TestResult {
         "it is the same load"
     );
     for family in [V4, V6] {
-        message(cluster, "limerick", "colby", family, ALLOWED_MS)?.ok()?;
+        message(cluster, "limerick", "colby", family)?;
     }
     control(cluster)?.wait_connected(cluster, "limerick")
 }
 
-/// One message to a node's datagram server; what came of it.
-fn message(
-    cluster: &Cluster,
+/// A client that sends one message to a node's datagram server.
+fn client<'a>(
+    cluster: &'a Cluster,
     from: &str,
     to: &str,
     family: Family,
-    ms: &str,
-) -> Result<Output, Failure> {
+) -> Result<CommandOn<'a>, Failure> {
     let address = family.at(cluster.node(to)?, UDP);
     let argv = [
         "dsi-traffic",
@@ -360,14 +354,29 @@ fn message(
         "--to",
         &address,
         "--timeout-ms",
-        ms,
+        ALLOWED_MS,
     ];
-    Ok(cluster.node(from)?.run(&argv)?)
+    Ok(cluster.node(from)?.command(&argv))
+}
+
+/// Checks that a message is answered.
+fn message(cluster: &Cluster, from: &str, to: &str, family: Family) -> TestResult {
+    client(cluster, from, to, family)?.run()?.ok().map(drop)
+}
+
+/// Checks that a node denies a message from munster, because it does not know that node.
+fn munster_is_unknown(cluster: &Cluster, to: &str, family: Family) -> TestResult {
+    let node = cluster.node(to)?;
+    let before = Counters::of(node)?;
+    unanswered(client(cluster, "munster", to, family)?, || {
+        until("it to be refused as an unknown node's", || {
+            Ok(Counters::of(node)?.rise(&before, "refused-unknown-node")? > 0)
+        })
+    })
 }
 
 fn held_off(cluster: &mut Cluster) -> TestResult {
-    let from_munster = |cluster: &Cluster, ms: &str| message(cluster, "munster", "colby", V4, ms);
-    from_munster(cluster, ALLOWED_MS)?.ok()?;
+    message(cluster, "munster", "colby", V4)?;
     let control = control(cluster)?;
     let reason = ["--reason", "it scans", "--timeout", "170s"];
     control
@@ -377,13 +386,8 @@ fn held_off(cluster: &mut Cluster) -> TestResult {
         )?
         .ok()?
         .says("SnID 2 is quarantined, and rejected by 2 of 2 connected nodes")?;
-    let seen = || Counters::of(cluster.node("colby")?);
-    let before = seen()?;
-    from_munster(cluster, "1500")?.exits_with(11)?;
-    until("it to be refused as an unknown node's", || {
-        Ok(seen()?.rise(&before, "refused-unknown-node")? > 0)
-    })?;
-    message(cluster, "limerick", "colby", V4, ALLOWED_MS)?.ok()?;
+    munster_is_unknown(cluster, "colby", V4)?;
+    message(cluster, "limerick", "colby", V4)?;
     control
         .dsictl(
             cluster,
@@ -391,18 +395,14 @@ fn held_off(cluster: &mut Cluster) -> TestResult {
         )?
         .ok()?
         .says("is restored, and accepted by")?;
-    from_munster(cluster, ALLOWED_MS)?.ok()?;
+    message(cluster, "munster", "colby", V4)?;
     // The tests behind this one count on its manager.
-    until("its manager to be back", || {
-        let list = control.dsictl(cluster, &["node", "list"])?.ok()?;
-        let row = list.stdout.lines().find(|line| line.contains("munster"));
-        Ok(row.is_some_and(|row| row.contains("connected")))
-    })
+    control.wait_connected(cluster, "munster")
 }
 
 fn expelled(cluster: &mut Cluster) -> TestResult {
     for family in [V4, V6] {
-        message(cluster, "munster", "limerick", family, ALLOWED_MS)?.ok()?;
+        message(cluster, "munster", "limerick", family)?;
     }
     let lost = Traffic::start(cluster, "munster", "colby", PAUSE_MS)?;
     let twin = Traffic::start(cluster, "limerick", "colby", PAUSE_MS)?;
@@ -411,24 +411,21 @@ fn expelled(cluster: &mut Cluster) -> TestResult {
         .dsictl(cluster, &["node", "remove", "munster", "--timeout", "170s"])?
         .ok()?
         .says("SnID 2 is removed, and rejected by 2 of 2 connected nodes")?;
-    // It is over when the command is answered.
+    // A connection whose socket a process holds is aborted after the command has returned.
     let colby = cluster.node("colby")?;
-    let aborted = Counters::of(colby)?.rise(&before[1], "flows-aborted")?;
-    check!(aborted > 0, "none of its connections was aborted");
-    for (to, before) in [("colby", &before[1]), ("limerick", &before[2])] {
-        let refused = || Counters::of(cluster.node(to)?)?.rise(before, "refused-unknown-node");
+    until("its connections to be aborted", || {
+        Ok(Counters::of(colby)?.rise(&before[1], "flows-aborted")? > 0)
+    })?;
+    // Its denials would hide those of the messages below.
+    drop(lost);
+    for to in ["colby", "limerick"] {
         for family in [V4, V6] {
-            let so_far = refused()?;
-            message(cluster, "munster", to, family, "1500")?.exits_with(11)?;
-            until("it to be refused as an unknown node's", || {
-                Ok(refused()? > so_far)
-            })?;
+            munster_is_unknown(cluster, to, family)?;
         }
         check_eq!(status(cluster.node(to)?)?["nodes"], 2, "nodes of {to}");
     }
     twin.flows(cluster)?;
     twin.lost_nothing(cluster)?;
-    drop(lost);
     // Its certificate opens nothing, and its SnID is not given out again.
     cluster
         .node("munster")?

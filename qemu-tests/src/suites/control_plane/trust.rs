@@ -1,8 +1,7 @@
 //! Tests, with an administrator's commands, that a copied token or key does not let another machine join, that the
 //! cluster can change its root CA under traffic, and that a quarantine reaches a node that cannot reach the server.
 //!
-//! Each test depends on the previous one. colby runs the server. munster joins with its TPM, and limerick with a
-//! certificate.
+//! colby runs the server. munster joins with its TPM, and limerick with a certificate.
 
 use std::time::Instant;
 
@@ -10,14 +9,15 @@ use dsi_enrolment::token::{JoinToken, Joining};
 use serde_json::Value;
 
 use crate::support::deployment::{
-    Control, Families, PORT, insmod, start_smd, start_ssd, wait_connected,
+    Control, Families, PORT, insmod, start_smd, start_ssd, unanswered, wait_connected,
+    wait_for_keys,
 };
 use crate::support::enrol::status;
 use crate::support::policies::{self, Counters, document, network, until};
 use crate::support::traffic::{self, ALLOWED_MS, Traffic, UDP, V4, V6, ZONE_10};
 use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Failure;
-use dsi_harness::node::{Node, Output};
+use dsi_harness::node::{CommandOn, Node};
 use dsi_harness::suite::{Need, Suite, TestResult};
 
 use dsi_harness::{check_eq, tests};
@@ -87,7 +87,67 @@ fn start_manager(cluster: &mut Cluster, name: &str) -> TestResult {
     let control: Option<&mut Control> = cluster.kept.as_mut().and_then(|kept| kept.downcast_mut());
     let control = control.ok_or_else(|| Failure::new("the setup has left nothing"))?;
     control.smd.push((name.into(), smd));
+    wait_for_keys(cluster.node(name)?)?;
     wait_connected(cluster.node("colby")?, name)
+}
+
+fn is_member(cluster: &Cluster, name: &str) -> Result<bool, Failure> {
+    let control: &Control = policies::kept(cluster)?;
+    Ok(control.smd.iter().any(|(of, _)| of == name))
+}
+
+/// Joins munster with its TPM and from its own address only, unless it is a member.
+fn join_munster(cluster: &mut Cluster) -> TestResult {
+    if is_member(cluster, "munster")? {
+        return Ok(());
+    }
+    let [munster, colby, _] = nodes(cluster)?;
+    let tpm = munster.sh("smd tpm --pcrs 7,9")?.ok()?.stdout;
+    let demands = format!(
+        "munster {} --tpm {} --from {}",
+        addresses(munster),
+        tpm.trim(),
+        munster.ip
+    );
+    token(colby, &demands, &[munster])?;
+    munster.sh(JOIN)?.ok()?;
+    start_manager(cluster, "munster")
+}
+
+/// Joins the nodes that are not members yet.
+fn join_all(cluster: &mut Cluster) -> TestResult {
+    join_munster(cluster)?;
+    if is_member(cluster, "limerick")? {
+        return Ok(());
+    }
+    let [_, colby, limerick] = nodes(cluster)?;
+    token(
+        colby,
+        &format!("limerick {}", addresses(limerick)),
+        &[limerick],
+    )?;
+    limerick.sh(JOIN)?.ok()?;
+    start_manager(cluster, "limerick")
+}
+
+/// Applies the suite's policy, unless it is active.
+fn enforce(cluster: &Cluster) -> TestResult {
+    let control: &Control = policies::kept(cluster)?;
+    let own = network("2", "", "2", "send receive connect");
+    control.ensure_policy(
+        cluster,
+        "/root/trust.xml",
+        &document("enforcing", &[&own, ZONE_10]),
+    )
+}
+
+/// Copies munster's identity to `/root/stolen` on limerick.
+fn steal(munster: &Node, limerick: &Node) -> TestResult {
+    for file in ["node.json", "node.key", "ca.pem", "anchor.der"] {
+        let bytes = munster.read(&format!("/var/lib/dsi/node/{file}"))?;
+        limerick.write_mode(&format!("/root/stolen/{file}"), bytes, 0o600)?;
+    }
+    Ok(())
 }
 
 fn alarmed(colby: &Node, reason: &str) -> TestResult {
@@ -121,11 +181,9 @@ fn by_tpm(cluster: &mut Cluster) -> TestResult {
 }
 
 fn stolen(cluster: &mut Cluster) -> TestResult {
+    join_munster(cluster)?;
     let [munster, colby, limerick] = nodes(cluster)?;
-    for file in ["node.json", "node.key", "ca.pem", "anchor.der"] {
-        let bytes = munster.read(&format!("/var/lib/dsi/node/{file}"))?;
-        limerick.write_mode(&format!("/root/stolen/{file}"), bytes, 0o600)?;
-    }
+    steal(munster, limerick)?;
     // Or the thief would give it the SnID of munster.
     limerick.run(&["rmmod", "dsm"])?.ok()?;
     let thief = limerick.spawn("thief", &["smd", "run", "--dir", "/root/stolen"])?;
@@ -180,7 +238,9 @@ fn forge(node: &Node, change: impl FnOnce(&mut JoinToken)) -> TestResult {
 }
 
 fn misused(cluster: &mut Cluster) -> TestResult {
-    let [_, colby, limerick] = nodes(cluster)?;
+    join_all(cluster)?;
+    let [munster, colby, limerick] = nodes(cluster)?;
+    steal(munster, limerick)?;
     // Its address is taken: whatever becomes of the token, it does not join.
     let join = format!("{JOIN} --dir /root/kerry");
     token(colby, "kerry --ttl 1s", &[limerick])?;
@@ -223,7 +283,13 @@ fn foreign(cluster: &mut Cluster) -> TestResult {
 }
 
 fn reader(cluster: &mut Cluster) -> TestResult {
-    let [munster, colby, _] = nodes(cluster)?;
+    join_all(cluster)?;
+    let [munster, colby, limerick] = nodes(cluster)?;
+    // An alarm to read: a token is used from the wrong address.
+    token(colby, &format!("cork --from {}", munster.ip), &[limerick])?;
+    limerick
+        .sh(&format!("{JOIN} --dir /root/cork"))?
+        .exits_with(1)?;
     let token = colby.sh("dsictl admin add bert --role read")?.ok()?.stdout;
     munster.write_mode("/root/bert.token", token, 0o600)?;
     munster
@@ -246,6 +312,7 @@ fn reader(cluster: &mut Cluster) -> TestResult {
 
 /// Prints how long the command takes, beside one that changes nothing: the machines are emulated.
 fn timed(cluster: &mut Cluster) -> TestResult {
+    join_all(cluster)?;
     let [munster, colby, _] = nodes(cluster)?;
     for (command, known) in [("list", 3), ("quarantine limerick --timeout 170s", 2)] {
         let began = Instant::now();
@@ -269,11 +336,10 @@ fn roots(colby: &Node) -> Result<Value, Failure> {
 }
 
 fn next_root(cluster: &mut Cluster) -> TestResult {
+    join_all(cluster)?;
+    enforce(cluster)?;
     let [_, colby, limerick] = nodes(cluster)?;
     let control: &Control = policies::kept(cluster)?;
-    let own = network("2", "", "2", "send receive connect");
-    colby.write("/root/trust.xml", document("enforcing", &[&own, ZONE_10]))?;
-    control.apply(cluster, "/root/trust.xml")?;
     let streams = || Ok::<_, Failure>(control.ssd.output()?.matches("manager connected").count());
     let before = streams()?;
     let _answering = traffic::serve(limerick)?;
@@ -306,43 +372,55 @@ fn next_root(cluster: &mut Cluster) -> TestResult {
     Ok(())
 }
 
-fn ask(from: &Node, to: &Node, ms: &str) -> Result<Output, Failure> {
-    Ok(from.run(&[
+fn ask<'a>(from: &'a Node, to: &Node) -> CommandOn<'a> {
+    let to = V4.at(to, UDP);
+    from.command(&[
         "dsi-traffic",
         "udp-client",
         "--to",
-        &V4.at(to, UDP),
+        &to,
         "--timeout-ms",
-        ms,
-    ])?)
+        ALLOWED_MS,
+    ])
 }
 
 fn cut_off(cluster: &mut Cluster) -> TestResult {
+    join_all(cluster)?;
+    enforce(cluster)?;
     let [munster, colby, limerick] = nodes(cluster)?;
     let _answering = traffic::serve(limerick)?;
     limerick.sh(&format!(
         "nft 'add table inet cut; add chain inet cut in {{ type filter hook input priority 0; }}; add rule inet cut in tcp sport {PORT} drop'"
     ))?.ok()?;
-    ask(munster, limerick, ALLOWED_MS)?.ok()?;
+    // Otherwise both ends would notice only after the keep-alive timeout.
+    limerick.sh(&format!("ss --kill dport = :{PORT}"))?.ok()?;
+    ask(munster, limerick).run()?.ok()?;
     // It waits for limerick, or has given it up.
     colby
-        .sh("dsictl node quarantine munster --timeout 20s")?
+        .sh("dsictl node quarantine munster --timeout 170s")?
         .says("limerick")?;
     limerick.wait_line("/var/log/dsi-test/smd.log", "another manager reports")?;
     until("its kernel to forget the node", || {
         Ok(status(limerick)?["nodes"] == 2)
     })?;
     let before = Counters::of(limerick)?;
-    ask(munster, limerick, "1500")?.exits_with(11)?;
-    until("it to be refused as an unknown node's", || {
-        Ok(Counters::of(limerick)?.rise(&before, "refused-unknown-node")? > 0)
+    unanswered(ask(munster, limerick), || {
+        until("it to be refused as an unknown node's", || {
+            Ok(Counters::of(limerick)?.rise(&before, "refused-unknown-node")? > 0)
+        })?;
+        ask(colby, limerick).run()?.ok()
     })?;
-    ask(colby, limerick, ALLOWED_MS)?.ok().map(drop)
+    limerick.sh("nft delete table inet cut")?.ok().map(drop)
 }
 
 fn not_restored(cluster: &mut Cluster) -> TestResult {
-    let [munster, colby, limerick] = nodes(cluster)?;
-    limerick.sh("nft delete table inet cut")?.ok()?;
+    join_all(cluster)?;
+    let [munster, colby, _] = nodes(cluster)?;
+    if status(colby)?["nodes"] == 3 {
+        colby
+            .sh("dsictl node quarantine munster --timeout 170s")?
+            .ok()?;
+    }
     munster
         .sh("echo rootkit | tpm2 pcrevent --tcti device:/dev/tpmrm0 9")?
         .ok()?;
