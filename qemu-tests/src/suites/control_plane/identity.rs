@@ -9,7 +9,8 @@ mod verifiers;
 
 use std::time::Duration;
 
-use crate::support::deployment::{Control, Families, insmod, start_smd, start_ssd};
+use crate::support::deployment::{Control, Families, start_smd, start_ssd};
+use crate::support::enrol::load;
 use crate::support::policies::{kept, until};
 use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Failure;
@@ -125,7 +126,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     let homes = homes.map(|zone| format!("install -d -o {} {}", zone.uid(), zone.home()));
     let homes = homes.collect::<Vec<_>>().join(" && ");
     for node in cluster.nodes() {
-        insmod(node, &[])?;
+        load(node, &[])?;
         node.sh(&homes)?.ok()?;
         write_smd_settings(node, "1h")?;
     }
@@ -186,6 +187,13 @@ fn fetch(node: &Node, zone: Zone) -> TestResult {
         Some(output) => output.ok()?.says(&zone.id()).map(drop),
         None => waited,
     }
+}
+
+/// Waits until a node accepts a token. The key of a new CA reaches other nodes a little later than its own.
+fn wait_accepted(node: &Node, token: &str) -> TestResult {
+    until("the token to be accepted", || {
+        Ok(WEB.go(node, &["validate", token, "reports"])?.code == Some(0))
+    })
 }
 
 /// Tokens last an hour, so that none expires during a test on a slow machine.

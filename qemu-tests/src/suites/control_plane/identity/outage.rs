@@ -1,6 +1,8 @@
 //! Identities while something is wrong: a flood, a quarantined node, no server.
 
-use super::{DB, GO, MAIL, WEB, apply, control, fetch, nodes, restart_manager, resume_server};
+use super::{
+    DB, GO, MAIL, WEB, apply, control, fetch, nodes, restart_manager, resume_server, wait_accepted,
+};
 use crate::support::policies::until;
 use dsi_harness::check;
 use dsi_harness::cluster::Cluster;
@@ -10,6 +12,9 @@ use dsi_harness::suite::TestResult;
 
 pub fn flood(cluster: &mut Cluster) -> TestResult {
     let [_, colby] = nodes(cluster)?;
+    for zone in [DB, MAIL] {
+        fetch(colby, zone)?;
+    }
     let flood = MAIL.command(colby, &[GO, "flood"]).spawn("flood")?;
     flood.wait_line_for("limited: EOF", 3 * PATIENCE)?;
     // At the first attempt.
@@ -46,7 +51,7 @@ pub fn quarantine(cluster: &mut Cluster) -> TestResult {
         control(cluster)?.dsictl(cluster, &args)?.ok()
     };
     let (chain, token) = credentials(colby)?;
-    validate(&token)?.ok()?;
+    wait_accepted(munster, &token)?;
 
     node(&["quarantine", "--reason", "a test"])?;
     until("colby's CA to be revoked", || {
@@ -73,6 +78,7 @@ pub fn without_server(cluster: &mut Cluster) -> TestResult {
     let watch = DB.command(colby, &[GO, "watch"]).spawn("watch-db")?;
     watch.wait_line("update")?;
     fetch(colby, DB)?;
+    wait_accepted(cluster.node("munster")?, &DB.read(colby, "token.jwt")?)?;
     let before = DB.read(colby, "svid.pem")?;
     control(cluster)?.ssd.stop()?;
     restart_manager(cluster, "colby")?;

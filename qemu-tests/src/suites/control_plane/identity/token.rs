@@ -173,6 +173,7 @@ pub fn zone_change(cluster: &mut Cluster) -> TestResult {
         "<transition><parent_ScID>{from}</parent_ScID><binary_ScID>{to}</binary_ScID><new_ScID>{to}</new_ScID></transition>"
     );
     apply(cluster, &format!("<rules>{transition}</rules>"))?;
+    fetch(colby, DB)?;
     colby.write("/home/db/holder.py", HOLDER)?;
     let holder = format!("exec python3 holder.py {program}");
     let holder = shell(DB, colby, &holder).spawn("holder")?;

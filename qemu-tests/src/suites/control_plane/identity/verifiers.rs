@@ -1,6 +1,9 @@
 //! What standard verifiers accept, and that they bound what a node's CA can sign.
 
-use super::{DB, PYTHON, PYTHON_PATIENCE, VAULT, WEB, Zone, control, fetch, nodes, restart_server};
+use super::{
+    DB, PYTHON, PYTHON_PATIENCE, VAULT, WEB, Zone, control, fetch, nodes, restart_server,
+    wait_accepted,
+};
 use crate::support::policies::until;
 use dsi_harness::cluster::Cluster;
 use dsi_harness::fault::Failure;
@@ -34,6 +37,7 @@ pub fn openssl_and_go(cluster: &mut Cluster) -> TestResult {
     let verified = WEB.go(munster, &["verify", "peer.pem"])?;
     verified.ok()?.says(&DB.id())?;
     let token = DB.read(colby, "token.jwt")?;
+    wait_accepted(munster, &token)?;
     let validate = |audience| WEB.go(munster, &["validate", &token, audience]);
     validate("reports")?.ok()?.says(&DB.id())?;
     validate("payments")?.exits_with(2).map(drop)
