@@ -9,11 +9,12 @@ use serde_json::Value;
 use dsi_harness::cluster::{Cluster, NodeSpec, address6};
 use dsi_harness::fault::Failure;
 use dsi_harness::images::GUEST_MODULE;
-use dsi_harness::node::{Node, Output, Process};
+use dsi_harness::node::{CommandOn, Node, Output, Process};
 use dsi_harness::suite::{Need, Suite, TestResult};
 use dsi_harness::{check, check_eq, tests};
 
 use crate::support::deployment::{Control, Families, insmod, start_smd};
+use crate::support::enrol::in_zone;
 use crate::support::policies::{self, Counters, until};
 
 /// The suite.
@@ -130,25 +131,30 @@ fn path<'a>(client: &'a Node, server: &'a Node, address: &'a str) -> Path<'a> {
     }
 }
 
-impl Path<'_> {
-    fn is_answered(self, zone: &str) -> Result<bool, Failure> {
+impl<'a> Path<'a> {
+    /// A client that sends a line and prints the answer.
+    fn client(self, zone: &str, connect_timeout: u32) -> CommandOn<'a> {
         let host = |address: &str| match address.contains(':') {
             true => format!("[{address}]"),
             false => address.to_owned(),
         };
         let bind = self.source.map(|it| format!(",bind={}", host(it)));
         let (to, bind) = (host(self.address), bind.unwrap_or_default());
-        let to = format!("TCP:{to}:5432,connect-timeout=1{bind}");
-        let command = [
-            "dsictl", "run", "--scid", zone, "--", "socat", "-t9", "-", &to,
-        ];
-        let command = self.client.command(&[self.prefix, &command].concat());
-        Ok(command.stdin("echoed\n").run()?.stdout == "echoed\n")
+        let socat = format!(
+            "exec socat -t170 - 'TCP:{to}:5432,connect-timeout={connect_timeout}{bind}' <<END\nechoed\nEND"
+        );
+        let script = in_zone(zone, &socat);
+        self.client
+            .command(&[self.prefix, &["sh", "-c", &script]].concat())
     }
 
+    /// Waits until the zone gets an answer. The address may be on its way to the nodes, so the timeout starts short.
     fn allows(self, zone: &str) -> TestResult {
-        let what = format!("zone {zone} to reach {}", self.address);
-        until(&what, || self.is_answered(zone))
+        let mut timeout = 1;
+        until(&format!("zone {zone} to reach {}", self.address), || {
+            timeout = 32.min(2 * timeout);
+            Ok(self.client(zone, timeout).run()?.stdout == "echoed\n")
+        })
     }
 
     /// The zone never gets an answer, and one of the two kernels counts a denial for this reason.
@@ -159,14 +165,29 @@ impl Path<'_> {
             Ok::<_, Failure>(of(self.server)? + of(self.client)?)
         };
         let before = count()?;
+        let start = || self.client(zone, 170).spawn("denied");
+        let mut client = start()?;
         until(&format!("{counter} on {}", self.address), || {
-            check!(
-                !self.is_answered(zone)?,
-                "zone {zone} reached {}",
-                self.address
-            );
-            Ok(count()? > before)
-        })
+            let is_counted = count()? > before;
+            // It exits if its own node denies it, or if an address is not usable yet.
+            if !client.is_running()? {
+                check!(
+                    client.join()? != Some(0),
+                    "zone {zone} reached {}",
+                    self.address
+                );
+                if !is_counted {
+                    client = start()?;
+                }
+            }
+            Ok(is_counted)
+        })?;
+        check!(
+            !client.output()?.contains("echoed"),
+            "zone {zone} reached {}",
+            self.address
+        );
+        Ok(())
     }
 
     /// Under [`RULES`], only a verified label lets `app` in.
@@ -407,7 +428,7 @@ fn reloaded(cluster: &mut Cluster) -> TestResult {
     munster.poll(&["dsictl", "status", "--local"], "enforcing")?;
     path(munster, colby, "10.77.0.30").is_labelled()?;
     // The server has lost its zone with the module.
-    munster.sh("kill $(pidof socat)")?;
+    policies::kept::<Kept>(cluster)?.servers[1].stop()?;
     let server = serve(munster, &[])?;
     container_is_labelled(munster)?;
     if let Some(kept) = cluster

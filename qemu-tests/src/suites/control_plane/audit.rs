@@ -12,11 +12,12 @@ use serde_json::Value;
 
 use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Failure;
-use dsi_harness::node::{Node, Output, Process};
+use dsi_harness::node::{CommandOn, Node, Output, Process};
 use dsi_harness::suite::{Need, Suite, TestResult};
-use dsi_harness::tests;
+use dsi_harness::{check, tests};
 
-use crate::support::deployment::{Control, Families, insmod};
+use crate::support::deployment::{Control, Families, unanswered};
+use crate::support::enrol::load;
 use crate::support::policies;
 use crate::support::traffic::ALLOWED_MS;
 
@@ -94,7 +95,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     for node in [colby, munster] {
         node.sh("mkdir -p /run/cgroup && mount -t cgroup2 none /run/cgroup")?
             .ok()?;
-        insmod(node, &[])?;
+        load(node, &[])?;
     }
     let members = [("colby", 1), ("munster", 2)];
     let control = Control::start_direct(cluster, "colby", &members, Families::Both)?;
@@ -119,13 +120,18 @@ fn serve(node: &Node, zone: &str, unit: &str, mode: &str, port: u16) -> Result<P
     Ok(server)
 }
 
-/// Runs `dsi-traffic` with these arguments, in a zone unless that is empty.
-fn traffic(node: &Node, zone: &str, arguments: &[&str]) -> Result<Output, Failure> {
+/// `dsi-traffic` with these arguments, in a zone unless that is empty.
+fn command<'a>(node: &'a Node, zone: &str, arguments: &[&str]) -> CommandOn<'a> {
     let run: &[&str] = match zone {
         "" => &[],
         _ => &["dsictl", "run", "--scid", zone, "--"],
     };
-    Ok(node.run(&[run, &["dsi-traffic"], arguments].concat())?)
+    node.command(&[run, &["dsi-traffic"], arguments].concat())
+}
+
+/// Runs it to its end.
+fn traffic(node: &Node, zone: &str, arguments: &[&str]) -> Result<Output, Failure> {
+    Ok(command(node, zone, arguments).run()?)
 }
 
 /// Runs a client that must be answered.
@@ -134,10 +140,16 @@ fn allowed(node: &Node, zone: &str, arguments: &[&str]) -> TestResult {
     traffic(node, zone, &arguments)?.ok().map(drop)
 }
 
-/// Runs a client that must time out.
-fn denied(node: &Node, zone: &str, arguments: &[&str]) -> TestResult {
-    let arguments = [arguments, &["--timeout-ms", "200"]].concat();
-    traffic(node, zone, &arguments)?.exits_with(11).map(drop)
+/// Runs a client whose arguments start with `MODE --to ADDRESS`, and waits until `server` logs its denial.
+fn denied([node, server]: [&Node; 2], zone: &str, arguments: &[&str]) -> TestResult {
+    let (_, port) = arguments[2].rsplit_once(':').unwrap_or_default();
+    let arguments = [arguments, &["--timeout-ms", ALLOWED_MS]].concat();
+    let mark = server.kernel_mark();
+    let denial = unanswered(command(node, zone, &arguments), || {
+        server.wait_kernel_line(mark, &format!(":{port} "))
+    })?;
+    check!(denial.contains("denied"), "{denial}");
+    Ok(())
 }
 
 /// Runs `dsictl --json` as the administrator.

@@ -3,11 +3,11 @@
 
 use dsi_harness::cluster::{Cluster, NodeSpec, address6};
 use dsi_harness::fault::Failure;
-use dsi_harness::node::{Node, Output, Process};
+use dsi_harness::node::{CommandOn, Node, Output, Process};
 use dsi_harness::suite::{Need, Suite, TestResult};
 use dsi_harness::{check, tests};
 
-use crate::support::deployment::{Control, Families, insmod, start_smd, start_ssd};
+use crate::support::deployment::{Control, Families, insmod, start_smd, start_ssd, unanswered};
 use crate::support::policies::{self, Counters, until};
 
 /// The suite.
@@ -84,21 +84,13 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     Ok(())
 }
 
-fn write_policy(cluster: &Cluster, settings: &str) -> Result<&'static str, Failure> {
+/// Applies the policy with these settings, unless it is active.
+fn apply(cluster: &Cluster, settings: &str) -> TestResult {
     let policy = format!(
         "<DSP xmlns='urn:dsi:dsp:1' {settings}><allow from='default' to='default'/>\
          <allow from='outside' to='default' tcp='{RULED}' udp='{RULED}'/></DSP>"
     );
-    cluster
-        .node("colby")?
-        .write("/root/perimeter.xml", policy)?;
-    Ok("/root/perimeter.xml")
-}
-
-fn apply(cluster: &Cluster, settings: &str) -> TestResult {
-    control(cluster)?
-        .apply(cluster, write_policy(cluster, settings)?)
-        .map(drop)
+    control(cluster)?.ensure_policy(cluster, "/root/perimeter.xml", &policy)
 }
 
 fn close(cluster: &Cluster) -> TestResult {
@@ -109,23 +101,32 @@ fn close(cluster: &Cluster) -> TestResult {
         .map(drop)
 }
 
-/// Sends a line to an address of `socat`, and prints the reply.
-fn send(from: &Node, to: &str) -> Result<Output, Failure> {
-    let timeout = if to.starts_with("TCP") {
-        ",connect-timeout=1"
-    } else {
-        ""
+/// Sends a line to an address of `socat`, and prints the reply. `timeout` is in seconds.
+fn client<'a>(from: &'a Node, to: &str, timeout: u32) -> CommandOn<'a> {
+    let connect = match to.starts_with("TCP") {
+        true => format!(",connect-timeout={timeout}"),
+        false => String::new(),
     };
-    Ok(from
-        .command(&["socat", "-t", "1", "-", &format!("{to}{timeout}")])
-        .stdin("echoed\n")
-        .run()?)
+    let script =
+        format!("exec socat -t {timeout} - '{to},readbytes=7{connect}' <<END\nechoed\nEND");
+    from.command(&["sh", "-c", &script])
+}
+
+/// Waits until a client's output is as expected. The table may be changing, so the timeout starts short and doubles.
+fn wait_for(from: &Node, to: &str, what: &str, is_expected: fn(&Output) -> bool) -> TestResult {
+    let mut timeout = 1;
+    until(&format!("{what} from {to}"), || {
+        timeout = 32.min(2 * timeout);
+        Ok(is_expected(&client(from, to, timeout).run()?))
+    })
+}
+
+fn rejects(from: &Node, to: &str) -> TestResult {
+    wait_for(from, to, "a rejection", |it| it.stderr.contains("refused"))
 }
 
 fn answers(from: &Node, to: &str) -> TestResult {
-    until(&format!("a reply from {to}"), || {
-        Ok(send(from, to)?.stdout == "echoed\n")
-    })
+    wait_for(from, to, "a reply", |it| it.stdout == "echoed\n")
 }
 
 /// The packets that a node's perimeter has counted.
@@ -142,9 +143,10 @@ fn refused(node: &Node) -> Result<u64, Failure> {
 /// The perimeter counts the packet, and neither a reply nor a rejection comes back.
 fn is_dropped(colby: &Node, from: &Node, to: &str) -> TestResult {
     let before = refused(colby)?;
-    send(from, to)?.says_not("refused")?.says_not("echoed")?;
-    until(&format!("{to} to be counted"), || {
-        Ok(refused(colby)? > before)
+    unanswered(client(from, to, 170), || {
+        until(&format!("{to} to be counted"), || {
+            Ok(refused(colby)? > before)
+        })
     })
 }
 
@@ -154,10 +156,7 @@ fn open(cluster: &mut Cluster) -> TestResult {
     for address in addresses(colby) {
         answers(munster, &format!("TCP:{address}:{UNRULED}"))?;
         answers(munster, &format!("UDP:{address}:{UNRULED}"))?;
-        let unused = format!("TCP:{address}:{UNUSED}");
-        until("a reset", || {
-            Ok(send(munster, &unused)?.stderr.contains("refused"))
-        })?;
+        rejects(munster, &format!("TCP:{address}:{UNUSED}"))?;
     }
     let modules = colby.run(&["cat", "/proc/modules"])?.says("dsm")?;
     modules
@@ -210,7 +209,7 @@ fn basics(cluster: &mut Cluster) -> TestResult {
     let advert = |hops| format!("IP6-SENDTO:{v6}:112,ipv6-unicast-hops={hops}");
     is_dropped(colby, munster, &advert(64))?;
     until("a VRRP packet from the link", || {
-        send(munster, &advert(255))?;
+        client(munster, &advert(255), 0).run()?;
         Ok(vrrp.output()?.contains("echoed"))
     })
 }
@@ -246,7 +245,7 @@ fn container(cluster: &mut Cluster) -> TestResult {
     is_dropped(colby, munster, &format!("TCP:{}:9001", colby.ip))?;
     for to in ["172.17.0.1".to_owned(), munster.ip.to_string()] {
         let script = format!(
-            "echo echoed | ip netns exec box socat -t 5 - TCP:{to}:{UNRULED},connect-timeout=5"
+            "echo echoed | ip netns exec box socat -t 170 - TCP:{to}:{UNRULED},connect-timeout=30"
         );
         colby.poll(&["sh", "-c", &script], "echoed")?;
     }
@@ -260,9 +259,7 @@ fn container(cluster: &mut Cluster) -> TestResult {
     };
     let ruled = format!("TCP:{}:{RULED}", colby.ip);
     reject("-A")?;
-    until("a rejection", || {
-        Ok(send(munster, &ruled)?.stderr.contains("refused"))
-    })?;
+    rejects(munster, &ruled)?;
     reject("-D")?;
     answers(munster, &ruled)?;
     colby
@@ -380,18 +377,18 @@ fn enrolment(cluster: &mut Cluster) -> TestResult {
 /// The table outlives the manager that loaded it, and the next one removes it.
 fn reopened(cluster: &mut Cluster) -> TestResult {
     close(cluster)?;
-    let file = write_policy(cluster, "mode='enforcing' default='allow'")?;
     with_control(cluster, |cluster, control| {
         let colby = cluster.node("colby")?;
         colby.run(&["nft", "add", "table", "inet", "other"])?.ok()?;
         control.smd[0].1.stop()?;
         colby.run(&LIST)?.ok()?;
         control.smd[0].1 = start_smd(colby)?;
-        control.wait_connected(cluster, "colby")?;
-        control.apply(cluster, file)?;
-        let tables = || colby.run(&["nft", "list", "tables"])?.says("inet other");
-        until("the table to go", || {
-            Ok(!tables()?.stdout.contains("inet dsi"))
-        })
+        control.wait_connected(cluster, "colby")
+    })?;
+    apply(cluster, "mode='enforcing' default='allow'")?;
+    let colby = cluster.node("colby")?;
+    let tables = || colby.run(&["nft", "list", "tables"])?.says("inet other");
+    until("the table to go", || {
+        Ok(!tables()?.stdout.contains("inet dsi"))
     })
 }

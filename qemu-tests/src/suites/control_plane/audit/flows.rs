@@ -63,13 +63,13 @@ pub(super) fn known_mix(cluster: &mut Cluster) -> TestResult {
         allowed(outside, "", &["tcp-client", "--to", &web])?;
         let leaving = family.at(outside, OUTSIDE_TCP);
         allowed(munster, "", &["tcp-client", "--to", &leaving])?;
-        denied(colby, GUEST, &["tcp-client", "--to", &tcp])?;
+        denied([colby, munster], GUEST, &["tcp-client", "--to", &tcp])?;
         denied(
-            colby,
+            [colby, munster],
             GUEST,
             &["udp-client", "--to", &udp, "--bind", &other],
         )?;
-        denied(outside, "", &["tcp-client", "--to", &tcp])?;
+        denied([outside, munster], "", &["tcp-client", "--to", &tcp])?;
         let address = family.of(outside);
         let with_outside = [
             format!("outside -> web munster {address} tcp 8080 allowed customers"),
@@ -93,8 +93,11 @@ pub(super) fn known_mix(cluster: &mut Cluster) -> TestResult {
     waited
 }
 
-/// Selects from the flows of [`known_mix`].
+/// Selects from the flows of [`known_mix`], and makes them if they are missing.
 pub(super) fn filters(cluster: &mut Cluster) -> TestResult {
+    if counts(cluster, &["--port", PORTS])?.is_empty() {
+        known_mix(cluster)?;
+    }
     let [colby, munster, _] = machines(cluster)?;
     for (filter, expected) in [
         ("--zone web --protocol tcp --port 5432,8080", 7),

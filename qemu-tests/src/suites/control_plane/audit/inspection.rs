@@ -102,10 +102,18 @@ pub(super) fn lists(cluster: &mut Cluster) -> TestResult {
     Ok(())
 }
 
-/// Sends a marker from a zone to an echo server, until it comes back.
+/// Sends a marker from a zone to an echo server, and waits until it comes back.
 fn echo(node: &Node, zone: &str, to: &str, marker: &str) -> TestResult {
-    let script = format!("echo {marker} | dsictl run --scid {zone} -- socat - {to}");
-    node.poll(&["sh", "-c", &script], marker).map(drop)
+    let to = format!("{to},readbytes={}", marker.len());
+    let client = [
+        "dsictl", "run", "--scid", zone, "--", "socat", "-t170", "-", &to,
+    ];
+    node.command(&client)
+        .stdin(marker)
+        .run()?
+        .ok()?
+        .says(marker)
+        .map(drop)
 }
 
 /// The interface, direction, protocols, ScID and SnID of the labelled packets in a capture.
@@ -150,7 +158,7 @@ pub(super) fn capture(cluster: &mut Cluster) -> TestResult {
         colby.read(&file)
     };
 
-    // A marker may be sent twice, so only the label identifies its echo. tshark fails on a half-written packet.
+    // Only the label identifies the echo of a marker. tshark fails on a half-written packet.
     let last_echo = "colby 0x00000001 17 20 2";
     let web = record("web", &|file| {
         count(file, markers[2]) >= 2 && labels(colby, file).is_ok_and(|it| it.contains(last_echo))

@@ -83,7 +83,7 @@ fn with_broad_policy(cluster: &Cluster) -> TestResult {
     let server = serve(munster, super::DB, "db.service", "tcp-server", SPARE_TCP)?;
     control.apply(cluster, FILE)?;
     traffic()?;
-    denied(colby, SHOP, &["tcp-client", "--to", &spare])?;
+    denied([colby, munster], SHOP, &["tcp-client", "--to", &spare])?;
     server.stop()?;
     Ok(())
 }
