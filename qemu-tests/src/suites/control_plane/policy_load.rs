@@ -4,7 +4,7 @@
 //! One valid request of each kind is sent with the kernel's own netlink client. The variants use DSI's client, which
 //! starts faster.
 
-use crate::support::enrol::{load, members, requests, status, tell, ynl, ynl_all};
+use crate::support::enrol::{load, members, requests, status, tell, tell_all, ynl};
 use crate::support::signer::{
     Signer, anchor_request, image, image_for, install, install_requests, sign_all, signer_set,
     signers_request,
@@ -138,8 +138,31 @@ fn signer(cluster: &Cluster) -> Result<&Signer, Failure> {
     signers(cluster).map(|[signer, ..]| signer)
 }
 
+/// Installs a version that the anchor's signer has signed, unless the kernel has at least that one.
+fn at_least(cluster: &Cluster, version: u64) -> TestResult {
+    if status(cluster.node("munster")?)?["policy-version"].as_u64() >= Some(version) {
+        return Ok(());
+    }
+    hand(cluster, version, &[signer(cluster)?], None)
+}
+
+/// Installs version 6 and [`next_signers`], unless the kernel has them.
+fn with_next_signers(cluster: &Cluster) -> TestResult {
+    at_least(cluster, 6)?;
+    let node = cluster.node("munster")?;
+    if status(node)?["signers-version"] == 1 {
+        return Ok(());
+    }
+    let set = next_signers(cluster)?;
+    let signature = sign_all(&set, &signers(cluster)?.each_ref())?;
+    tell(node, &[signers_request(&set, &signature)])?
+        .ok()
+        .map(drop)
+}
+
 /// Installs an image that must be refused with `text`, and checks that version 5 stays in force.
 fn refused(cluster: &Cluster, image: &[u8], signature: &[u8], text: &str) -> TestResult {
+    at_least(cluster, 5)?;
     let node = cluster.node("munster")?;
     install(node, image, signature)?.exits_with(1)?.says(text)?;
     stays(cluster)
@@ -164,6 +187,7 @@ fn signed(cluster: &mut Cluster) -> TestResult {
 }
 
 fn second_anchor(cluster: &mut Cluster) -> TestResult {
+    at_least(cluster, 5)?;
     let other = Signer::new(cluster.dir(), "other")?;
     tell(cluster.node("munster")?, &[anchor_request(&other)?])?
         .exits_with(1)?
@@ -172,6 +196,7 @@ fn second_anchor(cluster: &mut Cluster) -> TestResult {
 }
 
 fn missing_signature(cluster: &mut Cluster) -> TestResult {
+    at_least(cluster, 5)?;
     let node = cluster.node("munster")?;
     let image = image(POLICY, 6)?;
     let requests = [
@@ -179,7 +204,7 @@ fn missing_signature(cluster: &mut Cluster) -> TestResult {
         serde_json::json!(["policy-data", {"offset": 0, "data": crate::support::enrol::hex(&image)}]),
         serde_json::json!(["policy-commit", {}]),
     ];
-    ynl(node, &requests)?.exits_with(1)?.says("signature")?;
+    tell(node, &requests)?.exits_with(1)?.says("signature")?;
     stays(cluster)
 }
 
@@ -224,11 +249,12 @@ fn truncated(cluster: &mut Cluster) -> TestResult {
 }
 
 fn signed_rubbish(cluster: &mut Cluster) -> TestResult {
+    at_least(cluster, 5)?;
     let mut requests = Vec::new();
     for image in [vec![0; 64], b"DSIPOL\0\x01".to_vec(), vec![0xff; 4096]] {
         requests.extend(install_requests(&image, &signer(cluster)?.sign(&image)?));
     }
-    let answers = ynl_all(cluster.node("munster")?, &requests)?;
+    let answers = tell_all(cluster.node("munster")?, &requests)?;
     let refused = answers
         .iter()
         .filter(|answer| answer["refused"].is_string())
@@ -240,6 +266,7 @@ fn signed_rubbish(cluster: &mut Cluster) -> TestResult {
 /// A signer's own fault: images with one bit turned, signed. The kernel either finds the fault or has
 /// been given another valid policy, but never comes to harm.
 fn signed_flipped(cluster: &mut Cluster) -> TestResult {
+    at_least(cluster, 5)?;
     // Version 1 is refused at the end even if the bit does not matter.
     let image = image(POLICY, 1)?;
     let mut requests = Vec::new();
@@ -254,7 +281,7 @@ fn signed_flipped(cluster: &mut Cluster) -> TestResult {
             &signer(cluster)?.sign(&flipped)?,
         ));
     }
-    let answers = ynl_all(cluster.node("munster")?, &requests)?;
+    let answers = tell_all(cluster.node("munster")?, &requests)?;
     check_eq!(answers.len(), requests.len(), "answers");
     for (request, answer) in requests
         .iter()
@@ -283,6 +310,7 @@ fn other_cluster(cluster: &mut Cluster) -> TestResult {
 }
 
 fn newer(cluster: &mut Cluster) -> TestResult {
+    at_least(cluster, 5)?;
     let image = image(POLICY, 6)?;
     let signature = signer(cluster)?.sign(&image)?;
     let node = cluster.node("munster")?;
@@ -306,6 +334,7 @@ fn next_signers(cluster: &Cluster) -> Result<Vec<u8>, Failure> {
 }
 
 fn foreign_signers(cluster: &mut Cluster) -> TestResult {
+    at_least(cluster, 6)?;
     let [signer, anna, bert] = signers(cluster)?;
     let set = next_signers(cluster)?;
     // Those in force have to agree, and those who are named have to show that they have their keys.
@@ -319,6 +348,7 @@ fn foreign_signers(cluster: &mut Cluster) -> TestResult {
 }
 
 fn change_signers(cluster: &mut Cluster) -> TestResult {
+    at_least(cluster, 6)?;
     let set = next_signers(cluster)?;
     let [signer, anna, bert] = signers(cluster)?;
     let signature = sign_all(&set, &[signer, anna, bert])?;
@@ -343,6 +373,7 @@ fn hand(cluster: &Cluster, version: u64, by: &[&Signer], refusal: Option<&str>) 
 }
 
 fn revoked_signer(cluster: &mut Cluster) -> TestResult {
+    with_next_signers(cluster)?;
     let [signer, anna, _] = signers(cluster)?;
     hand(cluster, 8, &[signer], Some("not trusted by this node"))?;
     hand(
@@ -355,11 +386,14 @@ fn revoked_signer(cluster: &mut Cluster) -> TestResult {
 }
 
 fn kept_policy(cluster: &mut Cluster) -> TestResult {
+    with_next_signers(cluster)?;
     hand(cluster, 7, &[signer(cluster)?], None)?;
     has(cluster, 7, 1)
 }
 
 fn one_of_two(cluster: &mut Cluster) -> TestResult {
+    with_next_signers(cluster)?;
+    at_least(cluster, 7)?;
     let [_, anna, bert] = signers(cluster)?;
     hand(cluster, 8, &[anna], Some("1 of 2 required signatures"))?;
     hand(
@@ -372,6 +406,7 @@ fn one_of_two(cluster: &mut Cluster) -> TestResult {
 }
 
 fn two_of_two(cluster: &mut Cluster) -> TestResult {
+    with_next_signers(cluster)?;
     let [_, anna, bert] = signers(cluster)?;
     hand(cluster, 8, &[bert, anna], None)?;
     has(cluster, 8, 1)
