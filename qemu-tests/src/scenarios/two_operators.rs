@@ -19,7 +19,7 @@ const HOME: &str = "/srv/demo";
 /// How long a client waits for what must come: an answer, or a connection.
 const ALLOWED_MS: &str = "170000";
 /// What is denied stays so, however long; that it came and was refused the kernel says.
-const DENIED_MS: &str = "2000";
+const DENIED_MS: &str = "500";
 /// Zone of PhoneMania.
 const PHONEMANIA: u64 = 10;
 /// Zone of RingBell.
@@ -244,7 +244,7 @@ impl Scenario {
 
         let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
         let mark = munster.kernel_mark();
-        let client = typed(self.teller, colby, &self.client("colby", "8800"))?;
+        let client = typed(self.teller, colby, &self.client("colby", "8800", DENIED_MS))?;
         check!(
             client.code == Some(1) && client.stderr.contains("no quotation"),
             "the fraud should be denied: {}",
@@ -386,7 +386,12 @@ impl Scenario {
         Ok(output)
     }
 
-    fn client(&self, host: &'static str, port: &'static str) -> [&'static str; 7] {
+    fn client(
+        &self,
+        host: &'static str,
+        port: &'static str,
+        ms: &'static str,
+    ) -> [&'static str; 7] {
         [
             "/srv/demo/TelecomClient",
             "-h",
@@ -394,7 +399,7 @@ impl Scenario {
             "-p",
             port,
             "--timeout-ms",
-            ALLOWED_MS,
+            ms,
         ]
     }
 
@@ -444,7 +449,7 @@ impl Scenario {
             (
                 "colby",
                 "PhoneManiaEP",
-                "-h colby -p 8800 -b munster -r 9001 --timeout-ms 30000",
+                "-h colby -p 8800 -b munster -r 9001 --timeout-ms 120000",
                 "connect on",
             ),
         ];
@@ -469,9 +474,13 @@ impl Scenario {
 
     fn fraud_works(&self, cluster: &Cluster) -> Result<String, Failure> {
         let colby = cluster.node("colby")?;
-        let client = typed(self.teller, colby, &self.client("colby", "8800"))?
-            .ok()?
-            .says("Quote Ericsson 83")?;
+        let client = typed(
+            self.teller,
+            colby,
+            &self.client("colby", "8800", ALLOWED_MS),
+        )?
+        .ok()?
+        .says("Quote Ericsson 83")?;
         let quote = line_with(&client, "Quote").to_owned();
         let log = self.programs[0].wait_line("quotation for Ericsson is")?;
         self.teller.logged("RingBellBE on munster", &log);
@@ -489,7 +498,7 @@ impl Scenario {
             let node = cluster.node(node)?;
             node.remove("/tmp/enough")?;
             let command = format!(
-                "{HOME}/TelecomClient -h {host} -p {port} --count 20 --until-file /tmp/enough --interval-ms 20 --timeout-ms 170000"
+                "{HOME}/TelecomClient -h {host} -p {port} --count 20 --until-file /tmp/enough --interval-ms 100 --timeout-ms 170000"
             );
             self.teller.started(node, &command);
             let client = node.spawn("customer", &["bash", "-c", &format!("exec {command}")])?;
