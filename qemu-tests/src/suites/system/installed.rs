@@ -7,7 +7,7 @@
 
 use serde_json::Value;
 
-use crate::support::deployment::{PORT, wait_connected, without_fail_safe};
+use crate::support::deployment::{PORT, unanswered, wait_connected, without_fail_safe};
 use crate::support::enrol::{in_zone, status};
 use crate::support::packages::{MODULE, PROGRAMS, install, join, show};
 use crate::support::policies::{Denial, WITHIN_10, ZONES, document, until};
@@ -62,26 +62,9 @@ const INSTANCES: &str = "<transition unit=\"answer@7010.service\"><parent_ScID>2
 const SERVICE: &str = "answer@7010";
 const POLICY: &str = "/root/policy.xml";
 
-/// By whom the service is asked, and what comes of it.
-struct Asked {
-    zone: &'static str,
-    timeout_ms: &'static str,
-    code: i32,
-    says: &'static str,
-}
-
-const ALLOWED: Asked = Asked {
-    zone: "10",
-    timeout_ms: ALLOWED_MS,
-    code: 0,
-    says: "result=ok",
-};
-const DENIED: Asked = Asked {
-    zone: "20",
-    timeout_ms: "2000",
-    code: 11,
-    says: "result=timeout",
-};
+/// The zone that may reach the service, and one that may not.
+const ALLOWED: &str = "10";
+const DENIED: &str = "20";
 
 fn setup(cluster: &mut Cluster) -> TestResult {
     for node in cluster.nodes() {
@@ -135,7 +118,19 @@ fn setup(cluster: &mut Cluster) -> TestResult {
         "cp {GUEST_BIN}/dsi-traffic {ANSWER} && dsictl label set --scid 20 {ANSWER} && systemctl daemon-reload &&
          systemctl enable --now {SERVICE} answer@7020"
     );
-    colby.sh(&script)?.ok().map(drop)
+    colby.sh(&script)?.ok()?;
+    wait_serving(colby)
+}
+
+/// Waits until both instances have bound their ports. systemd counts them as active before that.
+fn wait_serving(colby: &Node) -> TestResult {
+    until("the services to bind their ports", || {
+        let sockets = colby.read("/proc/net/udp")?;
+        let sockets = String::from_utf8_lossy(&sockets);
+        Ok([7010, 7020]
+            .iter()
+            .all(|port| sockets.contains(&format!(":{port:04X} "))))
+    })
 }
 
 fn services_run(cluster: &mut Cluster) -> TestResult {
@@ -193,6 +188,7 @@ fn zone_of(colby: &Node, service: &str) -> Result<String, Failure> {
 
 fn in_the_zone_of_its_unit(cluster: &Cluster) -> TestResult {
     let colby = cluster.node("colby")?;
+    wait_serving(colby)?;
     for (service, zone) in [(SERVICE, "10"), ("answer@7020", "20")] {
         check_eq!(zone_of(colby, service)?, zone, "zone of {service}");
         // What it says goes where a service's output goes.
@@ -202,20 +198,19 @@ fn in_the_zone_of_its_unit(cluster: &Cluster) -> TestResult {
 }
 
 /// Has a process of a zone on munster ask the service on colby.
-fn asks(cluster: &Cluster, who: Asked) -> TestResult {
+fn asks(cluster: &Cluster, zone: &str) -> TestResult {
     let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
     let (mark, to) = (colby.kernel_mark(), format!("{}:7010", colby.ip));
-    let run = ["dsictl", "run", "--scid", who.zone, "--", "dsi-traffic"];
-    let ask = ["udp-client", "--to", &to, "--timeout-ms", who.timeout_ms];
-    munster
-        .run(&[&run[..], &ask].concat())?
-        .exits_with(who.code)?
-        .says(who.says)?;
-    if who.code != 0 {
-        Denial::wait(colby, mark, "denied sscid=20 ssnid=1 tscid=10 tsnid=2 udp")?
-            .says("reason", "no-permission")?;
+    let run = ["dsictl", "run", "--scid", zone, "--", "dsi-traffic"];
+    let ask = ["udp-client", "--to", &to, "--timeout-ms", ALLOWED_MS];
+    let client = munster.command(&[&run[..], &ask].concat());
+    if zone == ALLOWED {
+        return client.run()?.ok()?.says("result=ok").map(drop);
     }
-    Ok(())
+    unanswered(client, || {
+        Denial::wait(colby, mark, "denied sscid=20 ssnid=1 tscid=10 tsnid=2 udp")?
+            .says("reason", "no-permission")
+    })
 }
 
 /// Where Prometheus asks a server, and a manager.
@@ -258,7 +253,8 @@ fn goes_whole(cluster: &Cluster, file: &str) -> Result<[u64; 3], Failure> {
     Ok(std::array::from_fn(|at| after[at] - before[at]))
 }
 
-fn relayed(cluster: &mut Cluster) -> TestResult {
+/// Makes munster the relay of colby, and applies a long policy. Returns the figures of [`goes_whole`].
+fn use_relay(cluster: &Cluster) -> Result<[u64; 3], Failure> {
     let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
     let pids = || {
         Ok::<_, Failure>([
@@ -291,14 +287,20 @@ fn relayed(cluster: &mut Cluster) -> TestResult {
     let long =
         format!("{{ cat {POLICY}; head -c 1100000 /dev/zero | tr '\\0' '\\n'; }} >/root/long.xml");
     munster.sh(&long)?.ok()?;
-    let sent = goes_whole(cluster, "/root/long.xml")?;
+    goes_whole(cluster, "/root/long.xml")
+}
+
+fn relayed(cluster: &mut Cluster) -> TestResult {
+    let sent = use_relay(cluster)?;
     check_eq!(sent, [1, 1, 1], "announced, sent whole, relayed");
     Ok(())
 }
 
-/// Goes on from [`relayed`].
 fn not_relayed(cluster: &mut Cluster) -> TestResult {
     let munster = cluster.node("munster")?;
+    if figures(munster, [IS_RELAY])? == [0] {
+        use_relay(cluster)?;
+    }
     reload(munster, "")?;
     until("the relay to be gone", || {
         Ok(figures(munster, [IS_RELAY])? == [0])

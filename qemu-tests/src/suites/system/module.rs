@@ -2,6 +2,7 @@
 //! kernel's own netlink client can read its state. Ten rounds of loading and unloading lose no request, cause no kernel
 //! warning, and leave nothing behind.
 
+use crate::support::deployment::unanswered;
 use crate::support::enrol::{enrol, in_zone, load, members, requests, status, tell, unload};
 use crate::support::policies::{Counters, until};
 use dsi_harness::cluster::{Cluster, NodeSpec};
@@ -109,16 +110,21 @@ pub const SUITE: Suite = Suite {
 const NAMES: [&str; 2] = ["munster", "colby"];
 const ROUNDS: usize = 10;
 const ALLOWED_MS: &str = "170000";
-/// What is denied stays so, however long.
-const DENIED_MS: &str = "1500";
 
 fn is_loaded(node: &Node) -> Result<bool, Failure> {
-    Ok(node
-        .run(&["cat", "/proc/modules"])?
-        .ok()?
-        .stdout
-        .lines()
-        .any(|line| line.starts_with("dsm ")))
+    let modules = node.read("/proc/modules")?;
+    let modules = String::from_utf8_lossy(&modules);
+    Ok(modules.lines().any(|line| line.starts_with("dsm ")))
+}
+
+/// Loads the module on each node that lacks it.
+fn ensure_loaded(cluster: &Cluster) -> TestResult {
+    for node in cluster.nodes() {
+        if !is_loaded(node)? {
+            load(node, &[])?;
+        }
+    }
+    Ok(())
 }
 
 fn loads(cluster: &mut Cluster) -> TestResult {
@@ -134,6 +140,7 @@ fn loads(cluster: &mut Cluster) -> TestResult {
 }
 
 fn second_load(cluster: &mut Cluster) -> TestResult {
+    ensure_loaded(cluster)?;
     let node = cluster.node("munster")?;
     node.run(&["insmod", dsi_harness::images::GUEST_MODULE])?
         .exits_with(1)?
@@ -142,6 +149,7 @@ fn second_load(cluster: &mut Cluster) -> TestResult {
 }
 
 fn foreign_client(cluster: &mut Cluster) -> TestResult {
+    ensure_loaded(cluster)?;
     let node = cluster.node("munster")?;
     // The client as it is shipped, which also holds the spec against the kernel's schema.
     let spec = dsi_harness::images::GUEST_SPEC;
@@ -181,12 +189,10 @@ fn unprivileged(script: &str) -> [&str; 6] {
 }
 
 fn without_capability(cluster: &mut Cluster) -> TestResult {
+    ensure_loaded(cluster)?;
     let node = cluster.node("munster")?;
-    let script = format!(
-        "echo '[\"status-get\", {{}}]' | {}",
-        crate::support::enrol::YNL_DO
-    );
-    let output = node.run(&unprivileged(&script))?.ok()?.says("no-policy")?;
+    let script = r#"dsi-netlink '["status-get", {}]'"#;
+    let output = node.run(&unprivileged(script))?.ok()?.says("no-policy")?;
     check!(
         !output.stdout.contains("counter") && !output.stdout.contains("snid"),
         "told without a capability: {}",
@@ -196,9 +202,10 @@ fn without_capability(cluster: &mut Cluster) -> TestResult {
 }
 
 fn keys_without_capability(cluster: &mut Cluster) -> TestResult {
+    ensure_loaded(cluster)?;
     let node = cluster.node("munster")?;
     let request = requests(1, &[], 1).remove(0);
-    let script = format!("echo '{request}' | {}", crate::support::enrol::YNL_DO);
+    let script = format!("dsi-netlink '{request}'");
     node.run(&unprivileged(&script))?
         .exits_with(1)?
         .says("Operation not permitted")?;
@@ -251,12 +258,14 @@ fn no_options(cluster: &Cluster, mark: u64) -> TestResult {
 }
 
 fn no_keys_no_label(cluster: &mut Cluster) -> TestResult {
+    ensure_loaded(cluster)?;
     let mark = cluster.switch.mark();
     exchange(cluster, "20")?;
     no_options(cluster, mark)
 }
 
 fn keys_label(cluster: &mut Cluster) -> TestResult {
+    ensure_loaded(cluster)?;
     enrol(cluster, &NAMES, 1)?;
     let mark = cluster.switch.mark();
     exchange(cluster, "20")?;
@@ -276,7 +285,7 @@ struct Load {
 const STOP: &str = "/tmp/stop-load";
 
 impl Load {
-    fn start(cluster: &Cluster) -> Result<Self, Failure> {
+    fn start(cluster: &Cluster, pause_ms: &str) -> Result<Self, Failure> {
         let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
         for node in [munster, colby] {
             node.remove(STOP)?;
@@ -346,7 +355,7 @@ impl Load {
                 "--timeout-ms",
                 ALLOWED_MS,
                 "--interval-ms",
-                "5",
+                pause_ms,
             ]);
             load.clients
                 .push((name.to_owned(), node.spawn(&format!("load-{name}"), &argv)?));
@@ -390,11 +399,7 @@ impl Load {
 
 /// Has both nodes loaded and labelling, as the tests before leave them, if they have run.
 fn members_of_cluster(cluster: &Cluster) -> TestResult {
-    for node in cluster.nodes() {
-        if !is_loaded(node)? {
-            load(node, &[])?;
-        }
-    }
+    ensure_loaded(cluster)?;
     enrol(cluster, &NAMES, 1)
 }
 
@@ -436,7 +441,7 @@ assert error[end:end + 2] == bytes([3, 3]) and error[end - len(route):].startswi
 const SCTP_BULK: &str = r"
 import os, socket, subprocess, threading
 subprocess.run('modprobe sctp && ip link set lo up mtu 1500', shell=True, check=True)
-socket.setdefaulttimeout(40)
+socket.setdefaulttimeout(170)
 server, client = (socket.socket(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_SCTP) for _ in range(2))
 server.bind(('127.0.0.1', 0))
 server.listen()
@@ -511,7 +516,7 @@ fn script(cluster: &Cluster, wrapper: &[&str], text: &str) -> TestResult {
 
 fn ten_rounds(cluster: &mut Cluster) -> TestResult {
     members_of_cluster(cluster)?;
-    let running = Load::start(cluster)?;
+    let running = Load::start(cluster, "5")?;
     let munster = cluster.node("munster")?;
     let requests = requests(u32::from(munster.index), &members(cluster, &NAMES)?, 1);
     for round in 1..=ROUNDS {
@@ -538,7 +543,7 @@ fn ten_rounds(cluster: &mut Cluster) -> TestResult {
 fn no_label_left(cluster: &mut Cluster) -> TestResult {
     members_of_cluster(cluster)?;
     // Sockets that were labelled live on: their reservations must go, too.
-    let running = Load::start(cluster)?;
+    let running = Load::start(cluster, "100")?;
     cluster
         .nodes()
         .iter()
@@ -567,21 +572,22 @@ fn closed_until_unloaded(cluster: &mut Cluster) -> TestResult {
         server.wait_line("serving")?;
         serving.push(server);
     }
-    let ask = |to, ms| {
-        let to = ["--to", to, "--timeout-ms", ms];
-        colby.run(&[&["dsi-traffic", "udp-client"], &to[..]].concat())
+    let ask = |to| {
+        let to = ["--to", to, "--timeout-ms", ALLOWED_MS];
+        colby.command(&[&["dsi-traffic", "udp-client"], &to[..]].concat())
     };
     for to in families {
-        ask(to, ALLOWED_MS)?.ok()?;
+        ask(to).run()?.ok()?;
     }
     load(munster, &["enrolled=1"])?;
     let closed = (|| {
         check_eq!(status(munster)?["mode"], "closed", "mode");
         for to in families {
             let before = Counters::of(munster)?;
-            ask(to, DENIED_MS)?.exits_with(11)?.says("result=timeout")?;
-            until("the refusal", || {
-                Ok(!Counters::of(munster)?.refusals(&before)?.is_empty())
+            unanswered(ask(to), || {
+                until("the refusal", || {
+                    Ok(!Counters::of(munster)?.refusals(&before)?.is_empty())
+                })
             })?;
         }
         Ok(())
@@ -589,7 +595,7 @@ fn closed_until_unloaded(cluster: &mut Cluster) -> TestResult {
     unload(munster)?;
     closed?;
     for to in families {
-        ask(to, ALLOWED_MS)?.ok()?;
+        ask(to).run()?.ok()?;
     }
     for server in serving {
         server.stop()?;

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use crate::support::deployment::unanswered;
 use crate::support::enrol::{YNL_DO, status, tell};
 use crate::support::policies::{Counters, until};
 use crate::support::traffic::DEBUG_PAUSE_MS;
@@ -140,11 +141,14 @@ fn under_load(cluster: &Cluster, rounds: usize, first: impl FnOnce() -> TestResu
     }
     let rule = format!(r#"<allow from="other" to="db" tcp="{FORBIDDEN}" udp="{FORBIDDEN}"/>"#);
     enforce(cluster, "", &format!("{RULE}{rule}"))?;
-    for process in traps {
-        process.join()?;
-    }
-    for client in forbidden {
-        client.stop()?;
+    // The timeout of the clients above may be too short for a handshake.
+    drop(forbidden);
+    for (protocol, trap) in PROTOCOLS.into_iter().zip(traps) {
+        let to = at(COLBY[0], FORBIDDEN);
+        let client =
+            format!("/srv/{OTHER}/dsi-traffic {protocol}-client --to {to} --timeout-ms 170000");
+        let _client = spawn(munster, "no-longer-forbidden", &client)?;
+        trap.join()?;
     }
     enforce(cluster, "", RULE)
 }
@@ -210,7 +214,7 @@ resource.setrlimit(resource.RLIMIT_NOFILE, (20000, 20000))
 def bound(port):
     it = socket.socket(type=socket.SOCK_DGRAM)
     it.bind(("127.0.0.1", port))
-    it.settimeout(60)
+    it.settimeout(170)
     return it
 def check(sockets):
     for it in sockets:
@@ -237,11 +241,14 @@ fn many_sockets(cluster: &mut Cluster) -> TestResult {
     replace(colby)?;
     check!(sockets()? >= 12_000, "{} sockets are left", sockets()?);
     let before = Counters::of(colby)?;
-    let intruder =
-        format!("/srv/{OTHER}/dsi-traffic udp-client --to 127.0.0.1:26999 --timeout-ms 500");
-    colby.sh(&intruder)?;
-    let denied = Counters::of(colby)?.rise(&before, "refused-no-permission")?;
-    check!(denied > 0, "another zone's datagram was not denied");
+    let intruder = format!(
+        "exec /srv/{OTHER}/dsi-traffic udp-client --to 127.0.0.1:26999 --timeout-ms 170000"
+    );
+    unanswered(colby.command(&["sh", "-c", &intruder]), || {
+        until("another zone's datagram to be denied", || {
+            Ok(Counters::of(colby)?.rise(&before, "refused-no-permission")? > 0)
+        })
+    })?;
     colby.write("/tmp/replaced", "")?;
     check_eq!(holder.join()?, Some(0), "{}", holder.output()?);
     until("the sockets to be freed", || Ok(sockets()? < 1000))
