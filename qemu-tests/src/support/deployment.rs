@@ -87,7 +87,7 @@ impl Control {
             on.run(&["sed", "-i", &insert, SETTINGS])?.ok()?;
         }
         let ssd = start_ssd(on)?;
-        on.poll(&["dsictl", "status"], "telecom")?;
+        wait_serving(on)?;
         let mut control = Self {
             server: server.into(),
             ssd,
@@ -155,6 +155,20 @@ impl Control {
         server.write(file, text)?;
         self.apply(cluster, file).map(drop)
     }
+}
+
+/// Waits until the server on a node answers. It polls `dsictl` only once the port is open, because that slows the start.
+pub fn wait_serving(node: &Node) -> Result<(), Failure> {
+    let port = format!(":{PORT:04X}");
+    let is_listener = |line: &str| {
+        let fields: Vec<_> = line.split_whitespace().collect();
+        matches!(fields[..], [_, local, _, "0A", ..] if local.ends_with(&port))
+    };
+    until("the server to listen", || {
+        let sockets = [node.read("/proc/net/tcp")?, node.read("/proc/net/tcp6")?].concat();
+        Ok(String::from_utf8_lossy(&sockets).lines().any(is_listener))
+    })?;
+    node.poll(&["dsictl", "status"], "telecom").map(drop)
 }
 
 /// Waits until a node's module has label keys. Unlike [`wait_connected`], this starts no process in a guest.

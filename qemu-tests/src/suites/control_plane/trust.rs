@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::support::deployment::{
     Control, Families, PORT, insmod, start_smd, start_ssd, unanswered, wait_connected,
-    wait_for_keys,
+    wait_for_keys, wait_serving,
 };
 use crate::support::enrol::status;
 use crate::support::policies::{self, Counters, document, network, until};
@@ -270,7 +270,7 @@ fn foreign(cluster: &mut Cluster) -> TestResult {
         .sh(&format!("dsictl cluster init telecom --server {address}"))?
         .ok()?;
     let _server = start_ssd(limerick)?;
-    limerick.poll(&["dsictl", "status"], "telecom")?;
+    wait_serving(limerick)?;
     token(colby, "kerry", &[limerick])?;
     forge(limerick, |token| {
         token.servers = address.parse().into_iter().collect()

@@ -7,7 +7,9 @@
 
 use serde_json::Value;
 
-use crate::support::deployment::{PORT, unanswered, wait_connected, without_fail_safe};
+use crate::support::deployment::{
+    PORT, unanswered, wait_connected, wait_for_keys, wait_serving, without_fail_safe,
+};
 use crate::support::enrol::{in_zone, status};
 use crate::support::packages::{MODULE, PROGRAMS, install, join, show};
 use crate::support::policies::{Denial, WITHIN_10, ZONES, document, until};
@@ -92,7 +94,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     munster.run(&["modprobe", "dsm"])?.ok()?;
     let journal = ["journalctl", "--no-pager", "-u", "ssd"];
     munster.poll(&journal, "restarting to reopen sockets")?;
-    munster.poll(&["dsictl", "status"], "telecom")?;
+    wait_serving(munster)?;
     install(cluster.node("colby")?, MODULE)?;
     for node in cluster.nodes() {
         join(munster, node)?;
@@ -103,6 +105,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
                 .says("machine's TPM")?;
         }
         node.run(&["systemctl", "start", "smd"])?.ok()?;
+        wait_for_keys(node)?;
         wait_connected(munster, &node.name)?;
     }
     munster.write(
@@ -119,11 +122,11 @@ fn setup(cluster: &mut Cluster) -> TestResult {
          systemctl enable --now {SERVICE} answer@7020"
     );
     colby.sh(&script)?.ok()?;
-    wait_serving(colby)
+    wait_bound(colby)
 }
 
 /// Waits until both instances have bound their ports. systemd counts them as active before that.
-fn wait_serving(colby: &Node) -> TestResult {
+fn wait_bound(colby: &Node) -> TestResult {
     until("the services to bind their ports", || {
         let sockets = colby.read("/proc/net/udp")?;
         let sockets = String::from_utf8_lossy(&sockets);
@@ -188,7 +191,7 @@ fn zone_of(colby: &Node, service: &str) -> Result<String, Failure> {
 
 fn in_the_zone_of_its_unit(cluster: &Cluster) -> TestResult {
     let colby = cluster.node("colby")?;
-    wait_serving(colby)?;
+    wait_bound(colby)?;
     for (service, zone) in [(SERVICE, "10"), ("answer@7020", "20")] {
         check_eq!(zone_of(colby, service)?, zone, "zone of {service}");
         // What it says goes where a service's output goes.
