@@ -434,3 +434,30 @@ fn write(path: &str, data: &Bytes, mode: u32) -> io::Result<()> {
     file.set_permissions(fs::Permissions::from_mode(mode))?;
     file.write_all(&data.0)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn output_of_a_killed_program_is_kept() {
+        let command = Command {
+            argv: ["sh", "-c", "echo begun; sleep infinity"]
+                .map(String::from)
+                .to_vec(),
+            ..Command::default()
+        };
+        let mut child = prepare(&command)
+            .unwrap()
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let stdout = child.stdout.take().unwrap();
+        event::poll(&mut [PollFd::new(&stdout, PollFlags::IN)], None).unwrap();
+
+        let mut outputs = [Output::of(Some(stdout)).unwrap()];
+        let (status, timed_out) = wait_until(&mut child, Instant::now(), &mut outputs).unwrap();
+        assert!(timed_out && status.code().is_none());
+        assert_eq!(outputs[0].data, b"begun\n");
+    }
+}

@@ -25,8 +25,7 @@ for program in bash ip perl python3 setfattr insmod; do $program --version; done
 
 /// The emulated RTC follows the host's clock. Request 0x5207 is RNDRESEEDCRNG.
 const RESUME: &str = r#"cd /
-read -r now </sys/class/rtc/rtc0/since_epoch
-$b date -s "@$now" >/dev/null
+$b hwclock --hctosys --utc
 perl -e 'open(F, ">", "/dev/urandom") && syswrite(F, <STDIN>) && ioctl(F, 0x5207, 0) or die "cannot reseed: $!"'
 $b ip link set eth0 address "$mac"
 . opt/dsi/libexec/configure"#;

@@ -237,7 +237,7 @@ mod tests {
         let nics = names.each_ref().map(|name| {
             let nic = UnixDatagram::bind(dir.join(node_end(name))).unwrap();
             nic.connect(dir.join(switch_end(name))).unwrap();
-            nic.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+            nic.set_read_timeout(Some(PATIENCE)).unwrap();
             nic
         });
         let mut buffer = [0; 64];

@@ -88,8 +88,8 @@ const KERNEL_ARGS: &str = "console=ttyS0 loglevel=5 printk.devkmsg=on panic=-1 m
                            no_timer_check tsc=reliable rcupdate.rcu_cpu_stall_timeout=120 watchdog_thresh=60 \
                            sysctl.kernel.hung_task_timeout_secs=600 norandmaps cryptomgr.notests";
 
-/// A plain processor with the kernel's protections. Vector instructions, byte-wise string instructions and a fifth level
-/// of page tables would make emulation about 40 % slower.
+/// A plain processor with the kernel's protections. AVX, byte-wise string instructions and a fifth level of page
+/// tables are slow to emulate.
 const CPU: &str = "qemu64,+rdrand,+smep,+smap,+umip,+popcnt,+ssse3,+sse4.1,+sse4.2";
 
 impl Vm {

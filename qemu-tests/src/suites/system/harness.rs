@@ -20,6 +20,10 @@ pub const SUITE: Suite = Suite {
             run: stock_kernel_runs,
         },
         Test {
+            name: "restored-nodes-share-no-identity-ok",
+            run: restored_nodes_differ,
+        },
+        Test {
             name: "nodes-ping-each-other-ok",
             run: nodes_ping_each_other,
         },
@@ -91,6 +95,25 @@ fn stock_kernel_runs(cluster: &mut Cluster) -> TestResult {
     Ok(())
 }
 
+/// Both nodes come from one snapshot.
+fn restored_nodes_differ(cluster: &mut Cluster) -> TestResult {
+    let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
+    for path in [
+        "/proc/sys/kernel/random/boot_id",
+        "/proc/sys/kernel/random/uuid",
+    ] {
+        check!(
+            munster.read(path)? != colby.read(path)?,
+            "both have the same {path}"
+        );
+    }
+    check!(
+        munster.mac()? != colby.mac()?,
+        "both have the same MAC address"
+    );
+    Ok(())
+}
+
 fn nodes_ping_each_other(cluster: &mut Cluster) -> TestResult {
     for (from, to) in [("munster", "colby"), ("colby", "munster")] {
         cluster
@@ -134,15 +157,14 @@ fn command_is_run(cluster: &mut Cluster) -> TestResult {
 fn hanging_command_is_killed(cluster: &mut Cluster) -> TestResult {
     let node = cluster.node("munster")?;
     let hanging = node
-        .command(&["sh", "-c", "echo begun; sleep 1000"])
-        .timeout(std::time::Duration::from_secs(15))
+        .command(&["sh", "-c", "sleep infinity"])
+        .timeout(std::time::Duration::from_millis(100))
         .run()?;
     check!(
         hanging.timed_out && hanging.code.is_none(),
         "{}",
         hanging.describe()
     );
-    check_eq!(hanging.stdout, "begun\n", "output until then");
     Ok(())
 }
 
@@ -332,7 +354,7 @@ fn entry_point_survives(cluster: &mut Cluster) -> TestResult {
             "-r",
             "8801",
             "--timeout-ms",
-            "10000",
+            "2000",
         ],
     )?;
     entry_point.wait_line("connect on")?;
@@ -354,7 +376,8 @@ fn entry_point_survives(cluster: &mut Cluster) -> TestResult {
         &["PhoneManiaBE", "-h", "munster", "-p", "8801"],
     )?;
     back_end.wait_line("bind on")?;
-    colby.run(&request)?.ok()?.says("Quote Ericsson 83")?;
+    // The entry point gives up on a request that a stalled back end answers late.
+    colby.poll(&request, "Quote Ericsson 83")?;
     entry_point.stop()?;
     back_end.stop()?;
     Ok(())

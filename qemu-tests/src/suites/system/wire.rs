@@ -22,8 +22,8 @@ use dsi_harness::suite::{Need, Suite, Test, TestResult, no_setup};
 
 use dsi_harness::{check, check_eq, tests};
 
-/// A nanosecond of such a guest's clock is an instruction.
-const ICOUNT: &[&str] = &["-icount", "shift=0,sleep=on"];
+/// A nanosecond of such a guest's clock is an instruction. The counts depend on the processor's features.
+const ICOUNT: &[&str] = &["-cpu", "max", "-icount", "shift=0,sleep=on"];
 
 /// The suite.
 pub const SUITE: Suite = Suite {
