@@ -188,7 +188,8 @@ impl Vm {
                 "-chardev",
                 "socket,id=control,fd=0",
                 "-device",
-                "virtio-serial-pci",
+                // Each possible port adds two descriptors to every poll of QEMU's main loop.
+                "virtio-serial-pci,max_ports=2",
             ])
             .args([
                 "-device",
