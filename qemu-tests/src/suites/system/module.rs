@@ -208,7 +208,7 @@ fn keys_without_capability(cluster: &mut Cluster) -> TestResult {
     let script = format!("dsi-netlink '{request}'");
     node.run(&unprivileged(&script))?
         .exits_with(1)?
-        .says("Operation not permitted")?;
+        .says("not permitted: needs CAP_MAC_ADMIN")?;
     check_eq!(status(node)?["snid"], 0, "SnID after a refused request");
     Ok(())
 }
