@@ -68,6 +68,11 @@ def exchange(side, connection):
     say(f"{side} {uri} {leaf.serial_number:x} {root.hex()}")
 
 
+def rest(started):
+    """Pauses for several times as long as an exchange took, so that a slow machine keeps time for the daemons."""
+    time.sleep(min(max(5 * (time.monotonic() - started), 1), 10))
+
+
 def peer(listen, address, peer_id):
     source = X509Source()
     authorize = authorize_id(SpiffeId(peer_id))
@@ -86,25 +91,28 @@ def peer(listen, address, peer_id):
 
     def dial():
         while True:
+            started = time.monotonic()
             try:
                 connection = SSL.Connection(current["context"], socket.create_connection(split(address)))
                 connection.set_connect_state()
                 exchange("dialed", connection)
             except (OSError, SSL.Error) as error:
                 say(f"failure: {error!r}")
-            time.sleep(0.5)
+            rest(started)
 
     listener = socket.create_server(split(listen))
     say("listening")
     threading.Thread(target=dial, daemon=True).start()
     while True:
         accepted, _ = listener.accept()
+        started = time.monotonic()
         try:
             connection = SSL.Connection(current["context"], accepted)
             connection.set_accept_state()
             exchange("accepted", connection)
         except (OSError, SSL.Error) as error:
             say(f"failure: {error!r}")
+        rest(started)
 
 
 def split(address):

@@ -128,6 +128,15 @@ impl Control {
         wait_connected(cluster.node(&self.server)?, name)
     }
 
+    /// Waits until a server that has just been started counts these nodes as connected.
+    pub fn wait_reconnected(&self, cluster: &Cluster, names: &[&str]) -> Result<(), Failure> {
+        // Its log is much cheaper to follow than `dsictl` is to poll.
+        for _ in names {
+            self.ssd.wait_line("manager connected")?;
+        }
+        (names.iter()).try_for_each(|name| self.wait_connected(cluster, name))
+    }
+
     /// The administrator's command, on the server's node.
     pub fn dsictl(&self, cluster: &Cluster, args: &[&str]) -> Result<Output, Failure> {
         let mut argv = vec!["dsictl"];

@@ -409,9 +409,7 @@ fn server_returns(cluster: &mut Cluster) -> TestResult {
     let ssd = start_ssd(cluster.node("colby")?)?;
     keep(cluster, |control| control.ssd = ssd)?;
     let control = control(cluster)?;
-    for node in ["munster", "colby"] {
-        control.wait_connected(cluster, node)?;
-    }
+    control.wait_reconnected(cluster, &["munster", "colby"])?;
     control.apply(cluster, &format!("{GUEST_POLICIES}/{POLICY}"))?;
     unchanged(cluster, before + 1)
 }
@@ -625,9 +623,7 @@ fn unconfirmed(cluster: &mut Cluster) -> TestResult {
     let ssd = start_ahead(cluster.node("colby")?, &["ssd"], WITHIN)?;
     keep(cluster, |control| control.ssd = ssd)?;
     let held = control(cluster)?;
-    for node in ["munster", "colby"] {
-        held.wait_connected(cluster, node)?;
-    }
+    held.wait_reconnected(cluster, &["munster", "colby"])?;
     let awaited = format!("policy   {}, enforcing\n", before + 2);
     cluster
         .node("colby")?

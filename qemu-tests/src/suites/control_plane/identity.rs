@@ -215,10 +215,7 @@ fn restart_server(cluster: &mut Cluster, settings: &str) -> TestResult {
 /// Starts the server, which has been stopped, and waits for the managers.
 fn resume_server(cluster: &mut Cluster) -> TestResult {
     control_mut(cluster)?.ssd = start_ssd(cluster.node("munster")?)?;
-    for node in cluster.nodes() {
-        control(cluster)?.wait_connected(cluster, &node.name)?;
-    }
-    Ok(())
+    control(cluster)?.wait_reconnected(cluster, &["munster", "colby"])
 }
 
 fn restart_manager(cluster: &mut Cluster, name: &str) -> TestResult {

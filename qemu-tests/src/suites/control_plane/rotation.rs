@@ -8,7 +8,7 @@ use crate::support::deployment::{Control, Families, insmod, start_ssd, unanswere
 use crate::support::enrol::status;
 use crate::support::policies::{self, Counters, document, network, until};
 use crate::support::traffic::{
-    self, ALLOWED_MS, Family, Traffic, UDP, V4, V6, ZONE_10, ends, frames,
+    self, ALLOWED_MS, Family, TCP, Traffic, UDP, V4, V6, ZONE_10, ends, frames,
 };
 use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Failure;
@@ -60,7 +60,7 @@ pub const SUITE: Suite = Suite {
 
 const NAMES: [&str; 3] = ["munster", "colby", "limerick"];
 /// Between two requests: dozens fall into each change of keys, and leave emulated machines time for it.
-const PAUSE_MS: u32 = 100;
+const PAUSE_MS: u32 = 250;
 /// The server's patience with managers that are away when it starts.
 const RETURN: Duration = Duration::from_secs(30);
 const SMD_LOG: &str = "/var/log/dsi-test/smd.log";
@@ -404,7 +404,12 @@ fn expelled(cluster: &mut Cluster) -> TestResult {
     for family in [V4, V6] {
         message(cluster, "munster", "limerick", family)?;
     }
-    let lost = Traffic::start(cluster, "munster", "colby", PAUSE_MS)?;
+    let to = format!("TCP:{}", V4.at(cluster.node("colby")?, TCP));
+    let echo = format!("(echo echoed; exec sleep infinity) | socat - {to}");
+    let connection = cluster
+        .node("munster")?
+        .spawn("connection", &["sh", "-c", &echo])?;
+    connection.wait_line("echoed")?;
     let twin = Traffic::start(cluster, "limerick", "colby", PAUSE_MS)?;
     let before = counters(cluster)?;
     control(cluster)?
@@ -416,8 +421,6 @@ fn expelled(cluster: &mut Cluster) -> TestResult {
     until("its connections to be aborted", || {
         Ok(Counters::of(colby)?.rise(&before[1], "flows-aborted")? > 0)
     })?;
-    // Its denials would hide those of the messages below.
-    drop(lost);
     for to in ["colby", "limerick"] {
         for family in [V4, V6] {
             munster_is_unknown(cluster, to, family)?;
@@ -426,6 +429,7 @@ fn expelled(cluster: &mut Cluster) -> TestResult {
     }
     twin.flows(cluster)?;
     twin.lost_nothing(cluster)?;
+    drop(connection);
     // Its certificate opens nothing, and its SnID is not given out again.
     cluster
         .node("munster")?

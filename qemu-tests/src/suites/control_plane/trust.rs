@@ -343,7 +343,7 @@ fn next_root(cluster: &mut Cluster) -> TestResult {
     let streams = || Ok::<_, Failure>(control.ssd.output()?.matches("manager connected").count());
     let before = streams()?;
     let _answering = traffic::serve(limerick)?;
-    let traffic = Traffic::start(cluster, "munster", "limerick", 200)?;
+    let traffic = Traffic::start(cluster, "munster", "limerick", 600)?;
     for step in [
         "dsictl ca create root",
         "dsictl ca add root/root.pem",
