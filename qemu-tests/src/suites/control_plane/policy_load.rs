@@ -4,7 +4,7 @@
 //! One valid request of each kind is sent with the kernel's own netlink client. The variants use DSI's client, which
 //! starts faster.
 
-use crate::support::enrol::{load, members, requests, status, tell, tell_all, ynl};
+use crate::support::enrol::{load, members, requests, status, tell, ynl};
 use crate::support::signer::{
     Signer, anchor_request, image, image_for, install, install_requests, sign_all, signer_set,
     signers_request,
@@ -13,7 +13,7 @@ use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::{Failure, Fault};
 use dsi_harness::suite::{Need, Suite, Test, TestResult};
 
-use dsi_harness::{check, check_eq};
+use dsi_harness::check_eq;
 
 /// The suite.
 pub const SUITE: Suite = Suite {
@@ -204,7 +204,7 @@ fn missing_signature(cluster: &mut Cluster) -> TestResult {
         serde_json::json!(["policy-data", {"offset": 0, "data": crate::support::enrol::hex(&image)}]),
         serde_json::json!(["policy-commit", {}]),
     ];
-    tell(node, &requests)?.exits_with(1)?.says("signature")?;
+    ynl(node, &requests)?.exits_with(1)?.says("signature")?;
     stays(cluster)
 }
 
@@ -250,16 +250,10 @@ fn truncated(cluster: &mut Cluster) -> TestResult {
 
 fn signed_rubbish(cluster: &mut Cluster) -> TestResult {
     at_least(cluster, 5)?;
-    let mut requests = Vec::new();
     for image in [vec![0; 64], b"DSIPOL\0\x01".to_vec(), vec![0xff; 4096]] {
-        requests.extend(install_requests(&image, &signer(cluster)?.sign(&image)?));
+        let signature = signer(cluster)?.sign(&image)?;
+        install(cluster.node("munster")?, &image, &signature)?.exits_with(1)?;
     }
-    let answers = tell_all(cluster.node("munster")?, &requests)?;
-    let refused = answers
-        .iter()
-        .filter(|answer| answer["refused"].is_string())
-        .count();
-    check_eq!(refused, 3, "refused of three images: {answers:?}");
     stays(cluster)
 }
 
@@ -269,29 +263,14 @@ fn signed_flipped(cluster: &mut Cluster) -> TestResult {
     at_least(cluster, 5)?;
     // Version 1 is refused at the end even if the bit does not matter.
     let image = image(POLICY, 1)?;
-    let mut requests = Vec::new();
     // A bit of the version itself would make a newer policy of the signer's, which is taken.
     let version = 16..24;
     let places = (0..image.len()).step_by(image.len() / 40);
     for at in places.filter(|at| !version.contains(at)) {
         let mut flipped = image.clone();
         flipped[at] ^= 0x10;
-        requests.extend(install_requests(
-            &flipped,
-            &signer(cluster)?.sign(&flipped)?,
-        ));
-    }
-    let answers = tell_all(cluster.node("munster")?, &requests)?;
-    check_eq!(answers.len(), requests.len(), "answers");
-    for (request, answer) in requests
-        .iter()
-        .zip(answers)
-        .filter(|(request, _)| request[0] == "policy-commit")
-    {
-        check!(
-            answer["refused"].is_string(),
-            "{request} was not refused: {answer}"
-        );
+        let signature = signer(cluster)?.sign(&flipped)?;
+        install(cluster.node("munster")?, &flipped, &signature)?.exits_with(1)?;
     }
     stays(cluster)
 }
