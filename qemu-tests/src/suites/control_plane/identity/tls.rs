@@ -140,11 +140,20 @@ pub fn renewal_and_rotation(cluster: &mut Cluster) -> TestResult {
     let refusal = format!("unexpected ID \"{}\"", MAIL.id());
     peers.go.wait_line(&refusal)?;
 
+    // A new setting renews the certificates.
+    set_lifetime(cluster, "2h")?;
+    peers.renewed(&rotated)?;
+    drop(peers);
+
+    // So does time. No handshake uses these certificates, because they may expire first on a slow machine.
+    let watch = DB.command(colby, &[GO, "watch"]).spawn("renewals")?;
+    watch.wait_line("update")?;
     set_lifetime(cluster, "20s")?;
     // The new setting causes the first renewal, and only time the second.
-    let renewed = peers.renewed(&rotated).and_then(|it| peers.renewed(&it));
-    set_lifetime(cluster, "1h")?;
-    renewed.map(drop)
+    for _ in 0..2 {
+        watch.wait_line("update")?;
+    }
+    set_lifetime(cluster, "1h")
 }
 
 /// The zones' roots do not depend on the cluster's.
