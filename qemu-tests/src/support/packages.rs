@@ -1,5 +1,6 @@
 //! The steps of docs/getting-started/install.md, for suites whose nodes run systemd and install DSI's Debian packages.
 
+use crate::support::machines::in_parallel;
 use dsi_harness::cluster::address6;
 use dsi_harness::fault::Failure;
 use dsi_harness::images::GUEST_PACKAGES;
@@ -17,6 +18,13 @@ pub fn install(node: &Node, prefix: &str) -> TestResult {
     // depmod unpacks all modules of the kernel, and those for real machines have thousands.
     let install = node.command(&["sh", "-c", &script]).timeout(PATIENCE * 4);
     install.run()?.ok().map(drop)
+}
+
+/// The same on several nodes at once.
+pub fn install_all(nodes: &[Node], prefix: &str) -> TestResult {
+    let script = format!("dpkg --install {GUEST_PACKAGES}/{prefix}*.deb");
+    let scripts: Vec<_> = nodes.iter().map(|node| (node, script.as_str())).collect();
+    in_parallel(&scripts)
 }
 
 /// Enrols a node, with its index as its SnID and an address of each family. Its manager is not started.

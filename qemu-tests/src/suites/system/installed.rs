@@ -11,7 +11,7 @@ use crate::support::deployment::{
     PORT, unanswered, wait_connected, wait_for_keys, wait_serving, without_fail_safe,
 };
 use crate::support::enrol::{in_zone, status};
-use crate::support::packages::{MODULE, PROGRAMS, install, join, show};
+use crate::support::packages::{MODULE, PROGRAMS, install, install_all, join, show};
 use crate::support::policies::{Denial, WITHIN_10, ZONES, document, until};
 use crate::support::traffic::{self, ALLOWED_MS, Traffic};
 use dsi_harness::cluster::{Cluster, NodeSpec};
@@ -69,8 +69,8 @@ const ALLOWED: &str = "10";
 const DENIED: &str = "20";
 
 fn setup(cluster: &mut Cluster) -> TestResult {
+    install_all(cluster.nodes(), PROGRAMS)?;
     for node in cluster.nodes() {
-        install(node, PROGRAMS)?;
         // Nothing runs on a machine that belongs to no cluster.
         for service in ["smd", "ssd"] {
             check_eq!(show(node, service, "ActiveState")?, "inactive", "{service}");
@@ -90,12 +90,11 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     munster.run(&["ssd", "seal"])?.ok()?.says("no TPM")?;
     munster.run(&["systemctl", "start", "ssd"])?.ok()?;
     // The server is there before the module: it makes its sockets anew then, or a policy would cut them off.
-    install(munster, MODULE)?;
+    install_all(cluster.nodes(), MODULE)?;
     munster.run(&["modprobe", "dsm"])?.ok()?;
     let journal = ["journalctl", "--no-pager", "-u", "ssd"];
     munster.poll(&journal, "restarting to reopen sockets")?;
     wait_serving(munster)?;
-    install(cluster.node("colby")?, MODULE)?;
     for node in cluster.nodes() {
         join(munster, node)?;
         if node.name == "colby" {
