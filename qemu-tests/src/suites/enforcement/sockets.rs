@@ -881,10 +881,10 @@ fn flow_reversed(cluster: &Cluster, kind: Kind, granted: bool, same_socket: bool
             Ok(Counters::of(munster)?.rise(&before, "refused-no-permission")? > 0)
         })?;
     }
+    // A peer whose SYN was dropped is still connecting. It must end before the listener, or a repeated SYN is reset.
+    let peer_code = if granted { peer.join()? } else { peer.stop()? };
     munster.write(GO, "")?;
     own.join()?;
-    // A peer whose SYN was dropped is still connecting.
-    let peer_code = if granted { peer.join()? } else { peer.stop()? };
     let (said, peer_said) = (own.output()?, peer.output()?);
     check_eq!(
         peer_code,
