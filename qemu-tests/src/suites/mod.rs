@@ -102,6 +102,7 @@ pub const SLOW: &[&str] = &[
     "replacement/hundred-under-load-other-denied-app-ok",
     "replacement/thousands-of-sockets-other-denied-own-ok",
     "replacement/through-nat-other-denied-app-ok",
+    "replacement/under-load-other-denied-app-ok",
     "rotation/server-killed-during-a-change-goes-on-ok",
     "trust/server-of-another-cluster-denied",
     "trust/root-changed-under-traffic-loses-no-request-and-no-stream-ok",
