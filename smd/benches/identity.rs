@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 use dsi_api::spiffe::X509svidRequest;
+use dsi_testing::{Cluster, until};
 use prost::Message as _;
 use serde_json::{Value, json};
 use smd::config::Config;
@@ -28,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::integration::support::kernel::FakeKernel;
 use self::integration::support::workload::{client, connect, fetch, first, marked, raw_calls};
-use self::integration::support::{Cluster, bundle, until};
+use self::integration::support::{ClusterExt as _, bundle};
 
 const MEASURED: u32 = 10;
 const FLOODING: u32 = 11;

@@ -38,3 +38,9 @@ pub mod workload;
 
 #[doc(hidden)]
 pub use self::compat::*;
+
+// Using `dsi-testing` would link the server into the unit tests.
+#[cfg(test)]
+#[expect(dead_code, reason = "the integration tests use the rest")]
+#[path = "../../lib/testing/src/wait.rs"]
+mod wait;

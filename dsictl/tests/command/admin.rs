@@ -5,7 +5,7 @@ use std::{
     fs,
     path::PathBuf,
     process::{Child, Stdio},
-    time::{Duration, Instant, SystemTime},
+    time::{Duration, SystemTime},
 };
 
 use dsi_pki::{Authority, Identity, Lifetime, PrivateKey};
@@ -13,7 +13,7 @@ use ssd::ops::renew_administrator::renew_administrator;
 
 use crate::common::{
     Run, command, example,
-    world::{PATIENCE, Temper, World, refusal},
+    world::{Temper, World},
 };
 
 /// Another administrator of a world's cluster, on a machine of his own.
@@ -150,19 +150,7 @@ fn a_removed_administrator_is_cut_off_and_nobody_comes_in_by_his_tokens() {
         ended.stderr.contains("`bert` is not an administrator"),
         "{ended:?}"
     );
-    let (done, followed) = std::sync::mpsc::channel();
-    std::thread::spawn(move || done.send(stays.wait_with_output().unwrap()));
-    let deadline = Instant::now() + PATIENCE;
-    let mut serial = 0;
-    let output = loop {
-        serial += 1;
-        munster.refused(&world, refusal(serial));
-        match followed.recv_timeout(std::time::Duration::from_millis(50)) {
-            Ok(output) => break output,
-            Err(_) => assert!(Instant::now() < deadline, "nothing of {serial} events"),
-        }
-    };
-    Run::from(output).ends(0);
+    munster.refuse_until_exit(&world, stays).ends(0);
 
     bert.dsictl(&["node", "list"]).ends(5);
     let dora = Administrator {
@@ -234,7 +222,7 @@ fn a_certificate_is_renewed_in_passing_and_one_that_has_ended_on_a_server() {
     world.dsictl(&["status"]).ends(0);
     let path = world.cluster.file("admin.pem");
     let read = || fs::read(&path).unwrap();
-    let pem = |name: &str| fs::read(world.cluster.data.join(name)).unwrap();
+    let pem = |name: &str| fs::read(world.cluster.first.directory.join(name)).unwrap();
     let ca = dsi_pki::certificate_from_pem(&pem("ca.pem")).unwrap();
     let authority = Authority::load(ca, PrivateKey::from_pem(&pem("ca.key")).unwrap()).unwrap();
     let key = fs::read(world.cluster.file("admin.key")).unwrap();
@@ -270,6 +258,6 @@ fn a_certificate_is_renewed_in_passing_and_one_that_has_ended_on_a_server() {
         refused.stderr.contains("ssd renew-administrator"),
         "{refused:?}"
     );
-    renew_administrator(&world.cluster.data, &path).unwrap();
+    renew_administrator(&world.cluster.first.directory, &path).unwrap();
     world.dsictl(&["status"]).ends(0);
 }

@@ -8,6 +8,7 @@ use std::{
 
 use dsi_api::v1::{self, from_manager::Body};
 use dsi_pki::{Authority, Identity, PrivateKey};
+use dsi_testing::reserve;
 use serde_json::{Value, json};
 use ssd::{
     state::{
@@ -167,7 +168,7 @@ fn external_detector_submits_and_renews_and_does_nothing_else() {
     let officer = world.dsictl(&words("alarms submit --kind a x")).ends(5);
     assert!(officer.stderr.contains("role `ids`"), "{officer:?}");
 
-    let server = |name: &str| fs::read(world.cluster.data.join(name)).unwrap();
+    let server = |name: &str| fs::read(world.cluster.first.directory.join(name)).unwrap();
     let ca = dsi_pki::certificate_from_pem(&server("ca.pem")).unwrap();
     let ca = Authority::load(ca, PrivateKey::from_pem(&server("ca.key")).unwrap()).unwrap();
     let own = |name: &str| fs::read(ids.profile().join(name)).unwrap();
@@ -190,12 +191,11 @@ fn external_detector_submits_and_renews_and_does_nothing_else() {
 
 #[test]
 fn role_ids_is_refused_while_a_server_may_be_too_old() {
-    let offline = tokio::net::TcpSocket::new_v4().unwrap();
-    offline.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let (_port, offline) = reserve();
     // A store as earlier releases create it, with a second server that has not answered since the upgrade.
     let world = World::start_with(|made| {
         use_old_store(made);
-        let path = made.data.join(ssd::config::STORE);
+        let path = made.first.directory.join(ssd::config::STORE);
         let token = ServersCommand::CreateToken(NewToken {
             name: "b".into(),
             hash: [7; 32],
@@ -206,7 +206,7 @@ fn role_ids_is_refused_while_a_server_may_be_too_old() {
         let join = ServersCommand::Join {
             name: "b".into(),
             hash: [7; 32],
-            address: offline.local_addr().unwrap().to_string().parse().unwrap(),
+            address: offline.to_string().parse().unwrap(),
             now_unix_ms: 1,
         };
         Runtime::new().unwrap().block_on(async {

@@ -342,7 +342,7 @@ fn a_change_of_a_long_policy_is_sent_and_stored_as_a_delta() {
     }
     world.restart(|cluster| {
         Runtime::new().unwrap().block_on(async {
-            let path = cluster.data.join(config::STORE);
+            let path = cluster.first.directory.join(config::STORE);
             let store = GroupStore::open(&path, None, None).await.unwrap();
             assert_eq!(store.policy_delta(1).await.unwrap(), None);
             assert!(store.policy_delta(2).await.unwrap().is_some());

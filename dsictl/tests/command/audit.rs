@@ -1,15 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! `audit tail`, `explain` and `policy learn` with a server's events.
 
-use std::{
-    fs,
-    process::Stdio,
-    time::{Duration, Instant},
-};
+use std::{fs, process::Stdio};
 
 use crate::common::{
-    Run, command, dsictl, example,
-    world::{PATIENCE, Temper, World, refusal},
+    command, dsictl, example,
+    world::{Temper, World, refusal},
 };
 
 #[test]
@@ -23,28 +19,12 @@ fn refusals_of_the_kernels_are_followed_with_their_names() {
 
     // Live: the follower is there first.
     let follower = command(&["audit", "tail", "--count", "2", "--node", "munster"])
-        .env("DSI_PROFILE", &world.cluster.profile)
+        .env("DSI_PROFILE", &world.cluster.profile_directory)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    // Whether it listens yet cannot be seen from here, so events go on until it has had its two.
-    let (done, ended) = std::sync::mpsc::channel();
-    std::thread::spawn(move || done.send(follower.wait_with_output().unwrap()));
-    let deadline = Instant::now() + PATIENCE;
-    let mut serial = 0;
-    let output = loop {
-        serial += 1;
-        munster.refused(&world, refusal(serial));
-        match ended.recv_timeout(Duration::from_millis(50)) {
-            Ok(output) => break output,
-            Err(_) => assert!(
-                Instant::now() < deadline,
-                "the follower saw nothing of {serial} events"
-            ),
-        }
-    };
-    let followed = Run::from(output).ends(0);
+    let followed = munster.refuse_until_exit(&world, follower).ends(0);
     let line = followed.stdout.lines().next().unwrap();
     let (line, id) = line.rsplit_once(", ").unwrap();
     assert!(id.starts_with("2-0badcafe-"), "{id}");

@@ -2,11 +2,11 @@
 //! What `dsictl` promises to scripts without a server and without the module: help, exit codes, JSON, labels, and
 //! policies compiled and signed into files.
 
-use std::{fs, os::unix::fs::PermissionsExt, process::Command};
+use std::{fs, os::unix::fs::PermissionsExt as _, process::Command};
 
-use crate::common::{Cluster, dsictl, example};
+use crate::common::{ClusterExt as _, dsictl, example};
+use dsi_testing::{Cluster, reserve};
 use serde_json::json;
-use tokio::net::TcpSocket;
 
 /// Every command, with what it needs to be understood.
 const COMMANDS: &[&[&str]] = &[
@@ -133,10 +133,8 @@ fn without_the_module_its_commands_end_with_3() {
 
 #[test]
 fn a_profile_whose_server_is_down_ends_with_3() {
-    // The port is bound by nobody else while the test holds it, and nobody listens on it.
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-    let server = socket.local_addr().unwrap().to_string();
+    let (_port, server) = reserve();
+    let server = server.to_string();
     let cluster = Cluster::init(&server);
     let run = cluster.dsictl(&["status"]).ends(3);
     assert!(run.stderr.contains(&server), "{run:?}");
@@ -163,7 +161,7 @@ fn a_cluster_is_made_once_and_its_keys_are_private() {
         assert_eq!(found, mode, "{name}");
     }
     let signer = fs::read(cluster.file("signer.key")).unwrap();
-    let data = cluster.data.display().to_string();
+    let data = cluster.first.directory.display().to_string();
     let again = [
         "cluster",
         "init",

@@ -5,9 +5,11 @@ pub mod world;
 
 use std::{
     ffi::OsStr,
-    path::{Path, PathBuf},
+    path::Path,
     process::{Command, Output},
 };
+
+use dsi_testing::Cluster;
 
 /// What a run of `dsictl` said and how it ended.
 #[derive(Debug)]
@@ -71,52 +73,30 @@ pub fn example(name: &str) -> String {
     path.display().to_string()
 }
 
-/// A cluster made by `dsictl cluster init`, with nobody serving it yet.
-pub struct Cluster {
-    _directory: tempfile::TempDir,
-    pub data: PathBuf,
-    pub profile: PathBuf,
+/// `dsictl` for a [`Cluster`].
+pub trait ClusterExt {
+    /// Creates one with `dsictl cluster init` and this `--server`, and starts nothing.
+    fn init(server: &str) -> Self;
+    /// Runs `dsictl` as this cluster's administrator.
+    fn dsictl<A: AsRef<OsStr>>(&self, arguments: &[A]) -> Run;
 }
 
-impl Cluster {
-    /// Makes one whose server is said to answer at this address.
-    pub fn init(server: &str) -> Self {
-        let directory = tempfile::tempdir().unwrap();
-        let (data, profile) = (
-            directory.path().join("server"),
-            directory.path().join("admin"),
-        );
-        let cluster = Self {
-            _directory: directory,
-            data,
-            profile,
-        };
-        let data = cluster.data.clone();
-        cluster
-            .dsictl(&[
-                OsStr::new("cluster"),
-                "init".as_ref(),
-                "telecom".as_ref(),
-                "--server".as_ref(),
-                server.as_ref(),
-                "--data-dir".as_ref(),
-                data.as_ref(),
-            ])
-            .ends(0);
-        cluster
+fn init(server: &str, data: &Path, profile: &Path) {
+    let mut command = command(&["cluster", "init", "telecom", "--server", server]);
+    command.arg("--data-dir").arg(data);
+    Run::from(command.env("DSI_PROFILE", profile).output().unwrap()).ends(0);
+}
+
+impl ClusterExt for Cluster {
+    fn init(server: &str) -> Self {
+        Self::create_with(|first, profile| init(server, &first.directory, profile))
     }
 
-    /// Runs `dsictl` as this cluster's administrator.
-    pub fn dsictl<A: AsRef<OsStr>>(&self, arguments: &[A]) -> Run {
+    fn dsictl<A: AsRef<OsStr>>(&self, arguments: &[A]) -> Run {
         command(arguments)
-            .env("DSI_PROFILE", &self.profile)
+            .env("DSI_PROFILE", &self.profile_directory)
             .output()
             .expect("dsictl starts")
             .into()
-    }
-
-    /// A file in the profile.
-    pub fn file(&self, name: &str) -> PathBuf {
-        self.profile.join(name)
     }
 }

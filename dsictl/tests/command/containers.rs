@@ -50,7 +50,11 @@ fn cluster() -> (World, [Manager; 3]) {
     ]);
     let pod = process(20, "main", "postgres:17", "shop");
     munster.processes.send_replace(vec![pod]);
-    let policy = world.cluster.data.with_file_name("containers.xml");
+    let policy = world
+        .cluster
+        .first
+        .directory
+        .with_file_name("containers.xml");
     std::fs::write(&policy, POLICY).unwrap();
     let apply = ["policy", "apply", policy.to_str().unwrap()];
     world.dsictl(&apply).ends(0);

@@ -5,13 +5,14 @@ use std::fs;
 
 use dsi_api::v1::{self, from_manager::Body};
 use dsi_enrolment::token::{JoinToken, Joining};
+use dsi_testing::{Cluster, reserve};
 use smd::{
     identity::join::{JoinOptions, join},
     store::directory::Directory,
 };
 
 use crate::common::{
-    Cluster, Run, dsictl, example,
+    ClusterExt as _, Run, dsictl, example,
     world::{Temper, World},
 };
 
@@ -170,19 +171,17 @@ fn node_is_checked_without_a_profile() {
 
 /// A port that is reserved, and refuses connections.
 fn closed_port() -> (tokio::net::TcpSocket, String) {
-    let port = tokio::net::TcpSocket::new_v4().unwrap();
-    port.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    let address = port.local_addr().unwrap().to_string();
-    (port, address)
+    let (port, address) = reserve();
+    (port, address.to_string())
 }
 
 #[test]
 fn stopped_server_is_checked_although_the_cluster_is_unavailable() {
     let (_port, closed) = closed_port();
     let cluster = Cluster::init(&closed);
-    fs::write(cluster.data.join("ssd.toml"), "lisen = 3").unwrap();
+    fs::write(cluster.first.directory.join("ssd.toml"), "lisen = 3").unwrap();
     let mut arguments = DOCTOR.to_vec();
-    arguments[4] = cluster.data.to_str().unwrap();
+    arguments[4] = cluster.first.directory.to_str().unwrap();
     let problems = [
         "cluster: cluster-unavailable",
         "this server: server-configuration",

@@ -24,12 +24,18 @@ fn run(program: &str, directory: &Path, arguments: &[&str]) -> Output {
 #[test]
 fn openssl_accepts_the_chains_that_it_should_and_no_other() {
     let (world, other) = (World::start(), World::start());
-    let server = world.cluster.data.join("server.pem").display().to_string();
+    let server = world
+        .cluster
+        .first
+        .directory
+        .join("server.pem")
+        .display()
+        .to_string();
     let foreign = other.cluster.file("ca.pem").display().to_string();
     let accepts = |ca: &str, purpose: &str, certificate: &str| {
         let verify = ["verify", "-x509_strict", "-CAfile", ca, "-purpose", purpose];
         let arguments = [&verify[..], &[certificate]].concat();
-        run("openssl", &world.cluster.profile, &arguments)
+        run("openssl", &world.cluster.profile_directory, &arguments)
             .status
             .success()
     };
@@ -45,7 +51,10 @@ fn openssl_accepts_the_chains_that_it_should_and_no_other() {
 #[test]
 fn openssl_follows_the_chains_to_an_offline_root_and_not_to_the_retired_one() {
     let world = World::start();
-    let (server, profile) = (&world.cluster.data, &world.cluster.profile);
+    let (server, profile) = (
+        &world.cluster.first.directory,
+        &world.cluster.profile_directory,
+    );
     let [root, root_pem, csr, issuer] = ["root", "root/root.pem", "a.csr", "a.pem"]
         .map(|name| profile.join(name).display().to_string());
     dsictl(&["ca", "create", &root]).ends(0);
@@ -112,7 +121,7 @@ fn openssl_reaches_the_server_by_tls_1_3_alone() {
         let connect = ["s_client", "-connect", &address, "-CAfile", "ca.pem"];
         let verify = ["-verify_return_error", "-verify_ip", ip, "-alpn", "h2"];
         let arguments = [&connect[..], &verify, version].concat();
-        run("openssl", &world.cluster.profile, &arguments)
+        run("openssl", &world.cluster.profile_directory, &arguments)
     };
     let new = connects("127.0.0.1", &["-tls1_3"]);
     assert!(new.status.success(), "{new:?}");
@@ -148,7 +157,7 @@ fn testssl_finds_no_older_protocol_and_no_known_weakness() {
         "--vulnerable",
         &address,
     ];
-    let told = run("testssl", &world.cluster.profile, &arguments);
+    let told = run("testssl", &world.cluster.profile_directory, &arguments);
     let found = std::fs::read(world.cluster.file("found.json"));
     let found = found.unwrap_or_else(|error| panic!("{error}: {told:?}"));
     let found: Vec<Value> = serde_json::from_slice(&found).unwrap();

@@ -14,11 +14,11 @@ use std::{
     path::Path,
     process::{Child, Command, Stdio},
     sync::Arc,
-    time::{Duration, Instant},
 };
 
 use dsi_enrolment::token::{JoinToken, Joining};
 use dsi_netlink::{CapturedPacket, Level, NetlinkError, SocketEntry, TaskEntry};
+use dsi_testing::block_until;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use smd::{
@@ -34,7 +34,7 @@ use crate::{
     admin::Administrator,
     common::{
         Run, command, example,
-        world::{PATIENCE, Temper, World},
+        world::{Temper, World},
     },
 };
 
@@ -69,7 +69,7 @@ fn node(world: &World, name: &str, snid: u8) -> FakeInspection {
     let token = JoinToken::read(&made.ends(0).stdout, Joining::Node).unwrap();
     let module = FakeInspection::default();
     let config = smd::config::Config {
-        directory: world.cluster.data.with_file_name(name),
+        directory: world.cluster.first.directory.with_file_name(name),
         metrics: None,
         servers: None,
         revocation_port: 0,
@@ -94,14 +94,6 @@ fn node(world: &World, name: &str, snid: u8) -> FakeInspection {
 
 fn words(line: &str) -> Vec<&str> {
     line.split_whitespace().collect()
-}
-
-fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "timed out: {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 fn journal(world: &World, method: &str) -> Vec<Value> {
@@ -256,7 +248,7 @@ fn start_capture(world: &World, arguments: &str) -> Child {
     let line =
         format!("--json capture --zone phonemania --duration 1h --reason ticket {arguments}");
     command(&words(&line))
-        .env("DSI_PROFILE", &world.cluster.profile)
+        .env("DSI_PROFILE", &world.cluster.profile_directory)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
@@ -270,7 +262,7 @@ fn interrupted_capture_is_a_valid_private_file_whose_labels_the_dissector_shows(
     let file = world.cluster.file("zone.pcapng");
     let arguments = format!("--node munster colby -o {}", file.display());
     let child = start_capture(&world, &arguments);
-    until("the nodes capture", || {
+    block_until("the nodes capture", || {
         munster.lock().capture == Some((10, 0))
     });
     let entry = json!({
@@ -287,7 +279,7 @@ fn interrupted_capture_is_a_valid_private_file_whose_labels_the_dissector_shows(
         .lock()
         .packets
         .push_back(packet(false, translated.clone()));
-    until("colby's packet is written", || holds(&translated));
+    block_until("colby's packet is written", || holds(&translated));
     let options = [
         format!("9e14 {LABEL}"),
         format!("01010101 9e14 {LABEL}"),
@@ -299,13 +291,13 @@ fn interrupted_capture_is_a_valid_private_file_whose_labels_the_dissector_shows(
     munster.lock().lost = 3;
     let packets = options.iter().map(|options| packet(true, ipv4(options)));
     munster.lock().packets.extend(packets);
-    until("munster's packets are written", || holds(&ipv4("")));
+    block_until("munster's packets are written", || holds(&ipv4("")));
     kill_process(Pid::from_child(&child), Signal::INT).unwrap();
     let summary = Run::from(child.wait_with_output().unwrap()).ends(0).json();
     assert_eq!(summary["ended"], "interrupted");
     let totals = json!({"node": "munster", "packets": 6, "lost": 3});
     assert_eq!(summary["nodes"][1], totals);
-    until("the nodes stop", || munster.lock().capture.is_none());
+    block_until("the nodes stop", || munster.lock().capture.is_none());
 
     let mode = fs::metadata(&file).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
@@ -358,15 +350,15 @@ fn capture_into_a_pipe_ends_at_its_size_or_with_its_reader() {
     fs::write(&file, output.stdout).unwrap();
     assert_eq!(tshark(&file, "udp.dstport"), ["8801"; 13]);
 
-    until("the node stops", || munster.lock().capture.is_none());
+    block_until("the node stops", || munster.lock().capture.is_none());
     let mut child = start_capture(&world, "--node munster -o -");
     drop(child.stdout.take());
-    until("dsictl exits", || {
+    block_until("dsictl exits", || {
         send();
         child.try_wait().unwrap().is_some()
     });
     assert!(child.wait().unwrap().success());
-    until("the node stops", || munster.lock().capture.is_none());
+    block_until("the node stops", || munster.lock().capture.is_none());
 }
 
 #[test]

@@ -141,7 +141,11 @@ fn a_server_that_was_set_back_is_found_by_the_profile_that_remembers_its_journal
     world.dsictl(&["node", "join-token", "a"]).ends(0);
     let (store, copy) = ("store.redb", "store.copy");
     world.restart(|cluster| {
-        fs::copy(cluster.data.join(store), cluster.data.join(copy)).unwrap();
+        fs::copy(
+            cluster.first.directory.join(store),
+            cluster.first.directory.join(copy),
+        )
+        .unwrap();
     });
     world.dsictl(&["journal", "verify"]).ends(0);
     world.dsictl(&["node", "join-token", "b"]).ends(0);
@@ -149,7 +153,11 @@ fn a_server_that_was_set_back_is_found_by_the_profile_that_remembers_its_journal
     assert!(verified.stdout.contains("entries  3"), "{verified:?}");
 
     world.restart(|cluster| {
-        fs::rename(cluster.data.join(copy), cluster.data.join(store)).unwrap();
+        fs::rename(
+            cluster.first.directory.join(copy),
+            cluster.first.directory.join(store),
+        )
+        .unwrap();
     });
     for _ in 0..2 {
         let found = world.dsictl(&["journal", "verify"]).ends(1);

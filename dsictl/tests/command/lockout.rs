@@ -51,7 +51,7 @@ fn a_policy_that_cuts_off_a_fail_safe_port_is_refused_unless_it_is_forced() {
         source: text.into(),
         signature: fs::read(file("image.sig")).unwrap(),
     };
-    let profile = Profile::load(&world.cluster.profile).unwrap();
+    let profile = Profile::load(&world.cluster.profile_directory).unwrap();
     let apply = |force| {
         let request = v1::ApplyPolicyRequest {
             policy: Some(bundle.clone()),
@@ -103,7 +103,7 @@ fn a_canary_that_cuts_off_a_fail_safe_port_is_promoted_with_force_alone() {
     let nodes = world.dsictl(&["--json", "node", "list"]).ends(0).json();
     let address = nodes["nodes"][0]["addresses"][0].as_str().unwrap();
     let run: Run = command(&["policy", "promote", "2", "--force"])
-        .env("DSI_PROFILE", &world.cluster.profile)
+        .env("DSI_PROFILE", &world.cluster.profile_directory)
         .env("SSH_CONNECTION", format!("192.0.2.9 40000 {address} 22"))
         .output()
         .unwrap()
@@ -135,7 +135,7 @@ fn a_policy_that_would_cut_off_its_administrator_is_refused() {
 
     let over = |connection: &str, arguments: &[&str]| -> Run {
         let mut dsictl = command(&[&["policy"], arguments].concat());
-        dsictl.env("DSI_PROFILE", &world.cluster.profile);
+        dsictl.env("DSI_PROFILE", &world.cluster.profile_directory);
         dsictl.env("SSH_CONNECTION", connection);
         dsictl.output().unwrap().into()
     };

@@ -104,7 +104,9 @@ fn map_follows_reports_and_a_refusal_shows_its_fix_and_raises_one_alarm() {
         &["192.0.2.8/24", "198.51.100.1/24", "192.0.2.2/24"],
     );
     sees(&world, &colby, 1, &["198.51.100.1", "192.0.2.8"]);
-    let log = || fs::read_to_string(world.cluster.data.join("audit.jsonl")).unwrap_or_default();
+    let log = || {
+        fs::read_to_string(world.cluster.first.directory.join("audit.jsonl")).unwrap_or_default()
+    };
     world.poll(&["status"], |_| {
         log().contains("address-taken") && log().contains("address-not-accepted")
     });
@@ -294,21 +296,26 @@ fn settings_reach_managers_and_are_refused_for_old_or_offline_nodes() {
 fn cluster_starts_with_the_transport_that_init_names() {
     let mut world = World::start();
     world.restart(|cluster| {
-        let [data, profile] = [&cluster.data, &cluster.profile].map(|path| {
+        let [data, profile] = [&cluster.first.directory, &cluster.profile_directory].map(|path| {
             fs::remove_dir_all(path).unwrap();
             path.display().to_string()
         });
+        let server = cluster.first.address.to_string();
         let init = [
             "cluster",
             "init",
             "other",
             "--server",
-            "127.0.0.1",
+            &server,
             "--transport",
             "direct",
         ];
         dsictl(&[&init[..], &["--data-dir", &data, "--profile", &profile]].concat()).ends(0);
-        fs::write(cluster.data.join("ssd.toml"), "metrics = false\n").unwrap();
+        fs::write(
+            cluster.first.directory.join("ssd.toml"),
+            "metrics = false\n",
+        )
+        .unwrap();
     });
     assert_eq!(
         run(&world, "--json net show").ends(0).json()["transport"],

@@ -6,10 +6,11 @@ use std::fs;
 use dsi_api::v1::{self, FromManager, from_manager::Body};
 use dsi_enrolment::token::{JoinToken, Joining};
 use dsi_pki::PrivateKey;
+use dsi_testing::block_until;
 
 use crate::common::{
     example,
-    world::{Manager, PATIENCE, Temper, World, join, join_as},
+    world::{Manager, Temper, World, join, join_as},
 };
 
 #[test]
@@ -117,13 +118,7 @@ fn an_expelled_node_is_refused_by_all_that_say_so() {
         run.stdout,
         "munster: SnID 2 is removed, and rejected by 2 of 2 connected nodes\n"
     );
-    assert!(
-        world
-            .runtime
-            .block_on(async { tokio::time::timeout(PATIENCE, munster.out.closed()).await })
-            .is_ok(),
-        "its stream ends"
-    );
+    block_until("its stream ends", || munster.out.is_closed());
     world.dsictl(&["node", "remove", "munster"]).ends(1);
     let run = world
         .dsictl(&["node", "join-token", "munster", "--snid", "2"])
@@ -165,8 +160,7 @@ fn a_node_is_held_off_with_its_reason_and_restored() {
         run.stdout,
         "munster: SnID 2 is quarantined, and rejected by 1 of 1 connected nodes\n"
     );
-    let closed = async { tokio::time::timeout(PATIENCE, munster.out.closed()).await };
-    assert!(world.runtime.block_on(closed).is_ok(), "its stream ends");
+    block_until("its stream ends", || munster.out.is_closed());
     let run = world.dsictl(&["node", "list"]).ends(0);
     let row = run.stdout.lines().find(|line| line.contains("munster"));
     let row = row.expect("it is still a member");

@@ -14,7 +14,7 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 #[test]
 fn lists_have_each_node_of_a_large_cluster_once() {
     let world = World::start_with(|cluster| {
-        synthetic::fill(&cluster.data, 2001, |_| Ok(None)).unwrap();
+        synthetic::fill(&cluster.first.directory, 2001, |_| Ok(None)).unwrap();
     });
     for command in [&["--json", "status"][..], &["--json", "node", "list"]] {
         let json = world.dsictl(command).json();

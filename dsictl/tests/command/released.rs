@@ -106,7 +106,7 @@ fn keys_of(dsictl: &str) -> BTreeSet<String> {
                     .map(|word| word.replace("EXAMPLES/", &example(""))),
             )
             .current_dir(&directory)
-            .env("DSI_PROFILE", &world.cluster.profile);
+            .env("DSI_PROFILE", &world.cluster.profile_directory);
         let run = Run::from(command.output().unwrap()).ends(*code);
         let name: Vec<&str> = line.split(' ').take(2).collect();
         let printed = if run.stdout.is_empty() {

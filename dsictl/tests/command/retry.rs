@@ -5,6 +5,7 @@ use std::fs;
 
 use dsi_api::v1::{self, admin_client::AdminClient};
 use dsi_enrolment::token::{JoinToken, Joining};
+use dsi_testing::reserve;
 use dsi_transport::profile::Profile;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _, copy},
@@ -20,7 +21,7 @@ use crate::common::{
 fn losing_the_response(world: &World, arguments: &[&str]) -> Run {
     let (port, path) = (world.port(), world.cluster.file("cluster.json"));
     let direct = fs::read(&path).unwrap();
-    let profile = Profile::load(&world.cluster.profile).unwrap();
+    let profile = Profile::load(&world.cluster.profile_directory).unwrap();
     let admin = AdminClient::new(world.runtime.block_on(profile.connect()).unwrap());
     let head = move || {
         let mut admin = admin.clone();
@@ -95,7 +96,7 @@ fn change_whose_response_is_lost_is_made_once_and_reported() {
 
     let run = losing_the_response(&world, &["node", "join-token", "brie"]).ends(0);
     let mut token = JoinToken::read(&run.stdout, Joining::Node).unwrap();
-    token.servers = Profile::load(&world.cluster.profile)
+    token.servers = Profile::load(&world.cluster.profile_directory)
         .unwrap()
         .cluster
         .servers;
@@ -109,9 +110,8 @@ fn outcome_is_reported_as_unknown_while_a_server_may_lack_request_ids() {
     let made = world.dsictl(&["server", "add", "b"]).ends(0);
     let token = JoinToken::read(&made.stdout, Joining::Server).unwrap();
     let directory = tempfile::tempdir().unwrap();
-    let port = tokio::net::TcpSocket::new_v4().unwrap();
-    port.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    let address = port.local_addr().unwrap().to_string().parse().unwrap();
+    let (_port, address) = reserve();
+    let address = address.to_string().parse().unwrap();
     let joining = ssd::ops::join::join(directory.path(), &token, &address);
     world.runtime.block_on(joining).unwrap();
 

@@ -4,6 +4,7 @@
 use std::fs;
 
 use dsi_api::v1;
+use dsi_testing::Cluster;
 use dsi_transport::profile::Description;
 use ssd::{
     config,
@@ -13,7 +14,7 @@ use ssd::{
 use tokio::runtime::Runtime;
 
 use crate::common::{
-    Cluster, example,
+    example,
     world::{Temper, World, refusal},
 };
 
@@ -197,7 +198,7 @@ fn outdated_policy(cluster: &Cluster) {
         confirms: None,
     };
     Runtime::new().unwrap().block_on(async {
-        let path = cluster.data.join(config::STORE);
+        let path = cluster.first.directory.join(config::STORE);
         let store = GroupStore::open(&path, None, None).await.unwrap();
         store.propose(command, Some(files.into())).await.unwrap();
         store.close().await;

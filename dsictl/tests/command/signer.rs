@@ -12,6 +12,7 @@ use dsi_bundle::{
     signature::{Signer, load_signer, sign_detached},
     signers::{NamedSigner, Signers},
 };
+use dsi_testing::Cluster;
 use dsi_transport::profile::Profile;
 use prost::Message as _;
 use ssd::{
@@ -22,7 +23,7 @@ use ssd::{
 
 use crate::admin::Administrator;
 use crate::common::{
-    Cluster, Run, command, example,
+    Run, command, example,
     world::{Temper, World},
 };
 
@@ -39,7 +40,7 @@ impl Person {
     pub fn first(world: &World) -> Self {
         Self {
             directory: tempfile::tempdir().unwrap(),
-            profile: world.cluster.profile.clone(),
+            profile: world.cluster.profile_directory.clone(),
             environment: Vec::new(),
         }
     }
@@ -420,7 +421,10 @@ fn a_key_is_rotated_where_others_have_to_agree_and_after_it_was_stopped() {
 fn policy_of_a_revoked_signer(cluster: &Cluster) {
     let first = signer(cluster);
     let bert = dsi_bundle::signature::generate_signer("bert").unwrap();
-    let uuid = Profile::load(&cluster.profile).unwrap().cluster.uuid;
+    let uuid = Profile::load(&cluster.profile_directory)
+        .unwrap()
+        .cluster
+        .uuid;
     let named = NamedSigner {
         name: "bert".to_owned(),
         certificate_der: bert.certificate_der().to_vec(),
@@ -435,7 +439,7 @@ fn policy_of_a_revoked_signer(cluster: &Cluster) {
         in_force: 0,
         image_sha256: None,
     };
-    let image = compiled(&cluster.profile, SHUT, 1);
+    let image = compiled(&cluster.profile_directory, SHUT, 1);
     let record = PolicyRecord {
         version: 1,
         enforcing: true,
@@ -462,7 +466,7 @@ fn policy_of_a_revoked_signer(cluster: &Cluster) {
         trial: None,
         confirms: None,
     };
-    let path = cluster.data.join(config::STORE);
+    let path = cluster.first.directory.join(config::STORE);
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let store = GroupStore::open(&path, None, None).await.unwrap();
         store.propose(change, None).await.unwrap();

@@ -5,20 +5,21 @@ mod browser;
 mod clusters;
 
 use std::{
-    io::{BufRead, BufReader, Read, Write},
+    io::{BufRead as _, BufReader, Read as _, Write as _},
     net::TcpStream,
-    process::{Child, Stdio},
+    process::Stdio,
 };
 
+use dsi_testing::{Cluster, Killed};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
 use self::browser::Browser;
-use crate::common::{Cluster, command, world::World};
+use crate::common::{command, world::World};
 
 /// A running `dsictl ui`.
 struct Ui {
-    process: Child,
+    _process: Killed,
     url: String,
     address: String,
     token: String,
@@ -27,7 +28,7 @@ struct Ui {
 impl Ui {
     fn start(cluster: &Cluster) -> Self {
         let mut process = command(&["--json", "ui"])
-            .env("DSI_PROFILE", &cluster.profile)
+            .env("DSI_PROFILE", &cluster.profile_directory)
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
@@ -38,7 +39,7 @@ impl Ui {
         let url = started["url"].as_str().unwrap();
         let (address, token) = url["http://".len()..].split_once("/#token=").unwrap();
         Self {
-            process,
+            _process: Killed(process),
             url: url.to_owned(),
             address: address.to_owned(),
             token: token.to_owned(),
@@ -67,13 +68,6 @@ impl Ui {
 
     fn origin(&self) -> String {
         format!("http://{}/", self.address)
-    }
-}
-
-impl Drop for Ui {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 

@@ -101,10 +101,6 @@ mod tests {
         assert_eq!(users.name(2, Instant::now()), "");
         assert_eq!([users.name(3, never), users.name(1, never)], ["", "anna"]);
         answer.send("bob".to_owned()).unwrap();
-        let deadline = Instant::now() + Duration::from_secs(120);
-        while users.name(2, never) != "bob" {
-            assert!(Instant::now() < deadline, "the late name was not cached");
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        crate::wait::block_until("the late name is cached", || users.name(2, never) == "bob");
     }
 }

@@ -7,13 +7,14 @@ use std::time::Duration;
 use dsi_api::v1::{self, demands::Machine};
 use dsi_enrolment::attestation::{AttestationError, Challenge, Tpm};
 use dsi_enrolment::token::{JoinToken, TokenSecret};
+use dsi_testing::{Cluster, until};
 use smd::identity::join::{JoinError, JoinOptions, join};
 use smd::identity::tpm;
 use smd::store::directory::{Directory, NodeDescription};
 use tempfile::TempDir;
 use tonic::{Code, Status};
 
-use crate::support::{Cluster, assert_refused, collect, refusal, until};
+use crate::support::{ClusterExt as _, assert_refused, collect, refusal};
 
 fn sh(directory: &Path, script: &str) {
     let output = Command::new("sh")

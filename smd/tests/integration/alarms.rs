@@ -4,9 +4,10 @@ use std::path::Path;
 use std::process::Command;
 
 use dsi_api::v1::{self, alarms_client::AlarmsClient};
+use dsi_testing::{Cluster, until};
 use smd::store::directory::Directory;
 
-use crate::support::{Cluster, until};
+use crate::support::ClusterExt as _;
 
 /// Waits for an open alarm of this kind.
 pub async fn await_alarm(cluster: &Cluster, kind: &str) -> v1::Alarm {

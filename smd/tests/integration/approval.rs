@@ -2,12 +2,13 @@
 
 use dsi_api::v1;
 use dsi_enrolment::token::JoinToken;
+use dsi_testing::{Cluster, until, within};
 use smd::identity::join::{JoinError, JoinOptions};
 use smd::store::directory::NodeDescription;
 use tokio::task::JoinHandle;
 use tonic::{Code, Status};
 
-use crate::support::{self, Cluster, until};
+use crate::support::ClusterExt as _;
 
 /// A node that has come with a token. What becomes of it.
 type Coming = JoinHandle<Result<NodeDescription, JoinError>>;
@@ -51,10 +52,20 @@ async fn approve(cluster: &Cluster, key: &str) -> Result<u32, Status> {
     answer.map(|answer| answer.into_inner().snid)
 }
 
+/// A token for a node that an administrator has to approve.
+async fn token_with_approval(cluster: &Cluster) -> JoinToken {
+    let request = v1::CreateJoinTokenRequest {
+        name: "munster".into(),
+        approval: true,
+        ..Default::default()
+    };
+    cluster.token_by(request).await
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn node_waits_for_an_administrator_who_names_its_key_also_past_a_restart_of_the_server() {
     let mut cluster = Cluster::start().await;
-    let token = cluster.token_with_approval("munster").await;
+    let token = token_with_approval(&cluster).await;
     assert_eq!(
         approve(&cluster, &"0".repeat(64)).await.unwrap_err().code(),
         Code::NotFound
@@ -68,17 +79,17 @@ async fn node_waits_for_an_administrator_who_names_its_key_also_past_a_restart_o
     }
     assert!(cluster.nodes().await.is_empty() && !node.is_finished());
 
-    cluster.stop_server().await;
-    cluster.start_server().await;
+    cluster.first.stop().await;
+    cluster.first.start().await;
     let snid = approve(&cluster, &key[..16].to_uppercase()).await.unwrap();
-    let joined = support::within("it joins", node).await.unwrap().unwrap();
+    let joined = within("it joins", node).await.unwrap().unwrap();
     assert_eq!((joined.snid, cluster.nodes().await.len()), (snid, 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn who_comes_with_a_copied_token_is_not_let_in_by_the_approval_of_another() {
     let cluster = Cluster::start().await;
-    let token = cluster.token_with_approval("munster").await;
+    let token = token_with_approval(&cluster).await;
     let node = come(&cluster, &token, "munster");
     let honest = key(&cluster, "").await;
     let thief = come(&cluster, &token, "thief");
@@ -86,7 +97,7 @@ async fn who_comes_with_a_copied_token_is_not_let_in_by_the_approval_of_another(
     // The administrator has seen the node's own key.
     let refused = approve(&cluster, &honest).await.unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition, "{refused:?}");
-    let told = support::within("the node is told", node).await.unwrap();
+    let told = within("the node is told", node).await.unwrap();
     assert!(
         told.unwrap_err()
             .to_string()
@@ -95,5 +106,5 @@ async fn who_comes_with_a_copied_token_is_not_let_in_by_the_approval_of_another(
     assert!(cluster.nodes().await.is_empty() && !thief.is_finished());
     // It is by the key alone that one of them is taken.
     approve(&cluster, &stolen).await.unwrap();
-    assert!(support::within("it joins", thief).await.unwrap().is_ok());
+    assert!(within("it joins", thief).await.unwrap().is_ok());
 }

@@ -6,13 +6,14 @@ use std::process::Command;
 
 use dsi_bundle::boot::BootPolicy;
 use dsi_bundle::signature::sign_detached;
+use dsi_testing::{Cluster, until};
 use smd::boot::{TrustedBoot, record};
 use smd::store::directory::Directory;
 use tempfile::TempDir;
 use uuid::Uuid;
 
 use crate::admission::Swtpm;
-use crate::support::{Cluster, Node, source, until, until_in_force};
+use crate::support::{ClusterExt as _, Node, source, until_in_force};
 
 fn boot_policy(cluster: &Cluster, uuid: Uuid) -> BootPolicy {
     let source = source("enforcing").into_bytes();
@@ -140,7 +141,7 @@ impl Booting {
     }
 
     async fn until_repaired(&mut self) {
-        self.cluster.start_server().await;
+        self.cluster.first.start().await;
         until_in_force(&[&self.node], 5).await;
         self.until_recorded(5).await;
         let is_well = |node: &dsi_api::v1::Node| {
@@ -154,7 +155,7 @@ impl Booting {
 #[tokio::test(flavor = "multi_thread")]
 async fn older_stored_policy_is_discarded_and_replaced_from_a_server() {
     let mut booting = Booting::start().await;
-    booting.cluster.stop_server().await;
+    booting.cluster.first.stop().await;
     booting.reboot(5, "5\n").await;
     until_in_force(&[&booting.node], 5).await;
     booting.reboot(3, "5\n").await;
@@ -165,7 +166,7 @@ async fn older_stored_policy_is_discarded_and_replaced_from_a_server() {
 #[tokio::test(flavor = "multi_thread")]
 async fn without_its_record_a_node_trusts_only_a_server_and_records_again() {
     let mut booting = Booting::start().await;
-    booting.cluster.stop_server().await;
+    booting.cluster.first.stop().await;
     booting.swtpm.run(&format!("nvundefine {}", record::INDEX));
     booting.reboot(3, "unknown\n").await;
     booting.until_repaired().await;

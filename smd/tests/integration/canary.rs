@@ -2,9 +2,10 @@
 
 use dsi_api::v1;
 use dsi_netlink::Event;
+use dsi_testing::{Cluster, until};
 use tonic::Code;
 
-use crate::support::{self, Cluster, Node, assert_refused, until};
+use crate::support::{self, ClusterExt as _, Node, assert_refused};
 
 /// A refusal under a policy.
 fn refusal(id: u64, policy_version: u64) -> Event {

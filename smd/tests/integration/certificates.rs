@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use dsi_api::v1::manager_client::ManagerClient;
 use dsi_api::v1::{self, from_manager, to_manager};
 use dsi_pki::{PrivateKey, certificate_from_pem, key_sha256};
+use dsi_testing::{Cluster, until, within};
 use dsi_transport::address::ServerAddress;
 use dsi_transport::tls::{self, ClientCredentials};
 use smd::identity::renewal::{RenewalError, renew, take_up};
@@ -13,7 +14,7 @@ use smd::store::directory::Directory;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
-use crate::support::{Cluster, assert_refused, bundle, collect, next, source, until, within};
+use crate::support::{ClusterExt as _, assert_refused, bundle, collect, next, source};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -257,16 +258,16 @@ async fn renewal_that_is_broken_off_anywhere_leaves_a_node_that_can_come() {
 
     // Stored, and not used: it is what the manager finds, and the server has not heard of it.
     renew(&directory, &servers(&cluster), &first).await.unwrap();
-    cluster.stop_server().await;
-    cluster.start_server().await;
+    cluster.first.stop().await;
+    cluster.first.start().await;
     assert!(come(&cluster, &first).await.is_ok());
     let second = directory.credentials().unwrap();
     assert_ne!(key(&second), key(&first));
     assert!(come(&cluster, &second).await.is_ok());
 
     // What the server knows outlives it.
-    cluster.stop_server().await;
-    cluster.start_server().await;
+    cluster.first.stop().await;
+    cluster.first.start().await;
     let refused = come(&cluster, &first).await;
     assert_refused(refused, Code::Unauthenticated, "a newer one has been used");
     assert!(come(&cluster, &second).await.is_ok());

@@ -3,6 +3,7 @@
 use dsi_api::v1::manager_client::ManagerClient;
 use dsi_api::v1::{self, ToManager, from_manager, to_manager};
 use dsi_bundle::{delta, signature};
+use dsi_testing::{Cluster, until};
 use dsi_transport::tls;
 use smd::store::directory::Directory;
 use tokio::sync::mpsc;
@@ -10,7 +11,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Streaming};
 
 use crate::support::{
-    self, Cluster, Node, assert_refused, bundle, long_source, next, source, until,
+    self, ClusterExt as _, Node, assert_refused, bundle, long_source, next, source,
 };
 
 /// How many policies the server has sent whole, and how many as deltas.
@@ -152,8 +153,8 @@ async fn change_of_a_long_policy_is_a_delta_all_the_way_and_only_it_is_read() {
     assert_eq!(by_form(&cluster, "read").await, (3, 3));
 
     // Of what is on the disk a node is served that has nothing.
-    cluster.stop_server().await;
-    cluster.start_server().await;
+    cluster.first.stop().await;
+    cluster.first.start().await;
     let new = cluster.node("colby", "192.0.2.2").await;
     let has_it = |node: &v1::Node| node.policy_version == 6;
     cluster.until_node("colby", "it has it", has_it).await;
@@ -350,8 +351,8 @@ async fn node_that_comes_back_is_told_what_it_has_missed() {
     assert_eq!((nodes, &missed.base), (vec![3], &first.tag));
     assert_eq!(missed.tag, second.tag);
 
-    cluster.stop_server().await;
-    cluster.start_server().await;
+    cluster.first.stop().await;
+    cluster.first.start().await;
     let mut manager = ByHand::connect(&cluster, having(&second.tag)).await;
     let (nodes, nothing) = manager.peers().await;
     assert_eq!((nodes, &nothing.base), (vec![], &second.tag));

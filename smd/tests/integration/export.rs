@@ -12,14 +12,13 @@ use std::time::Duration;
 use dsi_api::v1::alarms_client::AlarmsClient;
 use dsi_api::v1::{self, Alarm};
 use dsi_netlink::Event;
-use dsi_transport::servers;
+use dsi_testing::{Cluster, figure, until, until_true, within};
 use tokio::net::TcpListener;
 use tonic::transport::Channel;
 
 use self::receivers::{Kind, Receivers};
 use crate::history::{batch, enrol, flow, report};
-use crate::servers::{Other, at, until_vote};
-use crate::support::{Cluster, Node, denial, figure, until, within};
+use crate::support::{ClusterExt as _, Node, denial};
 
 /// A process name that imitates markup, JSON and the start of a syslog frame.
 const COMM: &str = "<b>\"}]\\\n9 <0>1 é";
@@ -34,10 +33,9 @@ fn configure(directory: &Path, tables: &str) {
 
 /// A cluster with these exporters, one node and one policy.
 async fn exporting(tables: &str) -> (Cluster, Node) {
-    let mut cluster = Cluster::start().await;
-    cluster.stop_server().await;
-    configure(&cluster.files.server_directory, tables);
-    cluster.start_server().await;
+    let mut cluster = Cluster::create();
+    configure(&cluster.first.directory, tables);
+    cluster.first.start().await;
     let node = cluster.node("munster", "192.0.2.1").await;
     cluster.apply(cluster.policy(1)).await.unwrap();
     (cluster, node)
@@ -53,18 +51,10 @@ fn deny(node: &Node, serials: RangeInclusive<u64>, comm: &str) {
     }
 }
 
-async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    until(what, async || {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        holds().await.then_some(())
-    })
-    .await;
-}
-
 /// Waits until receivers have these denials.
 async fn until_received(receivers: &Receivers, kinds: &[Kind], serials: RangeInclusive<u64>) {
     for kind in kinds {
-        eventually(&format!("{kind:?} has {serials:?}"), async || {
+        until_true(&format!("{kind:?} has {serials:?}"), async || {
             let records = receivers.records(*kind);
             serials.clone().all(|serial| {
                 let id = format!("1-0badcafe-{serial}");
@@ -86,18 +76,16 @@ async fn counter(metrics: SocketAddr, name: &str, kind: Kind) -> usize {
 }
 
 async fn until_failed(cluster: &Cluster, kind: Kind, times: usize) {
-    let has_failed = async || counter(cluster.metrics, "failures", kind).await >= times;
-    eventually(&format!("{kind:?} has failed"), has_failed).await;
+    let has_failed = async || counter(cluster.first.metrics, "failures", kind).await >= times;
+    until_true(&format!("{kind:?} has failed"), has_failed).await;
 }
 
-async fn alarms(cluster: &Cluster, known: &[SocketAddr]) -> Option<AlarmsClient<Channel>> {
-    let known: Vec<_> = known.iter().copied().map(at).collect();
-    let leader = servers::connect(&known, &cluster.profile().credentials).await;
-    Some(AlarmsClient::new(leader.ok()?.channel))
+async fn alarms(cluster: &Cluster) -> AlarmsClient<Channel> {
+    AlarmsClient::new(cluster.leader().await)
 }
 
 /// Submits an alarm, and returns its ID.
-async fn raise(cluster: &Cluster, known: &[SocketAddr], kind: &str) -> String {
+async fn raise(cluster: &Cluster, kind: &str) -> String {
     let alarm = Alarm {
         kind: format!("test-{kind}"),
         severity: v1::Severity::High.into(),
@@ -107,10 +95,7 @@ async fn raise(cluster: &Cluster, known: &[SocketAddr], kind: &str) -> String {
         ..Alarm::default()
     };
     until("the alarm is raised", async || {
-        let raised = alarms(cluster, known)
-            .await?
-            .submit_alarm(alarm.clone())
-            .await;
+        let raised = alarms(cluster).await.submit_alarm(alarm.clone()).await;
         Some(raised.ok()?.into_inner().id)
     })
     .await
@@ -118,7 +103,7 @@ async fn raise(cluster: &Cluster, known: &[SocketAddr], kind: &str) -> String {
 
 /// Waits until the `open` alarms are firing in Alertmanager, and the `resolved` one is not.
 async fn until_firing(receivers: &Receivers, open: &[&str], resolved: Option<&str>) {
-    eventually(
+    until_true(
         &format!("{open:?} are firing, but not {resolved:?}"),
         async || {
             let alerts = receivers.alerts().await.unwrap_or_default();
@@ -151,18 +136,17 @@ async fn receivers_get_every_record_across_their_outage_and_a_change_of_leader()
     };
     cluster.admin().await.set_roles(request).await.unwrap();
     let mut others = [
-        Other::join(&cluster, "b").await,
-        Other::join(&cluster, "c").await,
+        cluster.join_member("b", false).await,
+        cluster.join_member("c", false).await,
     ];
-    let known = [cluster.address, others[0].address, others[1].address];
     for other in &mut others {
         configure(&other.directory, &tables);
         other.start().await;
     }
-    until_vote(&cluster, &known, 3).await;
+    cluster.until_votes(3).await;
 
     deny(&node, 1..=5, COMM);
-    let first = raise(&cluster, &known, "before").await;
+    let first = raise(&cluster, "before").await;
     until_received(&receivers, &LOGS, 1..=5).await;
     until_firing(&receivers, &[&first], None).await;
     for kind in LOGS {
@@ -173,15 +157,15 @@ async fn receivers_get_every_record_across_their_outage_and_a_change_of_leader()
     receivers.stop();
     fs::rename(receivers.path("ocsf.jsonl"), receivers.path("ocsf.jsonl.1")).unwrap();
     deny(&node, 6..=60, COMM);
-    let second = raise(&cluster, &known, "during").await;
+    let second = raise(&cluster, "during").await;
     until_received(&receivers, &[Kind::File], 1..=60).await;
     assert!(fs::metadata(receivers.path("ocsf.jsonl")).unwrap().len() > 0);
 
-    cluster.stop_server().await;
+    cluster.first.stop().await;
     deny(&node, 61..=65, COMM);
-    let third = raise(&cluster, &known[1..], "after").await;
+    let third = raise(&cluster, "after").await;
     // The former leader returns as a follower: on an overloaded machine, it may hold the only copy of a record.
-    cluster.start_server().await;
+    cluster.first.start().await;
     receivers.start(&Kind::ALL).await;
     until_received(&receivers, &LOGS, 1..=65).await;
     until_firing(&receivers, &[&first, &second, &third], None).await;
@@ -191,7 +175,7 @@ async fn receivers_get_every_record_across_their_outage_and_a_change_of_leader()
         comment: SUMMARY.into(),
     };
     until("the alarm is acknowledged", async || {
-        let mut client = alarms(&cluster, &known).await?;
+        let mut client = alarms(&cluster).await;
         client.acknowledge_alarms(request.clone()).await.ok()
     })
     .await;
@@ -206,7 +190,7 @@ async fn receivers_get_every_record_across_their_outage_and_a_change_of_leader()
 
 /// Waits until a receiver has these alarms, each with an activity.
 async fn until_alarms(receivers: &Receivers, kind: Kind, changes: &[(&str, &str)]) {
-    eventually(&format!("{kind:?} has {changes:?}"), async || {
+    until_true(&format!("{kind:?} has {changes:?}"), async || {
         let records = receivers.records(kind);
         changes.iter().all(|(id, activity)| {
             let names = ["finding_info.uid", "activity_name", "finding_info.desc"];
@@ -269,19 +253,19 @@ async fn refused_deliveries_are_repeated_and_rejected_records_are_reported() {
     deny(&node, 1..=1, COMM);
     for kind in KINDS {
         until_failed(&cluster, kind, 1).await;
-        assert_eq!(counter(cluster.metrics, "records", kind).await, 0);
+        assert_eq!(counter(cluster.first.metrics, "records", kind).await, 0);
         assert_eq!(receivers.records(kind), []);
     }
     // A running exporter drops the batch if the receiver refuses it and then accepts the report of that refusal.
-    cluster.stop_server().await;
+    cluster.first.stop().await;
     swap_certificates();
     fs::remove_file(receivers.path("misconfigured")).unwrap();
-    cluster.start_server().await;
+    cluster.first.start().await;
     until_received(&receivers, &KINDS, 1..=1).await;
 
     deny(&node, 2..=2, "unwanted");
-    let is_counted = async || counter(cluster.metrics, "lost", Kind::Otlp).await > 0;
-    eventually("the rejection is counted", is_counted).await;
+    let is_counted = async || counter(cluster.first.metrics, "lost", Kind::Otlp).await > 0;
+    until_true("the rejection is counted", is_counted).await;
     let records = receivers.records(Kind::Otlp);
     let loss = records
         .iter()
@@ -295,8 +279,8 @@ async fn refused_deliveries_are_repeated_and_rejected_records_are_reported() {
             .count()
     };
     let before = copies();
-    cluster.stop_server().await;
-    cluster.start_server().await;
+    cluster.first.stop().await;
+    cluster.first.start().await;
     deny(&node, 3..=3, COMM);
     until_received(&receivers, &KINDS, 3..=3).await;
     assert_eq!(copies(), before);
@@ -335,12 +319,12 @@ async fn records_that_expire_during_an_outage_are_reported_and_counted() {
     deny(&node, 1..=3, COMM);
     until_received(&receivers, &[Kind::File], 1..=3).await;
     // The first write after a start removes the old records.
-    cluster.stop_server().await;
+    cluster.first.stop().await;
     cluster.advance(Duration::from_secs(2 * 60 * 60));
-    cluster.start_server().await;
+    cluster.first.start().await;
     deny(&node, 4..=4, COMM);
     until_received(&receivers, &[Kind::File], 4..=4).await;
-    let failures = counter(cluster.metrics, "failures", Kind::Syslog).await;
+    let failures = counter(cluster.first.metrics, "failures", Kind::Syslog).await;
     until_failed(&cluster, Kind::Syslog, failures + 1).await;
 
     receivers.start(&[Kind::Syslog]).await;
@@ -350,8 +334,9 @@ async fn records_that_expire_during_an_outage_are_reported_and_counted() {
     let lost = loss.get("unmapped.lost.records").as_u64().unwrap();
     // More, if the manager has reported a denial twice.
     assert!(lost >= 3, "{loss:?}");
-    let is_counted = async || counter(cluster.metrics, "lost", Kind::Syslog).await as u64 == lost;
-    eventually("the loss is counted", is_counted).await;
+    let is_counted =
+        async || counter(cluster.first.metrics, "lost", Kind::Syslog).await as u64 == lost;
+    until_true("the loss is counted", is_counted).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -359,18 +344,17 @@ async fn flows_are_exported_only_on_request() {
     let mut receivers = Receivers::new();
     receivers.start(&[Kind::Syslog]).await;
     let with_flows = receivers.table(Kind::Syslog) + "records = ['flows', 'losses']\n";
-    let mut cluster = Cluster::start().await;
-    cluster.stop_server().await;
+    let mut cluster = Cluster::create();
     configure(
-        &cluster.files.server_directory,
+        &cluster.first.directory,
         &(with_flows + &receivers.table(Kind::File)),
     );
-    cluster.start_server().await;
+    cluster.first.start().await;
     let credentials = enrol(&cluster).await;
     // More than fit in one batch of an exporter.
     let flows = (1..=1500).map(|port| flow(1, port, 2)).collect();
-    report(&[cluster.address], &credentials, &batch(1, flows, 0)).await;
-    report(&[cluster.address], &credentials, &batch(2, Vec::new(), 7)).await;
+    report(&cluster, &credentials, &batch(1, flows, 0)).await;
+    report(&cluster, &credentials, &batch(2, Vec::new(), 7)).await;
 
     let numbers = |kind, name| {
         let records = receivers.records(kind);
@@ -378,13 +362,13 @@ async fn flows_are_exported_only_on_request() {
     };
     for kind in [Kind::Syslog, Kind::File] {
         let has_loss = async || numbers(kind, "unmapped.lost.flows") == [7].into();
-        eventually("the loss arrives", has_loss).await;
+        until_true("the loss arrives", has_loss).await;
     }
     let has_flows = async || {
         numbers(Kind::Syslog, "dst_endpoint.port")
             .into_iter()
             .eq(1..=1500)
     };
-    eventually("the flows arrive", has_flows).await;
+    until_true("the flows arrive", has_flows).await;
     assert_eq!(numbers(Kind::File, "dst_endpoint.port").len(), 0);
 }

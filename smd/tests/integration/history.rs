@@ -1,39 +1,31 @@
 //! The history of flows and events on real servers, as managers fill it and administrators query it.
 
-use std::net::SocketAddr;
 use std::time::SystemTime;
 
 use dsi_api::v1::flows_client::FlowsClient;
 use dsi_api::v1::manager_client::ManagerClient;
 use dsi_api::v1::{self, FromManager, from_manager, to_manager};
-use dsi_transport::servers;
+use dsi_testing::{Cluster, figure, until};
 use dsi_transport::tls::ClientCredentials;
 use smd::store::directory::Directory;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Channel;
 use tonic::{Code, Streaming};
 
-use crate::servers::{Other, admin, at, until_vote};
-use crate::support::{Cluster, assert_refused, figure, next, until};
+use crate::support::{ClusterExt as _, assert_refused, next};
 
 /// A manager's stream.
 struct Manager(mpsc::Sender<FromManager>, Streaming<v1::ToManager>);
 
-async fn leader(known: &[SocketAddr], credentials: &ClientCredentials) -> Option<Channel> {
-    let known: Vec<_> = known.iter().copied().map(at).collect();
-    Some(servers::connect(&known, credentials).await.ok()?.channel)
-}
-
 impl Manager {
-    async fn connect(known: &[SocketAddr], credentials: &ClientCredentials) -> Option<Self> {
+    async fn connect(cluster: &Cluster, credentials: &ClientCredentials) -> Option<Self> {
         let (outgoing, sent) = mpsc::channel(4);
         let body = Some(from_manager::Body::Hello(v1::Hello {
             protocol: dsi_api::PROTOCOL,
             ..v1::Hello::default()
         }));
         outgoing.send(FromManager { body }).await.ok()?;
-        let mut client = ManagerClient::new(leader(known, credentials).await?);
+        let mut client = ManagerClient::new(cluster.leader_for(credentials).await);
         let incoming = client.sync(ReceiverStream::new(sent)).await.ok()?;
         Some(Self(outgoing, incoming.into_inner()))
     }
@@ -51,9 +43,9 @@ impl Manager {
 }
 
 /// Sends a batch until a leader acknowledges it, as a manager does.
-pub async fn report(known: &[SocketAddr], credentials: &ClientCredentials, batch: &v1::AuditBatch) {
+pub async fn report(cluster: &Cluster, credentials: &ClientCredentials, batch: &v1::AuditBatch) {
     until("the batch is acknowledged", async || {
-        let mut manager = Manager::connect(known, credentials).await?;
+        let mut manager = Manager::connect(cluster, credentials).await?;
         manager.report(batch).await
     })
     .await;
@@ -98,8 +90,8 @@ pub fn batch(sequence: u64, flows: Vec<v1::Flow>, lost: u64) -> v1::AuditBatch {
 }
 
 /// The leader's counts by port, and its count of lost flows.
-async fn counts(cluster: &Cluster, known: &[SocketAddr]) -> Option<(Vec<(u32, u64)>, u64)> {
-    let mut client = FlowsClient::new(leader(known, &cluster.profile().credentials).await?);
+async fn counts(cluster: &Cluster) -> Option<(Vec<(u32, u64)>, u64)> {
+    let mut client = FlowsClient::new(cluster.leader().await);
     let answer = client.query_flows(v1::QueryFlowsRequest::default()).await;
     let answer = answer.ok()?.into_inner();
     let counts = answer.flows.iter().map(|flow| (flow.port, flow.count));
@@ -110,9 +102,8 @@ async fn counts(cluster: &Cluster, known: &[SocketAddr]) -> Option<(Vec<(u32, u6
 #[tokio::test(flavor = "multi_thread")]
 async fn flows_are_followed_and_queried_and_what_is_not_stored_is_counted() {
     let cluster = Cluster::start().await;
-    let (node, known) = (enrol(&cluster).await, [cluster.address]);
-    let channel = leader(&known, &cluster.profile().credentials).await;
-    let mut client = FlowsClient::new(channel.unwrap());
+    let node = enrol(&cluster).await;
+    let mut client = FlowsClient::new(cluster.leader().await);
     let ports = |ports| v1::FlowFilter {
         ports,
         ..v1::FlowFilter::default()
@@ -126,18 +117,18 @@ async fn flows_are_followed_and_queried_and_what_is_not_stored_is_counted() {
     let mut flows = vec![flow(2, 22, 100), flow(1, 70_000, 1000), flow(1, 443, 3)];
     flows[2].node_snid = 2;
     flows.extend(vec![flow(1, 80, 1); 4097]);
-    report(&known, &node, &batch(1, flows, 10_000)).await;
+    report(&cluster, &node, &batch(1, flows, 10_000)).await;
     let expected = (vec![(80, 4095), (443, 3)], 11_102);
-    assert_eq!(counts(&cluster, &known).await.unwrap(), expected);
+    assert_eq!(counts(&cluster).await.unwrap(), expected);
     assert_eq!(
-        figure(cluster.metrics, "dsi_ssd_flows_lost_total").await,
+        figure(cluster.first.metrics, "dsi_ssd_flows_lost_total").await,
         11_102
     );
     let followed = next("a flow", &mut following).await.flows;
     let followed = followed.iter().map(|it| (it.node_snid, it.port, it.count));
     assert_eq!(followed.collect::<Vec<_>>(), [(1, 443, 3)]);
 
-    let mut as_node = FlowsClient::new(leader(&known, &node).await.unwrap());
+    let mut as_node = FlowsClient::new(cluster.leader_for(&node).await);
     let refused = as_node.query_flows(v1::QueryFlowsRequest::default()).await;
     assert_eq!(refused.unwrap_err().code(), Code::PermissionDenied);
 }
@@ -160,35 +151,26 @@ async fn history_survives_a_change_of_leader_and_a_resent_batch_counts_once() {
             last_unix_ms: 1000,
         });
     first.flows.as_mut().unwrap().rules = rules.to_vec();
-    report(&[cluster.address], &node, &first).await;
-    let mut others = [
-        Other::join(&cluster, "b").await,
-        Other::join(&cluster, "c").await,
-    ];
-    let known = [cluster.address, others[0].address, others[1].address];
-    for other in &mut others {
-        other.start().await;
-    }
-    until_vote(&cluster, &known, 3).await;
+    report(&cluster, &node, &first).await;
+    let others = cluster.grow().await;
     let second = batch(2, vec![flow(1, 443, 3)], 1);
-    report(&known, &node, &second).await;
+    report(&cluster, &node, &second).await;
     // An overloaded server may be too slow for the acknowledgement to wait for it.
     until("one of the others has a copy", async || {
-        let mut sizes = vec![figure(cluster.metrics, "dsi_ssd_history_bytes").await];
-        for other in &others {
-            sizes.push(other.shown("history_bytes").await as usize);
+        let mut sizes = Vec::new();
+        for member in [&cluster.first, &others[0], &others[1]] {
+            sizes.push(member.metric("history_bytes").await?);
         }
         (sizes[1..].iter().max() >= sizes.first()).then_some(())
     })
     .await;
 
-    cluster.stop_server().await;
-    let rest = &known[1..];
-    report(rest, &node, &second).await;
-    report(rest, &node, &batch(3, vec![flow(1, 443, 1)], 0)).await;
+    cluster.first.stop().await;
+    report(&cluster, &node, &second).await;
+    report(&cluster, &node, &batch(3, vec![flow(1, 443, 1)], 0)).await;
     let expected = (vec![(80, 5), (443, 4)], 3);
     until("the new leader has each flow once", async || {
-        (counts(&cluster, rest).await? == expected).then_some(())
+        (counts(&cluster).await? == expected).then_some(())
     })
     .await;
     until("it has the event and the rule's use", async || {
@@ -196,9 +178,9 @@ async fn history_survives_a_change_of_leader_and_a_resent_batch_counts_once() {
             id: first.events[0].id.clone(),
             ..v1::ReadAuditRequest::default()
         };
-        let found = admin(&cluster, rest).await?.read_audit(request).await;
+        let found = cluster.admin().await.read_audit(request).await;
         let event = found.ok()?.into_inner().message().await.ok()??;
-        let mut client = FlowsClient::new(leader(rest, &cluster.profile().credentials).await?);
+        let mut client = FlowsClient::new(cluster.leader().await);
         let uses = client.list_rule_uses(v1::ListRuleUsesRequest::default());
         let uses = uses.await.ok()?.into_inner().uses;
         (event.node_name == "munster" && uses == rules[..1]).then_some(())
@@ -209,16 +191,16 @@ async fn history_survives_a_change_of_leader_and_a_resent_batch_counts_once() {
 #[tokio::test(flavor = "multi_thread")]
 async fn server_with_a_damaged_history_serves_policy_and_records_again() {
     let mut cluster = Cluster::start().await;
-    let (node, known) = (enrol(&cluster).await, [cluster.address]);
-    cluster.stop_server().await;
-    let file = cluster.files.server_directory.join(ssd::history::FILE);
+    let node = enrol(&cluster).await;
+    cluster.first.stop().await;
+    let file = cluster.first.directory.join(ssd::history::FILE);
     std::fs::write(file, vec![7; 100_000]).unwrap();
-    cluster.start_server().await;
+    cluster.first.start().await;
     assert!(cluster.apply(cluster.policy(1)).await.is_ok());
-    report(&known, &node, &batch(1, vec![flow(1, 80, 5)], 0)).await;
-    assert_eq!(counts(&cluster, &known).await, Some((vec![(80, 5)], 0)));
+    report(&cluster, &node, &batch(1, vec![flow(1, 80, 5)], 0)).await;
+    assert_eq!(counts(&cluster).await, Some((vec![(80, 5)], 0)));
     assert_eq!(
-        figure(cluster.metrics, "dsi_ssd_history_failures_total").await,
+        figure(cluster.first.metrics, "dsi_ssd_history_failures_total").await,
         1
     );
 }

@@ -6,6 +6,7 @@ use dsi_api::v1::enrolment_client::EnrolmentClient;
 use dsi_api::v1::from_manager::Body;
 use dsi_api::v1::manager_client::ManagerClient;
 use dsi_api::v1::{self, FromManager, ToManager};
+use dsi_testing::{Cluster, figure, until, within};
 use dsi_transport::tls::callers::{MAX_FROM_STRANGER, MAX_OF_MANAGER, MAX_STRANGERS};
 use dsi_transport::tls::{self, ClientCredentials};
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -18,11 +19,11 @@ use tonic::transport::Channel;
 use tonic::{Code, Streaming};
 use tower::ServiceExt as _;
 
-use crate::support::{self, Cluster, assert_refused, bundle, collect, source, until, within};
+use crate::support::{self, ClusterExt as _, assert_refused, bundle, collect, source};
 
 async fn count(cluster: &Cluster, cause: &str) -> usize {
-    support::figure(
-        cluster.metrics,
+    figure(
+        cluster.first.metrics,
         &format!("dsi_ssd_bad_input_total{{cause=\"{cause}\"}}"),
     )
     .await
@@ -95,7 +96,7 @@ async fn flood_of_silent_connections_keeps_nobody_out() {
     for _ in 0..MAX_STRANGERS + 20 {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind(SocketAddr::from(([127, 0, 0, 66], 0))).unwrap();
-        flood.push(socket.connect(cluster.address).await.unwrap());
+        flood.push(socket.connect(cluster.first.address).await.unwrap());
     }
     counted(&cluster, "too-many-strangers", 20).await;
     let _colby = cluster.node("colby", "192.0.2.2").await;
@@ -205,8 +206,8 @@ async fn manager_that_never_reads_is_sent_no_more_and_holds_nobody_up() {
             .await;
     }
     counted(&cluster, "not-reading", 1).await;
-    let whole = support::figure(
-        cluster.metrics,
+    let whole = figure(
+        cluster.first.metrics,
         "dsi_ssd_policies_sent_total{form=\"whole\"}",
     )
     .await;

@@ -4,10 +4,11 @@ use dsi_api::inspection::{MAX_CAPTURE_BYTES, MAX_REQUESTS};
 use dsi_api::v1::inspection_client::InspectionClient;
 use dsi_api::v1::{self, AuditLevel};
 use dsi_netlink::{CapturedPacket, Level, SocketEntry};
+use dsi_testing::{Cluster, until, within};
 use tonic::Code;
 use tonic::transport::Channel;
 
-use crate::support::{Cluster, Node, assert_refused, collect, next, until, within};
+use crate::support::{ClusterExt as _, Node, assert_refused, collect, next};
 
 async fn client(cluster: &Cluster) -> InspectionClient<Channel> {
     InspectionClient::new(cluster.profile().connect().await.unwrap())
@@ -90,12 +91,12 @@ async fn levels_reach_the_modules_and_survive_reloads_and_restarts() {
     let unknown = client(&cluster).await.set_audit_level(unknown).await;
     assert_refused(unknown, Code::NotFound, "gouda");
 
-    cluster.stop_server().await;
+    cluster.first.stop().await;
     munster.kernel.load();
     until_levels(&munster, Level::Denied, &zones).await;
     munster.stop().await;
     munster.kernel.load();
-    cluster.start_server().await;
+    cluster.first.start().await;
     munster.start().await;
     until_levels(&munster, Level::Denied, &zones).await;
 }
@@ -231,7 +232,7 @@ async fn capture_ends_at_its_limits_and_with_its_server() {
 
     let mut parts = start(|it| it.snap_length = 96).await.unwrap();
     assert_eq!(munster.kernel.inspection.lock().capture, Some((10, 96)));
-    cluster.stop_server().await;
+    cluster.first.stop().await;
     within("it ends", collect(&mut parts)).await.unwrap_err();
     until_stopped(&munster).await;
 }

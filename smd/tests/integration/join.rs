@@ -6,12 +6,13 @@ use dsi_api::v1;
 use dsi_bundle::signature;
 use dsi_enrolment::token::TokenSecret;
 use dsi_pki::Authority;
+use dsi_testing::{Cluster, until};
 use smd::identity::join::{JoinError, JoinOptions, join};
 use smd::store::directory::Directory;
 use tonic::Code;
 use uuid::Uuid;
 
-use crate::support::{Cluster, assert_refused, refusal, until};
+use crate::support::{ClusterExt as _, assert_refused, refusal};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_joins_and_its_kernel_learns_who_it_is() {
@@ -136,7 +137,8 @@ async fn token_is_refused_twice_late_for_another_name_or_unknown() {
     let late = cluster.token("colby").await;
     let taken = refusal(cluster.join(&late, "f", "192.0.2.1").await);
     assert_refused(taken, Code::AlreadyExists, "munster");
-    cluster.advance(Duration::from_secs(61));
+    // Tokens are valid for an hour by default.
+    cluster.advance(Duration::from_secs(60 * 60 + 1));
     assert_refused(
         refusal(cluster.join(&late, "f", "192.0.2.2").await),
         Code::Unauthenticated,

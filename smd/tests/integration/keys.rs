@@ -2,6 +2,7 @@
 
 use dsi_api::v1;
 use dsi_api::v1::manager_client::ManagerClient;
+use dsi_testing::{Cluster, until, within};
 use dsi_transport::tls;
 use smd::store::directory::Directory;
 use tokio::task::JoinHandle;
@@ -9,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
 use crate::support::kernel::FakeKernel;
-use crate::support::{Cluster, Node, assert_refused, collect, next, until, within};
+use crate::support::{ClusterExt as _, Node, assert_refused, collect, next};
 
 /// Labels packets between all nodes all the time and counts those that are not taken, until it is stopped.
 struct Traffic {
@@ -212,9 +213,9 @@ async fn server_that_stops_in_a_change_goes_on_with_it() {
     let under_way = rotate(&cluster, false).await;
     assert_refused(under_way, Code::FailedPrecondition, "limerick");
     drop(progress);
-    cluster.stop_server().await;
+    cluster.first.stop().await;
     drop((silent, out));
-    cluster.start_server().await;
+    cluster.first.start().await;
     let mut admin = cluster.admin().await;
     let status = admin.get_status(v1::GetStatusRequest::default()).await;
     let status = status.unwrap().into_inner();

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use dsi_api::v1;
 use dsi_netlink::Phase;
+use dsi_testing::{Cluster, until, within};
 use smd::store::directory::Directory;
 use tonic::Code;
 
 use crate::support::kernel::FakeKernel;
-use crate::support::{Cluster, Node, assert_refused, collect, greet, next, until, within};
+use crate::support::{ClusterExt as _, Node, assert_refused, collect, greet, next};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn expelled_node_is_gone_from_every_kernel_and_has_no_way_back() {
@@ -161,14 +162,14 @@ async fn phase_is_in_the_kernel_when_it_is_answered_and_outlives_server_and_mach
 
     // The machine is switched off and on, and there is no server.
     munster.stop().await;
-    cluster.stop_server().await;
+    cluster.first.stop().await;
     munster.kernel = FakeKernel::new();
     munster.start().await;
     until("it is in its phase", async || {
         (munster.kernel.state().phase == installation).then_some(())
     })
     .await;
-    cluster.start_server().await;
+    cluster.first.start().await;
     let back = |node: &v1::Node| node.connected && node.phase == "installation";
     cluster.until_node("munster", "it is back", back).await;
 }
@@ -203,10 +204,12 @@ async fn node_that_was_away_refuses_an_expelled_one_when_it_is_back() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn expelled_node_that_cuts_others_off_is_refused_by_them_when_their_time_is_out() {
-    let mut cluster = Cluster::start().await;
-    cluster.stop_server().await;
-    cluster.key_lease = Some(Duration::from_secs(1));
-    cluster.start_server().await;
+    let mut cluster = Cluster::create();
+    cluster.first.configure = |config| {
+        config.fail_safe_ports.clear();
+        config.key_lease = Duration::from_secs(1);
+    };
+    cluster.first.start().await;
     let mut colby = cluster.node("colby", "192.0.2.1").await;
     let _munster = cluster.node("munster", "192.0.2.2").await;
     let knows = async |colby: &Node, what: &str, nodes: &[u32]| {
@@ -219,7 +222,7 @@ async fn expelled_node_that_cuts_others_off_is_refused_by_them_when_their_time_i
     knows(&colby, "colby's kernel knows both", &[1, 2]).await;
     cluster.apply(cluster.policy(1)).await.unwrap();
     // From here on colby reaches no server, and could not hear of an expulsion.
-    cluster.stop_server().await;
+    cluster.first.stop().await;
     knows(&colby, "it believes itself only", &[1]).await;
     assert!(colby.kernel.state().enforcing, "the policy is in force");
     colby.stop().await;
@@ -230,6 +233,6 @@ async fn expelled_node_that_cuts_others_off_is_refused_by_them_when_their_time_i
     })
     .await;
     knows(&colby, "it still believes itself only", &[1]).await;
-    cluster.start_server().await;
+    cluster.first.start().await;
     knows(&colby, "a server has told it of the other one", &[1, 2]).await;
 }

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dsi_api::v1;
+use dsi_testing::{Cluster, figure, until};
 
-use crate::support::{Cluster, denial, figure, next, until};
+use crate::support::{ClusterExt as _, denial, next};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn denials_of_all_nodes_reach_an_administrator_live_and_those_meanwhile_later() {
@@ -47,9 +48,9 @@ async fn denials_of_all_nodes_reach_an_administrator_live_and_those_meanwhile_la
         );
     }
     drop((tail, admin));
-    cluster.stop_server().await;
+    cluster.first.stop().await;
     nodes[0].kernel.deny(denial(2));
-    cluster.start_server().await;
+    cluster.first.start().await;
     let mut admin = cluster.admin().await;
     let request = v1::TailAuditRequest {
         replay: 10,
@@ -63,7 +64,7 @@ async fn denials_of_all_nodes_reach_an_administrator_live_and_those_meanwhile_la
         event = next("the refusal meanwhile", &mut tail).await;
     }
     assert!(event.id.ends_with("-2"), "{}", event.id);
-    let file = std::fs::read_to_string(cluster.files.server_directory.join("audit.jsonl")).unwrap();
+    let file = std::fs::read_to_string(cluster.first.directory.join("audit.jsonl")).unwrap();
     assert!(file.lines().count() >= 2 && file.contains("\"reason\":\"no-permission\""));
 }
 
@@ -83,10 +84,10 @@ async fn no_refusal_is_lost_while_a_server_goes_and_comes() {
         }
     });
     while !refusals.is_finished() {
-        cluster.stop_server().await;
-        cluster.start_server().await;
+        cluster.first.stop().await;
+        cluster.first.start().await;
     }
-    let path = cluster.files.server_directory.join("audit.jsonl");
+    let path = cluster.first.directory.join("audit.jsonl");
     until("all are in the file", async || {
         let file = std::fs::read_to_string(&path).unwrap();
         let ids: BTreeSet<u64> = file
@@ -109,7 +110,7 @@ async fn refusals_outlive_a_manager_that_has_nobody_to_tell() {
     cluster
         .until_node("munster", "it is connected", |node| node.connected)
         .await;
-    cluster.stop_server().await;
+    cluster.first.stop().await;
     for id in 1..=3 {
         node.kernel.deny(denial(id));
     }
@@ -120,7 +121,7 @@ async fn refusals_outlive_a_manager_that_has_nobody_to_tell() {
     node.stop().await;
     node.start().await;
     node.stop().await;
-    cluster.start_server().await;
+    cluster.first.start().await;
     node.start().await;
     let mut admin = cluster.admin().await;
     let request = v1::TailAuditRequest {
@@ -163,7 +164,7 @@ async fn server_learns_how_many_events_an_overrun_lost() {
     node.kernel.overrun(700);
     let lost = until("the loss is reported", async || {
         let name = "dsi_ssd_audit_events_dropped_by_managers_total";
-        Some(figure(cluster.metrics, name).await).filter(|lost| *lost > 0)
+        Some(figure(cluster.first.metrics, name).await).filter(|lost| *lost > 0)
     });
     assert_eq!(lost.await, 700);
 }

@@ -2,11 +2,12 @@
 
 use dsi_api::v1::{self, PolicyBundle};
 use dsi_bundle::signature;
+use dsi_testing::Cluster;
 use smd::store::directory::Directory;
 use tonic::Code;
 use uuid::Uuid;
 
-use crate::support::{Cluster, assert_refused, bundle, source};
+use crate::support::{ClusterExt as _, assert_refused, bundle, source};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn applied_policy_is_enforced_by_every_kernel_before_apply_is_done() {

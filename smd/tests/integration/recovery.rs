@@ -1,9 +1,10 @@
 //! Recovery from restarts, full or damaged disks, offline periods and module reloads.
 
+use dsi_testing::{Cluster, until};
 use smd::store::directory::Directory;
 
 use crate::support::kernel::FakeKernel;
-use crate::support::{Cluster, until, until_in_force};
+use crate::support::{ClusterExt as _, until_in_force};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_that_restarts_without_a_server_enforces_from_its_disk() {
@@ -28,7 +29,7 @@ async fn node_that_restarts_without_a_server_enforces_from_its_disk() {
     .await;
     let before = node.kernel.state();
     node.stop().await;
-    cluster.stop_server().await;
+    cluster.first.stop().await;
     assert_eq!(
         node.kernel.state().policy_version,
         7,
@@ -50,7 +51,7 @@ async fn node_that_restarts_without_a_server_enforces_from_its_disk() {
     );
     assert_eq!(after.nodes[&2].keys, before.nodes[&2].keys);
 
-    cluster.start_server().await;
+    cluster.first.start().await;
     cluster
         .until_node("munster", "it is back", |node| {
             node.connected && node.policy_version == 7
@@ -78,7 +79,7 @@ async fn policy_that_the_disk_did_not_take_is_there_when_it_does_and_after_a_res
         .until_node("munster", "it is over", |node| node.last_error.is_empty())
         .await;
     node.stop().await;
-    cluster.stop_server().await;
+    cluster.first.stop().await;
     node.kernel = FakeKernel::new();
     node.start().await;
     until_in_force(&[&node], 7).await;
@@ -93,7 +94,7 @@ async fn damaged_policy_on_the_disk_is_not_installed_and_the_server_mends_it() {
         .await;
     assert!(cluster.apply(cluster.policy(7)).await.unwrap().done);
     node.stop().await;
-    cluster.stop_server().await;
+    cluster.first.stop().await;
     let directory = Directory::new(&node.directory);
     let mut stored = directory.policy().unwrap().unwrap();
     stored.image[200] ^= 1;
@@ -105,7 +106,7 @@ async fn damaged_policy_on_the_disk_is_not_installed_and_the_server_mends_it() {
     })
     .await;
     assert_eq!(node.kernel.state().policy_version, 0);
-    cluster.start_server().await;
+    cluster.first.start().await;
     until("the server has sent it again", async || {
         (node.kernel.state().policy_version == 7).then_some(())
     })
@@ -136,8 +137,8 @@ async fn node_that_was_away_catches_up_when_the_server_is_back() {
         (0, 0, true),
         "nobody is waited for in vain"
     );
-    cluster.stop_server().await;
-    cluster.start_server().await;
+    cluster.first.stop().await;
+    cluster.first.start().await;
     assert_eq!(
         cluster.newest_policy().await,
         2,

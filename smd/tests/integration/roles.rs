@@ -3,12 +3,13 @@
 use dsi_api::v1;
 use dsi_api::v1::admin_client::AdminClient;
 use dsi_pki::{Authority, Identity, PrivateKey, Role};
+use dsi_testing::Cluster;
 use dsi_transport::tls::{self, ClientCredentials, OwnCredentials};
 use smd::store::directory::Directory;
 use tonic::Code;
 use uuid::Uuid;
 
-use crate::support::{Cluster, assert_refused, greet};
+use crate::support::{ClusterExt as _, assert_refused, greet};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nobody_can_do_what_another_role_may() {
@@ -59,7 +60,7 @@ async fn nobody_can_do_what_another_role_may() {
     );
 
     // A certificate of this CA, but for a cluster or a node that is none.
-    let key = std::fs::read(cluster.files.server_directory.join("ca.key")).unwrap();
+    let key = std::fs::read(cluster.first.directory.join("ca.key")).unwrap();
     let authority = Authority::load(
         administrator.ca_der.clone(),
         PrivateKey::from_pem(&key).unwrap(),

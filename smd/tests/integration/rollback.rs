@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use dsi_api::v1;
+use dsi_testing::{Cluster, until, within};
 use smd::store::directory::Directory;
 use tonic::{Code, Status};
 
 use crate::support::kernel::FakeKernel;
-use crate::support::{
-    Cluster, assert_refused, bundle, collect, source, until, until_in_force, within,
-};
+use crate::support::{ClusterExt as _, assert_refused, bundle, collect, source, until_in_force};
 
 /// Applies a permissive policy of a version that has to be confirmed; what is in force is [`Cluster::policy`]'s.
 async fn try_out(cluster: &Cluster, version: u64, within: Duration) -> Result<(), Status> {
@@ -58,7 +57,7 @@ async fn policy_that_nobody_confirms_is_left_by_nodes_without_a_server() {
     }
     assert!(cluster.apply(cluster.policy(3)).await.unwrap().done);
     try_out(&cluster, 5, Duration::from_secs(10)).await.unwrap();
-    cluster.stop_server().await;
+    cluster.first.stop().await;
     for node in [&munster, &colby] {
         let state = node.kernel.state();
         assert_eq!((state.policy_version, state.enforcing), (5, false));
@@ -78,7 +77,7 @@ async fn policy_that_nobody_confirms_is_left_by_nodes_without_a_server() {
         .await;
     }
     // So does a server that was away.
-    cluster.start_server().await;
+    cluster.first.start().await;
     until("the server has gone back", async || {
         (cluster.newest_policy().await == 6).then_some(())
     })
@@ -123,8 +122,8 @@ async fn policy_that_was_confirmed_stays_and_comes_to_who_was_away() {
     until_in_force(&[&colby], 6).await;
     assert_eq!(colby.kernel.state().installs, 1, "5 was not in force again");
     // A server that is stopped in between goes on with it.
-    cluster.stop_server().await;
-    cluster.start_server().await;
+    cluster.first.stop().await;
+    cluster.first.start().await;
     let refused = cluster.apply(cluster.policy(7)).await;
     assert_refused(refused, Code::FailedPrecondition, "policy 5 is awaiting");
     assert_refused(
@@ -164,11 +163,11 @@ async fn server_takes_back_what_nobody_confirms_in_time() {
         try_out(&cluster, version, hour).await.unwrap();
         until_in_force(&[&munster], version).await;
         if !runs {
-            cluster.stop_server().await;
+            cluster.first.stop().await;
         }
         cluster.advance(2 * hour);
         if !runs {
-            cluster.start_server().await;
+            cluster.first.start().await;
         }
         until_in_force(&[&munster], version + 1).await;
         assert!(munster.kernel.state().enforcing);

@@ -5,6 +5,7 @@ use std::time::SystemTime;
 use dsi_api::v1;
 use dsi_pki::{Authority, RootId};
 use dsi_storage::files;
+use dsi_testing::{Cluster, until};
 use dsi_transport::profile::Profile;
 use smd::identity::renewal::{RenewalError, renew, take_up};
 use smd::store::directory::Directory;
@@ -12,10 +13,10 @@ use ssd::error::StartError;
 use ssd::identity::ca::{self, Ca, InstallError};
 use tonic::{Code, Status};
 
-use crate::support::{Cluster, Node, assert_refused, collect, until};
+use crate::support::{ClusterExt as _, Node, assert_refused, collect};
 
 fn install(cluster: &Cluster, root: &Authority) -> Result<(), InstallError> {
-    let directory = &cluster.files.server_directory;
+    let directory = &cluster.first.directory;
     let issuer = root.issue_issuer(ca::request(directory)?.as_bytes(), SystemTime::now())?;
     ca::install(directory, dsi_pki::certificate_pem(&issuer).as_bytes())
 }
@@ -55,8 +56,8 @@ async fn next_root(cluster: &Cluster) -> Authority {
         Code::FailedPrecondition,
         "your own certificate",
     );
-    Profile::keep_roots(&cluster.files.profile_directory, root.certificate_der()).unwrap();
-    Profile::keep_certificate(&cluster.files.profile_directory, &renewed).unwrap();
+    Profile::keep_roots(&cluster.profile_directory, root.certificate_der()).unwrap();
+    Profile::keep_certificate(&cluster.profile_directory, &renewed).unwrap();
     root
 }
 
@@ -109,8 +110,8 @@ async fn nodes_come_under_the_next_root_also_those_that_were_away() {
             Code::FailedPrecondition,
             "colby",
         );
-        cluster.stop_server().await;
-        cluster.start_server().await;
+        cluster.first.stop().await;
+        cluster.first.start().await;
         colby.start().await;
         until_moved(&cluster, &["munster", "colby"]).await;
         retire(&cluster, false).await.unwrap();
@@ -166,8 +167,8 @@ async fn backup_makes_no_server_without_the_offline_root() {
     let backup = cluster.directory.path().join("backup");
     files::write_private(&backup, &bytes).unwrap();
 
-    cluster.stop_server().await;
-    let directory = cluster.files.server_directory.clone();
+    cluster.first.stop().await;
+    let directory = cluster.first.directory.clone();
     let lost = root.issue_issuer(
         ca::request(&directory).unwrap().as_bytes(),
         SystemTime::now(),
@@ -185,7 +186,7 @@ async fn backup_makes_no_server_without_the_offline_root() {
     assert!(matches!(of_another_key, Err(InstallError::Unusable(_))));
     assert!(matches!(Ca::read(&directory), Err(StartError::NoIssuer)));
     install(&cluster, &root).unwrap();
-    cluster.start_server().await;
+    cluster.first.start().await;
     cluster
         .until_node("munster", "it is back", |node| node.connected)
         .await;

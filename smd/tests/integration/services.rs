@@ -1,13 +1,15 @@
 //! The services of a manager: they die and are replaced without a gap, relay policies, and certify programs.
 
 use std::net::SocketAddr;
-use std::process::{Child, Command};
+use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dsi_api::v1;
 use dsi_api::v1::relay_client::RelayClient;
+use dsi_testing::{Cluster, Killed, figure, get, reserve, until};
 use dsi_transport::tls;
+use rustix::process::Signal;
 use smd::cluster::relay::Upstream;
 use smd::identity::secondary;
 use smd::store::directory::Directory;
@@ -18,9 +20,7 @@ use tonic::Code;
 use tonic::body::Body;
 use tonic::codegen::http;
 
-use crate::support::{
-    self, Cluster, Node, assert_refused, bundle, collect, figure, reserve, source, until,
-};
+use crate::support::{self, ClusterExt as _, Node, assert_refused, bundle, collect, source};
 
 async fn listens(address: SocketAddr) {
     until("it listens", async || {
@@ -135,7 +135,7 @@ async fn policy_goes_down_a_tree_of_relays_and_around_one_that_is_gone() {
     assert_eq!(limerick.kernel.state().image, policy.image);
     let whole = || {
         figure(
-            cluster.metrics,
+            cluster.first.metrics,
             "dsi_ssd_policies_sent_total{form=\"whole\"}",
         )
     };
@@ -284,7 +284,7 @@ async fn program_gets_a_certificate_that_openssl_takes_and_no_server_does() {
         directory.secondary().unwrap().certificate_der(),
         first.certificate_der()
     );
-    cluster.stop_server().await;
+    cluster.first.stop().await;
     cluster.advance(29 * day);
     certify().await.unwrap();
     cluster.advance(2 * day);
@@ -322,15 +322,6 @@ async fn node_gets_few_secondary_cas_and_many_programs_need_one() {
         .unwrap();
 }
 
-struct Killed(Child);
-
-impl Drop for Killed {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn prometheus_scrapes_server_and_manager() {
     let found = Command::new("../scripts/prometheus").output().unwrap();
@@ -340,7 +331,7 @@ async fn prometheus_scrapes_server_and_manager() {
     cluster.apply(cluster.policy(7)).await.unwrap();
     let ((_shown, manager), (_port, address)) = (show(&munster).await, reserve());
     let settings = serde_json::json!({"scrape_configs": [
-        {"job_name": "dsi", "scrape_interval": "2s", "static_configs": [{"targets": [cluster.metrics, manager]}]}
+        {"job_name": "dsi", "scrape_interval": "2s", "static_configs": [{"targets": [cluster.first.metrics, manager]}]}
     ]});
     std::fs::write(
         cluster.directory.path().join("prometheus.yml"),
@@ -361,8 +352,9 @@ async fn prometheus_scrapes_server_and_manager() {
     for name in ["dsi_ssd_policy_version", "dsi_smd_policy_version"] {
         let query = format!("/api/v1/query?query={name}");
         until(name, async || {
-            support::get(address, &query)
+            get(address, &query)
                 .await
+                .ok()?
                 .contains(",\"7\"]")
                 .then_some(())
         })
@@ -389,14 +381,7 @@ async fn sighup_has_the_file_read_anew_and_a_faulty_one_changes_nothing() {
         .await;
     let reload = |text: &str| {
         std::fs::write(&file, text).unwrap();
-        let kill = format!("kill -HUP {}", smd.0.id());
-        assert!(
-            Command::new("sh")
-                .args(["-c", &kill])
-                .status()
-                .unwrap()
-                .success()
-        );
+        smd.signal(Signal::HUP);
     };
 
     let (_port, address) = reserve();
@@ -416,10 +401,11 @@ async fn manager_answers_the_heartbeats_of_its_server() {
     let cluster = Cluster::start().await;
     let _node = cluster.node("munster", "192.0.2.1").await;
     until("a heartbeat is answered", async || {
-        let shown = cluster.metrics().await;
-        let mut lines = shown.lines();
-        let answered = lines.find_map(|line| line.strip_prefix("dsi_ssd_heartbeats_total "));
-        (answered.expect("it is shown") != "0").then_some(())
+        cluster
+            .first
+            .metric("heartbeats_total")
+            .await
+            .filter(|answered| *answered > 0)
     })
     .await;
 }

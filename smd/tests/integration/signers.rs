@@ -4,10 +4,11 @@ use dsi_api::v1::{self, PolicyBundle, SignerChange};
 use dsi_bundle::signature::{Signer, generate_signer, sign_detached};
 use dsi_bundle::signers::{NamedSigner, Signers};
 use dsi_netlink::NetlinkError;
+use dsi_testing::{Cluster, until, within};
 use smd::kernel::KernelAccess as _;
 use tonic::{Code, Status};
 
-use crate::support::{Cluster, Node, assert_refused, bundle, collect, source, until, within};
+use crate::support::{ClusterExt as _, Node, assert_refused, bundle, collect, source};
 
 /// Signs with several keys.
 fn sign(data: &[u8], by: &[&Signer]) -> Vec<u8> {
@@ -126,11 +127,11 @@ async fn revoked_signer_is_believed_nowhere_and_his_policy_in_force_stays() {
     munster.stop().await;
     munster.kernel.unload();
     munster.kernel.load();
-    cluster.stop_server().await;
+    cluster.first.stop().await;
     munster.start().await;
     until_kernel(&munster, "the manager alone brings all back", 3, 2).await;
     assert!(refused(&munster).contains("CN=bert"));
-    cluster.start_server().await;
+    cluster.first.start().await;
     assert_eq!(known(&cluster).await.version(), 2);
     assert_refused(
         cluster.apply(by_anna.clone()).await,
@@ -208,13 +209,13 @@ async fn node_that_lacks_the_policy_in_force_keeps_its_former_one_after_a_change
         .await
         .unwrap();
     munster.stop().await;
-    cluster.stop_server().await;
+    cluster.first.stop().await;
     munster.kernel.refuse_policies(None);
     munster.kernel.unload();
     munster.kernel.load();
     munster.start().await;
     until_kernel(&munster, "it has what it had", 1, 1).await;
-    cluster.start_server().await;
+    cluster.first.start().await;
     until_kernel(&munster, "it gets what is in force", 2, 1).await;
 }
 
@@ -223,7 +224,7 @@ async fn server_from_an_old_backup_is_noticed_and_says_of_nothing_old_that_nodes
     let mut cluster = Cluster::start().await;
     let munster = cluster.node("munster", "192.0.2.1").await;
     cluster.apply(cluster.policy(1)).await.unwrap();
-    let store = cluster.files.server_directory.join(ssd::config::STORE);
+    let store = cluster.first.directory.join(ssd::config::STORE);
     // A server that stopped a moment ago may still write it.
     let closed = async || {
         until("the server's store is closed", async || {
@@ -232,10 +233,10 @@ async fn server_from_an_old_backup_is_noticed_and_says_of_nothing_old_that_nodes
         })
         .await;
     };
-    cluster.stop_server().await;
+    cluster.first.stop().await;
     closed().await;
     let backup = std::fs::read(&store).unwrap();
-    cluster.start_server().await;
+    cluster.first.start().await;
     let connected = async |what: &str| {
         let node = cluster.until_node("munster", what, |node| node.connected);
         node.await.last_error
@@ -253,10 +254,10 @@ async fn server_from_an_old_backup_is_noticed_and_says_of_nothing_old_that_nodes
     until_kernel(&munster, "it knows policy and signers", 3, 1).await;
     assert_eq!(connected("the manager is there").await, "");
 
-    cluster.stop_server().await;
+    cluster.first.stop().await;
     closed().await;
     std::fs::write(&store, backup).unwrap();
-    cluster.start_server().await;
+    cluster.first.start().await;
     let told = "policy signers version 1 (this server has 0): this server's data is out of date";
     cluster
         .until_node("munster", "the server is told", |node| {

@@ -1,12 +1,13 @@
 //! What systemd sees of a manager: its watchdog notifications, and the result of a reload.
 
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output};
+use std::process::{Command, Output};
 use std::time::Duration;
 
+use dsi_testing::{Cluster, Killed, reserve, until, within};
 use tokio::net::{TcpStream, UnixDatagram};
 
-use crate::support::{Cluster, reserve, until, within};
+use crate::support::ClusterExt as _;
 
 const SMD: &str = env!("CARGO_BIN_EXE_smd");
 
@@ -36,14 +37,14 @@ async fn watchdog_starves_while_the_kernel_hangs_but_not_without_a_server_or_mod
     assert_eq!(node.watchdog.check(), stalled);
 
     node.kernel.hang(false);
-    cluster.stop_server().await;
+    cluster.first.stop().await;
     node.kernel.unload();
     is_fed().await;
 }
 
 /// `smd run`, as systemd starts it.
 struct Unit {
-    process: Child,
+    process: Killed,
     directory: PathBuf,
     notifications: UnixDatagram,
 }
@@ -62,7 +63,7 @@ impl Unit {
             .env("NOTIFY_SOCKET", socket)
             .env("WATCHDOG_USEC", "6000000");
         let unit = Self {
-            process: command.spawn().unwrap(),
+            process: Killed::spawn(&mut command),
             directory,
             notifications,
         };
@@ -91,7 +92,7 @@ impl Unit {
             let mut command = Command::new("sh");
             command
                 .args(["-c", &line])
-                .env("MAINPID", self.process.id().to_string());
+                .env("MAINPID", self.process.0.id().to_string());
             command.envs([("SMD", Path::new(SMD)), ("DIR", &self.directory)]);
             let output = command.output().unwrap();
             if !output.status.success() {
@@ -99,13 +100,6 @@ impl Unit {
             }
         }
         Ok(())
-    }
-}
-
-impl Drop for Unit {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 

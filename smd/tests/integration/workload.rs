@@ -13,14 +13,13 @@ use dsi_api::v1::identities_client::IdentitiesClient;
 use dsi_api::v1::{self, RotateIdentitiesRequest};
 use dsi_pki::PrivateKey;
 use dsi_pki::zone::{self, TokenKey};
+use dsi_testing::{Cluster, figure, reserve, until, within};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
 use tonic::{Code, Status, Streaming};
 
 use crate::support::workload::{client, connect, fetch, first, marked, raw_calls};
-use crate::support::{
-    Cluster, Node, assert_refused, bundle, collect, figure, next, reserve, until, within,
-};
+use crate::support::{ClusterExt as _, Node, assert_refused, bundle, collect, next};
 
 pub const WEB: u32 = 10;
 pub const DB: u32 = 20;
@@ -335,7 +334,7 @@ async fn stream_ends_when_its_rule_expires_even_without_a_server() {
     );
     site.apply(2, &rules).await;
     site.svids(40).await;
-    site.cluster.stop_server().await;
+    site.cluster.first.stop().await;
     let mut api = client(&site.socket, 40);
     let bundles = first(api.fetch_x509_bundles(marked(X509BundlesRequest {})));
     let (_, mut stream) = bundles.await.unwrap();
@@ -349,7 +348,7 @@ async fn stream_ends_when_its_rule_expires_even_without_a_server() {
 async fn node_issues_without_a_server_until_its_ca_expires() {
     let mut site = Site::start().await;
     let (before, _) = site.svids(WEB).await;
-    site.cluster.stop_server().await;
+    site.cluster.first.stop().await;
     site.node.stop().await;
     site.node.start().await;
     let (after, mut stream) = site.svids(WEB).await;
@@ -371,17 +370,17 @@ async fn node_issues_without_a_server_until_its_ca_expires() {
     config.send_modify(|config| config.identity.token_lifetime *= 2);
     let end = within("the end", collect(&mut stream)).await;
     assert_refused(end, Code::Unavailable, "expired");
-    site.cluster.start_server().await;
+    site.cluster.first.start().await;
     site.svids(WEB).await;
 
-    site.cluster.stop_server().await;
+    site.cluster.first.stop().await;
     site.node.stop().await;
     std::fs::write(site.node.directory.join("trust-domains.bin"), b"\xff").unwrap();
     std::fs::write(site.node.directory.join("zones.key"), b"\xff").unwrap();
     site.node.start().await;
     site.refuses(WEB, Code::Unavailable, "reaches no server")
         .await;
-    site.cluster.start_server().await;
+    site.cluster.first.start().await;
     site.svids(WEB).await;
 }
 

@@ -1,7 +1,6 @@
 //! The servers' part of the zones' identities. The tests play the managers, to see all that a node is given.
 
 use std::fs;
-use std::net::SocketAddr;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
@@ -10,7 +9,7 @@ use dsi_api::v1::manager_client::ManagerClient;
 use dsi_api::v1::{self, TrustDomain, from_manager, to_manager};
 use dsi_pki::zone::{self, TokenKey};
 use dsi_pki::{Authority, PrivateKey, certificate_pem};
-use dsi_transport::servers;
+use dsi_testing::{Cluster, figure, until};
 use dsi_transport::tls::ClientCredentials;
 use smd::store::directory::Directory;
 use ssd::ops::backup::restore;
@@ -18,8 +17,8 @@ use tokio_stream::StreamExt as _;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
-use crate::servers::{Other, at, back_up, until_vote};
-use crate::support::{Cluster, assert_refused, bundle, figure, next, until};
+use crate::servers::back_up;
+use crate::support::{ClusterExt as _, assert_refused, bundle, next};
 
 const HOUR: Duration = Duration::from_secs(60 * 60);
 const DAY: Duration = HOUR.saturating_mul(24);
@@ -43,22 +42,15 @@ async fn apply(cluster: &Cluster, version: u64, zones: &str) {
 }
 
 async fn start_with(settings: &str) -> Cluster {
-    let mut cluster = Cluster::start().await;
-    cluster.stop_server().await;
-    let path = cluster.files.server_directory.join("ssd.toml");
+    let mut cluster = Cluster::create();
+    let path = cluster.first.directory.join("ssd.toml");
     fs::write(path, format!("[identity]\n{settings}\n")).unwrap();
-    cluster.start_server().await;
+    cluster.first.start().await;
     cluster
 }
 
-async fn leader(known: &[SocketAddr], credentials: &ClientCredentials) -> Channel {
-    let known: Vec<_> = known.iter().copied().map(at).collect();
-    let connect = async || Some(servers::connect(&known, credentials).await.ok()?.channel);
-    until("a server leads", connect).await
-}
-
 async fn rotate(cluster: &Cluster, scids: &[u32], now: bool) -> Result<(), Status> {
-    let channel = leader(&[cluster.address], &cluster.profile().credentials).await;
+    let channel = cluster.leader().await;
     let scids = scids.to_vec();
     let request = v1::RotateIdentitiesRequest { scids, now };
     let mut client = IdentitiesClient::new(channel);
@@ -89,10 +81,10 @@ impl Node {
         let joined = cluster.join(&token, &name, &address).await.unwrap();
         assert_eq!(joined.snid, snid);
         let directory = Directory::new(&cluster.node_directory(&name));
-        Self::connect(&[cluster.address], directory.credentials().unwrap()).await
+        Self::connect(cluster, directory.credentials().unwrap()).await
     }
 
-    async fn connect(known: &[SocketAddr], credentials: ClientCredentials) -> Self {
+    async fn connect(cluster: &Cluster, credentials: ClientCredentials) -> Self {
         let hello = v1::FromManager {
             body: Some(from_manager::Body::Hello(v1::Hello {
                 protocol: dsi_api::PROTOCOL,
@@ -102,7 +94,7 @@ impl Node {
             })),
         };
         let (client, stream) = until("the stream is open", async || {
-            let mut client = ManagerClient::new(leader(known, &credentials).await);
+            let mut client = ManagerClient::new(cluster.leader_for(&credentials).await);
             let messages = tokio_stream::once(hello.clone()).chain(tokio_stream::pending());
             let stream = client.sync(messages).await.ok()?.into_inner();
             Some((client, stream))
@@ -222,8 +214,11 @@ async fn node_gets_cas_and_token_keys_only_for_the_zones_that_it_hosts() {
         assert_says(openssl(&domains[1], &forged, &[]), "unable to get local");
         assert_says(openssl(&domains[0], &forged, &[]), "subtree violation");
     }
-    assert_eq!(figure(cluster.metrics, "dsi_ssd_identity_zones ").await, 3);
-    let issued = figure(cluster.metrics, "dsi_ssd_identity_cas_issued_total");
+    assert_eq!(
+        figure(cluster.first.metrics, "dsi_ssd_identity_zones ").await,
+        3
+    );
+    let issued = figure(cluster.first.metrics, "dsi_ssd_identity_cas_issued_total");
     assert_eq!(issued.await, 5);
 }
 
@@ -271,7 +266,7 @@ async fn quarantine_removal_and_a_narrowed_rule_withdraw_the_ca_and_replace_the_
         let leaf = openssl(&after, &svid(&kept_ca, WEB_ID), &["-crl_check"]);
         assert_says(leaf, "unable to get certificate CRL");
         if cause == "quarantine" {
-            let mut restored = Node::connect(&[cluster.address], node.credentials).await;
+            let mut restored = Node::connect(&cluster, node.credentials).await;
             let new = until("the restored node gets a CA", async || {
                 restored.certify().await.unwrap().pop()
             });
@@ -300,7 +295,7 @@ async fn joining_again_withdraws_the_cas_and_replaces_the_token_key() {
     cluster.join(&token, "new", "192.0.2.1").await.unwrap();
     assert!(old.certify().await.is_err());
     let directory = Directory::new(&cluster.node_directory("new"));
-    let mut new = Node::connect(&[cluster.address], directory.credentials().unwrap()).await;
+    let mut new = Node::connect(&cluster, directory.credentials().unwrap()).await;
     let is_done = |it: &TrustDomain| it.hosted && is_withdrawn(&old_ca, it);
     let after = new.until("the withdrawal", is_done).await;
     assert_ne!(after.token_keys[0].id, before.token_keys[0].id);
@@ -474,14 +469,14 @@ async fn backup_holds_the_roots_and_the_withdrawals() {
     quarantine(&cluster, "n2", true).await;
     let backup = cluster.directory.path().join("backup");
     back_up(&cluster, &backup).await;
-    let (credentials, directory) = (kept.credentials, cluster.files.server_directory.clone());
+    let (credentials, directory) = (kept.credentials, cluster.first.directory.clone());
     drop((kept.stream, lost));
-    cluster.stop_server().await;
+    cluster.first.stop().await;
     fs::remove_dir_all(&directory).unwrap();
-    let address = at(cluster.address);
+    let address = cluster.first.address();
     restore(&directory, &backup, &address, true).await.unwrap();
-    cluster.start_server().await;
-    let mut kept = Node::connect(&[cluster.address], credentials).await;
+    cluster.first.start().await;
+    let mut kept = Node::connect(&cluster, credentials).await;
     let domain = kept.until("the domain", |_| true).await;
     assert!(is_under_first_root(&kept_ca, &domain) && !is_withdrawn(&kept_ca, &domain));
     assert!(is_withdrawn(&lost_ca, &domain));
@@ -496,21 +491,20 @@ async fn next_leader_continues_a_rotation_and_withdraws_what_the_last_one_issued
     rotate(&cluster, &[], false).await.unwrap();
     let before = kept.until("two roots", |it| it.roots_der.len() == 2).await;
     let mut others = [
-        Other::join(&cluster, "b").await,
-        Other::join(&cluster, "c").await,
+        cluster.join_member("b", false).await,
+        cluster.join_member("c", false).await,
     ];
     for other in &mut others {
         let settings = "[identity]\ntrust_delay = \"1s\"\n";
         fs::write(other.directory.join("ssd.toml"), settings).unwrap();
         other.start().await;
     }
-    let known = [cluster.address, others[0].address, others[1].address];
-    until_vote(&cluster, &known, 3).await;
+    cluster.until_votes(3).await;
     // The new servers are listed as voters in Raft's joint configuration, which still needs the first one.
-    crate::servers::apply(&cluster, &known, policy(&cluster, 2, WEB)).await;
-    until_vote(&cluster, &known, 3).await;
+    crate::servers::apply(&cluster, policy(&cluster, 2, WEB)).await;
+    cluster.until_votes(3).await;
     drop((kept.stream, lost));
-    cluster.stop_server().await;
+    cluster.first.stop().await;
 
     until("the node is quarantined", async || {
         let request = v1::SetQuarantineRequest {
@@ -518,13 +512,13 @@ async fn next_leader_continues_a_rotation_and_withdraws_what_the_last_one_issued
             held: true,
             ..v1::SetQuarantineRequest::default()
         };
-        let mut admin = crate::servers::admin(&cluster, &known[1..]).await?;
+        let mut admin = cluster.admin().await;
         admin.set_quarantine(request).await.ok()
     })
     .await;
     // The leader may change again, so each look has its own connection.
     let after = until("the new root issues, and the CA is withdrawn", async || {
-        let mut node = Node::connect(&known[1..], kept.credentials.clone()).await;
+        let mut node = Node::connect(&cluster, kept.credentials.clone()).await;
         loop {
             if let to_manager::Body::TrustDomains(all) = node.stream.message().await.ok()??.body?
                 && let [domain] = &all.domains[..]

@@ -2,13 +2,14 @@
 
 use dsi_api::v1::{self, PolicyBundle, UnconfinedCause as Cause};
 use dsi_engine::ScId;
+use dsi_testing::{Cluster, until};
 use smd::containers::{Description, Membership, Runtime};
 use smd::scan::Process;
 use smd::store::directory::Directory;
 use tonic::Code;
 
 use crate::support::kernel::FakeProcess;
-use crate::support::{Cluster, Node, assert_refused, bundle, next, until};
+use crate::support::{ClusterExt as _, Node, assert_refused, bundle, next};
 
 const ZONES: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" default="deny">
   <contexts><context ScID="30" name="labelled"/></contexts>
@@ -269,8 +270,8 @@ async fn offline_node_holds_up_the_first_new_policy_and_is_shown_when_it_returns
     cluster.apply(cluster.policy(1)).await.unwrap();
     node.stop().await;
     // The server then knows nothing of the node's module.
-    cluster.stop_server().await;
-    cluster.start_server().await;
+    cluster.first.stop().await;
+    cluster.first.start().await;
     let refused = cluster.apply(zones(&cluster, 2)).await;
     assert_refused(refused, Code::FailedPrecondition, "support it: munster;");
     let forced = v1::ApplyPolicyRequest {

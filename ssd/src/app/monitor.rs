@@ -165,7 +165,7 @@ pub(super) fn show_expiry(metrics: &MemberMetrics, credentials: &Credentials) {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Instant, SystemTime};
+    use std::time::SystemTime;
 
     use super::*;
     use crate::ops::bootstrap::{self, NewCluster};
@@ -197,10 +197,6 @@ mod tests {
         assert_eq!(watchdog.check(), Err(vec!["store"]));
 
         drop(locked);
-        let deadline = Instant::now() + Duration::from_secs(60);
-        while watchdog.check().is_err() {
-            assert!(Instant::now() < deadline, "no progress");
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        dsi_testing::block_until_ok("progress", || watchdog.check());
     }
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::SystemTime;
 
 use dsi_api::v1::{FlowFilter, FlowLoss, FlowVerdict};
+use dsi_testing::{block_until_ok, until_true};
 use tempfile::TempDir;
 
 use super::row::Row;
@@ -280,11 +281,10 @@ async fn rollups_give_the_sums_of_the_stored_records() {
     assert!(evicted > 0);
     let everything = Filter::new(&FlowFilter::default()).unwrap();
     let opened = server.history.opened().unwrap();
-    let deadline = std::time::Instant::now() + Duration::from_secs(120);
-    while opened.rollups.suiting(&everything).len() < 2 {
-        assert!(std::time::Instant::now() < deadline, "no rollups");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    until_true("rollups", async || {
+        opened.rollups.suiting(&everything).len() >= 2
+    })
+    .await;
 
     for (since, until) in [(0, 99), (25, 99), (40, 99), (0, 36), (24, 44)] {
         let filter = FlowFilter {
@@ -478,10 +478,6 @@ fn file_that_cannot_be_opened_for_a_while_is_kept_and_opened_later() {
     let locked_out = History::open(server.directory.path());
     assert!(locked_out.append(alarm("y", "")).is_err());
     server.history.close();
-    let deadline = std::time::Instant::now() + Duration::from_secs(120);
-    while locked_out.append(alarm("y", "")).is_err() {
-        assert!(std::time::Instant::now() < deadline);
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    block_until_ok("the file opens", || locked_out.append(alarm("y", "")));
     assert_eq!(locked_out.alarms().unwrap().len(), 2);
 }

@@ -4,278 +4,100 @@
 mod failover;
 mod supervision;
 
-use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::path::Path;
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, SystemTime};
 
 use dsi_api::peers::peers_client::PeersClient;
 use dsi_api::peers::{self, AppendRequest, CertifyRequest, append_response};
-use dsi_api::v1::admin_client::AdminClient;
+use dsi_api::v1;
 use dsi_api::v1::enrolment_client::EnrolmentClient;
-use dsi_api::v1::{self, ServerInfo};
-use dsi_enrolment::token::{JoinToken, Joining};
 use dsi_pki::{Authority, Identity, PrivateKey};
-use dsi_transport::address::ServerAddress;
+use dsi_testing::{Cluster, Member, is_ready, until, until_ok};
 use dsi_transport::profile::Profile;
 use dsi_transport::servers;
 use dsi_transport::tls::{self, ClientCredentials, OwnCredentials};
 use redb::{Database, ReadableDatabase as _, ReadableTableMetadata as _, TableDefinition};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use ssd::error::StoreError;
 use ssd::identity::ca;
-use ssd::ops::bootstrap::{self, ClusterFiles, NewCluster};
-use ssd::ops::join::join;
 use ssd::ops::recover::{RecoverError, recover};
-use tempfile::TempDir;
-use tokio::net::TcpSocket;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
 use tonic::Code;
 use tonic::transport::Channel;
 
-/// How long anything may take before a test gives up; nothing takes nearly that long.
-const DEADLINE: Duration = Duration::from_secs(180);
+use crate::SSD;
 
-async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
-    let looking = async {
-        loop {
-            match look().await {
-                Some(found) => return found,
-                None => sleep(Duration::from_millis(50)).await,
-            }
-        }
+/// Whether a file in a member's directory contains these bytes.
+fn holds(member: &Member, mark: &[u8]) -> bool {
+    let files = std::fs::read_dir(&member.directory).unwrap();
+    files.map(|file| file.unwrap().path()).any(|file| {
+        let bytes = std::fs::read(file).unwrap();
+        bytes.windows(mark.len()).any(|bytes| bytes == mark)
+    })
+}
+
+/// Enrols a node, which puts its secrets into the cluster's state.
+async fn admit(cluster: &Cluster, name: &str) {
+    /// Each node has an address of its own.
+    static HOST: AtomicU8 = AtomicU8::new(1);
+    let key = PrivateKey::generate().unwrap();
+    let request = v1::JoinRequest {
+        token: cluster.token(name).await.secret.to_text().to_string(),
+        name: name.into(),
+        csr_der: key.signing_request(name).unwrap(),
+        addresses: vec![format!("192.0.2.{}", HOST.fetch_add(1, Ordering::Relaxed))],
+        resumes: true,
+        ..v1::JoinRequest::default()
     };
-    timeout(DEADLINE, looking).await.expect(what)
+    until_ok("the node joins", async || {
+        let mut enrolment = EnrolmentClient::new(cluster.leader().await);
+        enrolment.join(request.clone()).await
+    })
+    .await;
 }
 
-/// A server or an arbiter.
-struct Member {
-    directory: PathBuf,
-    address: SocketAddr,
-    process: Option<Child>,
-    /// Keeps the port for it.
-    _port: TcpSocket,
-}
-
-impl Member {
-    fn new(directory: PathBuf) -> Self {
-        let port = TcpSocket::new_v4().unwrap();
-        port.set_reuseaddr(true).unwrap();
-        port.bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
-        Self {
-            directory,
-            address: port.local_addr().unwrap(),
-            process: None,
-            _port: port,
-        }
-    }
-
-    fn address(&self) -> ServerAddress {
-        self.address.to_string().parse().unwrap()
-    }
-
-    fn start(&mut self) {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_ssd"));
-        let listen = self.address.to_string();
-        command.args(["--metrics", "127.0.0.1:0", "--listen", &listen, "--dir"]);
-        command.arg(&self.directory).stdin(Stdio::null());
-        self.process = Some(command.spawn().unwrap());
-    }
-
-    fn signal(&self, signal: Signal) {
-        let pid = Pid::from_child(self.process.as_ref().expect("it runs"));
-        kill_process(pid, signal).unwrap();
-    }
-
-    fn kill(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            // Gone already, it needs no killing.
-            let _ = process.kill();
-            process.wait().unwrap();
-        }
-    }
-
-    fn holds(&self, mark: &[u8]) -> bool {
-        let files = std::fs::read_dir(&self.directory).unwrap();
-        files.map(|file| file.unwrap().path()).any(|file| {
-            let bytes = std::fs::read(file).unwrap();
-            bytes.windows(mark.len()).any(|bytes| bytes == mark)
-        })
-    }
-}
-
-impl Drop for Member {
-    fn drop(&mut self) {
-        self.kill();
-    }
-}
-
-struct Cluster {
-    directory: TempDir,
-    files: ClusterFiles,
-    profile: Profile,
-    known: Vec<ServerAddress>,
-}
-
-impl Cluster {
-    /// A cluster with its first server.
-    async fn start() -> (Self, Member) {
-        let directory = tempfile::tempdir().unwrap();
-        let path = |name: &str| directory.path().join(name);
-        let mut first = Member::new(path("a"));
-        let new = NewCluster {
-            name: "test",
-            servers: &[first.address()],
-            administrator: "anna",
-        };
-        let files = bootstrap::init(&path("a"), &path("anna"), &new, SystemTime::now()).unwrap();
-        first.start();
-        let cluster = Self {
-            profile: Profile::load(&path("anna")).unwrap(),
-            known: vec![first.address()],
-            directory,
-            files,
-        };
-        (cluster, first)
-    }
-
-    async fn leader(&self) -> Option<Channel> {
-        let leader = servers::connect(&self.known, &self.profile.credentials).await;
-        Some(leader.ok()?.channel)
-    }
-
-    /// Has an administrator do something, until it is acknowledged.
-    async fn administer<T>(
-        &self,
-        what: &str,
-        mut act: impl AsyncFnMut(AdminClient<Channel>) -> Result<T, tonic::Status>,
-    ) -> T {
-        until(what, async || {
-            act(AdminClient::new(self.leader().await?)).await.ok()
-        })
-        .await
-    }
-
-    /// Another server, or the arbiter, which joins and starts.
-    async fn add(&mut self, name: &str, arbiter: bool) -> Member {
-        let made = self.administer("the token", async |mut admin| {
-            let request = v1::CreateServerTokenRequest {
-                name: name.into(),
-                arbiter,
-                ..v1::CreateServerTokenRequest::default()
-            };
-            Ok(admin.create_server_token(request).await?.into_inner())
-        });
-        let made = made.await;
-        let token = JoinToken {
-            joining: Joining::Server,
-            servers: self.known.clone(),
-            name: name.into(),
-            secret: made.token.parse().unwrap(),
-            ca_der: made.ca_der,
-            anchor_der: std::fs::read(&self.files.anchor).unwrap(),
-        };
-        let mut member = Member::new(self.directory.path().join(name));
-        let joined = join(&member.directory, &token, &member.address()).await;
-        joined.unwrap();
-        member.start();
-        if !arbiter {
-            self.known.push(member.address());
-        }
-        member
-    }
-
-    async fn servers(&self) -> Vec<ServerInfo> {
-        let list = async |mut admin: AdminClient<Channel>| {
-            let listed = admin.list_servers(v1::ListServersRequest {}).await?;
-            Ok(listed.into_inner().servers)
-        };
-        self.administer("the servers", list).await
-    }
-
-    /// Waits until so many vote, and all have everything.
-    async fn until_votes(&self, votes: usize) {
-        until("all vote", async || {
-            let servers = self.servers().await;
-            let voting = servers.iter().filter(|server| server.votes).count();
-            let ready = |one: &ServerInfo| !one.away && !one.empty && one.behind == 0;
-            let settled = servers.iter().all(ready);
-            (settled && voting == votes).then_some(())
-        })
-        .await;
-    }
-
-    /// Makes a node a member. Its secrets are in the cluster's state then.
-    async fn admit(&self, name: &str) {
-        let secret = self.administer("a node's token", async |mut admin| {
-            let request = v1::CreateJoinTokenRequest {
-                name: name.into(),
-                ..v1::CreateJoinTokenRequest::default()
-            };
-            Ok(admin.create_join_token(request).await?.into_inner())
-        });
-        let made = secret.await;
-        let request = v1::JoinRequest {
-            token: made.token,
-            name: name.into(),
-            csr_der: PrivateKey::generate()
-                .unwrap()
-                .signing_request(name)
-                .unwrap(),
-            addresses: vec![format!("192.0.2.{}", made.snid)],
-            ..v1::JoinRequest::default()
-        };
-        let mut enrolment = EnrolmentClient::new(self.leader().await.unwrap());
-        enrolment.join(request).await.unwrap();
-    }
-
-    async fn nodes(&self) -> Vec<String> {
-        let list = async |mut admin: AdminClient<Channel>| {
-            let listed = admin.list_nodes(v1::ListNodesRequest::default()).await?;
-            let nodes = listed.into_inner().nodes.into_iter();
-            Ok(nodes.map(|node| node.name).collect())
-        };
-        self.administer("the nodes", list).await
-    }
+async fn nodes(cluster: &Cluster) -> Vec<String> {
+    let nodes = cluster.nodes().await.into_iter();
+    nodes.map(|node| node.name).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn either_of_two_servers_can_be_lost_and_the_arbiter_hands_on_what_it_cannot_read() {
-    let (mut cluster, mut a) = Cluster::start().await;
+    let mut cluster = Cluster::spawn(SSD).await;
     let mut b = cluster.add("b", false).await;
     let arbiter = cluster.add("w", true).await;
     cluster.until_votes(3).await;
-    cluster.admit("amsterdam").await;
+    admit(&cluster, "amsterdam").await;
 
     // What is acknowledged now only the leader has, and the arbiter.
     b.signal(Signal::STOP);
-    cluster.admit("bremen").await;
-    a.kill();
+    admit(&cluster, "bremen").await;
+    cluster.first.kill();
     b.signal(Signal::CONT);
-    assert_eq!(cluster.nodes().await, ["amsterdam", "bremen"]);
-    cluster.admit("calais").await;
+    assert_eq!(nodes(&cluster).await, ["amsterdam", "bremen"]);
+    admit(&cluster, "calais").await;
 
     // The same the other way round.
     b.kill();
-    a.start();
-    assert_eq!(cluster.nodes().await, ["amsterdam", "bremen", "calais"]);
-    cluster.admit("dresden").await;
-    b.start();
+    cluster.first.start().await;
+    assert_eq!(nodes(&cluster).await, ["amsterdam", "bremen", "calais"]);
+    admit(&cluster, "dresden").await;
+    b.start().await;
     cluster.until_votes(3).await;
-    assert_eq!(cluster.nodes().await.len(), 4);
+    assert_eq!(nodes(&cluster).await.len(), 4);
 
-    let of_ca = std::fs::read(a.directory.join("ca.key")).unwrap();
+    let of_ca = std::fs::read(cluster.first.directory.join("ca.key")).unwrap();
     for secret in [&b"calais"[..], b"\"secrets\"", &of_ca[40..80]] {
-        assert!(b.holds(secret), "a server has it");
-        assert!(!arbiter.holds(secret), "{}", secret.escape_ascii());
+        assert!(holds(&b, secret), "a server has it");
+        assert!(!holds(&arbiter, secret), "{}", secret.escape_ascii());
     }
-    assert!(arbiter.holds(b.address().to_string().as_bytes()));
+    assert!(holds(&arbiter, b.address().to_string().as_bytes()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn arbiter_is_no_server_for_anybody() {
-    let (mut cluster, _a) = Cluster::start().await;
+    let cluster = Cluster::spawn(SSD).await;
     let arbiter = cluster.add("w", true).await;
     cluster.until_votes(1).await;
     let servers = cluster.servers().await;
@@ -283,9 +105,9 @@ async fn arbiter_is_no_server_for_anybody() {
     assert_eq!(kinds, [(false, true), (true, false)]);
 
     // Nobody is sent to it, and who looks for a server there finds none.
-    let leader = servers::connect(&cluster.known, &cluster.profile.credentials).await;
-    assert_eq!(leader.unwrap().servers, cluster.known);
-    let refused = servers::connect(&[arbiter.address()], &cluster.profile.credentials).await;
+    let leader = servers::connect(&cluster.known(), &cluster.profile().credentials).await;
+    assert_eq!(leader.unwrap().servers, cluster.known());
+    let refused = servers::connect(&[arbiter.address()], &cluster.profile().credentials).await;
     let refused = refused.unwrap_err().to_string();
     assert!(refused.contains("not valid for name"), "{refused}");
     assert!(!Path::exists(&arbiter.directory.join("ca.key")));
@@ -293,15 +115,15 @@ async fn arbiter_is_no_server_for_anybody() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn server_goes_on_alone_only_when_the_arbiter_is_lost_as_well() {
-    let (mut cluster, mut a) = Cluster::start().await;
+    let mut cluster = Cluster::spawn(SSD).await;
     let mut b = cluster.add("b", false).await;
     let mut arbiter = cluster.add("w", true).await;
     cluster.until_votes(3).await;
-    cluster.admit("amsterdam").await;
+    admit(&cluster, "amsterdam").await;
     b.kill();
-    a.kill();
+    cluster.first.kill();
     // The arbiter is there, and with this server that is most of those that vote.
-    let refused = recover(&a.directory, false).await.unwrap_err();
+    let refused = recover(&cluster.first.directory, false).await.unwrap_err();
     let RecoverError::Majority(there) = &refused else {
         panic!("{refused}");
     };
@@ -311,10 +133,10 @@ async fn server_goes_on_alone_only_when_the_arbiter_is_lost_as_well() {
     let is_arbiters = matches!(never, RecoverError::Store(StoreError::Arbiter { .. }));
     assert!(is_arbiters, "{never}");
 
-    recover(&a.directory, false).await.unwrap();
-    a.start();
-    assert_eq!(cluster.nodes().await, ["amsterdam"]);
-    cluster.admit("bremen").await;
+    recover(&cluster.first.directory, false).await.unwrap();
+    cluster.first.start().await;
+    assert_eq!(nodes(&cluster).await, ["amsterdam"]);
+    admit(&cluster, "bremen").await;
     // The former arbiter is none of its cluster any more, and another one takes its place.
     let _another = cluster.add("x", true).await;
     assert_eq!(cluster.servers().await.len(), 2);
@@ -322,7 +144,7 @@ async fn server_goes_on_alone_only_when_the_arbiter_is_lost_as_well() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn arbiter_has_its_certificate_renewed_by_a_server() {
-    let (mut cluster, a) = Cluster::start().await;
+    let cluster = Cluster::spawn(SSD).await;
     let mut arbiter = cluster.add("w", true).await;
     cluster.until_votes(1).await;
     arbiter.kill();
@@ -332,7 +154,11 @@ async fn arbiter_has_its_certificate_renewed_by_a_server() {
         dsi_pki::certificate_from_pem(&pem).unwrap()
     };
     let key = |member: &Member, name: &str| PrivateKey::from_pem(&read(member, name)).unwrap();
-    let authority = Authority::load(certificate(&a, "ca.pem"), key(&a, "ca.key")).unwrap();
+    let authority = Authority::load(
+        certificate(&cluster.first, "ca.pem"),
+        key(&cluster.first, "ca.key"),
+    )
+    .unwrap();
     let identity = Identity::of_certificate(&certificate(&arbiter, "server.pem")).unwrap();
     let then = SystemTime::now() - Duration::from_secs(340 * 24 * 60 * 60);
     let own = key(&arbiter, "server.key");
@@ -340,7 +166,7 @@ async fn arbiter_has_its_certificate_renewed_by_a_server() {
     let path = arbiter.directory.join("server.pem");
     std::fs::write(path, dsi_pki::certificate_pem(&old)).unwrap();
 
-    arbiter.start();
+    arbiter.start().await;
     let renewed = until("it is renewed", async || {
         let now = certificate(&arbiter, "server.pem");
         (now != old).then_some(now)
@@ -369,7 +195,7 @@ fn peer(of: &Member, is_arbiter: bool, by: &Member) -> PeersClient<Channel> {
 #[tokio::test(flavor = "multi_thread")]
 async fn arbiter_takes_nothing_that_it_could_read_and_is_certified_only_while_it_belongs_to_the_cluster()
  {
-    let (mut cluster, a) = Cluster::start().await;
+    let cluster = Cluster::spawn(SSD).await;
     let arbiter = cluster.add("w", true).await;
     cluster.until_votes(1).await;
     let entry = |sealed: &[u8]| peers::Entry {
@@ -393,7 +219,7 @@ async fn arbiter_takes_nothing_that_it_could_read_and_is_certified_only_while_it
             entries: vec![entry],
             ..AppendRequest::default()
         };
-        peer(&arbiter, true, &a).append(request).await
+        peer(&arbiter, true, &cluster.first).append(request).await
     };
     let answered = append(entry(b"sealed")).await.unwrap().into_inner();
     let is_higher = matches!(answered.outcome, Some(append_response::Outcome::Higher(_)));
@@ -408,7 +234,7 @@ async fn arbiter_takes_nothing_that_it_could_read_and_is_certified_only_while_it
         .unwrap();
     let certify = async || {
         let csr_der = csr_der.clone();
-        let mut server = peer(&a, false, &arbiter);
+        let mut server = peer(&cluster.first, false, &arbiter);
         server.certify(CertifyRequest { csr_der }).await
     };
     certify().await.unwrap();
@@ -436,10 +262,10 @@ fn entries(member: &Member) -> Option<u64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn log_of_an_arbiter_does_not_grow_for_ever() {
-    let (mut cluster, _a) = Cluster::start().await;
+    let cluster = Cluster::spawn(SSD).await;
     let arbiter = cluster.add("w", true).await;
     cluster.until_votes(1).await;
-    let admin = AdminClient::new(cluster.leader().await.unwrap());
+    let admin = cluster.admin().await;
     let mut at_once = JoinSet::new();
     for client in 0..16 {
         let mut admin = admin.clone();
@@ -464,7 +290,7 @@ async fn log_of_an_arbiter_does_not_grow_for_ever() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn servers_and_arbiter_come_under_the_next_root_and_survive_a_loss() {
-    let (mut cluster, mut a) = Cluster::start().await;
+    let mut cluster = Cluster::spawn(SSD).await;
     let mut b = cluster.add("b", false).await;
     let arbiter = cluster.add("w", true).await;
     cluster.until_votes(3).await;
@@ -481,7 +307,7 @@ async fn servers_and_arbiter_come_under_the_next_root_and_survive_a_loss() {
     };
     let moved = async |cluster: &Cluster, count: usize| {
         until("servers have moved", async || {
-            let mut admin = AdminClient::new(cluster.leader().await?);
+            let mut admin = cluster.admin().await;
             let roots = admin
                 .list_roots(v1::ListRootsRequest {})
                 .await
@@ -522,16 +348,18 @@ async fn servers_and_arbiter_come_under_the_next_root_and_survive_a_loss() {
         )
         .await;
     assert!(refused.message().contains("server `b`"), "{refused}");
-    install(&a).await;
+    install(&cluster.first).await;
     moved(&cluster, 2).await;
-    b.start();
+    b.start().await;
     install(&b).await;
     let former = moved(&cluster, 3).await;
-    let profile = &cluster.files.profile_directory;
-    ssd::ops::renew_administrator::renew_administrator(&a.directory, &profile.join("admin.pem"))
-        .unwrap();
+    let profile = &cluster.profile_directory;
+    ssd::ops::renew_administrator::renew_administrator(
+        &cluster.first.directory,
+        &profile.join("admin.pem"),
+    )
+    .unwrap();
     Profile::keep_roots(profile, root_der).unwrap();
-    cluster.profile = Profile::load(profile).unwrap();
     cluster
         .administer("the former root is retired", async |mut admin| {
             let request = v1::RetireRootRequest {
@@ -541,7 +369,7 @@ async fn servers_and_arbiter_come_under_the_next_root_and_survive_a_loss() {
             or_done(admin.retire_root(request).await.map(drop), Code::NotFound)
         })
         .await;
-    for member in [&a, &b, &arbiter] {
+    for member in [&cluster.first, &b, &arbiter] {
         until("it believes the new root alone", async || {
             let own = ssd::identity::credentials::Credentials::read(&member.directory).unwrap();
             (own.roots_der == root_der).then_some(())
@@ -549,19 +377,19 @@ async fn servers_and_arbiter_come_under_the_next_root_and_survive_a_loss() {
         .await;
     }
     cluster.until_votes(3).await;
-    a.kill();
-    cluster.admit("amsterdam").await;
+    cluster.first.kill();
+    admit(&cluster, "amsterdam").await;
 
     let mut c = cluster.add("c", false).await;
     assert!(
-        !c.process.take().unwrap().wait().unwrap().success(),
+        !c.process.take().unwrap().0.wait().unwrap().success(),
         "it has no issuing CA"
     );
     install(&c).await;
-    c.start();
+    c.start().await;
     until("the new server has everything", async || {
         let mut servers = cluster.servers().await.into_iter();
-        servers.find(|one| one.name == "c" && !one.empty && one.behind == 0)
+        servers.find(|one| one.name == "c" && is_ready(one))
     })
     .await;
 }

@@ -4,21 +4,18 @@
 
 use std::error::Error;
 use std::io::{BufRead as _, BufReader};
-use std::net::SocketAddr;
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant, SystemTime};
+use std::process::{Command, Stdio};
 
 use dsi_api::v1::{self, admin_client::AdminClient};
-use dsi_enrolment::token::{JoinToken, Joining};
-use dsi_transport::profile::Profile;
+use dsi_enrolment::token::JoinToken;
+use dsi_testing::{Cluster, Killed};
 use smd::join::{Applicant, join};
 use smd::persist::Directory;
 use smd::renewal;
-use ssd::ops::bootstrap::{self, NewCluster};
-use tokio::net::TcpSocket;
 use tokio_stream::StreamExt as _;
 use tonic::transport::Channel;
+
+use crate::SSD;
 
 /// Before anything is written, in the middle of a transaction, and at the ends of the first ones.
 const MOMENTS: [&str; 5] = [
@@ -28,40 +25,6 @@ const MOMENTS: [&str; 5] = [
     "fdatasync:when=2",
     "fdatasync:when=3",
 ];
-
-struct Killed(Child);
-
-impl Drop for Killed {
-    fn drop(&mut self) {
-        // Gone already, it needs no killing.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-async fn start(directory: &Path, profile: &Profile) -> (Killed, AdminClient<Channel>) {
-    let server = Command::new(env!("CARGO_BIN_EXE_ssd"))
-        .args([
-            "--metrics=127.0.0.1:0",
-            "--listen",
-            &profile.cluster.servers[0].to_string(),
-            "--dir",
-        ])
-        .arg(directory)
-        .stderr(Stdio::null())
-        .spawn();
-    let (server, deadline) = (
-        Killed(server.unwrap()),
-        Instant::now() + Duration::from_secs(60),
-    );
-    loop {
-        match profile.connect().await {
-            Ok(channel) => return (server, AdminClient::new(channel)),
-            Err(error) => assert!(Instant::now() < deadline, "{error}"),
-        }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-}
 
 fn aim(server: &Killed, moment: &str) -> Killed {
     let strace = Command::new("strace")
@@ -148,50 +111,27 @@ impl Step {
 #[tokio::test]
 async fn enrolment_renewal_quarantine_and_rotation_are_done_or_undone() {
     for moment in MOMENTS {
-        // Bound and not listened on, it is nobody else's while the server is down.
-        let port = TcpSocket::new_v4().unwrap();
-        port.set_reuseaddr(true).unwrap();
-        port.bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
-        let servers = vec![port.local_addr().unwrap().to_string().parse().unwrap()];
-        let directory = tempfile::tempdir().unwrap();
-        let [data, profile, node] =
-            ["server", "admin", "node"].map(|name| directory.path().join(name));
-        let new = NewCluster {
-            name: "test",
-            servers: &servers,
-            administrator: "anna",
-        };
-        let files = bootstrap::init(&data, &profile, &new, SystemTime::now()).unwrap();
-        let (profile, node) = (Profile::load(&profile).unwrap(), Directory::new(&node));
-        let (mut server, mut admin) = start(&data, &profile).await;
-        let request = v1::CreateJoinTokenRequest {
-            name: "munster".into(),
-            ..Default::default()
-        };
-        let made = admin.create_join_token(request).await.unwrap().into_inner();
-        let token = JoinToken {
-            joining: Joining::Node,
-            servers,
-            name: "munster".into(),
-            secret: made.token.parse().unwrap(),
-            ca_der: made.ca_der,
-            anchor_der: std::fs::read(files.anchor).unwrap(),
-        };
+        let mut cluster = Cluster::spawn(SSD).await;
+        let node = Directory::new(&cluster.directory.path().join("node"));
+        let token = cluster.token("munster").await;
+        let mut admin = cluster.admin().await;
         for step in [
             Step::Join,
             Step::Renewal,
             Step::SetQuarantine,
             Step::RotateKeys,
         ] {
-            let strace = aim(&server, moment);
+            let strace = aim(cluster.first.process.as_ref().unwrap(), moment);
             let answered = step.take(&mut admin, &node, &token).await.is_ok();
             // Each thread is counted by itself, so a later moment may not come: then it is killed after its answer.
             assert!(
                 !answered || !moment.ends_with("=1"),
                 "{step:?} was answered before {moment}"
             );
-            drop((strace, server));
-            (server, admin) = start(&data, &profile).await;
+            drop(strace);
+            cluster.first.kill();
+            cluster.first.start().await;
+            admin = cluster.admin().await;
             if !answered {
                 let done = step.is_done(&mut admin).await;
                 println!("{step:?}, killed at {moment}: done {done}");

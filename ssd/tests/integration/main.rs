@@ -6,3 +6,5 @@ mod killed;
 mod load;
 mod process;
 mod scale;
+
+const SSD: &str = env!("CARGO_BIN_EXE_ssd");

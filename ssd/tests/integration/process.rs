@@ -3,17 +3,15 @@
 use std::io::Read as _;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, SystemTime};
+use std::process::{Command, Output, Stdio};
 
-use ssd::ops::bootstrap::{self, NewCluster};
-use tempfile::TempDir;
+use dsi_testing::{Cluster, DEADLINE, Killed};
+use rustix::process::Signal;
 
-/// How long anything may take before a test gives up; nothing takes nearly that long.
-const DEADLINE: Duration = Duration::from_secs(60);
+use crate::SSD;
 
 fn ssd(directory: &Path) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ssd"));
+    let mut command = Command::new(SSD);
     command
         .args([
             "--listen",
@@ -30,34 +28,6 @@ fn ssd(directory: &Path) -> Command {
     command
 }
 
-fn cluster() -> TempDir {
-    let directory = tempfile::tempdir().unwrap();
-    let servers = ["127.0.0.1".parse().unwrap()];
-    let new = NewCluster {
-        name: "test",
-        servers: &servers,
-        administrator: "anna",
-    };
-    bootstrap::init(
-        &directory.path().join("ss"),
-        &directory.path().join("admin"),
-        &new,
-        SystemTime::now(),
-    )
-    .unwrap();
-    directory
-}
-
-struct Killed(Child);
-
-impl Drop for Killed {
-    fn drop(&mut self) {
-        // Gone already, it needs no killing.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 fn failure(output: &Output) -> String {
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     String::from_utf8_lossy(&output.stderr).into_owned()
@@ -65,8 +35,8 @@ fn failure(output: &Output) -> String {
 
 #[test]
 fn service_manager_hears_ready_alive_and_stopping() {
-    let directory = cluster();
-    let path = directory.path().join("notify");
+    let cluster = Cluster::create();
+    let path = cluster.directory.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
     socket.set_read_timeout(Some(DEADLINE)).unwrap();
     let hear = || {
@@ -74,7 +44,7 @@ fn service_manager_hears_ready_alive_and_stopping() {
         let length = socket.recv(&mut buffer).expect("the daemon says something");
         String::from_utf8_lossy(&buffer[..length]).into_owned()
     };
-    let started = ssd(&directory.path().join("ss"))
+    let started = ssd(&cluster.first.directory)
         .env("NOTIFY_SOCKET", &path)
         .env("WATCHDOG_USEC", "200000")
         .spawn()
@@ -86,11 +56,7 @@ fn service_manager_hears_ready_alive_and_stopping() {
         "{first}"
     );
     assert_eq!(hear().trim(), "WATCHDOG=1");
-    let stopped = Command::new("kill")
-        .args(["-TERM", &process.0.id().to_string()])
-        .status()
-        .unwrap();
-    assert!(stopped.success());
+    process.signal(Signal::TERM);
     let last = std::iter::repeat_with(hear)
         .find(|said| said.trim() != "WATCHDOG=1")
         .unwrap();
@@ -112,9 +78,13 @@ fn service_manager_hears_ready_alive_and_stopping() {
 
 #[test]
 fn wrong_starts_fail_with_their_place() {
-    let directory = cluster();
-    let server = directory.path().join("ss");
-    let missing = failure(&ssd(&directory.path().join("nowhere")).output().unwrap());
+    let cluster = Cluster::create();
+    let server = cluster.first.directory.clone();
+    let missing = failure(
+        &ssd(&cluster.directory.path().join("nowhere"))
+            .output()
+            .unwrap(),
+    );
     assert!(
         missing.contains("nowhere") && missing.contains("dsictl cluster init"),
         "{missing}"
@@ -143,17 +113,14 @@ fn wrong_starts_fail_with_their_place() {
     let store = failure(&ssd(&server).output().unwrap());
     assert!(store.contains("store.redb"), "{store}");
 
-    let usage = Command::new(env!("CARGO_BIN_EXE_ssd"))
-        .arg("--no-such-option")
-        .output()
-        .unwrap();
+    let usage = Command::new(SSD).arg("--no-such-option").output().unwrap();
     assert_eq!(usage.status.code(), Some(2));
 }
 
 #[test]
 fn store_that_is_cut_short_or_changed_is_refused() {
-    let directory = cluster();
-    let data = directory.path().join("ss");
+    let cluster = Cluster::create();
+    let data = cluster.first.directory.clone();
     let sound = std::fs::read(data.join("store.redb")).unwrap();
     // Nothing but a checksum tells that the cluster had another name.
     let mut renamed = sound.clone();

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::SSD;
 use crate::load::flows::{FlowLoad, Workload, measure_flows};
 use crate::load::{Load, measure};
 
@@ -24,7 +25,7 @@ const CONTACT: &str = "cold start: keys of a contact, ms";
 async fn few_managers(nodes: u32, keys_in_advance: u16) -> Vec<&'static str> {
     let directory = tempfile::tempdir().unwrap();
     let load = Load {
-        ssd: env!("CARGO_BIN_EXE_ssd").into(),
+        ssd: SSD.into(),
         directory: directory.path().to_owned(),
         pair: false,
         nodes,
@@ -48,7 +49,7 @@ async fn few_managers(nodes: u32, keys_in_advance: u16) -> Vec<&'static str> {
 async fn queries_account_for_every_flow_that_was_sent() {
     let directory = tempfile::tempdir().unwrap();
     let load = FlowLoad {
-        ssd: env!("CARGO_BIN_EXE_ssd").into(),
+        ssd: SSD.into(),
         directory: directory.path().to_owned(),
         pair: false,
         records: 3000,

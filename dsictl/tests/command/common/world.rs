@@ -3,12 +3,11 @@
 
 use std::{
     fs,
-    net::SocketAddr,
+    process::Child,
     sync::{
         Mutex,
         atomic::{AtomicU8, AtomicU64, Ordering},
     },
-    time::{Duration, Instant},
 };
 
 use dsi_api::v1::{
@@ -17,16 +16,8 @@ use dsi_api::v1::{
 };
 use dsi_enrolment::token::{JoinToken, Joining};
 use dsi_pki::PrivateKey;
-use dsi_transport::{
-    address::ServerAddress,
-    profile::Description,
-    tls::{self, ClientCredentials, OwnCredentials},
-};
-use ssd::{
-    app::server::Server,
-    clock::Clock,
-    config::{Config, Overrides},
-};
+use dsi_testing::{Cluster, DEADLINE, block_until, block_until_ok};
+use dsi_transport::tls::{self, ClientCredentials, OwnCredentials};
 use tokio::{
     runtime::Runtime,
     sync::{mpsc, watch},
@@ -34,18 +25,12 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
-use crate::common::{Cluster, Run};
-
-/// Longer than anything here takes on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+use crate::common::{ClusterExt as _, Run, init};
 
 /// A cluster with its server running.
 pub struct World {
     pub cluster: Cluster,
     pub runtime: Runtime,
-    shutdown: CancellationToken,
-    /// Holds the port that the cluster advertises, so that a client that falls back to it reaches no other server.
-    _advertised: tokio::net::TcpSocket,
 }
 
 impl World {
@@ -59,60 +44,24 @@ impl World {
     }
 
     pub fn start_configured(more: &str, prepare: impl FnOnce(&Cluster)) -> Self {
-        let advertised = tokio::net::TcpSocket::new_v4().unwrap();
-        advertised.bind(([127, 0, 0, 1], 0).into()).unwrap();
-        let cluster = Cluster::init(&advertised.local_addr().unwrap().to_string());
+        let mut cluster = Cluster::create_with(|first, profile| {
+            init(&first.address.to_string(), &first.directory, profile);
+        });
         prepare(&cluster);
-        fs::write(
-            cluster.data.join("ssd.toml"),
-            format!("metrics = false\n{more}"),
-        )
-        .unwrap();
-        let mut world = Self {
-            cluster,
-            runtime: Runtime::new().unwrap(),
-            shutdown: CancellationToken::new(),
-            _advertised: advertised,
-        };
-        world.serve();
-        world
+        fs::write(cluster.first.directory.join("ssd.toml"), more).unwrap();
+        cluster.first.configure = |config| config.metrics = None;
+        let runtime = Runtime::new().unwrap();
+        runtime.block_on(cluster.first.start());
+        Self { cluster, runtime }
     }
 
     /// Stops the server, does something to its directory, and starts it again.
     pub fn restart(&mut self, between: impl FnOnce(&Cluster)) {
-        self.shutdown.cancel();
-        self.shutdown = CancellationToken::new();
-        // With its last task the server has let go of its store.
-        std::mem::replace(&mut self.runtime, Runtime::new().unwrap()).shutdown_timeout(PATIENCE);
+        self.runtime.block_on(self.cluster.first.stop());
+        // The server releases its store with its last task.
+        std::mem::replace(&mut self.runtime, Runtime::new().unwrap()).shutdown_timeout(DEADLINE);
         between(&self.cluster);
-        self.serve();
-    }
-
-    fn serve(&mut self) {
-        let listen = Overrides {
-            listen: Some(SocketAddr::from(([127, 0, 0, 1], 0))),
-            metrics: None,
-        };
-        let config = Config::load(&self.cluster.data, None, &listen).unwrap();
-        // Who has prepared the store lets go of its file a moment later.
-        let deadline = Instant::now() + PATIENCE;
-        let server = loop {
-            match self
-                .runtime
-                .block_on(Server::build(&config, Clock::system()))
-            {
-                Ok(server) => break server,
-                Err(error) => assert!(Instant::now() < deadline, "{error}"),
-            }
-        };
-        // The port is known only now; the certificate names the host, not the port.
-        let path = self.cluster.file("cluster.json");
-        let mut description: Description =
-            serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
-        description.servers =
-            vec![ServerAddress::new("127.0.0.1", server.address().unwrap().port()).unwrap()];
-        fs::write(&path, serde_json::to_vec(&description).unwrap()).unwrap();
-        self.runtime.spawn(server.run(self.shutdown.clone()));
+        self.runtime.block_on(self.cluster.first.start());
     }
 
     pub fn dsictl(&self, arguments: &[&str]) -> Run {
@@ -121,9 +70,7 @@ impl World {
 
     /// Where the server answers on loopback.
     pub fn port(&self) -> u16 {
-        let description = fs::read(self.cluster.file("cluster.json")).unwrap();
-        let description: Description = serde_json::from_slice(&description).unwrap();
-        description.servers[0].port()
+        self.cluster.first.address.port()
     }
 
     /// Admits a node and connects its manager.
@@ -161,23 +108,10 @@ impl World {
 
     /// Runs `dsictl` until it says what is awaited.
     pub fn poll(&self, arguments: &[&str], awaited: impl Fn(&Run) -> bool) -> Run {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
+        block_until_ok(&format!("{arguments:?}"), || {
             let run = self.dsictl(arguments);
-            if awaited(&run) {
-                return run;
-            }
-            assert!(
-                Instant::now() < deadline,
-                "{arguments:?} never said so: {run:?}"
-            );
-        }
-    }
-}
-
-impl Drop for World {
-    fn drop(&mut self) {
-        self.shutdown.cancel();
+            if awaited(&run) { Ok(run) } else { Err(run) }
+        })
     }
 }
 
@@ -197,6 +131,8 @@ pub struct Manager {
     pub processes: watch::Sender<Vec<v1::ProcessContext>>,
     stop: CancellationToken,
     batches: AtomicU64,
+    /// The last audit batch that the server has acknowledged.
+    acknowledged: watch::Receiver<u64>,
     map: watch::Receiver<v1::NodeMap>,
     checks: Mutex<std::sync::mpsc::Receiver<v1::PathCheck>>,
 }
@@ -289,6 +225,7 @@ impl Manager {
         let stop = CancellationToken::new();
         let (answers, stopped) = (out.clone(), stop.clone());
         let (mapped, map) = watch::channel(v1::NodeMap::default());
+        let (acknowledge, acknowledged) = watch::channel(0);
         let (checked, checks) = std::sync::mpsc::channel();
         let (processes, running) = watch::channel(Vec::new());
         tokio::spawn(async move {
@@ -303,6 +240,7 @@ impl Manager {
                 };
                 match &order {
                     to_manager::Body::Nodes(map) => drop(mapped.send_replace(map.clone())),
+                    to_manager::Body::AuditTaken(taken) => _ = acknowledge.send(taken.sequence),
                     to_manager::Body::PathCheck(check) => drop(checked.send(check.clone())),
                     to_manager::Body::Inspection(request) => {
                         let processes = running.borrow().clone();
@@ -328,6 +266,7 @@ impl Manager {
             processes,
             stop,
             batches: AtomicU64::new(0),
+            acknowledged,
             map,
             checks: Mutex::new(checks),
         }
@@ -345,7 +284,7 @@ impl Manager {
         let mut map = self.map.clone();
         let found = world.runtime.block_on(async {
             matches!(
-                tokio::time::timeout(PATIENCE, map.wait_for(is_expected)).await,
+                tokio::time::timeout(DEADLINE, map.wait_for(is_expected)).await,
                 Ok(Ok(_))
             )
         });
@@ -354,7 +293,7 @@ impl Manager {
 
     /// Waits for the next path check.
     pub fn await_check(&self) -> v1::PathCheck {
-        self.checks.lock().unwrap().recv_timeout(PATIENCE).unwrap()
+        self.checks.lock().unwrap().recv_timeout(DEADLINE).unwrap()
     }
 
     /// Says that its kernel has a policy, whoever gave it.
@@ -375,14 +314,29 @@ impl Manager {
         });
     }
 
+    /// Reports denials until a follower exits. Nothing shows when it has started to listen.
+    pub fn refuse_until_exit(&self, world: &World, mut follower: Child) -> Run {
+        let mut serial = 0;
+        block_until("the follower exits", || {
+            serial += 1;
+            self.refused(world, refusal(serial));
+            follower.try_wait().unwrap().is_some()
+        });
+        follower.wait_with_output().unwrap().into()
+    }
+
     /// Reports a refusal of its kernel.
     pub fn refused(&self, world: &World, event: v1::AuditEvent) {
+        let sequence = self.batches.fetch_add(1, Ordering::Relaxed) + 1;
+        block_until("the audit window has room", || {
+            sequence <= *self.acknowledged.borrow() + dsi_api::AUDIT_WINDOW as u64
+        });
         let batch = v1::AuditBatch {
             flows: None,
             events: vec![event],
             dropped: 0,
             stream: 1,
-            sequence: self.batches.fetch_add(1, Ordering::Relaxed) + 1,
+            sequence,
         };
         world
             .runtime
@@ -479,9 +433,7 @@ pub fn refusal(serial: u32) -> v1::AuditEvent {
 
 /// Replaces the store of a new cluster with one as earlier releases create it.
 pub fn use_old_store(made: &Cluster) {
-    let described = dsi_transport::profile::Profile::load(&made.profile)
-        .unwrap()
-        .cluster;
+    let described = made.profile().cluster;
     let cluster = ssd::state::Cluster {
         name: described.name,
         uuid: described.uuid,
@@ -492,7 +444,7 @@ pub fn use_old_store(made: &Cluster) {
         address: described.servers[0].clone(),
         arbiter: false,
     };
-    let store = made.data.join(ssd::config::STORE);
+    let store = made.first.directory.join(ssd::config::STORE);
     fs::remove_file(&store).unwrap();
     ssd::store::GroupStore::create(&store, &cluster, &server).unwrap();
 }

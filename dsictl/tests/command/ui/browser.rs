@@ -3,19 +3,17 @@
 
 use std::{
     fs,
-    io::{BufRead, BufReader, Write},
+    io::{BufRead as _, BufReader, Write as _},
     path::Path,
     process::{Child, Command, Stdio},
     sync::mpsc,
     thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
-use base64::{Engine, prelude::BASE64_STANDARD};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use dsi_testing::{DEADLINE, block_until_ok};
 use serde_json::{Value, json};
-
-/// Chromium starts slowly on an overloaded machine.
-const DEADLINE: Duration = Duration::from_secs(300);
 
 const FLAGS: &[&str] = &[
     "--headless",
@@ -167,20 +165,16 @@ impl Browser {
         let script = format!(
             "[...document.querySelectorAll({selector:?})].filter(it => it.checkVisibility()).map(it => it.innerText).join()"
         );
-        let deadline = Instant::now() + DEADLINE;
-        loop {
+        block_until_ok(&format!("{selector} shows {expected:?}"), || {
             let result = self.try_eval(&script);
             let text = result["result"]["value"].as_str().unwrap_or_default();
             if expected.iter().all(|part| text.contains(part)) {
-                return text.to_owned();
+                return Ok(text.to_owned());
             }
             let errors = self.errors();
-            assert!(
-                Instant::now() < deadline && errors.is_empty(),
-                "{selector} lacks one of {expected:?}: {text}\n{errors:?}"
-            );
-            thread::sleep(Duration::from_millis(100));
-        }
+            assert!(errors.is_empty(), "{selector}: {text}\n{errors:?}");
+            Err(text.to_owned())
+        })
     }
 
     #[track_caller]

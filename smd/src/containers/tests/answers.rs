@@ -2,7 +2,7 @@
 
 use std::os::unix::net::UnixListener;
 use std::sync::{Arc, mpsc};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use dsi_netlink::{ContainerQuestion, NetlinkError};
 use parking_lot::Mutex;
@@ -13,8 +13,7 @@ use crate::containers::metrics::ResultLabel;
 use crate::metrics::Metrics;
 use crate::service_link::ServiceLinks;
 use crate::supervisor::Service;
-
-const DEADLINE: Duration = Duration::from_secs(120);
+use crate::wait::{DEADLINE, block_until};
 
 const ZONES: &str = r#"<zone name="web" ScID="10"><workload container="web*"/></zone>
     <zone name="old" ScID="11"><workload container="*old"/></zone>"#;
@@ -105,14 +104,6 @@ impl Manager {
     }
 }
 
-fn until(condition: impl Fn() -> bool) {
-    let start = Instant::now();
-    while !condition() {
-        assert!(start.elapsed() < DEADLINE);
-        std::thread::sleep(Duration::from_millis(5));
-    }
-}
-
 #[test]
 fn container_gets_its_zone_or_default_and_a_tie_is_refused_and_reported() {
     let manager = Manager::start();
@@ -120,12 +111,14 @@ fn container_gets_its_zone_or_default_and_a_tie_is_refused_and_reported() {
     assert_eq!(manager.run(11, "db"), (111, 7, Some(2)));
     assert_eq!(manager.error(), "");
     assert_eq!(manager.run(12, "web-old"), (112, 7, None));
-    until(|| !manager.error().is_empty());
+    block_until("the error", || !manager.error().is_empty());
     let error = manager.error();
     assert!(error.contains("\"web-old\": rules "), "{error}");
     let answers = &manager.classifier.metrics.answers;
     let count = |result| answers.get_or_create(&ResultLabel { result }).get();
-    until(|| ["zone", "default", "refused"].map(count) == [1; 3]);
+    block_until("the counters", || {
+        ["zone", "default", "refused"].map(count) == [1; 3]
+    });
     manager.classifier.expire(Instant::now() + REFUSAL_SHOWN);
     assert_eq!(manager.error(), "");
 }

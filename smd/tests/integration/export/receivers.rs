@@ -5,12 +5,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use dsi_testing::{get, reserve, until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
-
-use crate::support::{reserve, until};
 
 /// Makes a CA, and certificates for the receivers, for ssd and for a client that rsyslog does not permit.
 const CERTIFICATES: &str = r#"umask 077
@@ -222,13 +220,9 @@ impl Receivers {
 
     /// The alerts that are firing.
     pub async fn alerts(&self) -> Option<Vec<Value>> {
-        let mut stream = TcpStream::connect(self.address(Kind::Alertmanager))
+        let response = get(self.address(Kind::Alertmanager), "/api/v2/alerts")
             .await
             .ok()?;
-        let request = b"GET /api/v2/alerts HTTP/1.0\r\n\r\n";
-        stream.write_all(request).await.ok()?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response).await.ok()?;
         serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()
     }
 

@@ -12,7 +12,7 @@ mod server;
 mod stream;
 pub mod synthetic;
 
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -105,19 +105,21 @@ impl Since {
 
 /// Waits until something has come about.
 async fn until(what: &str, mut is: impl FnMut() -> bool) -> Result<(), Failure> {
-    let given_up = Instant::now() + PATIENCE;
-    while !is() {
-        if Instant::now() > given_up {
-            return Err(format!("waited in vain: {what}").into());
-        }
-        tokio::time::sleep(LOOK).await;
-    }
-    Ok(())
+    let check = async || is().then_some(()).ok_or(());
+    let result = dsi_testing::retry(PATIENCE, LOOK, check).await;
+    result.map_err(|()| format!("timed out: {what}").into())
+}
+
+/// A loopback address that stays reserved until this process ends.
+fn reserve() -> SocketAddr {
+    let (socket, address) = dsi_testing::reserve();
+    std::mem::forget(socket);
+    address
 }
 
 /// Makes a cluster whose server answers on a port of loopback's.
 fn found(directory: &Path) -> Result<(), Failure> {
-    let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
+    let port = reserve();
     let new = NewCluster {
         name: "scale",
         servers: &[port.to_string().parse()?],

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
@@ -14,7 +13,7 @@ use dsi_transport::profile::Profile;
 use procfs::process::Process;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::{Failure, LOOK, PATIENCE, until};
+use super::{Failure, LOOK, PATIENCE, reserve, until};
 
 /// The file in a server's directory that says where it listens.
 pub const ADDRESS: &str = "address";
@@ -125,17 +124,12 @@ impl Server {
         let mut leader = self.0.remove(&self.1).ok_or("none leads")?;
         leader.kill()?;
         leader.wait()?;
-        let given_up = Instant::now() + PATIENCE;
-        while Instant::now() < given_up {
-            if let Ok((_, next)) = votes(profile).await
-                && self.0.contains_key(&next)
-            {
-                self.1 = next;
-                return Ok(());
-            }
-            tokio::time::sleep(LOOK).await;
-        }
-        Err("timed out waiting for a new leader".into())
+        let successor = async || match votes(profile).await? {
+            (_, next) if self.0.contains_key(&next) => Ok(next),
+            _ => Err(Failure::from("timed out waiting for a new leader")),
+        };
+        self.1 = dsi_testing::retry(PATIENCE, LOOK, successor).await?;
+        Ok(())
     }
 
     /// Fails if another one has begun to lead: the figures are of the wrong process then.
@@ -201,9 +195,7 @@ pub async fn make_pair(directory: &Path, profile: &Profile) -> Result<(), Failur
             ca_der: made.ca_der,
             anchor_der: std::fs::read(directory.join("admin/anchor.der"))?,
         };
-        let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?
-            .local_addr()?
-            .to_string();
+        let address = reserve().to_string();
         ssd::ops::join::join(&its, &token, &address.parse()?).await?;
         std::fs::write(its.join(ADDRESS), address)?;
     }

@@ -253,8 +253,8 @@ impl OnItsWay {
     }
 
     async fn told(&mut self) -> to_manager::Body {
-        let told = tokio::time::timeout(Duration::from_secs(120), self.told.recv()).await;
-        let told = told.expect("something is sent").unwrap().unwrap();
+        let told = dsi_testing::within("something is sent", self.told.recv()).await;
+        let told = told.unwrap().unwrap();
         told.read()
     }
 }

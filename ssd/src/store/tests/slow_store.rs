@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
 
 use dsp_schema::{CompileInput, compile, parse};
 use parking_lot::{RwLock, RwLockReadGuard};
@@ -77,13 +76,7 @@ impl SlowStore {
 
     /// Waits until files were asked for so often.
     pub async fn until_asked(&self, times: usize) {
-        let asked = async {
-            while self.asked() < times {
-                tokio::task::yield_now().await;
-            }
-        };
-        let asked = tokio::time::timeout(Duration::from_secs(120), asked).await;
-        asked.expect("files are asked for");
+        dsi_testing::until_true("files are asked for", async || self.asked() >= times).await;
     }
 
     /// From now on all files come at once.
