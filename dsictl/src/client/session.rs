@@ -277,6 +277,33 @@ impl Session {
     }
 }
 
+/// A server's progress reports, up to a deadline.
+pub struct Progress<M> {
+    stream: Streaming<M>,
+    deadline: Instant,
+    has_begun: bool,
+}
+
+impl<M> Progress<M> {
+    pub fn new(response: Response<Streaming<M>>, deadline: Instant) -> Self {
+        Self {
+            stream: response.into_inner(),
+            deadline,
+            has_begun: false,
+        }
+    }
+
+    /// The next report, or none after the last one or the deadline. The first is awaited even after the deadline: the
+    /// change is already stored, and the administrator must learn its state.
+    pub async fn next(&mut self) -> Result<Option<M>, Status> {
+        let next = self.stream.message();
+        match std::mem::replace(&mut self.has_begun, true) {
+            true => timeout_at(self.deadline, next).await.unwrap_or(Ok(None)),
+            false => next.await,
+        }
+    }
+}
+
 /// What a server last says of how far something has come, when it is done or the time is out.
 pub async fn last<M>(
     action: &'static str,
@@ -284,12 +311,9 @@ pub async fn last<M>(
     deadline: Instant,
     is_done: impl Fn(&M) -> bool,
 ) -> Result<M, Failure> {
-    let mut progress = answer.map_err(Failure::server(action))?.into_inner();
+    let mut progress = Progress::new(answer.map_err(Failure::server(action))?, deadline);
     let mut last = None;
-    while let Ok(next) = timeout_at(deadline, progress.message()).await {
-        let Some(message) = next.map_err(Failure::server(action))? else {
-            break;
-        };
+    while let Some(message) = progress.next().await.map_err(Failure::server(action))? {
         let done = is_done(&message);
         last = Some(message);
         if done {

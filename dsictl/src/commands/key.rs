@@ -10,10 +10,10 @@ use std::{
 use clap::{Args, Subcommand};
 use dsi_api::v1;
 use serde::Serialize;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use crate::{
-    client::session::Session,
+    client::session::{Progress, Session},
     failure::Failure,
     output::{Output, Report},
 };
@@ -125,12 +125,9 @@ fn rotate(arguments: &RotateKeys, profile: &Path, output: &Output) -> Result<(),
     let (finished, mut waiting) = Session::open(profile)?.talk(async |mut client| {
         let deadline = Instant::now() + arguments.timeout;
         let answer = client.rotate_keys(request).await;
-        let mut progress = answer.map_err(Failure::server(ROTATING))?.into_inner();
+        let mut progress = Progress::new(answer.map_err(Failure::server(ROTATING))?, deadline);
         let (mut finished, mut waiting) = (false, Vec::new());
-        while let Ok(next) = timeout_at(deadline, progress.message()).await {
-            let Some(message) = next.map_err(Failure::server(ROTATING))? else {
-                break;
-            };
+        while let Some(message) = progress.next().await.map_err(Failure::server(ROTATING))? {
             finished = message.finished;
             waiting.clone_from(&message.waiting);
             output.line(&Step::from(message))?;

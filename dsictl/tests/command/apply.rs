@@ -259,7 +259,7 @@ fn a_node_that_refuses_or_is_silent_is_named() {
 
     let _limerick = world.join("limerick", 3, Temper::Silent);
     let run = world
-        .dsictl(&["policy", "apply", &file, "--timeout", "5s"])
+        .dsictl(&["policy", "apply", &file, "--timeout", "1ms"])
         .ends(1);
     assert!(
         run.stderr.contains("limerick (still at policy 0)"),

@@ -22,7 +22,7 @@ fn keys_are_changed_step_by_step_and_who_holds_it_up_is_named() {
 
     let refusing = world.join("limerick", 3, Temper::Refusing);
     let run = world
-        .poll(&["--json", "key", "rotate", "--timeout", "5s"], |run| {
+        .poll(&["--json", "key", "rotate", "--timeout", "1ms"], |run| {
             !run.stdout.is_empty()
         })
         .ends(1);

@@ -110,7 +110,7 @@ fn an_expelled_node_is_refused_by_all_that_say_so() {
     let world = World::start();
     let run = world.dsictl(&["node", "remove", "nowhere"]).ends(1);
     assert!(run.stderr.contains("node `nowhere` not found"), "{run:?}");
-    let _colby = world.join("colby", 1, Temper::Willing);
+    let colby = world.join("colby", 1, Temper::Willing);
     let munster = world.join("munster", 2, Temper::Willing);
     let limerick = world.join("limerick", 3, Temper::Willing);
     let run = world.dsictl(&["node", "remove", "munster"]).ends(0);
@@ -125,23 +125,31 @@ fn an_expelled_node_is_refused_by_all_that_say_so() {
         .ends(1);
     assert!(run.stderr.contains("cannot be reused"), "{run:?}");
 
-    // One is away, one says nothing.
-    drop(limerick);
+    // One is offline.
+    drop((limerick, world.join("dublin", 5, Temper::Willing)));
     world.poll(&["--json", "status"], |run| run.json()["connected"] == 1);
-    let _cork = world.join("cork", 4, Temper::Silent);
-    let dublin = world.join("dublin", 5, Temper::Willing);
-    drop(dublin);
-    world.poll(&["--json", "status"], |run| run.json()["connected"] == 2);
     let run = world
-        .dsictl(&["--json", "node", "remove", "dublin", "--timeout", "5s"])
+        .dsictl(&["--json", "node", "remove", "dublin"])
+        .ends(0);
+    let expected = serde_json::json!({
+        "name": "dublin", "snid": 5, "refused_by": ["colby"], "waiting": [], "away": ["limerick"],
+    });
+    assert_eq!(run.json(), expected);
+
+    // The only connected node never answers, so the length of the timeout does not matter.
+    drop(colby);
+    world.poll(&["--json", "status"], |run| run.json()["connected"] == 0);
+    let _cork = world.join("cork", 4, Temper::Silent);
+    let run = world
+        .dsictl(&["--json", "node", "remove", "colby", "--timeout", "1ms"])
         .ends(1);
     let expected = serde_json::json!({
-        "name": "dublin", "snid": 5, "refused_by": ["colby"], "waiting": ["cork"], "away": ["limerick"],
+        "name": "colby", "snid": 1, "refused_by": [], "waiting": ["cork"], "away": ["limerick"],
     });
     assert_eq!(run.json(), expected);
     assert!(
         run.stderr
-            .contains("`dublin` is removed, but not yet rejected by cork"),
+            .contains("`colby` is removed, but not yet rejected by cork"),
         "{run:?}"
     );
 }
@@ -151,7 +159,7 @@ fn a_node_is_held_off_with_its_reason_and_restored() {
     let world = World::start();
     let run = world.dsictl(&["node", "quarantine", "nowhere"]).ends(1);
     assert!(run.stderr.contains("node `nowhere` not found"), "{run:?}");
-    let _colby = world.join("colby", 1, Temper::Willing);
+    let colby = world.join("colby", 1, Temper::Willing);
     let munster = world.join("munster", 2, Temper::Willing);
     let run = world
         .dsictl(&["node", "quarantine", "munster", "--reason", "it scans"])
@@ -169,12 +177,24 @@ fn a_node_is_held_off_with_its_reason_and_restored() {
         "{row}"
     );
 
+    let run = world
+        .dsictl(&["--json", "node", "restore", "munster"])
+        .ends(0);
+    let expected = serde_json::json!({
+        "name": "munster", "snid": 2, "known_to": ["colby"], "waiting": [], "away": [],
+    });
+    assert_eq!(run.json(), expected);
+
+    // The only connected node never answers, so the length of the timeout does not matter.
+    world.dsictl(&["node", "quarantine", "munster"]).ends(0);
+    drop(colby);
+    world.poll(&["--json", "status"], |run| run.json()["connected"] == 0);
     let _cork = world.join("cork", 3, Temper::Silent);
     let run = world
-        .dsictl(&["--json", "node", "restore", "munster", "--timeout", "5s"])
+        .dsictl(&["--json", "node", "restore", "munster", "--timeout", "1ms"])
         .ends(1);
     let expected = serde_json::json!({
-        "name": "munster", "snid": 2, "known_to": ["colby"], "waiting": ["cork"], "away": [],
+        "name": "munster", "snid": 2, "known_to": [], "waiting": ["cork"], "away": ["colby"],
     });
     assert_eq!(run.json(), expected);
     let told = "`munster` is restored, but still rejected by cork";

@@ -17,14 +17,14 @@ use dsi_engine::SignerSet;
 use dsi_storage::files;
 use prost::Message as _;
 use serde::Serialize;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 use tonic::Code;
 
 use super::list::List;
 use crate::{
     client::{
         policies::in_force,
-        session::{Client, Session},
+        session::{Client, Progress, Session},
     },
     failure::Failure,
     output::{Output, Report},
@@ -216,12 +216,9 @@ pub async fn submit(
         }
         answer => answer,
     };
-    let mut progress = answer.map_err(Failure::server(CHANGING))?.into_inner();
+    let mut progress = Progress::new(answer.map_err(Failure::server(CHANGING))?, deadline);
     let mut nodes = vec!["any node".to_owned()];
-    while let Ok(next) = timeout_at(deadline, progress.message()).await {
-        let Some(message) = next.map_err(Failure::server(CHANGING))? else {
-            break;
-        };
+    while let Some(message) = progress.next().await.map_err(Failure::server(CHANGING))? {
         nodes.clone_from(&message.waiting);
         output.line(&Step::Stored {
             version: message.version,
