@@ -28,7 +28,7 @@ use crate::support::{
 };
 
 /// Stores a policy. A refusal of its version means that an earlier attempt has stored it.
-pub async fn apply(cluster: &Cluster, policy: PolicyBundle) {
+async fn apply(cluster: &Cluster, policy: PolicyBundle) {
     let request = v1::ApplyPolicyRequest {
         policy: Some(policy),
         ..v1::ApplyPolicyRequest::default()

@@ -500,9 +500,6 @@ async fn next_leader_continues_a_rotation_and_withdraws_what_the_last_one_issued
         other.start().await;
     }
     cluster.until_votes(3).await;
-    // The new servers are listed as voters in Raft's joint configuration, which still needs the first one.
-    crate::servers::apply(&cluster, policy(&cluster, 2, WEB)).await;
-    cluster.until_votes(3).await;
     drop((kept.stream, lost));
     cluster.first.stop().await;
 

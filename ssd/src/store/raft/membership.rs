@@ -49,7 +49,15 @@ impl GroupStore {
         let own = id == self.disk.own();
         let known = metrics.replication.as_ref().and_then(|all| all.get(&id));
         let known = known.copied().flatten();
-        let next = metrics.last_log_index.map_or(0, |last| last + 1);
+        // A joint configuration still needs the former voters. Count the entry that will end it, so that nobody takes
+        // the change for complete and stops one of them.
+        let is_joint = metrics
+            .membership_config
+            .membership()
+            .get_joint_config()
+            .len()
+            > 1;
+        let next = metrics.last_log_index.map_or(0, |last| last + 1) + u64::from(is_joint);
         let silent = self.network.silent_for(id);
         ServerStatus {
             id,
