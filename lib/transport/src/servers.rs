@@ -25,7 +25,7 @@ const STAGGER: Duration = Duration::from_millis(300);
 const ANSWER: Duration = Duration::from_secs(30);
 
 /// How long the servers that answer may take to agree on one of them.
-const ELECTION: Duration = Duration::from_secs(30);
+pub const ELECTION: Duration = Duration::from_secs(30);
 
 /// Pause before they are asked again; each is twice as long as the one before, up to the second of these.
 const PAUSE: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(4)];
@@ -69,7 +69,15 @@ impl Leader {
                 return std::future::pending().await;
             }
             loop {
-                match search(&others, &credentials, SHORT_PAUSE, address.as_ref()).await {
+                match search(
+                    &others,
+                    &credentials,
+                    SHORT_PAUSE,
+                    ELECTION,
+                    address.as_ref(),
+                )
+                .await
+                {
                     Ok(mut leader) => {
                         leader.servers = merged(&leader.servers, known);
                         return leader;
@@ -89,7 +97,7 @@ pub async fn connect(
     servers: &[ServerAddress],
     credentials: &ClientCredentials,
 ) -> Result<Leader, ConnectError> {
-    search(servers, credentials, PAUSE, None).await
+    search(servers, credentials, PAUSE, ELECTION, None).await
 }
 
 /// Like [`connect`], but notices a new leader sooner. It is for administrators, who are few.
@@ -100,7 +108,19 @@ pub async fn connect_promptly(
     servers: &[ServerAddress],
     credentials: &ClientCredentials,
 ) -> Result<Leader, ConnectError> {
-    search(servers, credentials, SHORT_PAUSE, None).await
+    connect_within(servers, credentials, ELECTION).await
+}
+
+/// Like [`connect_promptly`], but waits only for `election` while the servers that answer have no leader.
+///
+/// # Errors
+/// See [`connect`].
+pub async fn connect_within(
+    servers: &[ServerAddress],
+    credentials: &ClientCredentials,
+    election: Duration,
+) -> Result<Leader, ConnectError> {
+    search(servers, credentials, SHORT_PAUSE, election, None).await
 }
 
 /// The addresses that a server names, as far as they are some.
@@ -136,10 +156,11 @@ async fn search(
     servers: &[ServerAddress],
     credentials: &ClientCredentials,
     [pause, longest]: [Duration; 2],
+    election: Duration,
     skip: Option<&ServerAddress>,
 ) -> Result<Leader, ConnectError> {
     let config = tls::client_config(credentials)?;
-    let until = Instant::now() + ELECTION;
+    let until = Instant::now() + election;
     let mut queue: VecDeque<ServerAddress> = servers.iter().cloned().collect();
     let mut polled: Vec<Polled> = Vec::new();
     let mut asking = JoinSet::new();

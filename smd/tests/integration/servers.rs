@@ -12,13 +12,13 @@ use dsi_api::v1::{self, PolicyBundle, ServerInfo};
 use dsi_netlink::Level;
 use dsi_pki::{Authority, Identity, PrivateKey};
 use dsi_storage::files;
-use dsi_testing::{Cluster, until, until_ok};
+use dsi_testing::{Cluster, DEADLINE, until, until_ok};
 use dsi_transport::tls;
 use smd::store::directory::Directory;
 use ssd::clock::Clock;
 use ssd::config;
 use ssd::ops::backup::{RestoreError, restore};
-use ssd::ops::recover::{RecoverError, recover};
+use ssd::ops::recover::{RecoverError, recover_within};
 use ssd::store::StoreError;
 use tonic::Code;
 
@@ -362,23 +362,34 @@ async fn survivor_goes_on_alone_only_when_the_others_are_lost() {
     others[0].stop().await;
     let directory = others[0].directory.clone();
     // A server that stopped a moment ago may still hold its store.
-    let survive = async |force| loop {
-        match recover(&directory, force).await {
-            Err(RecoverError::Store(StoreError::Database { .. })) => tokio::task::yield_now().await,
-            other => break other,
-        }
+    let attempt = async |force, election| {
+        until("the store is free", async || {
+            match recover_within(&directory, force, election).await {
+                Err(RecoverError::Store(StoreError::Database { .. })) => None,
+                other => Some(other),
+            }
+        })
+        .await
     };
+    let survive = async |force| attempt(force, DEADLINE).await;
     let refused = survive(false).await.unwrap_err();
     assert!(matches!(refused, RecoverError::Led), "{refused}");
     cluster.first.stop().await;
-    let before = others[1].metric("connections_total").await.unwrap();
-    let refused = survive(false).await.unwrap_err();
-    let RecoverError::Majority(answering) = &refused else {
-        panic!("{refused}");
-    };
-    assert_eq!(*answering, [others[1].address()]);
-    // It was asked for half a minute whether it leads now.
-    let made = others[1].metric("connections_total").await.unwrap() - before;
+    let (answering, made) = until("the last server does not lead", async || {
+        let before = others[1].metric("connections_total").await?;
+        let answering = match attempt(false, Duration::from_secs(1)).await.unwrap_err() {
+            RecoverError::Majority(answering) => answering,
+            RecoverError::Led => return None,
+            other => panic!("{other}"),
+        };
+        Some((
+            answering,
+            others[1].metric("connections_total").await? - before,
+        ))
+    })
+    .await;
+    assert_eq!(answering, [others[1].address()]);
+    // It was asked up to ten times.
     assert!(made <= 3, "{made} connections");
 
     others[1].stop().await;

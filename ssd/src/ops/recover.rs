@@ -2,6 +2,7 @@
 //! because two servers that both continued alone would give out the same ids and versions.
 
 use std::path::Path;
+use std::time::Duration;
 
 use dsi_transport::address::ServerAddress;
 use dsi_transport::servers;
@@ -66,6 +67,18 @@ pub struct Recovered {
 /// # Errors
 /// The store cannot be used or knows nothing yet, or most of those that vote are there. Then nothing was done.
 pub async fn recover(directory: &Path, force: bool) -> Result<Recovered, RecoverError> {
+    recover_within(directory, force, servers::ELECTION).await
+}
+
+/// Like [`recover`], but gives the other servers only `election` to elect a leader.
+///
+/// # Errors
+/// See [`recover`].
+pub async fn recover_within(
+    directory: &Path,
+    force: bool,
+    election: Duration,
+) -> Result<Recovered, RecoverError> {
     let store = Stopped::open(&directory.join(config::STORE))?;
     let mut answering = Vec::new();
     if !force {
@@ -79,7 +92,7 @@ pub async fn recover(directory: &Path, force: bool) -> Result<Recovered, Recover
         let known: Vec<_> = servers.iter().map(|other| other.address.clone()).collect();
         answering = match known.as_slice() {
             [] => Vec::new(),
-            known => match servers::connect(known, &strangers).await {
+            known => match servers::connect_within(known, &strangers, election).await {
                 Ok(_) => return Err(RecoverError::Led),
                 Err(ConnectError::Leaderless { waiting, .. }) => waiting,
                 Err(ConnectError::Unreachable(_)) => Vec::new(),
