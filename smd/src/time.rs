@@ -6,6 +6,9 @@ use std::time::{Duration, Instant, SystemTime};
 /// Tells the time of day.
 pub type Clock = Arc<dyn Fn() -> SystemTime + Send + Sync>;
 
+/// Reads the monotonic clocks.
+pub type MonotonicClock = Arc<dyn Fn() -> Now + Send + Sync>;
+
 /// The current time, by two monotonic clocks.
 #[derive(Clone, Copy, Debug)]
 pub struct Now {

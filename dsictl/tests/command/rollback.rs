@@ -449,14 +449,18 @@ fn a_policy_that_is_not_confirmed_is_taken_back() {
             "rollback",
             "2",
             "--confirm-within",
-            "1s",
+            "10m",
             "--no-wait",
         ])
         .ends(0);
     assert!(
-        run.stdout.contains("policy 4 must be confirmed within 1s"),
+        run.stdout.contains("policy 4 must be confirmed within 10m"),
         "{run:?}"
     );
+    world.poll(&["--json", "status"], |run| run.json()["lagging"] == 0);
+    world
+        .cluster
+        .advance(std::time::Duration::from_secs(10 * 60));
     world.poll(&["--json", "status"], |run| {
         run.json()["policy_version"] == 5
     });

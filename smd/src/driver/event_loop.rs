@@ -29,12 +29,13 @@ use crate::scan::Scanner;
 use crate::service_link::ServiceLinks;
 use crate::store::directory::Directory;
 use crate::supervisor::{Service, ServiceHandle};
-use crate::time::Now;
+use crate::time::MonotonicClock;
 use crate::workload::Workload;
 
 /// The state machine, and everything that it gets events from or acts on.
 pub(super) struct Driver<F> {
     pub(super) machine: Machine,
+    pub(super) monotonic: MonotonicClock,
     pub(super) directory: Directory,
     pub(super) servers: watch::Sender<Vec<ServerAddress>>,
     pub(super) roots: watch::Sender<Roots>,
@@ -221,7 +222,7 @@ impl<F: FnOnce()> Driver<F> {
                 self.link = None;
                 self.roots.send_replace(Roots::default());
             }
-            let actions = self.machine.on(event, Now::read());
+            let actions = self.machine.on(event, (self.monotonic)());
             // Before systemd learns that this service is ready, and starts the guard and the zones' services.
             self.workload.follow(&self.machine, &self.config.identity);
             self.create_marker();

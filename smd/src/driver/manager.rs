@@ -29,7 +29,7 @@ use crate::scan::Scanner;
 use crate::service_link::ServiceLinks;
 use crate::store::directory::{Directory, Identity, PersistError};
 use crate::supervisor::{Service, ServiceHandle};
-use crate::time::{Clock, Now, Timing};
+use crate::time::{Clock, MonotonicClock, Now, Timing};
 use crate::workload::{Surroundings, Workload};
 
 /// Why a manager could not start.
@@ -51,6 +51,7 @@ pub struct Manager {
     access: Arc<dyn KernelAccess>,
     timing: Timing,
     clock: Clock,
+    monotonic: MonotonicClock,
     marker: Option<PathBuf>,
     boot: Option<TrustedBoot>,
     mesh: bool,
@@ -81,6 +82,7 @@ impl Manager {
             access,
             timing,
             clock: Arc::new(SystemTime::now),
+            monotonic: Arc::new(Now::read),
             marker: None,
             boot: None,
             mesh: false,
@@ -91,6 +93,11 @@ impl Manager {
     /// The same, with another clock for the time of day.
     pub fn by_clock(self, clock: Clock) -> Self {
         Self { clock, ..self }
+    }
+
+    /// The same, with other clocks for the key lease and for confirmation deadlines.
+    pub fn by_monotonic_clock(self, monotonic: MonotonicClock) -> Self {
+        Self { monotonic, ..self }
     }
 
     /// Makes it create this file once the kernel has a policy; see [`crate::boot_guard`].
@@ -235,10 +242,11 @@ impl Manager {
             boot_id(),
             timing.clone(),
             seed,
-            Now::read(),
+            (self.monotonic)(),
         );
         Ok(Driver {
             machine,
+            monotonic: self.monotonic.clone(),
             directory: self.directory.clone(),
             servers,
             roots: watch::Sender::default(),

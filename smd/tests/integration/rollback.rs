@@ -56,7 +56,8 @@ async fn policy_that_nobody_confirms_is_left_by_nodes_without_a_server() {
             .await;
     }
     assert!(cluster.apply(cluster.policy(3)).await.unwrap().done);
-    try_out(&cluster, 5, Duration::from_secs(10)).await.unwrap();
+    let hour = Duration::from_secs(3600);
+    try_out(&cluster, 5, hour).await.unwrap();
     cluster.first.stop().await;
     for node in [&munster, &colby] {
         let state = node.kernel.state();
@@ -65,6 +66,9 @@ async fn policy_that_nobody_confirms_is_left_by_nodes_without_a_server() {
     // One goes on, one is stopped and started again.
     colby.stop().await;
     colby.start().await;
+    munster.advance(hour);
+    colby.advance(hour);
+    cluster.advance(hour);
     until_in_force(&[&munster, &colby], 6).await;
     for node in [&munster, &colby] {
         let state = node.kernel.state();

@@ -5,7 +5,7 @@ pub mod kernel;
 pub mod workload;
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dsi_api::v1::manager_client::ManagerClient;
@@ -22,7 +22,7 @@ use smd::config::Config as ManagerConfig;
 use smd::driver::Manager;
 use smd::identity::join::{JoinError, JoinOptions, join};
 use smd::store::directory::{Directory, NodeDescription};
-use smd::time::{self, Timing};
+use smd::time::{self, Now, Timing};
 use tokio::sync::watch;
 use tonic::{Code, Status, Streaming};
 use uuid::Uuid;
@@ -112,6 +112,7 @@ impl ClusterExt for Cluster {
             }),
             boot: None,
             watchdog: Watchdog::default(),
+            suspended: Arc::default(),
             manager: None,
         };
         node.start().await;
@@ -174,6 +175,7 @@ pub struct Node {
     pub boot: Option<smd::boot::TrustedBoot>,
     /// That of its running manager.
     pub watchdog: Watchdog,
+    suspended: Arc<Mutex<Duration>>,
     manager: Option<Running>,
 }
 
@@ -186,10 +188,17 @@ impl Node {
             reconnect_first: Duration::from_millis(20),
             reconnect_longest: Duration::from_millis(200),
         };
+        let suspended = self.suspended.clone();
+        let monotonic = move || {
+            let mut now = Now::read();
+            now.since_boot += *suspended.lock().unwrap();
+            now
+        };
         let manager = Manager::build(&config, Arc::new(self.kernel.clone()), timing)
             .await
             .unwrap()
-            .by_clock(self.clock.clone());
+            .by_clock(self.clock.clone())
+            .by_monotonic_clock(Arc::new(monotonic));
         let manager = match self.boot.clone() {
             Some(boot) => manager.with_boot(boot),
             None => manager,
@@ -199,6 +208,11 @@ impl Node {
         self.manager = Some(Running::start(|shutdown| async {
             manager.run(shutdown, || {}).await.unwrap()
         }));
+    }
+
+    /// Advances the time since boot, as a suspend of the machine does.
+    pub fn advance(&self, by: Duration) {
+        *self.suspended.lock().unwrap() += by;
     }
 
     pub async fn stop(&mut self) {
