@@ -272,7 +272,7 @@ mod tests {
         cache.connect("a.example", lookup, attempt).await.is_ok()
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn server_is_reached_after_a_restart_although_the_resolver_fails_hangs_or_lies() {
         let directory = tempfile::tempdir().unwrap();
         let start = || {
@@ -291,7 +291,7 @@ mod tests {
         assert!(reaches(&start(), OLD, broken()).await);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn server_that_moves_is_followed_even_through_a_slow_resolver() {
         let cache = Cache::new();
         assert!(reaches(&cache, OLD, ready(Ok(vec![OLD]))).await);
@@ -304,7 +304,7 @@ mod tests {
         assert!(reaches(&cache, OLD, slow).await);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn silent_or_refusing_address_does_not_hide_the_others() {
         let attempt = |kind: &'static str| async move {
             match kind {
@@ -331,7 +331,7 @@ mod tests {
         assert_eq!(first(&[]).await, Err(io::ErrorKind::NotFound));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn slow_handshake_holds_back_the_next_address_until_it_fails() {
         for (first_succeeds, expected) in [(true, 1), (false, 2)] {
             let listeners = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
@@ -356,7 +356,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn prefetch_adds_unknown_names_and_replaces_none() {
         let cache = Cache::new();
         cache.prefetch("a.example", ready(Ok(vec![OLD]))).await;
