@@ -12,7 +12,7 @@ use std::time::Duration;
 use dsi_api::v1::alarms_client::AlarmsClient;
 use dsi_api::v1::{self, Alarm};
 use dsi_netlink::Event;
-use dsi_testing::{Cluster, figure, until, until_true, within};
+use dsi_testing::{Cluster, DEADLINE, figure, until, until_true, within};
 use tokio::net::TcpListener;
 use tonic::transport::Channel;
 
@@ -300,9 +300,9 @@ async fn receiver_that_never_reads_delays_neither_policies_nor_other_exporters()
     deny(&node, 1..=1, COMM);
     let both = async { (stalled.accept().await, stalled.accept().await) };
     let _connections = within("both exporters connect", both).await;
-    // If each round waited for an exporter's timeout, they would miss the deadline.
+    // If each round waited for an exporter's timeout of 30 seconds, they would miss the deadline.
     let rounds = async {
-        for version in 2..=4 {
+        for version in 2..=2 + DEADLINE.as_secs() / 30 {
             deny(&node, version..=version, COMM);
             assert!(cluster.apply(cluster.policy(version)).await.unwrap().done);
             until_received(&receivers, &[Kind::File], 1..=version).await;

@@ -31,7 +31,9 @@ impl Traffic {
         let stopped = stop.clone();
         let task = tokio::task::spawn_blocking(move || {
             let (mut sent, mut lost) = (0, Vec::new());
-            while !stopped.is_cancelled() {
+            while sent == 0 || !stopped.is_cancelled() {
+                // Leaves the processor to the rotation.
+                std::thread::sleep(std::time::Duration::from_micros(100));
                 for (from, sender) in &kernels {
                     for (to, receiver) in kernels.iter().filter(|(to, _)| to != from) {
                         let label = sender.state().label_to(*to);
