@@ -14,4 +14,4 @@ mod request;
 pub use apply::{DeltaError, apply, edits};
 pub use make::make;
 pub use parts::{MAX_DELTA, PATIENCE, Parts, SHORT_POLICY, is_worth_it};
-pub use request::shortened;
+pub use request::{shortened, shortened_within};

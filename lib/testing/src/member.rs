@@ -12,7 +12,7 @@ use ssd::clock::Clock;
 use ssd::config::{Config, Overrides};
 use tokio::net::TcpSocket;
 
-use crate::{Killed, Running, metric, reserve, until_ok};
+use crate::{DEADLINE, Killed, Running, metric, reserve, until_ok};
 
 /// A server or an arbiter. It keeps its port while it is down.
 pub struct Member {
@@ -84,6 +84,7 @@ impl Member {
         // The store's previous user may not have released it yet.
         let build = async || Server::build(&config, self.clock.clone()).await;
         let server = until_ok("the server starts", build).await;
+        let server = server.with_delta_limit(DEADLINE);
         self.metrics = server.metrics_address().unwrap_or(self.metrics);
         let run = |shutdown| async { server.run(shutdown).await.unwrap() };
         self.running = Some(Running::start(run));

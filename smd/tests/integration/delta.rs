@@ -3,7 +3,7 @@
 use dsi_api::v1::manager_client::ManagerClient;
 use dsi_api::v1::{self, ToManager, from_manager, to_manager};
 use dsi_bundle::{delta, signature};
-use dsi_testing::{Cluster, until};
+use dsi_testing::{Cluster, DEADLINE, until};
 use dsi_transport::tls;
 use smd::store::directory::Directory;
 use tokio::sync::mpsc;
@@ -119,7 +119,7 @@ async fn shortened(
         wait: true,
         ..v1::ApplyPolicyRequest::default()
     };
-    delta::shortened(&mut cluster.admin().await, &request).await
+    delta::shortened_within(&mut cluster.admin().await, &request, DEADLINE).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,6 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dsi_bundle::delta::PATIENCE;
 use dsi_daemon::watchdog::Watchdog;
@@ -139,6 +140,15 @@ impl Server {
             monitor,
             watchdog,
         })
+    }
+
+    /// Changes how long it computes a delta for a manager before it sends the whole policy.
+    pub fn with_delta_limit(mut self, limit: Duration) -> Self {
+        let Components {
+            context, metrics, ..
+        } = &mut self.components;
+        context.deliveries = Deliveries::new(context.store.clone(), metrics.clone(), limit);
+        self
     }
 
     /// Watches the store and the background tasks.

@@ -6,6 +6,7 @@
 //! check.
 
 use std::thread;
+use std::time::Duration;
 
 use dsi_api::v1::admin_client::AdminClient;
 use dsi_api::v1::{ApplyPolicyRequest, GetPolicyRequest, PolicyBundle};
@@ -23,10 +24,19 @@ pub async fn shortened(
     client: &mut AdminClient<impl GrpcService<Body, ResponseBody = Body>>,
     request: &ApplyPolicyRequest,
 ) -> Option<ApplyPolicyRequest> {
+    shortened_within(client, request, PATIENCE).await
+}
+
+/// Like [`shortened`], with another time limit.
+pub async fn shortened_within(
+    client: &mut AdminClient<impl GrpcService<Body, ResponseBody = Body>>,
+    request: &ApplyPolicyRequest,
+    limit: Duration,
+) -> Option<ApplyPolicyRequest> {
     if Parts::from(request.policy.as_ref()?).size() <= SHORT_POLICY {
         return None;
     }
-    let given_up = Instant::now() + PATIENCE;
+    let given_up = Instant::now() + limit;
     let in_force = client.get_policy(GetPolicyRequest { version: 0 });
     let in_force = timeout_at(given_up, in_force)
         .await
