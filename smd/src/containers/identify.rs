@@ -49,6 +49,8 @@ pub(super) struct Identifier {
     calls: AtomicUsize,
     /// The end of each containerd's [`PAUSE`], by its address.
     paused: Mutex<HashMap<String, Instant>>,
+    /// How long a list waits for containerd.
+    pub list_timeout: Duration,
 }
 
 /// Why a record is read.
@@ -68,6 +70,7 @@ impl Identifier {
             cache: Mutex::default(),
             calls: AtomicUsize::new(0),
             paused: Mutex::default(),
+            list_timeout: LIST_TIMEOUT,
         }
     }
 
@@ -250,7 +253,7 @@ impl Identifier {
             Purpose::List(now) if paused().get(&shim.address).is_some_and(|end| now < *end) => {
                 return Err(Cause::Silent(shim.address.clone()));
             }
-            Purpose::List(_) => LIST_TIMEOUT,
+            Purpose::List(_) => self.list_timeout,
         };
         let result = match self.calls.fetch_add(1, Ordering::Relaxed) {
             MAX_CALLS.. => Err(Cause::Busy),

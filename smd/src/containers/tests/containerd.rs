@@ -152,15 +152,17 @@ fn ctr_names_a_container_by_its_id_and_nerdctl_by_its_name() {
 
 #[test]
 fn lists_do_not_call_containerd_for_a_while_after_a_timeout_but_starts_do() {
-    let (node, start) = (Node::new(), Instant::now());
+    let (mut node, start) = (Node::new(), Instant::now());
     for (shim, name) in [(10, "a"), (11, "b")] {
         node.shim(shim, "team", name, SOCKET);
         node.spawn(shim + 10, contained(shim, &format!("/team/{name}")));
     }
+    Arc::get_mut(&mut node.identifier).unwrap().list_timeout = Duration::from_millis(10);
     let hung = std::os::unix::net::UnixListener::bind(node.path(SOCKET)).unwrap();
     let error = node.identifier.running(20, "/team/a", start).unwrap_err();
     assert!(error.to_string().contains("does not answer"), "{error}");
     drop(hung);
+    Arc::get_mut(&mut node.identifier).unwrap().list_timeout = crate::wait::DEADLINE;
     std::fs::remove_file(node.path(SOCKET)).unwrap();
 
     let containerd = Containerd::start(&node);
@@ -168,10 +170,13 @@ fn lists_do_not_call_containerd_for_a_while_after_a_timeout_but_starts_do() {
     containerd.container("team", "b", |_| {});
     assert!(node.identifier.running(21, "/team/b", start).is_err());
     assert!(node.identifier.starting(20, "/team/a").unwrap().is_some());
-    // On a busy machine, even the working containerd can time out.
-    let later = || Instant::now() + Duration::from_secs(30);
-    let is_listed = |_| matches!(node.identifier.running(21, "/team/b", later()), Ok(Some(_)));
-    assert!((0..60).any(is_listed));
+    let later = Instant::now() + Duration::from_secs(30);
+    assert!(
+        node.identifier
+            .running(21, "/team/b", later)
+            .unwrap()
+            .is_some()
+    );
 }
 
 #[test]

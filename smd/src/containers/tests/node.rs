@@ -102,10 +102,12 @@ impl Node {
     }
 
     fn identifier(directory: &Path) -> Arc<Identifier> {
-        Arc::new(Identifier::new(Host {
+        let mut identifier = Identifier::new(Host {
             proc: directory.join("proc"),
             cgroups: directory.join("cgroup"),
-        }))
+        });
+        identifier.list_timeout = crate::wait::DEADLINE;
+        Arc::new(identifier)
     }
 
     pub fn restart_manager(&mut self) {
