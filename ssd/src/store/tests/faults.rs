@@ -2,9 +2,7 @@
 //! disks. In the end every acknowledged command and policy is on all of them, and they agree. With two servers and an
 //! arbiter, one server is lost in the end, and the other has everything.
 //!
-//! A seed determines the faults and their order. A failing run prints its seed, and `DSI_FAULT_SEED` repeats it. Time
-//! and threads are real here, so what happens between the faults varies. [`super::schedules`] makes that repeatable
-//! too.
+//! A seed determines the faults and their order. [`super::schedules`] runs many seeds on simulated time.
 
 mod elections;
 mod group;
@@ -24,7 +22,7 @@ use self::group::Group;
 use self::network::{Net, Up};
 use super::durability::{compiled, policy};
 use super::linearizability::{Clients, Register, Told};
-use super::runtime::sleep;
+use super::runtime::{simulate, sleep};
 use crate::state::servers::ServerId;
 use crate::state::{Command, Outcome, State};
 use crate::store::disk::policies::PolicyPayload;
@@ -256,22 +254,7 @@ pub async fn run(seed: u64, shape: Shape) -> (State, Option<LogId>) {
     }
 }
 
-async fn run_once(shape: Shape) {
-    let seed = std::env::var("DSI_FAULT_SEED");
-    let seed = seed.map_or_else(|_| fastrand::u64(..), |seed| seed.parse().unwrap());
-    let done = tokio::spawn(run(seed, shape)).await;
-    assert!(
-        done.is_ok(),
-        "repeat this with DSI_FAULT_SEED={seed}: {done:?}"
-    );
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn nothing_acknowledged_is_lost_whatever_the_network_and_the_servers_do() {
-    run_once(Shape::Three).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn nothing_acknowledged_is_lost_with_either_of_two_servers_beside_an_arbiter() {
-    run_once(Shape::Arbiter).await;
+#[test]
+fn nothing_acknowledged_is_lost_with_either_of_two_servers_beside_an_arbiter() {
+    simulate(run(0, Shape::Arbiter));
 }
