@@ -10,7 +10,7 @@ use dsp_schema::{DiagnosticKind, Diagnostics, Dsp, parse};
 use std::collections::BTreeMap;
 
 /// Documents that are made of the sound ones; `DSP_MUTANTS` for another number.
-const MUTANTS: u64 = 3000;
+const MUTANTS: u32 = 3000;
 
 /// Faults that a schema cannot see, and why.
 const BEYOND_A_SCHEMA: &[(&str, &str)] = &[
@@ -666,7 +666,10 @@ fn sound() -> Vec<String> {
 
 #[test]
 fn parser_and_schema_agree_on_thousands_of_documents() {
-    let mutants = std::env::var("DSP_MUTANTS").map_or(MUTANTS, |number| number.parse().unwrap());
+    let mutants = std::env::var("DSP_MUTANTS").map_or(
+        u64::from(crate::support::generate::scaled(MUTANTS)),
+        |number| number.parse().unwrap(),
+    );
     let sound = sound();
     let written = documents()
         .into_iter()
@@ -750,7 +753,7 @@ fn parser_and_schema_agree_on_thousands_of_documents() {
     );
     // Neither judge says the same of everything.
     assert!(
-        both > 100 && neither > 1000 && respelled.len() > 20,
+        both > mutants / 30 && neither > mutants / 3 && respelled.len() as u64 > mutants / 150,
         "{both} {neither}"
     );
 }

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use dsi_api::v1::{self, admin_client::AdminClient};
 use dsi_enrolment::token::JoinToken;
-use dsi_testing::{Cluster, Killed};
+use dsi_testing::{Cluster, Killed, effort};
 use smd::join::{Applicant, join};
 use smd::persist::Directory;
 use smd::renewal;
@@ -17,11 +17,11 @@ use tonic::transport::Channel;
 
 use crate::SSD;
 
-/// Before anything is written, in the middle of a transaction, and at the ends of the first ones.
+/// In the middle of a transaction and at its end; then before anything is written, and at the ends of later ones.
 const MOMENTS: [&str; 5] = [
-    "pwrite64:when=1",
     "pwrite64:when=2",
     "fdatasync:when=1",
+    "pwrite64:when=1",
     "fdatasync:when=2",
     "fdatasync:when=3",
 ];
@@ -110,7 +110,7 @@ impl Step {
 
 #[tokio::test]
 async fn enrolment_renewal_quarantine_and_rotation_are_done_or_undone() {
-    for moment in MOMENTS {
+    for moment in MOMENTS.into_iter().take(effort(2, MOMENTS.len())) {
         let mut cluster = Cluster::spawn(SSD).await;
         let node = Directory::new(&cluster.directory.path().join("node"));
         let token = cluster.token("munster").await;

@@ -1,15 +1,23 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Documents of the language, at random.
 
+#[path = "../../../../lib/testing/src/effort.rs"]
+mod effort;
+
 use dsp_schema::NAMESPACE;
 use proptest::prelude::*;
 
-/// So many cases, or as many as PROPTEST_CASES says.
+/// This number of cases in a thorough run, and otherwise a quarter of it.
+pub fn scaled(number: u32) -> u32 {
+    effort::effort(number / 4, number)
+}
+
+/// So many cases, [`scaled`], or as many as PROPTEST_CASES says.
 pub fn cases(number: u32) -> ProptestConfig {
     let asked = std::env::var_os("PROPTEST_CASES").is_some();
     let default = ProptestConfig::default();
     ProptestConfig {
-        cases: if asked { default.cases } else { number },
+        cases: if asked { default.cases } else { scaled(number) },
         ..default
     }
 }

@@ -96,7 +96,8 @@ fn apply(disk: &Disk, commands: Vec<Command>) {
 
 #[test]
 fn ten_years_of_daily_applies_and_key_rotations_stay_within_the_bound() {
-    const DAYS: u32 = 3650;
+    // Without retention, the policies of five years already exceed the bound.
+    let days: u32 = dsi_testing::effort(1830, 3650);
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store.redb");
     let size = || std::fs::metadata(&path).unwrap().len();
@@ -126,14 +127,14 @@ fn ten_years_of_daily_applies_and_key_rotations_stay_within_the_bound() {
         ]
     };
     let mut largest = 0;
-    for first in (1..=DAYS).step_by(10) {
+    for first in (1..=days).step_by(10) {
         apply(&disk, (first..first + 10).flat_map(day).collect());
         largest = largest.max(size());
     }
     let before = disk.state().read().clone();
     assert_eq!(
         (before.policies().len(), before.key_epochs().active),
-        (100, DAYS + 1)
+        (100, days + 1)
     );
     drop(disk);
     let begun = Instant::now();

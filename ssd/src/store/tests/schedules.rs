@@ -5,13 +5,12 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use dsi_testing::effort;
+
 use super::faults::{self, Shape};
 use super::runtime::simulate;
 use crate::state::State;
 use crate::store::log::types::LogId;
-
-/// So many are enough for each day.
-const USUAL: u64 = 40;
 
 fn variable(name: &str) -> Option<u64> {
     let value = std::env::var(name).ok()?;
@@ -44,7 +43,7 @@ fn nothing_acknowledged_is_lost_in_any_schedule() {
     let (first, count) = match (variable("DSI_FAULT_SEED"), variable("DSI_SCHEDULES")) {
         (Some(seed), _) => (seed, 1),
         (None, Some(count)) => (fastrand::u64(..1 << 48), count),
-        (None, None) => (0, USUAL),
+        (None, None) => (0, effort(SHAPES.len() as u64, 40)),
     };
     let next = AtomicU64::new(first);
     let work = || {
@@ -70,7 +69,7 @@ fn nothing_acknowledged_is_lost_in_any_schedule() {
 
 #[test]
 fn the_same_seed_gives_the_same_run() {
-    for seed in 0..3 {
+    for seed in 0..effort(1, 3) {
         assert!(run(seed) == run(seed), "seed {seed} gave two runs");
     }
 }
