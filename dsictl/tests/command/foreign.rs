@@ -154,7 +154,8 @@ fn testssl_finds_no_older_protocol_and_no_known_weakness() {
         "--jsonfile",
         "found.json",
         "--protocols",
-        "--vulnerable",
+        // The other weaknesses need a protocol before TLS 1.3, or HTTP/1, and take most of the time.
+        dsi_testing::effort("--rc4", "--vulnerable"),
         &address,
     ];
     let told = run("testssl", &world.cluster.profile_directory, &arguments);

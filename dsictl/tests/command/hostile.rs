@@ -8,6 +8,8 @@ use std::{
     thread,
 };
 
+use dsi_testing::effort;
+
 use crate::common::{Run, command, example};
 
 /// Kilobytes of address space that `dsictl` gets: enough for the largest policy, and far from what these would take.
@@ -74,7 +76,10 @@ fn a_gigabyte_of_nesting_is_not_read_to_its_end() {
 fn what_nests_repeats_or_declares_without_end_is_refused() {
     refused(validate(text("<a>".repeat(10_500_000))), "[too-many]");
     refused(validate(text("<".repeat(60 << 20))), "[too-many]");
-    refused(validate(text("<a>".repeat(5_000_000))), "[syntax]");
+    refused(
+        validate(text("<a>".repeat(effort(200_000, 5_000_000)))),
+        "[syntax]",
+    );
     let attributes: String = (0..1_000_000).map(|n| format!(" a{n}=\"\"")).collect();
     refused(validate(text(format!("<DSP{attributes}/>"))), "[too-many]");
     let nested: String = (0..60_000)
@@ -101,23 +106,26 @@ fn entities_and_what_is_no_text_are_refused() {
 
 #[test]
 fn a_million_faults_on_one_line_are_the_first_hundred_and_a_number() {
-    let faults = "<rule/>".repeat(1_000_000);
+    let count = effort(50_000, 1_000_000);
+    let faults = "<rule/>".repeat(count);
     let run = validate(text(format!("{HEAD}<rules>{faults}</rules></DSP>")));
-    refused(run, "1000000 errors, the first 100 shown");
+    refused(run, &format!("{count} errors, the first 100 shown"));
     // A name that nobody declared, among many that somebody did.
-    let zones: String = (3..90_000)
+    let zones: String = (3..effort(4_500, 90_000))
         .map(|n| format!("<context ScID=\"{n}\" name=\"zone-{n}\"/>"))
         .collect();
-    let rules = "<hosting><SnID>1</SnID><ScID>zonr-7</ScID></hosting>".repeat(200_000);
+    let count = effort(10_000, 200_000);
+    let rules = "<hosting><SnID>1</SnID><ScID>zonr-7</ScID></hosting>".repeat(count);
     let run = validate(text(format!(
         "{HEAD}<contexts>{zones}</contexts><rules>{rules}</rules></DSP>"
     )));
-    refused(run, "200000 errors, the first 100 shown");
+    refused(run, &format!("{count} errors, the first 100 shown"));
 }
 
 #[test]
 fn a_sound_policy_on_one_enormous_line_is_read() {
-    let rules: String = (0..200_000)
+    let count = effort(40_000, 200_000);
+    let rules: String = (0..count)
         .map(|n| {
             format!(
                 "<hosting><SnID>{}</SnID><ScID>{}</ScID></hosting>",
@@ -129,7 +137,7 @@ fn a_sound_policy_on_one_enormous_line_is_read() {
     let run = validate(text(format!(
         "{HEAD}<contexts><context ScID=\"3-9\" name=\"z\"/></contexts><rules>{rules}</rules></DSP>"
     )));
-    assert!(run.stdout.contains("200000 rules"), "{run:?}");
+    assert!(run.stdout.contains(&format!("{count} rules")), "{run:?}");
     run.ends(0);
 }
 
