@@ -1,3 +1,6 @@
+#[path = "../../../../lib/testing/src/effort.rs"]
+mod effort;
+
 use dsi_api::v1;
 use dsi_netlink::{Mode, NodeEntry, Status};
 use proptest::prelude::*;
@@ -228,8 +231,8 @@ fn loaded(peers: &Arc<Peers>, is_old: bool) -> (LoadedMap, Module) {
 }
 
 #[test]
-fn one_change_among_10_000_nodes_is_one_request() {
-    let mut nodes: Vec<_> = (0..10_000)
+fn one_change_among_thousands_of_nodes_is_one_request() {
+    let mut nodes: Vec<_> = (0..effort::effort(2_000, 10_000))
         .map(|n| format!("10.0.{}.{}", n / 256, n % 256))
         .collect();
     let mut module = Module::default();
