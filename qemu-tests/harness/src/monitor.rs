@@ -47,9 +47,10 @@ impl<'a> Monitor<'a> {
     /// Runs a command and returns its result.
     pub fn execute(&mut self, command: &str, arguments: Value) -> Result<Value, Fault> {
         let request = json!({"execute": command, "arguments": arguments});
-        self.exchange(&request).or_else(|error| {
-            self.node.check_qemu()?;
-            Err(fault(self.node, format!("{command}: {error}")))
+        self.exchange(&request).map_err(|error| {
+            // QEMU closes the socket before it exits, so its log is all that can explain the error.
+            let log = std::fs::read_to_string(self.node.dir().join("qemu.log")).unwrap_or_default();
+            fault(self.node, format!("{command}: {error}\n{log}"))
         })
     }
 
