@@ -1,7 +1,7 @@
 //! docs/internals/enforcement.md cites tests as evidence. This checks that each cited QEMU test exists, and that each row which says
 //! what is refused cites a test of the refusal and one of its allowed twin.
 
-use super::{ALL, LONG, SLOW};
+use super::{ALL, BENCHMARKS, LONG, SEQUENCES, SLOW};
 use std::path::Path;
 
 /// The only page that cites tests.
@@ -129,6 +129,34 @@ fn slow_tests_exist() {
     let tests = tests();
     for name in SLOW {
         assert!(tests.iter().any(|test| test == name), "no test {name}");
+    }
+}
+
+#[test]
+fn listed_suites_exist() {
+    for name in SEQUENCES.iter().chain(BENCHMARKS) {
+        assert!(is_suite(name), "no suite {name}");
+    }
+}
+
+#[test]
+fn the_map_names_every_long_suite_and_no_unknown_one() {
+    let lines = include_str!("../../suites.map").lines();
+    let parts: Vec<&str> = lines
+        .filter(|line| !line.starts_with('#'))
+        .filter_map(|line| line.split_once(':'))
+        .flat_map(|(_, parts)| parts.split_whitespace())
+        .collect();
+    for part in &parts {
+        let is_known = is_suite(part) || ["standard", "packages"].contains(part);
+        assert!(is_known, "suites.map names the unknown part {part}");
+    }
+    for suite in LONG.iter().filter(|it| !BENCHMARKS.contains(&it.name)) {
+        assert!(
+            parts.contains(&suite.name),
+            "no path selects {}",
+            suite.name
+        );
     }
 }
 

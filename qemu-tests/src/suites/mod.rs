@@ -110,12 +110,15 @@ pub const SLOW: &[&str] = &[
     "trust/quarantine-reaches-all-nodes-ok",
 ];
 
-/// Suites whose tests are steps of one procedure, so that a failure skips the rest. Other suites continue on fresh nodes.
+/// Suites whose tests build on each other, so that a failure skips the rest. Other suites continue on fresh nodes.
 pub const SEQUENCES: &[&str] = &[
     "boot",
+    "containers",
+    "docker",
     "failover",
     "installed",
-    "tutorial",
+    "kubernetes",
+    "services",
     "two-operators",
     "upgrade",
 ];
