@@ -5,11 +5,10 @@ use serde_json::Value;
 
 use crate::support::enrol::status;
 use crate::support::policies::until;
-use dsi_harness::check;
 use dsi_harness::cluster::{Cluster, address6};
 use dsi_harness::fault::Failure;
 use dsi_harness::images::GUEST_MODULE;
-use dsi_harness::node::{CommandOn, Node, Output, PATIENCE, Process};
+use dsi_harness::node::{Node, Output, PATIENCE, Process};
 
 /// Port of the server in the tests' clusters.
 pub const PORT: u16 = 7430;
@@ -185,22 +184,6 @@ pub fn wait_for_keys(node: &Node) -> Result<(), Failure> {
     until(&format!("the keys of {}", node.name), || {
         Ok(status(node)?["key-epoch"].as_u64() > Some(0))
     })
-}
-
-/// Starts a client that has a long timeout, waits for the evidence of its denial, checks that the client is still waiting
-/// for an answer, and kills it.
-pub fn unanswered<T>(
-    client: CommandOn<'_>,
-    denial: impl FnOnce() -> Result<T, Failure>,
-) -> Result<T, Failure> {
-    let client = client.spawn("unanswered")?;
-    let denial = denial();
-    check!(
-        client.is_running()?,
-        "the denied client has exited: {}",
-        client.output()?
-    );
-    denial
 }
 
 /// Waits until the server counts a node as connected, with its keys in its kernel. It is asked from where the administrator is.

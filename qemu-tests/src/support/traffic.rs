@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use crate::support::policies::until;
 use dsi_harness::cluster::{Cluster, address6};
 use dsi_harness::fault::Failure;
-use dsi_harness::node::{Node, Process};
+use dsi_harness::node::{CommandOn, Node, Process};
 use dsi_harness::pcap::Frame;
 use dsi_harness::suite::TestResult;
 
@@ -73,7 +73,22 @@ const FORBIDDEN_REPORT: &str = "/tmp/dsi-traffic-forbidden";
 /// Runs a client whose packets must be dropped, until `denial` has seen the event or counter that proves it.
 ///
 /// The client must have a long deadline, and must exit once it is connected or answered. It must still be waiting after the
-/// denial. No `dsi-traffic` server on the node `server` may have received a datagram of a `--forbidden` client.
+/// denial, and is then killed, which also ends its retransmissions.
+pub fn blocked<T>(
+    client: CommandOn<'_>,
+    denial: impl FnOnce() -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let client = client.spawn("blocked")?;
+    let denial = denial();
+    check!(
+        client.is_running()?,
+        "the denied client has exited: {}",
+        client.output()?
+    );
+    denial
+}
+
+/// As [`blocked`]. No `dsi-traffic` server on the node `server` may have received a datagram of a `--forbidden` client either.
 pub fn unanswered<T>(
     node: &Node,
     argv: &[&str],
@@ -81,17 +96,12 @@ pub fn unanswered<T>(
     denial: impl FnOnce() -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     server.write(FORBIDDEN_REPORT, "")?;
-    let client = node.spawn("unanswered", argv)?;
-    let denial = denial();
-    // The server's node finishes with the denied packet before it responds.
-    server.ping()?;
-    check!(
-        client.is_running()?,
-        "the client has ended: {argv:?}: {}",
-        client.output()?
-    );
-    // This also ends the retransmissions, before the next request to the server's node.
-    drop(client);
+    let denial = blocked(node.command(argv), || {
+        let denial = denial();
+        // The server's node finishes with the denied packet before it responds.
+        server.ping()?;
+        denial
+    });
     nothing_forbidden_arrived(server)?;
     denial
 }

@@ -3,10 +3,10 @@
 
 use std::time::Instant;
 
-use crate::support::deployment::{Control, Families, start_smd, start_ssd, unanswered};
+use crate::support::deployment::{Control, Families, start_smd, start_ssd};
 use crate::support::enrol::{load, status};
 use crate::support::policies::until;
-use crate::support::traffic::ALLOWED_MS;
+use crate::support::traffic::{ALLOWED_MS, blocked};
 use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Failure;
 use dsi_harness::images::GUEST_POLICIES;
@@ -359,7 +359,7 @@ fn zones_hold(cluster: &Cluster) -> TestResult {
     )?;
     back_end.wait_line("bind on")?;
     let mark = munster.kernel_mark();
-    unanswered(client(munster, "Rival"), || {
+    blocked(client(munster, "Rival"), || {
         munster.wait_kernel_line(mark, "denied sscid=10 ssnid=2 tscid=20 tsnid=2")?;
         client(munster, "Own")
             .run()?
@@ -445,7 +445,7 @@ fn explained(cluster: &mut Cluster) -> TestResult {
         ),
     ] {
         let mark = judge.kernel_mark();
-        let line = unanswered(client(colby, "Rival"), || {
+        let line = blocked(client(colby, "Rival"), || {
             judge.wait_kernel_line(mark, refused)
         })?;
         let id = line
@@ -558,7 +558,7 @@ fn refusal(version: u64) -> String {
 fn is_cut_off(cluster: &Cluster, version: u64) -> TestResult {
     let munster = cluster.node("munster")?;
     let mark = munster.kernel_mark();
-    unanswered(knock(cluster)?, || {
+    blocked(knock(cluster)?, || {
         munster.wait_kernel_line(mark, &refusal(version))
     })
     .map(drop)

@@ -16,10 +16,10 @@ use dsi_harness::node::{CommandOn, Node, Output, Process};
 use dsi_harness::suite::{Need, Suite, TestResult};
 use dsi_harness::{check, tests};
 
-use crate::support::deployment::{Control, Families, unanswered};
+use crate::support::deployment::{Control, Families};
 use crate::support::enrol::load;
 use crate::support::policies;
-use crate::support::traffic::ALLOWED_MS;
+use crate::support::traffic::{ALLOWED_MS, blocked};
 
 /// The suite.
 pub const SUITE: Suite = Suite {
@@ -145,7 +145,7 @@ fn denied([node, server]: [&Node; 2], zone: &str, arguments: &[&str]) -> TestRes
     let (_, port) = arguments[2].rsplit_once(':').unwrap_or_default();
     let arguments = [arguments, &["--timeout-ms", ALLOWED_MS]].concat();
     let mark = server.kernel_mark();
-    let denial = unanswered(command(node, zone, &arguments), || {
+    let denial = blocked(command(node, zone, &arguments), || {
         server.wait_kernel_line(mark, &format!(":{port} "))
     })?;
     check!(denial.contains("denied"), "{denial}");

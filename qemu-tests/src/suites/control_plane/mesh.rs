@@ -17,10 +17,10 @@ use dsi_harness::suite::{Need, Suite, TestResult};
 use dsi_harness::{check, tests};
 use serde_json::Value;
 
-use crate::support::deployment::{Control, Families, start_smd, unanswered};
+use crate::support::deployment::{Control, Families, start_smd};
 use crate::support::enrol::{in_zone, load};
 use crate::support::policies::{self, Counters, until};
-use crate::support::traffic::ALLOWED_MS;
+use crate::support::traffic::{ALLOWED_MS, blocked};
 use crate::support::verdicts::at;
 
 /// The suite.
@@ -366,7 +366,7 @@ fn enforced(cluster: &mut Cluster) -> TestResult {
         for to in COLBY {
             let mark = colby.kernel_mark();
             let denial = format!("sscid={OTHER} ssnid={}", node.index);
-            unanswered(request(node, OTHER, "tcp", to), || {
+            blocked(request(node, OTHER, "tcp", to), || {
                 colby.wait_kernel_line(mark, &denial)
             })?;
         }
@@ -393,7 +393,7 @@ fn container(cluster: &mut Cluster) -> TestResult {
         Ok(from_box(APP, timeout_ms).run()?)
     })?;
     let mark = colby.kernel_mark();
-    unanswered(from_box(OTHER, ALLOWED_MS), || {
+    blocked(from_box(OTHER, ALLOWED_MS), || {
         colby.wait_kernel_line(mark, &format!("sscid={OTHER}"))
     })?;
     munster.sh(REMOVE_CONTAINER)?.ok().map(drop)

@@ -1,13 +1,14 @@
 //! Tests that `perimeter="closed"` keeps a non-member's packets from a node's sockets, and leaves open what the policy
 //! allows and what the node needs. Most policies here allow by default, so only the perimeter can drop a packet.
 
+use crate::support::traffic::blocked;
 use dsi_harness::cluster::{Cluster, NodeSpec, address6};
 use dsi_harness::fault::Failure;
 use dsi_harness::node::{CommandOn, Node, Output, Process};
 use dsi_harness::suite::{Need, Suite, TestResult};
 use dsi_harness::{check, tests};
 
-use crate::support::deployment::{Control, Families, insmod, start_smd, start_ssd, unanswered};
+use crate::support::deployment::{Control, Families, insmod, start_smd, start_ssd};
 use crate::support::policies::{self, Counters, until};
 
 /// The suite.
@@ -143,7 +144,7 @@ fn refused(node: &Node) -> Result<u64, Failure> {
 /// The perimeter counts the packet, and neither a reply nor a rejection comes back.
 fn is_dropped(colby: &Node, from: &Node, to: &str) -> TestResult {
     let before = refused(colby)?;
-    unanswered(client(from, to, 170), || {
+    blocked(client(from, to, 170), || {
         until(&format!("{to} to be counted"), || {
             Ok(refused(colby)? > before)
         })

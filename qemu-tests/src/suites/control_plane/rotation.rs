@@ -4,11 +4,11 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::deployment::{Control, Families, insmod, start_ssd, unanswered};
+use crate::support::deployment::{Control, Families, insmod, start_ssd};
 use crate::support::enrol::status;
 use crate::support::policies::{self, Counters, document, network, until};
 use crate::support::traffic::{
-    self, ALLOWED_MS, Family, TCP, Traffic, UDP, V4, V6, ZONE_10, ends, frames,
+    self, ALLOWED_MS, Family, TCP, Traffic, UDP, V4, V6, ZONE_10, blocked, ends, frames,
 };
 use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Failure;
@@ -368,7 +368,7 @@ fn message(cluster: &Cluster, from: &str, to: &str, family: Family) -> TestResul
 fn munster_is_unknown(cluster: &Cluster, to: &str, family: Family) -> TestResult {
     let node = cluster.node(to)?;
     let before = Counters::of(node)?;
-    unanswered(client(cluster, "munster", to, family)?, || {
+    blocked(client(cluster, "munster", to, family)?, || {
         until("it to be refused as an unknown node's", || {
             Ok(Counters::of(node)?.rise(&before, "refused-unknown-node")? > 0)
         })

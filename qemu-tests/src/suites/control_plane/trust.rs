@@ -9,12 +9,12 @@ use dsi_enrolment::token::{JoinToken, Joining};
 use serde_json::Value;
 
 use crate::support::deployment::{
-    Control, Families, PORT, insmod, start_smd, start_ssd, unanswered, wait_connected,
-    wait_for_keys, wait_serving,
+    Control, Families, PORT, insmod, start_smd, start_ssd, wait_connected, wait_for_keys,
+    wait_serving,
 };
 use crate::support::enrol::status;
 use crate::support::policies::{self, Counters, document, network, until};
-use crate::support::traffic::{self, ALLOWED_MS, Traffic, UDP, V4, V6, ZONE_10};
+use crate::support::traffic::{self, ALLOWED_MS, Traffic, UDP, V4, V6, ZONE_10, blocked};
 use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Failure;
 use dsi_harness::node::{CommandOn, Node};
@@ -404,7 +404,7 @@ fn cut_off(cluster: &mut Cluster) -> TestResult {
         Ok(status(limerick)?["nodes"] == 2)
     })?;
     let before = Counters::of(limerick)?;
-    unanswered(ask(munster, limerick), || {
+    blocked(ask(munster, limerick), || {
         until("it to be refused as an unknown node's", || {
             Ok(Counters::of(limerick)?.rise(&before, "refused-unknown-node")? > 0)
         })?;

@@ -8,12 +8,12 @@
 use serde_json::Value;
 
 use crate::support::deployment::{
-    PORT, unanswered, wait_connected, wait_for_keys, wait_serving, without_fail_safe,
+    PORT, wait_connected, wait_for_keys, wait_serving, without_fail_safe,
 };
 use crate::support::enrol::{in_zone, status};
 use crate::support::packages::{MODULE, PROGRAMS, install, install_all, join, show};
 use crate::support::policies::{Denial, WITHIN_10, ZONES, document, until};
-use crate::support::traffic::{self, ALLOWED_MS, Traffic};
+use crate::support::traffic::{self, ALLOWED_MS, Traffic, blocked};
 use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Failure;
 use dsi_harness::images::GUEST_BIN;
@@ -209,7 +209,7 @@ fn asks(cluster: &Cluster, zone: &str) -> TestResult {
     if zone == ALLOWED {
         return client.run()?.ok()?.says("result=ok").map(drop);
     }
-    unanswered(client, || {
+    blocked(client, || {
         Denial::wait(colby, mark, "denied sscid=20 ssnid=1 tscid=10 tsnid=2 udp")?
             .says("reason", "no-permission")
     })

@@ -2,9 +2,9 @@
 //! kernel's own netlink client can read its state. Ten rounds of loading and unloading lose no request, cause no kernel
 //! warning, and leave nothing behind.
 
-use crate::support::deployment::unanswered;
 use crate::support::enrol::{enrol, in_zone, load, members, requests, status, tell, unload};
 use crate::support::policies::{Counters, until};
+use crate::support::traffic::blocked;
 use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Failure;
 use dsi_harness::node::{Node, Process};
@@ -584,7 +584,7 @@ fn closed_until_unloaded(cluster: &mut Cluster) -> TestResult {
         check_eq!(status(munster)?["mode"], "closed", "mode");
         for to in families {
             let before = Counters::of(munster)?;
-            unanswered(ask(to), || {
+            blocked(ask(to), || {
                 until("the refusal", || {
                     Ok(!Counters::of(munster)?.refusals(&before)?.is_empty())
                 })

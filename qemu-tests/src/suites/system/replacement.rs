@@ -2,10 +2,9 @@
 
 use serde_json::{Value, json};
 
-use crate::support::deployment::unanswered;
 use crate::support::enrol::{YNL_DO, status, tell};
 use crate::support::policies::{Counters, until};
-use crate::support::traffic::DEBUG_PAUSE_MS;
+use crate::support::traffic::{DEBUG_PAUSE_MS, blocked};
 use crate::support::verdicts::{
     APP, COLBY, DB, NODES, OTHER, PORT, PROTOCOLS, Place, RULE, Route, Servers, at, enforce,
     install, policy, setup,
@@ -244,7 +243,7 @@ fn many_sockets(cluster: &mut Cluster) -> TestResult {
     let intruder = format!(
         "exec /srv/{OTHER}/dsi-traffic udp-client --to 127.0.0.1:26999 --timeout-ms 170000"
     );
-    unanswered(colby.command(&["sh", "-c", &intruder]), || {
+    blocked(colby.command(&["sh", "-c", &intruder]), || {
         until("another zone's datagram to be denied", || {
             Ok(Counters::of(colby)?.rise(&before, "refused-no-permission")? > 0)
         })

@@ -13,10 +13,10 @@ use super::{
     APP, COLBY, DB_PORT, LIMERICK, MUNSTER, OTHER, apply, dsictl, kept, managers, reaches, request,
     send_in_vain, setup_with, start_manager, stop_manager,
 };
-use crate::support::deployment::{SETTINGS, start_ssd, unanswered, wait_connected};
+use crate::support::deployment::{SETTINGS, start_ssd, wait_connected};
 use crate::support::enrol::{in_zone, load, status, tell_all, unload};
 use crate::support::policies::{Counters, until};
-use crate::support::traffic::ALLOWED_MS;
+use crate::support::traffic::{ALLOWED_MS, blocked};
 use crate::support::verdicts::at;
 
 /// The suite.
@@ -158,7 +158,7 @@ fn first_packets(cluster: &mut Cluster) -> TestResult {
 fn other_zone(cluster: &mut Cluster) -> TestResult {
     let (colby, munster) = (cluster.node("colby")?, join(cluster, "munster", MUNSTER)?);
     let mark = colby.kernel_mark();
-    let denial = unanswered(request(munster, OTHER, "udp", COLBY[1]), || {
+    let denial = blocked(request(munster, OTHER, "udp", COLBY[1]), || {
         colby.wait_kernel_line(mark, &format!("sscid={OTHER}"))
     })?;
     check!(denial.contains("no-permission"), "{denial}");
