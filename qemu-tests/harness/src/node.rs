@@ -245,7 +245,12 @@ pub struct CommandOn<'a> {
     timeout: Duration,
 }
 
-impl CommandOn<'_> {
+impl<'a> CommandOn<'a> {
+    /// The node that will run it.
+    pub fn node(&self) -> &'a Node {
+        self.node
+    }
+
     /// Adds a variable to the environment.
     pub fn env(mut self, name: &str, value: &str) -> Self {
         self.command.env.insert(name.into(), value.into());

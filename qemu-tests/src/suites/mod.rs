@@ -79,7 +79,6 @@ pub const SLOW: &[&str] = &[
     "identity/flooding-zone-is-limited-another-ok",
     "identity/cryptography-and-pyjwt-with-own-bundle-ok-another-denied",
     "identity/token-under-a-deny-rule-denied-before-it-ok",
-    "identity/token-key-is-wiped-by-a-change-of-zone-ok",
     "identity/mutual-tls-through-a-new-cluster-root-ok",
     "identity/uri-constraints-in-a-merged-store-another-zone-denied-own-ok",
     "memory/keys-of-expelled-nodes-wiped-those-of-others-found-ok",
@@ -106,7 +105,6 @@ pub const SLOW: &[&str] = &[
     "rotation/server-killed-during-a-change-goes-on-ok",
     "trust/server-of-another-cluster-denied",
     "trust/root-changed-under-traffic-loses-no-request-and-no-stream-ok",
-    "trust/node-that-has-started-something-else-stays-in-quarantine-denied",
     "trust/quarantine-reaches-all-nodes-ok",
 ];
 

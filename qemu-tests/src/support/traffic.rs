@@ -78,8 +78,10 @@ pub fn blocked<T>(
     client: CommandOn<'_>,
     denial: impl FnOnce() -> Result<T, Failure>,
 ) -> Result<T, Failure> {
+    let node = client.node();
     let client = client.spawn("blocked")?;
     let denial = denial();
+    let_others_run(node)?;
     check!(
         client.is_running()?,
         "the denied client has exited: {}",
@@ -98,12 +100,17 @@ pub fn unanswered<T>(
     server.write(FORBIDDEN_REPORT, "")?;
     let denial = blocked(node.command(argv), || {
         let denial = denial();
-        // The server's node finishes with the denied packet before it responds.
-        server.ping()?;
+        let_others_run(server)?;
         denial
     });
     nothing_forbidden_arrived(server)?;
     denial
+}
+
+/// Gives a program that a wrongly delivered packet has woken its turn. Running a process spans many time slices of the guest,
+/// whatever the host's speed.
+fn let_others_run(node: &Node) -> TestResult {
+    node.run(&["true"])?.ok().map(drop)
 }
 
 /// Checks that no server on a node has received a forbidden datagram since [`unanswered`] began.

@@ -144,6 +144,8 @@ async fn policy_that_was_confirmed_stays_and_comes_to_who_was_away() {
     })
     .await;
     cluster.advance(2 * hour);
+    munster.advance(2 * hour);
+    colby.advance(2 * hour);
     let mut admin = cluster.admin().await;
     let status = admin
         .get_status(v1::GetStatusRequest::default())
@@ -151,6 +153,13 @@ async fn policy_that_was_confirmed_stays_and_comes_to_who_was_away() {
         .unwrap();
     let status = status.into_inner();
     assert_eq!((status.policy_version, status.pending), (7, None));
+    // The managers have passed the deadline when they take the next policy, and have installed nothing else.
+    let installs = || [&munster, &colby].map(|node| node.kernel.state().installs);
+    let before = installs();
+    until_in_force(&[&munster, &colby], 7).await;
+    assert!(cluster.apply(cluster.policy(8)).await.unwrap().done);
+    until_in_force(&[&munster, &colby], 8).await;
+    assert_eq!(installs(), before.map(|count| count + 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -198,7 +198,7 @@ fn request<'a>(node: &'a Node, zone: u32, kind: &str, to: &str) -> CommandOn<'a>
 
 /// Sends a datagram from `app` that cannot arrive, and checks that it gets no immediate answer.
 fn send_in_vain(node: &Node, to: &str) -> TestResult {
-    let client = in_zone(APP, &client("udp", to, 64, "500"));
+    let client = in_zone(APP, &client("udp", to, 64, "1500"));
     node.sh(&client)?.says("answered=0").map(drop)
 }
 

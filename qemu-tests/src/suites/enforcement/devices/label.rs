@@ -109,14 +109,18 @@ pub(super) fn quic(cluster: &mut Cluster) -> TestResult {
         colby.poll(&["ss", "-Hlun"], ":5432")?;
         let fetch = |zone: u32| {
             format!(
-                "/srv/{zone}/env gtlsclient {QUIC_OPTIONS} --download /tmp --exit-on-all-streams-close {address} {PORT} \
+                "/srv/{zone}/env gtlsclient {QUIC_OPTIONS} --download /tmp/{zone} --exit-on-all-streams-close {address} {PORT} \
                  https://colby/numbers"
             )
         };
         let (mark, head) = (colby.kernel_mark(), format!("denied sscid={OTHER} ssnid=1 tscid={DB}"));
-        unanswered(munster, &words(&fetch(OTHER)), colby, || Denial::wait(colby, mark, &head))?;
-        munster.run(&["test", "!", "-s", "/tmp/numbers"])?.ok()?;
-        munster.sh(&format!("{}; seq 100000 | cmp - /tmp/numbers && rm /tmp/numbers", fetch(APP)))?.ok()?;
+        // The allowed download starts later, so the other one would have begun by its end.
+        munster.run(&["mkdir", "-p", &format!("/tmp/{APP}"), &format!("/tmp/{OTHER}")])?.ok()?;
+        unanswered(munster, &words(&fetch(OTHER)), colby, || {
+            Denial::wait(colby, mark, &head)?;
+            munster.sh(&format!("{}; seq 100000 | cmp - /tmp/{APP}/numbers && rm /tmp/{APP}/numbers", fetch(APP)))?.ok()
+        })?;
+        munster.run(&["test", "!", "-s", &format!("/tmp/{OTHER}/numbers")])?.ok()?;
         server.stop().map(drop)
     })
 }
