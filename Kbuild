@@ -4,7 +4,7 @@
 
 obj-m := dsm.o dsm_next.o
 dsm-y := dsm/main.o
-dsm-y += $(addprefix dsm/sys/shim/,addrs.o audit.o capture.o cgroup.o clock.o cms.o container.o describe.o drops.o gate.o genl.o handover.o hold.o known.o local.o measure.o mem.o output.o params.o program.o queue.o records.o reject.o revoke.o room.o room6.o skb.o slots.o sock.o stream.o system.o task.o transit.o)
+dsm-y += dsm/sys/shim/shim.o
 
 # The kernel loads no two modules of one name, so a replacement passes through a copy (docs/internals/module-replacement.md).
 $(obj)/dsm_next.o: $(obj)/dsm.o FORCE

@@ -85,7 +85,7 @@ static void rescan(struct work_struct *work)
 	u8 (*addresses)[16] = kvmalloc_array(MOST_V6, 16, GFP_KERNEL);
 
 	if (!addresses) {
-		pr_err("dsm: out of memory recording this node's IPv6 addresses\n");
+		pr_err("out of memory recording this node's IPv6 addresses\n");
 		return;
 	}
 	dsm_addrs_on_change6(addresses, collect(addresses));

@@ -73,7 +73,7 @@ void dsm_capture(const struct sock *sk, const struct sk_buff *skb, bool outgoing
 		dsm_count_one(DSM_COUNT_CAPTURE_LOST);
 }
 
-static unsigned int on_post_routing(void *priv, struct sk_buff *skb, const struct nf_hook_state *state)
+static unsigned int capture_outgoing(void *priv, struct sk_buff *skb, const struct nf_hook_state *state)
 {
 	/* IPVS passes a local packet on without its socket in the state. */
 	struct sock *sk = sk_to_full_sk(state->sk ?: dsm_by_ipvs(skb) ? skb->sk : NULL);
@@ -85,9 +85,9 @@ static unsigned int on_post_routing(void *priv, struct sk_buff *skb, const struc
 
 /* Before source NAT, so that both directions show the socket's own address. */
 static const struct nf_hook_ops hooks[] = {
-	{ .hook = on_post_routing, .pf = NFPROTO_IPV4, .hooknum = NF_INET_POST_ROUTING, .priority = NF_IP_PRI_FIRST },
+	{ .hook = capture_outgoing, .pf = NFPROTO_IPV4, .hooknum = NF_INET_POST_ROUTING, .priority = NF_IP_PRI_FIRST },
 #if IS_ENABLED(CONFIG_IPV6)
-	{ .hook = on_post_routing, .pf = NFPROTO_IPV6, .hooknum = NF_INET_POST_ROUTING, .priority = NF_IP_PRI_FIRST },
+	{ .hook = capture_outgoing, .pf = NFPROTO_IPV6, .hooknum = NF_INET_POST_ROUTING, .priority = NF_IP_PRI_FIRST },
 #endif
 };
 

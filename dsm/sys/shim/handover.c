@@ -3,8 +3,6 @@
  * Both sides of a replacement (docs/internals/module-replacement.md). The module that is being loaded drives it, through the running
  * module's `dsm_handover`. The two have different names: one is dsm, and the other dsm_next.
  */
-#define pr_fmt(format) "dsm: " format
-
 #include <linux/delay.h>
 #include <linux/module.h>
 #include <linux/netdevice.h>

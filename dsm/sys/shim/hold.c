@@ -36,7 +36,7 @@ struct held {
 
 static void run(struct work_struct *work);
 
-static DECLARE_DELAYED_WORK(worker, run);
+static DECLARE_DELAYED_WORK(hold_work, run);
 static LLIST_HEAD(arrivals);
 static atomic_t count;
 
@@ -81,7 +81,7 @@ bool dsm_hold_packet(struct sk_buff *skb, const struct nf_hook_state *state, u32
 		atomic_dec(&count);
 	}
 	dsm_count_one(is_taken ? DSM_COUNT_OUT_HELD : DSM_COUNT_OUT_HOLD_FAILED);
-	mod_delayed_work(system_long_wq, &worker, 0);
+	mod_delayed_work(system_long_wq, &hold_work, 0);
 	return is_taken;
 }
 
@@ -151,7 +151,7 @@ static void run(struct work_struct *work)
 		if (!dsm_hold_is_awaited(held->snid))
 			release(held);
 	if (!list_empty(&waiting) || wanted_count)
-		queue_delayed_work(system_long_wq, &worker, list_empty(&waiting) ? REPEAT : POLL);
+		queue_delayed_work(system_long_wq, &hold_work, list_empty(&waiting) ? REPEAT : POLL);
 }
 
 /* After the hooks are unregistered. A successor holds the packets again. Without one, nothing would check them. Sleeps. */
@@ -159,7 +159,7 @@ void dsm_hold_stop(void)
 {
 	struct held *held, *next;
 
-	cancel_delayed_work_sync(&worker);
+	cancel_delayed_work_sync(&hold_work);
 	take_arrivals();
 	list_for_each_entry_safe(held, next, &waiting, link) {
 		if (READ_ONCE(dsm_param_retired)) {

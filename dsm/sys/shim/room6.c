@@ -12,17 +12,17 @@
 
 #if IS_ENABLED(CONFIG_IPV6)
 
-#define OPTION_TYPE 0x1e
+#define OPTION_TYPE6 0x1e
 #define OPTION_DATA 18
 
 /* In its own header: length 24, two bytes of padding, then the label. */
 static bool is_placeholder(const u8 *header)
 {
 	return header[1] == 2 && header[2] == IPV6_TLV_PADN && header[3] == 0 &&
-	       header[4] == OPTION_TYPE && header[5] == OPTION_DATA;
+	       header[4] == OPTION_TYPE6 && header[5] == OPTION_DATA;
 }
 
-static bool holds_placeholder(const struct ipv6_txoptions *opt)
+static bool holds_placeholder6(const struct ipv6_txoptions *opt)
 {
 	return opt && opt->dst1opt && opt->opt_flen == DSM_HEADER_LEN && !opt->opt_nflen &&
 	       is_placeholder((const u8 *)opt->dst1opt);
@@ -30,10 +30,10 @@ static bool holds_placeholder(const struct ipv6_txoptions *opt)
 
 bool dsm_reserved6(const struct sock *sk)
 {
-	return holds_placeholder(rcu_dereference(inet6_sk(sk)->opt));
+	return holds_placeholder6(rcu_dereference(inet6_sk(sk)->opt));
 }
 
-static struct ipv6_txoptions *placeholder(gfp_t gfp)
+static struct ipv6_txoptions *placeholder6(gfp_t gfp)
 {
 	struct ipv6_txoptions *opt = kzalloc(sizeof(*opt) + DSM_HEADER_LEN, gfp);
 	u8 *header;
@@ -43,7 +43,7 @@ static struct ipv6_txoptions *placeholder(gfp_t gfp)
 	header = (u8 *)(opt + 1);
 	header[1] = 2;
 	header[2] = IPV6_TLV_PADN;
-	header[4] = OPTION_TYPE;
+	header[4] = OPTION_TYPE6;
 	header[5] = OPTION_DATA;
 	refcount_set(&opt->refcnt, 1);
 	opt->tot_len = sizeof(*opt) + DSM_HEADER_LEN;
@@ -53,7 +53,7 @@ static struct ipv6_txoptions *placeholder(gfp_t gfp)
 }
 
 /* The socket is locked, and its options are the placeholder or none before and after. */
-static void replace_options(struct sock *sk, struct ipv6_txoptions *opt, int more)
+static void replace_options6(struct sock *sk, struct ipv6_txoptions *opt, int more)
 {
 	struct ipv6_txoptions *old;
 
@@ -81,13 +81,13 @@ int dsm_reserve6(struct sock *sk)
 
 	if (sk->sk_family != AF_INET6)
 		return 0;
-	opt = placeholder(GFP_KERNEL);
+	opt = placeholder6(GFP_KERNEL);
 	if (!opt)
 		return -ENOMEM;
 	lock_sock(sk);
 	/* IPV6_ADDRFORM may have made it an IPv4 socket meanwhile. */
 	if (sk->sk_family == AF_INET6 && !rcu_access_pointer(inet6_sk(sk)->opt)) {
-		replace_options(sk, opt, DSM_HEADER_LEN);
+		replace_options6(sk, opt, DSM_HEADER_LEN);
 		opt = NULL;
 	}
 	release_sock(sk);
@@ -101,18 +101,18 @@ int dsm_reserve_locked6(struct sock *sk)
 
 	if (sk->sk_family != AF_INET6 || rcu_access_pointer(inet6_sk(sk)->opt))
 		return 0;
-	opt = placeholder(GFP_KERNEL);
+	opt = placeholder6(GFP_KERNEL);
 	if (!opt)
 		return -ENOMEM;
-	replace_options(sk, opt, DSM_HEADER_LEN);
+	replace_options6(sk, opt, DSM_HEADER_LEN);
 	return 0;
 }
 
 void dsm_unreserve6(struct sock *sk)
 {
-	if (holds_placeholder(rcu_dereference_protected(inet6_sk(sk)->opt,
+	if (holds_placeholder6(rcu_dereference_protected(inet6_sk(sk)->opt,
 							lockdep_sock_is_held(sk))))
-		replace_options(sk, NULL, -DSM_HEADER_LEN);
+		replace_options6(sk, NULL, -DSM_HEADER_LEN);
 }
 
 /* As dsm_reserve_child; the request frees what it has, the socket takes a copy. */
@@ -126,7 +126,7 @@ bool dsm_reserve_child6(const struct request_sock *req)
 	/* Options of the listener's own are inherited, and labels inserted. */
 	if (req->rsk_listener && rcu_access_pointer(inet6_sk(req->rsk_listener)->opt))
 		return true;
-	opt = placeholder(GFP_ATOMIC);
+	opt = placeholder6(GFP_ATOMIC);
 	if (!opt)
 		return false;
 	if (cmpxchg(&ireq->ipv6_opt, NULL, opt))

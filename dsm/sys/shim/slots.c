@@ -97,12 +97,12 @@ unsigned long dsm_find_symbol(const char *name, bool (*hold)(unsigned long addre
 	return address;
 }
 
-static struct module *predecessor;
+static struct module *replaced;
 
 /* dsm_slots_find() then chooses this module's slots. */
 void dsm_slots_inherit(struct module *module)
 {
-	predecessor = module;
+	replaced = module;
 }
 
 /*
@@ -121,8 +121,8 @@ int dsm_slots_find(const char **missing)
 		struct lsm_static_call *calls = (void *)table + dsm_slots[i].offset;
 
 		dsm_slots[i].claimed = NULL;
-		for (j = 0; predecessor && j < MAX_LSM_COUNT; j++) {
-			if (within_module((unsigned long)calls[j].key->func, predecessor)) {
+		for (j = 0; replaced && j < MAX_LSM_COUNT; j++) {
+			if (within_module((unsigned long)calls[j].key->func, replaced)) {
 				dsm_slots[i].claimed = &calls[j];
 				dsm_slots[i].inherited = calls[j].key->func;
 			}

@@ -278,7 +278,7 @@ static int follow_modules(void)
 	if (!ret && ipvs)
 		ret = enable(&ipvs_hooks);
 	if (ret)
-		pr_err("dsm: cannot register the NAT hooks (error %d): translated packets are denied\n", ret);
+		pr_err("cannot register the NAT hooks (error %d): translated packets are denied\n", ret);
 	else if (nat)
 		WRITE_ONCE(dsm_nat_loaded, true);
 	return ret;

@@ -1,0 +1,40 @@
+// SPDX-License-Identifier: GPL-2.0
+/*
+ * The shim is compiled as one unit, like the kernel's scheduler. Nearly all of the time for one of its files goes into the
+ * kernel's headers, and a server pays that time for each kernel that it installs.
+ */
+#define pr_fmt(format) "dsm: " format
+
+#include "addrs.c"
+#include "audit.c"
+#include "capture.c"
+#include "cgroup.c"
+#include "clock.c"
+#include "cms.c"
+#include "container.c"
+#include "describe.c"
+#include "drops.c"
+#include "gate.c"
+#include "genl.c"
+#include "handover.c"
+#include "hold.c"
+#include "known.c"
+#include "local.c"
+#include "measure.c"
+#include "mem.c"
+#include "output.c"
+#include "params.c"
+#include "program.c"
+#include "queue.c"
+#include "records.c"
+#include "reject.c"
+#include "revoke.c"
+#include "room.c"
+#include "room6.c"
+#include "skb.c"
+#include "slots.c"
+#include "sock.c"
+#include "stream.c"
+#include "system.c"
+#include "task.c"
+#include "transit.c"
