@@ -17,6 +17,7 @@ pub(crate) mod recent;
 pub(crate) mod records;
 pub(crate) mod replies;
 pub(crate) mod signers;
+mod snid_map;
 mod snid_set;
 pub(crate) mod sockets;
 pub(crate) mod tasks;

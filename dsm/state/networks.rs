@@ -2,6 +2,7 @@
 
 //! The networks of the node map. A lookup probes one hash table once for each prefix length in use.
 
+use super::snid_map::SnIdMap;
 use crate::engine::network::{MAX_NETWORKS, MAX_PRIVATE, MAX_UNLISTED};
 use crate::engine::outside::{Address, IPV4_PREFIX, MAX_PREFIX};
 use crate::engine::SnId;
@@ -12,7 +13,7 @@ use crate::sys::sync::ptrmap::Held;
 use crate::sys::sync::rcu::{Prepared, RcuMap, Writer};
 use core::net::IpAddr;
 use core::sync::atomic::{AtomicU64, Ordering};
-use kernel::{alloc::KVVec, prelude::*, rbtree::RBTree};
+use kernel::{alloc::KVVec, prelude::*};
 
 /// What a network is to its node.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -102,14 +103,14 @@ impl List {
 /// What commands change.
 pub(super) struct Networks {
     owners: Writer<Key, SnId>,
-    lists: RBTree<u32, List>,
+    lists: SnIdMap<List>,
 }
 
 impl Networks {
     pub(super) fn new() -> Result<Self> {
         Ok(Self {
             owners: Writer::new(&OWNERS)?,
-            lists: RBTree::new(),
+            lists: SnIdMap::new(),
         })
     }
 
@@ -121,9 +122,8 @@ impl Networks {
             lost |= self.owners.get(key).is_some_and(|owner| *owner != snid);
             entries.push(Prepared::new(key, snid)?, GFP_KERNEL)?;
         }
-        if self.lists.get(&snid.get()).is_none() {
-            let slot = self.lists.try_create_and_insert(snid.get(), List::new(), GFP_KERNEL);
-            slot.map_err(|_| Refusal::NoMemory)?;
+        if self.lists.get(snid).is_none() {
+            self.lists.insert(snid, List::new())?;
         }
         for &(kind, address, bits) in list.0.iter() {
             let bit = usize::from(bits - 1);
@@ -139,11 +139,11 @@ impl Networks {
 
     /// Passes on each node's networks as `networks-set` has them. A word says where the unlisted ones begin.
     pub(super) fn export(&self, sink: &mut Sink) -> Result {
-        for (&snid, list) in self.lists.iter() {
+        for (snid, list) in self.lists.iter() {
             let (mut bytes, mut listed) = (KVVec::new(), 0);
             for &(kind, address, bits) in list.0.iter() {
                 // Another node may have taken it.
-                if self.owners.get(key(kind, address, bits)).is_some_and(|owner| owner.get() == snid) {
+                if self.owners.get(key(kind, address, bits)).is_some_and(|owner| *owner == snid) {
                     for part in [&address.0.to_be_bytes()[..], &address.1.to_be_bytes(), &[bits]] {
                         bytes.extend_from_slice(part, GFP_KERNEL)?;
                     }
@@ -152,7 +152,7 @@ impl Networks {
                     }
                 }
             }
-            sink.put(handover::kind::NETWORKS, &[snid.into(), listed], &bytes);
+            sink.put(handover::kind::NETWORKS, &[snid.get().into(), listed], &bytes);
         }
         Ok(())
     }
@@ -160,12 +160,12 @@ impl Networks {
     /// Removes the networks of a node.
     pub(super) fn remove(&mut self, snid: SnId) {
         self.replace(snid, List::new());
-        self.lists.remove(&snid.get());
+        self.lists.remove(snid);
     }
 
     /// Removes the entries that are not in the new list, unless another node has taken them. Returns whether there were any.
     fn replace(&mut self, snid: SnId, new: List) -> bool {
-        let Some(list) = self.lists.get_mut(&snid.get()) else {
+        let Some(list) = self.lists.get_mut(snid) else {
             return false;
         };
         let mut lost = false;

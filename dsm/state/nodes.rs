@@ -6,6 +6,7 @@
 
 pub(crate) mod handover;
 
+use super::snid_map::SnIdMap;
 use crate::engine::{label, SnId};
 use crate::refusal::Refusal;
 use crate::state::keys::{Key, Keys, Ring};
@@ -19,7 +20,6 @@ use core::sync::atomic::{AtomicU32, Ordering};
 use kernel::{
     alloc::{AllocError, KVVec, KVec},
     prelude::*,
-    rbtree::RBTree,
     sync::Arc,
 };
 
@@ -222,18 +222,12 @@ pub(crate) struct Shown {
 pub(crate) struct Map {
     table: Table,
     networks: Networks,
-    nodes: RBTree<u16, Record>,
-    count: usize,
+    nodes: SnIdMap<Record>,
     /// Addresses of this node's interfaces, and loopback, each once.
     local: KVec<IpAddr>,
     snid: SnId,
     cluster: Option<[u8; 16]>,
     ring: Ring,
-}
-
-fn number(snid: SnId) -> u16 {
-    // The range of a SnId fits.
-    snid.get() as u16
 }
 
 fn pair(epoch: u32, secret: &Secret, sender: SnId) -> PairKey {
@@ -309,8 +303,7 @@ impl Map {
                 ids: Writer::new(&BY_ID)?,
             },
             networks: Networks::new()?,
-            nodes: RBTree::new(),
-            count: 0,
+            nodes: SnIdMap::new(),
             local: KVec::new(),
             snid: SnId::NONE,
             cluster: None,
@@ -336,7 +329,7 @@ impl Map {
 
     /// Nodes in the map.
     pub(crate) fn count(&self) -> usize {
-        self.count
+        self.nodes.len()
     }
 
     /// Wipes this node's receive secrets. What packets are judged by has copies of its own.
@@ -353,7 +346,7 @@ impl Map {
     fn owner(&self, address: IpAddr) -> Option<SnId> {
         let snid = self.table.get(address)?.snid;
         self.nodes
-            .get(&number(snid))
+            .get(snid)
             .filter(|record| record.addresses.contains(&address))
             .map(|_| snid)
     }
@@ -369,7 +362,7 @@ impl Map {
         }
         prepare(&mine, build(own, ring, own, None), &mut all)?;
         for (snid, record) in self.nodes.iter() {
-            let node = build(own, ring, SnId::from_u16(*snid), Some(&record.keys));
+            let node = build(own, ring, snid, Some(&record.keys));
             prepare(&record.addresses, node, &mut all)?;
         }
         Ok(all)
@@ -403,13 +396,12 @@ impl Map {
             for address in record.addresses.iter() {
                 self.table.remove(*address);
             }
-            self.table.ids.remove(u32::from(*id));
-            self.networks.remove(SnId::from_u16(*id));
-            super::transport::set_verified(SnId::from_u16(*id), false);
+            self.table.ids.remove(id.get());
+            self.networks.remove(id);
+            super::transport::set_verified(id, false);
         }
         self.table.ids.remove(self.snid.get());
-        self.nodes = RBTree::new();
-        self.count = 0;
+        self.nodes = SnIdMap::new();
         self.ring = Ring::none();
         self.snid = snid;
         OWN.store(snid.get(), Ordering::Relaxed);
@@ -446,7 +438,7 @@ impl Map {
         if request.key.is_some() && snid == self.snid {
             return Err(Refusal::OwnKey);
         }
-        let before = self.nodes.get(&number(snid));
+        let before = self.nodes.get(snid);
         let mut keys = before.map_or(Keys::none(), |record| record.keys.duplicate());
         if let Some(key) = request.key {
             keys.set(key, self.ring.active, attribute::NODE_KEY_EPOCH)?;
@@ -460,7 +452,7 @@ impl Map {
             }
             (None, None) => return Err(Refusal::NewNodeWithoutAddress { snid: snid.get() }),
         };
-        if before.is_none() && self.count >= MOST_NODES {
+        if before.is_none() && self.nodes.len() >= MOST_NODES {
             return Err(Refusal::Nodes { most: MOST_NODES });
         }
         self.check_addresses(snid, &addresses)?;
@@ -473,14 +465,7 @@ impl Map {
         let gone = self.gone(snid, &addresses, &mut entries)?;
         let lost = before.is_some_and(|record| record.addresses.iter().any(|a| !addresses.contains(a)));
         let record = Record { addresses, keys };
-        if let Some(before) = self.nodes.get_mut(&number(snid)) {
-            *before = record;
-        } else {
-            self.nodes
-                .try_create_and_insert(number(snid), record, GFP_KERNEL)
-                .map_err(|_| Refusal::NoMemory)?;
-            self.count += 1;
-        }
+        self.nodes.insert(snid, record)?;
         for address in gone {
             self.table.remove(address);
         }
@@ -490,7 +475,7 @@ impl Map {
 
     /// Replaces the networks of a node, or without one the private networks. Returns whether any node has lost one.
     pub(crate) fn set_networks(&mut self, snid: SnId, list: List) -> Result<bool, Refusal> {
-        if !snid.is_none() && self.nodes.get(&number(snid)).is_none() {
+        if !snid.is_none() && self.nodes.get(snid).is_none() {
             return Err(Refusal::UnknownNode { snid: snid.get() });
         }
         self.networks.set(snid, list)
@@ -505,7 +490,7 @@ impl Map {
     ) -> Result<KVec<IpAddr>, Refusal> {
         let mut gone = KVec::new();
         let mut ours = KVec::new();
-        if let Some(record) = self.nodes.get(&number(snid)) {
+        if let Some(record) = self.nodes.get(snid) {
             for address in record.addresses.iter().filter(|a| !stay.contains(a)) {
                 if self.local.contains(address) {
                     ours.push(*address, GFP_KERNEL)?;
@@ -524,17 +509,16 @@ impl Map {
 
     /// Takes a node and its keys out of the map.
     pub(crate) fn delete_node(&mut self, snid: SnId) -> Result<(), Refusal> {
-        if self.nodes.get(&number(snid)).is_none() {
+        if self.nodes.get(snid).is_none() {
             return Err(Refusal::UnknownNode { snid: snid.get() });
         }
         let mut entries = KVVec::new();
         let gone = self.gone(snid, &[], &mut entries)?;
-        if let Some(record) = self.nodes.get_mut(&number(snid)) {
+        if let Some(record) = self.nodes.get_mut(snid) {
             // In its place, for what is taken out of the tree is a copy.
             record.keys = Keys::none();
         }
-        self.nodes.remove(&number(snid));
-        self.count -= 1;
+        self.nodes.remove(snid);
         self.networks.remove(snid);
         if snid != self.snid {
             self.table.ids.remove(snid.get());
@@ -548,18 +532,17 @@ impl Map {
 
     /// The node after `after` in the order of ids.
     pub(crate) fn next(&mut self, after: u32) -> Option<Shown> {
-        let from = u16::try_from(after).ok()?.checked_add(1)?;
+        let from = SnId::node(after.checked_add(1)?)?;
         let active = self.ring.active;
         let own = self.snid;
-        let cursor = self.nodes.cursor_lower_bound(&from)?;
-        let (snid, record) = cursor.current();
-        let keys = if SnId::from_u16(*snid) == own {
+        let (snid, record) = self.nodes.iter_from(from).next()?;
+        let keys = if snid == own {
             &self.ring.secrets
         } else {
             &record.keys
         };
         let mut shown = Shown {
-            snid: u32::from(*snid),
+            snid: snid.get(),
             addresses: [IpAddr::V4(Ipv4Addr::UNSPECIFIED); MOST_ADDRESSES],
             count: record.addresses.len().min(MOST_ADDRESSES),
             key_epoch: keys.best(active).map(|key| key.epoch),

@@ -22,7 +22,7 @@ pub(crate) fn export(sink: &mut Sink) -> Result {
         let is_active = map.ring.active == Some(key.epoch);
         sink.put(kind::SECRET, &[key.epoch.into(), is_active.into()], key.secret.bytes());
     }
-    for (&snid, node) in map.nodes.iter() {
+    for (snid, node) in map.nodes.iter() {
         let mut addresses = KVec::new();
         for address in node.addresses.iter() {
             let address = match address {
@@ -31,9 +31,9 @@ pub(crate) fn export(sink: &mut Sink) -> Result {
             };
             addresses.extend_from_slice(&address.octets(), GFP_KERNEL)?;
         }
-        sink.put(kind::NODE, &[snid.into()], &addresses);
+        sink.put(kind::NODE, &[snid.get().into()], &addresses);
         for key in node.keys.iter() {
-            sink.put(kind::NODE_KEY, &[snid.into(), key.epoch.into()], key.secret.bytes());
+            sink.put(kind::NODE_KEY, &[snid.get().into(), key.epoch.into()], key.secret.bytes());
         }
     }
     map.networks.export(sink)
