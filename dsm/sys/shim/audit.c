@@ -4,10 +4,10 @@
  * a kind of denial may still make, the time, the current process. It never sleeps and never
  * decides; what it holds back has been counted before.
  */
+#include <linux/atomic.h>
 #include <linux/hash.h>
 #include <linux/jiffies.h>
 #include <linux/minmax.h>
-#include <linux/ratelimit.h>
 #include <linux/pid.h>
 #include <linux/sched.h>
 #include <linux/string.h>
@@ -21,6 +21,16 @@
 #define NODES 256
 
 /*
+ * At most `burst` events in each interval. The kernel's own limiter does not fit: on 6.12 it refuses whoever finds its lock
+ * taken, so that denials on two processors would hide each other.
+ */
+struct budget {
+	atomic64_t state;	/* the interval's start in jiffies in the upper half, and the events since then in the lower */
+	u32 interval;
+	u32 burst;
+};
+
+/*
  * Each kind of denial has a budget of its own, so that a flood of one cannot hide another; all
  * together have one too. So that nobody who sends packets can use that up by making denials of many
  * kinds, each node whose labels are proven has a part of it, and all who prove nothing have one
@@ -28,19 +38,18 @@
  * refused many things, each ScID has a part of it for its processes on this node; some share theirs.
  */
 struct channel {
-	struct ratelimit_state all;
-	struct ratelimit_state strangers;
-	struct ratelimit_state node[NODES];
-	struct ratelimit_state zone[1 << ZONES_BITS];
-	struct ratelimit_state kind[1 << KINDS_BITS];
+	struct budget all;
+	struct budget strangers;
+	struct budget node[NODES];
+	struct budget zone[1 << ZONES_BITS];
+	struct budget kind[1 << KINDS_BITS];
 };
 
 static struct channel channels[2];
 
-static void budget(struct ratelimit_state *state, int interval, int burst)
+static void budget(struct budget *budget, u32 interval, u32 burst)
 {
-	ratelimit_state_init(state, interval, burst);
-	ratelimit_set_flags(state, RATELIMIT_MSG_ON_RELEASE);
+	*budget = (struct budget){ .interval = interval, .burst = burst };
 }
 
 static void channel_init(struct channel *channel, int interval, int all)
@@ -63,7 +72,7 @@ void dsm_audit_init(void)
 	channel_init(&channels[DSM_AUDIT_EVENT], HZ, 1000);
 }
 
-static struct ratelimit_state *budget_of(struct channel *c, u32 origin, u32 scid)
+static struct budget *budget_of(struct channel *c, u32 origin, u32 scid)
 {
 	switch (origin) {
 	case DSM_AUDIT_OWN:
@@ -75,26 +84,36 @@ static struct ratelimit_state *budget_of(struct channel *c, u32 origin, u32 scid
 	}
 }
 
-/* Whether it is used up, taking nothing from it. Who asks at the same time may get another answer. */
-static bool is_spent(const struct ratelimit_state *state)
+/* Whether the budget is used up. Takes nothing from it, but starts the next interval if that is due. */
+static bool is_spent(struct budget *budget)
 {
-	return atomic_read(&state->rs_n_left) <= 0 &&
-	       time_before(jiffies, READ_ONCE(state->begin) + state->interval);
+	const u64 state = atomic64_read_acquire(&budget->state);
+	const u32 now = jiffies;
+
+	if (now - upper_32_bits(state) <= budget->interval)
+		return lower_32_bits(state) >= budget->burst;
+	/* If this fails, another processor has changed the state, and the next caller checks again. */
+	atomic64_cmpxchg(&budget->state, state, (u64)now << 32);
+	return false;
+}
+
+static bool spend(struct budget *budget)
+{
+	return !is_spent(budget) && lower_32_bits(atomic64_inc_return(&budget->state)) <= budget->burst;
 }
 
 /* Whether one more of this kind, from there, may go out now. Any context but NMI. */
 bool dsm_audit_admit(u32 channel, u32 origin, u32 scid, u32 kind)
 {
 	struct channel *c = &channels[channel == DSM_AUDIT_LOG ? DSM_AUDIT_LOG : DSM_AUDIT_EVENT];
-	struct ratelimit_state *theirs = budget_of(c, origin, scid);
-	struct ratelimit_state *of_kind = &c->kind[hash_32(kind, KINDS_BITS)];
+	struct budget *theirs = budget_of(c, origin, scid);
+	struct budget *of_kind = &c->kind[hash_32(kind, KINDS_BITS)];
 
 	/*
 	 * A kind without budget takes nothing from that of who is refused it, for his other refusals. What has
 	 * no budget left of its own takes nothing from what is shared.
 	 */
-	return !is_spent(of_kind) && ___ratelimit(theirs, __func__) &&
-	       ___ratelimit(of_kind, __func__) && ___ratelimit(&c->all, __func__);
+	return !is_spent(of_kind) && spend(theirs) && spend(of_kind) && spend(&c->all);
 }
 
 u64 dsm_audit_now(void)
