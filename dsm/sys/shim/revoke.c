@@ -58,9 +58,34 @@ static void put(struct dsm_sweep *sweep)
 		kfree(sweep);
 }
 
+/*
+ * Resets a connection that waits to be accepted, as its listener would, and returns whether it is one. tcp_abort() must not get
+ * it: a listener that closes meanwhile ignores the lock that tcp_abort() holds, and on 6.12 both then destroy the socket.
+ */
+static bool end_if_unaccepted(struct sock *sk)
+{
+	bool unaccepted;
+
+	local_bh_disable();
+	bh_lock_sock(sk);
+	unaccepted = !sk->sk_socket && !sock_flag(sk, SOCK_DEAD) && !sock_owned_by_user(sk) && !sk_is_mptcp(sk);
+	if (unaccepted && sk->sk_state != TCP_CLOSE) {
+		/* Only tcp_done() releases the request of a Fast Open connection. */
+		if (rcu_access_pointer(tcp_sk(sk)->fastopen_rsk))
+			tcp_done(sk);
+		else
+			sk->sk_prot->disconnect(sk, O_NONBLOCK);
+		WRITE_ONCE(sk->sk_err, ECONNABORTED);
+		dsm_count(DSM_COUNT_FLOWS_ABORTED);
+	}
+	bh_unlock_sock(sk);
+	local_bh_enable();
+	return unaccepted;
+}
+
 static void end_now(struct sock *sk)
 {
-	if (!tcp_abort(sk, ECONNABORTED))
+	if (!end_if_unaccepted(sk) && !tcp_abort(sk, ECONNABORTED))
 		dsm_count(DSM_COUNT_FLOWS_ABORTED);
 	sock_put(sk);
 }
@@ -134,6 +159,10 @@ bool dsm_flow_of(const struct sock *sk, struct dsm_flow *flow)
 	if ((1 << state) & (TCPF_LISTEN | TCPF_SYN_SENT | TCPF_TIME_WAIT) ||
 	    (state == TCP_CLOSE && !READ_ONCE(inet->inet_dport)))
 		return false;
+	/* On 6.12 a new connection gets its addresses after our hooks have seen it, but before it is hashed. */
+	if (state == TCP_SYN_RECV && sk_unhashed(sk))
+		return false;
+	smp_rmb();
 	/* The number is given up when it closes. */
 	flow->sport = be16_to_cpu(READ_ONCE(inet->inet_sport));
 	flow->dport = be16_to_cpu(READ_ONCE(inet->inet_dport));
