@@ -92,7 +92,8 @@ fn load_certificate(parameter: &str, path: Option<&CStr>, set: impl FnOnce(&[u8]
     };
     cms::read(path, set).and_then(|set| set).inspect_err(|error| {
         pr_err!(
-            "cannot load {parameter}={path} (error {}): specify a readable X.509 certificate in DER\n",
+            "cannot load {parameter}={} (error {}): specify a readable X.509 certificate in DER\n",
+            path.to_str().unwrap_or("(not UTF-8)"),
             -error.to_errno()
         );
     })

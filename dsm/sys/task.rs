@@ -9,7 +9,6 @@ use crate::engine::instance::{Instance, MAX_LEVELS, MAX_PATH};
 use crate::engine::ScId;
 use core::marker::PhantomData;
 use kernel::error::to_result;
-use kernel::sync::aref::ARef;
 use kernel::prelude::*;
 use kernel::str::CStrExt;
 
@@ -85,12 +84,13 @@ pub(crate) fn is_init() -> bool {
 
 /// Shows PID 1 to `f`, which may sleep.
 pub(crate) fn with_init<R>(f: impl FnOnce(TaskRef<'_>) -> R) -> R {
-    // SAFETY: under the RCU read lock the task is not freed, so a reference can be taken.
-    let init = super::sync::ptrmap::read(|_| unsafe {
-        ARef::from(&*bindings::dsm_init_task().cast::<kernel::task::Task>())
-    });
+    // SAFETY: may be called in any context.
+    let init = unsafe { bindings::dsm_get_init_task() };
     // SAFETY: the reference is held until `f` has returned.
-    f(unsafe { TaskRef::from_raw(init.as_ptr().cast_const().cast()) })
+    let result = f(unsafe { TaskRef::from_raw(init) });
+    // SAFETY: releases the reference that was taken above.
+    unsafe { bindings::dsm_put_task(init) };
+    result
 }
 
 /// Whether the running process has `no_new_privs`, or is in a user namespace.

@@ -110,6 +110,8 @@ bool dsm_receives_many(void);
 
 /* program.c */
 const struct task_struct *dsm_init_task(void);
+const struct task_struct *dsm_get_init_task(void);
+void dsm_put_task(const struct task_struct *task);
 bool dsm_is_init_root(const struct dentry *directory);	/* sleeps */
 bool dsm_is_chrooted(void);	/* sleeps */
 bool dsm_is_sandboxed(void);

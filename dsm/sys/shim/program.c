@@ -27,6 +27,18 @@ const struct task_struct *dsm_init_task(void)
 	return READ_ONCE(init_pid_ns.child_reaper);
 }
 
+/* The same with a reference, because an exec in one of its other threads replaces the task. */
+const struct task_struct *dsm_get_init_task(void)
+{
+	guard(rcu)();
+	return get_task_struct((struct task_struct *)dsm_init_task());
+}
+
+void dsm_put_task(const struct task_struct *task)
+{
+	put_task_struct((struct task_struct *)task);
+}
+
 /* The root directory of PID 1, with a reference. */
 static bool get_init_root(struct path *root)
 {

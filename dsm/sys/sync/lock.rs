@@ -10,7 +10,6 @@
 use core::cell::UnsafeCell;
 use core::ops::{Deref, DerefMut};
 use core::sync::atomic::{AtomicBool, Ordering};
-use kernel::prelude::*;
 use kernel::sync::{GlobalGuard, GlobalLock, GlobalLockBackend};
 
 kernel::sync::global_lock! {
