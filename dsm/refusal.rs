@@ -24,6 +24,8 @@ pub(crate) enum Refusal {
     AnchorTaken,
     /// The anchor is no certificate that the kernel reads.
     AnchorUnusable { error: i32 },
+    /// The policy needs measurements of programs, and the kernel cannot make them.
+    NoIma,
     /// A phase of which this module does not know.
     UnknownPhase { found: u32 },
 
@@ -136,6 +138,7 @@ impl Refusal {
     pub(crate) fn errno(&self) -> Error {
         match self {
             Self::NoMemory => ENOMEM,
+            Self::NoIma => crate::sys::errors::not_supported(),
             Self::Transfers { .. } | Self::Nodes { .. } | Self::Addresses { .. } => ENOSPC,
             Self::Networks { .. } => ENOSPC,
             Self::ImageSize { .. } => EFBIG,
@@ -239,6 +242,8 @@ impl fmt::Display for Refusal {
                 f,
                 "a different anchor is already loaded: reload dsm to change it"
             ),
+            Self::NoIma => f.write_str("signed or pinned programs need IMA: boot with CONFIG_IMA and ima_hash=sha256"),
+            Self::AnchorUnusable { error: 2 } => f.write_str("the kernel lacks ECDSA P-256: run modprobe ecdsa_generic"),
             Self::AnchorUnusable { error } => write!(
                 f,
                 "anchor is not a usable X.509 certificate (error {error}): send it in DER"

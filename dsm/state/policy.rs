@@ -163,6 +163,9 @@ pub(crate) fn install(image: KVVec<u8>, signature: &[u8]) -> Result<u64, Refusal
     let believed = signers.as_ref().ok_or(Refusal::NoAnchor)?;
     believed.verify(&image, signature)?;
     let meta = validate(&image)?;
+    if meta.enforcing() && meta.has_programs() && !crate::sys::measure::is_available() {
+        return Err(Refusal::NoIma);
+    }
     // From the comparison with what is in force to the swap nobody else may install.
     let mut stay = INSTALL.lock();
     let ours = nodes::MAP

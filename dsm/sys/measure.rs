@@ -3,7 +3,8 @@
 //! The SHA-256 of programs, as IMA measures it. Process context; sleeps.
 
 use super::bindings;
-use super::task::{Image, TaskRef};
+use super::errors;
+use super::task::{self, Image, TaskRef};
 use kernel::{error::to_result, prelude::*};
 
 /// A program's SHA-256.
@@ -23,4 +24,9 @@ pub(crate) fn of_task(task: TaskRef<'_>) -> Result<Digest> {
     // SAFETY: the task is not freed meanwhile, by the type's promise; there is room for a SHA-256.
     to_result(unsafe { bindings::dsm_task_measure(task.as_raw(), digest.as_mut_ptr()) })?;
     Ok(digest)
+}
+
+/// Whether the kernel has IMA with SHA-256. It does not export that, so this tries it on the caller's program.
+pub(crate) fn is_available() -> bool {
+    task::current().is_none_or(|caller| of_task(caller) != Err(errors::not_supported()))
 }

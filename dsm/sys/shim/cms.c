@@ -13,6 +13,7 @@
 #include <linux/sizes.h>
 #include <linux/verification.h>
 #include <linux/vmalloc.h>
+#include <linux/module.h>
 
 #include "genl.h"
 
@@ -71,3 +72,6 @@ void dsm_cms_sha256(const u8 *data, size_t len, u8 *hash)
 {
 	sha256(data, len, hash);
 }
+
+/* Where ECDSA is a module, an initramfs then gets it too. */
+MODULE_SOFTDEP("pre: ecdsa_generic");

@@ -53,6 +53,7 @@ pub const ALL: &[Suite] = &[
     label::SUITE,
     unix::SUITE,
     verified::SUITE,
+    verified::WITHOUT_IMA,
     contained::SUITE,
     policy_load::SUITE,
 ];

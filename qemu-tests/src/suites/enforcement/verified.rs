@@ -32,6 +32,20 @@ pub const SUITE: Suite = Suite {
     },
 };
 
+/// The same node with a kernel that cannot measure programs as DSI needs.
+pub const WITHOUT_IMA: Suite = Suite {
+    name: "without-ima",
+    proves: "a kernel without IMA's SHA-256 refuses a policy that restricts programs, and accepts others",
+    nodes: &[NodeSpec {
+        kernel_args: &["ima_hash=sha1"],
+        ..NodeSpec::new("munster")
+    }],
+    tests: tests! {
+        "policy-with-programs-refused-without-ok" => without_ima,
+    },
+    ..SUITE
+};
+
 const PROBE: &str = "/opt/dsi/bin/dsi-sock-probe";
 const AGENT: &str = "/opt/dsi/libexec/dsi-guest-agent";
 const SOCKET: &str = "/run/dsi/workload.sock";
@@ -261,6 +275,15 @@ fn is_denied(node: &Node, zone: u32, path: &str) -> TestResult {
     let mark = node.kernel_mark();
     run_in(node, zone, path)?.exits_with(126)?;
     node.wait_kernel_line(mark, "unverified-program").map(drop)
+}
+
+fn without_ima(cluster: &mut Cluster) -> TestResult {
+    let zone = |content: &str| format!(r#"<zone name="web" ScID="10">{content}</zone>"#);
+    enforce(cluster, &zone(""))?;
+    let pin = format!(r#"<program sha256="{}"/>"#, "ab".repeat(32));
+    let refused = install_as(cluster, 100, &zone(&pin))?.exits_with(1)?;
+    refused.says("programs need IMA")?;
+    install_as(cluster, 100, &zone(""))?.ok().map(drop)
 }
 
 fn pinned(cluster: &mut Cluster) -> TestResult {

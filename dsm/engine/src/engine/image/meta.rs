@@ -147,6 +147,11 @@ impl PolicyMeta {
         self.containers.count != 0
     }
 
+    /// Whether any zone is restricted to signed or pinned programs.
+    pub const fn has_programs(&self) -> bool {
+        self.programs.count != 0
+    }
+
     /// Whether some permission between two zones depends on ports.
     #[inline(always)]
     pub const fn has_port_rules(&self) -> bool {
