@@ -130,8 +130,9 @@ int dsm_capture_start(struct sk_buff *skb, struct genl_info *info)
 	WRITE_ONCE(capture.owner, info->snd_portid);
 	WRITE_ONCE(capture.receiver, nla_get_u32(info->attrs[DSI_A_CAPTURE_PORT]));
 	capture.scid = nla_get_u32(info->attrs[DSI_A_CAPTURE_SCID]);
-	capture.snap_length = min_not_zero(nla_get_u32_default(info->attrs[DSI_A_CAPTURE_SNAP_LENGTH], 0),
-					   (u32)DSM_MOST_SNAP_LENGTH);
+	capture.snap_length = DSM_MOST_SNAP_LENGTH;
+	if (info->attrs[DSI_A_CAPTURE_SNAP_LENGTH])
+		capture.snap_length = min_not_zero(nla_get_u32(info->attrs[DSI_A_CAPTURE_SNAP_LENGTH]), (u32)DSM_MOST_SNAP_LENGTH);
 	smp_store_release(&dsm_capturing, true);
 	return 0;
 }

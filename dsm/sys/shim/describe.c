@@ -79,7 +79,7 @@ void dsm_describe_socket(const struct sock *sk, struct dsm_socket_info *info)
 #endif
 	dsm_words6(&local, info->local);
 	dsm_words6(&peer, info->peer);
-	info->inode = sock_i_ino(sk);
+	info->inode = sock_i_ino((struct sock *)sk);	/* on 6.12 it takes the socket's callback lock */
 	info->port = READ_ONCE(sk->sk_num);
 	info->peer_port = be16_to_cpu(READ_ONCE(sk->sk_dport));
 	info->protocol = sk->sk_type == SOCK_STREAM ? IPPROTO_TCP : IPPROTO_UDP;

@@ -37,15 +37,25 @@ static void on_kfree_skb(void *data, struct sk_buff *skb, void *location, enum s
 		dropped(skb, reason == SKB_DROP_REASON_NETFILTER_DROP);
 }
 
+static void on_kfree_skb_mutable(void *data, struct sk_buff *skb, void *location, enum skb_drop_reason reason,
+				 struct sock *rx_sk)
+{
+	on_kfree_skb(data, skb, location, reason, rx_sk);
+}
+
+/* The one of the two that has this kernel's prototype. */
+#define ON_KFREE_SKB \
+	_Generic(&register_trace_kfree_skb, int (*)(typeof(&on_kfree_skb), void *): on_kfree_skb, default: on_kfree_skb_mutable)
+
 /* Sleeps. */
 int dsm_drops_watch(void)
 {
-	return register_trace_kfree_skb(on_kfree_skb, NULL);
+	return register_trace_kfree_skb(ON_KFREE_SKB, NULL);
 }
 
 /* Sleeps. */
 void dsm_drops_unwatch(void)
 {
-	unregister_trace_kfree_skb(on_kfree_skb, NULL);
+	unregister_trace_kfree_skb(ON_KFREE_SKB, NULL);
 	tracepoint_synchronize_unregister();
 }

@@ -626,7 +626,7 @@ static int move_task(struct genl_info *info, struct task_struct *task, u32 scid,
 
 static int do_task_set(struct sk_buff *skb, struct genl_info *info)
 {
-	const bool adopt = nla_get_u8_default(info->attrs[DSI_A_TASK_ADOPT], 0);
+	const bool adopt = info->attrs[DSI_A_TASK_ADOPT] && nla_get_u8(info->attrs[DSI_A_TASK_ADOPT]);
 	struct dsm_nl_fault fault = {};
 	struct task_struct *task;
 	u32 scid;

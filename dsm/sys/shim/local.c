@@ -15,6 +15,7 @@
 #include <net/tcp.h>
 #include <net/udp.h>
 
+#include "probes.h"
 #include "shim.h"
 
 static_assert(DSM_UNIX_PATH == UNIX_PATH_MAX);
@@ -121,15 +122,15 @@ static struct sock *reverse_lookup(const struct sock *sk, const struct sk_buff *
 	if (skb->protocol == htons(ETH_P_IP)) {
 		const struct iphdr *ip = ip_hdr(skb);
 
-		return tcp ? inet_lookup(net, NULL, 0, ip->daddr, ports[1], ip->saddr, ports[0], 0) :
-			     __udp4_lib_lookup(net, ip->daddr, ports[1], ip->saddr, ports[0], 0, 0, NULL);
+		return tcp ? inet_lookup(DSM_TCP_TABLE(net), NULL, 0, ip->daddr, ports[1], ip->saddr, ports[0], 0) :
+			     __udp4_lib_lookup(net, ip->daddr, ports[1], ip->saddr, ports[0], 0, 0, DSM_UDP_TABLE(net, NULL));
 	}
 #if IS_ENABLED(CONFIG_IPV6)
 	if (skb->protocol == htons(ETH_P_IPV6)) {
 		const struct ipv6hdr *ip = ipv6_hdr(skb);
 
-		return tcp ? inet6_lookup(net, NULL, 0, &ip->daddr, ports[1], &ip->saddr, ports[0], 0) :
-			     __udp6_lib_lookup(net, &ip->daddr, ports[1], &ip->saddr, ports[0], 0, 0, NULL);
+		return tcp ? inet6_lookup(DSM_TCP_TABLE(net), NULL, 0, &ip->daddr, ports[1], &ip->saddr, ports[0], 0) :
+			     __udp6_lib_lookup(net, &ip->daddr, ports[1], &ip->saddr, ports[0], 0, 0, DSM_UDP_TABLE(net, NULL));
 	}
 #endif
 	return NULL;

@@ -17,6 +17,7 @@
 #include "count.h"
 #include "gate.h"
 #include "inet.h"
+#include "probes.h"
 #include "shim.h"
 
 static __always_inline enum dsm_sender sender_of(const struct sock *sk)
@@ -47,8 +48,8 @@ const struct sock *dsm_find_listener(const struct nf_hook_state *state, u32 sadd
 	/* It may be bound to the device, or to its VRF. */
 	const int vrf = l3mdev_master_ifindex_rcu(state->out);
 
-	return inet_lookup_listener(state->net, NULL, 0, htonl(daddr), htons(ports), htonl(saddr), htons(ports >> 16),
-				    vrf ?: state->out->ifindex, vrf ? state->out->ifindex : 0);
+	return inet_lookup_listener(DSM_TCP_TABLE(state->net), NULL, 0, htonl(daddr), htons(ports), htonl(saddr),
+				    htons(ports >> 16), vrf ?: state->out->ifindex, vrf ? state->out->ifindex : 0);
 }
 
 /* Whether IPsec has encrypted a packet, which was labelled before. */

@@ -18,6 +18,7 @@
 #include <net/udp.h>
 
 #include "inet.h"
+#include "probes.h"
 #include "shim.h"
 
 static bool may_stay(const struct sock *sk, const struct sk_buff *skb)
@@ -37,6 +38,10 @@ static void spoil(struct sk_buff *skb)
 	/* Of one without data nothing is verified: it gets the last byte of its header, which it still has. */
 	if (!skb->len && skb_headroom(skb))
 		__skb_push(skb, 1);
+#ifdef DSM_HAVE_UDP_CHECKSUM_COVERAGE
+	/* Kernels with UDP-Lite sum this many bytes, and crash if a socket filter has left fewer. */
+	UDP_SKB_CB(skb)->cscov = skb->len;
+#endif
 	skb->ip_summed = CHECKSUM_NONE;
 	skb->csum_valid = 0;
 	/* Whatever its data is, with one of these it does not come out even. */

@@ -21,7 +21,7 @@ int dsm_records_start(struct netlink_callback *cb)
 	const bool sockets = genl_info_dump(cb)->genlhdr->cmd == DSI_CMD_SOCKET_GET;
 	ssize_t len = dsm_nl_start_admin(cb);
 
-	NL_ASSERT_CTX_FITS(struct records_dump);
+	BUILD_BUG_ON(sizeof(*dump) > sizeof(cb->ctx));
 	len = len ?: dsm_nl_enter(cb->extack);
 	if (!len) {
 		len = sockets ? dsm_nl_on_sockets(&dump->bytes) : dsm_nl_on_records(&dump->bytes);

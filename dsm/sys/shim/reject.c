@@ -17,10 +17,11 @@
 void dsm_reject(struct sk_buff *skb)
 {
 	/* None: nothing of the packet's options is to come back but what it quotes. */
+	/* Older kernels take only its member of type struct ip_options, for which these zeros mean the same. */
 	const struct inet_skb_parm parm = {};
 
 	if (skb->protocol == htons(ETH_P_IP))
-		__icmp_send(skb, ICMP_DEST_UNREACH, ICMP_PKT_FILTERED, 0, &parm);
+		__icmp_send(skb, ICMP_DEST_UNREACH, ICMP_PKT_FILTERED, 0, (const void *)&parm);
 	else if (skb->protocol == htons(ETH_P_IPV6))
 		icmpv6_send(skb, ICMPV6_DEST_UNREACH, ICMPV6_ADM_PROHIBITED, 0);
 	else

@@ -51,6 +51,29 @@ static noinline __nocfi int pass(WORDS(unsigned long), const struct dsm_slot *sl
 	}
 DSM_HOOKS(DSM_GATE)
 
+/* Some hooks have another prototype in older kernels. The kernel's own type selects an adapter or the hook itself. */
+#define KERNELS_HOOK(NAME) (((union security_list_options *)NULL)->NAME)
+#define ADAPTED(NAME, HOOK) _Generic(KERNELS_HOOK(NAME), typeof(&older_##NAME): older_##NAME, default: HOOK)
+
+static int older_task_alloc(struct task_struct *task, unsigned long clone_flags)
+{
+	return dsm_hook_task_alloc(task, clone_flags);
+}
+#define dsm_hook_task_alloc ADAPTED(task_alloc, dsm_hook_task_alloc)
+
+/* These kernels do not say whether the kernel itself calls, so every call counts as the process's. */
+static int older_bpf(int cmd, union bpf_attr *attr, unsigned int size)
+{
+	return dsm_hook_bpf(cmd, attr, size, false);
+}
+#define dsm_hook_bpf ADAPTED(bpf, dsm_hook_bpf)
+
+static int older_perf_event_open(struct perf_event_attr *attr, int type)
+{
+	return dsm_hook_perf_event_open(type);
+}
+#define dsm_hook_perf_event_open ADAPTED(perf_event_open, dsm_hook_perf_event_open)
+
 #define DSM_SLOT(NAME)							\
 	{								\
 		.name = #NAME,						\
@@ -62,9 +85,7 @@ DSM_HOOKS(DSM_GATE)
 static struct dsm_slot dsm_slots[SLOTS] = { DSM_HOOKS(DSM_SLOT) };
 
 /* A hook whose prototype differs from the kernel's does not build. */
-#define DSM_CHECK(NAME)							\
-	static_assert(__same_type(&dsm_hook_##NAME,			\
-				  ((union security_list_options *)NULL)->NAME));
+#define DSM_CHECK(NAME) static_assert(__same_type(&dsm_hook_##NAME, KERNELS_HOOK(NAME)));
 DSM_HOOKS(DSM_CHECK)
 
 /*

@@ -10,6 +10,7 @@
 #include <net/sock.h>
 #include <net/tcp.h>
 
+#include "probes.h"
 #include "shim.h"
 
 /* Where the peer's sequence numbers start. The socket is locked. False if it has shown none. */
@@ -40,11 +41,11 @@ static struct sock *known(const struct sock *sk, const struct sk_buff *skb)
 	if (skb->protocol == htons(ETH_P_IP)) {
 		const struct iphdr *iph = ip_hdr(skb);
 
-		return __inet_lookup_established(net, iph->saddr, th->source, iph->daddr,
+		return __inet_lookup_established(DSM_TCP_TABLE(net), iph->saddr, th->source, iph->daddr,
 						 ntohs(th->dest), inet_iif(skb), inet_sdif(skb));
 	}
 #if IS_ENABLED(CONFIG_IPV6)
-	return __inet6_lookup_established(net, &ipv6_hdr(skb)->saddr, th->source,
+	return __inet6_lookup_established(DSM_TCP_TABLE(net), &ipv6_hdr(skb)->saddr, th->source,
 					  &ipv6_hdr(skb)->daddr, ntohs(th->dest), inet6_iif(skb),
 					  inet6_sdif(skb));
 #else

@@ -1,0 +1,22 @@
+/* SPDX-License-Identifier: GPL-2.0 */
+/* Hides the differences between kernels that probes.c has found. Not for Rust. */
+#ifndef DSM_SYS_PROBES_H
+#define DSM_SYS_PROBES_H
+
+#include "probed.h"
+
+/* The first arguments of a TCP lookup. */
+#ifdef DSM_HAVE_TCP_TABLE_ARGUMENT
+#define DSM_TCP_TABLE(net) net, (net)->ipv4.tcp_death_row.hashinfo
+#else
+#define DSM_TCP_TABLE(net) net
+#endif
+
+/* The last arguments of a UDP lookup. */
+#ifdef DSM_HAVE_UDP_TABLE_ARGUMENT
+#define DSM_UDP_TABLE(net, skb) (net)->ipv4.udp_table, skb
+#else
+#define DSM_UDP_TABLE(net, skb) skb
+#endif
+
+#endif
