@@ -1,7 +1,7 @@
 # Entry points for building and testing. Each target installs what it needs (as root, on Debian 12 or 13) and
 # caches it outside the checkout, in $DSI_CACHE (default ~/.cache/dsi). The scripts in scripts/ do the work.
 
-KERNEL ?= newest
+KERNEL ?= default
 PACKETS ?= 1000000
 CYCLES ?= 500
 MINUTES ?= 60

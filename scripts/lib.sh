@@ -65,10 +65,25 @@ install_missing() {
 # suite_of RELEASE: the Debian suite whose archive and compilers a kernel release belongs to.
 suite_of() {
   case $1 in
-    *+deb13*) echo trixie ;;
-    *+deb14*) echo sid ;;
-    *) die "kernel release '$1': only Debian's Rust-enabled kernels can be built for, named X.Y.Z+deb13-FLAVOUR (trixie-backports) or X.Y.Z+deb14-FLAVOUR (unstable); 'scripts/kernel-tree --list' shows what the archive has" ;;
+    default | newest | *+deb13-*) echo trixie ;;
+    *+deb12-*) echo bookworm ;;
+    *+deb14-* | [0-9].[0-9]*-*amd64) echo sid ;;
+    *) die "'$1' is not a Debian kernel release such as 6.12.122+deb13-amd64; 'make kernels' lists them. For another kernel, use: make module KDIR=DIRECTORY" ;;
   esac
+}
+
+# compiler_of CONFIG: the C compiler that built the kernel.
+compiler_of() { sed -n 's/^CONFIG_CC_VERSION_TEXT="\([^ ]*\).*/\1/p' "$1"; }
+
+# variant_for CONFIG: the variant of scripts/build-object that a kernel takes.
+variant_for() {
+  if grep -q '^CONFIG_KASAN=y' "$1"; then
+    echo kasan
+  elif grep -q '^CONFIG_FRAME_POINTER=y' "$1"; then
+    echo frame-pointers
+  else
+    echo plain
+  fi
 }
 
 root_of() { echo "$cache/root-$1"; }
@@ -90,6 +105,16 @@ in_root() {
       DEBIAN_FRONTEND=noninteractive "$@"' in_root "$root" "$repo_root" "$@"
 }
 
+# root_install ROOT PACKAGE...: installs the packages that a toolchain root lacks.
+root_install() {
+  local root=$1 package missing=()
+  shift
+  for package in "$@"; do DPKG_ADMINDIR=$root/var/lib/dpkg is_installed "$package" || missing+=("$package"); done
+  [ ${#missing[@]} -gt 0 ] || return 0
+  say "installing in $root: ${missing[*]}"
+  locked "apt-${root##*/}" quiet "$cache/log/root-install.log" in_root "$root" sh -c 'apt-get -q update; "$@"' sh "${apt_install[@]}" "${missing[@]}"
+}
+
 # host_apt_options: the host's own apt settings that decide whether a mirror can be used at all.
 host_apt_options() {
   apt-config dump --format '%F "%v";%n' 2>/dev/null |
@@ -102,6 +127,13 @@ host_mirror() {
   uri=$(apt-get indextargets --format '$(SITE) $(REPO_URI)' 'Created-By: Packages' 2>/dev/null |
     awk '$2 ~ /\/debian\/?$/ {print $2; exit}')
   echo "${uri:-http://deb.debian.org/debian}"
+}
+
+# security_mirror: the same for security updates.
+security_mirror() {
+  local uri
+  uri=$(apt-get indextargets --format '$(REPO_URI)' 'Created-By: Packages' 2>/dev/null | awk '/\/debian-security\/?$/ && !found++')
+  echo "${uri:-http://deb.debian.org/debian-security}"
 }
 
 # bootstrap LOG ARGS...: runs mmdebstrap with the host's apt settings, without recommended packages, manuals or translations.

@@ -16,7 +16,7 @@ Boots nodes in QEMU and runs the suites on them. Logs go to target/qemu/SUITE/NO
 --suites          list the suites, each with its kind: standard, long or benchmark
 --filter TEXT     run only tests whose 'suite/test' contains TEXT, or one of TEXT,TEXT,...; a long suite or a
                   benchmark runs only if TEXT starts with its name
---kernel RELEASE  the stock kernel to boot (default: newest); its logs go to target/qemu/RELEASE/
+--kernel RELEASE  the stock kernel to boot (default, newest or a release); its logs go to target/qemu/RELEASE/
 --jobs N          the number of suites to run in parallel (default: 1)
 --bound SECONDS   the time limit of a test; exceeding it stops the guests (default: 900)
 --no-build        use the programs that are already built
@@ -87,7 +87,7 @@ enum Do {
 
 fn options(mut args: impl Iterator<Item = String>) -> Result<Do, String> {
     let mut options = Options {
-        kernel: "newest".into(),
+        kernel: "default".into(),
         filter: None,
         exclude: &[],
         list: false,

@@ -74,7 +74,7 @@ pub(crate) fn run(command: &mut Command) -> Result<String, Fault> {
 }
 
 impl Images {
-    /// Makes or finds the images for a kernel release, or for the newest one.
+    /// Makes or finds the images for a kernel release, `default` or `newest`.
     pub fn prepare(release: &str) -> Result<Self, Fault> {
         let script = repository().join("scripts/guest-image");
         let output = run(Command::new(&script).arg(release))?;
