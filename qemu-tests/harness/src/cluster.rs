@@ -4,6 +4,7 @@ use std::any::Any;
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::os::fd::AsRawFd;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -170,6 +171,19 @@ impl NodeSpec {
     }
 }
 
+/// The kernel and the payload of a node.
+#[derive(Clone)]
+pub(crate) struct Boot {
+    pub images: Images,
+    pub payload: PathBuf,
+}
+
+impl Boot {
+    fn start(&self, spec: &VmSpec, dir: &Path) -> Result<(Vm, UnixStream), Fault> {
+        Vm::start(spec, &self.images, &self.payload, dir)
+    }
+}
+
 /// Booted nodes on one switch. All of it ends when this is dropped.
 pub struct Cluster {
     nodes: Vec<Node>,
@@ -179,8 +193,7 @@ pub struct Cluster {
     pub images: Images,
     /// What one test of a suite leaves to the next.
     pub kept: Option<Box<dyn Any + Send>>,
-    specs: Vec<VmSpec>,
-    payload: PathBuf,
+    specs: Vec<(VmSpec, Boot)>,
     dir: PathBuf,
     // The sockets' short path leads through this descriptor.
     _sockets: File,
@@ -257,21 +270,24 @@ impl Cluster {
         payload: &Path,
         dir: &Path,
     ) -> Result<Self, Fault> {
-        Self::boot_or_restore(specs, images, payload, dir, None)
+        let boot = Boot {
+            images: images.clone(),
+            payload: payload.to_owned(),
+        };
+        Self::boot_or_restore(specs, [&boot, &boot], dir, None)
     }
 
-    /// As [`Cluster::boot`], but restores the nodes that fit the snapshot.
+    /// As [`Cluster::boot`], but the nodes take turns at two kernels, and those that fit the snapshot are restored.
     pub(crate) fn boot_or_restore(
         specs: &[NodeSpec],
-        images: &Images,
-        payload: &Path,
+        boots: [&Boot; 2],
         dir: &Path,
         snapshot: Option<&Snapshot>,
     ) -> Result<Self, Fault> {
         let mut tries = CLOCK_TRIES;
         loop {
             let started = Instant::now();
-            let cluster = Self::boot_once(specs, images, payload, dir, snapshot)?;
+            let cluster = Self::boot_once(specs, boots, dir, snapshot)?;
             // A clock that counts instructions is not to be like ours.
             if specs.iter().any(|spec| spec.qemu_args.contains(&"-icount")) {
                 return Ok(cluster);
@@ -288,11 +304,11 @@ impl Cluster {
     /// Boots a node again after [`Cluster::power_off`]: with what is on its disk, and without what was in its memory.
     pub fn power_on(&mut self, name: &str) -> Result<(), Fault> {
         let nodes = self.nodes.iter_mut().zip(&self.specs);
-        for (node, spec) in nodes.filter(|(node, _)| node.name == name) {
+        for (node, (spec, boot)) in nodes.filter(|(node, _)| node.name == name) {
             let mut tries = CLOCK_TRIES;
             loop {
                 let started = Instant::now();
-                let (vm, control) = Vm::start(spec, &self.images, &self.payload, &self.dir)?;
+                let (vm, control) = boot.start(spec, &self.dir)?;
                 node.restart(vm, control)?;
                 // Firmware, a full initramfs and udev take several times as long.
                 node.wait_ready(started + BOOT_PATIENCE * if spec.secure_boot { 3 } else { 1 })?;
@@ -308,8 +324,8 @@ impl Cluster {
     /// Powers a node on and returns at once, for a boot that may stop before the agent runs.
     pub fn start(&mut self, name: &str) -> Result<(), Fault> {
         let nodes = self.nodes.iter_mut().zip(&self.specs);
-        for (node, spec) in nodes.filter(|(node, _)| node.name == name) {
-            let (vm, control) = Vm::start(spec, &self.images, &self.payload, &self.dir)?;
+        for (node, (spec, boot)) in nodes.filter(|(node, _)| node.name == name) {
+            let (vm, control) = boot.start(spec, &self.dir)?;
             node.restart(vm, control)?;
         }
         Ok(())
@@ -328,8 +344,7 @@ impl Cluster {
 
     fn boot_once(
         specs: &[NodeSpec],
-        images: &Images,
-        payload: &Path,
+        boots: [&Boot; 2],
         dir: &Path,
         snapshot: Option<&Snapshot>,
     ) -> Result<Self, Fault> {
@@ -349,7 +364,8 @@ impl Cluster {
             .map(|(spec, i)| (spec.name.to_owned(), address(*i)))
             .collect();
         let (mut nodes, mut vm_specs) = (Vec::new(), Vec::new());
-        for (spec, index) in specs.iter().zip(indices) {
+        for ((spec, index), boot) in specs.iter().zip(indices).zip(boots.into_iter().cycle()) {
+            let images = &boot.images;
             let vm_spec = VmSpec {
                 name: spec.name.to_owned(),
                 index,
@@ -389,15 +405,15 @@ impl Cluster {
             let (vm, control) = if spec.secure_boot {
                 Vm::off(&vm_spec, dir)?
             } else if let Some(snapshot) = snapshot_for(spec) {
-                Vm::start(&snapshot.loaded_by(&vm_spec), images, payload, dir)?
+                boot.start(&snapshot.loaded_by(&vm_spec), dir)?
             } else {
-                Vm::start(&vm_spec, images, payload, dir)?
+                boot.start(&vm_spec, dir)?
             };
             nodes.push(Node::new(&vm_spec, vm, control, dir)?);
-            vm_specs.push(vm_spec);
+            vm_specs.push((vm_spec, boot.clone()));
         }
         let deadline = Instant::now() + BOOT_PATIENCE;
-        for ((node, spec), vm_spec) in nodes.iter_mut().zip(specs).zip(&vm_specs) {
+        for ((node, spec), (vm_spec, _)) in nodes.iter_mut().zip(specs).zip(&vm_specs) {
             if spec.secure_boot {
                 node.power_off();
             } else if snapshot_for(spec).is_some() {
@@ -409,10 +425,9 @@ impl Cluster {
         Ok(Self {
             nodes,
             switch,
-            images: images.clone(),
+            images: boots[0].images.clone(),
             kept: None,
             specs: vm_specs,
-            payload: payload.to_owned(),
             dir: dir.to_owned(),
             _sockets: sockets,
         })

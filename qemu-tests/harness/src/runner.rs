@@ -13,7 +13,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use crate::clock;
-use crate::cluster::{Cluster, NodeSpec};
+use crate::cluster::{Boot, Cluster, NodeSpec};
 use crate::fault::{Failure, Fault};
 use crate::images::{Images, Payload, build_programs, program_dir};
 use crate::leaks;
@@ -187,8 +187,9 @@ pub fn run_with_sequences(suites: &[Suite], sequences: &[&str], options: &Option
 
 /// What all suites share.
 struct Ready {
-    images: Images,
-    payload: PathBuf,
+    boot: Boot,
+    /// What every second node boots, if `DSI_SECOND_KERNEL` names a kernel.
+    second: Option<Boot>,
     dir: PathBuf,
     snapshot: OnceLock<Result<Snapshot, String>>,
     // Held while the run lasts.
@@ -198,19 +199,25 @@ struct Ready {
 impl Ready {
     /// Starts nodes, from the snapshot where they fit it. The first caller that needs the snapshot takes it.
     fn start(&self, nodes: &[NodeSpec], dir: &Path) -> Result<Cluster, Fault> {
+        let boots = [&self.boot, self.second.as_ref().unwrap_or(&self.boot)];
         // The debug kernel's suites run at different clock rates, which a kernel measures only when it boots.
-        if self.images.is_debug() || !nodes.iter().any(Snapshot::fits) {
-            return Cluster::boot(nodes, &self.images, &self.payload, dir);
+        let must_boot = self.boot.images.is_debug() || self.second.is_some();
+        if must_boot || !nodes.iter().any(Snapshot::fits) {
+            return Cluster::boot_or_restore(nodes, boots, dir, None);
         }
         let snapshot = self.snapshot.get_or_init(|| {
-            Snapshot::take(&self.images, &self.payload, &self.dir.join("snapshot"))
-                .map_err(|fault| fault.to_string())
+            Snapshot::take(
+                &self.boot.images,
+                &self.boot.payload,
+                &self.dir.join("snapshot"),
+            )
+            .map_err(|fault| fault.to_string())
         });
         let snapshot = snapshot.as_ref().map_err(|detail| Fault::Prepare {
             what: "the guests' snapshot".into(),
             detail: detail.clone(),
         })?;
-        Cluster::boot_or_restore(nodes, &self.images, &self.payload, dir, Some(snapshot))
+        Cluster::boot_or_restore(nodes, boots, dir, Some(snapshot))
     }
 }
 
@@ -232,7 +239,7 @@ pub fn boot_with(
     no_build: bool,
     run: impl FnOnce(&mut Cluster) -> TestResult,
 ) -> TestResult {
-    boot_kernel("newest", name, nodes, needs, no_build, run)
+    boot_kernel("default", name, nodes, needs, no_build, run)
 }
 
 /// As [`boot_with`], on this kernel.
@@ -245,7 +252,7 @@ pub(crate) fn boot_kernel(
     run: impl FnOnce(&mut Cluster) -> TestResult,
 ) -> TestResult {
     let ready = prepare(needs, kernel, no_build)?;
-    clock::select(needs, &ready.images);
+    clock::select(needs, &ready.boot.images);
     let mut cluster = ready.start(nodes, &ready.dir.join(name))?;
     run(&mut cluster)
 }
@@ -254,7 +261,7 @@ fn prepare(needs: &[Need], kernel: &str, no_build: bool) -> Result<Ready, Fault>
     let programs = program_dir()?;
     let mut dir = programs.parent().unwrap_or(&programs).join("qemu");
     // The logs of one kernel outlive the run on the next.
-    if kernel != "newest" {
+    if kernel != "default" {
         dir.push(kernel);
     }
     // Runs with different names do not wait for each other.
@@ -269,11 +276,17 @@ fn prepare(needs: &[Need], kernel: &str, no_build: bool) -> Result<Ready, Fault>
     if !no_build {
         build_programs()?;
     }
-    let images = Images::prepare(kernel)?.with(needs)?;
-    let payload = Payload::for_needs(needs, &images.release)?.image(&dir)?;
+    let boot_of = |kernel: &str, dir: &Path| {
+        fs::create_dir_all(dir).map_err(Fault::host("create", dir))?;
+        let images = Images::prepare(kernel)?.with(needs)?;
+        let payload = Payload::for_needs(needs, &images.release)?.image(dir)?;
+        Ok::<_, Fault>(Boot { images, payload })
+    };
+    let second = std::env::var("DSI_SECOND_KERNEL").ok();
+    let second = second.map(|kernel| boot_of(&kernel, &dir.join("second-kernel")));
     Ok(Ready {
-        images,
-        payload,
+        boot: boot_of(kernel, &dir)?,
+        second: second.transpose()?,
         dir,
         snapshot: OnceLock::new(),
         _lock: lock,
@@ -342,7 +355,7 @@ fn run_selected(
     options: &Options,
     ready: &Ready,
 ) -> Counts {
-    let slowness = match ready.images.is_debug() {
+    let slowness = match ready.boot.images.is_debug() {
         true => DEBUG_SLOWNESS,
         false => 1,
     };
@@ -389,7 +402,7 @@ fn run_suite(
 ) -> Counts {
     println!("---- {}: {}", suite.name, suite.proves);
     let began = Instant::now();
-    let last = ready.images.is_debug().then_some(LEAKS);
+    let last = ready.boot.images.is_debug().then_some(LEAKS);
     let mut run = SuiteRun {
         suite,
         ready,
@@ -436,10 +449,10 @@ struct SuiteRun<'a> {
 impl SuiteRun<'_> {
     /// Runs the pending tests, with fresh nodes after each failure. If some remain, returns the reason.
     fn all(&mut self, is_sequence: bool) -> &'static str {
-        if self.ready.images.is_debug() && self.suite.needs.contains(&Need::Packages) {
+        if self.ready.boot.images.is_debug() && self.suite.needs.contains(&Need::Packages) {
             return "this kernel, emulated, is too slow for systemd's own deadlines";
         }
-        clock::select(self.suite.needs, &self.ready.images);
+        clock::select(self.suite.needs, &self.ready.boot.images);
         let first = self.ready.dir.join(self.suite.name);
         let mut dir = first.clone();
         loop {
@@ -485,7 +498,7 @@ impl SuiteRun<'_> {
         println!(
             "     started {} on {}",
             nodes.join(", "),
-            self.ready.images.release
+            self.ready.boot.images.release
         );
         let times = self.step(&mut cluster, "setup", self.suite.setup)?;
         println!("     {name}/setup {times}");
