@@ -5,6 +5,8 @@
 //! The suite also checks that denied packets and attempts to unload the module are handled as the policy specifies. No
 //! servers run.
 
+mod corners;
+
 use serde_json::json;
 
 use crate::support::enrol::{enrol, label_copies, load, members, requests, tell, unload};
@@ -55,6 +57,11 @@ const TESTS: &[Test] = tests! {
     "datagrams-in-a-queue-that-a-policy-goes-on-to-allow-ok" => |c| queued(c, V4, false),
     "ipv6-datagrams-in-a-queue-that-a-policy-forbids-denied-the-others-ok" => |c| queued(c, V6, true),
     "ipv6-datagrams-in-a-queue-that-a-policy-goes-on-to-allow-ok" => |c| queued(c, V6, false),
+    "filtered-datagram-that-a-policy-forbids-denied-the-other-ok" => |c| corners::filtered(c, V4),
+    "ipv6-filtered-datagram-that-a-policy-forbids-denied-the-other-ok" => |c| corners::filtered(c, V6),
+    "unaccepted-stream-that-a-policy-forbids-aborted" => |c| corners::unaccepted(c, V4, true),
+    "ipv6-unaccepted-stream-that-a-policy-forbids-aborted" => |c| corners::unaccepted(c, V6, true),
+    "unaccepted-stream-that-a-policy-still-allows-ok" => |c| corners::unaccepted(c, V4, false),
     "queue-full-of-what-a-policy-forbids-denied-and-has-room-again-ok" => |c| full(c, V4, true),
     "ipv6-queue-full-of-what-a-policy-forbids-denied-and-has-room-again-ok" => |c| full(c, V6, true),
     "queue-full-of-what-a-policy-goes-on-to-allow-ok" => |c| full(c, V4, false),

@@ -1322,7 +1322,7 @@ const fn kind(
     }
 }
 
-const UNLABELLED: [Unlabelled; 17] = [
+const UNLABELLED: [Unlabelled; 19] = [
     kind("packet", "17,3,0", "", "PACKET"),
     kind("xdp", "44,3,0", "", "XDP"),
     kind("raw", "2,3,255", "", "RAW"),
@@ -1340,9 +1340,11 @@ const UNLABELLED: [Unlabelled; 17] = [
     kind("smc-by-protocol", "2,1,256", "smc", "SMC"),
     kind("udp-lite", "2,2,136", "", "UDP-Lite"),
     kind("udp-lite-over-ipv6", "10,2,136", "", "UDPLITEv6"),
+    kind("dccp", "2,6,33", "dccp_ipv4", "DCCP"),
+    kind("dccp-over-ipv6", "10,6,33", "dccp_ipv6", "DCCPv6"),
 ];
 /// What the kernels of some distributions and versions lack.
-const MAY_LACK: [&str; 4] = ["SMC", "SMC6", "UDP-Lite", "UDPLITEv6"];
+const MAY_LACK: [&str; 6] = ["SMC", "SMC6", "UDP-Lite", "UDPLITEv6", "DCCP", "DCCPv6"];
 
 /// Has the kernel load what it has of these, so that none is refused for want of its module, and tells which it has.
 fn with_modules(node: &Node) -> Result<Vec<(&'static Unlabelled, bool)>, Failure> {
