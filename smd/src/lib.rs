@@ -28,6 +28,7 @@ mod mesh;
 pub mod metrics;
 pub mod peers;
 mod perimeter;
+pub mod preflight;
 pub mod scan;
 pub mod service_link;
 pub mod store;

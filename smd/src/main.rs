@@ -22,6 +22,7 @@ use smd::driver::Manager;
 use smd::identity::join::{JoinOptions, join};
 use smd::identity::{secondary, tpm};
 use smd::kernel::RunningKernel;
+use smd::preflight;
 use smd::store::directory::Directory;
 use smd::time::Timing;
 use tokio::signal::unix::{SignalKind, signal};
@@ -46,7 +47,18 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Check whether this machine can be a node, and name each obstacle with its fix
+    ///
+    /// Changes nothing, and exits with 1 if it finds an obstacle. Without root, it names the checks that it could not run.
+    #[command(after_help = "Example:\n  smd preflight && smd join --token-file munster.token")]
+    Preflight {
+        /// Print the report as JSON
+        #[arg(long)]
+        json: bool,
+    },
     /// Enrol this node in a cluster, with a token from `dsictl node join-token`
+    ///
+    /// First logs the obstacles and warnings of `smd preflight`. They do not stop the join.
     #[command(after_help = "Example:\n  smd join --token-file munster.token --address 192.0.2.11")]
     Join(Join),
     /// Run the manager until it is stopped; SIGHUP reloads the configuration
@@ -170,8 +182,10 @@ type Failure = Box<dyn std::error::Error>;
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     logs::start(arguments.log_format);
-    // Before any socket and any other thread.
-    if let Err(error) = label::claim() {
+    // Before any socket and any other thread. The preflight opens none, and may run without root.
+    if !matches!(arguments.command, Command::Preflight { .. })
+        && let Err(error) = label::claim()
+    {
         // The other commands, above all the guard, still work without it.
         if let (Command::Run(_), Some(message)) =
             (&arguments.command, boot::unsigned_program(&error))
@@ -183,6 +197,10 @@ fn main() -> ExitCode {
         tracing::warn!(%error, "cannot take the management ScID; a policy may block this process");
     }
     let done = match &arguments.command {
+        Command::Preflight { json } => match run_preflight(*json) {
+            Ok(false) => return ExitCode::FAILURE,
+            other => other.map(drop),
+        },
         Command::Join(arguments) => run_join(arguments),
         Command::Run(arguments) => run_manager(arguments),
         Command::Certify(arguments) => run_certify(arguments),
@@ -199,6 +217,17 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Prints the report, and returns whether the machine is ready.
+fn run_preflight(json: bool) -> Result<bool, Failure> {
+    let report = preflight::check(Path::new("/"));
+    let text = match json {
+        true => serde_json::to_string_pretty(&report)?,
+        false => report.to_string(),
+    };
+    writeln!(std::io::stdout(), "{text}")?;
+    Ok(report.ready)
 }
 
 fn run_certify(arguments: &Certify) -> Result<(), Failure> {
@@ -259,6 +288,8 @@ fn run_tpm(arguments: &Tpm) -> Result<(), Failure> {
 
 fn run_join(arguments: &Join) -> Result<(), Failure> {
     let token = read_token(&arguments.token_file)?;
+    // A machine may join before it has its kernel or module, so an obstacle does not stop it.
+    preflight::check(Path::new("/")).log();
     let directory = Directory::new(&arguments.dir);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -1,0 +1,90 @@
+//! `smd preflight`: checks whether a machine can be a node, and names each obstacle with its fix. It changes nothing.
+//!
+//! Only what is certain is an obstacle. A check that cannot read what it needs is reported as unchecked.
+
+mod cgroup;
+mod config;
+mod host;
+mod module;
+mod options;
+mod report;
+mod slots;
+
+use std::path::Path;
+
+pub use self::cgroup::{MissingFeature, check_policy};
+use self::config::KernelConfig;
+use self::host::Host;
+use self::module::Module;
+pub use self::report::{Finding, Report, Severity};
+
+/// The first kernel whose LSM hooks are static calls.
+const OLDEST_KERNEL: (u32, u32) = (6, 12);
+
+/// Checks the machine whose root directory is `root`.
+pub fn check(root: &Path) -> Report {
+    let mut report = Report::default();
+    let host = Host::new(root);
+    match host.read("proc/sys/kernel/osrelease") {
+        Ok(release) => check_kernel(&host, &release, &mut report),
+        Err(error) => report.unchecked("kernel", error, "mount /proc"),
+    }
+    cgroup::check(&host, &mut report);
+    report
+}
+
+fn check_kernel(host: &Host<'_>, release: &str, report: &mut Report) {
+    let module = Module::find(host, release);
+    // No other fix helps on such a kernel.
+    if !module.is_loaded() && !is_supported(host, release, report) {
+        return;
+    }
+    match KernelConfig::find(host, release) {
+        Some(config) => {
+            options::check(host, &config, &module, report);
+            if !module.is_loaded() {
+                slots::check(host, &config, report);
+            }
+        }
+        None => report.unchecked(
+            "kernel-config",
+            format!(
+                "cannot check the kernel's options and LSM slots: found no readable /proc/config.gz, \
+                 /boot/config-{release} or /lib/modules/{release}/build/.config"
+            ),
+            "run `smd preflight` as root, or install the kernel's headers",
+        ),
+    }
+    module.check(host, release, report);
+}
+
+fn is_supported(host: &Host<'_>, release: &str, report: &mut Report) -> bool {
+    let architecture = host.read("proc/sys/kernel/arch");
+    // Kernels before 6.1 lack the file.
+    let architecture = architecture.as_deref().unwrap_or(std::env::consts::ARCH);
+    if architecture != "x86_64" {
+        report.obstacle(
+            "architecture",
+            format!("the module does not support the architecture {architecture}"),
+            "use an x86_64 machine",
+        );
+        return false;
+    }
+    let (major, minor) = OLDEST_KERNEL;
+    let fix = format!("boot Linux {major}.{minor} or later");
+    let mut numbers = release.split(|it: char| !it.is_ascii_digit());
+    let mut number = || numbers.next()?.parse::<u32>().ok();
+    match number().zip(number()) {
+        Some(version) if version < OLDEST_KERNEL => {
+            report.obstacle("kernel-version", format!("Linux {release} is too old"), fix);
+            return false;
+        }
+        Some(_) => {}
+        None => report.unchecked(
+            "kernel-version",
+            format!("cannot parse the kernel release {release:?}"),
+            fix,
+        ),
+    }
+    true
+}

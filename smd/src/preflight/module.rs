@@ -1,0 +1,136 @@
+//! Checks that the running kernel has the module or can build it, and would load it.
+
+use std::process::Command;
+
+use super::host::Host;
+use super::report::Report;
+
+const ENROL_DKMS_KEY: &str =
+    "run `mokutil --import /var/lib/dkms/mok.pub`, reboot, and confirm the key at the console";
+
+/// The state of dsm.ko for the running kernel.
+pub(super) enum Module {
+    Loaded,
+    /// With the path of its file.
+    Installed(String),
+    Missing,
+}
+
+impl Module {
+    pub(super) fn find(host: &Host<'_>, release: &str) -> Self {
+        if host.has("sys/module/dsm") || host.has("sys/module/dsm_next") {
+            return Self::Loaded;
+        }
+        let directory = format!("lib/modules/{release}");
+        let index = host
+            .read(&format!("{directory}/modules.dep"))
+            .unwrap_or_default();
+        index
+            .lines()
+            .filter_map(|line| Some(format!("/{directory}/{}", line.split_once(':')?.0)))
+            // It may be compressed.
+            .find(|file| file.contains("/dsm.ko") && host.has(file))
+            .map_or(Self::Missing, Self::Installed)
+    }
+
+    pub(super) fn is_loaded(&self) -> bool {
+        matches!(self, Self::Loaded)
+    }
+
+    pub(super) fn check(&self, host: &Host<'_>, release: &str, report: &mut Report) {
+        match self {
+            Self::Loaded => return,
+            Self::Installed(_) => {}
+            Self::Missing if host.has(&format!("lib/modules/{release}/build/Makefile")) => report.warning(
+                "module-missing",
+                format!("the module is not installed for Linux {release}"),
+                format!("install dsi-dkms, or run `dkms autoinstall -k {release}` if it is installed"),
+            ),
+            Self::Missing => report.obstacle(
+                "headers-missing",
+                format!("Linux {release} has neither the module nor the headers to build it"),
+                format!("install linux-headers-{release} and dsi-dkms, or dsi-module-{release}"),
+            ),
+        }
+        if host
+            .read("proc/sys/kernel/modules_disabled")
+            .is_ok_and(|it| it == "1")
+        {
+            report.obstacle(
+                "modules-disabled",
+                "kernel.modules_disabled is set, so no module can be loaded",
+                "remove the setting or apply it after smd has started, and reboot",
+            );
+        }
+        match (signature_requirement(host), self) {
+            (None, _) => {}
+            (Some(cause), Self::Installed(file)) => check_signature(host, file, cause, report),
+            (Some(cause), _) => report.warning(
+                "module-signature",
+                format!("{cause} admits only modules that are signed with an enrolled key"),
+                format!("after installing dsi-dkms, {ENROL_DKMS_KEY}"),
+            ),
+        }
+    }
+}
+
+/// What makes the kernel refuse unsigned modules, if anything does.
+fn signature_requirement(host: &Host<'_>) -> Option<&'static str> {
+    let lockdown = host.read("sys/kernel/security/lockdown");
+    if lockdown.is_ok_and(|modes| !modes.contains("[none]")) {
+        return Some("kernel lockdown");
+    }
+    let enforced = host.read("sys/module/module/parameters/sig_enforce");
+    enforced
+        .is_ok_and(|it| it == "Y")
+        .then_some("module.sig_enforce")
+}
+
+fn check_signature(host: &Host<'_>, file: &str, cause: &str, report: &mut Report) {
+    const CODE: &str = "module-signature";
+    let Some(signer) = signer(host, file) else {
+        return report.unchecked(
+            CODE,
+            format!("{cause} admits only signed modules, and /sbin/modinfo cannot read the signature of {file}"),
+            "install kmod, and run `smd preflight` as root",
+        );
+    };
+    if signer.is_empty() {
+        return report.obstacle(
+            CODE,
+            format!("{cause} admits only signed modules, and {file} is not signed"),
+            format!("install a signed dsi-module package; or have DKMS sign the module, {ENROL_DKMS_KEY}"),
+        );
+    }
+    // Only root sees the kernel's keyrings. A key's description contains its certificate's common name.
+    let keys = host.read("proc/keys").unwrap_or_default();
+    let is_signers = |key: &str| key.contains(" asymmetri") && key.contains(&signer);
+    if !keys.contains(".builtin_trusted_keys") {
+        report.unchecked(
+            CODE,
+            format!("cannot check whether the module's key \"{signer}\" is enrolled: /proc/keys hides the kernel's keys"),
+            "run `smd preflight` as root",
+        );
+    } else if !keys.lines().any(is_signers) {
+        report.obstacle(
+            "module-key",
+            format!("{cause} admits only enrolled keys, and the module's key \"{signer}\" is not enrolled"),
+            match file.contains("/dkms/") {
+                true => ENROL_DKMS_KEY,
+                false => "run `mokutil --import` with the key's certificate, reboot, and confirm the key at the console",
+            },
+        );
+    }
+}
+
+/// The common name of the key that signed a module; empty if it is unsigned.
+fn signer(host: &Host<'_>, file: &str) -> Option<String> {
+    let mut modinfo = Command::new(host.path("sbin/modinfo"));
+    let output = modinfo
+        .args(["-F", "signer"])
+        .arg(host.path(file))
+        .output()
+        .ok()?;
+    let signer = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+    output.status.success().then_some(signer)
+}
