@@ -1,5 +1,6 @@
 //! Kernel operations. Each combines several of the module's commands and has one outcome.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
@@ -13,6 +14,7 @@ use dsi_netlink::{NetlinkError, Status};
 use super::access::{Kernel, KernelAccess};
 use super::node_map::LoadedMap;
 use crate::peers::{Peers, Taken};
+use crate::preflight;
 use crate::service_link::ServerLink;
 use crate::store::directory::Identity;
 
@@ -181,10 +183,17 @@ impl Executor {
                 kernel.status()
             })),
             Operation::Install(policy) => {
-                let result = self.with(|kernel| {
-                    kernel.install_policy(&policy.bundle().image, &policy.bundle().signature)?;
-                    kernel.status()
-                });
+                let result = match self.missing_feature(&policy) {
+                    Some(message) => Err(OperationError {
+                        gone: false,
+                        message,
+                    }),
+                    None => self.with(|kernel| {
+                        kernel
+                            .install_policy(&policy.bundle().image, &policy.bundle().signature)?;
+                        kernel.status()
+                    }),
+                };
                 Outcome::Installed(policy, result)
             }
             Operation::Poll => Outcome::Polled(self.with(|kernel| kernel.status())),
@@ -204,6 +213,12 @@ impl Executor {
         outcome
     }
 
+    /// What this machine lacks to enforce a policy, with the fix.
+    fn missing_feature(&self, policy: &VerifiedPolicy) -> Option<String> {
+        let check = || preflight::check_policy(Path::new("/"), &policy.bundle().image);
+        Some(self.access.is_local().then(check)?.err()?.to_string())
+    }
+
     fn with<T>(
         &mut self,
         act: impl FnOnce(&mut dyn Kernel) -> Result<T, NetlinkError>,
@@ -221,6 +236,8 @@ impl Executor {
         peers: Option<&Arc<Peers>>,
         policy: Option<&VerifiedPolicy>,
     ) -> Result<BroughtUp, OperationError> {
+        // A stored policy is only reported, and still installed: without one, the node would deny everything.
+        let mut policy_fault = policy.and_then(|policy| self.missing_feature(policy));
         let kernel = self.kernel.insert(self.access.open()?);
         let Status {
             instance,
@@ -252,7 +269,6 @@ impl Executor {
             _ => None,
         };
         let mut status = kernel.status()?;
-        let mut policy_fault = None;
         if let Some(policy) = policy
             && policy.version() > status.policy_version
         {
