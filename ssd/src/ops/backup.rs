@@ -30,51 +30,51 @@ use crate::identity::credentials;
 use crate::state::servers::Server;
 use crate::store::{GroupStore, ImageError, Received, Store};
 
-/// Begins a backup.
+/// The magic bytes at the start of a backup file.
 const MAGIC: &[u8; 8] = b"DSIbckup";
 
-/// Longest head.
+/// The maximum length of a backup's header, in bytes.
 const MAX_HEAD: u32 = 64 << 10;
 
-/// Parts that wait for who takes them.
+/// How many parts of a backup are buffered for the client.
 const PARTS: usize = 4;
 
-/// Why a server could not be made of a backup.
+/// Why a server could not be restored from a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// There is a server's data already.
+    /// The directory already contains a server's data.
     #[error("{} already contains server data; choose another directory", .0.display())]
     Exists(PathBuf),
     /// The backup cannot be read.
     #[error("backup {}: {source}", path.display())]
     Read {
-        /// Its file.
+        /// The backup file.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         source: io::Error,
     },
-    /// Others can read it.
+    /// Other users can access the backup file.
     #[error("backup {}: contains the CA key but is readable by other users; run `chmod 600` on it, and check who may \
          have read it", .0.display())]
     NotPrivate(PathBuf),
-    /// It is none.
+    /// The file is not a backup.
     #[error("backup {}: not a DSI backup file", .0.display())]
     Magic(PathBuf),
-    /// What it holds makes no sense.
+    /// The state in the backup is invalid.
     #[error("backup {}: {source}", path.display())]
     State {
-        /// Its file.
+        /// The backup file.
         path: PathBuf,
-        /// What is wrong.
+        /// What is wrong with the state.
         source: ImageError,
     },
-    /// The CA in it is damaged.
+    /// The CA in the backup is damaged.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// The same.
+    /// The backup's root certificates cannot be used for TLS.
     #[error(transparent)]
     Credentials(#[from] CredentialError),
-    /// A server lives.
+    /// A server of the cluster is still reachable.
     #[error(
         "the cluster is still reachable at {}, with newer data than any backup; if a majority of the voters is lost, \
          run `ssd recover` there; to abandon that data, stop each of those servers permanently and remove its \
@@ -85,12 +85,12 @@ pub enum RestoreError {
     /// The directory cannot be written.
     #[error(transparent)]
     File(#[from] FileError),
-    /// The store cannot be made.
+    /// The store cannot be created.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
-/// Makes a backup, part by part. Only one that ends without an error is whole.
+/// Streams a backup in parts. The backup is complete only if the stream ends without an error.
 pub fn make(
     authority: &Authority,
     store: &dyn Store,
@@ -119,11 +119,11 @@ pub fn make(
     made
 }
 
-/// Makes `directory` that of the only server of the cluster that the backup is of, which is reached at `address`. With `force`
-/// those that it had are not asked whether they live.
+/// Restores a backup into `directory`, for a server at `address` that becomes the cluster's only one. `force` skips the
+/// check that none of the former servers is reachable.
 ///
 /// # Errors
-/// See [`RestoreError`]; nothing was made but a directory.
+/// See [`RestoreError`]. If writing fails, the files written so far remain in the directory.
 pub async fn restore(
     directory: &Path,
     backup: &Path,

@@ -23,52 +23,52 @@ use crate::state::network::{Network, Transport};
 use crate::state::servers::Server;
 use crate::store::GroupStore;
 
-/// Why a cluster could not be made.
+/// Why a cluster could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum InitError {
-    /// There is one already.
+    /// The directory already contains a cluster.
     #[error("{} already contains a cluster; choose another directory, or remove it to destroy that cluster", .0.display())]
     Exists(PathBuf),
     /// The cluster needs a server.
     #[error("at least one server address is required")]
     NoServer,
-    /// A name cannot be borne.
+    /// The name of the cluster or of the administrator is invalid.
     #[error(transparent)]
     Name(#[from] NameError),
     /// A file could not be written.
     #[error(transparent)]
     File(#[from] FileError),
-    /// A certificate could not be made.
+    /// A certificate could not be created.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// The policy signer could not be made.
+    /// The policy signer could not be created.
     #[error(transparent)]
     Signature(#[from] SignatureError),
-    /// The store could not be made.
+    /// The store could not be created.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The directory's state cannot be told.
+    /// The check for an existing cluster failed.
     #[error("{}: {source}", path.display())]
     Look {
-        /// The directory.
+        /// The path that was checked.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         source: io::Error,
     },
 }
 
-/// What a cluster is to be.
+/// The parameters of a new cluster.
 #[derive(Clone, Debug)]
 pub struct NewCluster<'a> {
-    /// Its name.
+    /// The cluster's name.
     pub name: &'a str,
-    /// Where its server answers. The server's certificate names all of them.
+    /// The addresses of the first server. Its certificate names all of them.
     pub servers: &'a [ServerAddress],
     /// Name of the first administrator.
     pub administrator: &'a str,
 }
 
-/// What was made, and where.
+/// The UUID, directories and files of a newly created cluster.
 #[derive(Clone, Debug)]
 pub struct ClusterFiles {
     /// The cluster's UUID.
@@ -87,9 +87,9 @@ pub struct ClusterFiles {
     pub profile: Profile,
 }
 
-/// Makes a cluster: `server_directory` for `ssd`, `profile_directory` for `dsictl`.
+/// Creates a cluster: `server_directory` for `ssd`, `profile_directory` for `dsictl`.
 ///
-/// Interrupted, it can be run again: the store, which is written last, is what makes a cluster.
+/// An interrupted call can be repeated until it has created the store, which marks the cluster as existing.
 ///
 /// # Errors
 /// See [`InitError`]. An existing cluster is never touched.
@@ -277,7 +277,7 @@ fn write_server_files(
     Ok(())
 }
 
-/// A name for the server's certificate: its first host, in the characters that names have.
+/// A name for the server's certificate: the host of `address`, reduced to the characters that are valid in names.
 pub(crate) fn server_name(address: &ServerAddress) -> String {
     let host: String = address
         .host()

@@ -23,40 +23,40 @@ use crate::error::StoreError;
 use crate::state::{Cluster, format};
 use crate::store::{ArbiterStore, GroupStore};
 
-/// Longest answer to a server that joins.
+/// The maximum length of the response to a join request, in bytes.
 const MAX_RESPONSE: usize = 64 << 10;
 
 /// Why a server could not join.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// There is a server's data already.
+    /// The directory already contains a server's data.
     #[error("{} already contains server data; choose another directory", .0.display())]
     Exists(PathBuf),
     /// No server can be reached.
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    /// The other servers refuse.
+    /// The cluster rejected the join request.
     #[error("the cluster rejected the join: {}", .0.message())]
     Refused(Box<tonic::Status>),
-    /// The answer is not what it should be.
+    /// The cluster's response is invalid.
     #[error("invalid response from the cluster: {0}")]
     Answer(&'static str),
     /// The certificate is not usable.
     #[error("cannot use the certificate issued to this server: {0}")]
     Certificate(#[from] CredentialError),
-    /// A key could not be made, or is damaged.
+    /// A key could not be generated, or is damaged.
     #[error(transparent)]
     Pki(#[from] PkiError),
     /// The directory cannot be written.
     #[error(transparent)]
     Directory(FileError),
-    /// The result could not be stored.
+    /// The received credentials could not be saved.
     #[error(
         "the token is spent, but saving the result failed: {0}; fix the cause, remove the server with `dsictl server \
          remove`, and add it again"
     )]
     File(FileError),
-    /// The same.
+    /// The store could not be created.
     #[error(
         "the token is spent, but creating the store failed: {0}; fix the cause, remove the server with `dsictl server \
          remove`, and add it again"
@@ -64,10 +64,10 @@ pub enum JoinError {
     Store(#[from] StoreError),
 }
 
-/// Makes `directory` that of another server, which the others reach at `address`.
+/// Joins the cluster and sets up `directory` for the new server, which the other servers reach at `address`.
 ///
 /// # Errors
-/// See [`JoinError`]. Unless it says otherwise, the token is not spent.
+/// See [`JoinError`]. Unless the error says otherwise, the token is not spent.
 pub async fn join(
     directory: &Path,
     token: &JoinToken,
@@ -77,11 +77,11 @@ pub async fn join(
     if store.exists() || directory.join(config::CA_KEY).exists() {
         return Err(JoinError::Exists(directory.to_owned()));
     }
-    // Before the token is spent: whether there is a place for what it buys.
+    // Check that the directory is writable before the token is spent.
     files::create_private_directory(directory).map_err(JoinError::Directory)?;
     let probe = directory.join("join.check");
     secrets::write(&probe, b"").map_err(JoinError::Directory)?;
-    // Left over, it does no harm.
+    // A leftover probe file is harmless.
     let _ = std::fs::remove_file(&probe);
 
     let key = PrivateKey::generate()?;
@@ -140,13 +140,13 @@ pub async fn join(
     Ok(())
 }
 
-/// What a server has got.
+/// What a server receives when it joins.
 struct Joined {
     id: u64,
     cluster: Cluster,
     ca_der: Vec<u8>,
     roots_der: Vec<u8>,
-    /// None of an arbiter's.
+    /// None for an arbiter.
     ca_key: Option<PrivateKey>,
     own: OwnCredentials,
 }
@@ -195,7 +195,7 @@ fn check(
         certificate_der: response.certificate_der,
         key,
     };
-    // Tells whether certificate and key belong together.
+    // Checks that the certificate matches the key.
     tls::server_config(&roots_der, std::slice::from_ref(&own), SystemTime::now)?;
     let cluster = Cluster {
         name: response.cluster_name,

@@ -14,25 +14,25 @@ use crate::identity::credentials;
 use crate::state::servers::Server;
 use crate::store::Stopped;
 
-/// Why a server does not go on alone.
+/// Why a server cannot continue alone.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
     /// The CA's certificate cannot be read.
     #[error(transparent)]
     Directory(#[from] StartError),
-    /// It cannot be used.
+    /// The CA's certificate cannot be used for TLS.
     #[error(transparent)]
     Credentials(#[from] CredentialError),
     /// The store cannot be used.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// There is nothing to recover.
+    /// The cluster has a leader, so there is nothing to recover.
     #[error(
         "the cluster has a leader, so recovery is not needed; start `ssd` here, and replace any lost server: remove it \
          with `dsictl server remove` and add another"
     )]
     Led,
-    /// With this server, there would be enough.
+    /// This server and the reachable voters together make a majority.
     #[error(
         "{}; start `ssd` here and the cluster will resume; to continue without the other servers anyway, stop them \
          permanently and remove their directories (`--force` skips this check)",
@@ -55,17 +55,17 @@ fn majority(answering: &[ServerAddress]) -> String {
 /// A server that has become the only one of its cluster.
 #[derive(Debug)]
 pub struct Recovered {
-    /// It.
+    /// The recovered server's name and address.
     pub server: Server,
-    /// These answered all the same, and must never run again with what they have.
+    /// The other servers that were reachable. They must never run again with their current data.
     pub answering: Vec<ServerAddress>,
 }
 
-/// Makes the server of this directory, which must not run, the only one of its cluster: with all that it knows, whether or
-/// not most of the others had agreed. With `force` the others are not asked.
+/// Makes the stopped server of this directory the only one of its cluster. It keeps every entry of its log, committed
+/// or not. `force` skips contacting the other servers.
 ///
 /// # Errors
-/// The store cannot be used or knows nothing yet, or most of those that vote are there. Then nothing was done.
+/// The store is unusable or has no state yet, or a majority of the voters is reachable. Nothing is changed then.
 pub async fn recover(directory: &Path, force: bool) -> Result<Recovered, RecoverError> {
     recover_within(directory, force, servers::ELECTION).await
 }

@@ -19,12 +19,12 @@ pub enum RenewError {
     /// The certificate's file cannot be read or written.
     #[error("administrator certificate: {0}")]
     File(#[from] FileError),
-    /// It is none that this cluster's CA has made for an administrator.
+    /// The certificate is not one that this cluster's CA issued to an administrator.
     #[error("administrator certificate: {0}")]
     Certificate(#[from] PkiError),
 }
 
-/// Renews the certificate of an administrator in its file, by the CA's key in a server's directory; who he is.
+/// Renews the administrator certificate in `file` with the CA key in a server's directory. Returns its identity.
 ///
 /// # Errors
 /// See [`RenewError`]; the file stays as it was.

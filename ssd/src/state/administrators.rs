@@ -1,6 +1,7 @@
-//! Who the cluster's administrators are, and what each of them may do.
+//! The cluster's administrators and their roles.
 //!
-//! One is known by his name and his key: a certificate of the cluster's CA is worth nothing to whom is not in here.
+//! An administrator is identified by name and key. A certificate from the cluster's CA grants no access unless its name
+//! and key are registered here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,22 +14,22 @@ use super::roles::{Role, named};
 /// An administrator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Administrator {
-    /// What he may do, beside reading.
+    /// The administrator's roles. All except `ids` imply read access.
     pub roles: BTreeSet<Role>,
-    /// SHA-256 of his public key, hexadecimal.
+    /// SHA-256 of the administrator's public key, hexadecimal.
     pub key: String,
-    /// Since when he is one, ms since 1970.
+    /// When the administrator was added, ms since 1970.
     pub since_unix_ms: i64,
 }
 
 impl Administrator {
-    /// Whether this is only an external detector, which may not read.
+    /// Whether the only role is `ids`: an external detector, which has no read access.
     pub fn is_detector(&self) -> bool {
         self.roles.iter().eq([&Role::Ids])
     }
 }
 
-/// Lets somebody become an administrator, once. Only the secret's hash is known.
+/// A single-use token that enrols an administrator. Only the secret's hash is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Token {
     hash: [u8; 32],
@@ -37,103 +38,103 @@ struct Token {
     roles: BTreeSet<Role>,
 }
 
-/// The administrators, and the tokens for more.
+/// The administrators, and the tokens that enrol new ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Administrators {
     members: BTreeMap<String, Administrator>,
     tokens: BTreeMap<String, Token>,
 }
 
-/// A change of who is an administrator, or of what he may do.
+/// A change to the administrators or their roles.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AdministratorsCommand {
-    /// Takes the one whom the cluster was made with, who may do everything. Only as long as there is no other one.
+    /// Registers the cluster's first administrator, with all roles except `ids`. Rejected if there is an administrator.
     Found {
-        /// His name.
+        /// The administrator's name.
         name: String,
-        /// His key.
+        /// SHA-256 of the administrator's public key, hexadecimal.
         key: String,
-        /// Now.
+        /// The current time, ms since 1970.
         now_unix_ms: i64,
     },
-    /// Lets somebody of this name become one; an earlier token for the name is worthless.
+    /// Creates a token that enrols an administrator. It replaces an earlier token for the same name.
     CreateToken {
-        /// The name.
+        /// The new administrator's name.
         name: String,
-        /// What he will be allowed to do.
+        /// The new administrator's roles.
         roles: BTreeSet<Role>,
         /// SHA-256 of the secret.
         hash: [u8; 32],
-        /// When it expires.
+        /// When the token expires.
         expires_unix_ms: i64,
-        /// Who made it.
+        /// The administrator who created the token.
         created_by: String,
-        /// Now.
+        /// The current time, ms since 1970.
         now_unix_ms: i64,
     },
-    /// Spends a token.
+    /// Spends a token and enrols its administrator.
     Join {
-        /// The name that he claims.
+        /// The name that the client claims.
         name: String,
-        /// SHA-256 of the secret that he presents.
+        /// SHA-256 of the secret that the client presents.
         hash: [u8; 32],
-        /// His key.
+        /// SHA-256 of the client's public key, hexadecimal.
         key: String,
-        /// Now.
+        /// The current time, ms since 1970.
         now_unix_ms: i64,
     },
-    /// Says what one may do from now on.
+    /// Replaces an administrator's roles.
     SetRoles {
-        /// His name.
+        /// The administrator's name.
         name: String,
-        /// The roles.
+        /// The new roles.
         roles: BTreeSet<Role>,
     },
-    /// Has one be none any more; the tokens that he has made for others are worthless.
+    /// Removes an administrator, and revokes the unused tokens that they created.
     Remove {
-        /// His name.
+        /// The administrator's name.
         name: String,
     },
 }
 
-/// Why somebody may not do what he wants to.
+/// Why a client is not authorized for a request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotAllowed {
-    /// He is none, or none any more.
+    /// The client is not an administrator, or was removed.
     #[error("`{name}` is not an administrator of this cluster")]
     Stranger {
-        /// The name in his certificate.
+        /// The name in the client's certificate.
         name: String,
     },
-    /// Somebody else has the name now.
+    /// The name is registered with a different key.
     #[error("the certificate does not match the key registered for administrator `{name}`")]
     OtherKey {
-        /// The name in it.
+        /// The name in the client's certificate.
         name: String,
     },
-    /// His certificate is over.
+    /// The administrator's certificate has expired.
     #[error("the certificate of administrator `{name}` has expired")]
     Ended {
-        /// His name.
+        /// The administrator's name.
         name: String,
     },
-    /// His roles do not include this one.
+    /// The administrator lacks the required role.
     #[error(
         "this requires the role `{role}`, but administrator `{name}` has {}; `dsictl admin ls` shows who can grant it",
         named(roles)
     )]
     Lacks {
-        /// His name.
+        /// The administrator's name.
         name: String,
-        /// The role that he needs.
+        /// The required role.
         role: Role,
-        /// Those that he has.
+        /// The roles that the administrator has.
         roles: BTreeSet<Role>,
     },
 }
 
 impl NotAllowed {
-    /// The word under which it is counted.
+    /// The label under which the refusal is counted.
     pub fn cause(&self) -> &'static str {
         match self {
             Self::Stranger { .. } => "no-administrator",
@@ -144,13 +145,13 @@ impl NotAllowed {
     }
 }
 
-/// Why the administrators cannot be changed like this.
+/// Why an [`AdministratorsCommand`] is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AdministratorsRejection {
-    /// There is one.
+    /// The administrator already exists.
     #[error("administrator `{name}` already exists; see `dsictl admin ls`")]
     NameTaken {
-        /// The name.
+        /// The existing administrator's name.
         name: String,
     },
     /// There is no such token.
@@ -161,27 +162,27 @@ pub enum AdministratorsRejection {
         /// The name that was claimed.
         name: String,
     },
-    /// It came too late.
+    /// The token has expired.
     #[error(
         "the token for administrator `{name}` has expired; create another with `dsictl admin add`"
     )]
     TokenExpired {
-        /// The name.
+        /// The name that the token is for.
         name: String,
     },
-    /// There is none.
+    /// No administrator has this name.
     #[error("administrator `{name}` not found; see `dsictl admin ls`")]
     NoSuchAdministrator {
-        /// The name.
+        /// The name that was not found.
         name: String,
     },
-    /// Nobody could administer the administrators any more.
+    /// No security officer would be left to manage the administrators.
     #[error(
         "`{name}` is the only administrator with the role `{}`; grant it to another administrator first",
         Role::SecurityOfficer
     )]
     LastOfficer {
-        /// His name.
+        /// The last security officer's name.
         name: String,
     },
 }
@@ -192,7 +193,7 @@ impl Administrators {
         &self.members
     }
 
-    /// Whether who bears this name and has this key may do what takes this role.
+    /// Checks that the administrator with this name and key has this role.
     pub fn check(&self, name: &str, key: &str, role: Role) -> Result<(), NotAllowed> {
         let name = name.to_owned();
         let Some(found) = self.members.get(&name) else {
@@ -209,7 +210,7 @@ impl Administrators {
         Ok(())
     }
 
-    /// Checks a token without spending it; gives the roles that it stands for.
+    /// Checks a token without spending it. Returns the roles that it grants.
     pub fn check_token(
         &self,
         name: &str,
@@ -230,7 +231,7 @@ impl Administrators {
         }
     }
 
-    /// Says what a command makes of the administrators.
+    /// Returns a command's outcome, and the administrators after it.
     pub(super) fn decide(
         &self,
         command: &AdministratorsCommand,
@@ -317,7 +318,7 @@ impl Administrators {
         }
     }
 
-    /// Somebody is left who can administer the others.
+    /// Checks that a security officer is left to manage the administrators.
     fn check_officer(&self, name: &str) -> Result<(), AdministratorsRejection> {
         let mut members = self.members.values();
         match members.any(|one| one.roles.contains(&Role::SecurityOfficer)) {

@@ -1,41 +1,41 @@
-//! Nodes that an administrator looks at before they are let in: who has come with a token, and whom he takes. He goes by the key,
-//! which the node itself shows him, so that a token that was copied lets nobody in.
+//! Approval of joining nodes: which nodes have presented a token, and which an administrator has approved. The
+//! administrator compares the key with the one that the node itself displays, so a copied token enrols nobody.
 
 use serde::{Deserialize, Serialize};
 
 use super::journal::hex;
 use super::{Change, Outcome, Rejection, State, Token};
 
-/// So much of a key's hash has to be given: more than anybody can find a second key for.
+/// The minimum number of hex digits of a key's hash in an approval: too many for an attacker to find a matching key.
 const LEAST_DIGITS: usize = 16;
 
-/// Whether whoever has a token is let in by it.
+/// The approval state of a join token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Approval {
-    /// He is.
+    /// The token alone enrols a node.
     #[default]
     Needless,
-    /// An administrator has to approve him, and nobody has come yet.
+    /// An administrator must approve the node, and no node has presented the token yet.
     Needed,
-    /// A node has come, and waits.
+    /// A node has presented the token and awaits approval.
     Asked(Newcomer),
-    /// The node that has this key is: SHA-256 of the public one.
+    /// The node whose public key has this SHA-256 is approved.
     Given([u8; 32]),
 }
 
-/// A node that waits for an administrator.
+/// A node that awaits an administrator's approval.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Newcomer {
-    /// SHA-256 of its public key.
+    /// SHA-256 of the node's public key.
     pub key: [u8; 32],
-    /// The address that it came from.
+    /// The node's source address.
     pub from: String,
-    /// When it came, ms since 1970.
+    /// When the node presented its token, ms since 1970.
     pub since_unix_ms: i64,
 }
 
 impl State {
-    /// Whether a token, which is known to be good, lets the node in that has this key.
+    /// Whether the token for `name`, which the caller has checked, may enrol the node with this key.
     pub fn lets_in(&self, name: &str, key: Option<[u8; 32]>) -> bool {
         let approval = self.tokens.get(name).map(|token| &token.approval);
         match approval {
@@ -45,13 +45,13 @@ impl State {
         }
     }
 
-    /// Whether the node that waits by this name is the one with this key.
+    /// Whether the node that awaits approval under this name has this key.
     pub fn waits(&self, name: &str, key: [u8; 32]) -> bool {
         self.newcomers()
             .any(|(other, _, newcomer)| other == name && newcomer.key == key)
     }
 
-    /// The nodes that wait, by name, with their tokens.
+    /// The nodes that await approval, with their names and tokens.
     pub fn newcomers(&self) -> impl Iterator<Item = (&str, &Token, &Newcomer)> {
         let tokens = self.tokens.iter().filter(|(_, token)| !token.spent);
         tokens.filter_map(|(name, token)| match &token.approval {
@@ -60,8 +60,8 @@ impl State {
         })
     }
 
-    /// A node has come. One that came before it with another key is forgotten, and what was said of it: of two that have the same
-    /// token, one has no right to it.
+    /// Records that a node has presented its token. This replaces an earlier node with another key, even an approved
+    /// one: if two nodes have the same token, one of them is an impostor.
     pub(super) fn come(
         &self,
         name: &str,
@@ -75,7 +75,7 @@ impl State {
         Ok(self.set_approval(name, Approval::Asked(newcomer.clone())))
     }
 
-    /// An administrator takes the node whose key begins so.
+    /// Approves the waiting node, if the hash of its key starts with `key`.
     pub(super) fn approve(
         &self,
         name: &str,

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Change, Outcome, Rejection, SnId, State};
 
-/// Settings in a cluster. They are one record, which each change rewrites.
+/// The maximum number of audit level settings. They are stored as one record, which each change rewrites.
 const MAX_SETTINGS: usize = 1024;
 
 /// How much a node records.
@@ -27,7 +27,7 @@ pub enum Level {
 }
 
 impl Level {
-    /// The level of a message; none if it is unspecified.
+    /// Converts a level from a protobuf message; none if it is unspecified.
     pub fn of(level: v1::AuditLevel) -> Option<Self> {
         match level {
             v1::AuditLevel::Unspecified => None,
@@ -68,7 +68,7 @@ pub struct Setting {
     pub snid: Option<SnId>,
     /// The zone; none: all.
     pub scid: Option<u32>,
-    /// The level.
+    /// The audit level for that node and zone.
     pub level: Level,
 }
 
@@ -80,7 +80,7 @@ pub enum LevelRejection {
         "audit levels cannot be set until every server has been upgraded and is reachable; see `dsictl server list`"
     )]
     NotEnabled,
-    /// The module has no room for more.
+    /// The kernel module has no room for more zone levels.
     #[error(
         "at most {MAX_ZONE_LEVELS} zones can have their own audit level; remove one with `dsictl audit level --unset \
          --zone ZONE`"

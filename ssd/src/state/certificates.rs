@@ -1,9 +1,9 @@
-//! The certificates of the nodes' managers. Of each node the newest one that was used counts, and all that were made before it
-//! are worthless: a key that was copied is good for nothing after the node has renewed its own, and of two who renew the same
-//! one, one is found out.
+//! The certificates of the nodes' managers. For each node, the newest certificate that was used supersedes all older
+//! ones. So a copied key is useless once the node has renewed its certificate, and if two machines renew the same
+//! certificate, one of them is detected.
 //!
-//! A certificate that nobody has used is known to nobody. So one may be made and lost, and a server that was set back to an
-//! old backup takes the newer ones that it does not remember.
+//! A certificate is recorded only when it is first used. So an issued certificate can safely be lost, and a server that
+//! was restored from an old backup accepts newer certificates that it has no record of.
 
 use std::time::{Duration, SystemTime};
 
@@ -15,19 +15,19 @@ use super::{Change, Node, Outcome, Rejection, SnId, State};
 /// A certificate that a node's manager has used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certificate {
-    /// SHA-256 of its public key.
+    /// SHA-256 of the certificate's public key.
     pub key: [u8; 32],
-    /// When it was made, in seconds since 1970.
+    /// When the certificate was issued, in seconds since 1970.
     pub made: i64,
-    /// When it ends, in seconds since 1970.
+    /// When the certificate expires, in seconds since 1970.
     pub ends: i64,
-    /// The root of its issuing CA; none if it is of the CA that the cluster was founded with.
+    /// The root of the issuing CA; none if the cluster's original CA issued the certificate.
     #[serde(default)]
     pub root: Option<RootId>,
 }
 
 impl Certificate {
-    /// What matters of a certificate that the handshake has verified.
+    /// Extracts these fields from a certificate that the TLS handshake has verified.
     pub fn of(der: &[u8]) -> Result<Self, PkiError> {
         let Lifetime { made, ends, .. } = Lifetime::of_certificate(der)?;
         let key = dsi_pki::key_sha256(der)?;
@@ -40,17 +40,17 @@ impl Certificate {
         })
     }
 
-    /// By when it should have been renewed: a quarter of its life is left then. In seconds since 1970.
+    /// When the certificate's renewal is overdue, in seconds since 1970: a quarter of its lifetime is left then.
     pub fn overdue(&self) -> i64 {
         self.ends - self.ends.saturating_sub(self.made) / 4
     }
 
-    /// Whether it is over.
+    /// Whether the certificate has expired.
     pub fn has_ended(&self, now: i64) -> bool {
         self.ends <= now
     }
 
-    /// What is said of one that is over.
+    /// The rejection for an expired certificate.
     pub fn ended(&self, name: &str) -> Rejection {
         let at = Duration::from_secs(u64::try_from(self.ends).unwrap_or_default());
         Rejection::CertificateEnded {
@@ -60,17 +60,17 @@ impl Certificate {
     }
 }
 
-/// What a certificate is to a node that the cluster knows.
+/// How a presented certificate relates to the one recorded for its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shown {
-    /// The one that counts.
+    /// It is the recorded certificate.
     Current,
-    /// It was not used before, and counts from when it is.
+    /// The certificate has not been used before, and becomes the current one when it is.
     New,
 }
 
 impl State {
-    /// Whether a node's manager may come by a certificate.
+    /// Checks whether a node's manager may authenticate with a certificate.
     pub fn check_certificate(&self, snid: SnId, shown: &Certificate) -> Result<Shown, Rejection> {
         let node = self.nodes.get(&snid);
         match node.and_then(|node| node.certificate.as_ref()) {
@@ -82,7 +82,7 @@ impl State {
         }
     }
 
-    /// A node's manager comes by a certificate.
+    /// Records that a node's manager has authenticated with a certificate.
     pub(super) fn use_certificate(
         &self,
         snid: SnId,
@@ -201,7 +201,7 @@ mod tests {
         let refused = run(&mut state, &token(false)).unwrap_err();
         assert!(matches!(refused, Rejection::NameTaken { snid: 1, .. }));
         run(&mut state, &token(true)).unwrap();
-        // The former key was used for another one meanwhile.
+        // Meanwhile, the former key was used to renew the certificate.
         come(&mut state, made(30, 2)).unwrap();
         let before = state.nodes()[&1].clone();
         let late = run(&mut state, &join("192.0.2.2", Some(made(30, 3))));

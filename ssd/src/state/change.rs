@@ -14,40 +14,40 @@ use super::{KeyEpochs, Node, Pending, PolicyRecord, SnId, State, Token};
 /// One change of the state; the unit of storage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// A token is there, or is different now.
+    /// Adds or updates a join token.
     PutToken {
-        /// Name that it is for.
+        /// The name of the node that the token is for.
         name: String,
-        /// The token.
+        /// The new record.
         token: Token,
     },
-    /// A token is forgotten.
+    /// Deletes a join token.
     DropToken {
-        /// Name that it was for.
+        /// The name of the node that the token was for.
         name: String,
     },
-    /// An id that no node ever had is free again.
+    /// Frees an SnID that no node ever had.
     ReleaseSnId {
-        /// The id.
+        /// The SnID to free.
         snid: SnId,
     },
-    /// An id is given out.
+    /// Marks an SnID as assigned.
     UseSnId {
-        /// The id.
+        /// The assigned SnID.
         snid: SnId,
     },
-    /// A node is there, or is different now.
+    /// Adds or updates a node.
     PutNode(Node),
-    /// A node is no more. Its id stays given out.
+    /// Deletes a node. Its SnID stays assigned.
     DropNode {
-        /// The id.
+        /// The node's SnID.
         snid: SnId,
     },
     /// The epochs of the label keys.
     KeyEpochs(KeyEpochs),
     /// The node map, or a key that goes with it, has changed.
     NodeMapVersion(u64),
-    /// A policy is known, or something else of it.
+    /// Adds or updates a policy's metadata.
     PutPolicy(PolicyRecord),
     /// Drops policies from the history. The store deletes their files later.
     DropPolicies {
@@ -56,23 +56,23 @@ pub enum Change {
     },
     /// How many policy versions are kept.
     Retention(Option<u32>),
-    /// Which policy waits for its confirmation.
+    /// Sets or clears the policy that awaits confirmation.
     Pending(Option<Pending>),
-    /// Who signs the policies.
+    /// Replaces the policy signers.
     Signers(Signers),
-    /// Who is a server, and may become one.
+    /// Replaces the servers and their join tokens.
     Servers(Servers),
-    /// Who is an administrator, and may become one.
+    /// Replaces the administrators and their tokens.
     Administrators(Administrators),
-    /// Whose certificates are believed.
+    /// Replaces the trusted root certificates.
     Roots(Vec<u8>),
-    /// The journal has another entry.
+    /// Appends an entry to the journal.
     Journal(Line),
     /// The network settings, accepted networks and floating addresses.
     Network(Network),
     /// A node's claims, networks and tunnel.
     NodeNetwork {
-        /// The node.
+        /// The node's SnID.
         snid: SnId,
         /// None deletes the record.
         record: Option<Box<NodeNetwork>>,
@@ -83,15 +83,16 @@ pub enum Change {
     Identity(Record),
     /// Stores a receipt, and drops the one that is [`receipts::KEPT`] older.
     Receipt {
-        /// From 1, without a gap.
+        /// The receipt's sequence number: from 1, without gaps.
         number: u64,
-        /// The receipt.
+        /// The request's id and outcome.
         receipt: Receipt,
     },
 }
 
 impl Change {
-    /// Whether managers may be due something because of it. All that goes with the node map comes with a new version of that.
+    /// Whether managers may need an update after this change. Changes to the node map or its keys need not count,
+    /// because a [`Self::NodeMapVersion`] always accompanies them.
     pub fn concerns_managers(&self) -> bool {
         match self {
             Self::NodeMapVersion(_)
@@ -121,7 +122,7 @@ impl Change {
 }
 
 impl State {
-    /// Carries a change out. Total: what [`State::decide`] has found, or what was stored, always fits.
+    /// Applies a change. This cannot fail: a change from [`State::decide`] or from the store is always valid.
     pub fn absorb(&mut self, change: Change) {
         match change {
             Change::PutToken { name, token } => {
@@ -180,7 +181,7 @@ impl State {
         if let Some(old) = self.nodes.remove(&snid) {
             self.names.remove(&old.name);
             for address in &old.addresses {
-                // It may have moved to another node earlier in the same command.
+                // The address may have moved to another node earlier in the same command.
                 if self.addresses.get(address) == Some(&snid) {
                     self.addresses.remove(address);
                 }

@@ -29,185 +29,186 @@ use super::{NodeSecret, PolicyRecord, SnId, Trial};
 /// A request to change the state. The proposing server has already checked what it can check alone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Lets a node of this name join once.
+    /// Creates a single-use join token for a node.
     CreateToken {
-        /// Name that the node will bear.
+        /// The name that the node will have.
         name: String,
-        /// Its id; none lets the state choose.
+        /// The node's SnID; none assigns one automatically.
         snid: Option<SnId>,
         /// SHA-256 of the secret.
         hash: [u8; 32],
-        /// When it expires.
+        /// When the token expires.
         expires_unix_ms: i64,
-        /// The administrator.
+        /// The administrator who created the token.
         created_by: String,
-        /// For a member that has no good certificate any more.
+        /// Whether the token re-enrols a member that no longer has a valid certificate.
         #[serde(default)]
         again: bool,
-        /// Whether an administrator has to approve the node when it has come.
+        /// Whether an administrator must approve the node after it presents the token.
         #[serde(default)]
         approval: bool,
-        /// What else is asked of the node.
+        /// Further requirements that the node must meet.
         #[serde(default)]
         demands: Demands,
-        /// Now.
+        /// The current time, ms since 1970.
         now_unix_ms: i64,
     },
-    /// A node has come with a token that takes an approval.
+    /// Records that a node has presented a token that requires approval.
     Come {
-        /// Name that it claims.
+        /// The name that the node claims.
         name: String,
-        /// SHA-256 of the secret that it presents.
+        /// SHA-256 of the secret that the node presents.
         hash: [u8; 32],
-        /// The node.
+        /// The node's key, source address and time of arrival.
         newcomer: Newcomer,
     },
-    /// Approves a node that has come.
+    /// Approves a node that awaits approval.
     ApproveNode {
-        /// Its name.
+        /// The node's name.
         name: String,
-        /// The beginning of the hash of its key, hexadecimal.
+        /// A prefix of the hash of the node's key, hexadecimal.
         key: String,
     },
-    /// Spends a token.
+    /// Spends a join token and enrols its node.
     Join {
         /// Name that the node claims.
         name: String,
-        /// SHA-256 of the secret that it presents.
+        /// SHA-256 of the secret that the node presents.
         hash: [u8; 32],
-        /// The id that its certificate was made for.
+        /// The SnID that the node's certificate was issued for.
         snid: SnId,
-        /// Its addresses.
+        /// The node's addresses.
         addresses: Vec<IpAddr>,
-        /// Its receive secret for the current key epoch.
+        /// The node's receive secret for the current key epoch.
         secret: NodeSecret,
-        /// The same for the next one, should a change of keys be under way.
+        /// The node's receive secret for the next epoch, in case a key rotation is in progress.
         next_secret: NodeSecret,
-        /// The certificate that it gets.
+        /// The certificate issued to the node.
         #[serde(default)]
         certificate: Option<Certificate>,
-        /// Now.
+        /// The current time, ms since 1970.
         now_unix_ms: i64,
     },
-    /// A node's manager comes by a certificate.
+    /// Records that a node's manager has authenticated with a certificate.
     UseCertificate {
-        /// The node.
+        /// The node's SnID.
         snid: SnId,
-        /// The certificate.
+        /// The certificate that the manager presented.
         certificate: Certificate,
     },
-    /// Gives the holder of a token that is not spent yet another id.
+    /// Changes the SnID that an unspent token reserves.
     SetTokenSnId {
         /// Name that the token is for.
         name: String,
-        /// The new id.
+        /// The new SnID.
         snid: SnId,
     },
-    /// Expels a node.
+    /// Removes a node from the cluster.
     RemoveNode {
-        /// Its name.
+        /// The node's name.
         name: String,
     },
-    /// Holds a node off, or takes it back.
+    /// Quarantines a node, or restores it.
     SetQuarantine {
-        /// Its name.
+        /// The node's name.
         name: String,
-        /// Why; none takes it back.
+        /// The quarantine's details; none restores the node.
         quarantine: Option<Quarantine>,
     },
-    /// Says in which phase of their lives nodes are.
+    /// Sets the phase of nodes.
     SetPhase {
-        /// The phase.
+        /// The new phase.
         #[serde(with = "phase")]
         phase: Phase,
         /// Names of the nodes; none for all.
         names: Vec<String>,
     },
-    /// Begins to change all label keys.
+    /// Starts a rotation of all label keys.
     RotateKeys {
         /// A new receive secret for each node.
         secrets: BTreeMap<SnId, NodeSecret>,
-        /// Waits for no node: a change that is under way is ended, and who has not come through the last one is cut
-        /// off until it has come through this one.
+        /// Whether to wait for no node. A rotation in progress is completed instead. Otherwise, nodes that missed the
+        /// last rotation are cut off until they have the keys of this one.
         force: bool,
     },
-    /// A node's kernel has keys.
+    /// Records which key epochs a node's kernel uses.
     KeysTaken {
-        /// The node.
+        /// The node's SnID.
         snid: SnId,
-        /// The newest epoch that it verifies.
+        /// The newest epoch that the kernel verifies.
         verifies: u32,
-        /// The oldest epoch that it sends with.
+        /// The oldest epoch that the kernel sends with.
         sends: u32,
     },
     /// [`Self::KeysTaken`] for many nodes, each with `verifies` and `sends`.
     KeysTakenBy(BTreeMap<SnId, (u32, u32)>),
-    /// The next keys are sent with from now on.
+    /// Activates the next key epoch, so that nodes send with its keys.
     ActivateKeys {
-        /// Their epoch.
+        /// The epoch to activate.
         epoch: u32,
     },
-    /// Takes a verified policy as the newest.
+    /// Adds a verified policy as the newest version.
     AddPolicy {
-        /// What is known about it.
+        /// The policy's metadata.
         record: PolicyRecord,
-        /// The cluster in its header.
+        /// The cluster UUID in the policy's header.
         cluster: Uuid,
-        /// If it has to be confirmed: its way back, and when the time is out.
+        /// The rollback policy and the deadline, if the policy must be confirmed.
         trial: Option<Box<Trial>>,
-        /// The version that it confirms.
+        /// The pending version that this policy confirms.
         confirms: Option<u64>,
     },
-    /// This one, whose policies come as deltas. A release that would lose these does not know the name, and refuses it.
+    /// Wraps a command whose policies are sent as deltas. A release without deltas would lose them, so it must reject
+    /// the command, and does because it does not know this variant.
     WithDeltas(Box<Command>),
-    /// Has others sign the policies.
+    /// Replaces the policy signers.
     ChangeSigners {
-        /// The new signers, signed by those in force.
+        /// The new signers, signed by the current ones.
         change: SignerChange,
-        /// The policy in force, whose image was read to see that it stays believed.
+        /// The version of the active policy, whose image the server read to check that it stays trusted.
         in_force: u64,
         /// SHA-256 of that image; none without a policy.
         image_sha256: Option<[u8; 32]>,
     },
-    /// Changes whose certificates are believed.
+    /// Replaces the trusted root certificates.
     SetRoots {
-        /// [`State::roots`](crate::state::State::roots) when it was wished.
+        /// [`State::roots`](crate::state::State::roots) at the time of the request.
         former: Vec<u8>,
-        /// The same from now on.
+        /// The new roots, DER.
         roots: Vec<u8>,
     },
-    /// Changes who is a server.
+    /// Adds or removes a server, or creates a token for one.
     Servers(ServersCommand),
-    /// Changes who is an administrator.
+    /// Changes the administrators, their roles or their tokens.
     Administrators(AdministratorsCommand),
-    /// Takes a policy back that waits for its confirmation.
+    /// Rolls back a policy that awaits confirmation.
     TakePolicyBack {
-        /// Its version.
+        /// The pending policy's version.
         version: u64,
-        /// The administrator; none if the time was out.
+        /// The administrator who rolls back; none for an automatic rollback.
         by: Option<String>,
-        /// More for the comment of the way back.
+        /// Text to append to the rollback policy's comment.
         comment: String,
-        /// Now.
+        /// The current time, ms since 1970.
         now_unix_ms: i64,
     },
-    /// Carries a command out and says so in the journal, or does neither.
+    /// Carries out a command and records it in the journal, or does neither.
     Act {
-        /// Who does it, and what it is to him.
+        /// The author and the action, as the journal records them.
         act: Act,
-        /// The role that he needs; none if he is no administrator, and was let in by something else.
+        /// The role that the author needs; none if something else, such as a token, authorized the request.
         #[serde(default)]
         takes: Option<Role>,
-        /// The command.
+        /// The command to carry out.
         command: Box<Command>,
     },
-    /// Changes nothing: for acts of which only the journal has to know.
+    /// Changes nothing. Used for actions that only need a journal entry.
     Nothing,
-    /// Says in the journal what somebody was refused.
+    /// Records a refused request in the journal.
     Refused {
-        /// What he was about to do.
+        /// The attempted action and its author.
         act: Act,
-        /// Why he may not.
+        /// Why the request was refused.
         why: String,
     },
     /// Changes the network settings, or nodes' addresses and tunnel keys.
@@ -236,7 +237,7 @@ pub enum Command {
         id: Uuid,
         /// Distinguishes a repetition from another request with the same id.
         digest: String,
-        /// The command.
+        /// The command to carry out.
         command: Box<Command>,
     },
 }
@@ -244,64 +245,64 @@ pub enum Command {
 /// The result of an accepted command. Receipts store it, so it is part of the format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// A token for this id exists.
+    /// The join token was created.
     TokenCreated {
-        /// The id that the node will get.
+        /// The SnID that the node will get.
         snid: SnId,
     },
     /// The node is a member.
     Joined {
-        /// Its id.
+        /// The node's SnID.
         snid: SnId,
     },
-    /// The token is for this id now.
+    /// The token reserves a different SnID now.
     SnIdSet {
-        /// The new id.
+        /// The new SnID.
         snid: SnId,
     },
-    /// The node is no member any more.
+    /// The node was removed.
     Removed {
-        /// Its id.
+        /// The removed node's SnID.
         snid: SnId,
-        /// The first node map without it.
+        /// The first version of the node map without the node.
         node_map_version: u64,
     },
-    /// The node is held off, or taken back.
+    /// The node was quarantined or restored.
     QuarantineSet {
-        /// Its id.
+        /// The node's SnID.
         snid: SnId,
-        /// The first node map that says so.
+        /// The first version of the node map that has the change.
         node_map_version: u64,
     },
-    /// The nodes are to be in the phase.
+    /// The nodes' phase was set.
     PhaseSet {
-        /// The first node map that says so.
+        /// The first version of the node map that has the change.
         node_map_version: u64,
-        /// Their ids.
+        /// The SnIDs of those nodes.
         snids: Vec<SnId>,
     },
-    /// The keys are being changed.
+    /// A key rotation is in progress.
     Rotating {
-        /// To this epoch.
+        /// The new key epoch.
         epoch: u32,
     },
-    /// It is so.
+    /// The command succeeded and has no result.
     Noted,
-    /// The policy is the newest.
+    /// The policy was added as the newest version.
     PolicyAdded,
-    /// Others sign the policies.
+    /// The policy signers were replaced.
     SignersChanged {
         /// The version of the signers.
         version: u64,
     },
-    /// There is another server.
+    /// A server has joined.
     ServerJoined {
-        /// Its id.
+        /// The new server's id.
         id: ServerId,
     },
-    /// The way back is the newest policy.
+    /// The pending policy was rolled back, and its rollback policy is active.
     PolicyTakenBack {
-        /// Its version.
+        /// The rollback policy's version.
         way_back: u64,
     },
     /// The network state is changed.
@@ -314,7 +315,8 @@ pub enum Outcome {
 }
 
 impl Act {
-    /// The command, with its entry in the journal; with a role only if who does it has that then.
+    /// Wraps a command so that it is recorded in the journal. With a role in `takes`, the command succeeds only if its
+    /// author has that role when it is applied.
     pub fn command(self, takes: Option<Role>, command: Command) -> Command {
         Command::Act {
             act: self,
@@ -323,7 +325,7 @@ impl Act {
         }
     }
 
-    /// The command that only says in the journal that it was refused, and why.
+    /// The command that only records in the journal that this action was refused, and why.
     pub fn refused(self, why: &str) -> Command {
         Command::Refused {
             act: self,

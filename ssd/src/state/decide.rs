@@ -5,7 +5,7 @@ use super::approval::Approval;
 use super::{Change, Command, Outcome, Rejection, State, Token};
 
 impl State {
-    /// Says what a command changes, or why it may not be carried out.
+    /// Returns a command's outcome and changes, or why it is rejected.
     pub fn decide(&self, command: &Command) -> Result<(Outcome, Vec<Change>), Rejection> {
         match command {
             Command::WithDeltas(command) => self.decide(command),
@@ -118,7 +118,7 @@ impl State {
                 command,
             } => {
                 if let Some(role) = takes {
-                    // Who was allowed to when he asked may not be any more.
+                    // The administrator may have lost the role since the request was authorized.
                     let allowed = self.administrators.check(&act.by, &act.key, *role);
                     allowed.map_err(Rejection::NotAllowed)?;
                 }
@@ -158,7 +158,7 @@ impl State {
         let (outcome, administrators) = decided.map_err(Rejection::Administrators)?;
         let mut changes = vec![Change::Administrators(administrators)];
         if let AdministratorsCommand::Remove { name } = command {
-            // Nobody comes in by what he has left behind.
+            // Revoke the removed administrator's unused node and server tokens.
             let tokens = self.tokens.iter();
             let left = tokens.filter(|(_, token)| !token.spent && token.created_by == *name);
             changes.extend(left.map(|(name, _)| Change::DropToken { name: name.clone() }));

@@ -1,33 +1,34 @@
-//! What an administrator asks of a node beside its token. The node keeps it for as long as it is a member.
+//! Requirements that a node must meet in addition to having a token. They apply for as long as it is a member.
 
 use std::net::IpAddr;
 
 use dsi_enrolment::attestation::{Certified, Tpm};
 use serde::{Deserialize, Serialize};
 
-/// What is asked of a node; by default nothing.
+/// The requirements on a node; none by default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Demands {
-    /// The addresses that it gets; empty: those that it names.
+    /// The addresses that the node gets; empty: those that it requests.
     pub addresses: Vec<IpAddr>,
-    /// From where it calls the servers, to join and ever after; empty: from anywhere.
+    /// The source addresses from which the node may connect to the servers, at the join and afterwards; empty: any.
     pub from: Vec<IpAddr>,
-    /// Which machine it is.
+    /// The machine identity that the node must prove.
     pub machine: Option<Machine>,
 }
 
-/// By what a machine is known.
+/// How a machine proves its identity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Machine {
-    /// Its TPM.
+    /// With its TPM.
     Tpm(Tpm),
-    /// A certificate of its owner's.
+    /// With a certificate from its owner's CA.
     Certified(Certified),
 }
 
 impl Demands {
-    /// Those for a member that is let in again: what is not asked anew is asked as before. Its addresses stay in any case.
+    /// The requirements for re-enrolling a member: those not given again are taken from `former`. The member keeps its
+    /// addresses in any case.
     pub(super) fn after(&self, former: &Self) -> Self {
         let from = if self.from.is_empty() { former } else { self };
         Self {
@@ -37,7 +38,7 @@ impl Demands {
         }
     }
 
-    /// Whether the node may call from this address.
+    /// Whether the node may connect from this address.
     pub fn allow_from(&self, from: &str) -> bool {
         self.from.is_empty() || from.parse().is_ok_and(|from| self.from.contains(&from))
     }

@@ -36,47 +36,47 @@ impl fmt::Debug for Secret {
 /// A root, and the token key that is rotated with it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Root {
-    /// Its certificate.
+    /// The root's certificate, DER.
     pub certificate_der: Vec<u8>,
-    /// Its key.
+    /// The root's private key.
     pub key: Secret,
-    /// When it was created, in seconds since 1970.
+    /// When the root was created, in seconds since 1970.
     pub created: i64,
-    /// When it expires.
+    /// When the root expires.
     pub expires: i64,
-    /// The token key.
+    /// The private key that signs the zone's JWTs.
     pub token_key: Secret,
     /// Whether a node that is no longer a holder may have the token key.
     pub exposed: bool,
-    /// The epoch in which it began to issue; none if it is only trusted so far.
+    /// The epoch in which the root began to issue; none if it is only trusted so far.
     pub issues_since: Option<u64>,
-    /// The CAs on its CRL.
+    /// The CAs on the root's CRL.
     pub withdrawn: Vec<NodeCa>,
 }
 
 /// The CAs that a node got for one request: one for each of its zones, all with this serial number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeCa {
-    /// Their serial number.
+    /// The serial number that these CAs share.
     pub serial: Serial,
-    /// When they were issued, in seconds since 1970.
+    /// When the CAs were issued, in seconds since 1970.
     pub issued: i64,
-    /// When the last of them expires.
+    /// When the last of the CAs expires.
     pub expires: i64,
-    /// The epoch of the state from which they were issued, which identifies their roots.
+    /// The epoch of the state from which the CAs were issued, which identifies their roots.
     pub epoch: u64,
 }
 
 /// A zone that has an identity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Zone {
-    /// Its name in the policy. Under another name it is another zone, with other roots.
+    /// The zone's name in the policy. Under another name it is another zone, with other roots.
     pub name: String,
     /// The root that issues.
     pub root: Root,
     /// During a rotation, the other trusted root: first the next one, then the previous one.
     pub other: Option<Root>,
-    /// The epoch of the last step of a rotation, or of its creation.
+    /// The epoch of the last step of a rotation, or of the zone's creation.
     pub stepped: u64,
 }
 
@@ -112,23 +112,23 @@ impl Zone {
 /// A node that may host zones.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holder {
-    /// Their ScIDs in ascending order; never empty.
+    /// The ScIDs of the zones that the node may host, in ascending order; never empty.
     pub scids: Vec<u32>,
-    /// The epoch in which they last changed.
+    /// The epoch in which `scids` last changed.
     pub since: u64,
-    /// Its CAs that may still be valid, oldest first.
+    /// The node's CAs that may still be valid, oldest first.
     pub cas: Vec<NodeCa>,
 }
 
-/// All of it.
+/// The identities of all zones, and the nodes that hold them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Identities {
     /// Rises with each command except [`IdentityCommand::Certify`]. It is 0 until all servers support identities and a
     /// zone has needed one.
     pub epoch: u64,
-    /// By ScID.
+    /// The zones that have an identity, by ScID.
     pub zones: BTreeMap<u32, Arc<Zone>>,
-    /// Only admitted nodes.
+    /// The holders, by SnID. Quarantined nodes are not among them.
     pub holders: BTreeMap<SnId, Arc<Holder>>,
 }
 
@@ -139,7 +139,7 @@ pub enum Record {
     Epoch(u64),
     /// A zone, by ScID.
     Zone(u32, Option<Arc<Zone>>),
-    /// A holder.
+    /// A holder, by SnID.
     Holder(SnId, Option<Arc<Holder>>),
 }
 
@@ -148,9 +148,9 @@ pub enum Record {
 pub struct NewRoot {
     /// The zone's ScID.
     pub scid: u32,
-    /// Its name.
+    /// The zone's name.
     pub name: String,
-    /// The root.
+    /// The new root and its token key.
     pub root: Root,
 }
 
@@ -244,7 +244,7 @@ impl<'a> Draft<'a> {
         self.holders.insert(snid, holder);
     }
 
-    /// Makes this the zone's only root.
+    /// Replaces all roots of a zone with the new one.
     fn reset(&mut self, NewRoot { scid, name, root }: &NewRoot) {
         let zone = Zone {
             name: name.clone(),

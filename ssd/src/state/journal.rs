@@ -11,37 +11,37 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-/// So many entries are kept, the newest. A store that holds fewer, and not the first one, was tampered with.
+/// How many of the newest entries are kept. A store that holds fewer, but not the first entry, was tampered with.
 pub const KEPT: u64 = 50_000;
 
-/// Longest text in an entry: what an administrator writes is bounded, too.
+/// The maximum length of a text in an entry, in characters. This also bounds what an administrator writes.
 const MAX_TEXT: usize = 1024;
 
-/// Stands for the hash of an entry before the first one.
+/// The value that the first entry has in place of its predecessor's hash.
 const NOTHING: &str = "0000000000000000000000000000000000000000000000000000000000000000";
 
 /// An action and its author, before the outcome is known.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Act {
-    /// When, ms since 1970, by the clock of the server that led.
+    /// The time of the action, ms since 1970, by the leader's clock.
     pub unix_ms: i64,
-    /// The name in the certificate of who does it, or under which somebody joins.
+    /// The name in the author's certificate, or the name under which a client joins.
     pub by: String,
-    /// SHA-256 of the public key in that certificate.
+    /// SHA-256 of the public key in the author's certificate.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub key: String,
-    /// The address that it came from.
+    /// The source address of the request.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub from: String,
-    /// The method of the service.
+    /// The name of the gRPC method.
     pub does: String,
-    /// What matters of its request.
+    /// The relevant arguments of the request.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub with: BTreeMap<String, String>,
 }
 
 impl Act {
-    /// The same, with more of its request. What says nothing is left out: an empty text, 0, and false.
+    /// Adds an argument of the request. An empty text, 0 and false are left out.
     pub fn saying(mut self, name: &str, value: impl ToString) -> Self {
         let value = value.to_string();
         if !matches!(value.as_str(), "" | "0" | "false") {
@@ -66,38 +66,38 @@ pub(super) fn shortened(text: &str) -> String {
     }
 }
 
-/// One entry.
+/// One entry of the journal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// From 1, without a gap.
+    /// The entry's sequence number: from 1, without gaps.
     pub number: u64,
-    /// What was done, or was to be.
+    /// The action that was carried out or attempted.
     #[serde(flatten)]
     pub act: Act,
-    /// Why it was not done; none if it was.
+    /// Why the action was refused; none if it was carried out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<String>,
-    /// SHA-256 of the entry before.
+    /// SHA-256 of the previous entry.
     pub former: String,
 }
 
-/// An entry as it is kept.
+/// A journal entry as it is stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Line {
-    /// Its number.
+    /// The entry's sequence number.
     pub number: u64,
-    /// It.
+    /// The entry as one line of JSON.
     pub text: String,
 }
 
 impl Line {
-    /// One that was kept. Whether it is as it was is for who verifies the chain to say.
+    /// Wraps a stored entry without checking it. Verifying the chain detects modifications.
     pub fn kept(number: u64, text: &[u8]) -> Self {
         let text = String::from_utf8_lossy(text).into_owned();
         Self { number, text }
     }
 
-    /// Where the chain is with this entry as its last.
+    /// The head of the chain that ends with this entry.
     pub fn head(&self) -> Head {
         Head {
             number: self.number,
@@ -115,12 +115,12 @@ pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The last entry of a chain, and so all of them: whoever knows it notices what is changed before it or cut off after it.
+/// The number and hash of a chain's last entry. A verifier that knows them detects any change or truncation up to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Head {
-    /// Its number; 0 if there is none.
+    /// The last entry's number; 0 if the journal is empty.
     pub number: u64,
-    /// Its hash.
+    /// The last entry's SHA-256, hexadecimal.
     pub hash: String,
 }
 
@@ -139,7 +139,7 @@ impl fmt::Display for Head {
     }
 }
 
-/// A text that is no head.
+/// The error for a text that is not a valid journal head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "invalid journal head: expected an entry number, a colon and 64 hexadecimal digits, as shown by `dsictl status`"
@@ -163,7 +163,7 @@ impl FromStr for Head {
 }
 
 impl Head {
-    /// The entry that comes after it.
+    /// Builds the entry that follows this head.
     pub fn next(&self, act: &Act, refused: Option<&str>) -> Line {
         let entry = Entry {
             number: self.number + 1,
@@ -181,67 +181,67 @@ impl Head {
 /// Why a journal fails verification.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JournalError {
-    /// A line is something else.
+    /// A line is not a journal entry.
     #[error("journal line {line} is not a valid entry: {detail}")]
     NoEntry {
-        /// From 1.
+        /// The line number, from 1.
         line: usize,
-        /// What is wrong with it.
+        /// Why the line cannot be parsed.
         detail: String,
     },
-    /// An entry is gone.
+    /// An entry is missing.
     #[error("journal entry {number} is missing")]
     Missing {
-        /// Its number; others after it may be gone as well.
+        /// The missing entry's number. Later entries may be missing as well.
         number: u64,
     },
-    /// An entry is somewhere else.
+    /// An entry is out of order.
     #[error("journal entry {number} is out of order: it follows entry {after}")]
     Misplaced {
-        /// Its number.
+        /// The misplaced entry's number.
         number: u64,
-        /// The one before.
+        /// The number of the entry that precedes it in the input.
         after: u64,
     },
-    /// An entry does not say what it said.
+    /// An entry was modified.
     #[error("journal entry {number} was modified")]
     Changed {
-        /// Its number.
+        /// The modified entry's number.
         number: u64,
     },
-    /// Entries that were there are not.
+    /// The journal ends before an entry that is known to exist.
     #[error(
         "the journal is truncated: it ends at entry {last}, but entry {known} is known to exist"
     )]
     CutShort {
-        /// The last one now.
+        /// The number of the journal's last entry.
         last: u64,
-        /// The last one that is known.
+        /// The number of the last entry that is known to exist.
         known: u64,
     },
-    /// Another one is in the place of a known one.
+    /// An entry's hash differs from that of the known head.
     #[error(
         "journal entry {number} does not match the known head: it or an earlier entry was modified"
     )]
     Rewritten {
-        /// Its number.
+        /// The number of the known head.
         number: u64,
     },
 }
 
-/// A journal whose entries follow each other.
+/// A journal whose hash chain has been verified.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Chain {
-    /// What its first entry follows.
+    /// The head that precedes the first entry.
     before: Head,
     hashes: Vec<String>,
 }
 
-/// Follows the chain.
+/// Verifies the hash chain.
 ///
 /// # Errors
-/// The first entry that is changed, missing or not in its place. What was cut off at the end, or written anew from some entry
-/// to the end, only [`Chain::check`] can find.
+/// The first entry that is modified, missing or out of order. Only [`Chain::check`] can detect that the end was
+/// truncated, or rewritten from some entry on.
 pub fn verify<L: AsRef<str>>(lines: &[L]) -> Result<Chain, JournalError> {
     let mut chain = Chain::default();
     for (n, line) in lines.iter().enumerate() {
@@ -270,7 +270,7 @@ pub fn verify<L: AsRef<str>>(lines: &[L]) -> Result<Chain, JournalError> {
         }
         let hash = sha256(line.as_ref().as_bytes());
         if entry.former != last.hash {
-            // Which of the two was changed tells the one after them.
+            // The next entry shows whether this entry or the previous one was modified.
             let next = rest.first().and_then(|line| parse(line.as_ref()).ok());
             let is_as_it_was = next.is_none_or(|next| next.former == hash);
             let changed = if is_as_it_was {
@@ -300,7 +300,7 @@ fn is(line: &str, number: u64) -> bool {
 }
 
 impl Chain {
-    /// Its last entry.
+    /// The head of the chain.
     pub fn head(&self) -> Head {
         match self.hashes.last() {
             Some(hash) => Head {
@@ -311,25 +311,25 @@ impl Chain {
         }
     }
 
-    /// Number of the last entry that is not in it any more; 0 if all are.
+    /// The number of the last entry before this chain; 0 if the chain starts with the first entry.
     pub fn before(&self) -> u64 {
         self.before.number
     }
 
-    /// How many entries it has.
+    /// The number of entries in the chain.
     pub fn len(&self) -> usize {
         self.hashes.len()
     }
 
-    /// Whether it has none.
+    /// Whether the chain has no entries.
     pub fn is_empty(&self) -> bool {
         self.hashes.is_empty()
     }
 
-    /// Holds it against an entry that is known from elsewhere; false if that one is older than all that is here.
+    /// Checks the chain against a head that is known from elsewhere. Returns false if that head is too old to check.
     ///
     /// # Errors
-    /// It is not there, or another one is in its place.
+    /// The chain ends before the known head, or has a different entry in its place.
     pub fn check(&self, known: &Head) -> Result<bool, JournalError> {
         let (number, last) = (known.number, self.head().number);
         if number > last {
@@ -417,13 +417,13 @@ mod tests {
                 let number = edited as u64 + 1;
                 match verify(&lines) {
                     Err(fault) => {
-                        // Of the last two nobody can tell which one it was.
+                        // The verifier cannot tell which of the last two entries was modified.
                         let before = JournalError::Changed { number: 5 };
                         let named = fault == JournalError::Changed { number }
                             || fault == before && number == 6;
                         assert!(named, "{number}: {fault}");
                     }
-                    // Nothing follows that would know it.
+                    // No later entry holds the hash of the last one.
                     Ok(chain) => {
                         assert_eq!(number, 6);
                         assert_eq!(chain.check(&known), Err(JournalError::Rewritten { number }));

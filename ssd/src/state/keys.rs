@@ -10,19 +10,19 @@ use super::{Change, Node, Outcome, Rejection, SnId, State};
 /// Key epoch of a new cluster.
 pub const FIRST_KEY_EPOCH: u32 = 1;
 
-/// A node's secret of one key epoch: whoever has it can speak to the node in any other node's name. Wiped when it is
-/// dropped, and in a place of its own, so that moving it leaves no copy.
+/// A node's receive secret for one key epoch. Anyone who has it can impersonate any other node to this node. It is
+/// wiped when dropped, and boxed so that moving it leaves no copy.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct NodeSecret(Box<[u8; 16]>);
 
 impl NodeSecret {
-    /// From bytes drawn at random.
+    /// Wraps random bytes.
     pub fn new(bytes: [u8; 16]) -> Self {
         Self(Box::new(bytes))
     }
 
-    /// The bytes.
+    /// The secret's raw bytes.
     pub fn as_bytes(&self) -> &[u8; 16] {
         &self.0
     }
@@ -43,14 +43,14 @@ impl std::fmt::Debug for NodeSecret {
 /// The epochs of the label keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyEpochs {
-    /// Whose keys are sent with.
+    /// The epoch whose keys nodes send with.
     pub active: u32,
-    /// Whose keys are being handed out, during a change.
+    /// During a rotation, the epoch whose keys are being distributed.
     pub next: Option<u32>,
 }
 
 impl Default for KeyEpochs {
-    /// Those of a new cluster.
+    /// The epochs of a new cluster.
     fn default() -> Self {
         Self {
             active: FIRST_KEY_EPOCH,
@@ -103,14 +103,15 @@ impl State {
         Ok((Outcome::Rotating { epoch }, changes))
     }
 
-    /// Nobody waits for who is in quarantine: it gets its keys when it is taken back.
+    /// The names of the matching nodes. Rotations do not wait for quarantined nodes, which get their keys when
+    /// restored.
     fn names_of(&self, is: impl Fn(&Node) -> bool) -> Vec<String> {
         let nodes = self.admitted().filter(|node| is(node));
         nodes.map(|node| node.name.clone()).collect()
     }
 
-    /// The nodes because of which keys older than those in use are still sent with: those that do not verify the newer
-    /// ones, or else those that have not heard yet that all others do.
+    /// The nodes that keep keys of an earlier epoch in use: those that do not verify the active epoch yet, or else
+    /// those that have not learned yet that all others do.
     fn lagging(&self) -> Vec<String> {
         let epoch = self.epochs.active;
         let lags = |node: &Node, at: u32| node.has_older_than(epoch) && at < epoch;
@@ -126,7 +127,7 @@ impl State {
         let Some(node) = self.nodes.get(&snid) else {
             return Vec::new();
         };
-        // Nobody has what nobody has made; and a module that is loaded anew gets back what it had.
+        // Cap the report at the epochs that exist. Never lower an epoch: a reloaded module gets its keys back.
         let newest = self.epochs.next.unwrap_or(self.epochs.active);
         let mut changed = node.clone();
         changed.verifies_epoch = verifies.min(newest).max(node.verifies_epoch);
@@ -134,7 +135,7 @@ impl State {
         if changed == *node {
             return Vec::new();
         }
-        // If it comes late, then the others may send to it with the keys in use from now on.
+        // If the node got the active keys late, a new node map lets the others send to it with those keys.
         let late = changed.takes(self.epochs.active) != node.takes(self.epochs.active);
         let map = late.then(|| Change::NodeMapVersion(self.node_map_version + 1));
         [Change::PutNode(changed)].into_iter().chain(map).collect()
@@ -145,7 +146,7 @@ impl State {
         let changes = changes.flat_map(|(&snid, it)| self.keys_taken(snid, it.0, it.1));
         let (mut changes, versions): (Vec<_>, _) =
             changes.partition(|change| matches!(change, Change::PutNode(_)));
-        // They are all the same.
+        // The changes of the node map version are all equal, so keep one.
         changes.extend(versions.into_iter().next());
         changes
     }

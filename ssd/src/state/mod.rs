@@ -57,9 +57,9 @@ use servers::Servers;
 /// The identity of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
-    /// Its name.
+    /// The cluster's name.
     pub name: String,
-    /// Its UUID.
+    /// The cluster's UUID.
     pub uuid: Uuid,
     /// The policy signers' anchor, DER.
     pub anchor_der: Vec<u8>,
@@ -69,10 +69,9 @@ pub struct Cluster {
 ///
 /// # Invariants
 ///
-/// Every node's and token's id is in `used_snids`; no two nodes share an id, a name or an address, or overlap in
-/// a routed network; versions in
-/// `policies` are of this cluster; a policy that waits for its confirmation is in `policies`, its way back is the highest
-/// version there, and nothing is between the two.
+/// Every node's and token's id is in `used_snids`. No two nodes share an id, a name or an address, or overlap in a
+/// routed network. All versions in `policies` are of this cluster. A policy that awaits confirmation is in `policies`,
+/// its rollback policy is the highest version there, and no version is between the two.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct State {
     cluster: Cluster,
@@ -128,22 +127,22 @@ impl State {
         }
     }
 
-    /// The cluster.
+    /// The cluster's name, UUID and policy anchor.
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
     }
 
-    /// The servers.
+    /// The cluster's servers and their join tokens.
     pub fn servers(&self) -> &Servers {
         &self.servers
     }
 
-    /// The administrators; none before the first one has called.
+    /// The administrators; empty until the first one makes a request.
     pub fn administrators(&self) -> &Administrators {
         &self.administrators
     }
 
-    /// The current root and the next one, DER; empty as long as the CA that the cluster was founded with has been the only one.
+    /// The current root and the next one, DER; empty as long as the cluster has had only its original CA.
     pub fn roots(&self) -> &[u8] {
         &self.roots
     }

@@ -12,41 +12,41 @@ use super::network::{NetworkRejection, is_usable};
 use super::quarantine::Quarantine;
 use super::{Change, NodeSecret, Outcome, Rejection, SnId, State};
 
-/// Addresses that one node may have.
+/// The maximum number of addresses of one node.
 pub const MAX_ADDRESSES: usize = dsi_engine::network::MAX_NETWORKS;
 
-/// The same until every server supports the network state. Older servers reject a join with more.
+/// The address limit until every server supports the network state. Older servers reject a join with more.
 pub(super) const MAX_ADDRESSES_OF_OLD_SERVERS: usize = 16;
 
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Its id.
+    /// The node's SnID.
     pub snid: SnId,
-    /// Its addresses.
+    /// The node's addresses.
     pub addresses: Vec<IpAddr>,
-    /// Its receive secrets, by key epoch.
+    /// The node's receive secrets, by key epoch.
     pub secrets: BTreeMap<u32, NodeSecret>,
-    /// When it joined, ms since 1970.
+    /// When the node joined, ms since 1970.
     pub joined_unix_ms: i64,
-    /// Newest key epoch whose labels its kernel is known to verify.
+    /// The newest key epoch whose labels the node's kernel is known to verify.
     #[serde(default)]
     pub verifies_epoch: u32,
-    /// Oldest key epoch with which its kernel may still send to anybody.
+    /// The oldest key epoch with which the node's kernel may still send.
     #[serde(default)]
     pub sends_epoch: u32,
-    /// The phase of its life.
+    /// The node's lifecycle phase.
     #[serde(default = "phase::first", with = "phase")]
     pub phase: Phase,
-    /// Why it is held off; none if it is not.
+    /// The details of the node's quarantine; none if it is not quarantined.
     #[serde(default)]
     pub quarantine: Option<Quarantine>,
-    /// The newest certificate that its manager has used; none if it has not called since this is kept.
+    /// The newest certificate that the node's manager has used; none if it has not connected since servers record this.
     #[serde(default)]
     pub certificate: Option<Certificate>,
-    /// What was asked of it when it joined last.
+    /// The requirements of the token with which the node last joined.
     #[serde(default)]
     pub demands: Demands,
 }
@@ -56,19 +56,20 @@ impl Node {
         self.secrets.range(..epoch).next().is_some()
     }
 
-    /// Whether others may send to it with the keys of an epoch: it is known to verify them, or has no older ones.
+    /// Whether other nodes may send to this node with an epoch's keys: it is known to verify them, or has no older
+    /// ones.
     pub fn takes(&self, epoch: u32) -> bool {
         self.secrets.contains_key(&epoch)
             && (self.verifies_epoch >= epoch || !self.has_older_than(epoch))
     }
 }
 
-/// Phases are kept by their names.
+/// Serializes phases by name.
 pub(super) mod phase {
     use dsi_engine::Phase;
     use serde::{Deserialize as _, Deserializer, Serializer, de::Error as _};
 
-    /// That of a node of which nobody has said another.
+    /// The default phase of a node.
     pub fn first() -> Phase {
         Phase::Execution
     }
@@ -123,7 +124,7 @@ impl State {
         let mut token = self.tokens[name].clone();
         token.spent = true;
         if let Some(node) = self.nodes.get(&snid) {
-            // Its former key was used to renew a moment ago: the new certificate has to be newer than that.
+            // If the node's former key has just renewed its certificate, the new certificate must be newer still.
             let made = |certificate: Option<Certificate>| certificate.map(|it| it.made);
             if certificate.is_some() && made(node.certificate) >= made(certificate) {
                 return Err(Rejection::NodesChanged);
@@ -181,7 +182,7 @@ impl State {
         })?;
         let (snid, node_map_version) = (node.snid, self.node_map_version + 1);
         let changes = vec![
-            // The spent one: the name may come again, with a new id.
+            // Drop the spent token, so that the name can join again with a new SnID.
             Change::DropToken {
                 name: name.to_owned(),
             },

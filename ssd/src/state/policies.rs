@@ -11,31 +11,31 @@ use super::{Change, Outcome, Rejection, SnId, State};
 /// The metadata of a policy version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PolicyRecord {
-    /// Its version.
+    /// The policy's version number.
     pub version: u64,
-    /// Whether refusals are carried out.
+    /// Whether denials are enforced.
     pub enforcing: bool,
-    /// The document's own label.
+    /// The label in the policy document.
     pub label: String,
-    /// Comment given at apply.
+    /// The comment given when the policy was applied.
     pub comment: String,
-    /// The administrator who applied it.
+    /// The administrator who applied the policy.
     pub applied_by: String,
-    /// When, ms since 1970.
+    /// When the policy was applied, ms since 1970.
     pub applied_unix_ms: i64,
-    /// Rules of the document.
+    /// The number of rules in the document.
     pub rules: u32,
     /// Length of the image.
     pub image_bytes: u64,
     /// SHA-256 of the source.
     pub source_sha256: [u8; 32],
-    /// The version of the signers that it was checked against.
+    /// The version of the signers that the policy was verified against.
     #[serde(default)]
     pub signers_version: u64,
-    /// What it is beside being a policy.
+    /// The policy's role in confirm-or-roll-back.
     #[serde(default)]
     pub standing: Standing,
-    /// Whether a node is put in quarantine whose key may have been copied.
+    /// Whether to quarantine a node whose key may have been copied.
     #[serde(default)]
     pub quarantine: bool,
 }
@@ -43,21 +43,21 @@ pub struct PolicyRecord {
 /// The role of a policy version in confirm-or-roll-back.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Standing {
-    /// Nothing.
+    /// An ordinary policy.
     #[default]
     Plain,
-    /// It was applied to be confirmed in time.
+    /// A policy that must be confirmed before a deadline.
     Trial,
-    /// It was signed together with a trial, with what was in force before.
+    /// A rollback policy: it has the previously active content, and was signed together with the policy to confirm.
     WayBack {
-        /// The trial.
+        /// The version that this policy rolls back.
         of: u64,
-        /// Whether it has been in force.
+        /// Whether the rollback has happened.
         taken: bool,
     },
-    /// It is a trial's content for good.
+    /// A confirmation, which makes the content of a pending policy permanent.
     Confirmation {
-        /// The trial.
+        /// The version that this policy confirms.
         of: u64,
     },
 }
@@ -65,37 +65,37 @@ pub enum Standing {
 /// A point in time on the monotonic clock of one boot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deadline {
-    /// Which life.
+    /// The id of the boot.
     pub boot: String,
-    /// Milliseconds since its start.
+    /// Milliseconds since that boot.
     pub since_boot_ms: u64,
 }
 
 /// The nodes that get a policy before the others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Canary {
-    /// These.
+    /// The SnIDs of the canary nodes.
     pub nodes: BTreeSet<SnId>,
-    /// So many refusals under it take it back; 0: no number does.
+    /// The number of denials under the policy that triggers a rollback; 0: no limit.
     pub abandon_after: u64,
 }
 
-/// A policy that waits for its confirmation.
+/// A policy that awaits confirmation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pending {
-    /// Its version.
+    /// The pending policy's version.
     pub version: u64,
-    /// The version that is in force instead when the time is out.
+    /// The version of the rollback policy, which becomes active at the deadline.
     pub way_back: u64,
-    /// When it is.
+    /// The deadline for the confirmation.
     pub deadline: Deadline,
-    /// Who has it meanwhile; all, if this is none.
+    /// The nodes that get the policy before it is confirmed; none: all nodes.
     #[serde(default)]
     pub canary: Option<Canary>,
 }
 
 impl Pending {
-    /// Whether a node gets it before it is confirmed.
+    /// Whether a node gets the policy before it is confirmed.
     pub fn is_for(&self, snid: SnId) -> bool {
         let canary = self.canary.as_ref();
         canary.is_none_or(|canary| canary.nodes.contains(&snid))
@@ -105,11 +105,11 @@ impl Pending {
 /// The rollback policy and deadline of a policy that must be confirmed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trial {
-    /// What is known about its way back.
+    /// The rollback policy's metadata.
     pub way_back: PolicyRecord,
-    /// When the time to confirm it is out.
+    /// The deadline for the confirmation.
     pub deadline: Deadline,
-    /// Who gets it before it is confirmed; all, if this is none.
+    /// The nodes that get the policy before it is confirmed; none: all nodes.
     pub canary: Option<Canary>,
 }
 
@@ -119,8 +119,8 @@ impl State {
         &self.policies
     }
 
-    /// Version of the policy that the cluster is to have: the newest, but no way back that is not needed yet, nor one that
-    /// only some nodes have. 0 if there is none.
+    /// The version of the active policy: the newest one, except an unused rollback policy or a policy that only canary
+    /// nodes have. 0 if there is none.
     pub fn newest_policy(&self) -> u64 {
         match &self.pending {
             Some(pending) if pending.canary.is_some() => self.policy_before_pending(),
@@ -129,8 +129,8 @@ impl State {
         }
     }
 
-    /// Version of the policy that was in force before the one that waits to be confirmed: the newest below it, but no way
-    /// back that was not needed. 0 if there is none, or none waits.
+    /// The version that was active before the pending policy: the newest one below it, except unused rollback policies.
+    /// 0 if there is none, or no policy is pending.
     pub fn policy_before_pending(&self) -> u64 {
         let waits = self.pending.as_ref().map_or(0, |pending| pending.version);
         let unused = |record: &PolicyRecord| {
@@ -149,7 +149,7 @@ impl State {
             .map_or(0, |(version, _)| *version)
     }
 
-    /// The policy that waits for its confirmation.
+    /// The policy that awaits confirmation.
     pub fn pending(&self) -> Option<&Pending> {
         self.pending.as_ref()
     }
@@ -167,13 +167,13 @@ impl State {
                 own: self.cluster.uuid,
             });
         }
-        // Who was a signer when it was checked may be none any more.
+        // The signers may have changed since the policy was verified.
         let way_back = trial.map(|trial| &trial.way_back);
         let mut checked = iter::once(record).chain(way_back);
         if checked.any(|record| record.signers_version != self.signers.version()) {
             return Err(Rejection::Overtaken);
         }
-        // What is wrong with a confirmation that comes too late is not its version.
+        // Check this first, so that a late confirmation is rejected for being late and not for its version.
         self.check_confirms(record, confirms)?;
         let newest = self.highest_policy();
         if record.version <= newest {
@@ -204,7 +204,8 @@ impl State {
         Ok((Outcome::PolicyAdded, changes))
     }
 
-    /// Whether a policy may be added as what it is said to confirm, or as nothing of that kind.
+    /// Checks that a policy confirms the pending one and has the same source, or that it confirms nothing and no policy
+    /// is pending.
     fn check_confirms(
         &self,
         record: &PolicyRecord,
@@ -230,7 +231,7 @@ impl State {
         }
     }
 
-    /// Why a policy cannot be confirmed or taken back.
+    /// Why a policy cannot be confirmed or rolled back.
     fn not_pending(&self, version: u64) -> Rejection {
         match self.taken_back_by(version) {
             Some(way_back) => Rejection::TakenBack { version, way_back },
@@ -238,7 +239,7 @@ impl State {
         }
     }
 
-    /// The way back that is in the place of a policy.
+    /// The version of the rollback policy that replaced `version`, if it was rolled back.
     pub fn taken_back_by(&self, version: u64) -> Option<u64> {
         let way_back = self.policies.get(&version.checked_add(1)?)?;
         let taken = Standing::WayBack {
@@ -248,14 +249,14 @@ impl State {
         (way_back.standing == taken).then_some(way_back.version)
     }
 
-    /// The policy by which a trial was confirmed.
+    /// The version of the policy that confirmed `version`, if it was confirmed.
     pub fn confirmed_by(&self, version: u64) -> Option<u64> {
-        // Nothing else comes after a way back as long as its trial waits.
+        // While a policy is pending, only its confirmation can follow its rollback policy.
         let (next, record) = self.policies.range(version.checked_add(2)?..).next()?;
         (record.standing == Standing::Confirmation { of: version }).then_some(*next)
     }
 
-    /// The way back from a trial of this version, as it is kept.
+    /// Checks the rollback policy for `version`, and returns the record to store.
     fn way_back(&self, version: u64, trial: &Trial) -> Result<PolicyRecord, Rejection> {
         let in_force = self
             .policies

@@ -1,5 +1,5 @@
-//! Nodes that the cluster holds off for a while: they stay members, keep name, SnID and addresses, and nobody talks to them.
-//! Whoever asks for those that do belong to the cluster's traffic asks for [`State::admitted`].
+//! Quarantined nodes: they stay members and keep their name, SnID and addresses, but no other node talks to them.
+//! [`State::admitted`] lists the nodes that do take part in the cluster's traffic.
 
 use std::collections::BTreeSet;
 
@@ -7,28 +7,28 @@ use serde::{Deserialize, Serialize};
 
 use super::{Change, Node, Outcome, Rejection, SnId, State};
 
-/// Longest reason that is kept, in bytes.
+/// The maximum length of a quarantine's reason, in bytes.
 pub const MAX_REASON: usize = 500;
 
-/// Why a node is held off.
+/// When, why and by whom a node was quarantined.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quarantine {
-    /// Since when, ms since 1970.
+    /// When the quarantine began, ms since 1970.
     pub since_unix_ms: i64,
-    /// The administrator, or the policy that wants it so.
+    /// The administrator or the policy that quarantined the node.
     pub by: String,
-    /// What he said of it; may be empty.
+    /// The reason given; may be empty.
     pub reason: String,
-    /// Whether it has joined again since, with a new key and all that is demanded of it.
+    /// Whether the node has re-enrolled during the quarantine, with a new key and meeting all its requirements.
     #[serde(default)]
     pub joined_again: bool,
-    /// The newest epoch of label keys that it may have got; 0: not known.
+    /// The newest epoch of label keys that the node may have received; 0: unknown.
     #[serde(default)]
     pub key_epoch: u32,
 }
 
 impl State {
-    /// The members that are not in quarantine: who is to know each other, to have keys, and to be waited for.
+    /// The members that are not quarantined. Only these are in the node map, get keys, and are waited for.
     pub fn admitted(&self) -> impl Iterator<Item = &Node> {
         let nodes = self.nodes.values();
         nodes.filter(|node| node.quarantine.is_none())
@@ -40,7 +40,7 @@ impl State {
         node.filter(|node| node.quarantine.is_none())
     }
 
-    /// The SnIDs that were given out, and are neither those of admitted nodes nor kept for who is to join.
+    /// The assigned SnIDs that neither belong to admitted nodes nor are reserved for nodes that have yet to join.
     pub fn revoked(&self) -> Vec<SnId> {
         let kept = self.tokens.values().filter(|token| !token.spent);
         let kept: BTreeSet<SnId> = kept.map(|token| token.snid).collect();
@@ -51,8 +51,9 @@ impl State {
         self.used_snids.iter().copied().filter(is_revoked).collect()
     }
 
-    /// How often the label keys have to be changed until those are void that a node had which has joined again in its quarantine.
-    /// Kernels believe two epochs. With its former certificate it would fetch new keys anyway.
+    /// How many key rotations are still needed to revoke the label keys of a node that re-enrolled during its
+    /// quarantine. Kernels accept two epochs. For other nodes this is 0: their former certificate would fetch new keys
+    /// anyway.
     pub fn rotations_before_restoring(&self, name: &str) -> u32 {
         let held = self
             .node_named(name)
@@ -65,7 +66,7 @@ impl State {
         })
     }
 
-    /// Holds a node off, or takes it back. Who is in quarantine already stays there for the first reason.
+    /// Quarantines a node, or restores it. A node that is already quarantined keeps its first reason.
     pub(super) fn set_quarantine(
         &self,
         name: &str,
@@ -79,7 +80,7 @@ impl State {
         if node.demands.machine.is_some() {
             let name = name.to_owned();
             match (&node.quarantine, quarantine) {
-                // Whoever was on it may have had evidence made for a token that lay there.
+                // An intruder on the node may have had attestation evidence made for a token that was stored there.
                 (None, Some(_)) => changes.push(Change::DropToken { name }),
                 (Some(held), None) if !held.joined_again => {
                     return Err(Rejection::NotAttested { name });

@@ -8,7 +8,7 @@ use super::administrators::AdministratorsCommand;
 use super::servers::ServersCommand;
 use super::{Change, Command, Outcome, Rejection, State};
 
-/// How many receipts are kept. Part of the format.
+/// How many receipts are kept. Changing this needs a new store format.
 pub const KEPT: u64 = 1024;
 
 /// The outcome of a request that was carried out.

@@ -21,29 +21,29 @@ pub enum Rejection {
          with `dsictl node join-token {name} --again`"
     )]
     NameTaken {
-        /// The name.
+        /// The requested name.
         name: String,
-        /// The member's id.
+        /// The member's SnID.
         snid: SnId,
     },
-    /// The id belongs, or once belonged, to somebody.
+    /// The SnID is assigned, or was assigned before.
     #[error(
         "SnID {snid} was assigned before and cannot be reused; omit it to let the server choose one"
     )]
     SnIdUsed {
-        /// The id.
+        /// The requested SnID.
         snid: SnId,
     },
-    /// The id is none.
+    /// The SnID is out of range.
     #[error("invalid SnID {snid}: must be 1 to {MAX_SNID}")]
     SnIdRange {
-        /// The id.
+        /// The requested SnID.
         snid: SnId,
     },
-    /// All ids have been given out.
+    /// All SnIDs have been assigned.
     #[error("all {MAX_SNID} SnIDs have been assigned")]
     SnIdsExhausted,
-    /// Its manager has come by a newer one.
+    /// The node's manager has already used a newer certificate.
     #[error(
         "this certificate of node `{name}` is superseded: a newer one has been used; if the node was restored to an \
          earlier state, re-enrol it with `dsictl node join-token {name} --again`; otherwise its key was copied"
@@ -52,7 +52,7 @@ pub enum Rejection {
         /// The node's name.
         name: String,
     },
-    /// It was not renewed in time.
+    /// The node's certificate was not renewed in time.
     #[error(
         "the certificate of node `{name}` expired at {at}; re-enrol the node with `dsictl node join-token {name} \
          --again`"
@@ -60,7 +60,7 @@ pub enum Rejection {
     CertificateEnded {
         /// The node's name.
         name: String,
-        /// When it ended, RFC 3339.
+        /// When the certificate expired, RFC 3339.
         at: String,
     },
     /// There is no such token.
@@ -69,139 +69,139 @@ pub enum Rejection {
         /// The name that was claimed.
         name: String,
     },
-    /// A node joined with it before.
+    /// A node has already joined with the token.
     #[error(
         "the join token for `{name}` was already used; create another with `dsictl node join-token`"
     )]
     TokenSpent {
-        /// The name.
+        /// The name that the token is for.
         name: String,
     },
-    /// It came too late.
+    /// The token has expired.
     #[error(
         "the join token for `{name}` has expired; create another with `dsictl node join-token`"
     )]
     TokenExpired {
-        /// The name.
+        /// The name that the token is for.
         name: String,
     },
-    /// An administrator has to let it in, and has not.
+    /// The node needs an administrator's approval and does not have it.
     #[error(
         "this node was not approved as `{name}`, and another machine has since presented the same token; create a new \
          token, and find out who else has this one"
     )]
     NotApproved {
-        /// The name.
+        /// The name that the node claims.
         name: String,
     },
-    /// It calls from an address that is not its own.
+    /// The node connects from an address that its token does not allow.
     #[error(
         "node `{name}` is not allowed to connect from {from}; if that is the node's address, create a new token with a \
          different `--from` and the other options unchanged (add `--again` if it is already a member)"
     )]
     OtherSource {
-        /// The name.
+        /// The node's name.
         name: String,
-        /// The address.
+        /// The source address of the connection.
         from: String,
     },
-    /// It has not proved since its quarantine which machine it is.
+    /// The node has not proved its machine identity since it was quarantined.
     #[error(
         "node `{name}` must prove its machine identity again; run `dsictl node join-token {name} --again`, run `smd \
          join` on the node, then restore it"
     )]
     NotAttested {
-        /// The name.
+        /// The node's name.
         name: String,
     },
-    /// There is nobody to be let in.
+    /// No node awaits approval under this name.
     #[error(
         "no node is awaiting approval as `{name}` (see `dsictl node list`); a node awaits approval while it runs `smd \
          join` with a token created with `--approval`"
     )]
     NobodyWaits {
-        /// The name.
+        /// The name that the administrator gave.
         name: String,
     },
-    /// It is not the one that the administrator means.
+    /// The waiting node's key does not match the one that the administrator gave.
     #[error(
         "the node awaiting approval as `{name}` has the key {key}; if `smd join` on the node shows the same key, pass \
          it or at least its first 16 digits; otherwise another machine has presented the token"
     )]
     OtherKey {
-        /// The name.
+        /// The waiting node's name.
         name: String,
-        /// The hash of its key.
+        /// The hash of the waiting node's key.
         key: String,
     },
-    /// An administrator gave the token's holder another id while he joined.
+    /// An administrator changed the token's SnID while the node was joining.
     #[error(
         "the SnID of `{name}` was changed to {snid} during the join; join again with the same token"
     )]
     SnIdMoved {
-        /// The name.
+        /// The node's name.
         name: String,
-        /// The id now.
+        /// The new SnID.
         snid: SnId,
     },
-    /// No token waits for a node of this name.
+    /// No node or unspent token has this name.
     #[error("no node or unused join token is named `{name}`")]
     NoSuchName {
-        /// The name.
+        /// The name that was not found.
         name: String,
     },
     /// There is no node of this name.
     #[error("node `{name}` not found; see `dsictl node list`")]
     NoSuchNode {
-        /// The name.
+        /// The name that was not found.
         name: String,
     },
-    /// The node has joined: its id is in its certificate and in its peers' kernels.
+    /// The node has joined, so its SnID is in its certificate and in its peers' kernels.
     #[error(
         "node `{name}` has already joined, and its certificate is bound to SnID {snid}; an SnID can be set only before \
          the node joins"
     )]
     AlreadyJoined {
-        /// The name.
+        /// The node's name.
         name: String,
-        /// Its id.
+        /// The node's SnID.
         snid: SnId,
     },
-    /// A node without address cannot be recognised by others.
+    /// The node has too many addresses, or none by which other nodes could recognise it.
     #[error("a node needs 1 to {MAX_ADDRESSES} addresses, not {count}")]
     AddressCount {
-        /// How many were given.
+        /// How many addresses were given.
         count: usize,
     },
-    /// The address names no single host.
+    /// The address is not a unicast address that other nodes can reach.
     #[error(
         "other nodes cannot reach this node at {address}; specify another address with `smd join --address`"
     )]
     AddressUnusable {
-        /// The address.
+        /// The rejected address.
         address: IpAddr,
     },
-    /// The address belongs to somebody else.
+    /// The address belongs to another node.
     #[error("address {address} belongs to node `{owner}`")]
     AddressTaken {
-        /// The address.
+        /// The rejected address.
         address: IpAddr,
-        /// Its owner.
+        /// The name of the node that has the address.
         owner: String,
     },
-    /// One change of keys at a time.
+    /// Another key rotation is still in progress.
     #[error(
         "the key rotation to epoch {epoch} is in progress, and these nodes do not have the new keys yet: {}; wait, \
          remove them with `dsictl node remove`, or continue without them with `dsictl key rotate --force`",
         names.join(", ")
     )]
     RotationUnderWay {
-        /// The epoch that is being handed out.
+        /// The epoch that is being distributed.
         epoch: u32,
-        /// Who does not have its keys.
+        /// The nodes that do not have that epoch's keys yet.
         names: Vec<String>,
     },
-    /// Somebody still depends on the keys that the change would retire.
+    /// Some nodes still depend on the keys that the rotation would retire.
     #[error(
         "keys older than epoch {epoch} are still in use because of these nodes: {}; wait for them to reconnect, remove \
          them with `dsictl node remove`, or use `dsictl key rotate --force` to cut them off until they reconnect",
@@ -210,19 +210,19 @@ pub enum Rejection {
     KeysInUse {
         /// The epoch in use.
         epoch: u32,
-        /// Who lags.
+        /// The nodes that keep the older keys in use.
         names: Vec<String>,
     },
-    /// Another administrator came between.
+    /// Another administrator changed the roots concurrently.
     #[error("the root certificates were changed concurrently; see `dsictl ca ls`")]
     RootsChanged,
-    /// A node came between.
+    /// A node joined or renewed its certificate concurrently.
     #[error("the node list was changed concurrently; try again")]
     NodesChanged,
     /// All epochs have been used.
     #[error("key epochs are exhausted: {0} is the last")]
     EpochsExhausted(u32),
-    /// The policy is not newer.
+    /// The policy's version is not higher than the newest one.
     #[error(
         "policy version {offered} is not higher than the cluster's newest version ({newest}); use a higher version"
     )]
@@ -232,71 +232,71 @@ pub enum Rejection {
         /// Newest version.
         newest: u64,
     },
-    /// A policy has to be confirmed or taken back first.
+    /// The pending policy must be confirmed or rolled back first.
     #[error(
         "policy {version} is awaiting confirmation; run `dsictl policy confirm` or `dsictl policy rollback`, then try \
          again"
     )]
     Unconfirmed {
-        /// Its version.
+        /// The pending policy's version.
         version: u64,
     },
-    /// The time was out, or an administrator has taken it back.
+    /// The policy has been rolled back, automatically or by an administrator.
     #[error(
         "policy {version} was rolled back: policy {way_back} restored the previous policy; `dsictl policy rollback \
          {version}` reapplies {version} under a new version"
     )]
     TakenBack {
-        /// The version that was to be confirmed or taken back.
+        /// The version that was to be confirmed or rolled back.
         version: u64,
-        /// Its way back.
+        /// The version of its rollback policy.
         way_back: u64,
     },
-    /// Nobody waits for this.
+    /// The policy is not awaiting confirmation.
     #[error("policy {version} is not awaiting confirmation")]
     NotPending {
-        /// The version.
+        /// The version that the request named.
         version: u64,
     },
-    /// A way back is the next version.
+    /// A rollback policy must have the version that directly follows its policy's.
     #[error("the rollback policy for policy {version} must be version {}, not {found}", .version.saturating_add(1))]
     WayBackVersion {
-        /// The policy.
+        /// The version of the policy to confirm.
         version: u64,
-        /// The version of its way back.
+        /// The version that its rollback policy has.
         found: u64,
     },
-    /// A way back leads to what is in force.
+    /// A rollback policy must have the same source as the active policy.
     #[error("the rollback policy does not match the active policy (version {in_force}); try again")]
     WayBackElsewhere {
-        /// The policy in force.
+        /// The active policy's version.
         in_force: u64,
     },
-    /// There is nothing to go back to.
+    /// There is no policy to roll back to.
     #[error(
         "there is no policy to roll back to; apply the first policy without `--confirm-within`, in permissive mode if \
          it must not deny anything"
     )]
     NoWayBack,
-    /// A confirmation says the same again.
+    /// A confirmation must have the same source as the pending policy.
     #[error("the confirming policy does not match policy {version}")]
     ConfirmsOther {
-        /// The policy that waits.
+        /// The pending policy's version.
         version: u64,
     },
-    /// The change of the signers is not believed.
+    /// The change of the signers failed verification.
     #[error(transparent)]
     Signers(Box<SignersError>),
-    /// A policy was applied while the signers were about to change, or the other way round.
+    /// The signers or the policies changed between the check of a request and its commit.
     #[error("the active policy or its signers were changed concurrently; try again")]
     Overtaken,
-    /// What is wished of the servers cannot be.
+    /// The change to the servers is rejected.
     #[error(transparent)]
     Servers(ServersRejection),
-    /// What is wished of the administrators cannot be.
+    /// The change to the administrators is rejected.
     #[error(transparent)]
     Administrators(AdministratorsRejection),
-    /// The network cannot be changed like this.
+    /// The change to the network state is rejected.
     #[error(transparent)]
     Network(#[from] NetworkRejection),
     /// The audit level cannot be set.
@@ -311,13 +311,13 @@ pub enum Rejection {
     /// A client gave two requests the same id.
     #[error("request id {id} was already used for a different request; use a new one")]
     RequestIdReused {
-        /// The id.
+        /// The reused request id.
         id: Uuid,
     },
-    /// Who wishes it may not.
+    /// The client is not authorized for the command.
     #[error(transparent)]
     NotAllowed(NotAllowed),
-    /// The policy is for somebody else.
+    /// The policy is for another cluster.
     #[error("the policy is for cluster {offered}, but this is cluster {own}")]
     ForeignCluster {
         /// Cluster in the policy's header.

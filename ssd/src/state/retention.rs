@@ -23,7 +23,7 @@ impl State {
         Ok((Outcome::Noted, changes))
     }
 
-    /// Drops the versions that are not among the newest `keep` once so many are `added`.
+    /// Drops the versions that are not among the newest `keep` after `added` new ones are stored.
     pub(super) fn excess_policies(&self, keep: Option<u32>, added: usize) -> Option<Change> {
         let excess = (self.policies.len() + added).checked_sub(keep? as usize)?;
         let before = *self.policies.keys().nth(excess)?;

@@ -12,19 +12,19 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
-    /// Looks, and changes nothing.
+    /// Reads, and changes nothing.
     Read,
-    /// Keeps the nodes going: admits, numbers and expels them, changes their keys and phases.
+    /// Manages nodes: enrols, numbers and removes them, and changes their keys and phases.
     Operate,
-    /// Applies policies and takes them back.
+    /// Applies policies and rolls them back.
     Policy,
-    /// Says who is to be trusted: administrators, servers, and who signs policies.
+    /// Manages trust: administrators, servers and policy signers.
     SecurityOfficer,
     /// Submits the alarms of an external detector. Releases without network settings cannot decode it.
     Ids,
 }
 
-/// A word that is no role.
+/// The error for an unknown role name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("unknown role `{}`; the roles are {}", .0.escape_debug(), named(&Role::GRANTABLE.into()))]
 pub struct NoRole(String);
@@ -47,7 +47,7 @@ impl Role {
         Self::Ids,
     ];
 
-    /// As it is written.
+    /// The role's name, as administrators type it.
     pub fn name(self) -> &'static str {
         match self {
             Self::Read => "read",
@@ -75,7 +75,7 @@ impl FromStr for Role {
     }
 }
 
-/// Roles in words.
+/// Formats roles as a comma-separated list.
 pub fn named(roles: &BTreeSet<Role>) -> String {
     let names: Vec<&str> = roles.iter().map(|role| role.name()).collect();
     match names.as_slice() {
@@ -84,7 +84,7 @@ pub fn named(roles: &BTreeSet<Role>) -> String {
     }
 }
 
-/// The role that each method of the administrators' service takes.
+/// The role that each method of the administrators' service requires.
 const METHODS: [(&str, Role); 36] = [
     ("AddRoot", Role::SecurityOfficer),
     ("ApplyPolicy", Role::Policy),
@@ -124,7 +124,7 @@ const METHODS: [(&str, Role); 36] = [
     ("TakePolicyBack", Role::Policy),
 ];
 
-/// The same for the services of audit.proto. No two services have a method of the same name.
+/// The required roles for the services of audit.proto. No two services have a method of the same name.
 const AUDIT_METHODS: [(&str, Role); 11] = [
     ("AcknowledgeAlarms", Role::Operate),
     ("Capture", Role::SecurityOfficer),
@@ -139,13 +139,13 @@ const AUDIT_METHODS: [(&str, Role); 11] = [
     ("SubmitAlarm", Role::Ids),
 ];
 
-/// The same for the service of identity.proto.
+/// The required roles for the service of identity.proto.
 const IDENTITY_METHODS: [(&str, Role); 2] = [
     ("ListIdentities", Role::Read),
     ("RotateIdentities", Role::SecurityOfficer),
 ];
 
-/// The role that a method takes.
+/// The role that a method requires.
 pub fn needed(method: &str) -> Option<Role> {
     let mut all = METHODS
         .iter()

@@ -1,5 +1,5 @@
-//! Which servers the cluster has, and who may become one. Who of them leads and votes is no decision of the cluster's, but
-//! the store's.
+//! The cluster's servers and their join tokens. Which server leads and which ones vote is not part of this state: the
+//! store decides that.
 
 use std::collections::BTreeMap;
 
@@ -9,25 +9,25 @@ use subtle::ConstantTimeEq as _;
 
 use super::Outcome;
 
-/// Names a server in the group; never given out twice.
+/// A server's id in the Raft group; never reused.
 pub type ServerId = u64;
 
-/// Id of the server that a cluster begins with.
+/// The id of a cluster's first server.
 pub const FIRST_SERVER: ServerId = 1;
 
 /// A server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Server {
-    /// Its name, as in its certificate.
+    /// The server's name, as in its certificate.
     pub name: String,
-    /// Where everybody reaches it; an arbiter only the servers.
+    /// The address at which clients and other servers reach the server. Only servers connect to an arbiter.
     pub address: ServerAddress,
-    /// It votes, keeps what it cannot read, and serves nobody.
+    /// Whether the server is an arbiter, which votes, stores the state encrypted, and serves no clients.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub arbiter: bool,
 }
 
-/// Lets a server join, once. Only the secret's hash is known.
+/// A single-use token that enrols a server. Only the secret's hash is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Token {
     hash: [u8; 32],
@@ -37,70 +37,71 @@ struct Token {
     arbiter: bool,
 }
 
-/// The servers, and the tokens for more.
+/// The servers, and the tokens that enrol new ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Servers {
     members: BTreeMap<ServerId, Server>,
     tokens: BTreeMap<String, Token>,
-    /// The highest id ever given out.
+    /// The highest server id ever assigned.
     last: ServerId,
 }
 
-/// A change of who is a server.
+/// A change to the set of servers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServersCommand {
-    /// Lets a server of this name join once; an earlier token for the name is worthless.
+    /// Creates a single-use join token for a server. It replaces an earlier token for the same name.
     CreateToken(NewToken),
-    /// The same for an arbiter. Another command, so that a release that knows no arbiters does not take it for a server.
+    /// Creates a join token for an arbiter. It is a separate command, so that a release without arbiters does not
+    /// mistake the token for a server's.
     CreateArbiterToken(NewToken),
-    /// Spends a token.
+    /// Spends a token and enrols its server.
     Join {
         /// The name that the server claims.
         name: String,
-        /// SHA-256 of the secret that it presents.
+        /// SHA-256 of the secret that the server presents.
         hash: [u8; 32],
-        /// Where it will be reached.
+        /// The address at which the server will be reachable.
         address: ServerAddress,
-        /// Now.
+        /// The current time, ms since 1970.
         now_unix_ms: i64,
     },
-    /// Takes a server out.
+    /// Removes a server.
     Remove {
-        /// Its name.
+        /// The server's name.
         name: String,
     },
 }
 
-/// What lets a server join.
+/// The parameters of a new join token for a server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewToken {
-    /// The name.
+    /// The name that the server will have.
     pub name: String,
     /// SHA-256 of the secret.
     pub hash: [u8; 32],
-    /// When it expires.
+    /// When the token expires.
     pub expires_unix_ms: i64,
-    /// The administrator.
+    /// The administrator who created the token.
     pub created_by: String,
-    /// Now.
+    /// The current time, ms since 1970.
     pub now_unix_ms: i64,
 }
 
-/// Why that may not be.
+/// Why a [`ServersCommand`] is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ServersRejection {
-    /// There is one.
+    /// A server with this name already exists.
     #[error("server `{name}` already exists; see `dsictl server ls`")]
     NameTaken {
-        /// The name.
+        /// The existing server's name.
         name: String,
     },
-    /// Two servers cannot be at one place.
+    /// Another server has the same address.
     #[error("address {address} belongs to server `{owner}`")]
     AddressTaken {
-        /// The address.
+        /// The rejected address.
         address: ServerAddress,
-        /// Whose it is.
+        /// The name of the server that has the address.
         owner: String,
     },
     /// There is no such token.
@@ -111,37 +112,37 @@ pub enum ServersRejection {
         /// The name that was claimed.
         name: String,
     },
-    /// It came too late.
+    /// The token has expired.
     #[error("the token for server `{name}` has expired; create another with `dsictl server add`")]
     TokenExpired {
-        /// The name.
+        /// The name that the token is for.
         name: String,
     },
-    /// There is none.
+    /// No server has this name.
     #[error("server `{name}` not found; see `dsictl server ls`")]
     NoSuchServer {
-        /// The name.
+        /// The name that was not found.
         name: String,
     },
-    /// More than one would be of no use.
+    /// The cluster has an arbiter, and a second one would not help.
     #[error(
         "the cluster already has an arbiter, `{name}`, and a second would not help; to replace it, first run `dsictl \
          server remove {name}`"
     )]
     ArbiterThere {
-        /// Its name.
+        /// The existing arbiter's name.
         name: String,
     },
-    /// A cluster needs one, and an arbiter cannot go on alone.
+    /// The last server cannot be removed, because an arbiter cannot run the cluster alone.
     #[error("`{name}` is the cluster's only server; add another one first")]
     LastServer {
-        /// Its name.
+        /// The last server's name.
         name: String,
     },
 }
 
 impl Servers {
-    /// Those of a new cluster.
+    /// The servers of a new cluster: only `first`.
     pub fn founded_by(first: Server) -> Self {
         Self {
             members: BTreeMap::from([(FIRST_SERVER, first)]),
@@ -155,13 +156,13 @@ impl Servers {
         &self.members
     }
 
-    /// Where managers and administrators find those that serve them.
+    /// The addresses of the servers that serve managers and administrators, which excludes arbiters.
     pub fn addresses(&self) -> impl Iterator<Item = &ServerAddress> {
         let serving = self.members.values().filter(|server| !server.arbiter);
         serving.map(|server| &server.address)
     }
 
-    /// Only this one of them; none if it is not there.
+    /// A copy with only the server `id`, and no tokens; none if that server is not a member.
     pub fn alone(&self, id: ServerId) -> Option<Self> {
         let server = self.members.get(&id)?.clone();
         Some(Self {
@@ -171,7 +172,7 @@ impl Servers {
         })
     }
 
-    /// Only this one, which is new, and its id.
+    /// Replaces all servers with a new one. Returns its id and the new set.
     pub fn anew(&self, server: Server) -> (ServerId, Self) {
         let last = self.last + 1;
         let anew = Self {
@@ -182,7 +183,7 @@ impl Servers {
         (last, anew)
     }
 
-    /// The same, without what an administrator has made for others.
+    /// A copy without the tokens that this administrator created.
     pub(super) fn without_tokens_of(&self, administrator: &str) -> Self {
         let mut after = self.clone();
         after
@@ -191,7 +192,7 @@ impl Servers {
         after
     }
 
-    /// Whether a server was here once and is no more.
+    /// Whether the server with this id has been removed.
     pub fn has_left(&self, id: ServerId) -> bool {
         id <= self.last && !self.members.contains_key(&id)
     }
@@ -210,7 +211,7 @@ impl Servers {
             .map(|(id, server)| (*id, server))
     }
 
-    /// Checks a token without spending it; whether it is for an arbiter.
+    /// Checks a token without spending it. Returns whether it is for an arbiter.
     pub fn check_token(
         &self,
         name: &str,
@@ -229,7 +230,7 @@ impl Servers {
         }
     }
 
-    /// Says what a command makes of the servers.
+    /// Returns a command's outcome, and the servers after it.
     pub(super) fn decide(
         &self,
         command: &ServersCommand,
@@ -298,7 +299,7 @@ impl Servers {
         Ok(())
     }
 
-    /// Whether there is room for a server, or an arbiter, of this name.
+    /// Checks that the name is free and, for an arbiter, that the cluster has none yet.
     fn check_free(&self, name: &str, arbiter: bool) -> Result<(), ServersRejection> {
         if self.named(name).is_some() {
             return Err(ServersRejection::NameTaken {
@@ -417,7 +418,7 @@ mod tests {
         let last = refused(remove("a"));
         assert!(matches!(last, ServersRejection::LastServer { .. }));
 
-        // A server joins as one.
+        // A server's token still enrols a full server.
         let servers = servers.decide(&join("d", 7, "d.example", 2)).unwrap().1;
         assert!(!servers.named("d").unwrap().1.arbiter);
         let serving: Vec<_> = servers.addresses().collect();

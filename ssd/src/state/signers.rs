@@ -7,13 +7,13 @@ use dsi_engine::SignerSet;
 use super::{Change, Outcome, Rejection, State};
 
 impl State {
-    /// Who signs the policies.
+    /// The current policy signers.
     pub fn signers(&self) -> &Signers {
         &self.signers
     }
 
-    /// The policy in force is to stay believed by nodes that do not have it yet, and no other one: a way back that is
-    /// signed already would not be. So nothing may wait for its confirmation.
+    /// Replaces the signers. Of the policies already signed, only the active one stays trusted by nodes that do not
+    /// have it yet. A rollback policy would not, so no policy may be awaiting confirmation.
     pub(super) fn change_signers(
         &self,
         change: &SignerChange,

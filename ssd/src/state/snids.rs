@@ -8,7 +8,7 @@ pub type SnId = u32;
 /// Largest valid [`SnId`].
 pub const MAX_SNID: SnId = 65_535;
 
-/// So many SnIDs may have been given out since a backup was made.
+/// How many SnIDs a restore skips, because they may have been assigned since the backup was made.
 const SNID_GAP: SnId = 1_000;
 
 impl State {
@@ -22,8 +22,8 @@ impl State {
         Ok(snid)
     }
 
-    /// An id that, once it is used, keeps those below from being given out by themselves: after a backup that is not the newest,
-    /// nodes may have them that nobody remembers.
+    /// The SnID that a restore marks as used, so that automatic assignment continues above it. Lower ones may belong to
+    /// nodes that joined after the backup was made.
     pub fn skip_snids(&self) -> Option<SnId> {
         let far = self.used_snids.last().copied().unwrap_or(0) + SNID_GAP;
         (far <= MAX_SNID).then_some(far)

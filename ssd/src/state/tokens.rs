@@ -7,7 +7,7 @@ use super::approval::Approval;
 use super::demands::Demands;
 use super::{Change, Node, Outcome, Rejection, SnId, State};
 
-/// How long a spent or expired token is remembered, so that its bearer gets a precise answer.
+/// How long a token is kept after its expiry, spent or not, so that a node that presents it gets a precise error.
 pub(super) const TOKEN_MEMORY_MS: i64 = 7 * 24 * 60 * 60 * 1000;
 
 /// A join token, of which only the hash is known.
@@ -15,18 +15,18 @@ pub(super) const TOKEN_MEMORY_MS: i64 = 7 * 24 * 60 * 60 * 1000;
 pub struct Token {
     /// SHA-256 of the secret.
     pub hash: [u8; 32],
-    /// The id that the node will get.
+    /// The SnID that the node will get.
     pub snid: SnId,
-    /// When it expires, ms since 1970.
+    /// When the token expires, ms since 1970.
     pub expires_unix_ms: i64,
-    /// The administrator who made it.
+    /// The administrator who created the token.
     pub created_by: String,
-    /// Whether a node has joined with it.
+    /// Whether a node has joined with the token.
     pub spent: bool,
     /// Whether an administrator has to approve the node.
     #[serde(default)]
     pub approval: Approval,
-    /// What else is asked of the node.
+    /// Further requirements that the node must meet.
     #[serde(default)]
     pub demands: Demands,
 }
@@ -37,7 +37,7 @@ impl State {
         self.tokens.get(name)
     }
 
-    /// Checks a token without spending it; gives the id that it stands for.
+    /// Checks a token without spending it. Returns the SnID that it reserves.
     pub fn check_token(
         &self,
         name: &str,
@@ -61,7 +61,7 @@ impl State {
         Ok(token.snid)
     }
 
-    /// The id that a new token is for: that of the member, if it is to let one in again.
+    /// The SnID for a new token. A token that re-enrols a member gets the member's SnID.
     pub(super) fn snid_of_token(
         &self,
         name: &str,
@@ -78,7 +78,7 @@ impl State {
             None if again => return Err(Rejection::NoSuchNode { name: owned() }),
             None => {}
         }
-        // An id whose token no node has used is still this name's: a second token does not burn a second id.
+        // An unspent token's SnID stays reserved for its name, so a second token does not use up a second SnID.
         let reserved = self
             .tokens
             .get(name)
@@ -100,7 +100,7 @@ impl State {
             return Ok(demands.after(&node.demands));
         }
         if !demands.addresses.is_empty() {
-            // Told to who can mend it.
+            // Check the addresses now, so that the error reaches the administrator, who can fix it.
             self.usable_addresses(&demands.addresses)?;
         }
         Ok(demands.clone())

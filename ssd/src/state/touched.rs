@@ -4,13 +4,13 @@ use std::collections::{BTreeSet, VecDeque};
 
 use super::{SnId, State};
 
-/// Changes that are remembered.
+/// How many changes of nodes are kept.
 const KEPT: usize = 4096;
 
 /// The recently changed nodes. This is a hint that is not stored and affects no decision, so all values are equal.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Touched {
-    /// Each with the version of the node map before its change, the newest last.
+    /// Each changed node, with the version of the node map before its change; the newest last.
     nodes: VecDeque<(u64, SnId)>,
     /// The oldest version since which `nodes` is complete.
     complete_since: u64,

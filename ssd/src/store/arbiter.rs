@@ -24,10 +24,11 @@ use crate::error::StoreError;
 use crate::state::Cluster;
 use crate::state::servers::ServerId;
 
-/// How often a server looks whether the arbiter wants the state. It says so at each sign of life, also for some time after it has got it.
+/// How often the leader checks whether the arbiter wants a snapshot. The arbiter asks in each heartbeat response, and
+/// keeps asking for a short time after it has received one.
 const LOOK: Duration = Duration::from_secs(3);
 
-/// A store that an arbiter shares with the servers.
+/// An arbiter's member of the replicated store.
 pub struct ArbiterStore {
     disk: Arc<Disk>,
     raft: Raft,
@@ -37,12 +38,12 @@ pub struct ArbiterStore {
 }
 
 impl ArbiterStore {
-    /// Makes the store of an arbiter that has joined. The servers will tell it everything, sealed.
+    /// Creates the empty store of an arbiter that has joined. The servers will replicate everything to it, encrypted.
     pub fn create(path: &Path, cluster: &Cluster, id: ServerId) -> Result<(), StoreError> {
         Disk::create(path, cluster, &InitialState::Arbiter(id))
     }
 
-    /// Opens an existing store and takes part in the group.
+    /// Opens an existing store and starts Raft.
     pub async fn open(
         path: &Path,
         tls: Arc<ClientConfig>,
@@ -70,7 +71,7 @@ impl ArbiterStore {
         })
     }
 
-    /// The service for the servers.
+    /// The gRPC service that the servers call.
     pub fn peers(&self) -> PeersService {
         PeersService {
             raft: self.raft.clone(),
@@ -81,7 +82,7 @@ impl ArbiterStore {
         }
     }
 
-    /// The cluster that it belongs to.
+    /// The UUID of the arbiter's cluster.
     pub fn cluster(&self) -> Uuid {
         self.disk.state().read().cluster().uuid
     }
@@ -91,7 +92,7 @@ impl ArbiterStore {
         self.network.renew(credentials);
     }
 
-    /// The server that leads, as far as this arbiter knows.
+    /// The current leader, if this arbiter knows it and it is a server.
     pub fn leader(&self) -> Option<Peer> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
@@ -108,23 +109,23 @@ impl ArbiterStore {
     /// Returns when the store has failed, for a reason that was logged.
     pub async fn failed(&self) {
         let mut metrics = self.raft.metrics();
-        // If nobody tells any more, it has stopped.
+        // If the channel is closed, Raft has stopped too.
         let _ = metrics
             .wait_for(|metrics| metrics.running_state.is_err())
             .await;
     }
 
-    /// Lets go of the file.
+    /// Stops Raft, which releases the database file.
     pub async fn close(&self) {
         self.standing_in.abort();
-        // It is over in either case.
+        // Raft has stopped even if this returns an error.
         let _ = self.raft.shutdown().await;
     }
 }
 
 /// What a server does for an arbiter.
 impl GroupStore {
-    /// Sends an arbiter the state when its log has become long, whenever this server leads.
+    /// While this server is the leader, sends an arbiter a snapshot whenever its log has grown long.
     pub async fn keep_arbiter(&self) {
         let mut standing = self.standing();
         while standing

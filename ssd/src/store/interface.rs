@@ -16,16 +16,16 @@ use crate::state::{Command, Outcome, Rejection, State, format};
 /// Files of a policy as they were applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PolicyFiles {
-    /// What is enforced.
+    /// The compiled image that the kernel enforces.
     pub image: Vec<u8>,
-    /// The XML.
+    /// The XML source.
     pub source: Vec<u8>,
     /// Detached CMS over the image, DER.
     pub signature: Vec<u8>,
 }
 
 impl PolicyFiles {
-    /// As those of the policy of this version.
+    /// Borrows the files as the parts of policy `version`.
     pub fn parts(&self, version: u64) -> Parts<'_> {
         Parts {
             version,
@@ -46,14 +46,15 @@ impl From<PolicyBundle> for PolicyFiles {
     }
 }
 
-/// The files that a command brings.
+/// The policy files that accompany a command.
 #[derive(Clone, Debug)]
 pub struct NewFiles {
-    /// Of the policy.
+    /// The files of the new policy.
     pub policy: Arc<PolicyFiles>,
-    /// Of its way back, if it has to be confirmed.
+    /// The files of the rollback policy, if the new policy must be confirmed.
     pub way_back: Option<Arc<PolicyFiles>>,
-    /// None, or for each of these what was seen to make it of a stored policy. The store may keep these instead.
+    /// Empty, or for each of these policies a verified delta from a stored policy. The store may keep the deltas
+    /// instead of the files.
     pub deltas: Vec<PolicyDelta>,
 }
 
@@ -70,10 +71,10 @@ impl From<PolicyFiles> for NewFiles {
 /// Why a command was not committed.
 #[derive(Debug, thiserror::Error)]
 pub enum ProposeError {
-    /// The cluster's state does not allow it.
+    /// The state machine rejected the command.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// The store cannot do its work.
+    /// The store failed, or could not replicate the command.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -81,71 +82,71 @@ pub enum ProposeError {
 /// Whether this server is the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// It does the work.
+    /// This server is the leader.
     Leads,
-    /// Another one does, which is there; or none, as far as it knows.
+    /// This server is not the leader. Holds the leader's address, if it is known.
     Follows(Option<ServerAddress>),
-    /// Its store has failed, for a reason that was logged: it has to be started again.
+    /// The store has failed, for a reason that was logged, and the server must be restarted.
     Failed,
 }
 
-/// Counts the commands that changed something: who has seen revision n knows all changes up to it.
+/// Counts the commands that changed the state. A reader that has seen revision n knows all changes up to it.
 pub type Revision = u64;
 
-/// A server that lacks no more entries than this has everything but what is on its way.
+/// A server that lacks at most this many entries counts as caught up: the rest is in transit.
 const NEAR: u64 = 64;
 
 /// A server as the leader sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerStatus {
-    /// Its id.
+    /// The server's id.
     pub id: ServerId,
-    /// It.
+    /// The server's name, address and kind.
     pub server: Server,
-    /// It is the one that tells this.
+    /// Whether the server is the one that reports this status, and is the leader.
     pub leads: bool,
-    /// It has a vote.
+    /// Whether the server is a voter.
     pub votes: bool,
-    /// It does not answer.
+    /// Whether the server is offline.
     pub away: bool,
-    /// Entries that it is not known to have.
+    /// How many log entries the server is not known to have.
     pub behind: u64,
-    /// It is not known to have anything.
+    /// Whether the server is not known to have any entry.
     pub empty: bool,
 }
 
 impl ServerStatus {
-    /// Whether it could go on alone with all that was acknowledged, but for what is on its way.
+    /// Whether the server is online and has every acknowledged entry, except those in transit.
     pub fn is_ready(&self) -> bool {
         !self.away && !self.empty && self.behind <= NEAR
     }
 }
 
-/// An ordered log of commands and the state that they lead to. What is given here is that of a store which no other server has.
+/// An ordered log of commands and the state that they lead to. The default methods suit a store that is not replicated.
 #[tonic::async_trait]
 pub trait Store: Send + Sync + 'static {
-    /// Carries a command out; returns when what it changed cannot be lost any more. `files` go with
-    /// [`Command::AddPolicy`] and are kept with it, or not at all.
+    /// Carries out a command, and returns when its changes are durable. `files` accompany [`Command::AddPolicy`], and
+    /// are stored atomically with it.
     async fn propose(
         &self,
         command: Command,
         files: Option<NewFiles>,
     ) -> Result<Outcome, ProposeError>;
 
-    /// The state as of now. Held only for moments: proposals wait for it.
+    /// The current state. Hold the guard only briefly, because it blocks proposals.
     fn state(&self) -> RwLockReadGuard<'_, State>;
 
-    /// Tells when the state has changed.
+    /// Signals each change of the state.
     fn revisions(&self) -> watch::Receiver<Revision>;
 
-    /// Tells when it has in a way that [concerns managers](crate::state::Change::concerns_managers): thousands of sessions are not
-    /// woken for what one of their managers says of itself.
+    /// Signals only the changes that [concern managers](crate::state::Change::concerns_managers), so that one manager's
+    /// report does not wake thousands of sessions.
     fn news(&self) -> watch::Receiver<Revision>;
 
     /// The files of a policy; none if there is no such version.
     async fn policy_files(&self, version: u64) -> Result<Option<Arc<PolicyFiles>>, StoreError>;
 
-    /// The delta as which a policy was stored, if it was.
+    /// A policy's delta, if it was stored as one.
     async fn policy_delta(&self, _version: u64) -> Result<Option<PolicyDelta>, StoreError> {
         Ok(None)
     }
@@ -155,17 +156,17 @@ pub trait Store: Send + Sync + 'static {
         Ok(Vec::new())
     }
 
-    /// Tells whether this server leads. Only one that does answers managers and administrators.
+    /// Watches whether this server is the leader. Only the leader serves managers and administrators.
     fn standing(&self) -> watch::Receiver<Standing> {
         watch::channel(Standing::Leads).1
     }
 
-    /// Makes sure that this server leads right now, by asking most of the others.
+    /// Confirms with a majority of the voters that this server is still the leader.
     async fn confirm(&self) -> bool {
         true
     }
 
-    /// The cluster's servers, as this one sees them; only the leader knows how far the others are.
+    /// The cluster's servers, as this one sees them. Only the leader knows the others' replication progress.
     fn servers(&self) -> Vec<ServerStatus> {
         Vec::new()
     }
@@ -181,17 +182,16 @@ pub trait Store: Send + Sync + 'static {
         format::NEWEST
     }
 
-    /// The whole state as it is now, in pieces, for a backup.
+    /// A snapshot of the current state, in pieces, for a backup.
     fn copy(&self) -> mpsc::Receiver<Result<Vec<u8>, StoreError>> {
         mpsc::channel(1).1
     }
 
-    /// Waits until a server that was taken out of the cluster has no vote any more, and another one leads; false if that takes
-    /// too long.
+    /// Waits until a removed server is no longer a voter and another server is the leader; false on timeout.
     async fn parted_from(&self, _: ServerId) -> bool {
         true
     }
 
-    /// Lets go of the file.
+    /// Stops the store, which releases the database file.
     async fn close(&self) {}
 }

@@ -14,14 +14,14 @@ pub struct Stopped(Disk);
 /// The other servers of the group.
 #[derive(Debug, Default)]
 pub struct Others {
-    /// They.
+    /// Every member of the Raft group except this server.
     pub servers: Vec<Server>,
-    /// Where those are that vote; none is this server. During a change there are two sets, and each has to agree.
+    /// The voters' addresses; none stands for this server. A membership change has two sets, and each needs a majority.
     voters: Vec<Vec<Option<ServerAddress>>>,
 }
 
 impl Others {
-    /// Whether these servers can decide something together with this one.
+    /// Whether the servers at these addresses make a majority of the voters together with this one.
     pub fn suffice(&self, there: &[ServerAddress]) -> bool {
         let is_there = |voter: &&Option<ServerAddress>| match voter {
             Some(address) => there.contains(address),
@@ -33,10 +33,10 @@ impl Others {
 }
 
 impl Stopped {
-    /// Opens it.
+    /// Opens the store of a stopped server.
     ///
     /// # Errors
-    /// There is none, or it cannot be used: its server runs, for example.
+    /// The store is missing or cannot be used, for example because its server is running.
     pub fn open(path: &Path) -> Result<Self, StoreError> {
         let disk = Disk::open(path, None)?;
         match disk.is_arbiters() {
@@ -47,7 +47,7 @@ impl Stopped {
         }
     }
 
-    /// The other servers, by the newest that this one has heard.
+    /// The other servers, according to the newest membership in this server's log.
     ///
     /// # Errors
     /// The store is damaged.
@@ -66,10 +66,10 @@ impl Stopped {
         })
     }
 
-    /// Makes this server the only one of its cluster: with all that it knows, whether or not most of the others had agreed.
+    /// Makes this server the only one of its cluster. It keeps every entry of its log, committed or not.
     ///
     /// # Errors
-    /// The store cannot be used, or knows nothing yet.
+    /// The store cannot be used, or has not received the cluster state yet.
     pub fn stand_alone(&self) -> Result<Server, StoreError> {
         self.0.stand_alone()
     }
@@ -93,7 +93,7 @@ mod tests {
         let three = others(&[&[None, Some(&b), Some(&c)]]);
         assert!(three.suffice(std::slice::from_ref(&b)));
         assert!(!three.suffice(&[]) && !three.suffice(std::slice::from_ref(&d)));
-        // One that stands by has no vote.
+        // This server is a standby, so it does not count toward the majority.
         let stands_by = others(&[&[Some(&b)]]);
         assert!(stands_by.suffice(std::slice::from_ref(&b)) && !stands_by.suffice(&[]));
         let change = others(&[&[None, Some(&b), Some(&c)], &[Some(&c), Some(&d), Some(&b)]]);

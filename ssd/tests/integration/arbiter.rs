@@ -1,5 +1,5 @@
-//! Two servers and an arbiter, as processes: whichever server is lost, the other one goes on by itself with all that was acknowledged,
-//! also if it had not heard of it yet. The arbiter, who tells it then, has never been able to read it.
+//! Two servers and an arbiter, as processes. If either server is lost, the other continues by itself with everything
+//! that was acknowledged, even entries that it had not received. The arbiter supplies those, and can never read them.
 
 mod failover;
 mod supervision;
@@ -70,7 +70,7 @@ async fn either_of_two_servers_can_be_lost_and_the_arbiter_hands_on_what_it_cann
     cluster.until_votes(3).await;
     admit(&cluster, "amsterdam").await;
 
-    // What is acknowledged now only the leader has, and the arbiter.
+    // Only the leader and the arbiter have the entries that are acknowledged now.
     b.signal(Signal::STOP);
     admit(&cluster, "bremen").await;
     cluster.first.kill();
@@ -78,7 +78,7 @@ async fn either_of_two_servers_can_be_lost_and_the_arbiter_hands_on_what_it_cann
     assert_eq!(nodes(&cluster).await, ["amsterdam", "bremen"]);
     admit(&cluster, "calais").await;
 
-    // The same the other way round.
+    // Now lose the other server instead.
     b.kill();
     cluster.first.start().await;
     assert_eq!(nodes(&cluster).await, ["amsterdam", "bremen", "calais"]);
@@ -104,7 +104,7 @@ async fn arbiter_is_no_server_for_anybody() {
     let kinds: Vec<_> = servers.iter().map(|one| (one.arbiter, one.votes)).collect();
     assert_eq!(kinds, [(false, true), (true, false)]);
 
-    // Nobody is sent to it, and who looks for a server there finds none.
+    // Clients are not directed to the arbiter, and cannot connect to it as a server.
     let leader = servers::connect(&cluster.known(), &cluster.profile().credentials).await;
     assert_eq!(leader.unwrap().servers, cluster.known());
     let refused = servers::connect(&[arbiter.address()], &cluster.profile().credentials).await;
@@ -122,7 +122,7 @@ async fn server_goes_on_alone_only_when_the_arbiter_is_lost_as_well() {
     admit(&cluster, "amsterdam").await;
     b.kill();
     cluster.first.kill();
-    // The arbiter is there, and with this server that is most of those that vote.
+    // The arbiter is reachable, and with this server it makes a majority of the voters.
     let refused = recover(&cluster.first.directory, false).await.unwrap_err();
     let RecoverError::Majority(there) = &refused else {
         panic!("{refused}");
@@ -137,7 +137,7 @@ async fn server_goes_on_alone_only_when_the_arbiter_is_lost_as_well() {
     cluster.first.start().await;
     assert_eq!(nodes(&cluster).await, ["amsterdam"]);
     admit(&cluster, "bremen").await;
-    // The former arbiter is none of its cluster any more, and another one takes its place.
+    // The former arbiter is no longer a member, so another one can take its place.
     let _another = cluster.add("x", true).await;
     assert_eq!(cluster.servers().await.len(), 2);
 }
@@ -177,7 +177,7 @@ async fn arbiter_has_its_certificate_renewed_by_a_server() {
     cluster.until_votes(1).await;
 }
 
-/// Calls a member as another one, with the credentials in that one's directory.
+/// A client that calls the member `of` with the credentials in the directory of the member `by`.
 fn peer(of: &Member, is_arbiter: bool, by: &Member) -> PeersClient<Channel> {
     let read = |name: &str| std::fs::read(by.directory.join(name)).unwrap();
     let certificate = |name: &str| dsi_pki::certificate_from_pem(&read(name)).unwrap();
@@ -207,7 +207,7 @@ async fn arbiter_takes_nothing_that_it_could_read_and_is_certified_only_while_it
         payload: None,
         sealed: sealed.to_vec(),
     };
-    // Of a leader who is none any more: what could be taken comes to nothing.
+    // The request is from a deposed leader, so even a valid entry is not stored.
     let append = async |entry| {
         let request = AppendRequest {
             to: 2,
@@ -248,12 +248,12 @@ async fn arbiter_takes_nothing_that_it_could_read_and_is_certified_only_while_it
     assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
 }
 
-/// Entries in the log of a member that runs.
+/// The number of log entries of a running member.
 fn entries(member: &Member) -> Option<u64> {
     let copy = tempfile::tempdir().unwrap();
     let copy = copy.path().join("store.redb");
     std::fs::copy(member.directory.join("store.redb"), &copy).unwrap();
-    // It may have been written to in that moment.
+    // The copy may be inconsistent, if the member was writing at that moment.
     let store = Database::open(copy).ok()?;
     let store = store.begin_read().ok()?;
     let log = store.open_table(TableDefinition::<u64, &[u8]>::new("log"));
@@ -280,7 +280,7 @@ async fn log_of_an_arbiter_does_not_grow_for_ever() {
         });
     }
     at_once.join_all().await;
-    // It had more than a thousand, and has been sent the state in their place.
+    // The arbiter's log had more than a thousand entries, which a snapshot replaces.
     until("the log is short", async || {
         entries(&arbiter).filter(|entries| *entries < 700)
     })
@@ -318,13 +318,13 @@ async fn servers_and_arbiter_come_under_the_next_root_and_survive_a_loss() {
         })
         .await
     };
-    // What was done without an answer is refused the next time.
+    // A request whose response was lost is rejected when it is repeated, which counts as success.
     let or_done = |answer: Result<(), tonic::Status>, code| match answer {
         Err(status) if status.code() == code => Ok(()),
         answer => answer,
     };
 
-    // This one hears of the root only from those who have moved to it.
+    // Server b learns of the new root only from members that already use it.
     b.kill();
     cluster
         .administer("the root is added", async |mut admin| {

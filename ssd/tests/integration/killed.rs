@@ -1,4 +1,4 @@
-//! A server that is killed while it writes: what it was doing is done or undone, never half, and can be asked for again.
+//! A server that is killed while it writes: each operation takes effect completely or not at all, and can be repeated.
 //!
 //! strace sends SIGKILL as one of the server's threads enters a system call.
 
@@ -17,7 +17,8 @@ use tonic::transport::Channel;
 
 use crate::SSD;
 
-/// In the middle of a transaction and at its end; then before anything is written, and at the ends of later ones.
+/// When to kill the server: in the middle of a transaction, at its end, before any write, and at the ends of later
+/// ones.
 const MOMENTS: [&str; 5] = [
     "pwrite64:when=2",
     "fdatasync:when=1",
@@ -82,7 +83,7 @@ impl Step {
         Ok(())
     }
 
-    /// Whether it is done, on which state and journal have to agree. A renewal is in neither.
+    /// Whether the step took effect. The state and the journal must agree on that. A renewal shows in neither.
     async fn is_done(self, admin: &mut AdminClient<Channel>) -> bool {
         let status = admin
             .get_status(v1::GetStatusRequest::default())
@@ -123,7 +124,7 @@ async fn enrolment_renewal_quarantine_and_rotation_are_done_or_undone() {
         ] {
             let strace = aim(cluster.first.process.as_ref().unwrap(), moment);
             let answered = step.take(&mut admin, &node, &token).await.is_ok();
-            // Each thread is counted by itself, so a later moment may not come: then it is killed after its answer.
+            // strace counts per thread, so a later call may never happen. The server is then killed after its response.
             assert!(
                 !answered || !moment.ends_with("=1"),
                 "{step:?} was answered before {moment}"

@@ -1,4 +1,4 @@
-//! The server as a process: what it tells the service manager, how it stops, and what it says to a wrong start.
+//! The server as a process: what it reports to the service manager, how it stops, and its errors when it cannot start.
 
 use std::io::Read as _;
 use std::os::unix::net::UnixDatagram;
@@ -122,7 +122,7 @@ fn store_that_is_cut_short_or_changed_is_refused() {
     let cluster = Cluster::create();
     let data = cluster.first.directory.clone();
     let sound = std::fs::read(data.join("store.redb")).unwrap();
-    // Nothing but a checksum tells that the cluster had another name.
+    // Change the cluster's name in the file, which only a checksum can detect.
     let mut renamed = sound.clone();
     for at in (0..sound.len()).filter(|at| sound[*at..].starts_with(b"\"test\"")) {
         renamed[at + 1] = b'r';

@@ -1,4 +1,4 @@
-//! What `make bench-scale` measures with thousands of managers, with a few: everything comes about, whatever it costs.
+//! Runs the scenarios of `make bench-scale` with a few managers, to check that they complete. Speed is not checked.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::load::{Load, measure};
 
 #[tokio::test]
 async fn a_few_managers_get_all_that_thousands_do() {
-    // The last node that joins takes the cluster past the limit.
+    // The last node that joins takes the cluster past the limit for sending keys in advance.
     let figures = few_managers(20, 20).await;
     assert!(!figures.contains(&CONTACT), "{figures:?}");
 }
@@ -21,7 +21,7 @@ async fn a_few_managers_of_a_large_cluster_get_their_keys_on_demand() {
 
 const CONTACT: &str = "cold start: keys of a contact, ms";
 
-/// Measures, and returns the names of the figures.
+/// Runs the benchmark, and returns the names of its figures.
 async fn few_managers(nodes: u32, keys_in_advance: u16) -> Vec<&'static str> {
     let directory = tempfile::tempdir().unwrap();
     let load = Load {
@@ -31,7 +31,7 @@ async fn few_managers(nodes: u32, keys_in_advance: u16) -> Vec<&'static str> {
         nodes,
         managers: 20,
         keys_in_advance,
-        // So many that a change goes to the server as a delta.
+        // Enough rules that a policy change is sent to the server as a delta.
         rules: 1000,
         changes: 2,
         idle: Duration::ZERO,

@@ -23,7 +23,7 @@ enum Rank {
     New(u64),
 }
 
-/// Who gets what.
+/// The addresses and networks granted to each node.
 #[derive(Default)]
 struct Grants {
     owners: PrefixMap<SnId>,
@@ -42,7 +42,7 @@ impl Grants {
         }
     }
 
-    /// What another node has of `net`.
+    /// A grant to another node that overlaps `net`.
     fn rival(&self, snid: SnId, net: IpNet) -> Option<(IpNet, SnId)> {
         let mut overlapping = self.owners.overlapping(net);
         overlapping.find(|(_, owner)| *owner != snid)
@@ -79,7 +79,7 @@ impl Rules<'_> {
         accepted.is_none().then_some(Refusal::NotAccepted)
     }
 
-    /// None if the claim is not served.
+    /// A claim's place in the queue; none if the claim is not served.
     fn rank(&self, member: &Member<'_>, claim: &Claim) -> Option<Rank> {
         let is_floating = self.network.is_floating(claim.net);
         match (is_floating, member.has(claim.net), member.is_quarantined()) {
@@ -113,7 +113,7 @@ impl Rules<'_> {
                 }
             }
         }
-        // Stable, so that the claims of one report stay in its order.
+        // The sort is stable, so the claims of one report keep their order.
         queue.sort_by(|(one, ..), (other, ..)| one.cmp(other));
         for (_, snid, net) in queue {
             if grants.rival(snid, net).is_none() && grants.of(snid).len() < MAX_NETWORKS {

@@ -17,22 +17,22 @@ pub enum NetworkCommand {
     Enable,
     /// Records what managers have reported.
     Report {
-        /// At most one for each node.
+        /// At most one report for each node.
         reports: Vec<NodeReport>,
-        /// Now.
+        /// The current time, ms since 1970.
         now_unix_ms: i64,
     },
     /// Changes what applies to all nodes.
     Edit(NetworkEdit),
     /// Changes a node's addresses and routed networks.
     EditNode {
-        /// Its name.
+        /// The node's name.
         name: String,
-        /// What it gets regardless of its reports.
+        /// The addresses and networks that the node gets regardless of its reports.
         add: Vec<IpNet>,
-        /// What it loses.
+        /// The addresses and networks to take from the node.
         remove: Vec<IpNet>,
-        /// Whether it is offline, so that its last report can be edited.
+        /// Whether the node is offline, so that its last report can be edited.
         offline: bool,
     },
 }
@@ -53,7 +53,7 @@ pub struct SettingsEdit {
 /// An administrator's change of the [`Network`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkEdit {
-    /// The settings.
+    /// The settings to change.
     pub settings: SettingsEdit,
     /// Networks to accept.
     pub accept: Vec<IpNet>,
@@ -74,7 +74,7 @@ pub enum NetworkRejection {
          server list`"
     )]
     NotEnabled,
-    /// The servers would disagree about the join.
+    /// Older servers would reject a join with this many addresses.
     #[error(
         "a node can have at most {MAX_ADDRESSES_OF_OLD_SERVERS} addresses until every server has been upgraded"
     )]
@@ -85,7 +85,7 @@ pub enum NetworkRejection {
     /// The text could mean the address or its network.
     #[error("{0} has host bits set; write {address} for the address, or {network} for the network", address = .0.addr(), network = .0.trunc())]
     HostBits(IpNet),
-    /// No node can have it.
+    /// The address or network is not usable for a node.
     #[error("a node cannot have {}: it must be unicast, and neither loopback, link-local nor wider than /8", text(*.0))]
     Unusable(IpNet),
     /// Only addresses float.
@@ -105,35 +105,35 @@ pub enum NetworkRejection {
         /// The port for probes.
         probe_port: u32,
     },
-    /// It is not in the list of accepted networks.
+    /// The network is not in the list of accepted networks.
     #[error("{0} is not an accepted network; see `dsictl net show`")]
     NotAccepted(IpNet),
-    /// It is not in the list of floating addresses.
+    /// The address is not in the list of floating addresses.
     #[error("{} is not a floating address; see `dsictl net show`", text(*.0))]
     NotFloating(IpNet),
-    /// The node neither has nor claims it.
+    /// The node neither has nor claims the address or network.
     #[error("node `{name}` does not have {}; see `dsictl node address ls {name}`", text(*.net))]
     NotOnNode {
-        /// The node.
+        /// The node's name.
         name: String,
         /// The address or network.
         net: IpNet,
     },
-    /// Another node has it.
+    /// The address or network overlaps one of another node.
     #[error("{} overlaps an address or network of node `{owner}`; see `dsictl node address ls {owner}`", text(*.net))]
     Taken {
         /// The address or network.
         net: IpNet,
-        /// The other node.
+        /// The other node's name.
         owner: String,
     },
-    /// The node's next report would bring it back.
+    /// The node's next report would bring the address or network back.
     #[error(
         "node `{name}` still reports {}; remove it on the node, or remove its network with `dsictl net unaccept`",
         text(*.net)
     )]
     StillReported {
-        /// The node.
+        /// The node's name.
         name: String,
         /// The address or network.
         net: IpNet,
@@ -141,7 +141,7 @@ pub enum NetworkRejection {
     /// The node would have no address.
     #[error("node `{0}` would have no address left; add another one first")]
     LastAddress(String),
-    /// The node would have too many.
+    /// The node would have too many addresses and networks.
     #[error(
         "node `{0}` would have more than {MAX_NETWORKS} addresses and networks; combine some into a network"
     )]
@@ -248,7 +248,7 @@ impl Member<'_> {
         let is_known = claim.is_some() || self.has(net);
         let is_reported = claim.is_some_and(|claim| claim.reported) && !offline;
         match (self.record.pinned.remove(&net), is_reported) {
-            // It follows the node's reports again.
+            // Once unpinned, the address or network follows the node's reports again.
             (true, true) => return Ok(()),
             (false, true) => return Err(NetworkRejection::StillReported { name, net }),
             (false, false) if !is_known => return Err(NetworkRejection::NotOnNode { name, net }),

@@ -40,14 +40,14 @@ impl<'a> Member<'a> {
         self.node.quarantine.is_some()
     }
 
-    /// Its claims outside what is pinned to it.
+    /// The node's claims that none of its pinned addresses and networks covers.
     pub(super) fn open_claims(&self) -> impl Iterator<Item = &Claim> {
         let is_pinned = |net| self.record.pinned.iter().any(|pin| pin.contains(net));
         let claims = self.record.claims.iter();
         claims.filter(move |claim| !is_pinned(&claim.net))
     }
 
-    /// Whether the node map says something else about it than it did with this record.
+    /// Whether the node's entry in the node map differs from what it was with the record `old`.
     fn changes_map(&self, old: &NodeNetwork) -> bool {
         let listed = |record: &NodeNetwork, addresses| {
             let key = record.tunnel.map(|it| (it.public_key, it.generation));
@@ -60,7 +60,7 @@ impl<'a> Member<'a> {
 }
 
 impl<'a> Draft<'a> {
-    /// None if the network state is not enabled.
+    /// A draft of the current state; none if the network state is not enabled.
     pub(super) fn of(state: &'a State) -> Option<Self> {
         let network = state.network.clone()?;
         let member = |node: &'a Node| (node.snid, Member::new(state, Cow::Borrowed(node)));
@@ -71,7 +71,7 @@ impl<'a> Draft<'a> {
         })
     }
 
-    /// The changes that turn the state into this.
+    /// The changes that turn the state into this draft.
     pub(super) fn finish(self) -> (Outcome, Vec<Change>) {
         let state = self.state;
         let settings = state.network().map(|network| network.settings);
@@ -147,7 +147,7 @@ impl State {
         (outcome, changes)
     }
 
-    /// A new node matters only if another one has claimed its address in vain. This keeps a mass join cheap.
+    /// A new node matters only if another node has a refused claim to its address. This keeps a mass join cheap.
     fn affects_network(&self, change: &Change) -> bool {
         match change {
             Change::PutNode(node) if !self.nodes.contains_key(&node.snid) => {

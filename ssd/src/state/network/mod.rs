@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Node, SnId, State};
 
-/// What applies to all nodes.
+/// The network configuration that applies to all nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Network {
     /// The settings that managers get.
@@ -54,7 +54,7 @@ impl Network {
 /// An address or routed network that a node reports, or joined with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
-    /// An address has the longest prefix.
+    /// The claimed network. A single address has a full-length prefix.
     pub net: IpNet,
     /// Orders all claims by age. 0: the node joined with it.
     pub serial: u64,
@@ -66,26 +66,26 @@ pub struct Claim {
 /// Why a node does not get what it claims.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
-    /// It overlaps what this node has.
+    /// The claim overlaps an address or network of the node with this SnID.
     Taken(SnId),
-    /// A rule for `outside` names this network, which overlaps it.
+    /// A rule for `outside` names this network, which overlaps the claim.
     Named(IpNet),
-    /// It is outside the accepted networks.
+    /// The claim is outside the accepted networks.
     NotAccepted,
     /// The node's join token fixed its addresses.
     Bound,
-    /// The node has as many as it can have.
+    /// The node already has the maximum number of addresses and networks.
     TooMany,
 }
 
 /// A node's end of the tunnel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tunnel {
-    /// Its WireGuard public key.
+    /// The node's WireGuard public key.
     pub public_key: [u8; 32],
-    /// The number that its manager gave the key.
+    /// The number that the node's manager gave the key.
     pub generation: u32,
-    /// The source address of its manager's connection.
+    /// The source address of the manager's connection.
     pub from: Option<IpAddr>,
 }
 
@@ -93,26 +93,26 @@ pub struct Tunnel {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeNetwork {
-    /// Whether its join token fixed its addresses, so that it may claim no others.
+    /// Whether the node's join token fixed its addresses, so that it may claim no others.
     pub bound: bool,
-    /// What it has regardless of its reports: from its join token, or added by an administrator.
+    /// What the node has regardless of its reports: from its join token, or added by an administrator.
     pub pinned: BTreeSet<IpNet>,
-    /// Its last report, and the addresses that it joined with and has never reported.
+    /// The node's last report, and the addresses that it joined with and has never reported.
     pub claims: Vec<Claim>,
-    /// For each claim that it does not have, the narrowest overlapping network of a rule for `outside`.
+    /// For each claim that is not granted, the narrowest overlapping network of a rule for `outside`.
     pub named: BTreeMap<IpNet, IpNet>,
-    /// Until when its subnets of the family that it did not join with become accepted networks, in ms since 1970. Unset
-    /// before it reports an address that it joined with.
+    /// Until when the node's subnets of the address family that it did not join with become accepted networks, in ms
+    /// since 1970. Unset before the node reports an address that it joined with.
     pub learns_until_unix_ms: Option<i64>,
-    /// The networks that are routed to it.
+    /// The networks that are routed to the node.
     pub routed: Vec<IpNet>,
-    /// The claims that it does not get. A floating address that is on another node is not among them.
+    /// The node's refused claims. A floating address that is on another node is not among them.
     pub refused: BTreeMap<IpNet, Refusal>,
     /// The refused addresses that the node map lists, so that they cannot bypass a deny.
     pub unlisted: Vec<IpAddr>,
-    /// Its end of the tunnel.
+    /// The node's end of the tunnel.
     pub tunnel: Option<Tunnel>,
-    /// The tunnel key that it had when it was last quarantined.
+    /// The tunnel key that the node had when it was last quarantined.
     pub revoked_key: Option<[u8; 32]>,
 }
 
@@ -138,7 +138,7 @@ impl NodeNetwork {
         }
     }
 
-    /// Whether the node, whose addresses these are, has exactly this address or network.
+    /// Whether the node with these `addresses` has exactly the address or network `net`.
     pub fn has(&self, addresses: &[IpAddr], net: IpNet) -> bool {
         match is_host(net) {
             true => addresses.contains(&net.addr()),
@@ -157,10 +157,10 @@ impl NodeNetwork {
 /// Why a node's tunnel key is not stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyRefusal {
-    /// It was in use at a quarantine.
+    /// The key was in use when its node was quarantined.
     #[error("its tunnel key was revoked by a quarantine; replace it with `dsictl key rotate`")]
     Revoked,
-    /// Another node has it.
+    /// Another node has the same key.
     #[error(
         "its tunnel key is that of the node with SnID {0}; if one is a clone of the other, remove it and join it again"
     )]
@@ -178,7 +178,7 @@ impl State {
         &self.node_networks
     }
 
-    /// A member's record.
+    /// A node's network record.
     pub fn node_network(&self, node: &Node) -> Cow<'_, NodeNetwork> {
         match self.node_networks.get(&node.snid) {
             Some(record) => Cow::Borrowed(record),

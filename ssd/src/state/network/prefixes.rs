@@ -12,7 +12,7 @@ pub fn is_host(net: IpNet) -> bool {
     net.prefix_len() == net.max_prefix_len()
 }
 
-/// An address without a prefix length, or a network with one.
+/// Formats an address without a prefix length, or a network with one.
 pub fn text(net: IpNet) -> String {
     match is_host(net) {
         true => net.addr().to_string(),
@@ -23,7 +23,7 @@ pub fn text(net: IpNet) -> String {
 /// Reads an address, or a network whose host bits are zero.
 ///
 /// # Errors
-/// The text is neither.
+/// The text is not an address or network, or has host bits set.
 pub fn parse(text: &str) -> Result<IpNet, NetworkRejection> {
     if let Ok(address) = text.parse::<IpAddr>() {
         return Ok(address.to_canonical().into());

@@ -12,46 +12,46 @@ use crate::state::{SnId, State};
 /// The shortest IPv4 and IPv6 prefix that becomes an accepted network around an address that a node joined with.
 const WIDEST_JOINED: (u8, u8) = (16, 48);
 
-/// The same around an address of the other family, for which there is only the node's word.
+/// The shortest such prefixes around an address of the other family, for which the node's report is the only evidence.
 const WIDEST_OTHER: (u8, u8) = (24, 64);
 
-/// How many subnets of the other family a node can add.
+/// How many subnets a node can add in the address family that it did not join with.
 const MAX_OTHER: usize = 4;
 
-/// How long after its first report a node can add them. DHCP and SLAAC need a moment, and a node that is compromised later
-/// must add none.
+/// How long after its first report a node can add subnets of the other family. DHCP and SLAAC need a moment, and a node
+/// that is compromised later must add none.
 const LEARNING_MS: i64 = 10 * 60 * 1000;
 
-/// What the leader has heard from one manager.
+/// What one manager has reported to the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeReport {
-    /// The node.
+    /// The reporting node's SnID.
     pub snid: SnId,
-    /// Its usable addresses and routed networks, each once; none: unchanged.
+    /// The node's usable addresses and routed networks, each once; none: unchanged.
     pub addresses: Option<Vec<Reported>>,
     /// For each claim, the narrowest overlapping network that the active policy names for `outside`, other than a default
     /// route. The state cannot read policies.
     pub named: BTreeMap<IpNet, IpNet>,
-    /// Its tunnel.
+    /// The state of the node's tunnel.
     pub tunnel: TunnelReport,
 }
 
 /// What a manager has reported of its tunnel.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TunnelReport {
-    /// Nothing.
+    /// The manager has reported no change.
     #[default]
     Unchanged,
-    /// It has none.
+    /// The node has no tunnel.
     Down,
-    /// It has this one.
+    /// The node has this tunnel.
     Up(Tunnel),
 }
 
 /// An address or routed network in a report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reported {
-    /// An address has the longest prefix.
+    /// The reported network. A single address has a full-length prefix.
     pub net: IpNet,
     /// The prefix length of an address's subnet.
     pub subnet_len: u8,
@@ -76,7 +76,7 @@ impl Draft<'_> {
     pub(super) fn record(&mut self, reports: &[NodeReport], now_unix_ms: i64) {
         let claims = self.members.values().flat_map(|it| &it.record.claims);
         let newest = claims.map(|claim| claim.serial).max().unwrap_or(0);
-        // One pass finds the few records that can refuse a reported key: those that have one of them, or report one.
+        // One pass finds the few nodes that can conflict over a reported key: those that have, had or report it.
         let mut rivals: BTreeMap<[u8; 32], Vec<SnId>> = BTreeMap::new();
         for report in reports {
             if let TunnelReport::Up(Tunnel { public_key, .. }) = report.tunnel {
@@ -166,8 +166,8 @@ fn claims_after(old: &[Claim], reported: &[Reported], serial: u64) -> Vec<Claim>
     kept.chain(new).collect()
 }
 
-/// The networks that a report shows the node to have joined from. Each is returned once, so that it stays away if an
-/// administrator removes it.
+/// The subnets that a report shows the node to have joined from. Each is returned only once, so that it is not accepted
+/// again after an administrator removes it.
 fn learn(record: &mut NodeNetwork, reported: &[Reported], now_unix_ms: i64) -> Vec<IpNet> {
     let joined: Vec<&Claim> = record.claims.iter().filter(|it| it.serial == 0).collect();
     let mut learned = Vec::new();

@@ -64,7 +64,7 @@ fn any_command() -> impl Strategy<Value = Command> {
     ]
 }
 
-/// All that managers are sent.
+/// Everything in the state that managers are sent.
 fn for_managers(state: &State) -> impl PartialEq + std::fmt::Debug {
     let all: Vec<_> = state.admitted().collect();
     let nodes = all.iter().map(|node| {
@@ -85,7 +85,7 @@ proptest! {
         let mut state = state();
         let mut ever_joined: BTreeMap<SnId, String> = BTreeMap::new();
         for mut command in commands {
-            // As a server does, which makes the certificate for the id that it finds.
+            // Like a server, issue the certificate for the token's current SnID.
             if let Command::Join { name, snid, .. } = &mut command {
                 *snid = state.token(name).map_or(0, |token| token.snid);
             }
@@ -113,7 +113,7 @@ proptest! {
                 }
                 None => prop_assert_eq!(state.newest_policy(), state.highest_policy()),
             }
-            // What once was in force never changes what it says.
+            // The source of a stored policy version never changes.
             for (version, record) in before.policies() {
                 prop_assert_eq!(state.policies()[version].source_sha256, record.source_sha256);
             }

@@ -30,12 +30,12 @@ fn keys_are_handed_out_then_used_then_retired_by_the_next_change() {
     assert_eq!(state.epochs, epochs(1, Some(2)));
     assert_eq!(secrets(&state, 1), [1, 2]);
     assert!(state.nodes[&1].takes(1) && !state.nodes[&1].takes(2));
-    // Only one has them so far.
+    // Only node a has the new keys so far.
     assert_eq!(taken(&mut state, 1, 2, 1), 0, "nobody need be told");
     let names = vec!["b".to_owned()];
     let under_way = Rejection::RotationUnderWay { epoch: 2, names };
     assert_eq!(rotate(&mut state, false), Err(under_way));
-    // Who joins meanwhile has both.
+    // A node that joins during the rotation gets the secrets of both epochs.
     run(&mut state, create("c", None, 3)).unwrap();
     run(&mut state, join("c", 3, 3, "192.0.2.3", NOW)).unwrap();
     assert_eq!(secrets(&state, 3), [1, 2]);
@@ -47,12 +47,12 @@ fn keys_are_handed_out_then_used_then_retired_by_the_next_change() {
     run(&mut state, activate(2)).unwrap();
     assert_eq!(state.epochs, epochs(2, None));
     assert!(state.nodes[&1].takes(2) && !state.nodes[&2].takes(2));
-    // The third change would retire what b verifies with.
+    // Rotating to epoch 3 would retire the keys that node b verifies with.
     let names = vec!["b".to_owned()];
     let in_use = Rejection::KeysInUse { epoch: 2, names };
     assert_eq!(rotate(&mut state, false), Err(in_use));
     assert_eq!(taken(&mut state, 2, 2, 2), 1, "the others are told");
-    // They have not heard of it.
+    // Nodes a and c have not learned yet that b has the new keys.
     let names = vec!["a".to_owned(), "c".to_owned()];
     let in_use = Rejection::KeysInUse { epoch: 2, names };
     assert_eq!(rotate(&mut state, false), Err(in_use));
@@ -68,7 +68,7 @@ fn keys_are_handed_out_then_used_then_retired_by_the_next_change() {
 
 #[test]
 fn way_out_of_a_change_with_a_node_that_is_away_for_good() {
-    // It is expelled.
+    // First option: remove the offline node.
     let mut state = members(&["a", "b"]);
     rotate(&mut state, false).unwrap();
     run(&mut state, Command::ActivateKeys { epoch: 2 }).unwrap();
@@ -88,7 +88,7 @@ fn way_out_of_a_change_with_a_node_that_is_away_for_good() {
         Ok(Outcome::Rotating { epoch: 3 })
     );
 
-    // It is waited for no longer, then cut off until it is back.
+    // Second option: force the rotations, which cuts the offline node off until it returns.
     let mut state = members(&["a", "b"]);
     rotate(&mut state, false).unwrap();
     taken(&mut state, 1, 2, 1);

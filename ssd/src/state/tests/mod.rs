@@ -82,7 +82,7 @@ fn policy(version: u64, cluster: u128) -> Command {
     }
 }
 
-/// A policy that says something.
+/// A policy record whose source hash is derived from `text`.
 fn says(version: u64, text: u8) -> PolicyRecord {
     let Command::AddPolicy { mut record, .. } = policy(version, 7) else {
         panic!("a policy is added")

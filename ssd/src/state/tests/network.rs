@@ -116,7 +116,7 @@ fn upgraded() -> State {
     state
 }
 
-/// The same after their first reports.
+/// Nodes `a` and `b` of an upgraded cluster, after their first reports.
 fn cluster() -> State {
     let mut state = upgraded();
     report(&mut state, 1, "192.0.2.1/24");

@@ -229,7 +229,7 @@ fn node_in_quarantine_keeps_what_it_has_and_holds_up_nobody() {
     let admitted = |state: &State| -> Vec<_> { state.admitted().map(|node| node.snid).collect() };
     assert_eq!(admitted(&state), [2]);
 
-    // Its address is still its own; the keys of the others change twice without it.
+    // The quarantined node keeps its address, and two key rotations complete without it.
     run(&mut state, create("d", None, 3)).unwrap();
     let taken = run(&mut state, join("d", 3, 3, "192.0.2.1", NOW));
     assert!(matches!(taken, Err(Rejection::AddressTaken { .. })));

@@ -5,7 +5,7 @@ use uuid::Uuid;
 use super::{apply, confirm, policy, run, state, take_back, try_out};
 use crate::state::{Outcome, Rejection, Standing, State};
 
-/// A state with policy 1 in force, and policy 2 that waits.
+/// A state in which policy 2 awaits confirmation, and would roll back to the content of policy 1.
 fn waiting() -> State {
     let mut state = state();
     run(&mut state, apply(1, 1)).unwrap();
@@ -33,7 +33,7 @@ fn policy_that_waits_is_in_force_and_its_way_back_is_not() {
 #[test]
 fn confirmed_policy_stays_under_its_third_version() {
     let mut state = waiting();
-    // Only once it is above the way back, and says the same.
+    // A confirmation needs a version above the rollback policy's, and the pending policy's source.
     for (command, refused) in [
         (
             confirm(3, 2, Some(2)),
@@ -55,7 +55,7 @@ fn confirmed_policy_stays_under_its_third_version() {
     assert_eq!(confirmed, Ok(Outcome::PolicyAdded));
     assert_eq!((state.newest_policy(), state.pending()), (4, None));
     assert_eq!(state.confirmed_by(2), Some(4));
-    // A second time there is nothing to confirm, nor to take back.
+    // After the confirmation, there is nothing left to confirm or roll back.
     for command in [
         confirm(5, 2, Some(2)),
         take_back(2, None),

@@ -27,7 +27,7 @@ use crate::store::schema::tables::{
 };
 
 impl Disk {
-    /// Carries out what the group has agreed on, in its order.
+    /// Applies committed entries in log order.
     pub fn apply(&self, entries: Vec<Entry>) -> Result<Vec<Answer>, StoreError> {
         if self.arbiter {
             return self.pass(&entries);
@@ -35,7 +35,7 @@ impl Disk {
         let last = entries.len();
         let mut answers = Vec::with_capacity(last);
         for (n, entry) in entries.into_iter().enumerate() {
-            // The log is on the disk already. What a crash takes back is done again.
+            // The log is already durable, so entries that a crash undoes are applied again.
             let durability = match n + 1 == last {
                 true => Durability::Immediate,
                 false => Durability::None,
@@ -68,7 +68,7 @@ impl Disk {
                 return Ok(Answer::None);
             }
             EntryPayload::Normal(Proposal::Part { number, bytes }) => {
-                // They are hundreds, and nobody is told anything until their command is applied.
+                // No sync: there can be hundreds of parts, and nothing is acknowledged until their command is applied.
                 self.write(Durability::None, |transaction| {
                     let mut parts = transaction.open_table(PARTS)?;
                     if number == 0 {
@@ -131,7 +131,8 @@ impl Disk {
         Ok(Answer::Command(Ok(outcome)))
     }
 
-    /// What comes with a command, and it itself if it is long; none if parts are missing.
+    /// Reassembles a command's policy files, and the encoded command if it was too long for one entry; none if parts
+    /// are missing or cannot be decoded.
     fn files(
         &self,
         parts: u32,
@@ -162,7 +163,7 @@ impl Disk {
         Ok(brought.map(|brought| (files.command, brought)))
     }
 
-    /// Makes this server the only one, and all that it has heard of the cluster's decision. Gives it back.
+    /// Makes this server the only one, and applies its whole log as if it were committed. Returns this server.
     pub fn stand_alone(&self) -> Result<Server, StoreError> {
         let (applied, _) = self.applied()?;
         let next = applied.map_or(0, |at| at.index + 1);

@@ -16,13 +16,13 @@ use crate::store::schema::tables::{GROUP, MEMBERSHIP};
 use crate::store::snapshot::format::StateSnapshot;
 use crate::store::snapshot::sealed::{STATE, SealedSnapshot, next_piece};
 
-/// What it includes, as it was said by who has sent it.
+/// The key of the stored snapshot's metadata, as its sender stated it.
 const HEAD: &str = "sealed-state";
 
-/// A log with so many entries more than the state includes is long: it is at most 64 MiB then.
+/// The arbiter asks for a snapshot when its log has this many entries after the last one. They take at most 64 MiB.
 const LONG: u64 = 1_000;
 
-/// What the state includes that is kept, if there is one.
+/// The metadata of the stored snapshot, if there is one.
 fn head_in(
     group: &impl ReadableTable<&'static str, &'static [u8]>,
 ) -> Result<Option<Result<StateMeta, WireError>>, redb::Error> {
@@ -30,9 +30,9 @@ fn head_in(
     Ok(group.get(HEAD)?.map(|head| meta(head.value())))
 }
 
-/// What an arbiter does where a server applies and reads.
+/// An arbiter's replacements for applying entries and reading the state.
 impl Disk {
-    /// Notes what the group has agreed on. What it says is not for this server.
+    /// Records committed entries as applied, and stores membership changes. An arbiter cannot read the commands.
     pub(super) fn pass(&self, entries: &[Entry]) -> Result<Vec<Answer>, StoreError> {
         self.write(Durability::Immediate, |transaction| {
             for entry in entries {
@@ -48,7 +48,8 @@ impl Disk {
         Ok(vec![Answer::None; entries.len()])
     }
 
-    /// Keeps a state in place of the one before. With `follow`, this server lacks the entries up to it, and goes on from there.
+    /// Replaces the stored snapshot. With `follow`, the arbiter lacks the entries up to the snapshot, and its log
+    /// continues from there.
     pub(crate) fn keep_state(
         &self,
         meta: &StateMeta,
@@ -62,7 +63,7 @@ impl Disk {
             return Err(self.damaged("group", HEAD, fault));
         };
         self.write(Durability::Immediate, |transaction| {
-            // The log before a newer one may be gone.
+            // Never replace a newer snapshot: the log before it may have been purged.
             let kept = head_in(&transaction.open_table(GROUP)?)?;
             if let Some(Ok(kept)) = kept
                 && kept.last_log_id >= meta.last_log_id
@@ -91,7 +92,7 @@ impl Disk {
         })
     }
 
-    /// The state that it keeps; none before the first.
+    /// The stored snapshot; none before the first one arrives.
     pub(super) fn kept_state(&self) -> Result<Option<(StateMeta, StateSnapshot)>, StoreError> {
         let view = self.view()?;
         let head = || head_in(&view.open_table(GROUP)?);
@@ -107,7 +108,7 @@ impl Disk {
         }))
     }
 
-    /// Whether the log has become long since the state that it keeps.
+    /// Whether this is an arbiter whose log has grown long since its last snapshot.
     pub fn wants_state(&self) -> Result<bool, StoreError> {
         if !self.is_arbiters() {
             return Ok(false);

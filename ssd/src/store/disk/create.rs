@@ -22,20 +22,20 @@ use crate::store::snapshot::format::Received;
 
 /// What a new store starts with.
 pub enum InitialState<'a> {
-    /// With the first server of a new cluster.
+    /// The first server of a new cluster.
     Founder(&'a Server),
-    /// The same, and with network settings from the start.
+    /// The first server of a new cluster, with its network settings.
     FounderWithNetwork(&'a Server, &'a Network),
-    /// With a server of this id, which the others will tell everything.
+    /// A joining server with this id. The leader will replicate everything to it.
     Joined(ServerId),
-    /// With an arbiter of this id.
+    /// A joining arbiter with this id.
     Arbiter(ServerId),
-    /// With a server that has this state, and is none of those that it had.
+    /// The state of a backup, and a new server that replaces all servers in it.
     Restored(&'a Received, &'a Server),
 }
 
 impl Disk {
-    /// Makes a store. Its file is private and must not exist.
+    /// Creates a store. Its file must not exist yet, and only its owner gets access.
     pub fn create(
         path: &Path,
         cluster: &Cluster,
@@ -46,7 +46,7 @@ impl Disk {
                 path: path.to_owned(),
             });
         }
-        // Under another name until it is whole: a store that can be opened is one that was finished.
+        // Write under a temporary name, so that an unfinished store can never be opened.
         let mut unfinished = path.as_os_str().to_owned();
         unfinished.push(".new");
         let unfinished = PathBuf::from(unfinished);
@@ -131,7 +131,7 @@ pub(super) fn journalled(state: &State, does: &str, server: &Server) -> Change {
     )
 }
 
-/// A group of one, as if it had been elected and its log deleted.
+/// Creates a Raft group of one server, as if it had been elected and its log purged.
 pub(super) fn found_group(transaction: &WriteTransaction, own: &Server) -> Result<(), redb::Error> {
     let servers = Servers::founded_by(own.clone());
     transaction

@@ -21,7 +21,7 @@ use crate::store::snapshot::format::PIECE;
 const KNOWN_COMMITTED: &str = "known-committed";
 
 impl Disk {
-    /// Whom it has promised to follow.
+    /// This server's stored Raft vote.
     pub fn vote(&self) -> Result<Option<Vote>, StoreError> {
         let vote = |bytes: Vec<u8>| wire::vote(Some(peers::Ballot::decode(bytes.as_slice())?));
         self.group(VOTE)?
@@ -61,7 +61,7 @@ impl Disk {
         })
     }
 
-    /// Promises.
+    /// Stores this server's Raft vote durably.
     pub fn save_vote(&self, vote: &Vote) -> Result<(), StoreError> {
         let ballot = wire::ballot(vote).encode_to_vec();
         self.write(Durability::Immediate, |transaction| {
@@ -71,12 +71,12 @@ impl Disk {
         Ok(())
     }
 
-    /// This server's vote, if it has been raised above one that it had. It does not read the file.
+    /// This server's vote, if it is higher than `former`. This does not read the file.
     pub fn vote_above(&self, former: Vote) -> Option<Vote> {
         self.saved_vote.read().filter(|saved| *saved > former)
     }
 
-    /// The last entry that was deleted, and the last one that is there.
+    /// The ids of the last purged entry and of the last entry of the log.
     pub fn log_state(&self) -> Result<(Option<LogId>, Option<LogId>), StoreError> {
         let purged = self.position(PURGED)?;
         let last = self.read(|transaction| {
@@ -104,7 +104,7 @@ impl Disk {
         entry().map_err(|fault: WireError| self.damaged("log", index, fault))
     }
 
-    /// Entries of the log; with `limited`, not more than are sent at once.
+    /// Reads log entries; with `limited`, only as many as fit in one message.
     pub fn entries(
         &self,
         range: impl RangeBounds<u64>,
@@ -129,7 +129,7 @@ impl Disk {
             .collect()
     }
 
-    /// Adds entries to the end of the log, on the disk.
+    /// Appends entries to the log durably.
     pub fn append(&self, entries: &[Entry]) -> Result<(), StoreError> {
         self.write(Durability::Immediate, |transaction| {
             let mut log = transaction.open_table(LOG)?;
@@ -141,8 +141,8 @@ impl Disk {
         })
     }
 
-    /// Whether the entry with this index would come right after what is on the disk. If it does not and it is too `late` for that,
-    /// there is a hole.
+    /// Whether an entry with this index can be appended to the stored log without a gap. With `late`, a gap is an
+    /// error.
     pub fn is_followed_by(&self, index: u64, late: bool) -> Result<bool, StoreError> {
         let next = self.log_state()?.1.map_or(0, |last| last.index + 1);
         if late && next < index {
@@ -152,7 +152,7 @@ impl Disk {
         Ok(next >= index)
     }
 
-    /// Deletes all entries from this one on.
+    /// Deletes the log entries from index `from` on.
     pub fn truncate(&self, from: u64) -> Result<(), StoreError> {
         self.write(Durability::Immediate, |transaction| {
             transaction
@@ -162,8 +162,8 @@ impl Disk {
         })
     }
 
-    /// Deletes all entries up to this one, if the state on the disk includes them. If it does not yet, it is one that was
-    /// received and is being written, and [`Disk::import`] deletes them.
+    /// Deletes the log entries up to `upto`, if the stored state includes them. If it does not, a received snapshot is
+    /// being written, and [`Disk::import`] deletes them.
     pub fn purge(&self, upto: &LogId) -> Result<(), StoreError> {
         let applied = self.position(APPLIED)?;
         if applied.is_none_or(|applied| applied.index < upto.index) {
@@ -174,12 +174,12 @@ impl Disk {
         })
     }
 
-    /// The last entry that the state includes, and who belonged to the group then.
+    /// The last applied entry, and the Raft membership at that entry.
     pub fn applied(&self) -> Result<(Option<LogId>, StoredMembership), StoreError> {
         self.applied_in(&self.view()?)
     }
 
-    /// Who belongs to the group, whether or not most have agreed on it.
+    /// The newest Raft membership, committed or not.
     pub fn newest_membership(&self) -> Result<Membership, StoreError> {
         let (applied, stored) = self.applied()?;
         let next = applied.map_or(0, |at| at.index + 1);
@@ -214,7 +214,7 @@ impl Disk {
     }
 }
 
-/// This server is the only one that votes, has voted for itself, and has all entries up to `index`.
+/// Makes this server the only voter and the elected leader, with all entries up to `index` applied and purged.
 pub(super) fn lead_alone(
     transaction: &WriteTransaction,
     term: u64,
@@ -232,7 +232,7 @@ pub(super) fn lead_alone(
     purge(transaction, &at)
 }
 
-/// Keeps bytes of the group's.
+/// Stores a value in the table [`GROUP`].
 pub(super) fn put(
     transaction: &WriteTransaction,
     key: &str,

@@ -40,10 +40,10 @@ pub struct Disk {
     /// The last vote that was saved since the file was opened.
     saved_vote: RwLock<Option<Vote>>,
     state: RwLock<State>,
-    /// Files that managers are sent: of the newest policy, and of its way back if it has to be confirmed.
+    /// The cached files that managers are sent: of the newest policy, and of its rollback policy if it has one.
     pub(super) kept: RwLock<PolicyCache>,
     changed: watch::Sender<Revision>,
-    /// The same, when it concerns managers.
+    /// Like `changed`, but only for changes that concern managers.
     news: watch::Sender<Revision>,
 }
 
@@ -63,17 +63,17 @@ impl Disk {
         self.format.load(Ordering::Relaxed)
     }
 
-    /// The state as of now; nothing with an arbiter.
+    /// The current state. An arbiter's has only the cluster's identity.
     pub fn state(&self) -> &RwLock<State> {
         &self.state
     }
 
-    /// Tells when the state has changed.
+    /// Signals each change of the state.
     pub fn revisions(&self) -> watch::Receiver<Revision> {
         self.changed.subscribe()
     }
 
-    /// Tells when managers may be due something.
+    /// Signals each change for which managers may need an update.
     pub fn news(&self) -> watch::Receiver<Revision> {
         self.news.subscribe()
     }
@@ -129,7 +129,7 @@ impl Disk {
         all().map_err(|source: redb::Error| self.error(source))
     }
 
-    /// A view of the file as it is now.
+    /// A read transaction on the file's current content.
     pub(super) fn view(&self) -> Result<ReadTransaction, StoreError> {
         let transaction = self.database.begin_read();
         transaction.map_err(|source| self.error(source))
@@ -140,7 +140,7 @@ impl Disk {
         Reader::new(&self.path, &transaction).group(key)
     }
 
-    /// Entries of the journal, the oldest that is there first.
+    /// At most `most` journal entries from number `from` on, oldest first.
     pub fn journal(&self, from: u64, most: usize) -> Result<Vec<Line>, StoreError> {
         self.read(|transaction| {
             let journal = transaction.open_table(JOURNAL)?;

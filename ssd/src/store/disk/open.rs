@@ -38,7 +38,7 @@ impl Disk {
         Ok(disk)
     }
 
-    /// The same with the database of the file.
+    /// Like [`Self::open`], for a database that is already open, and without compaction.
     pub(crate) fn read_from(
         path: &Path,
         database: Database,
@@ -96,7 +96,8 @@ impl Disk {
     }
 }
 
-/// redb looks at its checksums only after a crash, or when it is asked to; on some damage it panics.
+/// Opens a database and checks its integrity. Unasked, redb verifies its checksums only after a crash. On some damage
+/// it panics.
 fn open_checked(path: &Path) -> Result<Database, StoreError> {
     let opened = std::panic::catch_unwind(|| -> Result<_, redb::Error> {
         let mut database = Database::open(path)?;
@@ -119,7 +120,7 @@ fn open_checked(path: &Path) -> Result<Database, StoreError> {
     Err(StoreError::Corrupt { path, fault })
 }
 
-/// Gives a store of an earlier release its journal, which begins now.
+/// Adds an empty journal to a store of an earlier release.
 fn add_journal(database: &Database) -> Result<(), redb::Error> {
     let transaction = begin(database, Durability::Immediate)?;
     transaction.open_table(JOURNAL)?;
@@ -127,7 +128,7 @@ fn add_journal(database: &Database) -> Result<(), redb::Error> {
     Ok(())
 }
 
-/// Makes a store of format 1 that of a group's first server.
+/// Migrates a store of format 1 to a Raft group with this server as its only member.
 fn found_in_place(database: &Database, own: &Server) -> Result<(), redb::Error> {
     let transaction = begin(database, Durability::Immediate)?;
     open_state_tables(&transaction)?;

@@ -21,8 +21,8 @@ use crate::store::interface::{NewFiles, PolicyFiles};
 use crate::store::schema::deltas::{delta_to, put_delta};
 use crate::store::schema::tables::{DELTAS, IMAGES, POLICIES, SIGNATURES, SOURCES, optional};
 
-/// A policy that is made of so many deltas is written whole. Each takes some milliseconds for 100,000 rules, when a server that
-/// begins to lead reads the policy in force.
+/// A policy whose chain has this many deltas is written whole. A new leader applies the chain to read the active
+/// policy, and each delta takes some milliseconds for 100,000 rules.
 pub(crate) const LONG_CHAIN: usize = 32;
 
 /// Whole policies, by version.
@@ -36,7 +36,7 @@ pub(crate) struct PolicyPayload {
 }
 
 impl PolicyPayload {
-    /// Those of a command, whole.
+    /// The whole files of the policies that a command adds.
     pub fn by(command: &Command, files: &NewFiles) -> Self {
         if let Command::Act { command, .. } | Command::Once { command, .. } = command {
             return Self::by(command, files);
@@ -50,7 +50,7 @@ impl PolicyPayload {
         brought
     }
 
-    /// The same as these deltas, if they are of the same versions and it is worth it.
+    /// This payload as `deltas`, if they cover the same versions and save enough space.
     pub fn as_deltas(&self, deltas: Vec<PolicyDelta>) -> Option<Self> {
         let versions = deltas.iter().map(|delta| &delta.version);
         let is_worth = |(delta, files): (&PolicyDelta, &Arc<PolicyFiles>)| {
@@ -73,7 +73,7 @@ impl PolicyPayload {
         self.deltas.iter().any(|delta| delta.base_version < version)
     }
 
-    /// As they travel.
+    /// Converts the payload to its protobuf message.
     pub fn to_wire(&self) -> peers::Files {
         let whole = self.whole.iter();
         let policies = whole.map(|(version, files)| peers::PolicyFiles {
@@ -89,7 +89,7 @@ impl PolicyPayload {
         }
     }
 
-    /// As they have travelled; none if they cannot be read.
+    /// Decodes a payload from its protobuf fields; none if a delta is malformed.
     pub fn from_wire(policies: Vec<peers::PolicyFiles>, deltas: &[Vec<u8>]) -> Option<Self> {
         let whole = policies.into_iter().map(|policy| {
             let files = PolicyFiles {
@@ -106,7 +106,7 @@ impl PolicyPayload {
         })
     }
 
-    /// Stores the one of this version, if it is among them.
+    /// Stores the files or the delta of this version, if the payload has them.
     pub fn put(&self, to: &WriteTransaction, version: u64) -> Result<(), redb::Error> {
         if let Some(files) = self.whole.get(&version) {
             put_whole(to, version, files)?;
@@ -139,8 +139,7 @@ fn delta(from: &ReadTransaction, version: u64) -> Result<Option<PolicyDelta>, re
         .transpose()
 }
 
-/// The deltas that lead to a version, the last one first, and the version that they begin with: one that is there whole, or of
-/// which nothing is.
+/// The deltas that lead to a version, newest first, and the chain's base version, which is stored whole or is missing.
 fn chain(from: &ReadTransaction, mut version: u64) -> Result<(Vec<PolicyDelta>, u64), redb::Error> {
     let signatures = from.open_table(SIGNATURES)?;
     let mut chain = Vec::new();
@@ -191,9 +190,9 @@ fn oldest_needed(from: &ReadTransaction) -> Result<Option<u64>, redb::Error> {
     Ok(oldest.filter(|_| stored < oldest))
 }
 
-/// All of this blocks, but [`Disk::kept_files`] and [`Disk::keep`].
+/// All of these methods block, except [`Disk::kept_files`] and [`Disk::keep`].
 impl Disk {
-    /// A kept policy's files, or those on the disk.
+    /// A policy's files, from the cache or else from the disk.
     pub fn policy_files(&self, version: u64) -> Result<Option<Arc<PolicyFiles>>, StoreError> {
         if let Some(kept) = self.kept_files(version) {
             return Ok(Some(kept));
@@ -228,7 +227,7 @@ impl Disk {
         Ok(files)
     }
 
-    /// The delta as which a policy was stored, if it was.
+    /// A policy's delta, if it was stored as one.
     pub fn policy_delta(&self, version: u64) -> Result<Option<PolicyDelta>, StoreError> {
         self.read(|from| delta(from, version))
     }
@@ -238,10 +237,10 @@ impl Disk {
         self.kept.read().get(&version).cloned()
     }
 
-    /// Has the files of these policies in memory, which are stored, instead of those before.
+    /// Replaces the cache with the files of these policies, which must already be stored.
     pub(crate) fn keep(&self, files: PolicyCache) {
         if !files.is_empty() {
-            // Giving back megabytes takes its time, for which nobody is to wait.
+            // Freeing megabytes is slow, so do it after the lock is released.
             let former = std::mem::replace(&mut *self.kept.write(), files);
             drop(former);
         }
@@ -253,7 +252,7 @@ impl Disk {
             return Ok(());
         }
         self.write(Durability::Immediate, |to| {
-            // Again, now that no snapshot can replace the tables.
+            // Check again, now that no snapshot can replace the tables.
             let from = self.database.begin_read()?;
             let oldest = oldest_needed(&from)?.unwrap_or(0);
             let deltas = optional(&from, DELTAS)?.map(|_| DELTAS);
@@ -264,7 +263,7 @@ impl Disk {
         })
     }
 
-    /// Writes the policy in force whole, if it is made of many deltas; whether it did.
+    /// Writes the active policy whole if its chain of deltas is long. Returns whether it did.
     pub(crate) fn shorten_chain(&self) -> Result<bool, StoreError> {
         let version = self.state().read().newest_policy();
         if self.read(|from| chain(from, version))?.0.len() < LONG_CHAIN {
@@ -273,7 +272,7 @@ impl Disk {
         let Some(files) = self.policy_files(version)? else {
             return Ok(false);
         };
-        // A version means the same in every state that comes after this one.
+        // A version's content never changes, so this is correct even if the state has advanced meanwhile.
         self.write(Durability::Immediate, |to| put_whole(to, version, &files))?;
         Ok(true)
     }

@@ -74,7 +74,7 @@ impl<'a> Reader<'a> {
         records.state().map_err(|damage| self.found(damage))
     }
 
-    /// How this server's tables are laid out.
+    /// The format version of this server's store.
     pub(super) fn format(&self) -> Result<u32, StoreError> {
         let bytes = self.value(META, FORMAT)?;
         let bytes =

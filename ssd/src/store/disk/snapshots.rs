@@ -19,11 +19,11 @@ use crate::store::schema::tables::{MEMBERSHIP, clear_state_tables, put_format};
 use crate::store::snapshot::format::{ImageError, Received, StateSnapshot};
 use crate::store::snapshot::sealed::SealedSnapshot;
 
-/// Name of the file that a state is received into; it has the name for a moment only.
+/// The name of the temporary file for a received snapshot. The file is unlinked right after it is created.
 const SCRATCH: &str = "receiving.tmp";
 
 impl Disk {
-    /// The state as it is now, for another server; none if there is none.
+    /// A snapshot of the current state, for another server; none if this server has no state yet.
     pub fn export(&self) -> Result<Option<(StateMeta, StateSnapshot)>, StoreError> {
         if self.arbiter {
             return self.kept_state();
@@ -41,7 +41,7 @@ impl Disk {
         Ok(Some((meta, StateSnapshot::View(Box::new(transaction)))))
     }
 
-    /// Gives the state as it is now in pieces, until `take` wants no more.
+    /// Passes a snapshot of the current state to `take` in pieces, until `take` returns false.
     pub fn copy(&self, take: impl FnMut(Vec<u8>) -> bool) -> Result<(), StoreError> {
         let Some((_, image)) = self.export()? else {
             let fault = "this server has not received the cluster state yet";
@@ -50,7 +50,7 @@ impl Disk {
         image.send(take).map_err(|source| self.error(source))
     }
 
-    /// A private file without a name, for a state that is being received.
+    /// A private, unlinked file for a snapshot that is being received.
     pub fn scratch(&self) -> Result<File, StoreError> {
         let path = folder(&self.path).join(SCRATCH);
         let make = || {
@@ -61,7 +61,7 @@ impl Disk {
                 .truncate(true)
                 .mode(0o600)
                 .open(&path)?;
-            // Before there is anything in it: who is killed leaves no secret behind.
+            // Unlink the file while it is empty, so that a killed server leaves no secrets behind.
             std::fs::remove_file(&path)?;
             Ok(file)
         };
@@ -71,7 +71,7 @@ impl Disk {
         })
     }
 
-    /// Reads a state that another server has sent, to its end; nothing is changed yet.
+    /// Parses a whole snapshot from another server, without changing the store. An arbiter's stays encrypted.
     pub fn received(&self, file: File) -> Result<StateSnapshot, ImageError> {
         if self.arbiter {
             return Ok(StateSnapshot::Sealed(SealedSnapshot::Received(file)));
@@ -84,7 +84,7 @@ impl Disk {
         }
     }
 
-    /// Takes another server's state instead of the own one, and deletes what it includes from the log: all or nothing.
+    /// Atomically replaces the state with a received snapshot, and purges the log entries that the snapshot includes.
     pub fn import(&self, meta: &StateMeta, image: StateSnapshot) -> Result<(), StoreError> {
         if self.arbiter {
             return self.keep_state(meta, image, true);

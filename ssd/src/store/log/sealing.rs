@@ -15,18 +15,18 @@ use crate::state::servers::ServerId;
 /// Why data from an arbiter is not what it was given.
 #[derive(Debug, thiserror::Error)]
 pub enum UnsealError {
-    /// It cannot be opened.
+    /// The data fails authenticated decryption.
     #[error("data from the arbiter failed verification: {0}")]
     Unsealed(#[from] seal::UnsealError),
-    /// It was not sealed, and says something.
+    /// The entry is unencrypted, and is not the arbiter's own blank entry.
     #[error("the arbiter sent entry {0}, which no server sealed")]
     Own(LogId),
-    /// It is sealed, and cannot be read.
+    /// The data was decrypted, but cannot be decoded.
     #[error("this release cannot decode the data from the arbiter: {0}")]
     Wire(#[from] WireError),
 }
 
-/// The place of an entry: it, and the one before, so that entries come in the order in which a server had them.
+/// The position that an entry is bound to: its own id and the previous entry's, so that entries cannot be reordered.
 fn place(previous: Option<&LogId>, at: &LogId) -> Vec<u8> {
     let words = |id: &LogId| [id.leader_id.term, id.leader_id.node_id, id.index];
     let ids = previous.into_iter().chain([at]);
@@ -34,7 +34,7 @@ fn place(previous: Option<&LogId>, at: &LogId) -> Vec<u8> {
     b"entry".iter().copied().chain(words).collect()
 }
 
-/// Entries that follow `previous`, as an arbiter keeps them.
+/// Encrypts the entries that follow `previous`, for an arbiter.
 pub fn close(seal: &Seal, mut previous: Option<LogId>, entries: &[Entry]) -> Vec<Entry> {
     let close = |entry: &Entry| {
         let place = place(previous.replace(entry.log_id).as_ref(), &entry.log_id);
@@ -53,10 +53,10 @@ pub fn close(seal: &Seal, mut previous: Option<LogId>, entries: &[Entry]) -> Vec
     entries.iter().map(close).collect()
 }
 
-/// What this arbiter was given as entries that follow `previous`.
+/// Decrypts the entries that follow `previous`, as received from this arbiter.
 ///
 /// # Errors
-/// It has sent something else.
+/// The arbiter sent something other than what it was given.
 pub fn open(
     seal: &Seal,
     arbiter: ServerId,
@@ -81,7 +81,7 @@ pub fn open(
     entries.into_iter().map(open).collect()
 }
 
-/// The pieces of one state, in their order.
+/// Encrypts or decrypts the pieces of one snapshot, in order.
 pub struct Pieces<'a> {
     seal: &'a Seal,
     state: String,
@@ -89,7 +89,7 @@ pub struct Pieces<'a> {
 }
 
 impl<'a> Pieces<'a> {
-    /// Those of the state with this id.
+    /// Starts at the first piece of the snapshot with this id.
     pub fn new(seal: &'a Seal, state: &str) -> Self {
         Self {
             seal,
@@ -104,31 +104,31 @@ impl<'a> Pieces<'a> {
         [b"state", &number[..], self.state.as_bytes()].concat()
     }
 
-    /// The next piece, as an arbiter keeps it.
+    /// Encrypts the next piece for an arbiter.
     pub fn close(&mut self, bytes: &[u8]) -> Vec<u8> {
         let place = self.place();
         self.seal.close(&place, bytes)
     }
 
-    /// The next piece, of an arbiter.
+    /// Decrypts the next piece from an arbiter.
     ///
     /// # Errors
-    /// It is another one.
+    /// The piece was modified, or belongs to another position or snapshot.
     pub fn open(&mut self, sealed: Vec<u8>) -> Result<Vec<u8>, UnsealError> {
         let place = self.place();
         Ok(self.seal.open(&place, sealed)?)
     }
 
-    /// What the state includes, sealed as the first piece: what stands beside it is an arbiter's word.
+    /// Encrypts the snapshot's metadata as the first piece, because an arbiter could forge the unencrypted copy.
     pub fn close_head(&mut self, meta: &StateMeta) -> Vec<u8> {
         let head = wire::state_head(meta).encode_to_vec();
         self.close(&head)
     }
 
-    /// The same, of an arbiter.
+    /// Decrypts the snapshot's metadata from an arbiter's first piece.
     ///
     /// # Errors
-    /// It is something else.
+    /// The piece is not the encrypted metadata of this snapshot.
     pub fn open_head(&mut self, sealed: Vec<u8>) -> Result<StateMeta, UnsealError> {
         let head = self.open(sealed)?;
         let head = InstallHead::decode(head.as_slice()).map_err(WireError::from)?;
@@ -161,7 +161,7 @@ mod tests {
         Seal::new(&PrivateKey::generate().unwrap(), Uuid::from_u128(7))
     }
 
-    /// Entries as they travel.
+    /// The entries in their wire encoding.
     fn bytes(entries: &[Entry]) -> Vec<Vec<u8>> {
         let wire = entries.iter().map(wire::entry_to_wire);
         wire.map(|entry| entry.encode_to_vec()).collect()
@@ -192,7 +192,7 @@ mod tests {
         let opened = open(Some(two.log_id), &[three]).unwrap();
         assert_eq!(bytes(&opened), bytes(&given[2..3]), "some of them");
 
-        // One is left out, comes again, or comes in another's place.
+        // An entry is left out, repeated, or moved to another entry's position.
         let moved = Entry {
             log_id: two.log_id,
             ..one.clone()
@@ -204,7 +204,7 @@ mod tests {
                 "{wrong:?}"
             );
         }
-        // What stands beside the seal is an arbiter's word.
+        // The arbiter can forge an entry's unencrypted payload, so only the encrypted one counts.
         let forged = Entry {
             payload: EntryPayload::Membership(Membership::new(vec![[ARBITER].into()], ())),
             ..three.clone()
@@ -223,14 +223,14 @@ mod tests {
         for wrong in [
             part(at(2, ARBITER, 5), "a command"),
             Entry::new(at(2, ARBITER, 5), EntryPayload::Membership(membership)),
-            // In the place of what a server has written, or of nothing.
+            // A blank entry in a server's name, and one that leaves a gap in the log.
             Entry::new(at(2, 1, 5), EntryPayload::Blank),
             Entry::new(at(2, ARBITER, 6), EntryPayload::Blank),
         ] {
             let refused = open(&seal, ARBITER, before, vec![wrong]);
             assert!(matches!(refused, Err(UnsealError::Own(_))), "{refused:?}");
         }
-        // What a server writes after it is bound to it.
+        // A server's next entry is bound to the arbiter's blank entry.
         let next = part(at(3, 1, 6), "next");
         let kept = close(&seal, Some(leads.log_id), std::slice::from_ref(&next));
         let opened = open(&seal, ARBITER, before, [vec![leads], kept].concat());

@@ -18,7 +18,7 @@ pub use crate::store::tests::runtime::SeededRuntime as Runtime;
 pub use openraft::TokioRuntime as Runtime;
 
 openraft::declare_raft_types!(
-    /// What openraft is used with here.
+    /// The type configuration for openraft.
     pub Types:
         D = Proposal,
         R = Answer,
@@ -32,65 +32,65 @@ openraft::declare_raft_types!(
 /// A running member of the group.
 pub type Raft = openraft::Raft<Types>;
 
-/// A server as the group knows it; none only while openraft has not been told.
+/// A server in the Raft membership; none only while openraft has no record of it.
 pub type Member = Option<Server>;
 
-/// Where an entry is in the log.
+/// The position of an entry in the log.
 pub type LogId = openraft::LogId<ServerId>;
-/// Who leads, or wants to.
+/// A Raft vote: the term, and its leader or candidate.
 pub type Vote = openraft::Vote<ServerId>;
-/// Who belongs to the group.
+/// The members of the Raft group, and which of them vote.
 pub type Membership = openraft::Membership<ServerId, Member>;
-/// The same, with the entry that it came with.
+/// A membership, with the id of the log entry that set it.
 pub type StoredMembership = openraft::StoredMembership<ServerId, Member>;
-/// What a state includes.
+/// A snapshot's metadata: its id, last entry and membership.
 pub type StateMeta = openraft::SnapshotMeta<ServerId, Member>;
 
-/// What is put into the log.
+/// The application data in a log entry.
 #[derive(Clone, Debug)]
 pub enum Proposal {
-    /// A command.
+    /// A command for the state machine.
     Command {
-        /// It; none if it is with its files, being long.
+        /// The command; none if it is too long for one entry and is encoded with its files.
         command: Option<Box<Command>>,
-        /// So many [`Proposal::Part`]s before it are the beginning of its files.
+        /// How many preceding [`Proposal::Part`]s hold the beginning of the command's files.
         parts: u32,
-        /// What follows them; [`peers::Files`](dsi_api::peers::Files).
+        /// The rest of the encoded [`peers::Files`](dsi_api::peers::Files), after those parts.
         files: Vec<u8>,
     },
-    /// A piece of what is too long for one entry.
+    /// A piece of a command's files, if they are too long for one entry.
     Part {
-        /// From 0, which makes earlier parts worthless.
+        /// The part's index. Part 0 discards all earlier parts.
         number: u32,
-        /// It.
+        /// The part's content.
         bytes: Vec<u8>,
     },
 }
 
-/// What has come of an entry.
+/// The result of applying an entry.
 #[derive(Clone, Debug)]
 pub enum Answer {
-    /// It was no command.
+    /// The entry was not a command.
     None,
-    /// Of a command.
+    /// The command's outcome, or why it was rejected.
     Command(Result<crate::state::Outcome, crate::state::Rejection>),
-    /// A command's files are not all there.
+    /// Parts of the command's files are missing.
     Incomplete,
 }
 
 /// One entry of the log.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// Where it is.
+    /// The entry's position in the log.
     pub log_id: LogId,
-    /// What it says. Of a sealed one that is nothing, unless it is a membership, which openraft has to see.
+    /// The entry's content. It is blank in an encrypted entry, except for a membership, which openraft must see.
     pub payload: EntryPayload<Types>,
-    /// All of it, sealed: with an arbiter, and on the way to it and back. Empty everywhere else.
+    /// The whole entry, encrypted, on an arbiter and in transit to or from it. Empty everywhere else.
     pub sealed: Vec<u8>,
 }
 
 impl Entry {
-    /// One that can be read.
+    /// An unencrypted entry.
     pub fn new(log_id: LogId, payload: EntryPayload<Types>) -> Self {
         Self {
             log_id,

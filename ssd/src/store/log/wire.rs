@@ -11,10 +11,10 @@ use super::types::{Entry, LogId, Membership, Proposal, StateMeta, StoredMembersh
 use crate::state::servers::Server;
 use crate::store::schema::records::decode;
 
-/// Bytes that are not what they should be.
+/// Why a peer message or a stored entry cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum WireError {
-    /// They are no message.
+    /// The bytes are not a valid protobuf message.
     #[error("malformed peer message: {0}")]
     Message(#[from] prost::DecodeError),
     /// A part of the message is missing.
@@ -23,12 +23,12 @@ pub enum WireError {
     /// The command cannot be read.
     #[error("the command is not supported by this release: {0}")]
     Command(#[from] serde_json::Error),
-    /// A server's address is none.
+    /// A server's address is invalid.
     #[error(transparent)]
     Address(#[from] AddressError),
 }
 
-/// To bytes.
+/// Converts a log id to its message.
 pub fn position(id: &LogId) -> peers::Position {
     peers::Position {
         term: id.leader_id.term,
@@ -37,7 +37,7 @@ pub fn position(id: &LogId) -> peers::Position {
     }
 }
 
-/// From bytes.
+/// Converts a message to a log id.
 pub fn log_id(position: peers::Position) -> LogId {
     let peers::Position {
         term,
@@ -47,7 +47,7 @@ pub fn log_id(position: peers::Position) -> LogId {
     LogId::new(LeaderId::new(term, server), index)
 }
 
-/// To bytes.
+/// Converts a vote to its message.
 pub fn ballot(vote: &Vote) -> peers::Ballot {
     peers::Ballot {
         term: vote.leader_id.term,
@@ -56,7 +56,7 @@ pub fn ballot(vote: &Vote) -> peers::Ballot {
     }
 }
 
-/// From bytes.
+/// Converts a message to a vote.
 pub fn vote(ballot: Option<peers::Ballot>) -> Result<Vote, WireError> {
     let ballot = ballot.ok_or(WireError::Missing("ballot"))?;
     Ok(match ballot.committed {
@@ -65,7 +65,7 @@ pub fn vote(ballot: Option<peers::Ballot>) -> Result<Vote, WireError> {
     })
 }
 
-/// To bytes.
+/// Converts a membership to its message.
 pub fn members(membership: &Membership) -> peers::Membership {
     let voters = membership.get_joint_config().iter().map(|set| {
         let servers = set.iter().copied().collect();
@@ -93,7 +93,7 @@ pub fn members(membership: &Membership) -> peers::Membership {
     }
 }
 
-/// From bytes.
+/// Converts a message to a membership.
 pub fn membership(members: peers::Membership) -> Result<Membership, WireError> {
     let voters = members.voters.into_iter();
     let voters = voters.map(|set| set.servers.into_iter().collect::<BTreeSet<_>>());
@@ -112,7 +112,7 @@ pub fn membership(members: peers::Membership) -> Result<Membership, WireError> {
     Ok(Membership::new(voters.collect(), servers?))
 }
 
-/// To bytes.
+/// Converts a stored membership to its message.
 pub fn stored_members(stored: &StoredMembership) -> peers::StoredMembership {
     peers::StoredMembership {
         at: stored.log_id().as_ref().map(position),
@@ -120,7 +120,7 @@ pub fn stored_members(stored: &StoredMembership) -> peers::StoredMembership {
     }
 }
 
-/// From bytes.
+/// Converts a message to a stored membership.
 pub fn stored_membership(
     stored: Option<peers::StoredMembership>,
 ) -> Result<StoredMembership, WireError> {
@@ -132,7 +132,7 @@ pub fn stored_membership(
     ))
 }
 
-/// What a state includes, for who is sent it.
+/// Converts a snapshot's metadata to the header of its transfer.
 pub fn state_head(meta: &StateMeta) -> peers::InstallHead {
     peers::InstallHead {
         last: meta.last_log_id.as_ref().map(position),
@@ -142,7 +142,7 @@ pub fn state_head(meta: &StateMeta) -> peers::InstallHead {
     }
 }
 
-/// The same, from who has sent it.
+/// Converts the header of a transfer to the snapshot's metadata.
 pub fn state_meta(head: peers::InstallHead) -> Result<StateMeta, WireError> {
     Ok(StateMeta {
         last_log_id: head.last.map(log_id),
@@ -151,7 +151,7 @@ pub fn state_meta(head: peers::InstallHead) -> Result<StateMeta, WireError> {
     })
 }
 
-/// To bytes.
+/// Converts a log entry to its message.
 pub fn entry_to_wire(entry: &Entry) -> peers::Entry {
     let payload = match &entry.payload {
         EntryPayload::Blank => None,
@@ -184,7 +184,7 @@ pub fn entry_to_wire(entry: &Entry) -> peers::Entry {
     }
 }
 
-/// From bytes.
+/// Converts a message to a log entry.
 pub fn entry_from_wire(entry: peers::Entry) -> Result<Entry, WireError> {
     let payload = match entry.payload {
         None => EntryPayload::Blank,

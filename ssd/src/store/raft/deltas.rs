@@ -7,11 +7,11 @@ use super::storage::RaftStorage;
 use crate::store::disk::Disk;
 use crate::store::interface::Store as _;
 
-/// How long writing a policy whole waits, so that the managers get it first.
+/// The delay before a policy is written whole, so that the managers get it first.
 const AFTERWARDS: Duration = Duration::from_secs(3);
 
 impl GroupStore {
-    /// Sees to it that the policy in force is made of few deltas, as long as the server runs.
+    /// Keeps the active policy's chain of deltas short, for as long as the server runs.
     pub async fn keep_chains_short(&self) {
         let (disk, mut news) = (RaftStorage(self.disk.clone()), self.news());
         loop {

@@ -33,7 +33,7 @@ const ROUND: u32 = 2;
 
 /// openraft's timers for this heartbeat interval.
 pub fn timers(heartbeat: Duration) -> openraft::Config {
-    // A few seconds at most, by the configuration.
+    // The configuration limits the heartbeat to a few seconds, so the cast is lossless.
     let heartbeat = heartbeat.as_millis() as u64;
     openraft::Config {
         enable_elect: false,
@@ -50,17 +50,17 @@ pub fn timers(heartbeat: Duration) -> openraft::Config {
 
 /// A voter's answer to a pre-vote.
 pub enum PreVote {
-    /// It would vote for the candidate.
+    /// The voter would vote for the candidate.
     Granted,
-    /// It would not, or it cannot be reached.
+    /// The voter would not vote for the candidate, or cannot be reached.
     Refused,
-    /// Its release has no pre-vote. These are its vote and the end of its log.
+    /// The voter's release has no pre-vote. Holds the voter's vote and the end of its log.
     Unsupported(Vote, Option<LogId>),
 }
 
 /// Sends pre-vote requests.
 pub trait Voters: Clone + Send + Sync + 'static {
-    /// Asks one voter.
+    /// Sends a pre-vote request to one voter.
     fn pre_vote(
         &self,
         to: ServerId,
@@ -83,7 +83,7 @@ pub struct Elections {
 }
 
 impl Elections {
-    /// For the Raft instance that runs on this storage.
+    /// Creates the election state for the Raft instance that runs on this storage.
     pub async fn new(raft: Raft, storage: RaftStorage) -> Result<Arc<Self>, Fatal<ServerId>> {
         let committed = storage.on_disk(Disk::known_committed).await?;
         Ok(Arc::new(Self {
@@ -174,7 +174,8 @@ impl Elections {
         }
     }
 
-    /// Makes one attempt, if the leader is lost. `warned` is the last vote under which it could not.
+    /// Makes one election attempt, if the leader is lost. `warned` is the last vote under which this server warned that
+    /// it lacks committed entries.
     async fn stand(
         &self,
         voters: &impl Voters,
@@ -301,7 +302,8 @@ fn pause(raft: &Raft) -> Duration {
     Duration::from_millis(config.heartbeat_interval / 20 + random)
 }
 
-/// Whether a candidate's log qualifies it for a voter's. An arbiter leads only to hand over entries that the voter lacks.
+/// Whether a candidate's log is recent enough for a voter. An arbiter leads only to hand over entries that the voter
+/// lacks.
 fn may_lead(candidate: Option<LogId>, is_arbiter: bool, voter: Option<LogId>) -> bool {
     candidate > voter || candidate == voter && !is_arbiter
 }

@@ -31,7 +31,7 @@ pub struct Fenced<N> {
 }
 
 impl<N> Fenced<N> {
-    /// For the server that runs on this disk.
+    /// Wraps the network of the server that runs on this disk.
     pub fn new(network: N, disk: Arc<Disk>) -> Self {
         Self { network, disk }
     }
@@ -52,11 +52,11 @@ impl<N: RaftNetwork<Types>> RaftNetwork<Types> for Fenced<N> {
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<ServerId>, SendError> {
-        // This answer ends the task.
+        // This response makes openraft end the replication task.
         if let Some(higher) = self.disk.vote_above(request.vote) {
             return Ok(AppendEntriesResponse::HigherVote(higher));
         }
-        // A task also outlives a change of membership, which leaves the vote as it is.
+        // A replication task also outlives a change of membership, which leaves the vote as it is.
         let next = request.prev_log_id.next_index();
         let first = request.entries.first();
         if first.is_some_and(|first| first.log_id.index != next) {

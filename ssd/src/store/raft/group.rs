@@ -39,34 +39,35 @@ use crate::store::log::types::{Answer, Member, Proposal, Types};
 use crate::store::schema::tables;
 use crate::store::snapshot::format::{PIECE, Received};
 
-/// A leader of whose signs of life most of the others have answered none of so many does not think that he leads.
+/// A leader stops serving when a majority has not answered for this many heartbeats.
 const LOST: u64 = 10;
 
-/// How long a leader may take to make sure of it.
+/// How long a server may take to confirm that it is the leader.
 const CONFIRM: Duration = Duration::from_secs(20);
 
-/// How long one entry may take to be on the disks of most.
+/// How long one entry may take to be stored by a majority.
 const COMMIT: Duration = Duration::from_secs(30);
 
-/// For so long one confirmation is good for all who ask. It must be shorter than the lease in [`election::timers`].
+/// How long one confirmation of leadership is reused. It must be shorter than the lease in [`election::timers`].
 const FRESH: Duration = Duration::from_secs(1);
 
-/// So many parts of what is long are on their way to the disks at once.
+/// How many parts of a long command are replicated at once.
 const WINDOW: usize = 16;
 
-/// Bytes of one of them. redb rounds up to a power of two, and has some of its own beside: of a whole [`PIECE`] it writes twice as much.
+/// The size of one part, in bytes. redb adds overhead and rounds up to a power of two, so a whole [`PIECE`] would take
+/// twice its size.
 const PART: usize = PIECE - 1024;
 
-/// So many entries are kept for servers that lag; those that lag more get the whole state.
+/// How many log entries are kept for lagging servers. A server that lags further gets a snapshot.
 const KEPT: u64 = 250;
 
-/// When it was last certain that a server leads.
+/// When this server last confirmed that it is the leader.
 #[derive(Default)]
 pub(crate) struct Confirmed(Mutex<Option<Instant>>);
 
 impl Confirmed {
-    /// Whether it leads. What was certain so shortly ago is still so: the others elect nobody before they have missed its signs of
-    /// life for longer.
+    /// Whether this server is the leader. A confirmation younger than `fresh` is reused, because the other servers
+    /// elect no new leader until they have missed heartbeats for longer than that.
     pub async fn by(&self, raft: &openraft::Raft<Types>, fresh: Duration) -> bool {
         let mut confirmed = self.0.lock().await;
         if confirmed.is_some_and(|at| at.elapsed() < fresh) {
@@ -87,7 +88,7 @@ pub struct GroupStore {
     pub(crate) network: Network,
     standing: watch::Receiver<Standing>,
     confirmed: Confirmed,
-    /// One after the other: a part belongs to the command that follows.
+    /// Serializes the commands that have parts, because parts belong to the next such command in the log.
     files: Mutex<()>,
     /// Held while a policy is read from the disk.
     reading: Arc<Mutex<()>>,
@@ -95,7 +96,7 @@ pub struct GroupStore {
 }
 
 impl GroupStore {
-    /// Makes the store of a new cluster, which `first` leads alone. Its file is private and must not exist.
+    /// Creates the store of a new cluster, which `first` leads alone. Its file is private and must not exist yet.
     pub fn create(path: &Path, cluster: &Cluster, first: &Server) -> Result<(), StoreError> {
         Disk::create(path, cluster, &InitialState::Founder(first))
     }
@@ -114,19 +115,19 @@ impl GroupStore {
         )
     }
 
-    /// Makes the store of a server that has joined. The others will tell it everything.
+    /// Creates the empty store of a server that has joined. The leader will replicate everything to it.
     pub fn create_joined(path: &Path, cluster: &Cluster, id: ServerId) -> Result<(), StoreError> {
         Disk::create(path, cluster, &InitialState::Joined(id))
     }
 
-    /// Makes the store of a server that begins anew, alone, with the state of a backup.
+    /// Creates a store from the state of a backup, with `own` as the only server.
     pub fn create_restored(path: &Path, state: &Received, own: &Server) -> Result<(), StoreError> {
         let cluster = state.state().cluster();
         Disk::create(path, cluster, &InitialState::Restored(state, own))
     }
 
-    /// Opens an existing store and takes part in the group. `own` says who this server is, for a store of an earlier release;
-    /// without `credentials` no other server is spoken to. A server that is alone leads when this returns.
+    /// Opens an existing store and starts Raft. `own` identifies this server, for a store of an earlier release.
+    /// Without `credentials`, no other server is contacted. A cluster's only voter is the leader when this returns.
     pub async fn open(
         path: &Path,
         own: Option<&Server>,
@@ -160,7 +161,7 @@ impl GroupStore {
         };
         if alone {
             let settled = standing.wait_for(|standing| !matches!(standing, Standing::Follows(_)));
-            // If it does not, it was not alone any more when it stopped.
+            // A timeout is not an error: the log may hold a newer membership with more voters.
             if let Ok(Ok(standing)) = timeout(CONFIRM, settled).await
                 && *standing == Standing::Failed
             {
@@ -198,7 +199,7 @@ impl GroupStore {
         self.network.connect(server)
     }
 
-    /// The service for the other servers.
+    /// The gRPC service that the other servers call.
     pub fn peers(&self, certifier: Certifier) -> PeersService {
         PeersService {
             raft: self.raft.clone(),
@@ -209,7 +210,7 @@ impl GroupStore {
         }
     }
 
-    /// Puts one entry into the log, after those before. What is given waits until it is carried out.
+    /// Appends one entry to the log, in call order. The returned future completes when the entry is applied.
     async fn write(
         &self,
         proposal: Proposal,
@@ -241,7 +242,7 @@ impl GroupStore {
     }
 }
 
-/// Begins to speak with the others of the group.
+/// Starts Raft and the leader's pings.
 pub(crate) async fn take_part(
     disk: &Arc<Disk>,
     network: &Network,
@@ -251,7 +252,7 @@ pub(crate) async fn take_part(
     let config = openraft::Config {
         cluster_name: disk.state().read().cluster().uuid.to_string(),
         snapshot_policy: match is_arbiters {
-            // It is sent one.
+            // An arbiter gets its snapshots from the leader.
             true => SnapshotPolicy::Never,
             false => SnapshotPolicy::LogsSinceLast(KEPT),
         },
@@ -278,7 +279,7 @@ pub(crate) async fn take_part(
     Ok((raft, elections))
 }
 
-/// Where managers and administrators find a server that leads; an arbiter that does serves nobody.
+/// The leader's address for managers and administrators; none for an arbiter, which serves no clients.
 fn serving(leader: Member) -> Option<ServerAddress> {
     let server = leader.filter(|server| !server.arbiter);
     server.map(|server| server.address)
@@ -291,7 +292,7 @@ impl Drop for GroupStore {
 }
 
 impl GroupStore {
-    /// Has a command carried out, in as many entries as it takes.
+    /// Commits a command and its files, split into as many log entries as needed.
     async fn commit(
         &self,
         command: Command,
@@ -339,7 +340,7 @@ impl GroupStore {
         drop(in_order);
         match answer {
             Answer::Command(outcome) => Ok(outcome?),
-            // Another server has led in between.
+            // Parts are missing because another server was the leader in between.
             Answer::Incomplete | Answer::None => {
                 Err(StoreError::NotLeading { leader: None }.into())
             }
@@ -389,7 +390,7 @@ impl Store for GroupStore {
             return Ok(kept);
         }
         let disk = self.disk.clone();
-        // Of thousands who want the same one reads it, and the others hold no thread that the log needs.
+        // If thousands of callers want a policy, one reads it. The others wait without a thread that the log needs.
         let turn = self.reading.clone().lock_owned().await;
         let read = tokio::task::spawn_blocking(move || {
             let _turn = turn;
@@ -457,7 +458,7 @@ impl Store for GroupStore {
         let (pieces, copy) = mpsc::channel(1);
         let disk = self.disk.clone();
         tokio::task::spawn_blocking(move || {
-            // Who does not want the rest is gone.
+            // A failed send means that the receiver is gone and wants no more.
             let take = |piece| pieces.blocking_send(Ok(piece)).is_ok();
             if let Err(error) = disk.copy(take) {
                 let _ = pieces.blocking_send(Err(error));
@@ -472,18 +473,18 @@ impl Store for GroupStore {
 
     async fn close(&self) {
         self.watcher.abort();
-        // It is over in either case.
+        // Raft has stopped even if this returns an error.
         let _ = self.raft.shutdown().await;
     }
 }
 
-/// Makes sure that this server leads, and has carried out all that was acknowledged before.
+/// Confirms that this server is the leader, and has applied every entry that was acknowledged before.
 async fn leads(raft: &openraft::Raft<Types>) -> bool {
     let until = Instant::now() + CONFIRM;
     loop {
         match timeout_at(until, raft.ensure_linearizable()).await {
             Ok(Ok(_)) => return true,
-            // One sign of life was not answered in time: on a busy machine that means nothing.
+            // One heartbeat was not answered in time, which is normal on a busy machine. Try again.
             Ok(Err(RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_)))) => {}
             Ok(Err(_)) | Err(_) => return false,
         }
@@ -495,7 +496,7 @@ fn is_alone(metrics: &RaftMetrics<ServerId, Member>, own: ServerId) -> bool {
     metrics.membership_config.voter_ids().eq([own])
 }
 
-/// Tells whether this server leads, and who does otherwise.
+/// Publishes whether this server is the leader, and otherwise which server is.
 async fn watch_standing(raft: openraft::Raft<Types>, own: ServerId, told: watch::Sender<Standing>) {
     let mut metrics = raft.metrics();
     let lost = Duration::from_millis(raft.config().heartbeat_interval * LOST);
@@ -529,7 +530,8 @@ pub(in crate::store) fn standing(
     }
     let heard = metrics.millis_since_quorum_ack.map(Duration::from_millis);
     if metrics.state == ServerState::Leader {
-        // A removed leader has to fall silent. Each request that it served would renew its lease, and block the election.
+        // A removed leader must stop serving. Each request that it served would renew its lease, and block the
+        // election.
         let config = &metrics.membership_config;
         let is_removed =
             *config.log_id() <= metrics.last_applied && config.voter_ids().all(|id| id != own);

@@ -14,10 +14,11 @@ use crate::state::servers::ServerId;
 use crate::store::disk::Disk;
 use crate::store::log::types::{Member, Raft, Runtime, Types, Vote};
 
-/// A server that takes the lead from an arbiter tries it so often.
+/// How many elections a server starts to take the leadership from an arbiter.
 const TRIES: usize = 5;
 
-/// Takes a state that a server has sent: in the place of the entries before it if this arbiter has them, otherwise to go on from there.
+/// Stores a snapshot on an arbiter. If the arbiter has the snapshot's entries, the snapshot replaces them. Otherwise
+/// the log continues from the snapshot.
 pub async fn take_state(
     storage: &RaftStorage,
     raft: &Raft,
@@ -32,19 +33,19 @@ pub async fn take_state(
     let Snapshot { meta, snapshot } = snapshot;
     let keep = move |disk: &Disk| disk.keep_state(&meta, *snapshot, false);
     storage.on_disk(keep).await?;
-    // So that openraft knows of it, and lets the entries go.
+    // Make openraft aware of the snapshot, so that it purges the entries.
     raft.trigger().snapshot().await?;
     Ok(raft.metrics().borrow().vote)
 }
 
-/// Takes the lead from an arbiter, whenever one leads and this server has all that it had.
+/// Starts an election whenever an arbiter is the leader and this server has caught up with it.
 pub async fn relieve(raft: Raft) {
     let mut metrics = raft.metrics();
     let lease = Duration::from_millis(raft.config().election_timeout_max);
     loop {
         if has_all_of_an_arbiter(&metrics.borrow_and_update()) {
             tracing::info!("caught up with the arbiter; starting an election to become the leader");
-            // An arbiter that has just begun to lead does not let go at once. Not for ever: others may want to as well.
+            // A newly elected arbiter does not yield at once. Retries are limited, because other servers may stand too.
             for _ in 0..TRIES {
                 if raft.trigger().elect().await.is_err() {
                     return;
@@ -61,7 +62,8 @@ pub async fn relieve(raft: Raft) {
     }
 }
 
-/// What a leader writes first is there when all before it is, and an arbiter writes nothing else.
+/// Whether an arbiter leads and this server has its whole log. A leader's first entry follows all earlier ones, and an
+/// arbiter writes no others.
 fn has_all_of_an_arbiter(metrics: &RaftMetrics<ServerId, Member>) -> bool {
     let membership = metrics.membership_config.membership();
     let leader = metrics.current_leader;

@@ -17,16 +17,16 @@ use crate::state::servers::{Server, ServerId};
 use crate::store::interface::{ServerStatus, Standing, Store as _};
 use crate::store::log::types::Member;
 
-/// How often is looked, beside at each change.
+/// How often the membership is checked, in addition to after each change.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// A server that has not answered for so long is away.
+/// A server that has not answered for this long counts as offline.
 const AWAY: Duration = Duration::from_secs(15);
 
-/// How long one step may take.
+/// How long one step of a membership change may take.
 const STEP: Duration = Duration::from_secs(30);
 
-/// How long a server that was taken out may take to hand its vote on: a step, an election, and another step.
+/// How long a removed server may take to give up its vote: a membership step, an election, and another step.
 const PARTING: Duration = Duration::from_secs(90);
 
 impl GroupStore {
@@ -76,7 +76,7 @@ impl GroupStore {
         }
     }
 
-    /// Waits until the group has agreed that a server has no vote, and another one leads.
+    /// Waits until a membership without this voter is committed, and another server is the leader.
     pub(super) async fn wait_for_parting(&self, id: ServerId) -> bool {
         let mut metrics = self.raft.metrics();
         let parted = metrics.wait_for(|metrics| {
@@ -89,7 +89,7 @@ impl GroupStore {
         matches!(timeout(PARTING, parted).await, Ok(Ok(_)))
     }
 
-    /// Makes the group follow what the cluster has decided, whenever this server leads.
+    /// Makes the Raft membership match the servers in the state, whenever this server is the leader.
     pub async fn keep_members(&self) {
         let (mut revisions, mut standing) = (self.revisions(), self.standing());
         loop {
@@ -106,7 +106,7 @@ impl GroupStore {
                 match timeout(STEP, self.next_step(since)).await {
                     Ok(Ok(true)) => continue,
                     Ok(Ok(false)) => {}
-                    // The next look finds what is left to do.
+                    // The next check resumes the change.
                     Ok(Err(error)) => tracing::debug!(error, "Raft membership change failed"),
                     Err(_) => tracing::warn!(
                         "Raft membership change timed out: a majority of the voters must be running"
@@ -121,7 +121,7 @@ impl GroupStore {
         }
     }
 
-    /// Does what has to be done next; false if there is nothing.
+    /// Takes the next step of a membership change; false if none is needed.
     async fn next_step(&self, since: Instant) -> Result<bool, String> {
         let metrics = self.raft.metrics().borrow().clone();
         let membership = metrics.membership_config.membership().clone();
@@ -141,7 +141,7 @@ impl GroupStore {
             return added.map(|_| true).map_err(|error| error.to_string());
         }
 
-        // A new leader has not heard of everybody yet.
+        // A new leader has not heard from every voter yet.
         let voters: BTreeSet<ServerId> = membership.voter_ids().collect();
         let heard =
             |id: &ServerId| *id == self.disk.own() || self.network.silent_for(*id).is_some();
@@ -160,7 +160,8 @@ impl GroupStore {
             .filter(|id| !registered.contains(id) && !voters.contains(id))
             .filter(|id| *id != self.disk.own())
             .collect();
-        // One that led before is to hear who does now, if it lives: somebody waits for that there.
+        // A removed former leader must first learn of the new leader, if it is running: a request may wait there for
+        // that.
         let told = |id: &ServerId| {
             let silent = self.network.silent_for(*id);
             silent.is_some_and(|silent| silent < since.elapsed())
@@ -179,8 +180,8 @@ fn names<'a>(all: &'a [ServerStatus], ids: &BTreeSet<ServerId>) -> Vec<&'a str> 
     chosen.map(|status| status.server.name.as_str()).collect()
 }
 
-/// Who is to vote: an odd number of those that do or are ready to, and of them rather the leader, then who answers, and an arbiter only
-/// where there is no server to do it.
+/// Chooses an odd number of voters from the current voters and the servers that have caught up. It prefers the leader,
+/// then servers that are online, and takes an arbiter only if no server can fill the place.
 fn choose(all: &[ServerStatus]) -> BTreeSet<ServerId> {
     let mut able: Vec<&ServerStatus> = all
         .iter()
@@ -204,8 +205,8 @@ fn choose(all: &[ServerStatus]) -> BTreeSet<ServerId> {
 mod tests {
     use super::*;
 
-    /// `L`: leads; `v`: votes; `V`: votes and is away; `r`: ready; `e`: empty; `a`: has everything and is away; `w`: an arbiter that is
-    /// ready; `W`: one that votes.
+    /// The chosen voters. `L`: leader; `v`: voter; `V`: offline voter; `r`: caught up; `e`: empty; `a`: caught up but
+    /// offline; `w`: arbiter that has caught up; `W`: voting arbiter.
     fn chosen(servers: &[(ServerId, char)]) -> Vec<ServerId> {
         let status = |&(id, kind): &(ServerId, char)| ServerStatus {
             id,
@@ -235,9 +236,9 @@ mod tests {
     fn votes_are_odd_in_number_and_stay_where_they_are() {
         assert_eq!(chosen(&[(1, 'L'), (2, 'r')]), [1]);
         assert_eq!(chosen(&[(1, 'r'), (2, 'v'), (3, 'L'), (4, 'v')]), [2, 3, 4]);
-        // One of three that is away may come back.
+        // An offline voter among three keeps its vote, because it may return.
         assert_eq!(chosen(&[(1, 'L'), (2, 'v'), (3, 'V')]), [1, 2, 3]);
-        // With a fourth it is not waited for.
+        // A fourth server replaces the offline voter.
         assert_eq!(chosen(&[(1, 'L'), (2, 'V'), (3, 'v'), (4, 'r')]), [1, 3, 4]);
     }
 
@@ -246,18 +247,18 @@ mod tests {
         assert_eq!(chosen(&[(1, 'L'), (2, 'w')]), [1]);
         assert_eq!(chosen(&[(1, 'L'), (2, 'e'), (3, 'w')]), [1]);
         assert_eq!(chosen(&[(1, 'L'), (2, 'w'), (3, 'r')]), [1, 2, 3]);
-        // Nothing changes when one is lost.
+        // The voters do not change when one of the two servers is lost.
         assert_eq!(chosen(&[(1, 'L'), (2, 'W'), (3, 'V')]), [1, 2, 3]);
-        // A third server takes its place, and it that of one that is lost.
+        // A third server replaces the arbiter, and the arbiter replaces a lost server.
         assert_eq!(chosen(&[(1, 'L'), (2, 'W'), (3, 'v'), (4, 'r')]), [1, 3, 4]);
         assert_eq!(chosen(&[(1, 'L'), (2, 'w'), (3, 'V'), (4, 'v')]), [1, 2, 4]);
     }
 
     #[test]
     fn when_one_that_answers_leaves_the_dead_do_not_keep_their_votes() {
-        // Of 1, 2 and 3, which is dead, 2 was taken out.
+        // Of servers 1, 2 and 3, server 2 was removed and server 3 is offline.
         assert_eq!(chosen(&[(1, 'L'), (3, 'V')]), [1]);
-        // The leader was taken out.
+        // The leader was removed.
         assert_eq!(chosen(&[(2, 'V'), (3, 'v')]), [3]);
         assert_eq!(chosen(&[]), Vec::<ServerId>::new());
     }

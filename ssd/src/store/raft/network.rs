@@ -35,30 +35,30 @@ use crate::store::log::sealing;
 use crate::store::log::types::{LogId, Member, Types, Vote};
 use crate::store::log::wire::{self, WireError};
 
-/// Longest message between servers; none has nearly that much.
+/// The maximum length of a message between servers. Real messages are much shorter.
 pub const MAX_FROM_SERVER: usize = 16 << 20;
 
-/// Pieces of a state that wait for who receives it.
+/// How many pieces of a snapshot are buffered for the receiver.
 pub(super) const PIECES: usize = 4;
 
-/// A server that takes no piece of a state for so long is given up.
+/// The timeout for each piece of a snapshot, and for an arbiter's requests to a server.
 pub(super) const SILENCE: Duration = Duration::from_secs(60);
 
-/// How long a server may take to write a state, when it has it.
+/// How long a server may take to write a snapshot after receiving it.
 const IMPORT: Duration = Duration::from_secs(600);
 
-/// What a server has to do with the others.
+/// What a server needs to communicate with the other servers.
 #[derive(Clone)]
 pub struct Credentials {
-    /// Proves who it is.
+    /// The TLS client configuration, with this server's certificate.
     pub tls: Arc<tls::ClientConfig>,
-    /// Seals what an arbiter is to keep; an arbiter has none.
+    /// Encrypts what an arbiter stores. An arbiter itself has no seal.
     pub seal: Option<Arc<Seal>>,
-    /// How often whoever leads gives the others a sign of life.
+    /// The interval between the leader's heartbeats.
     pub heartbeat: Duration,
 }
 
-/// What connects this server with the others.
+/// This server's connections to the other servers.
 #[derive(Clone)]
 pub struct Network(Arc<Mutex<Contacts>>);
 
@@ -72,20 +72,20 @@ struct Contacts {
 
 #[derive(Default)]
 struct Contact {
-    /// One for all messages, and where it leads.
+    /// The channel for all Raft messages, and the server that it connects to.
     channel: Option<(Server, Channel)>,
-    /// When it last answered.
+    /// When the server last answered.
     heard: Option<Instant>,
-    /// It is an arbiter whose log has become long.
+    /// Whether the server is an arbiter that has asked for a snapshot.
     wants_state: bool,
-    /// The newest format that it supports, by its last answer.
+    /// The newest format that the server supports, according to its last answer.
     format: u32,
-    /// The newest entry that it has acknowledged, and this server's vote at that time.
+    /// The newest entry that the other server has acknowledged, and this server's vote at that time.
     acknowledged: Option<(Vote, LogId)>,
 }
 
 impl Network {
-    /// With these credentials; without any, no other server can be reached.
+    /// Creates the network. Without credentials, no other server can be reached.
     pub fn new(credentials: Option<Credentials>) -> Self {
         Self(Arc::new(Mutex::new(Contacts {
             credentials,
@@ -93,7 +93,7 @@ impl Network {
         })))
     }
 
-    /// Makes all connections anew, with other credentials.
+    /// Replaces the TLS credentials, and drops the cached connections so that new ones use them.
     pub fn renew(&self, tls: Arc<tls::ClientConfig>) {
         let mut contacts = self.0.lock();
         if let Some(credentials) = &mut contacts.credentials {
@@ -115,14 +115,14 @@ impl Network {
         self.0.lock().servers.get(&id).map_or(0, |it| it.format)
     }
 
-    /// An arbiter that has said that it wants the state, since this was asked last.
+    /// An arbiter that has asked for a snapshot since the last call.
     pub fn wanting_state(&self) -> Option<ServerId> {
         let mut contacts = self.0.lock();
         let mut servers = contacts.servers.iter_mut();
         servers.find_map(|(id, contact)| std::mem::take(&mut contact.wants_state).then_some(*id))
     }
 
-    /// The seal of this server; none with an arbiter.
+    /// This server's seal for encrypting an arbiter's data; none on an arbiter.
     pub fn seal(&self) -> Option<Arc<Seal>> {
         let contacts = self.0.lock();
         contacts.credentials.as_ref()?.seal.clone()
@@ -151,13 +151,13 @@ impl Network {
         tls::keep_connected(&server.address, server.arbiter, credentials.tls)
     }
 
-    /// It has answered, and as a server does: that a connection takes what is sent says nothing.
+    /// Records that a server has answered a Raft message. A connection that merely accepts data proves nothing.
     pub(crate) fn heard(&self, id: ServerId) {
         let mut contacts = self.0.lock();
         contacts.servers.entry(id).or_default().heard = Some(Instant::now());
     }
 
-    /// Notes what it has said of itself.
+    /// Records the formats that a server announces in its response, and whether it wants a snapshot.
     pub(crate) fn note(&self, id: ServerId, answer: &AppendResponse) {
         let mut contacts = self.0.lock();
         let contact = contacts.servers.entry(id).or_default();
@@ -177,7 +177,7 @@ impl Network {
         self.0.lock().reversions
     }
 
-    /// A server, to be called.
+    /// A client for calls to another server.
     pub fn peer(&self, id: ServerId, member: Member) -> Peer {
         Peer {
             network: self.clone(),
@@ -207,7 +207,7 @@ impl Voters for Network {
     }
 }
 
-/// Another server, as it is called.
+/// A client for another server.
 pub struct Peer {
     network: Network,
     id: ServerId,
@@ -217,22 +217,22 @@ pub struct Peer {
 /// Why a call failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
-    /// It is not known where it is.
+    /// The peer's address is unknown.
     #[error("the peer has no address")]
     NoAddress,
-    /// It cannot be connected to.
+    /// No connection to the peer can be set up.
     #[error("{0}")]
     Address(String),
-    /// It refuses.
+    /// The call returned an error status.
     #[error("{}: {}", .0.code(), .0.message())]
     Refused(Box<Status>),
-    /// It says something else.
+    /// The peer's response is invalid.
     #[error("invalid response: {0}")]
     Answer(#[from] WireError),
-    /// It says nothing.
+    /// The peer did not respond in time.
     #[error("no response")]
     Silent,
-    /// This server's store has failed.
+    /// This server cannot read the snapshot to send.
     #[error("cannot read the snapshot")]
     Unsent,
 }
@@ -265,7 +265,8 @@ impl Peer {
             .max_encoding_message_size(MAX_FROM_SERVER))
     }
 
-    /// What seals all that this one is sent, if it is an arbiter. An arbiter itself has no seal, and sends what it was given.
+    /// The seal that encrypts everything sent to this peer, if the peer is an arbiter. An arbiter itself has no seal,
+    /// and sends what it was given.
     fn seal(&self) -> Option<Arc<Seal>> {
         let is_arbiter = self.member.as_ref().is_some_and(|server| server.arbiter);
         self.network.seal().filter(|_| is_arbiter)
@@ -310,7 +311,7 @@ impl Peer {
         Ok(outcome)
     }
 
-    /// The newest entry that it has acknowledged under this vote.
+    /// The newest entry that the peer has acknowledged under this vote.
     fn acknowledged(&self, vote: Vote) -> Option<LogId> {
         let contacts = self.network.0.lock();
         let (then, at) = contacts.servers.get(&self.id)?.acknowledged?;
@@ -323,7 +324,7 @@ impl Peer {
         contacts.servers.entry(self.id).or_default().acknowledged = newest;
     }
 
-    /// openraft sends the missing entries again by itself.
+    /// Counts and logs that the peer has lost acknowledged entries. openraft sends them again by itself.
     fn report_reversion(&self) {
         let mut contacts = self.network.0.lock();
         let contact = contacts.servers.entry(self.id).or_default();
@@ -374,14 +375,14 @@ impl Peer {
         ))
     }
 
-    /// Asks it for the cluster's roots, which an arbiter cannot read in the log.
+    /// Asks the peer for the cluster's roots, which an arbiter cannot read in the log.
     pub async fn roots(&self) -> Result<Roots, CallError> {
         let mut client = EnrolmentClient::new(self.channel()?);
         let answer = tokio::time::timeout(SILENCE, client.get_roots(GetRootsRequest {})).await;
         Ok(answer.map_err(|_| CallError::Silent)??.into_inner())
     }
 
-    /// Has it renew this arbiter's certificate.
+    /// Asks the peer to renew this arbiter's certificate.
     pub async fn certify(&self, csr_der: Vec<u8>) -> Result<Vec<u8>, CallError> {
         let mut client = self.client()?;
         let answer = client.certify(CertifyRequest { csr_der });
@@ -390,7 +391,7 @@ impl Peer {
         Ok(answer.into_inner().certificate_der)
     }
 
-    /// Sends it the state.
+    /// Sends the peer a snapshot.
     pub async fn install(
         &self,
         vote: Vote,
@@ -411,7 +412,7 @@ impl Peer {
             head: Some(head),
             ..InstallPart::default()
         };
-        // There is room: the queue is new.
+        // This cannot fail, because the queue is still empty.
         let _ = pieces.try_send(first);
         let reading = tokio::task::spawn_blocking(move || {
             let runtime = tokio::runtime::Handle::current();
@@ -435,7 +436,7 @@ impl Peer {
         });
         let mut answer = std::pin::pin!(client.install(ReceiverStream::new(outgoing)));
         let answer = tokio::select! {
-            // Who refuses it says why.
+            // Poll the response first: if the peer rejects the snapshot, its error gives the reason.
             biased;
             answer = &mut answer => answer,
             sent = reading => match sent {

@@ -35,9 +35,9 @@ pub struct PeersService {
     pub(crate) raft: Raft,
     pub(crate) elections: Arc<Elections>,
     pub(crate) disk: Arc<Disk>,
-    /// None with an arbiter.
+    /// Decrypts data from an arbiter. None on an arbiter.
     pub(crate) seal: Option<Arc<Seal>>,
-    /// None with an arbiter.
+    /// Renews an arbiter's certificate. None on an arbiter.
     pub(crate) certifier: Option<Certifier>,
 }
 
@@ -51,7 +51,8 @@ impl PeersService {
         wants.map_err(stops)
     }
 
-    /// Whether a message is for this server, and of one that still belongs to the cluster. Gives what opens it, if it is of an arbiter.
+    /// Checks that a message is for this server, and from a member of the cluster. Returns the seal that decrypts it,
+    /// if the sender is an arbiter.
     fn check<T>(
         &self,
         request: &Request<T>,
@@ -69,7 +70,8 @@ impl PeersService {
             caller.ok_or_else(|| Status::unauthenticated("the client is not authenticated"))?;
         let from = vote.leader_id.node_id;
         let metrics = self.raft.metrics().borrow().membership_config.clone();
-        // One that was taken out is heard until the group has let it go: if it leads, it is who hands the vote on.
+        // Accept a removed server until it has left the Raft membership: if it is the leader, it must hand over its
+        // vote.
         let of_group = metrics.membership().get_node(&from).cloned().flatten();
         let state = self.disk.state().read();
         let servers = state.servers();
@@ -209,7 +211,7 @@ impl Peers for PeersService {
                 while let Some(bytes) = received.blocking_recv() {
                     incoming.take(bytes)?;
                 }
-                // Before openraft has it: what it was given it has to keep.
+                // Validate the snapshot before openraft gets it, because openraft cannot reject it afterwards.
                 incoming.end()
             };
             receive().map_err(|error: TransferError| match error {
@@ -223,7 +225,7 @@ impl Peers for PeersService {
         });
         loop {
             let part = next(&mut incoming).await?;
-            // If it is gone, it says below why.
+            // If the writer has stopped, its error is returned below.
             if part.last || pieces.send(part.bytes).await.is_err() {
                 break;
             }
@@ -282,20 +284,20 @@ impl Peers for PeersService {
     }
 }
 
-/// What an arbiter's certificate is renewed with.
+/// What a server needs to renew an arbiter's certificate.
 pub struct Certifier {
-    /// Who certifies.
+    /// The CA that issues the certificate.
     pub ca: ca::Current,
-    /// The time.
+    /// The clock for the certificate's validity period.
     pub clock: Clock,
 }
 
-/// The server that calls, as its certificate says. Set by the interceptor.
+/// The calling server, as its certificate identifies it. Set by the interceptor.
 #[derive(Clone, Debug)]
 pub struct CallingServer {
-    /// Its name.
+    /// The name in the caller's certificate.
     pub name: String,
-    /// It is an arbiter.
+    /// Whether the caller is an arbiter.
     pub arbiter: bool,
 }
 
@@ -303,7 +305,7 @@ fn invalid(error: WireError) -> Status {
     Status::invalid_argument(error.to_string())
 }
 
-/// Somebody has changed what an arbiter keeps, or it itself.
+/// Logs and rejects data that failed verification: the arbiter or its store has been tampered with.
 fn untrue(error: &UnsealError, arbiter: ServerId) -> Status {
     tracing::error!(
         %error,

@@ -20,7 +20,7 @@ use crate::store::snapshot::format::StateSnapshot;
 
 type Result<T> = std::result::Result<T, StorageError<ServerId>>;
 
-/// How long entries wait for the state before them to be written.
+/// How long an append waits for the snapshot that precedes its entries to be written.
 const GAP: Duration = Duration::from_secs(60);
 
 fn failed(error: StoreError) -> StorageError<ServerId> {
@@ -33,7 +33,7 @@ fn failed(error: StoreError) -> StorageError<ServerId> {
 pub struct RaftStorage(pub Arc<Disk>);
 
 impl RaftStorage {
-    /// Works with the file, beside everything else.
+    /// Runs blocking work on the database file, outside the async worker threads.
     pub async fn on_disk<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Disk) -> std::result::Result<T, StoreError> + Send + 'static,
@@ -47,8 +47,8 @@ impl RaftStorage {
         done.unwrap_or(Err(StoreError::Stopped)).map_err(failed)
     }
 
-    /// openraft goes on with the entries after a state that it has received while that is being written. There is to be
-    /// no hole between the two, should the server be killed just then.
+    /// Waits until the entry `first` can be appended without a gap. openraft appends the entries after a received
+    /// snapshot while that is still being written, and a crash at that moment must not leave a gap between the two.
     async fn wait_for_state_before(&self, first: u64) -> Result<()> {
         let until = Instant::now() + GAP;
         loop {
@@ -144,7 +144,7 @@ impl RaftStateMachine<Types> for RaftStorage {
         self.clone()
     }
 
-    /// Nobody asks: a state is given to openraft when it is there as a whole.
+    /// Never called: openraft is only given complete snapshots.
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<StateSnapshot>> {
         let error = AnyError::error("receiving a snapshot in chunks is not supported");
         Err(StorageIOError::write_snapshot(None, error).into())
@@ -160,7 +160,7 @@ impl RaftStateMachine<Types> for RaftStorage {
             .await
     }
 
-    /// The state itself is the snapshot: what it is now can always be sent.
+    /// The database is the snapshot: its current content can be sent at any time.
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>> {
         let exported = self.on_disk(Disk::export).await?;
         Ok(exported.map(|(meta, image)| Snapshot {
@@ -171,7 +171,7 @@ impl RaftStateMachine<Types> for RaftStorage {
 }
 
 impl RaftSnapshotBuilder<Types> for RaftStorage {
-    /// Costs nothing: what openraft learns is how much of the log can go.
+    /// Builds nothing. openraft only learns how much of the log it can purge.
     async fn build_snapshot(&mut self) -> Result<Snapshot<Types>> {
         match self.get_current_snapshot().await? {
             Some(snapshot) => Ok(snapshot),

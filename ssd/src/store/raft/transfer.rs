@@ -16,26 +16,26 @@ use crate::store::snapshot::format::{ImageError, StateSnapshot};
 /// Why a snapshot transfer was rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum TransferError {
-    /// It makes no sense.
+    /// The snapshot is invalid.
     #[error(transparent)]
     Image(#[from] ImageError),
-    /// It is not what the arbiter was given.
+    /// The snapshot is not what the arbiter was given.
     #[error(transparent)]
     Kept(#[from] UnsealError),
-    /// There is no room for it.
+    /// The temporary file cannot be created.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The same.
+    /// The temporary file cannot be written.
     #[error(transparent)]
     Write(#[from] io::Error),
 }
 
-/// A name for a state that an arbiter is to keep. No other one has it: so pieces of two are never taken for one.
+/// Gives a snapshot for an arbiter a unique id, so that pieces of two snapshots can never be combined.
 pub fn name_for_arbiter(meta: &mut StateMeta) {
     meta.snapshot_id = format!("{} {}", meta.snapshot_id, Uuid::new_v4());
 }
 
-/// Gives a state in pieces until `take` wants no more; with a `seal`, as an arbiter keeps it.
+/// Passes a snapshot to `take` in pieces, until `take` returns false. With a `seal`, the pieces are encrypted.
 pub fn send(
     snapshot: &Snapshot<Types>,
     seal: Option<&Seal>,
@@ -56,16 +56,17 @@ pub struct SnapshotReceiver<'a> {
     disk: &'a Disk,
     meta: StateMeta,
     file: BufWriter<File>,
-    /// Of an arbiter.
+    /// Decrypts the pieces, if the sender is an arbiter.
     sealed: Option<Pieces<'a>>,
     begun: bool,
 }
 
 impl<'a> SnapshotReceiver<'a> {
-    /// Begins with what the state is said to include. With a `seal`, an arbiter says so.
+    /// Starts to receive a snapshot with the metadata that its sender states. A `seal` means that the sender is an
+    /// arbiter.
     ///
     /// # Errors
-    /// There is no room.
+    /// The temporary file cannot be created.
     pub fn new(
         disk: &'a Disk,
         meta: StateMeta,
@@ -80,10 +81,10 @@ impl<'a> SnapshotReceiver<'a> {
         })
     }
 
-    /// Takes the next piece.
+    /// Adds the next piece of the snapshot.
     ///
     /// # Errors
-    /// An arbiter has sent another one than it was given, or there is no room.
+    /// An arbiter sent a piece other than the one it was given, or the temporary file cannot be written.
     pub fn take(&mut self, piece: Vec<u8>) -> Result<(), TransferError> {
         let first = !std::mem::replace(&mut self.begun, true);
         if self.disk.is_arbiters() {
@@ -99,10 +100,10 @@ impl<'a> SnapshotReceiver<'a> {
         Ok(())
     }
 
-    /// The state, when it is there as a whole. Nothing is changed yet.
+    /// Finishes the transfer and returns the snapshot, without changing the store.
     ///
     /// # Errors
-    /// It is not whole, or makes no sense.
+    /// The snapshot is incomplete or invalid.
     pub fn end(self) -> Result<Snapshot<Types>, TransferError> {
         let file = self
             .file

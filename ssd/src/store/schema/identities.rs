@@ -1,4 +1,4 @@
-//! Rows of the identities table. The first one raises the format version.
+//! Rows of the identities table. Storing the first row raises the format version.
 
 use std::sync::Arc;
 

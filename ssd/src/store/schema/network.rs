@@ -1,4 +1,4 @@
-//! Rows of the network table. The first one raises the format version.
+//! Rows of the network table. Storing the first row raises the format version.
 
 use redb::WriteTransaction;
 

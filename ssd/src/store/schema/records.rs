@@ -14,61 +14,61 @@ use crate::state::journal::Line;
 use crate::state::servers::Servers;
 use crate::state::{Change, Cluster, KeyEpochs, Node, Pending, PolicyRecord, State, Token};
 
-/// Who the cluster is.
+/// The key of the cluster's name, UUID and policy anchor.
 pub const CLUSTER: &str = "cluster";
-/// Which nodes there are has changed so often.
+/// The key of the node map's version.
 pub const NODE_MAP_VERSION: &str = "node-map-version";
-/// Absent before the first change of keys.
+/// The key of the label keys' epochs. Absent before the first rotation.
 pub const KEY_EPOCHS: &str = "key-epochs";
-/// Absent before the first policy that has to be confirmed.
+/// The key of the pending policy. Absent before the first policy that must be confirmed.
 pub const PENDING: &str = "pending-policy";
-/// Absent before the first change of the signers.
+/// The key of the changes of the policy signers. Absent before the first change.
 pub const SIGNERS: &str = "signers";
-/// Absent before the first administrator has called.
+/// The key of the administrators. Absent before the first administrator's first request.
 pub const ADMINISTRATORS: &str = "administrators";
-/// Absent before the first change of the roots.
+/// The key of the root certificates. Absent before they first change.
 pub const ROOTS: &str = "roots";
-/// Absent in a server that has joined and heard nothing yet.
+/// The key of the servers. Absent on a server that has joined and received nothing yet.
 pub const SERVERS: &str = "servers";
 
-/// Absent before the first audit level is set. Only format 4 has it.
+/// The key of the audit levels. Absent before the first one is set, which needs format 4 or later.
 pub const AUDIT_LEVELS: &str = "audit-levels";
 
-/// Absent before the retention is first set.
+/// The key of the policy retention. Absent before it is first set.
 pub const RETENTION: &str = "retention";
 
-/// Records as they are kept, by table and key.
+/// The stored records, still encoded, by table and key.
 #[derive(Default)]
 pub struct Records {
-    /// What there is one of.
+    /// The singleton records, by key.
     pub meta: BTreeMap<String, Vec<u8>>,
-    /// Of nodes that are to join, by name.
+    /// The nodes' join tokens, by name.
     pub tokens: BTreeMap<String, Vec<u8>>,
-    /// By SnID.
+    /// The nodes, by SnID.
     pub nodes: BTreeMap<u32, Vec<u8>>,
-    /// That were given out.
+    /// The assigned SnIDs.
     pub snids: BTreeSet<u32>,
-    /// By version.
+    /// The policies' metadata, by version.
     pub policies: BTreeMap<u64, Vec<u8>>,
-    /// The cluster's, and the nodes' by SnID.
+    /// The cluster's network record, and the nodes' by SnID.
     pub network: BTreeMap<u32, Vec<u8>>,
     /// The zones' identities and their holders.
     pub identities: BTreeMap<u64, Vec<u8>>,
-    /// By number.
+    /// The receipts of recent requests, by number.
     pub receipts: BTreeMap<u64, Vec<u8>>,
-    /// Last entry.
+    /// The journal's last entry.
     pub journal: Option<Line>,
 }
 
-/// A record that makes no sense.
+/// A stored record that is missing or invalid.
 #[derive(Debug, thiserror::Error)]
 #[error("record `{key}` of table `{table}`: {fault}")]
 pub struct Damage {
-    /// Its table.
+    /// The record's table.
     pub table: &'static str,
-    /// Which.
+    /// The record's key.
     pub key: String,
-    /// What is wrong with it.
+    /// What is wrong with the record.
     pub fault: String,
 }
 
@@ -83,7 +83,7 @@ impl Damage {
 }
 
 impl Records {
-    /// The state that they say.
+    /// Builds the state from these records.
     pub fn state(&self) -> Result<State, Damage> {
         let cluster: Cluster = self.meta(CLUSTER)?;
         let changes: Option<Vec<SignerChange>> = self.meta_if_there(SIGNERS)?;

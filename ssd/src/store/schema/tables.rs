@@ -3,23 +3,24 @@
 use redb::{Key, ReadOnlyTable, ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
 use serde::Serialize;
 
-/// What there is one of: [`FORMAT`], and what [`crate::store::schema::records`] names.
+/// The singleton records: [`FORMAT`], and the keys in [`crate::store::schema::records`].
 pub const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
-/// By SnID.
+/// The nodes, by SnID.
 pub const NODES: TableDefinition<'_, u32, &[u8]> = TableDefinition::new("nodes");
-/// Of nodes that are to join, by name.
+/// The nodes' join tokens, by name.
 pub const TOKENS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("tokens");
-/// SnIDs that were given out.
+/// The assigned SnIDs.
 pub const SNIDS: TableDefinition<'_, u32, ()> = TableDefinition::new("snids");
-/// By version, like the tables of their files.
+/// The policies' metadata, keyed by version like the tables of their files.
 pub const POLICIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("policies");
-/// What is enforced.
+/// The policies' compiled images.
 pub const IMAGES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("policy-images");
-/// The XML.
+/// The policies' XML sources.
 pub const SOURCES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("policy-sources");
-/// Over the images.
+/// The signatures of the policies' images.
 pub const SIGNATURES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("policy-signatures");
-/// Beside these three or instead of them: what changes an earlier policy into it. The table is made with its first row.
+/// The policies' deltas from earlier ones, in addition to their files or instead. The table is created with its first
+/// row.
 pub const DELTAS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("policy-deltas");
 /// The cluster's network under key 0, and the nodes' by SnID. The table is created with its first row.
 pub const NETWORK: TableDefinition<'_, u32, &[u8]> = TableDefinition::new("network");
@@ -27,13 +28,13 @@ pub const NETWORK: TableDefinition<'_, u32, &[u8]> = TableDefinition::new("netwo
 pub const IDENTITIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("identities");
 /// The outcomes of recent requests, by number. The table is created with its first row.
 pub const RECEIPTS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("receipts");
-/// The beginning of what a command brings that has not come yet.
+/// The parts of a long command's files, until the command itself is applied.
 pub const PARTS: TableDefinition<'_, u32, &[u8]> = TableDefinition::new("file-parts");
 /// What administrators did, by number: [`crate::state::journal`].
 pub const JOURNAL: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("journal");
-/// This server's alone, and never sent: what it is in the group.
+/// This server's Raft metadata, such as its id and vote. It is never part of a snapshot.
 pub(crate) const GROUP: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("group");
-/// This server's alone: the log, by index.
+/// This server's Raft log, by index. It is never part of a snapshot.
 pub(crate) const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
 
 /// The file's [format](crate::state::format).
@@ -41,15 +42,15 @@ pub const FORMAT: &str = "format";
 
 /// The id of this server.
 pub(crate) const OWN: &str = "own";
-/// There if this server is an arbiter, and all that it keeps is sealed.
+/// Present if this server is an arbiter, which stores everything encrypted.
 pub(crate) const ARBITER: &str = "arbiter";
-/// Whom it has promised to follow.
+/// This server's Raft vote.
 pub(crate) const VOTE: &str = "vote";
 /// The last entry that the state includes.
 pub(crate) const APPLIED: &str = "applied";
-/// The last entry that was deleted from the log, all before it being deleted as well.
+/// The last purged log entry. All earlier entries are purged as well.
 pub(crate) const PURGED: &str = "purged";
-/// Who belonged to the group at [`APPLIED`].
+/// The Raft membership at [`APPLIED`].
 pub(crate) const MEMBERSHIP: &str = "membership";
 
 /// Opens a table that is created with its first row.
@@ -119,7 +120,7 @@ pub(crate) fn raise_format(transaction: &WriteTransaction, format: u32) -> Resul
     }
 }
 
-/// As records are kept.
+/// Encodes a record as JSON, as the store keeps it.
 pub fn json<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
     serde_json::to_vec(value).expect("records have string keys and finite numbers only")
 }

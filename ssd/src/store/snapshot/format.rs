@@ -18,20 +18,20 @@ use crate::store::schema::tables::{
 };
 use crate::store::schema::{deltas, identities, network};
 
-/// Bytes that are sent to another server at once, but for a frame: openraft gives each message the time until the next sign of
-/// life, which is a second. So a line of 1 Mbit/s will do, however much there is to be sent.
+/// How many bytes are sent to another server at once, without framing. openraft allows each message one heartbeat
+/// interval, by default a second. So a link of 1 Mbit/s is enough, however much there is to send.
 pub const PIECE: usize = 64 << 10;
 
-/// Begins a state as it is sent.
+/// The magic bytes at the start of a snapshot.
 const MAGIC: &[u8; 8] = b"DSIstate";
 
 /// The whole state, ready to be sent or installed.
 pub enum StateSnapshot {
-    /// As it was at one moment.
+    /// A read transaction on this server's database.
     View(Box<ReadTransaction>),
-    /// As it was received.
+    /// A snapshot received from another server.
     Received(Box<Received>),
-    /// As an arbiter keeps it.
+    /// An encrypted snapshot on an arbiter.
     Sealed(SealedSnapshot),
 }
 
@@ -45,37 +45,37 @@ pub struct Received {
 /// Why received bytes are not a valid snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum ImageError {
-    /// It ends too early, or cannot be read.
+    /// The snapshot is truncated or cannot be read.
     #[error("the snapshot is truncated or unreadable: {0}")]
     Read(#[from] io::Error),
-    /// It begins with something else.
+    /// The snapshot does not start with the magic bytes.
     #[error("the snapshot header is invalid")]
     Magic,
-    /// Something follows its end.
+    /// Data follows the end of the snapshot.
     #[error("unexpected data after the end of the snapshot")]
     Longer,
-    /// It has a row that this release does not know.
+    /// The snapshot has a row that this release does not know.
     #[error("table {0} has a row that this release does not support")]
     Row(u8),
-    /// It was written by a newer release.
+    /// The snapshot was written by a newer release.
     #[error(
         "it has format {0}, but this release supports formats up to {newest}; upgrade the dsi package",
         newest = format::NEWEST
     )]
     Newer(u32),
-    /// A record makes no sense.
+    /// A record is missing or invalid.
     #[error(transparent)]
     Damage(#[from] Damage),
     /// A policy has no files.
     #[error("policy {0} is incomplete")]
     Policy(u64),
-    /// It is another cluster's.
+    /// The snapshot belongs to another cluster.
     #[error("the snapshot belongs to another cluster ({0})")]
     ForeignCluster(Uuid),
 }
 
 impl StateSnapshot {
-    /// Gives the state in pieces, until `take` wants no more.
+    /// Passes the snapshot to `take` in pieces, until `take` returns false.
     pub fn send(&self, mut take: impl FnMut(Vec<u8>) -> bool) -> Result<(), redb::Error> {
         let transaction = match self {
             Self::View(transaction) => transaction,
@@ -103,7 +103,7 @@ impl StateSnapshot {
                     let (key, value) = row?;
                     let (key, value) = (key.value(), value.value());
                     let (key, value): (Vec<u8>, &[u8]) = ($key(key), $value(&value));
-                    // How its tables are laid out is each server's own affair.
+                    // Skip the format record: each server tracks the format of its own file.
                     if ($number, key.as_slice()) == (1, FORMAT.as_bytes()) {
                         continue;
                     }
@@ -120,7 +120,7 @@ impl StateSnapshot {
         }
         let short = |key: u32| u64::from(key).to_le_bytes().to_vec();
         let long = |key: u64| key.to_le_bytes().to_vec();
-        // The numbers are those of [`Rows::next`].
+        // The table numbers must match those in [`Rows::next`].
         table!(1, META, text, same);
         table!(2, NODES, short, same);
         table!(3, TOKENS, text, same);
@@ -148,7 +148,7 @@ impl StateSnapshot {
     }
 }
 
-/// Hands on what is written.
+/// A writer that passes its bytes to a callback, in pieces of at most [`PIECE`].
 struct Pieces<'a, F>(&'a mut F);
 
 impl<F: FnMut(Vec<u8>) -> bool> io::Write for Pieces<'_, F> {
@@ -166,7 +166,7 @@ impl<F: FnMut(Vec<u8>) -> bool> io::Write for Pieces<'_, F> {
 }
 
 impl Received {
-    /// Reads a state to its end, from where it begins in a file.
+    /// Parses a whole snapshot that starts at offset `begins` of a file.
     pub fn read(file: File, begins: u64) -> Result<Self, ImageError> {
         let mut rows = Rows::new(&file, begins)?;
         let mut records = Records::default();
@@ -191,14 +191,14 @@ impl Received {
                 Row::Identity(key, value) => drop(records.identities.insert(key, value)),
                 Row::Receipt(key, value) => drop(records.receipts.insert(key, value)),
                 Row::Part(..) | Row::Format(_) => {}
-                // In their order, as they were sent: the last one stays.
+                // Journal entries arrive in order, so the last one remains.
                 Row::Entry(number, text) => records.journal = Some(Line::kept(number, &text)),
             }
         }
         rows.end()?;
         let state = records.state()?;
         let mut whole = &(&images & &sources) & &signatures;
-        // In ascending order, and a base is older than its delta. It need not be in the history any more.
+        // Ascending order visits each base before its delta. A base need not be in the history any more.
         for (version, base) in &bases {
             let files = [&images, &sources, &signatures].map(|files| files.contains(version));
             if files == [false; 3] && whole.contains(base) {
@@ -219,17 +219,17 @@ impl Received {
         }
     }
 
-    /// What it says.
+    /// The state that the snapshot holds.
     pub fn state(&self) -> &State {
         &self.state
     }
 
-    /// What it says.
+    /// Consumes the snapshot and returns its state.
     pub fn into_state(self) -> State {
         self.state
     }
 
-    /// Puts its rows into tables that are empty.
+    /// Writes the snapshot's rows into empty tables.
     pub fn put(&self, to: &WriteTransaction) -> Result<(), redb::Error> {
         let damaged = |fault: ImageError| match fault {
             ImageError::Read(error) => redb::Error::Io(error),
@@ -243,7 +243,7 @@ impl Received {
     }
 }
 
-/// A state's rows.
+/// Reads the rows of a snapshot.
 struct Rows<'a>(BufReader<&'a File>);
 
 enum Row {
@@ -312,7 +312,7 @@ impl<'a> Rows<'a> {
         Ok(Some(row))
     }
 
-    /// Makes sure that nothing follows.
+    /// Checks that no data follows the last row.
     fn end(&mut self) -> Result<(), ImageError> {
         match self.0.read(&mut [0])? {
             0 => Ok(()),
@@ -328,7 +328,7 @@ impl<'a> Rows<'a> {
 
     fn bytes(&mut self, length: u64) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
-        // As much as there is, whatever the length says.
+        // The length is untrusted, so allocate only for the bytes that are really there.
         (&mut self.0).take(length).read_to_end(&mut bytes)?;
         match bytes.len() as u64 == length {
             true => Ok(bytes),

@@ -5,19 +5,19 @@ use std::io::{self, Read as _};
 
 use redb::{ReadTransaction, ReadableTable as _, TableDefinition};
 
-/// The state, sealed, in its pieces.
+/// The table that holds the pieces of an arbiter's encrypted snapshot.
 pub(crate) const STATE: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("sealed-state");
 
 /// An encrypted snapshot, as an arbiter holds it.
 pub enum SealedSnapshot {
-    /// On its disk.
+    /// Stored in the arbiter's database.
     Stored(Box<ReadTransaction>),
-    /// As it was received: each piece after its length.
+    /// Received into a file, in which each piece is prefixed with its length.
     Received(File),
 }
 
 impl SealedSnapshot {
-    /// Gives it in its pieces, until `take` wants no more.
+    /// Passes the snapshot's pieces to `take`, until `take` returns false.
     pub fn send(&self, mut take: impl FnMut(Vec<u8>) -> bool) -> Result<(), redb::Error> {
         let Self::Stored(transaction) = self else {
             return Ok(());
@@ -31,7 +31,7 @@ impl SealedSnapshot {
     }
 }
 
-/// The next piece of a received state; none at its end.
+/// The next piece of a received snapshot; none at its end.
 pub(crate) fn next_piece(from: &mut impl io::Read) -> io::Result<Option<Vec<u8>>> {
     let mut length = [0; 4];
     match from.read_exact(&mut length) {

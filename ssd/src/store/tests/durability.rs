@@ -47,7 +47,7 @@ pub(super) async fn open(path: &Path) -> Result<GroupStore, StoreError> {
     GroupStore::open(path, None, None).await
 }
 
-/// Opens a store again that was closed.
+/// Closes a store and opens it again.
 pub(super) async fn reopen(store: GroupStore, path: &Path) -> GroupStore {
     store.close().await;
     drop(store);
@@ -145,7 +145,7 @@ pub(super) fn policy(version: u64) -> (Command, NewFiles) {
     (command, files(version).into())
 }
 
-/// A policy that has to be confirmed, with its way back.
+/// A policy that must be confirmed, with its rollback policy.
 fn trial(version: u64) -> (Command, NewFiles) {
     let trial = Trial {
         way_back: record(version + 1),
@@ -225,7 +225,7 @@ async fn each_step_of_a_policy_that_has_to_be_confirmed_survives_a_restart() {
             store.state().highest_policy(),
         );
         assert_eq!(found, (newest, highest));
-        // All files are there, from the disk and from memory.
+        // Read every policy twice: from the disk, and then from the cache if it is cached.
         for version in (1..=highest).chain(1..=highest) {
             let found = store.policy_files(version).await.unwrap().unwrap();
             assert_eq!(*found, files(version));
@@ -239,7 +239,7 @@ async fn each_step_of_a_change_of_keys_survives_a_restart() {
     let path = directory.path().join("store.redb");
     create(&path).unwrap();
     let mut store = open(&path).await.unwrap();
-    // As a store of an earlier release is.
+    // A store of an earlier release has no record of the key epochs either.
     assert_eq!(store.state().key_epochs(), KeyEpochs::default());
     let secrets = [1, 2].map(|snid| (snid, NodeSecret::new([snid as u8; 16])));
     let steps = [
@@ -353,7 +353,7 @@ async fn act_and_its_entry_in_the_journal_are_one() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store.redb");
     create(&path).unwrap();
-    // As an earlier release has made it.
+    // Delete the journal table, which a store of an earlier release lacks.
     let database = Database::open(&path).unwrap();
     let transaction = database.begin_write().unwrap();
     let journal = TableDefinition::<u64, &[u8]>::new("journal");
@@ -413,10 +413,10 @@ async fn file_that_is_no_store_is_refused() {
     assert!(open(&directory.path().join("other.redb")).await.is_err());
 }
 
-/// The table of everything that there is one of, as every format has it.
+/// The table of singleton records, which is the same in every format.
 const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
 
-/// A store as the release before groups has made it, with a node, its token and a policy.
+/// A store from the release before replication, with a node, its token and a policy.
 fn store_of_format_1(path: &Path) {
     let database = Database::create(path).unwrap();
     let transaction = database.begin_write().unwrap();
@@ -486,7 +486,7 @@ async fn store_of_the_release_before_groups_becomes_one_of_a_group() {
         assert_eq!(servers, [(&FIRST_SERVER, &server)]);
     };
     check(&store).await;
-    // From here on it is as any other.
+    // After the migration, the store behaves like any other.
     let store = reopen(store, &path).await;
     check(&store).await;
     let (command, files) = policy(4);
@@ -504,7 +504,7 @@ async fn acknowledged_command_is_in_a_copy_that_is_made_while_the_store_is_open(
     for version in [1, 2] {
         let (command, files) = policy(version);
         store.propose(command, Some(files)).await.unwrap();
-        // What a crash would leave.
+        // A copy of the open file is what a crash would leave.
         let copy = directory.path().join(format!("{version}.redb"));
         std::fs::copy(&path, &copy).unwrap();
         let crashed = open(&copy).await.unwrap();
@@ -542,7 +542,7 @@ async fn long_files_are_kept_whole_and_with_nothing_of_those_before() {
         }
         store = reopen(store, &path).await;
     }
-    // One that is refused leaves nothing either.
+    // The parts of a rejected policy do not affect the next one either.
     let (command, _) = policy(2);
     let refused = store.propose(command, Some(long(2, 2 << 20).into())).await;
     assert!(matches!(refused, Err(ProposeError::Rejected(_))));
@@ -604,7 +604,7 @@ async fn survivor_goes_on_alone_with_all_that_it_knows() {
     let (command, files) = policy(2);
     store.propose(command, Some(files)).await.unwrap();
 
-    // One that has joined and heard nothing cannot.
+    // A server that has joined but received nothing cannot continue alone.
     let path = directory.path().join("joined.redb");
     GroupStore::create_joined(&path, &cluster(), 2).unwrap();
     let refused = Stopped::open(&path).unwrap().stand_alone();
@@ -615,7 +615,7 @@ async fn survivor_goes_on_alone_with_all_that_it_knows() {
     );
 }
 
-/// The state of a store as another server is sent it, piece by piece.
+/// A store's snapshot, in the pieces in which another server receives it.
 pub(super) fn sent(store: &GroupStore) -> (StateMeta, Vec<Vec<u8>>) {
     let (meta, image) = store.disk.export().unwrap().unwrap();
     let mut pieces = Vec::new();
@@ -628,7 +628,7 @@ pub(super) fn sent(store: &GroupStore) -> (StateMeta, Vec<Vec<u8>>) {
     (meta, pieces)
 }
 
-/// A state with one more row as it is sent, after all others.
+/// An encoded snapshot with one more row at its end.
 pub(super) fn with_row(state: &[u8], table: u8, key: &[u8], value: &[u8]) -> Vec<u8> {
     let lengths = [key, value].map(|part| (part.len() as u64).to_le_bytes());
     let row = [&[table][..], &lengths[0], &lengths[1], key, value, &[0]];
@@ -672,7 +672,7 @@ async fn whole_state_goes_in_small_pieces_and_what_is_damaged_is_not_taken() {
         ([&whole[..], &[1]].concat(), "data after the end"),
         ([&b"x"[..], &whole].concat(), "header is invalid"),
         (with(42, b"", b""), "table 42"),
-        // How another server keeps it is not this one's affair.
+        // A snapshot must not contain the sender's format record.
         (with(1, b"format", b"1"), "table 1"),
         (with(2, &two, b"{}"), "record `2` of table `nodes`"),
         (with(5, &two, &unknown), "policy 2 is incomplete"),
@@ -687,7 +687,7 @@ async fn whole_state_goes_in_small_pieces_and_what_is_damaged_is_not_taken() {
     assert_eq!(*other.state(), before, "it is only read");
     other.disk.import(&meta, image).unwrap();
     assert_eq!(*other.state(), *store.state());
-    // What a crash would leave.
+    // A copy of the open file is what a crash would leave.
     std::fs::copy(path("b.redb"), path("crashed.redb")).unwrap();
     let crashed = Disk::open(&path("crashed.redb"), None).unwrap();
     assert_eq!(*crashed.state().read(), *store.state());
@@ -695,7 +695,7 @@ async fn whole_state_goes_in_small_pieces_and_what_is_damaged_is_not_taken() {
     assert!(found == new.policy);
 }
 
-/// A real policy, with so many bytes of comment.
+/// A real compiled policy, with `comment` bytes of XML comment.
 pub(super) fn compiled(version: u64, comment: usize) -> PolicyFiles {
     let source = format!(
         "<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"enforcing\"><!--{}-->\n<rules><socket_label><protocol>tcp</protocol>\
@@ -717,7 +717,7 @@ pub(super) fn compiled(version: u64, comment: usize) -> PolicyFiles {
 /// The length of a comment with which a policy is worth a delta.
 pub(super) const LONG: usize = delta::SHORT_POLICY;
 
-/// Adds such a policy, and gives the store what changes the one before into it; whether it has kept that.
+/// Adds a [`compiled`] policy and offers its delta from the previous version. Returns whether the delta was stored.
 pub(super) async fn change(store: &GroupStore, version: u64, comment: usize) -> bool {
     let (base, new) = (
         compiled(version.max(2) - 1, comment),
@@ -751,7 +751,7 @@ async fn policies_that_are_kept_as_deltas_come_back_whole_here_and_on_another_se
     for version in 1..=last {
         assert_eq!(change(&store, version, LONG).await, version > 1);
         let is_long = version == LONG_CHAIN as u64 + 1;
-        // The server's own task does not run here.
+        // The server's task that shortens delta chains does not run in this test.
         assert_eq!(store.disk.shorten_chain().unwrap(), is_long, "{version}");
     }
     let store = reopen(store, &path("a.redb")).await;
@@ -766,7 +766,7 @@ async fn policies_that_are_kept_as_deltas_come_back_whole_here_and_on_another_se
         base_version,
         ..Default::default()
     };
-    // Of a policy that is not there, of itself, and no delta at all.
+    // A delta from a missing policy, a delta from the policy itself, and bytes that are not a delta.
     for delta in [of(0).encode_to_vec(), of(3).encode_to_vec(), vec![0xff]] {
         let state = with_row(&state, 11, &3_u64.to_le_bytes(), &delta);
         assert!(matches!(

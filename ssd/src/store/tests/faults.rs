@@ -28,10 +28,10 @@ use crate::state::{Command, Outcome, State};
 use crate::store::disk::policies::PolicyPayload;
 use crate::store::log::types::{Answer, LogId, Proposal};
 
-/// The third one, where it is an arbiter.
+/// The arbiter's id, in groups that have one.
 const ARBITER: ServerId = 3;
 
-/// Everything is ten times as fast here.
+/// The simulated heartbeat interval, a tenth of the default.
 const HEARTBEAT: Duration = Duration::from_millis(100);
 
 /// The members of a simulated group.
@@ -52,23 +52,23 @@ impl Shape {
     }
 }
 
-/// Faults and commands of a run.
+/// The number of faults and commands in a run.
 const STEPS: usize = 60;
 
-/// How long the servers may take to agree when everything works again; nothing takes nearly that long.
+/// How long the servers may take to converge after all faults end. A correct run needs far less.
 const DEADLINE: Duration = Duration::from_secs(120);
 
-/// How long one step of their coming together may take before it is tried again.
+/// How long a membership change or a snapshot transfer may take before the attempt is abandoned.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// For so long one confirmation is good here, where everything is ten times as fast.
+/// How long one confirmation of leadership is reused: a tenth of the real value, like the heartbeat.
 const FRESH: Duration = Duration::from_millis(100);
 
 /// The token that clients write and read.
 const REGISTER: &str = "register";
 
 impl Net {
-    /// Has a command carried out by whoever leads, and gives the id that came of it.
+    /// Creates a join token through the leader, and returns its SnID.
     async fn propose(&self, name: &str, value: u64) -> Told<u32> {
         let mut hash = [0; 32];
         hash[..8].copy_from_slice(&value.to_le_bytes());
@@ -133,7 +133,7 @@ impl Net {
             let written = timeout(Duration::from_millis(500), raft.client_write(proposal)).await;
             match written {
                 Ok(Ok(response)) => return Told::Done(response.data),
-                // Whoever does not lead says so at once.
+                // A server that is not the leader rejects the command at once.
                 Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => {}
                 _ => return Told::Nothing,
             }
@@ -167,7 +167,7 @@ impl Register for Net {
     }
 }
 
-/// One run. Gives the state that all have in the end, and where in the log that was.
+/// Runs one simulation. Returns the final state that all servers share, and its position in the log.
 pub async fn run(seed: u64, shape: Shape) -> (State, Option<LogId>) {
     let mut random = fastrand::Rng::with_seed(seed);
     let group = Group::new(seed, shape, false).await;

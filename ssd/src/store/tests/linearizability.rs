@@ -14,26 +14,26 @@ use tokio::task::JoinSet;
 
 use super::runtime::sleep;
 
-/// So many ask at the same time.
+/// The number of concurrent clients.
 const CLIENTS: usize = 3;
 
 /// What became of a request.
 pub enum Told<T> {
-    /// It was carried out.
+    /// The request was carried out.
     Done(T),
-    /// It was not, and never will be.
+    /// The request was not carried out, and never will be.
     Refused,
-    /// Nobody knows.
+    /// The outcome is unknown.
     Nothing,
 }
 
-/// Servers that keep one value.
+/// A register: servers that store one value.
 #[tonic::async_trait]
 pub trait Register: Clone + Send + Sync + 'static {
-    /// Replaces it.
+    /// Replaces the value.
     async fn write(&self, value: u64) -> Told<()>;
 
-    /// Asks for it; 0 is that nobody has written.
+    /// Reads the value; 0 before the first write.
     async fn read(&self) -> Told<u64>;
 }
 
@@ -42,7 +42,7 @@ type Entry = (usize, Action<RegisterOperation<u64>>);
 #[derive(Default)]
 struct Record {
     entries: Vec<Option<Entry>>,
-    /// Who was not answered does nothing more: another one goes on.
+    /// The number of client ids used so far. After a request without a response, a client continues under a new id.
     clients: usize,
     values: u64,
 }
@@ -54,14 +54,14 @@ impl Record {
     }
 }
 
-/// Clients at work.
+/// Running clients, and the record of their requests.
 pub struct Clients {
     record: Arc<Mutex<Record>>,
     tasks: JoinSet<()>,
 }
 
 impl Clients {
-    /// Sends them to these servers.
+    /// Starts the clients against this register.
     pub fn of(register: &impl Register) -> Self {
         let record = Arc::new(Mutex::new(Record::default()));
         let mut tasks = JoinSet::new();
@@ -71,7 +71,7 @@ impl Clients {
         Self { record, tasks }
     }
 
-    /// Calls them back. Whether all that they were told goes together, and how many answers these are.
+    /// Stops the clients. Returns whether their history is linearizable, and the number of responses in it.
     pub async fn agree(mut self) -> (bool, usize) {
         self.tasks.shutdown().await;
         let entries = self.record.lock().entries.clone();
@@ -87,8 +87,8 @@ impl Clients {
     }
 }
 
-/// Writes without an answer may have been carried out at any time since. Those that nobody has read may as well have come last, and
-/// are left out, as are questions without an answer.
+/// Completes a history. A write without a response may have taken effect at any later time. If no client read its
+/// value, it may as well have come last, and is left out, as are reads without a response.
 fn complete(entries: Vec<Entry>) -> Vec<Entry> {
     let answered = |client: usize, after: usize| {
         entries[after..]
@@ -163,7 +163,7 @@ fn what_no_single_server_could_have_told_is_found() {
         (1, Call(Write(2))),
     ];
     let read = |value| [(2, Call(Read(None))), (2, Response(Read(Some(value))))];
-    // Nobody was told what became of the second write.
+    // The second write got no response.
     for values in [[1, 1], [1, 2], [2, 2]] {
         let entries = written
             .iter()

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use redb::StorageBackend;
 
-/// What a disk writes as a whole, in bytes.
+/// How many bytes a disk writes atomically.
 const SECTOR: usize = 512;
 
-/// A file. Its clones are the same one.
+/// A file in memory. Its clones share the content.
 #[derive(Clone, Debug)]
 pub struct MemoryFile(Arc<Mutex<Content>>);
 
@@ -18,7 +18,7 @@ pub struct MemoryFile(Arc<Mutex<Content>>);
 struct Content {
     now: Vec<u8>,
     synced: Vec<u8>,
-    /// What makes the one of the other, in its order.
+    /// The writes since the last sync, in order.
     since: Vec<Write>,
 }
 
@@ -42,7 +42,7 @@ impl Write {
 }
 
 impl MemoryFile {
-    /// A file that has this in it.
+    /// A file with this content, fully synced.
     pub fn new(content: Vec<u8>) -> Self {
         Self(Arc::new(Mutex::new(Content {
             now: content.clone(),
@@ -51,7 +51,7 @@ impl MemoryFile {
         })))
     }
 
-    /// What is there when the power is back. Whoever still has this file writes to nothing.
+    /// A new file with the content that survives a power failure. Later writes to this file do not affect it.
     pub fn after_power_loss(&self, random: &mut fastrand::Rng) -> Self {
         let content = self.0.lock();
         let mut file = content.synced.clone();

@@ -18,7 +18,7 @@ thread_local! {
     static BEGAN: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// Runs something on simulated time, on this thread alone.
+/// Runs a future on simulated time, on this thread alone.
 pub fn simulate<T>(run: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
@@ -32,7 +32,7 @@ pub fn simulate<T>(run: impl Future<Output = T>) -> T {
     })
 }
 
-/// This moment or the millisecond after it, whichever is even or `odd`; where time is real, this moment.
+/// Rounds a time up to an even millisecond of the simulation, or to an `odd` one. On real time it changes nothing.
 fn aligned(at: Instant, odd: bool) -> Instant {
     let Some(began) = BEGAN.get() else {
         return at;
@@ -41,17 +41,17 @@ fn aligned(at: Instant, odd: bool) -> Instant {
     began + Duration::from_millis(since + u64::from((since % 2 == 1) != odd))
 }
 
-/// Waits, as all do but openraft when it is to try again.
+/// Sleeps until an even millisecond, like every wait except openraft's retries.
 pub fn sleep(duration: Duration) -> Sleep {
     tokio::time::sleep_until(aligned(Instant::now() + duration, false))
 }
 
-/// Whether work that blocks has to be done at once, so that it is done in the same order each time.
+/// Whether blocking work must run inline, so that its order is the same in every run.
 pub fn in_order() -> bool {
     BEGAN.get().is_some()
 }
 
-/// `fastrand`'s generator of this thread, as openraft wants to see it.
+/// Adapts this thread's `fastrand` generator to the trait that openraft needs.
 #[derive(Debug)]
 pub struct Chance;
 

@@ -21,12 +21,12 @@ fn variable(name: &str) -> Option<u64> {
     )
 }
 
-/// One run, from its beginning to its end on this thread.
+/// Runs one whole simulation on this thread.
 fn run(seed: u64) -> (State, Option<LogId>) {
     simulate(faults::run(seed, SHAPES[seed as usize % SHAPES.len()]))
 }
 
-/// Successive seeds take these in turn.
+/// The group shapes, which successive seeds take in turn.
 const SHAPES: [Shape; 8] = [
     Shape::Three,
     Shape::Arbiter,

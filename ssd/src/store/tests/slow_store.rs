@@ -12,21 +12,21 @@ use crate::error::StoreError;
 use crate::state::{Change, Cluster, Command, Outcome, PolicyRecord, Standing, State};
 use crate::store::{NewFiles, PolicyFiles, ProposeError, Revision, Store};
 
-/// A store of some policies that takes no commands.
+/// A store that holds some policies and rejects all commands.
 pub struct SlowStore {
     state: RwLock<State>,
     revision: watch::Sender<Revision>,
-    /// What stands in a comment in the policy of a version.
+    /// Returns the text of the XML comment in a version's policy.
     comment: fn(u64) -> String,
     asked: AtomicUsize,
-    /// Each permit lets one policy's files come.
+    /// Each permit lets one call of `policy_files` return.
     gate: Semaphore,
-    /// Whether no files can be read.
+    /// Whether reading policy files fails.
     pub broken: AtomicBool,
 }
 
 impl SlowStore {
-    /// With the policies from 1 to `newest`.
+    /// Creates a store with the policies from 1 to `newest`.
     pub fn new(newest: u64, comment: fn(u64) -> String) -> Self {
         let mut state = State::new(Cluster {
             name: "t".into(),
@@ -59,7 +59,7 @@ impl SlowStore {
         }
     }
 
-    /// Changes the state, all at once.
+    /// Applies these changes to the state as one revision.
     pub fn change(&self, changes: impl IntoIterator<Item = Change>) {
         let mut state = self.state.write();
         for change in changes {
@@ -69,17 +69,17 @@ impl SlowStore {
         self.revision.send_modify(|revision| *revision += 1);
     }
 
-    /// How often files were asked for.
+    /// How often policy files were requested.
     pub fn asked(&self) -> usize {
         self.asked.load(Ordering::Relaxed)
     }
 
-    /// Waits until files were asked for so often.
+    /// Waits until policy files were requested this many times.
     pub async fn until_asked(&self, times: usize) {
         dsi_testing::until_true("files are asked for", async || self.asked() >= times).await;
     }
 
-    /// From now on all files come at once.
+    /// Lets all current and future requests for files return without waiting.
     pub fn open(&self) {
         self.gate.add_permits(Semaphore::MAX_PERMITS / 2);
     }
@@ -105,7 +105,7 @@ impl Store for SlowStore {
 
     async fn policy_files(&self, version: u64) -> Result<Option<Arc<PolicyFiles>>, StoreError> {
         self.asked.fetch_add(1, Ordering::Relaxed);
-        // There is a gate as long as the store is.
+        // The semaphore is never closed.
         self.gate.acquire().await.unwrap().forget();
         if self.broken.load(Ordering::Relaxed) {
             return Err(StoreError::Stopped);

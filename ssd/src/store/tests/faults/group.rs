@@ -24,14 +24,14 @@ use crate::store::tests::runtime::sleep;
 
 pub struct Group {
     pub net: Net,
-    /// For what passes through a file.
+    /// Holds the temporary files of snapshot transfers.
     directory: tempfile::TempDir,
     pub files: Mutex<BTreeMap<ServerId, MemoryFile>>,
     /// The last revert, until the server has its entries back.
     unrepaired: Mutex<Option<Reverted>>,
 }
 
-/// What is in a new server's file.
+/// The content of a new server's database file.
 fn beginning(id: ServerId, is_arbiter: bool) -> Vec<u8> {
     static FILES: LazyLock<[Vec<u8>; 6]> = LazyLock::new(|| {
         let directory = tempfile::tempdir().unwrap();
@@ -83,7 +83,7 @@ impl Group {
             unrepaired: Mutex::default(),
             net,
         };
-        // After the directories, whose names are left to chance, too.
+        // Seed after creating the directories, because their names also use the random generator.
         fastrand::seed(seed);
         for id in shape.ids() {
             group.start(id).await;
@@ -121,8 +121,8 @@ impl Group {
         unrepaired.is_none()
     }
 
-    /// Gives all of them a vote, by whoever leads. A change is refused while the one before is under way, and on a busy machine
-    /// another one may come to lead: then it is asked for again.
+    /// Makes all servers voters, through the leader. It retries, because a change is rejected while the previous one is
+    /// in progress, and the leader can change on a busy machine.
     async fn gather(&self) {
         let until = Instant::now() + DEADLINE;
         let all = BTreeSet::from_iter(self.net.ids());
@@ -167,7 +167,7 @@ impl Group {
             false => election::timers(HEARTBEAT),
         };
         let config = openraft::Config {
-            // So that the state is sent often.
+            // Snapshot and purge early, so that snapshots are sent often.
             snapshot_policy: match is_arbiter {
                 true => SnapshotPolicy::Never,
                 false => SnapshotPolicy::LogsSinceLast(8),
@@ -211,7 +211,7 @@ impl Group {
         }
     }
 
-    /// Cuts the power of a server. What it was doing comes to nothing.
+    /// Cuts the power of a server. Nothing that it still does has any effect.
     pub async fn stop(&self, id: ServerId, random: &mut fastrand::Rng) {
         let stopped = self.net.0.lock().up.remove(&id);
         if let Some(up) = stopped {

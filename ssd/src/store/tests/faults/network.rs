@@ -30,7 +30,7 @@ use crate::store::raft::storage::RaftStorage;
 use crate::store::raft::transfer::{self, SnapshotReceiver};
 use crate::store::tests::runtime::sleep;
 
-/// What is up, and which ways are cut.
+/// The simulated network: which servers are up, and which links are cut.
 #[derive(Clone, Default)]
 pub struct Net(pub Arc<Mutex<Shared>>);
 
@@ -39,10 +39,10 @@ pub struct Shared {
     pub up: BTreeMap<ServerId, Up>,
     pub cut: BTreeSet<(ServerId, ServerId)>,
     pub shape: Shape,
-    /// No message is late.
+    /// Whether long message delays are turned off.
     pub is_calm: bool,
     pub reverted: Option<Reverted>,
-    /// Counts the starts.
+    /// Counts the starts of all servers.
     pub lives: u64,
 }
 
@@ -55,7 +55,7 @@ pub struct Reverted {
     pub last: Option<LogId>,
 }
 
-/// A server from its start to its end.
+/// A running server, from one start to its next stop.
 #[derive(Clone)]
 pub struct Up {
     pub life: u64,
@@ -65,16 +65,16 @@ pub struct Up {
     pub confirmed: Arc<Confirmed>,
 }
 
-/// A server, and which of its lives.
+/// A server's id, and the number of the start that it is running from.
 type Life = (ServerId, u64);
 
 impl Net {
-    /// All that are up.
+    /// All running servers, including an arbiter.
     pub fn up(&self) -> Vec<Up> {
         self.0.lock().up.values().cloned().collect()
     }
 
-    /// Those of them that serve clients.
+    /// The running servers that serve clients.
     pub fn serving(&self) -> Vec<Up> {
         let mut up = self.up();
         up.retain(|up| !up.disk.is_arbiters());
@@ -106,7 +106,7 @@ impl Net {
         self.0.lock().up.contains_key(&id)
     }
 
-    /// Whom a message reaches that this server has sent.
+    /// The server that a message reaches, unless the link is cut or either end has stopped.
     fn reach(&self, from: Life, to: ServerId) -> Result<Up, Unreachable> {
         let shared = self.0.lock();
         let sent = shared.up.get(&from.0).is_some_and(|up| up.life == from.1);
@@ -116,7 +116,7 @@ impl Net {
     }
 }
 
-/// Most messages are quick, some take longer than anybody waits.
+/// Delays a message. Most delays are short, but some exceed the sender's timeout.
 async fn travel(net: &Net) {
     let is_late = fastrand::u8(..8) == 0 && !net.0.lock().is_calm;
     let most = if is_late { 250 } else { 3 };
@@ -136,7 +136,8 @@ pub struct Way {
 }
 
 impl Way {
-    /// Brings a message and the answer, either of which can be late or lost. It arrives also when its sender has given up.
+    /// Delivers a message and its response, either of which can be late or lost. The message arrives even if its sender
+    /// has given up.
     async fn carry<T, F>(
         &self,
         deliver: impl FnOnce(Up) -> F + Send + 'static,
@@ -335,7 +336,7 @@ impl RaftNetwork<Types> for Way {
 }
 
 impl Net {
-    /// Has whoever leads send the arbiter the state, so that it forgets the log before it.
+    /// Makes the leader send the arbiter a snapshot, so that the arbiter purges the log before it.
     pub async fn hand_over(&self) {
         for Up {
             life, raft, disk, ..
