@@ -1,4 +1,4 @@
-//! The time, from outside: so that tests can be in the next week.
+//! An injectable clock, so that tests can move the time.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use dsi_daemon::boot;
 
 use crate::state::Deadline;
 
-/// Tells the time of day, and the time since the machine was started.
+/// Provides the time of day, and the time since the machine booted.
 #[derive(Clone)]
 pub struct Clock {
     now: Arc<dyn Fn() -> SystemTime + Send + Sync>,
@@ -22,14 +22,14 @@ impl Clock {
         Self {
             now: Arc::new(SystemTime::now),
             elapsed: Arc::new(boot::elapsed),
-            // Without a name no life of the machine is taken for another.
+            // If the boot id is unavailable, a random id ensures that no two boots are confused.
             boot: boot::id()
                 .unwrap_or_else(|| uuid::Uuid::new_v4().to_string())
                 .into(),
         }
     }
 
-    /// A clock of the caller's own, on a machine that was started in 1970.
+    /// A clock that takes its time from `now`, as if the machine had booted in 1970.
     pub fn new(now: impl Fn() -> SystemTime + Send + Sync + 'static) -> Self {
         let now = Arc::new(now);
         let elapsed = now.clone();
@@ -40,7 +40,7 @@ impl Clock {
         }
     }
 
-    /// Now.
+    /// The current time of day.
     pub fn now(&self) -> SystemTime {
         (self.now)()
     }
@@ -50,7 +50,7 @@ impl Clock {
         i64::try_from(since_1970(self.now()).as_millis()).unwrap_or(i64::MAX)
     }
 
-    /// The moment in so long.
+    /// The deadline that is `within` from now.
     pub fn deadline(&self, within: Duration) -> Deadline {
         let at = (self.elapsed)().saturating_add(within);
         Deadline {
@@ -59,8 +59,8 @@ impl Clock {
         }
     }
 
-    /// How long it is until then; nothing if it was set in another life of the machine, of which nobody knows how long
-    /// it is over.
+    /// The time left until a deadline. Zero if the deadline was set during another boot, because the time since then is
+    /// unknown.
     pub fn left(&self, deadline: &Deadline) -> Duration {
         if *deadline.boot != *self.boot {
             return Duration::ZERO;

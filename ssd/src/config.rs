@@ -22,19 +22,19 @@ use crate::history::HistoryLimits;
 
 /// The configuration, in the server's directory.
 pub const CONFIG: &str = "ssd.toml";
-/// The store.
+/// The file of the replicated store.
 pub const STORE: &str = "store.redb";
 /// The certificate of the CA that the cluster was founded with, PEM.
 pub const CA: &str = "ca.pem";
 /// The CA's private key, PEM, private.
 pub const CA_KEY: &str = "ca.key";
-/// The cluster's roots, PEM; without it, that CA is the root.
+/// The cluster's roots, PEM. Without this file, the founding CA is the root.
 pub const ROOTS: &str = "roots.pem";
-/// The key of this server's issuing CA and its certificate, PEM, private; without it, that CA certifies.
+/// The key and certificate of this server's issuing CA, PEM, private. Without this file, the founding CA issues.
 pub const ISSUER: &str = "issuer.key";
-/// The key of its next issuing CA, which waits for a certificate, PEM, private.
+/// The key of this server's next issuing CA, which awaits its certificate, PEM, private.
 pub const NEXT_ISSUER: &str = "issuer.next.key";
-/// The server's last certificate under the root before, PEM.
+/// The server's last certificate under the previous root, PEM.
 pub const FORMER: &str = "server.former.pem";
 /// The server's certificate, PEM.
 pub const SERVER: &str = "server.pem";
@@ -47,32 +47,32 @@ pub const DEFAULT_DIRECTORY: &str = "/var/lib/dsi/server";
 /// The configuration files.
 const SOURCES: Sources<'_> = Sources::new(CONFIG, DEFAULT_DIRECTORY);
 
-/// The files that `ssd seal` is for.
+/// The private key files that `ssd seal` protects.
 pub const PRIVATE_KEYS: [&str; 4] = [CA_KEY, ISSUER, NEXT_ISSUER, SERVER_KEY];
 
 /// Largest configuration or credential file.
 pub const MAX_FILE: u64 = 64 * 1024;
 
-/// Where metrics are shown unless configured otherwise.
+/// The default address on which metrics are served.
 const DEFAULT_METRICS: ([u8; 4], u16) = ([127, 0, 0, 1], 7431);
 
-/// Ports that no policy may cut off unless configured otherwise: that of SSH.
+/// The default for the ports that no policy may cut off: the SSH port.
 const DEFAULT_FAIL_SAFE: [u16; 1] = [22];
 
-/// How long nodes believe each other without a server unless configured otherwise.
+/// The default for how long nodes accept each other's labels without reaching a server.
 const DEFAULT_LEASE: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 /// The default for the largest cluster whose nodes get all keys in advance.
 pub const KEYS_IN_ADVANCE: u16 = 1000;
 
-/// The shortest: a restart of all servers is to harm nobody.
+/// The shortest key lease, long enough for a restart of all servers to do no harm.
 const SHORTEST_LEASE: Duration = Duration::from_secs(10 * 60);
 
-/// No certificate of a node is good for less.
+/// The shortest lifetime of a node certificate.
 const SHORTEST: Duration = Duration::from_secs(2 * 60);
 
-/// The most that may lie between two signs of life of the server that leads. While one server after the other is configured anew,
-/// those with the shortest time wait for five seconds before they take it for lost.
+/// The longest interval between the leader's heartbeats. While the servers are reconfigured one by one, those with the
+/// shortest interval wait five seconds before they consider the leader lost.
 const RAREST: Duration = Duration::from_secs(3);
 
 /// The default interval between the leader's heartbeats.
@@ -272,12 +272,12 @@ pub fn template(port: u16) -> String {
     )
 }
 
-/// What the command line says instead of the file.
+/// Command-line options that override the configuration file.
 #[derive(Clone, Debug, Default)]
 pub struct Overrides {
-    /// Where to listen.
+    /// The address on which the server listens.
     pub listen: Option<SocketAddr>,
-    /// Where to show metrics.
+    /// The address on which metrics are served.
     pub metrics: Option<SocketAddr>,
 }
 

@@ -1,4 +1,4 @@
-//! `ssd`: the security server's process. Reads the command line, starts the server, stops it when told.
+//! The `ssd` binary: parses the command line, starts the security server, and stops it on a signal.
 
 use std::io::{Read as _, Write as _};
 use std::net::SocketAddr;
@@ -24,7 +24,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio_util::sync::CancellationToken;
 use zeroize::Zeroizing;
 
-/// Longest token file.
+/// The maximum size of a token file, in bytes.
 const MAX_TOKEN: u64 = 16 << 10;
 
 /// The DSI security server. It stores the cluster state, distributes policies and keys, and issues certificates.
@@ -213,7 +213,7 @@ fn run_recover(directory: &Path, force: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Before any socket and any other thread.
+/// Claims the management ScID for this process. Call it before opening any socket or starting any thread.
 fn claim_label() {
     if let Err(error) = label::claim() {
         tracing::warn!(%error, "failed to claim the management ScID; a policy may block this process");
@@ -260,7 +260,7 @@ fn run_server(arguments: &Arguments) -> Result<(), Failure> {
     if let Err(error) = secrets::seal_up(&config.directory, &PRIVATE_KEYS, MAX_FILE) {
         tracing::error!(%error, "failed to seal the private keys; they remain unsealed on disk");
     }
-    // Of its own, so that no signal is lost between two runs.
+    // Signals get their own runtime, so that none is lost while the server restarts.
     let signals = Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
@@ -273,14 +273,14 @@ fn run_server(arguments: &Arguments) -> Result<(), Failure> {
             tracing::info!("stopped");
             return Ok(());
         }
-        // Dropped, the runtime has let go of all files and sockets.
+        // Dropping the runtime at the end of this iteration closes all files and sockets.
         tracing::info!(
             "kernel module loaded; restarting to reopen sockets with the management ScID"
         );
     }
 }
 
-/// Until `run` ends: at shutdown, or when the module was loaded.
+/// Runs the server or arbiter until `run` is cancelled: at shutdown, or when the kernel module has been loaded.
 async fn serve(config: &Config, run: CancellationToken) -> Result<(), Failure> {
     if let Some(name) = credentials::arbiter(&config.directory) {
         let arbiter = Arbiter::build(config, Clock::system()).await?;

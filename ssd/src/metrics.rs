@@ -8,26 +8,26 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// Why something was refused; a fixed, small set of words.
+/// The label for why something was refused. Its values are a small, fixed set.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Cause {
-    /// The word.
+    /// The label's value, such as `unknown-token`.
     pub cause: &'static str,
 }
 
-/// In which form something was sent; a fixed, small set of words.
+/// The label for the form in which a policy was sent or parsed. Its values are a small, fixed set.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Form {
-    /// The word.
+    /// `delta`, `announced` or `whole`.
     pub form: &'static str,
 }
 
 impl Form {
-    /// As what changes another one.
+    /// As a delta from another policy.
     pub const DELTA: Self = Self { form: "delta" };
-    /// By its name, for a relay has it.
+    /// As an announcement, for a manager that fetches the policy from its relay.
     pub const ANNOUNCED: Self = Self { form: "announced" };
-    /// All of it.
+    /// As the whole policy.
     pub const WHOLE: Self = Self { form: "whole" };
 }
 
@@ -50,7 +50,7 @@ pub struct AlarmLabels {
 /// The name of an exporter.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct ExporterName {
-    /// As in the configuration.
+    /// The `name` in the exporter's `[[export]]` table.
     pub exporter: String,
 }
 
@@ -69,7 +69,7 @@ pub(crate) struct MemberMetrics {
 }
 
 impl MemberMetrics {
-    /// A registry that shows only these.
+    /// A registry with only these metrics.
     pub fn registry(&self) -> Registry {
         let mut registry = Registry::with_prefix("dsi_ssd");
         registry.register(
@@ -125,7 +125,7 @@ pub struct Metrics {
     pub connections: Counter,
     /// Handshakes that failed.
     pub handshakes_failed: Counter,
-    /// Connections and messages beyond the bounds or against the protocol, by cause.
+    /// Connections and messages that exceed a limit or violate the protocol, by cause.
     bad_input: Family<Cause, Counter>,
     /// Managers connected.
     pub managers: Gauge,
@@ -139,7 +139,7 @@ pub struct Metrics {
     pub joins: Counter,
     /// Certificates that managers have got for new keys.
     pub certificates_renewed: Counter,
-    /// Calls of managers that came by a worthless certificate, or asked for too many, by cause.
+    /// Calls of managers that presented an invalid certificate, or asked for too many certificates, by cause.
     pub certificates_refused: Family<Cause, Counter>,
     /// Nodes whose certificates should have been renewed by now.
     pub certificates_overdue: Gauge,
@@ -147,13 +147,13 @@ pub struct Metrics {
     pub certificates_ended: Gauge,
     /// Joins refused, by cause.
     pub joins_refused: Family<Cause, Counter>,
-    /// Calls of administrators who may not make them, by cause.
+    /// Unauthorized calls of administrators, by cause.
     pub administrators_refused: Family<Cause, Counter>,
-    /// Policies taken since the start.
+    /// Policies accepted since the start.
     pub policies: Counter,
     /// Policies refused, by cause.
     pub policies_refused: Family<Cause, Counter>,
-    /// Sources of policies that were found good, by how much of them had to be read.
+    /// Valid policy sources that were parsed, by form: whole, or only the changed parts.
     pub policies_read: Family<Form, Counter>,
     /// Policies sent to managers, by form.
     pub policies_sent: Family<Form, Counter>,
@@ -163,7 +163,7 @@ pub struct Metrics {
     pub audit_events: Counter,
     /// Audit events that managers had to drop.
     pub audit_dropped_by_managers: Counter,
-    /// Attempts to write audit events that failed; each is made again until it succeeds.
+    /// Failed attempts to write audit events; each is retried until it succeeds.
     pub audit_write_failures: Counter,
     /// Records that this server has appended to the history.
     pub history_records: Counter,
@@ -191,7 +191,7 @@ pub struct Metrics {
     pub alarms_open: Family<AlarmLabels, Gauge>,
     /// New alarms.
     pub alarms_raised: Family<AlarmLabels, Counter>,
-    /// 1 on the leader.
+    /// 1 while this server is the leader and runs the detectors.
     pub detection_running: Gauge,
     /// Groups of records that the detectors were too slow to read.
     pub detection_skipped: Counter,
@@ -208,12 +208,12 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// Counts a connection or message that is beyond the bounds or against the protocol.
+    /// Counts a connection or message that exceeds a limit or violates the protocol.
     pub fn count_bad_input(&self, cause: &'static str) {
         self.bad_input.get_or_create(&Cause { cause }).inc();
     }
 
-    /// Fresh counters, and the registry that shows them.
+    /// Creates the metrics, and the registry that exposes them.
     pub fn new() -> (Arc<Self>, Registry) {
         let metrics = Arc::new(Self::default());
         let mut registry = metrics.member.registry();

@@ -1,5 +1,5 @@
-//! What `make bench-scale` and `make bench-history` run: a server under thousands of managers, or millions of flows. Prints one table and writes it as JSON. If anything
-//! does not come about, it says so and ends with exit code 2.
+//! The benchmark behind `make bench-scale` and `make bench-history`: a server under thousands of managers, or millions
+//! of flows. Prints one table and writes it as JSON. If a step fails, it prints the error and exits with code 2.
 
 mod load;
 
@@ -113,7 +113,7 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
     let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let fitting = u32::try_from(descriptors.min(PORTS).saturating_sub(SPARE))?;
     for managers in &arguments.managers {
-        // One more joins.
+        // Leave an SnID for the node that joins during the run.
         let nodes = (*managers).min(ssd::state::MAX_SNID - 1);
         let load = Load {
             ssd: arguments.ssd.clone(),
@@ -121,7 +121,7 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
             pair: !arguments.alone,
             nodes,
             managers: nodes.min(fitting),
-            // The node that joins is not to take a cluster of 1,000 past the limit.
+            // The node that joins during the run must not take a cluster of 1,000 past the limit.
             keys_in_advance: ssd::config::KEYS_IN_ADVANCE + 1,
             rules: arguments.rules,
             changes: arguments.changes,
@@ -134,7 +134,7 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
     report(arguments, &all, "scale.json")
 }
 
-/// Prints the table, and writes the figures to a file of this name.
+/// Prints the table, and writes the figures to the file `name`.
 fn report(arguments: &Arguments, all: &[Vec<Figure>], name: &str) -> Result<(), Failure> {
     print!("{}", table(all));
     let runs: Vec<Value> = all.iter().map(|figures| object(figures)).collect();
@@ -145,7 +145,7 @@ fn report(arguments: &Arguments, all: &[Vec<Figure>], name: &str) -> Result<(), 
     Ok(())
 }
 
-/// Each manager takes a descriptor here. How many the server can have is its own affair.
+/// Raises this process's limit on open files, since each manager needs a descriptor. The server sets its own limit.
 fn open_many() -> Result<(), Failure> {
     let most = getrlimit(Resource::Nofile).maximum;
     let limits = Rlimit {
@@ -162,7 +162,7 @@ fn object(figures: &[Figure]) -> Value {
         .collect()
 }
 
-/// Figures by name, and a column for each run.
+/// Formats a table with a row for each figure and a column for each run.
 fn table(all: &[Vec<Figure>]) -> String {
     let mut names: Vec<&str> = Vec::new();
     for (name, _) in all.iter().flatten() {

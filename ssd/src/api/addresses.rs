@@ -39,7 +39,7 @@ pub(super) fn reason(state: &State, node: &Node, net: IpNet, refusal: Refusal) -
     }
 }
 
-/// Everything that a node has or claims.
+/// Describes all addresses and networks that a node has or claims.
 pub(super) fn all(state: &State, node: &Node) -> Vec<v1::NodeAddress> {
     let record = state.node_network(node);
     let mut nets: Vec<IpNet> = node.addresses.iter().copied().map(IpNet::from).collect();
@@ -50,7 +50,7 @@ pub(super) fn all(state: &State, node: &Node) -> Vec<v1::NodeAddress> {
     nets.into_iter().map(describe).collect()
 }
 
-/// What a node claims and is refused.
+/// Describes the addresses and networks that a node claims but was refused.
 pub(super) fn refused(state: &State, node: &Node) -> Vec<v1::NodeAddress> {
     let Some(record) = state.node_networks().get(&node.snid) else {
         return Vec::new();

@@ -16,7 +16,7 @@ use crate::state::Command;
 /// The longest request: enough to acknowledge every alarm at once.
 pub const MAX_REQUEST: usize = 128 << 10;
 
-/// The longest kind, in bytes.
+/// The maximum length of an alarm's kind, in bytes.
 const MAX_KIND: usize = 64;
 
 /// The longest summary or comment, in bytes.
@@ -116,7 +116,7 @@ fn submission(alarm: Alarm, submitted_by: String) -> Result<Alarm, Status> {
     })
 }
 
-/// A client's text as one printable line.
+/// Checks the length of a client's text, and makes it one printable line.
 fn text(field: &str, text: &str) -> Result<String, Status> {
     match text.len() {
         ..=MAX_TEXT => Ok(text.replace(is_unprintable, " ")),

@@ -19,22 +19,22 @@ use crate::distribution::context::Context;
 use crate::state::network::{Refusal, text};
 use crate::state::{SnId, State};
 
-/// The same is told of one node so often.
+/// The minimum interval between two alarms for the same node and reason.
 const PAUSE: Duration = Duration::from_secs(10 * 60);
 
-/// A node, and a reason.
+/// The key by which alarms are rate-limited: a node and a reason.
 type Kind = (SnId, &'static str);
 
-/// Where alarms go, and which were raised lately.
+/// Writes the server's own alarms to the audit log, and rate-limits them.
 pub struct Alarms {
     audit: Audit,
     clock: Clock,
-    /// When each was told last, and how many were not since.
+    /// For each kind: when it was last raised, and how many alarms were suppressed since.
     lately: Mutex<HashMap<Kind, (Instant, u64)>>,
 }
 
 impl Alarms {
-    /// Into the audit of this server.
+    /// Creates an instance that writes to this server's audit log.
     pub fn new(context: &Context) -> Self {
         Self {
             audit: context.audit.clone(),
@@ -43,7 +43,8 @@ impl Alarms {
         }
     }
 
-    /// Reports that a node has tried to take an address or network. Reports are rate-limited, so these need no limit.
+    /// Reports that a node has tried to take an address or network. Nodes' address reports are already rate-limited, so
+    /// these alarms need no limit of their own.
     pub fn refuse_address(&self, state: &State, snid: SnId, net: IpNet, refusal: Refusal) {
         static SERIAL: AtomicU32 = AtomicU32::new(0);
         let Some(node) = state.nodes().get(&snid) else {
@@ -76,7 +77,7 @@ impl Alarms {
         });
     }
 
-    /// Tells that somebody at `from` was refused who has come as this node.
+    /// Reports that a client at `from` claimed to be this node and was refused.
     pub fn raise(&self, reason: &'static str, (name, snid): (&str, SnId), from: &str) {
         let suppressed = {
             let mut lately = self.lately.lock();

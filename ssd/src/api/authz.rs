@@ -29,14 +29,14 @@ use crate::state::roles::{self, Role};
 use crate::state::{Command, Rejection};
 use crate::store::ProposeError;
 
-/// So many refusals of one administrator are put into the journal in each [`WINDOW`]: nobody can push out what others did by
-/// being refused.
+/// The maximum number of one administrator's refusals that are journalled per [`WINDOW`]. Without a limit, refused
+/// requests could push other administrators' actions out of the journal.
 const MOST: u32 = 20;
 
-/// How often it is looked whether the certificate has ended of somebody who is being sent something.
+/// How often an open stream checks whether its caller's certificate has expired.
 const LOOK: Duration = Duration::from_secs(5);
 
-/// See [`MOST`].
+/// The period to which [`MOST`] applies.
 const WINDOW: Duration = Duration::from_secs(60 * 60);
 
 /// The calling administrator, according to their certificate. Set by the interceptor.
@@ -44,13 +44,13 @@ const WINDOW: Duration = Duration::from_secs(60 * 60);
 pub struct Caller {
     name: String,
     key: String,
-    /// When his certificate does, in seconds since 1970.
+    /// When the caller's certificate expires, in seconds since 1970.
     ends: i64,
     from: String,
 }
 
 impl Caller {
-    /// Who calls, by name and certificate, and where he is.
+    /// Identifies a caller by name, certificate and source address.
     pub fn new<T>(request: &Request<T>, (name, der): (String, &[u8])) -> Result<Self, PkiError> {
         Ok(Self {
             name,
@@ -61,7 +61,7 @@ impl Caller {
     }
 }
 
-/// Where a request comes from.
+/// The source IP address of a request, or an empty string if it is unknown.
 pub fn from<T>(request: &Request<T>) -> String {
     let from = request.remote_addr();
     from.map_or_else(String::new, |from| from.ip().to_canonical().to_string())
@@ -75,25 +75,25 @@ pub struct AdminAction {
     /// The id that the client gave the request.
     id: Option<Uuid>,
     is_done: bool,
-    /// The same, for the gate, should it be refused.
+    /// A copy of `act` that the [`Authorizer`] journals if the request is refused.
     told: Arc<Mutex<Act>>,
 }
 
 impl AdminAction {
-    /// The administrator's name, and what he is about to do.
+    /// The calling administrator's name, and the action that the request asks for.
     pub fn of<T>(request: &Request<T>) -> Result<(String, Self), Status> {
         let acting: Self = extension(request)?;
         Ok((acting.act.by.clone(), acting))
     }
 
-    /// Says more of it: what matters of the request, and never a secret.
+    /// Adds a relevant detail of the request to its journal entry. Never pass a secret.
     pub fn saying(mut self, name: &str, value: impl ToString) -> Self {
         self.act = self.act.saying(name, value);
         self.told.lock().clone_from(&self.act);
         self
     }
 
-    /// The command that does it if he may, and says so in the journal.
+    /// Wraps a command so that its commit checks the administrator's role again and writes the journal entry.
     pub fn command(&self, command: Command) -> Command {
         let id = self.id.filter(|_| !command.is_repeatable());
         let command = self.act.clone().command(Some(self.takes), command);
@@ -126,7 +126,7 @@ struct Keeper {
     refusals: Mutex<HashMap<String, Refusals>>,
 }
 
-/// What the journal was told of one administrator's refusals.
+/// Counts one administrator's journalled and omitted refusals, for the rate limit.
 struct Refusals {
     since: Instant,
     told: u32,
@@ -134,7 +134,7 @@ struct Refusals {
 }
 
 impl<S> Authorizer<S> {
-    /// Puts a service behind it.
+    /// Wraps the service `inner`.
     pub fn new(inner: S, context: Context, metrics: Arc<Metrics>) -> Self {
         let keeper = Keeper {
             context,
@@ -168,7 +168,7 @@ where
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        // The one that is ready is the one to call.
+        // Call the instance that `poll_ready` has prepared, and leave a clone in its place.
         let unready = self.inner.clone();
         let inner = mem::replace(&mut self.inner, unready);
         let keeper = self.keeper.clone();
@@ -195,7 +195,7 @@ impl Keeper {
         let role = roles::needed(method)
             .ok_or_else(|| Status::unimplemented("this server does not support the request"))?;
         let id = request_id(request.headers())?;
-        // What it thinks of itself is not enough: one that is cut off would tell what was so before.
+        // Confirm leadership with a quorum: a leader that is cut off would answer from stale state.
         if !self.context.store.confirm().await {
             return Err(Status::unavailable(
                 "no quorum: this server cannot confirm that it is the leader, because a majority of the voters is not \
@@ -217,7 +217,7 @@ impl Keeper {
             false => role,
         };
         if let Err(why) = self.may(&caller, role) {
-            // The earlier attempt may have taken the caller's own role.
+            // An earlier attempt of this request may have removed the caller's own role.
             if self.is_done(id) {
                 return Err(already_done(&why.to_string()));
             }
@@ -286,7 +286,7 @@ impl Keeper {
     }
 
     fn may(&self, caller: &Caller, role: Role) -> Result<(), NotAllowed> {
-        // A connection may be older than the end of the certificate that it was made with.
+        // A connection can outlive the certificate with which it was opened.
         if caller.ends <= self.context.clock.unix_ms() / 1000 {
             let name = caller.name.clone();
             return Err(NotAllowed::Ended { name });
@@ -297,7 +297,8 @@ impl Keeper {
             .check(&caller.name, &caller.key, role)
     }
 
-    /// The first administrator of a cluster is the one whom it was made with: its CA has certified no other one.
+    /// Registers the caller as the first administrator if there is none. The caller must be the cluster's founder,
+    /// because the CA has certified no other administrator.
     async fn know_first(&self, caller: &Caller, act: &Act) -> Result<(), Status> {
         if !self
             .context
@@ -324,13 +325,13 @@ impl Keeper {
             .propose(act.command(None, first), None)
             .await
         {
-            // Another call of his was faster.
+            // A rejection means that a concurrent call has already registered this administrator.
             Ok(_) | Err(ProposeError::Rejected(_)) => Ok(()),
             Err(error) => Err(status_of(&error)),
         }
     }
 
-    /// Ends when somebody may not see any more what he is being sent.
+    /// Completes when the caller is no longer authorized to receive the response.
     async fn revoked(self: Arc<Self>, caller: Caller, role: Role) -> Status {
         let mut revisions = self.context.store.revisions();
         loop {
@@ -347,9 +348,9 @@ impl Keeper {
         }
     }
 
-    /// Puts a refusal into the journal, if there is room for it.
+    /// Records a refusal in the journal, within the rate limit.
     async fn note(&self, act: Act, status: &Status) {
-        // Without most of the servers nothing can be said in the journal either; and what only takes too long is in it.
+        // Without a quorum the journal cannot be written, and a request that only timed out is already journalled.
         if matches!(
             status.code(),
             Code::Ok | Code::Unavailable | Code::DeadlineExceeded
@@ -366,7 +367,8 @@ impl Keeper {
         }
     }
 
-    /// Whether another refusal of this administrator is put into the journal; how many were not since the last one.
+    /// Applies the rate limit to an administrator's refusal. Returns `None` if it is not to be journalled, and else the
+    /// number of refusals omitted since the last entry.
     fn room(&self, name: &str) -> Option<u64> {
         let mut all = self.refusals.lock();
         let refusals = all.entry(name.to_owned()).or_insert_with(|| Refusals {
@@ -402,7 +404,7 @@ fn already_done(why: &str) -> Status {
     ))
 }
 
-/// An answer that ends when its reader may not have it any more.
+/// A response body that ends when the caller's authorization is revoked.
 struct Revocable {
     body: Body,
     revoked: Pin<Box<dyn Future<Output = Status> + Send>>,
@@ -410,7 +412,8 @@ struct Revocable {
     over: bool,
 }
 
-/// A single answer and its end, which were allowed when they were made: also to him who has just removed himself.
+/// The frames of a unary response: one message and the trailers. They were authorized when they were made, so they are
+/// delivered even to an administrator who has just removed themselves.
 const SINGLE: usize = 2;
 
 impl http_body::Body for Revocable {

@@ -114,7 +114,8 @@ impl Flows for FlowsService {
     }
 }
 
-/// Sends matching flows until the client disconnects. It never waits for the client, and counts what it had no room for.
+/// Sends matching flows until the client disconnects. Never waits for the client: records that do not fit into its
+/// queue are counted as skipped.
 async fn follow(
     filter: &Filter,
     mut records: broadcast::Receiver<Arc<[HistoryRecord]>>,
@@ -130,7 +131,7 @@ async fn follow(
         };
         match received {
             Err(RecvError::Closed) => return,
-            // Each group had at least one record.
+            // Count a lower bound: each missed group had at least one record.
             Err(RecvError::Lagged(groups)) => skipped += groups,
             Ok(group) => {
                 for record in group.iter() {

@@ -22,7 +22,7 @@ pub struct Health {
 }
 
 impl Health {
-    /// That of a process that works and is not the leader.
+    /// The initial health: the process works and is not the leader.
     pub async fn new() -> Self {
         let health = Self {
             reporter: HealthReporter::new(),
@@ -33,13 +33,13 @@ impl Health {
         health
     }
 
-    /// The gRPC service.
+    /// The gRPC service that reports this health.
     pub fn service(&self) -> HealthServer<HealthService> {
         HealthServer::new(HealthService::from_health_reporter(self.reporter.clone()))
             .max_decoding_message_size(MAX_REQUEST)
     }
 
-    /// Updates it. Watchers are notified only of changes.
+    /// Updates the health. Watchers are notified only of changes.
     pub async fn set(&mut self, works: bool, leads: bool) {
         if std::mem::replace(&mut self.works, works) != works {
             self.report(&[PROCESS], works).await;

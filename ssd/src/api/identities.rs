@@ -16,7 +16,7 @@ use crate::state::identities::{self, IdentityCommand};
 
 /// The `Identities` gRPC service.
 pub struct IdentityService {
-    /// The state.
+    /// The server's shared handles.
     pub context: Context,
     /// The lifetime of new roots.
     pub settings: IdentitySettings,
@@ -97,7 +97,7 @@ impl Identities for IdentityService {
             false => listed(&names, "`dsictl identity list`"),
         };
         let action = action.saying("zones", named).saying("now", now);
-        // This also keeps the command from servers that do not know it.
+        // This check also keeps the command away from older servers that do not know it.
         if zones.is_empty() {
             return Err(Status::failed_precondition(
                 "no zone has an identity; declare a <zone> in the policy",

@@ -45,7 +45,7 @@ pub(crate) fn only_managers(
     }
 }
 
-/// Lets servers through, and arbiters.
+/// Admits servers and arbiters.
 pub(crate) fn only_servers(
     cluster: Uuid,
 ) -> impl FnMut(Request<()>) -> Result<Request<()>, Status> + Clone {

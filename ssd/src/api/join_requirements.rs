@@ -14,13 +14,13 @@ use crate::state::MAX_ADDRESSES;
 use crate::state::demands::{Demands, Machine};
 use crate::state::journal::hex;
 
-/// Most bytes of an owner's CAs, which are kept with each node.
+/// The maximum size in bytes of the CA certificates that vouch for a machine. They are stored with each node.
 const MAX_CA: usize = 8 << 10;
 
-/// Longest name of a host (RFC 1035).
+/// The maximum length of a host name (RFC 1035).
 const MAX_HOST: usize = 253;
 
-/// Reads a node's addresses.
+/// Parses a node's addresses.
 pub(super) fn addresses(texts: &[String]) -> Result<Vec<IpAddr>, Status> {
     if texts.len() > MAX_ADDRESSES {
         let count = texts.len();
@@ -36,7 +36,7 @@ pub(super) fn addresses(texts: &[String]) -> Result<Vec<IpAddr>, Status> {
     texts.iter().map(read).collect()
 }
 
-/// Reads what is asked, and has the journal say it.
+/// Parses the requirements for a join token, and adds them to the journal entry.
 pub(super) fn read(
     asked: v1::Demands,
     mut act: AdminAction,
@@ -79,7 +79,7 @@ pub(super) fn read(
 }
 
 impl Machine {
-    /// What the node is told that has come without evidence.
+    /// The evidence to request from a node that tried to join without any.
     pub(super) fn wanted(&self) -> v1::EvidenceWanted {
         let pcrs = match self {
             Self::Tpm(tpm) => tpm.pcrs().to_vec(),
@@ -88,7 +88,7 @@ impl Machine {
         v1::EvidenceWanted { pcrs }
     }
 
-    /// Whether it is this one that has answered.
+    /// Verifies that the evidence comes from the required machine.
     pub(super) fn verify(
         &self,
         challenge: &Challenge,

@@ -25,17 +25,17 @@ use crate::distribution::session;
 
 /// The `Manager` gRPC service.
 pub struct ManagerService {
-    /// What sessions need.
+    /// The server's shared handles, which sessions use.
     pub context: Context,
-    /// What all are told alike.
+    /// The notices that are the same for all managers.
     pub notices: Notices,
-    /// Who may come.
+    /// Checks and renews the managers' certificates.
     pub certificates: NodeCertificates,
-    /// Issues their CAs for zones.
+    /// Issues the nodes' zone CAs.
     pub zone_cas: ZoneCas,
 }
 
-/// An answer that is encoded already; taken out once, by [`PreEncoded`].
+/// A response that is already encoded. [`PreEncoded`] takes it out once.
 #[derive(Clone)]
 struct Encoded(Arc<Mutex<Option<Outgoing>>>);
 

@@ -19,8 +19,9 @@ pub mod reflection;
 mod status;
 pub mod zone_cas;
 
-/// Longest message of a node that joins.
+/// The maximum size of a message from a joining node.
 pub const MAX_JOIN: usize = 64 << 10;
 
-/// Longest message of a manager. Managers keep their batches below it, because servers of all releases have this limit.
+/// The maximum size of a manager's message. Managers keep their batches below it, because servers of all releases have
+/// this limit.
 pub const MAX_FROM_MANAGER: usize = 256 << 10;

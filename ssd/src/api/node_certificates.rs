@@ -24,34 +24,35 @@ use crate::state::quarantine::Quarantine;
 use crate::state::{Command, Node, Rejection, SnId};
 use crate::store::ProposeError;
 
-/// How often it is looked which certificates have ended. By the time of day: a timer stands still while the machine sleeps.
+/// How often to look for expired certificates. This polls the wall clock, because timers stop while the machine sleeps.
 const LOOK: Duration = Duration::from_secs(5);
 
-/// So many certificates a node gets in each [`WINDOW`], and as many for its secondary CA: one that asks without end costs nobody anything.
+/// The maximum number of certificates that a node gets per [`WINDOW`], and likewise for its secondary CA. It bounds the
+/// cost of a node that keeps asking.
 const MOST: u32 = 10;
 
-/// See [`MOST`]; shorter if certificates live shorter.
+/// The period to which [`MOST`] applies, unless the lifetime of node certificates is shorter.
 const WINDOW: Duration = Duration::from_secs(60 * 60);
 
-/// For so long, in seconds, a node may still come by the certificate that it has just replaced: an attempt to connect can be
-/// older than the renewal.
+/// For how many seconds after a renewal the use of the replaced certificate raises no alarm. A connection attempt may
+/// have started before the renewal.
 const LATE: u64 = 60;
 
-/// So long nobody tries again to put a node in quarantine: each attempt is an entry in the journal.
+/// The minimum interval between attempts to quarantine a node, because each attempt adds a journal entry.
 const HOLD: Duration = Duration::from_secs(30);
 
-/// By so much a server's clock may be behind that of the one that made a certificate: by this server's clock the next one, which
-/// has to be newer, holds already.
+/// How far this server's clock may lag behind that of the server that issued a node's certificate. Within this limit
+/// the next certificate, which must be dated later, is already valid by this server's clock.
 const BEHIND: Duration = dsi_pki::BACKDATE.saturating_sub(Duration::from_secs(30 * 60));
 
-/// The manager that calls, as the certificate says that the handshake has verified. Set by the interceptor.
+/// The calling manager, according to the certificate that the TLS handshake has verified. Set by the interceptor.
 #[derive(Clone, Debug)]
 pub struct CallingNode {
-    /// Its node.
+    /// The SnID of the manager's node.
     pub snid: SnId,
-    /// The certificate.
+    /// The certificate that the manager presented.
     pub certificate: Certificate,
-    /// Where it calls from.
+    /// The source IP address of the call.
     pub from: String,
 }
 
@@ -65,17 +66,17 @@ pub struct NodeCertificates {
     lately: Mutex<HashMap<SnId, Lately>>,
 }
 
-/// What a node has had, or was told of it. Kept for members only, so there are not more than those.
+/// A node's recent certificate requests and quarantine attempts. Kept only for members, which bounds the memory.
 #[derive(Default)]
 struct Lately {
     renewals: Quota,
-    /// Apart from those: who asks for too many can still renew.
+    /// Separate from `renewals`, so that a node that requests too many secondary CA certificates can still renew.
     secondaries: Quota,
     /// Requests for zones' CAs that no change made necessary.
     zone_cas: Quota,
-    /// Held during such a request, so that simultaneous ones cannot all count as necessary.
+    /// Held during a request for zones' CAs, so that simultaneous requests cannot all count as necessary.
     zone_turn: Arc<tokio::sync::Mutex<()>>,
-    /// When it was put in quarantine last.
+    /// When the server last tried to quarantine the node.
     held: Option<Instant>,
 }
 
@@ -94,7 +95,7 @@ fn not_issued(error: PkiError) -> Status {
 }
 
 impl NodeCertificates {
-    /// Made by `ca`, and good for so long.
+    /// Creates an instance that issues certificates from `ca` with the lifetime `valid_for`.
     pub fn new(
         context: Context,
         metrics: Arc<Metrics>,
@@ -111,18 +112,19 @@ impl NodeCertificates {
         }
     }
 
-    /// Lets a manager in, if it comes by the newest certificate that its node has used, or by a newer one, which counts from
-    /// here on.
+    /// Admits a manager that presents the newest certificate that its node has used, or a newer one, which then
+    /// supersedes the earlier certificates.
     ///
     /// # Errors
-    /// It is no member, is in quarantine, calls from elsewhere, or its certificate is worthless.
+    /// The node is not a member, is quarantined or calls from a disallowed address, or its certificate has expired or
+    /// is superseded.
     pub async fn admit(&self, caller: &CallingNode) -> Result<(), Status> {
         let CallingNode {
             snid, certificate, ..
         } = *caller;
         let name = session::member(&self.context, snid)?;
         self.check_source(&name, caller)?;
-        // A connection may be older than the end of the certificate that it was made with.
+        // A connection can outlive the certificate with which it was opened.
         if certificate.has_ended(self.now()) {
             self.count("ended");
             let ended = certificate.ended(&name);
@@ -161,7 +163,7 @@ impl NodeCertificates {
         }
     }
 
-    /// A certificate for a manager's new key. It is known to nobody until it is used.
+    /// Issues a certificate for a manager's new key. The state records the certificate only when it is first used.
     ///
     /// # Errors
     /// See [`NodeCertificates::admit`]; or the key cannot be certified, or the node has had too many.
@@ -264,7 +266,7 @@ impl NodeCertificates {
         refused.get_or_create(&Cause { cause }).inc();
     }
 
-    /// Takes one from a node's quota, or refuses.
+    /// Counts a request against one of a node's quotas, or refuses it if the quota is used up.
     fn spend(&self, snid: SnId, of: fn(&mut Lately) -> &mut Quota) -> Result<(), Status> {
         let window = WINDOW.min(self.valid_for);
         let mut all = self.lately.lock();
@@ -283,7 +285,7 @@ impl NodeCertificates {
         Ok(())
     }
 
-    /// Whether who comes by the former certificate of a node may well be the node itself, which has just got another one.
+    /// Whether the node's certificate was renewed so recently that a client with the former one may be the node itself.
     fn is_late(&self, snid: SnId) -> bool {
         let state = self.context.store.state();
         let newest = state
@@ -293,8 +295,9 @@ impl NodeCertificates {
         newest.is_some_and(|newest| newest.made.abs_diff(self.now()) < LATE)
     }
 
-    /// Puts a node in quarantine if the policy in force says so of a copied key. The evidence is in two handshakes: the caller has
-    /// proved to have the key, and the node itself is connected. Without it this may be the node, with an earlier state of its disk.
+    /// Quarantines a node whose key was copied, if the active policy asks for that. Two handshakes are the evidence:
+    /// the caller has proved that it has an earlier key, and the node itself is connected. If the node is not
+    /// connected, the caller may be the node, restored from an earlier state of its disk.
     fn hold_off(&self, name: String, caller: &CallingNode) {
         let snid = caller.snid;
         let policy = {
@@ -318,7 +321,7 @@ impl NodeCertificates {
         }
         let (command, from) = (self.holding(&name, caller, policy), caller.from.clone());
         let Context { store, hub, .. } = self.context.clone();
-        // By itself: who calls cannot stop it by hanging up.
+        // Use a separate task, so that the caller cannot cancel the quarantine by disconnecting.
         tokio::spawn(async move {
             match store.propose(command, None).await {
                 Ok(_) => {
@@ -331,7 +334,7 @@ impl NodeCertificates {
                         "node quarantined: another client has its previous key"
                     );
                 }
-                // He is refused in any case, and will come again.
+                // The caller is refused in any case, and its next attempt retries the quarantine.
                 Err(error) => {
                     tracing::error!(node = name, snid, %error, "failed to quarantine the node");
                 }
@@ -339,7 +342,7 @@ impl NodeCertificates {
         });
     }
 
-    /// The command that does so, and says so in the journal.
+    /// The command that quarantines the node and writes the journal entry.
     fn holding(&self, name: &str, caller: &CallingNode, policy: u64) -> Command {
         let (unix_ms, by) = (self.context.clock.unix_ms(), format!("policy {policy}"));
         let reason = format!(
@@ -375,8 +378,8 @@ impl NodeCertificates {
     }
 }
 
-/// When the next certificate of a node is made: now, or right after the one before it, if a clock was set back. It has to be
-/// newer.
+/// The issue time of a node's next certificate, which must be later than that of the former one: now, or one second
+/// after the former one if a clock was set back.
 pub fn moment(clock: &Clock, former: Option<&Certificate>) -> Result<SystemTime, Status> {
     let now = clock.now();
     let next = former.map_or(0, |former| former.made.saturating_add(1));
@@ -391,7 +394,7 @@ pub fn moment(clock: &Clock, former: Option<&Certificate>) -> Result<SystemTime,
     }
 }
 
-/// Ends the streams of the nodes whose certificates have ended, and counts those that should have been renewed by now.
+/// Closes the streams of nodes whose certificates have expired, and counts the certificates whose renewal is overdue.
 pub async fn watch(context: Context, metrics: Arc<Metrics>) {
     loop {
         let now = context.clock.unix_ms() / 1000;

@@ -1,4 +1,4 @@
-//! `Manager.CertifyZones`: issues a node's CAs for the zones that it hosts, and records them before it gets them.
+//! `Manager.CertifyZones`: issues a node's CAs for the zones that it hosts, and records them before returning them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,19 +24,19 @@ use crate::store::ProposeError;
 /// its share of the CRLs.
 const MANY: usize = 128;
 
-/// The lifetime of those.
+/// The lifetime of CAs for a node that has [`MANY`] on record.
 const SHORT: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The longest wait for a turn to sign. A manager gives up after 60 seconds, and must still be there for the result.
+/// The longest wait for a signing permit. A manager gives up after 60 seconds, and must still be there for the result.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Issues the nodes' CAs.
 pub struct ZoneCas {
-    /// The state.
+    /// The server's shared handles.
     pub context: Context,
-    /// Counts them.
+    /// Counts the issued CAs.
     pub metrics: Arc<Metrics>,
-    /// Their lifetime and constraints.
+    /// The lifetime and constraints of the CAs.
     pub settings: IdentitySettings,
 }
 
@@ -47,7 +47,7 @@ fn is_covered(holder: &Holder, zones: &[(u32, Arc<Zone>)]) -> bool {
     holder.cas.iter().any(|ca| ca.epoch >= changed)
 }
 
-/// Waits for a turn to sign, or refuses.
+/// Waits for a signing permit, or fails after [`PATIENCE`].
 async fn signing_turn(turns: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Status> {
     let turn = timeout(PATIENCE, turns.clone().acquire_owned()).await;
     turn.ok().and_then(Result::ok).ok_or_else(|| {
@@ -67,7 +67,7 @@ impl ZoneCas {
         caller: &CallingNode,
         request_der: &[u8],
     ) -> Result<Vec<ZoneCa>, Status> {
-        // It repeats only if an administrator's change has overtaken it.
+        // The loop repeats only if an administrator's change has altered the node's zones meanwhile.
         loop {
             certificates.admit(caller).await?;
             if let Some(cas) = self.attempt(certificates, caller, request_der).await? {
@@ -76,7 +76,7 @@ impl ZoneCas {
         }
     }
 
-    /// None if the node's zones changed meanwhile.
+    /// Issues and records the CAs. Returns `None` if the node's zones changed meanwhile.
     async fn attempt(
         &self,
         certificates: &NodeCertificates,
@@ -86,7 +86,7 @@ impl ZoneCas {
         let (context, snid) = (&self.context, caller.snid);
         let _own_turn = certificates.zone_turn(snid).await;
         let mut request = CaRequest::new(snid, request_der).map_err(invalid)?;
-        // Before the quota is charged, so that a refusal costs the node nothing.
+        // Wait for the permit before charging the quota, so that a busy server costs the node nothing.
         let turn = signing_turn(&context.turns.zone_cas).await?;
         let (cluster, epoch, holder, zones) = {
             let state = context.store.state();
@@ -99,9 +99,9 @@ impl ZoneCas {
             let cluster = state.cluster().name.clone();
             (cluster, identities.epoch, holder, zones)
         };
-        // The node may have joined again while this waited. If it does so later, the state rejects the record.
+        // The node may have joined again during the wait. If it does so later, the state rejects the record.
         certificates.admit(caller).await?;
-        // What a change of policy or root makes necessary is never refused.
+        // A request that a change of policy or root makes necessary does not count against the quota.
         if is_covered(&holder, &zones) {
             certificates.spend_zone_cas(snid)?;
         }

@@ -28,7 +28,7 @@ use crate::identity::credentials::{Credentials, LOOK};
 use crate::metrics::MemberMetrics;
 use crate::store::{ArbiterStore, MAX_FROM_SERVER};
 
-/// When it is tried again if its certificate could not be renewed.
+/// The pause after a failed renewal of the arbiter's certificate.
 const RETRY: Duration = Duration::from_secs(60);
 
 /// An arbiter whose socket is bound, and that does not serve yet.
@@ -72,20 +72,20 @@ impl Arbiter {
         })
     }
 
-    /// Watches the store.
+    /// The watchdog that monitors the store.
     pub fn watchdog(&self) -> Watchdog {
         self.watchdog.clone()
     }
 
-    /// Where the servers reach it.
+    /// The address on which the arbiter listens.
     pub fn address(&self) -> io::Result<SocketAddr> {
         self.listener.local_addr()
     }
 
-    /// Answers until `shutdown`.
+    /// Serves requests until `shutdown`.
     ///
     /// # Errors
-    /// Its transport or its store has failed.
+    /// The arbiter's transport or its store has failed.
     pub async fn run(self, shutdown: CancellationToken) -> Result<(), RunError> {
         let Self {
             directory,
@@ -149,7 +149,7 @@ impl AcceptObserver for Silent {
     }
 }
 
-/// Follows the cluster's roots, has the certificate renewed whenever it is time, and has new connections made by them.
+/// Tracks the cluster's roots, renews the arbiter's certificate when it is due, and uses both for new connections.
 async fn keep(
     directory: &Path,
     mut own: Credentials,
@@ -179,7 +179,7 @@ async fn keep(
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// Other roots or another certificate, on the disk already; none if it has the newest.
+/// Fetches changed roots or a renewed certificate from the leader, and saves them. `None` if there is nothing new.
 async fn newer(
     directory: &Path,
     mut own: Credentials,
@@ -189,7 +189,7 @@ async fn newer(
     let Some(leader) = store.leader() else {
         return Ok(None);
     };
-    // One that is gone, or of an earlier release, names none.
+    // A leader that is unreachable, or of an earlier release, reports no roots.
     let roots = leader.roots().await.unwrap_or_default();
     if roots.replace(&own.roots_der) {
         own.believe(directory, &roots.ca_der)?;

@@ -126,7 +126,7 @@ impl Components {
             Arc::new(Observer(metrics.clone())),
         );
         let metrics = metrics.clone();
-        // What is too long never reaches a service.
+        // Count oversized messages here, because they never reach a service.
         let count_too_long = move |answer: http::Response<Body>| {
             let status = Status::from_header_map(answer.headers());
             if status.is_some_and(|status| status.code() == Code::OutOfRange) {

@@ -17,7 +17,7 @@ const BACKLOG: u32 = 65_535;
 
 pub(crate) fn listen(address: SocketAddr) -> Result<TcpListener, StartError> {
     match bind(address) {
-        // A machine without IPv6 is reached by IPv4 all the same.
+        // Fall back to IPv4 on a machine without IPv6.
         Err(_) if address.ip().is_unspecified() && address.is_ipv6() => {
             bind((Ipv4Addr::UNSPECIFIED, address.port()).into())
         }

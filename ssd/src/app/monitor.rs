@@ -150,7 +150,7 @@ async fn probe(member: Member, file: PathBuf) -> Option<(View, u64)> {
     tokio::task::spawn_blocking(read).await.ok()
 }
 
-/// Shows when the trusted roots and the member's own certificates expire.
+/// Sets the metrics for the expiry of the trusted roots and of the member's own certificates.
 pub(super) fn show_expiry(metrics: &MemberMetrics, credentials: &Credentials) {
     let earliest = |der: &[u8]| {
         let chain = dsi_pki::split(der).unwrap_or_default();

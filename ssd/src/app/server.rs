@@ -142,7 +142,7 @@ impl Server {
         })
     }
 
-    /// Changes how long it computes a delta for a manager before it sends the whole policy.
+    /// Changes how long the server computes a delta for a manager before it sends the whole policy.
     pub fn with_delta_limit(mut self, limit: Duration) -> Self {
         let Components {
             context, metrics, ..
@@ -151,24 +151,24 @@ impl Server {
         self
     }
 
-    /// Watches the store and the background tasks.
+    /// The watchdog that monitors the store and the background tasks.
     pub fn watchdog(&self) -> Watchdog {
         self.watchdog.clone()
     }
 
-    /// Where managers and administrators reach it.
+    /// The address on which the server listens for managers and administrators.
     pub fn address(&self) -> io::Result<SocketAddr> {
         self.listener.local_addr()
     }
 
-    /// Where metrics are shown.
+    /// The address on which metrics are served, if any.
     pub fn metrics_address(&self) -> Option<SocketAddr> {
         self.metrics_listener
             .as_ref()
             .and_then(|listener| listener.local_addr().ok())
     }
 
-    /// Answers until `shutdown`; then ends streams, lets connections drain and returns.
+    /// Serves requests until `shutdown`; then ends streams, lets connections drain and returns.
     ///
     /// # Errors
     /// The server's transport or its store has failed.
@@ -214,7 +214,7 @@ impl Server {
         };
         tasks.shutdown().await;
         store.close().await;
-        // It fails only if closing panics.
+        // This fails only if closing the history panics.
         let _ = tokio::task::spawn_blocking(move || context.history.close()).await;
         served
     }

@@ -48,13 +48,13 @@ impl Components {
             let standing = driven.store.standing();
             let rotation = || key_rotation::drive(driven.clone());
             tokio::select! {
-                // Before it sees that the managers are disconnected: they are not waited for then.
+                // Stop first on shutdown, or the rotation would see the managers as offline and not wait for them.
                 biased;
                 () = stop.cancelled() => {}
                 () = leadership::while_leading(standing, rotation) => {}
             }
         });
-        // These stop as the server does: what it has stored it has done.
+        // The tasks below can be aborted when the server stops, because each step is complete once it is stored.
         let driven = context.clone();
         tasks.spawn(async move {
             let standing = driven.store.standing();
@@ -132,12 +132,12 @@ pub(super) async fn supervise(tasks: &mut JoinSet<()>, progress: Progress) -> In
 }
 
 impl Metrics {
-    /// Shows the newest policy, on a server that leads and on those that follow.
+    /// Keeps the metric of the newest policy version current, on the leader and on followers.
     pub async fn show_policy(&self, store: &dyn Store) {
         let mut news = store.news();
         loop {
             news.mark_unchanged();
-            // With a canary it is not the cluster's yet.
+            // A policy that only a canary has does not count as the cluster's newest yet.
             let newest = store.state().newest_policy();
             let newest = i64::try_from(newest).unwrap_or(i64::MAX);
             self.policy_version.set(newest);

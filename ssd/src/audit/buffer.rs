@@ -18,18 +18,18 @@ pub(super) struct EventBuffer {
     pub(super) limit: usize,
     pub(super) ring: VecDeque<AuditEvent>,
     pub(super) readers: Vec<Subscriber>,
-    /// Stream and number of each node's newest batch.
+    /// The stream id and sequence number of each node's newest batch.
     pub(super) newest: BTreeMap<SnId, (u64, u64)>,
-    /// What refusals are counted of, and how many there were.
+    /// The filter for the denials that are counted, and their count.
     pub(super) counted: (DenialFilter, u64),
 }
 
 impl EventBuffer {
-    /// Whether a batch of a node, of this stream and number, is one that was not taken yet; it is from now on.
+    /// Whether a node's batch, given as stream id and sequence number, is new. Records a new batch as seen.
     pub(super) fn is_news(&mut self, snid: SnId, batch: (u64, u64)) -> bool {
         let newest = self.newest.entry(snid).or_default();
-        // What is sent again is not older than what may be unanswered. Else a node that was set back to an earlier
-        // state, numbers and all, would not be heard.
+        // A resent batch is within the window of unacknowledged batches. Older numbers count as new, or the events of a
+        // node that was restored to an earlier state, sequence numbers included, would be dropped.
         let oldest = newest.1.saturating_sub(AUDIT_WINDOW as u64);
         let again = newest.0 == batch.0 && batch.1 > oldest && batch.1 <= newest.1;
         if !again {
@@ -54,12 +54,12 @@ impl EventBuffer {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct DenialFilter {
     pub(super) policy_version: u64,
-    /// By whom they are told; all, if none is named.
+    /// The nodes whose denials are counted. Empty means all nodes.
     pub(super) nodes: BTreeSet<SnId>,
 }
 
 impl DenialFilter {
-    /// What a staged rule tells of went ahead.
+    /// Whether the event is a denial to count. Events of staged rules are not, because the access was allowed.
     pub(super) fn has(&self, event: &AuditEvent) -> bool {
         let is_staged = [Reason::StagedDeny, Reason::StagedGrant]
             .iter()
@@ -78,7 +78,7 @@ pub(super) struct Subscriber {
 }
 
 impl Subscriber {
-    /// Whether the reader is still there.
+    /// Queues the events that the subscriber wants. Returns whether it is still connected.
     fn offer(&mut self, events: &[AuditEvent]) -> bool {
         for event in events.iter().filter(|event| self.request.wants(event)) {
             if self.queue.capacity() <= ALARM_ROOM && !event.is_alarm() {

@@ -15,7 +15,7 @@ use crate::metrics::Metrics;
 /// Pause between two attempts to write the file.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// What is written at once, and who is told then.
+/// The events of one batch, and the channel that is notified once they are written.
 pub(super) struct Job {
     pub(super) events: Vec<AuditEvent>,
     pub(super) written: oneshot::Sender<()>,
@@ -26,9 +26,9 @@ pub(super) struct LogFile {
     pub(super) path: PathBuf,
     limit: u64,
     pub(super) file: File,
-    /// Where the file has to end before anything is written: behind the last write that succeeded.
+    /// After a failed write: the end of the last successful one, to which the file must be truncated first.
     pub(super) torn: Option<u64>,
-    /// Whether it ends in the middle of a line, which a server that was killed has left.
+    /// Whether the file ends in a partial line, left by a server that was killed.
     open_line: bool,
 }
 
@@ -53,7 +53,7 @@ impl LogFile {
         })
     }
 
-    /// Writes the events of some batches, again and again until it succeeds.
+    /// Writes the events of several batches, and retries until the write succeeds.
     pub(super) fn append_at_last(&mut self, batches: &[Job], metrics: &Metrics) {
         let mut failed = false;
         while let Err(error) = self.append(batches.iter().flat_map(|job| &job.events)) {
@@ -98,10 +98,10 @@ impl LogFile {
         Ok(())
     }
 
-    /// Sees to it that the file is the one that its path names, whole, and not too long.
+    /// Prepares for a write: truncates a torn write, rotates a full file, and reopens the path if the file was moved.
     fn make_ready(&mut self) -> io::Result<()> {
         if let Some(end) = self.torn {
-            // Somebody else may have cut it meanwhile.
+            // Another process may have truncated the file meanwhile.
             let end = end.min(self.file.metadata()?.len());
             self.file.set_len(end)?;
             self.torn = None;
@@ -117,20 +117,20 @@ impl LogFile {
         } else if there {
             return Ok(());
         }
-        // Put aside, now, or by an attempt that went no further; or moved by somebody else.
+        // The file was rotated, just now or by an attempt that failed afterwards, or another process moved it.
         *self = Self::open(self.path.clone(), self.limit)?;
         Ok(())
     }
 }
 
-/// The files that are there, the older one first.
+/// Opens the rotated and the current audit file, if they exist, and returns the older one first.
 pub(super) fn history(path: &Path) -> io::Result<Vec<File>> {
     let open = |path: &Path| match File::open(path) {
         Ok(file) => Ok(Some(file)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
     };
-    // The newer one first: if it is put aside meanwhile, then it is the older one, and read once.
+    // Open the newer file first. If it is rotated in between, both handles are the same file, which is read once.
     let newer = open(path)?;
     let older = open(&put_aside(path))?;
     let number = |file: &File| file.metadata().map(|of| (of.dev(), of.ino()));
@@ -141,7 +141,7 @@ pub(super) fn history(path: &Path) -> io::Result<Vec<File>> {
     Ok(older.filter(|_| !same).into_iter().chain(newer).collect())
 }
 
-/// Where a file that is full goes.
+/// The path to which a full audit file is rotated.
 pub(super) fn put_aside(path: &Path) -> PathBuf {
     let mut older = path.to_owned().into_os_string();
     older.push(".1");

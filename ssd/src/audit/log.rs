@@ -21,57 +21,57 @@ use crate::history::{self as stored, History, Report};
 use crate::metrics::Metrics;
 use crate::state::{SnId, State};
 
-/// Events that wait for one reader.
+/// The number of events that are queued for one subscriber.
 pub(super) const READER_QUEUE: usize = 1024;
 
-/// Batches that wait for the file.
+/// The number of batches that are queued for the audit file.
 const FILE_QUEUE: usize = 256;
 
-/// Batches that are written, and told of, together.
+/// The maximum number of batches that are written and acknowledged together.
 const GROUP: usize = 16;
 
-/// Readers at the same time.
+/// The maximum number of concurrent subscribers.
 pub(super) const MAX_READERS: usize = 64;
 
-/// Readers of the files at the same time: each may read all of both.
+/// The maximum number of concurrent readers of the audit files. Each may read both files in full.
 const MAX_READING: usize = 4;
 
-/// How much is kept.
+/// The size limits of the audit log.
 #[derive(Clone, Debug)]
 pub struct AuditLimits {
     /// Events kept in memory for replay.
     pub ring: usize,
-    /// Size at which the file is put aside; one older file is kept.
+    /// The size in bytes at which the audit file is rotated. One older file is kept.
     pub file_bytes: u64,
 }
 
-/// No more readers are taken.
+/// The limit on subscribers is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("too many audit readers: the server's limit is {MAX_READERS}")]
 pub struct TooManyReaders;
 
-/// Why the audit's files are not read.
+/// Why the audit files could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum HistoryError {
-    /// As many as may read them do.
+    /// The limit on concurrent readers is reached.
     #[error("too many clients are reading the audit files (the limit is {MAX_READING}); try again")]
     Busy,
-    /// They cannot be.
+    /// An I/O error occurred.
     #[error("cannot read the audit files: {0}")]
     File(#[from] io::Error),
 }
 
-/// The audit ends before the batch was written.
+/// The audit writer stopped before the batch was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the audit writer has stopped")]
 pub struct Ended;
 
 /// A manager's batch that waits to be stored.
 pub(crate) struct Received {
-    /// Without its flow report.
+    /// The batch, without its flow report.
     batch: AuditBatch,
     report: Report,
-    /// Until when its events wait for their senders to be reported.
+    /// How long the batch's events may wait for other nodes to report the sending processes.
     deadline: Instant,
 }
 
@@ -96,7 +96,7 @@ pub struct Audit {
     shared: Arc<Mutex<EventBuffer>>,
     file: mpsc::Sender<Job>,
     path: PathBuf,
-    /// Places for those who read the files.
+    /// Limits the number of concurrent readers of the files.
     reading: Arc<Semaphore>,
     owners: Arc<Owners>,
     history: Option<History>,
@@ -104,7 +104,7 @@ pub struct Audit {
 }
 
 impl Audit {
-    /// Starts the audit, with its file in `directory`.
+    /// Starts the audit log, with its file in `directory`.
     pub fn start(
         directory: &Path,
         limits: &AuditLimits,
@@ -126,7 +126,7 @@ impl Audit {
                     }
                     log.append_at_last(&group, &counted);
                     for Job { written, .. } in group {
-                        // Its manager may have gone.
+                        // The manager that sent the batch may have disconnected.
                         let _ = written.send(());
                     }
                 }
@@ -156,11 +156,11 @@ impl Audit {
         self
     }
 
-    /// Takes a batch of a node; returns when it is on the disk. A batch that was taken before is not taken twice, as
-    /// long as this server runs. The node's id and name are set here, whatever the events say.
+    /// Stores a node's batch, and returns once it is on disk. Duplicate batches are dropped for as long as this server
+    /// runs. The node's SnID and name overwrite whatever the events claim.
     ///
     /// # Errors
-    /// The server stops.
+    /// The server is stopping.
     pub async fn take(&self, snid: SnId, name: &str, batch: AuditBatch) -> Result<(), Ended> {
         self.store(name, self.receive(snid, batch)).await
     }
@@ -203,8 +203,8 @@ impl Audit {
         let room = self.file.reserve().await.map_err(|_| Ended)?;
         let (written, done) = oneshot::channel();
         {
-            // In one step: whoever is cut off has either left no trace, or the whole batch; and who sends it again is
-            // answered after it, not before.
+            // Publish and queue under one lock: a cancelled call leaves either the whole batch or no trace, and a
+            // resent batch is acknowledged only after the original is written.
             let mut shared = self.shared.lock();
             let events = if shared.is_news(snid, news) {
                 self.metrics.audit_events.inc_by(events.len() as u64);
@@ -217,7 +217,7 @@ impl Audit {
             };
             room.send(Job { events, written });
         }
-        // The history recognizes a batch that it has, also from another leader, and logs its own failures.
+        // The history drops duplicate batches, even those from another leader, and logs its own failures.
         while let Some(history) = &self.history
             && history.take(&report).await.is_err()
         {
@@ -226,7 +226,7 @@ impl Audit {
         done.await.map_err(|_| Ended)
     }
 
-    /// Takes an event of the server's own. It is lost if the file is far behind.
+    /// Records an event that the server itself raises. The event is lost if the queue for the file is full.
     pub fn note(&self, event: AuditEvent) {
         let Ok(room) = self.file.try_reserve() else {
             return;
@@ -242,8 +242,8 @@ impl Audit {
         room.send(Job { events, written });
     }
 
-    /// Events from now on, after up to `replay` older ones; only those that are wanted. A reader who does not keep up
-    /// misses events; how many is in `suppressed` of the next one that he gets.
+    /// Subscribes to new events that match the request, after up to `replay` older ones. A subscriber that does not
+    /// keep up misses events; their number is in `suppressed` of the next event that it gets.
     pub fn subscribe(
         &self,
         request: TailAuditRequest,
@@ -263,7 +263,7 @@ impl Audit {
             .take(replay.min(READER_QUEUE / 2))
             .collect();
         for event in newest.into_iter().rev() {
-            // There is room: the queue is new and twice as long.
+            // Cannot fail: the queue is new and twice as long as the longest replay.
             let _ = queue.try_send(event.clone());
         }
         shared.readers.push(Subscriber {
@@ -274,15 +274,15 @@ impl Audit {
         Ok(events)
     }
 
-    /// An event by its id: one of those in memory, which the file may not have yet.
+    /// Looks up an event by id among the recent events in memory, which may not be in the file yet.
     pub fn recent(&self, id: &str) -> Option<AuditEvent> {
         let shared = self.shared.lock();
         let newest = shared.ring.iter().rev();
         newest.into_iter().find(|event| event.id == id).cloned()
     }
 
-    /// How many refusals these nodes, or all if none is named, have told under a policy since the server was started. One
-    /// policy is counted at a time; of another one those in memory are, and then all that come.
+    /// The number of denials that these nodes, or all if the set is empty, have reported under a policy since the
+    /// server started. Only one policy is counted at a time; a count for another starts from the events in memory.
     pub fn refusals(&self, policy_version: u64, nodes: &BTreeSet<SnId>) -> u64 {
         let mut shared = self.shared.lock();
         let of = &shared.counted.0;
@@ -297,19 +297,19 @@ impl Audit {
         shared.counted.1
     }
 
-    /// Reads the files, oldest event first, until `tell` says that it wants no more. Blocks; nobody else waits for it.
+    /// Passes the events in the files to `tell`, oldest first, until it returns false. Blocks only the calling thread.
     ///
     /// # Errors
-    /// No more such readers are taken, or a file cannot be read.
+    /// There are too many concurrent readers, or a file cannot be read.
     pub fn read(&self, mut tell: impl FnMut(AuditEvent) -> bool) -> Result<(), HistoryError> {
         let _place = self.reading.try_acquire().map_err(|_| HistoryError::Busy)?;
         for file in history(&self.path)? {
             let len = file.metadata()?.len();
-            // What is appended meanwhile is left out: it would go on for ever.
+            // Ignore what is appended during the read, or the read might never end.
             let mut lines = BufReader::new(file).take(len);
             let mut line = Vec::new();
             while lines.read_until(b'\n', &mut line)? > 0 {
-                // A line that a server that was killed has left, or that is being written, is no event.
+                // Skip a partial line, which a killed server has left or which is still being written.
                 if let Ok(event) = serde_json::from_slice::<EventRecord<'_>>(&line)
                     && !tell(event.into())
                 {
@@ -321,17 +321,17 @@ impl Audit {
         Ok(())
     }
 
-    /// An event from the history, which has those of former leaders too. Blocks.
+    /// Looks up an event in the history, which also has the events of former leaders. Blocks.
     ///
     /// # Errors
-    /// No more such readers are taken, or the history cannot be read.
+    /// There are too many concurrent readers, or the history cannot be read.
     pub fn find(&self, id: &str) -> Result<Option<AuditEvent>, HistoryError> {
         let _place = self.reading.try_acquire().map_err(|_| HistoryError::Busy)?;
         let found = self.history.as_ref().map_or(Ok(None), |it| it.event(id));
         Ok(found.map_err(io::Error::other)?)
     }
 
-    /// Ends all readers.
+    /// Ends all subscriptions.
     pub fn close(&self) {
         self.shared.lock().readers.clear();
     }

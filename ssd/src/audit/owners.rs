@@ -1,4 +1,4 @@
-//! Which process has recently used which port of which node. It names the sender in events of other nodes.
+//! Tracks which process has recently used which port of which node, to name the sender in other nodes' events.
 
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
@@ -23,7 +23,7 @@ const NEAR_MS: RangeInclusive<i64> = -30_000..=150_000;
 /// An owner that was recorded longer before the event may have a successor whose report is on its way.
 const FRESH_MS: i64 = 5000;
 
-/// The memory for one generation of all nodes, and the bounds of one node's share.
+/// The memory budget for one generation of port entries over all nodes, and the bounds of one node's share.
 const BYTES: usize = 16 << 20;
 const NODE_BYTES: (usize, usize) = (8 << 10, 1 << 20);
 
@@ -121,7 +121,7 @@ impl Owners {
             open.retain_mut(|(port, event)| !name_sender(nodes, *port, event));
             open.is_empty()
         });
-        // It looks once even if the deadline has passed.
+        // The timeout polls the lookup once even if the deadline has passed.
         let _ = tokio::time::timeout_at(deadline, completed).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Bounds a manager's flow report, and removes what the node may not say. What is removed counts as lost.
+//! Bounds a manager's flow report, and removes entries that the node may not report. Removed entries count as lost.
 
 use std::hash::Hasher as _;
 use std::net::IpAddr;
@@ -75,7 +75,7 @@ fn origin(snid: SnId, batch: &AuditBatch) -> Origin {
     }
 }
 
-/// Whether its fields are in range, and one of its ends is the node that reports it.
+/// Whether a flow's fields are in range, and one of its ends is the node that reports it.
 fn is_valid(snid: SnId, flow: &Flow) -> bool {
     let short = [flow.ssnid, flow.tsnid, flow.port, flow.client_port];
     [flow.ssnid, flow.tsnid].contains(&snid)

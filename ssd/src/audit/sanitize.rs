@@ -36,7 +36,7 @@ pub(super) fn sanitize(snid: SnId, name: &str, batch: AuditBatch) -> Vec<AuditEv
     for event in &mut events {
         event.node_snid = snid;
         event.node_name = name.to_owned();
-        // No kernel has these classes: it would pass for what a server has found out.
+        // Only servers raise these classes. Rename them, or a node's event could pass for a server's alarm.
         if [ADDRESS, CERTIFICATE].contains(&event.class.as_str()) {
             event.class = format!("claimed-{}", event.class);
         }
@@ -67,8 +67,8 @@ pub(super) fn sanitize(snid: SnId, name: &str, batch: AuditBatch) -> Vec<AuditEv
     events
 }
 
-/// Gives sanitized events the form of the audit file and of `audit tail`: the first one counts those that the manager has
-/// dropped, and the loss is an event only if there is no other.
+/// Gives sanitized events the form of the audit file and of `audit tail`: the first event counts those that the manager
+/// has dropped, and the loss is an event of its own only if there is no other.
 pub(super) fn fold_loss(events: &mut Vec<AuditEvent>, dropped: u64) {
     if let [first, .., _] = &mut events[..]
         && dropped > 0
@@ -78,7 +78,7 @@ pub(super) fn fold_loss(events: &mut Vec<AuditEvent>, dropped: u64) {
     }
 }
 
-/// An event that tells of events which nobody has any more; how many is in `suppressed`.
+/// An event that reports lost events. Their number is in `suppressed`.
 fn loss(id: String, suppressed: u64) -> AuditEvent {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     AuditEvent {
@@ -102,7 +102,7 @@ pub(super) fn tame_process(process: &mut ProcessContext) {
     process.command = String::new();
 }
 
-/// Bounds a text from outside and takes out what could steer an administrator's terminal.
+/// Truncates untrusted text, and replaces characters that could control an administrator's terminal.
 pub(super) fn tame(text: &mut String, longest: usize) {
     if text.len() > longest || text.chars().any(is_unprintable) {
         *text = text

@@ -115,7 +115,7 @@ fn ids(events: &mut mpsc::Receiver<AuditEvent>) -> Vec<String> {
         .collect()
 }
 
-/// Has the audit take events of a node, as the batch of a number.
+/// Stores events with these ids as a node's batch number `sequence`.
 async fn take(audit: &Audit, snid: SnId, sequence: u64, ids: impl IntoIterator<Item = usize>) {
     let batch = AuditBatch {
         events: ids.into_iter().map(event).collect(),
@@ -171,7 +171,7 @@ async fn refusals_under_a_policy_are_counted_and_what_went_ahead_is_not() {
         audit.take(snid, "n", batch(sequence)).await.unwrap();
     }
     assert_eq!(audit.refusals(3, &seven), 1);
-    // Those that come from now on, too.
+    // Denials that arrive after the first query are counted too.
     for snid in [7, 8] {
         audit.take(snid, "n", batch(3)).await.unwrap();
     }
@@ -187,7 +187,7 @@ async fn batch_is_in_the_file_when_it_is_taken_and_only_once() {
     take(&audit, 1, 2, [1]).await;
     take(&audit, 2, 2, [2]).await;
     take(&audit, 1, 1, [0]).await;
-    // A manager that was started anew counts from the beginning.
+    // A manager that has restarted numbers its batches from 1 again.
     let batch = AuditBatch {
         events: vec![event(3)],
         dropped: 0,
@@ -438,7 +438,7 @@ fn what_cannot_be_written_is_written_whole_later() {
     let mut log = log(&directory, 1 << 20);
     log.append([event(0)].iter()).unwrap();
     let end = log.file.metadata().unwrap().len();
-    // As a disk that was full in the middle of a line leaves it.
+    // Simulate a disk that became full in the middle of a line.
     log.file.write_all(b"{\"id\":").unwrap();
     log.torn = Some(end);
     log.append([event(1), event(2)].iter()).unwrap();

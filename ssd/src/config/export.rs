@@ -66,15 +66,15 @@ pub enum Topic {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(try_from = "ExportSection")]
 pub struct ExportConfig {
-    /// Its name.
+    /// The exporter's name in logs and metrics, and the name of its cursor.
     pub name: String,
-    /// Where it sends.
+    /// The receiver to which the exporter sends.
     pub destination: Destination,
-    /// What it sends.
+    /// The kinds of record that the exporter sends.
     pub records: BTreeSet<Topic>,
 }
 
-/// A receiver.
+/// The receiver of an exporter's records.
 #[derive(Clone, Debug)]
 pub enum Destination {
     /// RFC 5424 syslog over TLS.
@@ -92,9 +92,9 @@ pub enum Destination {
 pub struct Endpoint {
     /// A DNS name, or an IP address without brackets.
     pub host: String,
-    /// The port.
+    /// The TCP port.
     pub port: u16,
-    /// `None` means plain text.
+    /// The TLS settings; `None` means plain text.
     pub tls: Option<TlsFiles>,
 }
 
@@ -116,13 +116,13 @@ pub struct HttpEndpoint {
     pub endpoint: Endpoint,
     /// The header `Host`.
     pub authority: Authority,
-    /// The path.
+    /// The path of the URL.
     pub path: String,
     /// The file with the header `Authorization`.
     pub authorization_file: Option<PathBuf>,
 }
 
-/// One table. Without this wrapper, an error would point at the first table instead of the invalid one.
+/// One `[[export]]` table. Without this wrapper, an error would point at the first table instead of the invalid one.
 #[derive(Deserialize)]
 struct Table(ExportConfig);
 

@@ -47,7 +47,7 @@ async fn copy(store: Arc<GroupStore>, server: Server, history: History) {
     }
 }
 
-/// Pulls until something fails. It has its own connection, so that it does not delay Raft's heartbeats.
+/// Pulls a server's history until something fails. Uses its own connection, so as not to delay Raft's heartbeats.
 async fn pull(
     store: &GroupStore,
     server: &Server,

@@ -1,4 +1,4 @@
-//! Stores the key epochs that managers report. They decide with which keys others send to a node.
+//! Stores the key epochs that managers report. These decide which keys other nodes use to send to a node.
 //!
 //! A rotation makes every node report twice, so the reports that arrive together share one command.
 
@@ -10,7 +10,7 @@ use crate::state::{Command, format};
 /// Up to this many reports get a command each, so that a small cluster keeps the format of its store.
 const FEW: usize = 8;
 
-/// Runs as long as this server leads. If a commit fails, the manager's next report repeats it.
+/// Stores the reports while this server is the leader. If a commit fails, the manager's next report repeats it.
 pub(super) async fn store(context: &Context) {
     loop {
         let mut reports = context.hub.take_key_epochs().await;

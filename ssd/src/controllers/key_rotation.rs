@@ -21,11 +21,11 @@ use crate::distribution::registry::ManagerReport;
 use crate::state::{Command, SnId, State};
 use crate::store::Revision;
 
-/// How long a server that finds a change under way when it starts waits for the managers to come back. Their longest
-/// pause between two attempts is as long.
+/// How long a server that finds a rotation in progress at startup waits for the managers to reconnect. It equals their
+/// longest reconnect delay.
 const RETURN: Duration = Duration::from_secs(30);
 
-/// How far the change to an epoch has come.
+/// The progress of the key rotation to `epoch`.
 pub fn progress(
     state: &State,
     connected: &BTreeMap<SnId, ManagerReport>,
@@ -47,7 +47,7 @@ pub fn progress(
             }
         };
         let list = match connected.get(&node.snid) {
-            // Its manager is there, the module is not: it has neither keys nor packets to lose.
+            // The manager is connected but the module is not loaded, so the node has no keys or packets to lose.
             Some(report_rotation) if report_rotation.mode.is_empty() => &mut progress.away,
             Some(report_rotation) if done(report_rotation) => &mut progress.done,
             Some(_) => &mut progress.waiting,
@@ -59,14 +59,14 @@ pub fn progress(
     progress
 }
 
-/// What a change of keys depends on. From before it begins, or a fast node's answer would be missed.
+/// Watches the managers' reports and the state. Create it before a rotation starts, or a fast node's answer is missed.
 pub struct Watch {
     changes: broadcast::Receiver<SnId>,
     revisions: watch::Receiver<Revision>,
 }
 
 impl Watch {
-    /// From now on.
+    /// Watches for changes from now on.
     pub fn new(context: &Context) -> Self {
         Self {
             changes: context.hub.changes(),
@@ -74,11 +74,11 @@ impl Watch {
         }
     }
 
-    /// Waits for something to have changed; false if nothing will any more. In a large cluster it lets changes
-    /// accumulate, because the caller then looks at every node.
+    /// Waits for a change, and returns false if no more can come. In a large cluster it lets changes accumulate,
+    /// because the caller then looks at every node.
     pub(crate) async fn changed(&mut self, context: &Context) -> bool {
         let goes_on = tokio::select! {
-            // Who has fallen behind looks at everything anyway.
+            // Missed notifications do not matter, because the caller checks all nodes anyway.
             changed = self.changes.recv() => !matches!(changed, Err(broadcast::error::RecvError::Closed)),
             changed = self.revisions.changed() => changed.is_ok(),
         };
@@ -89,7 +89,7 @@ impl Watch {
     }
 }
 
-/// Stores the nodes' reports and takes the steps that are due, as long as the server runs.
+/// Stores the nodes' key reports, and activates new keys when they are due. Runs on the leader.
 pub async fn drive(context: Context) {
     tokio::select! {
         () = key_reports::store(&context) => {}

@@ -9,13 +9,13 @@ use tonic::Status;
 use crate::distribution::context::Context;
 use crate::store::Standing;
 
-/// How often managers that have come between are sent on.
+/// How often a follower disconnects managers that connected just as it lost the leadership.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Refuses a caller if this server does not lead.
+/// Refuses a caller if this server is not the leader.
 ///
 /// # Errors
-/// UNAVAILABLE, and the one that does lead is named.
+/// UNAVAILABLE, with the leader's address if it is known.
 pub fn require(standing: &watch::Receiver<Standing>) -> Result<(), Status> {
     match &*standing.borrow() {
         Standing::Leads => Ok(()),
@@ -29,7 +29,7 @@ pub fn require(standing: &watch::Receiver<Standing>) -> Result<(), Status> {
     }
 }
 
-/// Does something as long as this server leads, and begins again when it does again.
+/// Runs `work` while this server is the leader, and restarts it each time the server becomes the leader again.
 pub async fn while_leading<F: Future<Output = ()>>(
     mut standing: watch::Receiver<Standing>,
     work: impl Fn() -> F,
@@ -50,7 +50,7 @@ pub async fn while_leading<F: Future<Output = ()>>(
     }
 }
 
-/// Sends the managers on when this server does not lead any more.
+/// Disconnects all managers while this server is not the leader, so that they reconnect to the leader.
 pub async fn send_on(context: Context) {
     let mut standing = context.store.standing();
     let mut led = false;

@@ -18,7 +18,8 @@ use crate::state::network::{NetworkCommand, NodeReport, PrefixMap, Refusal};
 use crate::state::{Command, Node, Outcome, SnId, State};
 use crate::store::ProposeError;
 
-/// Reports in one command. Each command evaluates all nodes' claims, and can produce a new node map for every manager.
+/// The maximum number of reports in one command. Each command evaluates all nodes' claims, and can produce a new node
+/// map for every manager.
 const BATCH: usize = 4096;
 
 /// After a batch of more reports than this, many managers are connecting, and the pause grows with the cluster.
@@ -27,7 +28,7 @@ const RUSH: usize = 32;
 /// The pause between two commands, in which reports accumulate.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// How often to try again what has to wait.
+/// The pause before a step that failed, or is not possible yet, is tried again.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Why reports were not stored.
@@ -49,7 +50,7 @@ struct OutsideRules {
 }
 
 impl OutsideRules {
-    /// Loads those of the active policy, unless they are loaded.
+    /// Loads the networks of the active policy, unless they are already loaded.
     async fn refresh(&mut self, context: &Context) -> Result<(), ReportError> {
         let version = context.store.state().newest_policy();
         if version == self.version {
@@ -88,7 +89,7 @@ fn networks_of(image: &Image<'_>) -> PrefixMap<()> {
     image.entries().filter_map(network).collect()
 }
 
-/// Runs as long as this server leads. `alarm` is called once for each refused attempt to take an address.
+/// Stores the reports while this server is the leader. Calls `alarm` once for each refused attempt to take an address.
 pub async fn drive(context: Context, alarm: impl Fn(&State, SnId, IpNet, Refusal)) {
     enable(&context).await;
     let mut revisions = context.store.revisions();
@@ -120,7 +121,7 @@ pub async fn drive(context: Context, alarm: impl Fn(&State, SnId, IpNet, Refusal
     }
 }
 
-/// Returns when the network state exists. It is created once no server could receive what it cannot apply.
+/// Returns when the network state exists. The state is created once all servers can apply its commands.
 async fn enable(context: &Context) {
     while context.store.state().network().is_none() {
         if context.store.usable_format() >= format::NETWORK {
@@ -136,12 +137,12 @@ async fn enable(context: &Context) {
     }
 }
 
-/// What storing one batch came to.
+/// The result of storing one batch of reports.
 #[derive(Default)]
 struct Stored {
-    /// The number of reports that were news.
+    /// The number of reports that changed something.
     reports: usize,
-    /// The new refusals.
+    /// The claims that this batch newly refused.
     refused: Vec<(SnId, IpNet, Refusal)>,
 }
 
@@ -211,7 +212,7 @@ async fn store_reports(
     Ok(stored)
 }
 
-/// What a node claims and does not have, if anything. Only this depends on the policy.
+/// The networks that a node claims but does not have, if any. Only these depend on the policy.
 fn waiting_claims(state: &State, node: &Node) -> Option<Vec<IpNet>> {
     let record = state.node_networks().get(&node.snid)?;
     let claims = record.claims.iter().map(|claim| claim.net);

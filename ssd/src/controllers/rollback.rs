@@ -1,8 +1,8 @@
 //! Automatic rollback: activates the rollback policy when a policy is not confirmed in time, or causes too many denials
 //! on its canary.
 //!
-//! The nodes roll back by themselves. The server does it for offline nodes, and for the history. A server that was down
-//! at the deadline does it as soon as it runs again.
+//! The nodes roll back by themselves. The server rolls back too, for offline nodes and for the history. A server that
+//! was down at the deadline rolls back as soon as it runs again.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use crate::state::journal::Act;
 use crate::state::{Command, Outcome, Pending, Rejection};
 use crate::store::ProposeError;
 
-/// How often the clock is looked at: a timer stands still while the machine sleeps, and the deadline does not.
+/// How often to poll the clock. Timers stop while the machine sleeps, but the deadline keeps running.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Takes back what is not confirmed in time, as long as the server runs.
+/// Rolls back a pending policy that times out or causes too many denials. Runs on the leader.
 pub async fn drive(context: Context) {
     let mut revisions = context.store.revisions();
     loop {
@@ -30,7 +30,7 @@ pub async fn drive(context: Context) {
         let refused = too_many_refusals(&context, &pending);
         if pause.is_zero() || refused.is_some() {
             take_back(&context, pending.version, refused).await;
-            // If it could not be stored, it is tried again.
+            // If the rollback could not be stored, the next round tries again.
             pause = LOOK;
         }
         tokio::select! {
@@ -40,16 +40,16 @@ pub async fn drive(context: Context) {
     }
 }
 
-/// Why a policy is abandoned, if its canary was refused too much under it.
+/// The reason to abandon a pending policy, if its canary nodes have reported too many denials.
 fn too_many_refusals(context: &Context, pending: &Pending) -> Option<String> {
     let canary = pending.canary.as_ref()?;
     let most = canary.abandon_after;
-    // Asked also if no number is too many: from then on they are counted.
+    // Query even if there is no limit, because the first query starts the count.
     let refusals = context.audit.refusals(pending.version, &canary.nodes);
     (most > 0 && refusals >= most).then(|| format!("{refusals} denials"))
 }
 
-/// Takes a policy back, since the time is out or for this reason.
+/// Rolls a policy back for `reason`, or, without a reason, because it was not confirmed in time.
 async fn take_back(context: &Context, version: u64, reason: Option<String>) {
     let why = reason
         .clone()
@@ -74,7 +74,7 @@ async fn take_back(context: &Context, version: u64, reason: Option<String>) {
         Ok(Outcome::PolicyTakenBack { way_back }) => {
             tracing::warn!(version, way_back, why, "unconfirmed policy rolled back");
         }
-        // An administrator was faster.
+        // An administrator has already confirmed the policy or rolled it back.
         Ok(_)
         | Err(ProposeError::Rejected(Rejection::TakenBack { .. } | Rejection::NotPending { .. })) =>
             {}

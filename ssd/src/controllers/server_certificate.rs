@@ -11,7 +11,8 @@ use crate::identity::ca::{Ca, follows};
 use crate::identity::credentials::LOOK;
 use crate::store::{GroupStore, Store as _};
 
-/// Follows the cluster's roots, the directory's issuing CA and the clock, and has new connections made by them.
+/// Tracks the cluster's roots and the issuing CA in the directory, renews the server's certificate when it is due, and
+/// uses the results for new connections.
 pub(crate) async fn keep(
     directory: &Path,
     clock: &Clock,
@@ -51,7 +52,7 @@ pub(crate) async fn keep(
                 }
             }
         };
-        // Either is a reason to look.
+        // Check again after a change of the roots or after the timeout, whichever comes first.
         let _ = tokio::time::timeout(LOOK, changed).await;
     }
 }

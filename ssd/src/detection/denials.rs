@@ -14,13 +14,13 @@ use crate::config::detection::DetectionSettings;
 use crate::state::SnId;
 
 pub struct Denials {
-    /// By the node that denied. Its kernel counts suppressed events for the whole node, not by zone.
+    /// Denials by the node that denied. Its kernel counts suppressed events for the whole node, not by zone.
     bursts: Threshold<SnId>,
     /// The time of each node's previous event.
     previous_ms: HashMap<SnId, i64>,
     window_ms: u64,
     forgeries: Threshold<Subject>,
-    /// By the zone, and for tracing also by the target zone.
+    /// Attempts to leave a zone, by zone, and for tracing also by the target zone.
     escapes: Threshold<(Subject, Option<u32>)>,
 }
 
@@ -36,7 +36,7 @@ impl Denials {
     }
 
     pub fn observe(&mut self, event: &AuditEvent, now_ms: i64, found: &mut Vec<Finding>) {
-        // The node's time, because a manager sends its backlog at once after an outage.
+        // Use the node's time, because a manager sends its backlog at once after an outage.
         let at_ms = (event.time_unix_ns / 1_000_000).min(now_ms);
         match event.class.as_str() {
             // Only a server creates events of these two classes.
@@ -76,7 +76,7 @@ impl Denials {
             return None;
         }
         let (subject, authenticated) = match event.reason.as_str() {
-            // Anyone can send these, so the subject is the receiver and not the node that the label names.
+            // Anyone can send invalid labels, so the subject is the receiver and not the node that the label names.
             "bad-label" | "bad-mac" | "wrong-source" | "kernel-label" => {
                 (Subject::Node(event.node_snid), false)
             }
@@ -112,7 +112,7 @@ impl Denials {
         let target = match (event.class.as_str(), event.permission.as_str()) {
             // `ps` is denied once for each other zone. The kernel does not log that again for ten minutes.
             ("process", "trace") => Some(event.tscid),
-            // Ordinary daemons try these and continue without them.
+            // Ordinary daemons try these capabilities and continue without them.
             ("system", "net_admin" | "set_time") => return None,
             ("transition" | "system", _) | ("process", "use_credentials") => None,
             _ => return None,

@@ -69,7 +69,7 @@ pub async fn run(
 ) {
     let mut records = context.history.subscribe();
     let _term = alarms.begin_term();
-    // First, so that a finding continues the previous leader's alarm.
+    // Load the stored alarms first, so that a finding continues the previous leader's alarm.
     let mut is_failing = store(alarms, false).await;
     let cache = NameCache::default();
     let raise = async |found: Vec<Finding>| {
@@ -114,7 +114,7 @@ pub async fn run(
     tokio::join!(read_records, check_nodes);
 }
 
-/// Stores what is due, and returns whether that failed. Only the first failure in a row is logged.
+/// Stores the alarms that are due, and returns whether that failed. Only the first failure in a row is logged.
 async fn store(alarms: &AlarmStore, was_failing: bool) -> bool {
     let result = alarms.synchronize().await;
     if let (Err(error), false) = (&result, was_failing) {

@@ -25,9 +25,9 @@ const MAX_HABITS: usize = 1 << 15;
 /// What a source zone has been allowed to do.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Habit {
-    /// It uses this protocol and port. If the port is closed, a service has stopped.
+    /// The zone uses this protocol and port. If the port is closed, a service has stopped.
     Uses(u32, u32),
-    /// It answers UDP requests. A late answer finds its client's port closed.
+    /// The zone answers UDP requests. A late answer finds its client's port closed.
     Answers,
 }
 
@@ -51,15 +51,15 @@ impl Habits {
 
 /// The failed flows of one class of sources.
 struct Probes {
-    /// By protocol and port.
+    /// The distinct protocols and ports at which each source has failed.
     ports: Threshold<Subject, (u32, u32)>,
-    /// By node, zone and outside address.
+    /// The distinct targets (node, zone and outside address) at which each source has failed.
     targets: Threshold<Subject, (SnId, u32, Option<IpAddr>)>,
 }
 
 pub struct Scans {
     from_zones: Probes,
-    /// Separate, so that spoofed addresses cannot displace the evidence about zones.
+    /// Kept apart from `from_zones`, so that spoofed addresses cannot displace the evidence about zones.
     from_outside: Probes,
     habits: Habits,
     scanner_networks: Vec<IpNet>,
@@ -115,7 +115,7 @@ impl Scans {
                 predicate: format!("probed {amount}"),
             });
         };
-        // The node's time, because a manager sends its backlog at once after an outage.
+        // Use the node's time, because a manager sends its backlog at once after an outage.
         let at_ms = flow.last_unix_ms.min(now_ms);
         let port = (flow.protocol, flow.port);
         if [TCP, UDP].contains(&flow.protocol) && probes.ports.add_distinct(subject, port, at_ms) {
@@ -130,7 +130,7 @@ impl Scans {
         }
     }
 
-    /// Whether a flow is a failed attempt that its source's habits do not explain. It learns those from other flows.
+    /// Whether a flow is a failed attempt that its source's habits do not explain. Learns habits from the other flows.
     fn is_probe(&mut self, flow: &Flow) -> bool {
         let uses = Habit::Uses(flow.protocol, flow.port);
         if flow.reply {

@@ -42,14 +42,14 @@ struct Shared {
     history: History,
     clock: Clock,
     metrics: Arc<Metrics>,
-    /// Never held during I/O, so that the detectors do not wait for the disk.
+    /// This lock is never held during I/O, so that the detectors do not wait for the disk.
     term: Mutex<Term>,
     /// Held during I/O, so that the history gets an alarm's states in order. Callers wait for it without a thread,
     /// because the Raft log needs the same pool of threads.
     io: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// What is known since this server became the leader.
+/// The alarms that this server has loaded or raised since it became the leader.
 #[derive(Default)]
 struct Term {
     table: AlarmTable,
@@ -70,7 +70,7 @@ impl Drop for TermGuard<'_> {
 }
 
 impl AlarmStore {
-    /// Reads nothing until it is used.
+    /// Creates the store. The history is not read until the store is used.
     pub fn new(history: History, clock: Clock, metrics: Arc<Metrics>) -> Self {
         Self(Arc::new(Shared {
             history,
@@ -135,7 +135,7 @@ impl AlarmStore {
     /// Checks that all these alarms exist.
     ///
     /// # Errors
-    /// One does not, or the history cannot be read.
+    /// An alarm does not exist, or the history cannot be read.
     pub async fn check(&self, ids: BTreeSet<String>) -> Result<(), AlarmError> {
         self.with_history(move |shared| shared.find(&ids).map(drop))
             .await
@@ -144,7 +144,7 @@ impl AlarmStore {
     /// Acknowledges all these alarms or none, and returns them. An earlier acknowledgement is kept.
     ///
     /// # Errors
-    /// One does not exist, or the history has failed.
+    /// An alarm does not exist, or the history has failed.
     pub async fn acknowledge(
         &self,
         ids: BTreeSet<String>,
@@ -237,7 +237,7 @@ impl Shared {
     }
 }
 
-/// External detectors choose their kinds, which would make the number of time series unbounded.
+/// An alarm's metric labels. External detectors choose their own kinds, so these share one label to bound the series.
 fn labels(alarm: &Alarm) -> AlarmLabels {
     let severity = alarm.severity().as_str_name();
     AlarmLabels {

@@ -17,7 +17,8 @@ pub const MAX_ACKNOWLEDGED: usize = 1000;
 /// The shortest time between two stored states of an alarm that only recurs.
 pub const UPDATE_INTERVAL_MS: u64 = 60_000;
 
-/// Alarms that share [`MAX_SUBJECTS`]: those of one submitter and kind. Spoofed subjects are apart from authenticated ones.
+/// Alarms that share [`MAX_SUBJECTS`]: those of one submitter and kind. Subjects that can be spoofed are counted apart
+/// from authenticated ones.
 type Group = (String, String, bool);
 
 /// A node, a zone and an address. The default stands for all subjects that exceed the limit.
@@ -35,9 +36,9 @@ fn is_open(alarm: &Alarm) -> bool {
 
 struct Entry {
     alarm: Alarm,
-    /// The count in the history.
+    /// The alarm's count as last stored in the history.
     stored_count: u64,
-    /// When it was stored; none if its next state must not wait.
+    /// When the alarm was last stored; `None` if its next state must be stored at once.
     stored_ms: Option<i64>,
 }
 
@@ -101,7 +102,7 @@ impl AlarmTable {
         due.map(|entry| entry.alarm.clone()).collect()
     }
 
-    /// Takes states that are in the history, whichever server stored them. An acknowledgement is final.
+    /// Merges alarm states from the history, whichever server stored them. An acknowledgement is final.
     pub fn merge(&mut self, stored: Vec<Alarm>, now_ms: i64) {
         if stored.is_empty() {
             return;
@@ -109,7 +110,7 @@ impl AlarmTable {
         for alarm in stored {
             match self.entries.get_mut(&alarm.id) {
                 Some(entry) if !is_open(&entry.alarm) => {}
-                // It has recurred since.
+                // The entry in memory is at least as recent as the stored state.
                 Some(entry) if is_open(&alarm) && alarm.count <= entry.alarm.count => {
                     if alarm.count > entry.stored_count {
                         entry.stored_count = alarm.count;

@@ -24,9 +24,9 @@ struct Sets {
 
 /// The contacts that one update covers.
 pub struct Wanted {
-    /// All of them.
+    /// All of the session's contacts.
     pub all: Arc<BTreeSet<SnId>>,
-    /// Those for which the manager has no keys yet.
+    /// The contacts for which the manager has no keys yet.
     pub new: BTreeSet<SnId>,
 }
 
@@ -36,7 +36,7 @@ fn valid(snids: &[SnId]) -> impl Iterator<Item = SnId> {
 }
 
 impl Contacts {
-    /// For a manager that has keys for these nodes.
+    /// The contacts of a manager that already has keys for the `served` nodes.
     pub fn new(served: &[SnId]) -> Self {
         let contacts = Self::default();
         contacts.sets.lock().served = Arc::new(valid(served).collect());
@@ -57,7 +57,7 @@ impl Contacts {
         !self.sets.lock().requested.is_empty()
     }
 
-    /// Returns when it does.
+    /// Returns when the manager waits for keys.
     pub async fn until_waiting(&self) {
         while !self.is_waiting() {
             self.arrived.notified().await;
@@ -80,7 +80,7 @@ impl Contacts {
         Wanted { all, new }
     }
 
-    /// Records that the manager has keys for exactly these nodes, which are all that there are.
+    /// Records that the manager has keys for all `admitted` nodes, and for no others.
     pub fn serve_all(&self, admitted: Arc<BTreeSet<SnId>>) {
         *self.sets.lock() = Sets {
             served: admitted,

@@ -19,33 +19,33 @@ use crate::store::Store;
 /// The parts of a server that sessions, controllers and gRPC handlers share.
 #[derive(Clone)]
 pub struct Context {
-    /// The state.
+    /// The replicated store.
     pub store: Arc<dyn Store>,
-    /// What has changed of the nodes.
+    /// The current node map, and its recent changes.
     pub changes: Arc<NodeMapHistory>,
-    /// Who has whom as a contact.
+    /// Which nodes have which other nodes as contacts.
     pub introductions: Arc<Introductions>,
-    /// For what is dear.
+    /// Concurrency limits for expensive per-manager work.
     pub turns: Arc<ConcurrencyLimits>,
-    /// What policies are sent as.
+    /// Chooses whether a manager gets a policy as a delta or whole.
     pub deliveries: Deliveries,
-    /// Who is connected.
+    /// The registry of connected managers.
     pub hub: ManagerRegistry,
-    /// What they report of their addresses and paths.
+    /// The managers' reports of their addresses and paths.
     pub reports: Arc<NetworkReports>,
-    /// The inspection requests that they are answering.
+    /// The inspection requests that managers are answering.
     pub inspections: Arc<Inspections>,
-    /// The zones' trust domains, as they are sent.
+    /// The zones' trust domains, encoded for the managers.
     pub trust_domains: Publisher,
-    /// How long nodes believe each other when they can reach no server; zero: for good.
+    /// How long nodes accept each other's labels when they reach no server; zero means no limit.
     pub key_lease: Duration,
     /// The TCP ports that the nodes' perimeters leave open.
     pub fail_safe_ports: Arc<[u16]>,
-    /// Where events go.
+    /// The cluster's audit log.
     pub audit: Audit,
     /// The stored flows, events and alarms of the cluster.
     pub history: History,
-    /// The time.
+    /// The server's clock.
     pub clock: Clock,
 }
 

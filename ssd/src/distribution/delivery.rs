@@ -19,33 +19,34 @@ use super::encode::{Delivery, Encoded};
 use crate::metrics::{Form, Metrics};
 use crate::store::{PolicyFiles, Store};
 
-/// How many of the newest policies there may be deltas from, ways back among them. Who has an older one gets the next whole.
+/// The number of newest policies, including rollback policies, that can be the base of a delta. A manager with an older
+/// policy gets the next one whole.
 const BASES: usize = 8;
 
-/// Deltas that are kept, or being looked for.
+/// The number of slots for deltas that are cached or being computed.
 const PLACES: usize = 8;
 
-/// From which version to which.
+/// The base version and the target version of a delta.
 type Pair = (u64, u64);
 
-/// What is known of a pair: nothing yet, or the delta, encoded, or that there is none worth sending.
+/// The result for a pair: `None` while it is unknown, then the encoded delta, or `Some(None)` if none is worth sending.
 type Found = Option<Option<Bytes>>;
 
-/// Where the delta of a pair is, or will be.
+/// The slot for one pair's delta, finished or pending.
 struct Place {
     pair: Pair,
     found: watch::Receiver<Found>,
 }
 
 impl Place {
-    /// Whether nobody looks for it any more.
+    /// Whether the computation has finished or failed.
     fn is_over(&self) -> bool {
         self.found.borrow().is_some() || self.has_failed()
     }
 
-    /// Whether who looked for it could not, so that the next one may.
+    /// Whether the computation ended without a result, so that the next request may try again.
     fn has_failed(&self) -> bool {
-        // In this order: what is found is told before its sender goes.
+        // Check in this order, because the task sends its result before it drops the sender.
         self.found.has_changed().is_err() && self.found.borrow().is_none()
     }
 }
@@ -61,7 +62,7 @@ pub struct Deliveries {
 }
 
 impl Deliveries {
-    /// Of the policies in this store. No message waits longer than `patience` for its deltas.
+    /// Delivers the policies in `store`. No message waits longer than `patience` for its deltas.
     pub fn new(store: Arc<dyn Store>, metrics: Arc<Metrics>, patience: Duration) -> Self {
         Self {
             patience,
@@ -72,7 +73,7 @@ impl Deliveries {
         }
     }
 
-    /// How these policies go to a manager that has `base`; none, which was logged, if one cannot be read.
+    /// The form in which these policies go to a manager that has `base`. Logs and returns `None` if one cannot be read.
     pub async fn find<const N: usize>(
         &self,
         base: Option<u64>,
@@ -88,7 +89,7 @@ impl Deliveries {
         Some(Delivery::Whole(whole))
     }
 
-    /// What changes the policy `base` into each of these; none if one of them is better sent whole.
+    /// The deltas from policy `base` to each of these versions; `None` if any of them is better sent whole.
     async fn deltas<const N: usize>(
         &self,
         base: Option<u64>,
@@ -99,7 +100,7 @@ impl Deliveries {
         let all = async {
             let mut deltas = versions.map(|_| Bytes::new());
             for (delta, place) in deltas.iter_mut().zip(places) {
-                // An error: what looked for it has failed.
+                // An error means that the task that computes the delta has failed.
                 *delta = place?.wait_for(Option::is_some).await.ok()?.clone()??;
             }
             Some(deltas)
@@ -107,7 +108,7 @@ impl Deliveries {
         tokio::time::timeout(self.patience, all).await.ok()?
     }
 
-    /// What has a manager fetch a policy from its relay.
+    /// The message that tells a manager to fetch a policy from its relay.
     pub async fn announce(&self, version: u64) -> Option<Encoded> {
         let signature = read(&*self.store, version).await?.signature.clone();
         self.metrics
@@ -129,14 +130,14 @@ impl Deliveries {
         sent.inc_by(N as u64);
     }
 
-    /// A manager may name any version.
+    /// Whether `base` is one of the newest stored policies. A manager may name any version.
     fn is_recent(&self, base: u64) -> bool {
         let state = self.store.state();
         let mut newest = state.policies().keys().rev().take(BASES);
         newest.any(|version| *version == base)
     }
 
-    /// Where the delta of a pair will be; none if there is no place to look for it.
+    /// Finds or starts the computation of a pair's delta, and returns its receiver. `None` if all slots are busy.
     fn place(&self, pair: Pair) -> Option<watch::Receiver<Found>> {
         let mut places = self.places.lock();
         places.retain(|place| !place.has_failed());
@@ -152,7 +153,7 @@ impl Deliveries {
             pair,
             found: found.clone(),
         });
-        // Goes on if the manager that asked is gone: the next one finds it.
+        // The task continues if the requesting manager disconnects, and the next manager uses its result.
         let (store, turn) = (self.store.clone(), self.turn.clone());
         tokio::spawn(async move {
             if let Some(made) = look_for(&*store, turn, pair).await {
@@ -163,8 +164,8 @@ impl Deliveries {
     }
 }
 
-/// Takes the delta as which a policy was stored, or looks for one when it is its turn. Files are read only then, so that those of one pair at most are in
-/// memory for this. Nothing is known afterwards if they cannot be.
+/// Returns the delta in which a policy was stored, or waits for the permit and computes one. Files are read only with
+/// the permit, so that at most one pair's files are in memory for this. `None` if they cannot be read.
 async fn look_for(store: &dyn Store, turn: Arc<Semaphore>, (base, version): Pair) -> Found {
     if let Ok(Some(stored)) = store.policy_delta(version).await
         && stored.base_version == base
@@ -175,7 +176,7 @@ async fn look_for(store: &dyn Store, turn: Arc<Semaphore>, (base, version): Pair
     let old = read(store, base).await?;
     let new = read(store, version).await?;
     let made = tokio::task::spawn_blocking(move || {
-        // Held until the work is done, whoever still waits for it.
+        // Hold the permit until the work is done, even if no manager waits for it any more.
         let _turn = turn;
         let new = new.parts(version);
         let delta = delta::make(old.parts(base), new)?;
@@ -192,7 +193,7 @@ async fn look_for(store: &dyn Store, turn: Arc<Semaphore>, (base, version): Pair
     }
 }
 
-/// A policy's files; none, which is logged, if they cannot be read.
+/// Reads a policy's files. Logs and returns `None` if they cannot be read.
 async fn read(store: &dyn Store, version: u64) -> Option<Arc<PolicyFiles>> {
     match store.policy_files(version).await {
         Ok(Some(files)) => Some(files),
@@ -217,7 +218,7 @@ mod tests {
     use super::*;
     use crate::store::tests::slow_store::SlowStore;
 
-    /// The newest policy.
+    /// The version of the newest policy.
     const NEWEST: u64 = 20;
 
     fn start(comment: fn(u64) -> String) -> (Arc<SlowStore>, Deliveries) {
@@ -251,7 +252,7 @@ mod tests {
         );
         assert_eq!(ask((99, NEWEST)).await, Ok(None), "there is no such policy");
         assert_eq!(store.asked(), 1);
-        // Nobody waits, and they are found all the same.
+        // The deltas are computed even though no manager waits for them.
         store.open();
         let (base, version) = pairs[PLACES - 1];
         let found = deliveries.deltas(Some(base), [version]).await;
@@ -260,7 +261,7 @@ mod tests {
             .map(|delta| PolicyDelta::decode(delta).unwrap());
         assert_eq!(delta.base_version, base);
         assert_eq!(store.asked(), 2 * PLACES);
-        // What was found is kept, and makes room for others.
+        // Finished deltas stay cached until their slots are needed for others.
         let (base, version) = pairs[0];
         assert!(deliveries.deltas(Some(base), [version]).await.is_some());
         assert_eq!(store.asked(), 2 * PLACES);
@@ -280,7 +281,7 @@ mod tests {
         assert!(deliveries.deltas(Some(oldest), [NEWEST]).await.is_some());
     }
 
-    /// Two deltas, from the one before it: one that is just short enough, and one that is not.
+    /// Checks two deltas from the same base: the first is just short enough to be sent, and the second is not.
     async fn last_but_one_only(comment: fn(u64) -> String) {
         let (store, deliveries) = start(comment);
         store.open();

@@ -21,23 +21,23 @@ use tonic::codegen::http;
 use super::node_map::NodeMapUpdate;
 use crate::store::PolicyFiles;
 
-/// What is sent of policies.
+/// The form in which `N` policies are sent.
 #[derive(Clone, Debug)]
 pub enum Delivery<const N: usize> {
-    /// All of each.
+    /// Each policy in full.
     Whole([Encoded; N]),
-    /// What changes the one that the manager has into each.
+    /// For each policy, a delta from the policy that the manager has.
     Deltas([Bytes; N]),
 }
 
 impl<const N: usize> Delivery<N> {
-    /// Whether they are deltas.
+    /// Whether the policies are sent as deltas.
     pub fn is_delta(&self) -> bool {
         matches!(self, Self::Deltas(_))
     }
 }
 
-/// The numbers of the fields that are put together here, by message.
+/// The protobuf field numbers of the messages that this module assembles.
 mod number {
     /// In `ToManager`.
     pub const POLICY: u32 = 1;
@@ -60,7 +60,7 @@ mod number {
     pub const BUNDLE_SIGNATURE: u32 = 4;
 }
 
-/// Shorter pieces are copied: handing one on costs more.
+/// Pieces shorter than this are copied, which is cheaper than sending them as separate frames.
 const SHORT: usize = 1024;
 
 /// A message or a part of one, in pieces.
@@ -68,12 +68,12 @@ const SHORT: usize = 1024;
 pub struct Encoded(Vec<Bytes>);
 
 impl Encoded {
-    /// A message that is nobody else's.
+    /// Encodes a message that shares no data with other managers' messages.
     pub fn message(body: to_manager::Body) -> Self {
         Self::alone(&ToManager { body: Some(body) })
     }
 
-    /// What a manager is told of the nodes; the map is shared.
+    /// Encodes a node map update. The map's bytes are shared between managers.
     pub fn peers(NodeMapUpdate { mut peers, keys }: NodeMapUpdate) -> Self {
         let nodes = std::mem::take(&mut peers.nodes);
         let mut nodes = Self(vec![nodes]).in_field(number::PEERS_NODES);
@@ -88,7 +88,7 @@ impl Encoded {
         all.in_field(number::PEERS)
     }
 
-    /// The keys of one epoch, for a manager that is told of nodes and keys apart.
+    /// The keys of one epoch, for a manager that gets nodes and keys in separate messages.
     pub fn keys(keys: Bytes) -> Self {
         Self(vec![keys]).in_field(number::KEYS)
     }
@@ -98,7 +98,7 @@ impl Encoded {
         Self(pieces).in_field(number::TRUST_DOMAINS)
     }
 
-    /// A policy.
+    /// The message for a policy that needs no confirmation, whole or as a delta.
     pub fn policy(policy: Delivery<1>) -> Self {
         match policy {
             Delivery::Whole([policy]) => policy.in_field(number::POLICY),
@@ -106,7 +106,7 @@ impl Encoded {
         }
     }
 
-    /// A policy that has to be confirmed within so many milliseconds, and its way back.
+    /// The message for a policy that must be confirmed within `left_ms`, with its rollback policy.
     pub fn trial(policies: Delivery<2>, left_ms: u64) -> Self {
         let left = Self::alone(&v1::Trial {
             left_ms,
@@ -123,7 +123,7 @@ impl Encoded {
         trial.in_field(number::TRIAL)
     }
 
-    /// What a `PolicyBundle` says. The files stay where they are.
+    /// Encodes a `PolicyBundle` without copying the policy's files.
     pub fn bundle(version: u64, files: &Arc<PolicyFiles>) -> Self {
         let file =
             |number, of| Self(vec![Bytes::from_owner(File(files.clone(), of))]).in_field(number);
@@ -137,7 +137,7 @@ impl Encoded {
             .and(file(number::BUNDLE_SIGNATURE, |files| &files.signature))
     }
 
-    /// What a manager reads.
+    /// Decodes the message as a manager would.
     #[cfg(test)]
     pub fn read(&self) -> to_manager::Body {
         let message = ToManager::decode(self.0.concat().as_slice());
@@ -148,7 +148,7 @@ impl Encoded {
         Self(vec![message.encode_to_vec().into()])
     }
 
-    /// What a field says that has this as its content.
+    /// Wraps these pieces in the length-delimited protobuf field `number`.
     fn in_field(self, number: u32) -> Self {
         let mut head = Vec::new();
         encode_key(number, WireType::LengthDelimited, &mut head);
@@ -165,7 +165,7 @@ impl Encoded {
         self.0.iter().map(Bytes::len).sum()
     }
 
-    /// As gRPC sends a message: whether it is compressed, which it is not, and its length come first.
+    /// Adds the gRPC framing: a compression flag, which is never set, and the length.
     fn framed(&self) -> Vec<Bytes> {
         let mut framed = Vec::new();
         let mut short = BytesMut::with_capacity(64);
@@ -194,7 +194,7 @@ impl AsRef<[u8]> for File {
     }
 }
 
-/// The answer to a manager: messages, then how it ended.
+/// The response body of a manager's stream: the messages, then the trailers with the status.
 pub struct Outgoing {
     messages: mpsc::Receiver<Result<Encoded, Status>>,
     /// What is left of the message that is being sent.

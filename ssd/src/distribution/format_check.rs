@@ -1,14 +1,14 @@
 //! Refuses a policy whose image is newer than some nodes can read.
 //!
-//! What a node reads is known from its manager's Hello, in memory only. Other servers need no check: they replicate and serve
-//! images without reading them.
+//! The image version that a node supports comes from its manager's Hello, and is kept in memory only. Other servers
+//! need no check: they replicate and serve images without reading them.
 
 use std::fmt;
 
 use super::registry::ManagerRegistry;
 use crate::state::Node;
 
-/// Nodes that are named in one refusal. It travels in an HTTP/2 header.
+/// The maximum number of nodes that an error names, because the error travels in an HTTP/2 header.
 const MAX_NAMED: usize = 32;
 
 /// Where the nodes' image versions are shown.
@@ -18,9 +18,9 @@ const FORMATS: &str = "image_format in `dsictl node list --json`";
 #[derive(Debug, PartialEq, Eq)]
 pub struct TooNew {
     format: u32,
-    /// Connected nodes that cannot read it.
+    /// Connected nodes that cannot read this image version.
     old: Vec<String>,
-    /// Offline nodes that are not known to read it.
+    /// Offline nodes that are not known to read this image version.
     offline: Vec<String>,
 }
 
@@ -62,7 +62,7 @@ pub fn listed(names: &[String], see: &str) -> String {
 /// Checks that these nodes can read an image version; those that are offline only if `include_offline` is set.
 ///
 /// # Errors
-/// The nodes that cannot.
+/// Names the nodes that cannot read the version.
 pub fn check<'a>(
     format: u32,
     nodes: impl Iterator<Item = &'a Node>,

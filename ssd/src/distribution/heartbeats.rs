@@ -14,21 +14,21 @@ use tonic::Status;
 use super::encode::Encoded;
 use crate::state::SnId;
 
-/// Seconds between two of them, fewer than between two pings. Each second is the turn of a share of the nodes.
+/// The seconds between a manager's heartbeats, fewer than between two pings. Each second serves a share of the nodes.
 const PERIOD: u64 = 16;
 
-/// The next turn of a node after `now`, in whole seconds from `began`.
+/// The time of a node's next heartbeat after `now`, a whole number of seconds after `began`.
 fn next(began: Instant, now: Instant, snid: SnId) -> Instant {
     let second = now.duration_since(began).as_secs() + 1;
     let wait = (u64::from(snid) + PERIOD - second % PERIOD) % PERIOD;
     began + Duration::from_secs(second + wait)
 }
 
-/// Sends them to one manager, for ever. `began` is the same for all.
+/// Sends heartbeats to one manager, and never returns. `began` is the same for all managers.
 pub async fn send(began: Instant, snid: SnId, outgoing: &mpsc::Sender<Result<Encoded, Status>>) {
     loop {
         sleep_until(next(began, Instant::now(), snid)).await;
-        // What waits there is a sign of life, and needs the room.
+        // Skip the heartbeat if messages are queued: they show that the server is alive, and need the room.
         if outgoing.capacity() == outgoing.max_capacity() {
             let heartbeat = to_manager::Body::Heartbeat(Heartbeat {});
             let _ = outgoing.try_send(Ok(Encoded::message(heartbeat)));

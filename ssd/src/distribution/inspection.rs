@@ -24,13 +24,13 @@ const MAX_ERROR: usize = 300;
 /// Why a node does not answer a request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InspectError {
-    /// It is not connected, or has disconnected.
+    /// The node is not connected, or has disconnected.
     #[error("it is offline")]
     Offline,
-    /// Its manager does not accept the request.
+    /// The node's manager does not support inspection requests.
     #[error("its manager is too old; upgrade its dsi package")]
     Unsupported,
-    /// It has as many requests as it may have.
+    /// The node has the maximum number of open requests.
     #[error("it is busy with other requests; try again")]
     Busy,
     /// The reply does not fit the request.
@@ -41,7 +41,7 @@ pub enum InspectError {
     Failed(String),
 }
 
-/// Boxed, because each session's channel allocates room for 32.
+/// A request is boxed, because each session's channel allocates room for 32 of them.
 type Request = Box<v1::InspectionRequest>;
 
 /// The connected managers' open requests.
@@ -59,7 +59,7 @@ struct Link {
 }
 
 impl Inspections {
-    /// A manager has connected. Returns where its replies go, and the requests for [`send`].
+    /// Registers a manager's session. Returns where its replies go, and the requests for [`send`].
     pub fn connect(
         self: &Arc<Self>,
         snid: SnId,
@@ -87,7 +87,7 @@ impl Inspections {
 
     /// Sends a request to a node's manager.
     pub fn request(&self, snid: SnId, body: Body) -> Result<OpenRequest, InspectError> {
-        // Held to the end, so that a session that is closing sees this request.
+        // Hold the lock to the end, so that a session that is closing sees this request.
         let links = self.links.lock();
         let link = usable(&links, snid)?;
         let mut open = link.open.lock();
@@ -134,7 +134,7 @@ pub struct Replies {
 impl Replies {
     /// Passes a reply on, without waiting. Returns false if the manager has exceeded the window.
     pub fn take(&self, reply: v1::InspectionReply) -> bool {
-        // The reply to a request that has ended may have crossed the stop.
+        // Ignore a reply to a request that has ended: the manager may have sent it before it got the stop.
         let open = self.link.open.lock();
         let sent = open.get(&reply.id).map(|to| to.try_send(reply).is_ok());
         sent.unwrap_or(true)
@@ -157,7 +157,7 @@ pub struct OpenRequest {
     link: Arc<Link>,
     id: u64,
     replies: mpsc::Receiver<v1::InspectionReply>,
-    /// Room for the stop; none after the last reply.
+    /// A reserved queue slot for the stop message; `None` after the last reply.
     stop: Option<mpsc::OwnedPermit<Request>>,
     owes_acknowledgement: bool,
 }
@@ -170,7 +170,7 @@ impl OpenRequest {
         }
         if self.owes_acknowledgement {
             let acknowledge = message(self.id, Body::Acknowledge(true));
-            // A closed session shows below, after the replies that it has delivered.
+            // A closed session is detected below, after the replies that it has delivered.
             let _ = self.link.requests.send(acknowledge).await;
             self.owes_acknowledgement = false;
         }
@@ -198,7 +198,8 @@ impl Drop for OpenRequest {
     }
 }
 
-/// Sends a manager its audit levels whenever they change, and the requests for it. A request never overtakes a change.
+/// Sends a manager its audit levels whenever they change, and its inspection requests. A request never overtakes a
+/// change of levels.
 pub async fn send(
     store: &dyn Store,
     snid: SnId,

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use super::contacts::Contacts;
 use crate::state::{MAX_SNID, SnId};
 
-/// Who has whom as a contact.
+/// Which nodes have which other nodes as contacts.
 #[derive(Default)]
 pub struct Introductions(Mutex<Graph>);
 
@@ -65,7 +65,7 @@ impl Introductions {
             if let Err(at) = entry.known_to.binary_search(&snid) {
                 entry.known_to.insert(at, snid);
             }
-            // Also if it was known: a session forgets a quarantined node while the cluster is small.
+            // Request even if already recorded: a session forgets a quarantined node while the cluster is small.
             entry.request(&[snid]);
         }
     }

@@ -17,7 +17,8 @@ use crate::state::{Node, NodeSecret, SnId, State};
 /// The number of the field `Keys.send`.
 const SEND: u32 = 3;
 
-/// Most bytes of one of its entries: two for it and for each of its two fields, 16 of key, and two more of SnID.
+/// The maximum size of a `Keys.send` entry: a two-byte header for it and for each of its two fields, 16 bytes of key,
+/// and two more bytes of SnID.
 const PAIR_KEY: usize = 24;
 
 /// SipHash-2-4 over little-endian words, as the kernel's `siphash_1u64` and `siphash_3u64` compute it.
@@ -56,23 +57,23 @@ fn sip(key: &[u8; 16], words: &[u64]) -> u64 {
     hasher.finish()
 }
 
-/// A receive secret, drawn at random.
+/// Generates a random receive secret.
 ///
 /// # Errors
-/// The system has no randomness.
+/// The system's random number generator failed.
 pub fn draw() -> Result<NodeSecret, getrandom::Error> {
     let mut key = Zeroizing::new([0; 16]);
     getrandom::fill(key.as_mut())?;
     Ok(NodeSecret::new(*key))
 }
 
-/// The keys of a node for each valid epoch, the active one first, with those to these others; none if it is no member.
+/// A node's keys for each valid epoch, the active one first, with its pair keys for `others`. `None` for a non-member.
 ///
-/// It sends to another node with the keys in use once that node is known to verify them, and with the former ones
-/// until then: so a change of keys loses no packet, whoever is away meanwhile.
+/// The node sends to a peer with the active keys once that peer is known to verify them, and with the former keys until
+/// then. A rotation therefore loses no packet, even if nodes are offline during it.
 ///
-/// Each is an encoded [`v1::Keys`], which is wiped when it has been sent. It is written key by key: 10,000 managers that come
-/// at once get 10^8 keys, and memory for each of these would take longer than deriving it.
+/// Each item is an encoded [`v1::Keys`], which is wiped when it has been sent. It is encoded key by key: 10,000
+/// managers that connect at once get 10^8 keys, and allocating memory for each key would take longer than deriving it.
 pub fn keys_of(state: &State, snid: SnId, others: &[&Node]) -> Option<Vec<Bytes>> {
     let own = state.nodes().get(&snid)?;
     let sender = EngineSnId::node(snid)?;
@@ -84,7 +85,7 @@ pub fn keys_of(state: &State, snid: SnId, others: &[&Node]) -> Option<Vec<Bytes>
             send: Vec::new(),
             active: epoch == active,
         };
-        // Never more, so that growing leaves no copy.
+        // Allocate the maximum size at once, because growing the buffer would leave copies of the keys behind.
         let room = head.encoded_len() + others.len() * PAIR_KEY;
         let mut keys = Zeroizing::new(Vec::with_capacity(room));
         head.encode_raw(&mut *keys);
@@ -112,7 +113,7 @@ pub fn keys_of(state: &State, snid: SnId, others: &[&Node]) -> Option<Vec<Bytes>
     Some(first.into_iter().chain(others).map(of_epoch).collect())
 }
 
-/// What a manager reads of them.
+/// Decodes keys as a manager would.
 #[cfg(test)]
 pub fn read(keys: &[Bytes]) -> Vec<v1::Keys> {
     let read = |keys: &Bytes| v1::Keys::decode(keys.clone()).unwrap();

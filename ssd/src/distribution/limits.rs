@@ -6,15 +6,15 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-/// Bounds on how many managers are worked for at once. No semaphore is ever closed.
+/// Limits on the number of managers that the server works for at once. No semaphore is ever closed.
 pub struct ConcurrencyLimits {
-    /// To derive a manager's keys, which takes milliseconds of a processor: half of those are left for all else.
+    /// Permits to derive a manager's keys, which takes milliseconds. Half of the processors stay free for other work.
     pub keys: Semaphore,
-    /// To sign a node's CAs for its zones. Apart from `keys`, so that a rotation of roots delays no node map.
+    /// Permits to sign a node's zone CAs. Separate from `keys`, so that a rotation of roots delays no node map.
     pub zone_cas: Arc<Semaphore>,
-    /// To store what a manager says of itself. An administrator's command waits behind so many at most.
+    /// Permits to store a manager's reports. An administrator's command waits behind at most this many commits.
     pub store: Semaphore,
-    /// From when the turns of [`crate::distribution::heartbeats`] count.
+    /// The time from which the schedule of [`crate::distribution::heartbeats`] counts.
     pub began: Instant,
 }
 

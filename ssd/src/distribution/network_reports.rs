@@ -19,7 +19,7 @@ use super::registry::one_line;
 use crate::state::SnId;
 use crate::state::network::{NodeReport, Reported, Tunnel, TunnelReport, is_usable};
 
-/// Peers in one path check.
+/// The maximum number of peers in one path check.
 pub const MAX_PATHS: usize = 256;
 
 /// Paths of one node that are kept for the status.
@@ -45,9 +45,9 @@ pub struct NetworkReports {
 #[derive(Default)]
 struct Shared {
     nodes: BTreeMap<SnId, Live>,
-    /// When each node will have its whole burst again. It outlives connections.
+    /// When each node's rate limit will allow a full burst again. This outlives connections.
     rested: BTreeMap<SnId, Instant>,
-    /// Numbers sessions, reports and checks.
+    /// The counter that numbers sessions, reports and checks.
     serial: u64,
 }
 
@@ -62,7 +62,7 @@ struct Live {
     session: u64,
     addresses: Option<Vec<Reported>>,
     tunnel: TunnelReport,
-    /// The serial of the last change of these two, until it is stored.
+    /// The serial of the last change of `addresses` or `tunnel`, until that change is stored.
     unstored: Option<u64>,
     transport: Option<v1::TransportReport>,
     checks: mpsc::Sender<v1::PathCheck>,
@@ -72,19 +72,19 @@ struct Live {
 /// Why a manager cannot be asked to measure its paths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CheckError {
-    /// It is not connected.
+    /// The manager is not connected.
     #[error("it is offline")]
     Offline,
-    /// It has sent no transport report.
+    /// The manager has sent no transport report.
     #[error("its manager does not measure paths; upgrade its dsi package")]
     Unsupported,
-    /// It has enough to do.
+    /// The manager has the maximum number of checks in progress.
     #[error("it is busy with other checks; try again")]
     Busy,
 }
 
 impl NetworkReports {
-    /// A manager has connected from this address. Returns where its reports go, and the checks to send to it.
+    /// Registers a manager that has connected from `from`. Returns where its reports go, and the checks to send to it.
     pub fn connect(
         self: &Arc<Self>,
         snid: SnId,
@@ -188,8 +188,7 @@ impl NetworkReports {
     }
 }
 
-/// Takes the reports of one session. They are forgotten when it is dropped, because the manager repeats them when it
-/// reconnects.
+/// Receives the reports of one session. Dropping it discards them, because the manager repeats them when it reconnects.
 pub struct Reporter {
     reports: Arc<NetworkReports>,
     snid: SnId,
@@ -267,7 +266,7 @@ impl Reporter {
         is_valid
     }
 
-    /// `change` returns whether there is something new to store.
+    /// Applies `change` to this session's reports. `change` returns whether there is something new to store.
     fn update(&self, change: impl FnOnce(&mut Live) -> bool) {
         let mut shared = self.reports.shared.lock();
         let serial = shared.next_serial();
@@ -290,7 +289,8 @@ impl Drop for Reporter {
     }
 }
 
-/// What is kept of a report. The answer to a check covers only some peers, so the previous report supplies the others.
+/// The part of a transport report that is kept. The answer to a check covers only some peers, so the previous report
+/// supplies the others.
 fn summary(
     mut report: v1::TransportReport,
     previous: Option<v1::TransportReport>,

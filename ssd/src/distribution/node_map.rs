@@ -21,11 +21,11 @@ use super::contacts::{Contacts, Wanted};
 use super::label_keys;
 use crate::state::{SnId, State};
 
-/// Identifies what a manager has, on any server and after a restart. The default is nothing.
+/// Identifies the node map that a manager has, on any server and after a restart. The default means no map.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tag {
     hash: Hash,
-    /// It has keys only for its contacts.
+    /// Whether the manager has keys only for its contacts.
     on_demand: bool,
 }
 
@@ -50,9 +50,9 @@ pub fn tag(bytes: &[u8]) -> Tag {
 
 /// The nodes and keys to send to one manager.
 pub struct NodeMapUpdate {
-    /// All but the keys.
+    /// The update without the keys.
     pub peers: v1::Peers,
-    /// Its keys, encoded.
+    /// The manager's keys, encoded.
     pub keys: Vec<Bytes>,
 }
 
@@ -60,14 +60,14 @@ pub struct NodeMapUpdate {
 pub struct Prepared {
     update: NodeMapUpdate,
     shared: Option<Arc<SharedNodes>>,
-    /// The number of requested contacts that it answers.
+    /// The number of requested contacts that this update answers.
     pub new_contacts: usize,
-    /// If the manager gets keys on demand for the first time, its contacts. They may not know of it.
+    /// The manager's contacts, if it gets keys on demand for the first time. They may not know of its node yet.
     pub first_contacts: Vec<SnId>,
 }
 
 impl Prepared {
-    /// Waits for the shared part.
+    /// Waits until the shared part is compressed, and returns the complete update.
     pub async fn finish(mut self) -> NodeMapUpdate {
         if let Some(shared) = self.shared {
             self.update.peers.deflated_nodes = shared.deflated().await;
@@ -90,7 +90,7 @@ impl Default for NodeMapHistory {
 }
 
 impl NodeMapHistory {
-    /// For a server that sends keys on demand if more nodes than this are admitted.
+    /// Creates the history for a server that sends keys on demand if more than `keys_in_advance` nodes are admitted.
     pub fn new(keys_in_advance: u16) -> Self {
         Self {
             keys_in_advance: keys_in_advance.into(),
@@ -98,7 +98,7 @@ impl NodeMapHistory {
         }
     }
 
-    /// Whether the managers that accept it get keys on demand.
+    /// Whether the cluster is so large that managers get keys on demand, if they support that.
     pub fn is_large(&self, state: &State) -> bool {
         let mut known = self.known.lock();
         known.look_at(state);
@@ -140,7 +140,8 @@ impl NodeMapHistory {
                 keyed = new;
                 keyed.extend(changes.among(&all));
                 keyed.extend(changes.among(&[snid].into()));
-                // The manager replaces the keys and the tunnel of each node that an update lists.
+                // List these nodes, because the manager replaces the keys and the tunnel of each node that an update
+                // lists.
                 listed = keyed.clone();
             } else {
                 addresses = known.all_addresses(state);
@@ -188,7 +189,7 @@ impl NodeMapHistory {
     }
 }
 
-/// Those of these nodes that are not in the map.
+/// The SnIDs among `snids` that are not in the node map.
 fn gone(state: &State, snids: &BTreeSet<SnId>) -> Vec<SnId> {
     let snids = snids.iter().copied();
     snids
@@ -249,7 +250,7 @@ mod tests {
         state.absorb(Change::NodeMapVersion(state.node_map_version() + 1));
     }
 
-    /// Node 1's manager, and what it has.
+    /// Node 1's manager, with the nodes and keys that it has.
     #[derive(Clone, Debug, Default, PartialEq)]
     struct Manager {
         tag: Vec<u8>,
@@ -258,7 +259,7 @@ mod tests {
     }
 
     impl Manager {
-        /// Takes in what it is told now; of how many nodes.
+        /// Applies the next update, and returns the number of nodes that it lists or removes.
         fn look(&mut self, changes: &NodeMapHistory, state: &State) -> usize {
             let NodeMapUpdate { peers: told, keys } = changes
                 .since(state, 1, tag(&self.tag), None)
@@ -285,7 +286,7 @@ mod tests {
             number
         }
 
-        /// Has all that somebody else would be told who has nothing.
+        /// Whether this manager has exactly what a new manager would be sent.
         fn has_all(&self, state: &State) -> bool {
             let mut other = Self::default();
             other.look(&NodeMapHistory::default(), state);
@@ -324,7 +325,7 @@ mod tests {
         }
         assert_eq!(away.look(&changes, &state), 5, "1, 2, 3, 4 and 10");
         assert_eq!(away, there);
-        // The server is another one.
+        // Another server recognizes the manager's tag too.
         assert_eq!(there.look(&NodeMapHistory::default(), &state), 0);
     }
 
@@ -376,7 +377,7 @@ mod tests {
         change(&mut state, Change::DropNode { snid: 9 });
         manager.look(&changes, &state);
         assert_eq!(before.clone().look(&changes, &state), 8 + KEPT);
-        // All keys are other ones.
+        // A rotation changes the keys of all nodes.
         let epochs = KeyEpochs {
             active: 2,
             next: None,

@@ -11,10 +11,10 @@ use super::encode::Encoded;
 use crate::identity::ca;
 use crate::store::Store;
 
-/// The newest messages.
+/// A receiver of the current notices.
 pub type Notices = watch::Receiver<Vec<Body>>;
 
-/// Keeps them up to date.
+/// Rebuilds the notices whenever the state or the CA changes.
 pub async fn keep(store: &dyn Store, mut ca: ca::Current, notices: watch::Sender<Vec<Body>>) {
     let mut news = store.news();
     let mut revocations = None;
@@ -44,7 +44,7 @@ pub async fn keep(store: &dyn Store, mut ca: ca::Current, notices: watch::Sender
     }
 }
 
-/// Signs who is revoked, if that is news or the server has another certificate.
+/// Signs the list of revoked nodes again if the list or the server's certificate has changed.
 fn revoke(store: &dyn Store, server: &OwnCredentials, signed: &mut Option<Revocations>) {
     let (version, snids) = {
         let state = store.state();
@@ -63,7 +63,7 @@ fn revoke(store: &dyn Store, server: &OwnCredentials, signed: &mut Option<Revoca
     }
 }
 
-/// Sends them to one manager, until it or the server is gone.
+/// Sends the notices to one manager, until it disconnects or the server stops.
 pub async fn send(mut notices: Notices, outgoing: &mpsc::Sender<Result<Encoded, Status>>) {
     notices.mark_changed();
     while notices.changed().await.is_ok() {

@@ -19,18 +19,18 @@ use uuid::Uuid;
 use crate::state::{PolicyRecord, Standing};
 use crate::store::PolicyFiles;
 
-/// Name of the source in messages; the server has no file of it.
+/// The name of the policy's source in messages. The server has no file name for it.
 const SOURCE_NAME: &str = "policy.xml";
 
-/// Longest text of faults in the XML that is sent back.
+/// The maximum length of the XML error report that is sent to the client.
 const MAX_REPORT: usize = 4096;
 
-/// How far the version of a policy may be above the newest. `dsictl` takes the next one; some room is for policies that were
-/// signed at the same time and never came.
+/// How far a policy's version may be above the newest one. `dsictl` uses the next version; the margin is for policies
+/// that were signed at the same time and never applied.
 const MOST_AHEAD: u64 = 16;
 
-/// How many versions nodes can have that the server has lost, as by an old backup. What a node says beyond that counts for
-/// nothing: one that lies could have the versions used up.
+/// How many versions the server may have lost, as by restoring an old backup. A node that reports a version further
+/// ahead is ignored, because a lying node could otherwise exhaust the version numbers.
 const MOST_LOST: u64 = 1 << 16;
 
 fn listed(found: &[CutOff]) -> String {
@@ -41,50 +41,50 @@ fn listed(found: &[CutOff]) -> String {
 /// Why the server rejects a policy.
 #[derive(Debug, thiserror::Error)]
 pub enum PolicyError {
-    /// It is not believed.
+    /// The policy bundle fails verification.
     #[error(transparent)]
     Fault(#[from] policy::PolicyError),
-    /// Nothing that is believed comes of a delta. The whole policy may be fine.
+    /// The delta does not yield a policy that passes verification. The whole policy may still be valid.
     #[error("cannot use the policy delta: {0}; send the full policy")]
     Delta(String),
-    /// The source is no policy.
+    /// The source is not a valid policy document.
     #[error("invalid policy source:\n{0}")]
     Source(String),
-    /// The source gives no image.
+    /// The source cannot be compiled to an image.
     #[error("cannot compile the policy source: {0}")]
     Compile(#[from] CompileError),
-    /// It cuts off ports that none may.
+    /// The policy would block a fail-safe port.
     #[error(
         "the policy would block a fail-safe port of the cluster: {}; allow the port, or use `dsictl policy apply \
          --force`",
         listed(.0)
     )]
     CutsOff(Vec<CutOff>),
-    /// Its version leaves out many, and no policy could follow the highest one that there is.
+    /// The version skips too many numbers. No policy could follow one with the highest possible version.
     #[error(
         "policy version {offered} is more than {MOST_AHEAD} above the cluster's newest version ({newest}); sign it as \
          version {}",
         .newest.saturating_add(1)
     )]
     LeavesOut {
-        /// Its version.
+        /// The version of the submitted policy.
         offered: u64,
-        /// Newest version.
+        /// The cluster's newest version.
         newest: u64,
     },
-    /// Nodes have newer ones than the server, and would keep them.
+    /// Nodes have newer policies than the server, and would reject this one.
     #[error(
         "nodes already have policy {nodes} and would reject policy {offered}: this server's data is out of date; \
          restore a newer backup, or sign the policy as version {} with `dsictl policy apply --force`",
         .nodes.saturating_add(1)
     )]
     Passed {
-        /// Its version.
+        /// The version of the submitted policy.
         offered: u64,
-        /// The newest of the nodes.
+        /// The newest version that a node has.
         nodes: u64,
     },
-    /// The image is another one.
+    /// The image differs from the result of compiling the source.
     #[error(
         "the policy image does not match its compiled source (first difference at byte {at}); sign an image compiled \
          by the `dsictl` of this server's release"
@@ -95,7 +95,7 @@ pub enum PolicyError {
     },
 }
 
-/// A policy that the server takes if its version rises.
+/// A verified policy. The server stores it if its version is higher than all earlier ones.
 #[derive(Debug)]
 pub struct AcceptedPolicy {
     verified: VerifiedPolicy,
@@ -105,12 +105,12 @@ pub struct AcceptedPolicy {
 }
 
 impl AcceptedPolicy {
-    /// Whether only the changes of its source had to be read.
+    /// Whether only the changed parts of the policy's source had to be parsed.
     pub fn was_read_in_part(&self) -> bool {
         self.read_in_part
     }
 
-    /// What is known about it, once it is applied.
+    /// The record that the store keeps of the policy once it is applied.
     pub fn record(&self, comment: &str, applied_by: &str, applied_unix_ms: i64) -> PolicyRecord {
         let meta = self.verified.meta();
         PolicyRecord {
@@ -129,12 +129,12 @@ impl AcceptedPolicy {
         }
     }
 
-    /// The version of its image's format.
+    /// The format version of the policy's image.
     pub fn image_format(&self) -> u32 {
         self.verified.meta().format()
     }
 
-    /// Whether it requires encryption of any traffic.
+    /// Whether the policy requires encryption of any traffic.
     pub fn encrypts(&self) -> bool {
         self.verified.meta().encrypts()
     }
@@ -145,12 +145,12 @@ impl AcceptedPolicy {
         self.verified.bundle().image.get(magic) == other.image.get(magic)
     }
 
-    /// The cluster in its header.
+    /// The cluster UUID in the image's header.
     pub fn cluster(&self) -> Uuid {
         Uuid::from_bytes(*self.verified.meta().cluster())
     }
 
-    /// Its files.
+    /// Converts the policy into the files that are stored.
     pub fn into_files(self) -> PolicyFiles {
         self.verified.into_bundle().into()
     }
@@ -166,15 +166,15 @@ pub fn encrypts(files: &PolicyFiles) -> bool {
     flags.is_some_and(|flags| u32::from_le_bytes(*flags) & mask != 0)
 }
 
-/// The newest of these policies of nodes that can be one of the cluster's, where that is newer than the server's.
+/// The newest plausible policy version that nodes report, if it is newer than the server's `newest`.
 pub fn lost(newest: u64, of_nodes: impl Iterator<Item = u64>) -> Option<u64> {
     of_nodes
         .filter(|its| *its > newest && its - newest <= MOST_LOST)
         .max()
 }
 
-/// Refuses a version that leaves out many, or that nodes have passed which have newer policies than the server (`lost`). To be
-/// asked before anything is proposed to the store: what it has taken once holds, whatever a later release says.
+/// Refuses a version that skips too many numbers, or that nodes with newer policies than the server (`lost`) have
+/// passed. Call it before proposing to the store: a committed command must stay valid, whatever a later release checks.
 ///
 /// # Errors
 /// [`PolicyError::LeavesOut`], [`PolicyError::Passed`].
@@ -195,9 +195,9 @@ pub fn follows(offered: u64, newest: u64, lost: Option<u64>) -> Result<(), Polic
 /// A policy as an administrator submitted it.
 #[derive(Debug)]
 pub enum SubmittedPolicy {
-    /// All of it.
+    /// The whole policy.
     Whole(PolicyBundle),
-    /// What changes a stored one into it, and the files of that one.
+    /// A delta from a stored policy, and the files of that base policy.
     Delta(PolicyDelta, Arc<PolicyFiles>),
 }
 
@@ -216,11 +216,11 @@ impl PolicyChecker {
         signers: &Signers,
         cluster: Uuid,
     ) -> Result<AcceptedPolicy, PolicyError> {
-        // No XML is read before it is known to be signed: a few lines of it can cost seconds, and hundreds of megabytes.
+        // Verify the signature before parsing any XML: a few lines of XML can cost seconds, and hundreds of megabytes.
         let (verified, reading) = match offer {
             SubmittedPolicy::Whole(bundle) => {
                 let verified = policy::verify(bundle, signers, cluster)?;
-                // The memory of one is enough.
+                // Drop the cached document first, so that only one is in memory.
                 drop(self.0.lock().take());
                 let reading = IncrementalParser::new(SOURCE_NAME, &verified.bundle().source);
                 (verified, reading)
@@ -261,7 +261,7 @@ impl PolicyChecker {
         Ok(accepted)
     }
 
-    /// Looks at the document of a stored policy, which is parsed only if it is not the cached one. None if that fails.
+    /// Calls `look` on a stored policy's document, which is parsed unless it is cached. `None` if parsing fails.
     pub(crate) fn inspect<T>(&self, files: &PolicyFiles, look: impl Fn(&Dsp) -> T) -> Option<T> {
         let source = files.image.get(header::SOURCE..)?.first_chunk()?;
         if let Some(last) = &*self.0.lock()
@@ -272,7 +272,7 @@ impl PolicyChecker {
         Some(look(&dsp_schema::parse(SOURCE_NAME, &files.source).ok()?))
     }
 
-    /// Reads a source that these edits have made of that of a stored policy.
+    /// Parses a source that results from applying `edits` to a stored policy's source, incrementally if that is cached.
     fn read(
         &self,
         base: &PolicyFiles,
@@ -280,7 +280,7 @@ impl PolicyChecker {
         new: &VerifiedPolicy,
     ) -> Result<IncrementalParser, Diagnostics> {
         let (source, sha256) = (&new.bundle().source, *new.meta().source_sha256());
-        // A stored image names its source.
+        // A stored image's header has the hash of its source.
         let of_base = base
             .image
             .get(header::SOURCE..)
@@ -307,11 +307,11 @@ fn invalid(faults: &Diagnostics) -> PolicyError {
     PolicyError::Source(report)
 }
 
-/// What a policy would cut off of ports that none may, compared with the one in force, which is given with its version. `now`:
-/// seconds since 1970. Takes a while for large ones.
+/// The lockout check: fails if a policy would block fail-safe `ports`, compared with the active policy `in_force`,
+/// which is given with its version. `now` is in seconds since 1970. Slow for large policies.
 ///
 /// # Errors
-/// [`PolicyError::CutsOff`] with the rules that are to blame.
+/// [`PolicyError::CutsOff`] with the responsible rules.
 pub fn hold_open(
     accepted: &AcceptedPolicy,
     in_force: Option<(u64, Arc<PolicyFiles>)>,
@@ -320,7 +320,7 @@ pub fn hold_open(
 ) -> Result<(), PolicyError> {
     let unreadable = |error: AnalysisError| PolicyError::Source(error.to_string());
     let image = &accepted.verified.bundle().image;
-    // The images say whether there is anything to refuse. The documents, which take far longer to read, say it in words.
+    // The images suffice to decide. The documents take far longer to parse, and are needed only for the error message.
     let decides = Compiled::of_image(image.clone(), ports).map_err(unreadable)?;
     let before = in_force
         .as_ref()
@@ -333,7 +333,7 @@ pub fn hold_open(
     let document = document.map_err(|faults| invalid(&faults))?;
     let policy = Compiled::with_image(document, image.clone());
     let policy = policy.map_err(unreadable)?;
-    // Without the one in force, or with one that is not read any more, all is held open.
+    // Without an active policy, or with one that no longer parses, all fail-safe ports must stay open.
     let before = in_force.and_then(|(version, files)| {
         let name = format!("policy {version}");
         let document = dsp_schema::parse(&name, &files.source).ok()?;
@@ -375,9 +375,9 @@ mod tests {
             (&[40, 5, 30], 41, "taken"),
             (&[40, 5, 30], 56, "taken"),
             (&[40, 5, 30], 57, "leaves out"),
-            // What does not rise is for the store to say.
+            // The store, not this check, rejects a version that does not rise.
             (&[40], 5, "taken"),
-            // Nobody believes these.
+            // Versions this far ahead are implausible, and are ignored.
             (&[u64::MAX, 6 + MOST_LOST], 6, "taken"),
             (&[u64::MAX, 6 + MOST_LOST], 22, "leaves out"),
         ] {

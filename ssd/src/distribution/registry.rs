@@ -1,7 +1,7 @@
 //! The connected managers, and the status that each reported last.
 //!
-//! It is kept in memory only, because managers report again when they reconnect. If a node has two streams, the newer
-//! one counts and the older one is closed.
+//! The registry is kept in memory only, because managers report again when they reconnect. If a node has two streams,
+//! the newer one counts and the older one is closed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,36 +16,36 @@ use super::policy_check;
 use crate::metrics::Metrics;
 use crate::state::{Node, SnId, State};
 
-/// Longest text that is kept of a manager's.
+/// The maximum number of characters that are kept of a text from a manager.
 const MAX_TEXT: usize = 1024;
 
 /// Longest name of a systemd unit, and of a process.
 const MAX_UNIT: usize = 255;
 const MAX_COMM: usize = 16;
 
-/// Changes that a slow watcher may fall behind before it has to look at everything again.
+/// The number of changes by which a watcher may lag before it has to check all nodes again.
 const CHANGES: usize = 1024;
 
 /// The status that a manager reported last.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ManagerReport {
-    /// Release of the module in its kernel; empty if none is loaded.
+    /// The release of the module in the node's kernel; empty if none is loaded.
     pub module_version: String,
-    /// Policy that its kernel enforces.
+    /// The version of the policy that the node's kernel enforces.
     pub policy_version: u64,
-    /// What its kernel does with a refusal.
+    /// The mode of the node's kernel, such as `enforcing` or `permissive`; empty if no module is loaded.
     pub mode: String,
-    /// Key epoch that its kernel stamps with.
+    /// The key epoch with which the node's kernel labels packets.
     pub key_epoch: u32,
-    /// Node map that its kernel has.
+    /// The version of the node map in the node's kernel.
     pub node_map_version: u64,
-    /// Changes of the signers that its kernel has.
+    /// The version of the policy signers in the node's kernel.
     pub signers_version: u64,
-    /// Changes of the signers that the manager has.
+    /// The version of the policy signers that the manager has.
     pub known_signers_version: u64,
-    /// Why the last thing could not be applied.
+    /// Why the manager could not apply the last update.
     pub error: String,
-    /// The policy that it refused last.
+    /// The version of the policy that the node refused last.
     pub refused_policy_version: u64,
 }
 
@@ -62,13 +62,14 @@ impl From<&v1::Hello> for ManagerReport {
 }
 
 impl ManagerReport {
-    /// Whether its policy is above the highest version that this server has. Whatever the server applies under that version
-    /// later, is another one.
+    /// Whether the node's policy is above the highest version that this server has. A policy that the server later
+    /// applies under that version is a different one.
     fn is_unknown(&self, highest: u64) -> bool {
         self.policy_version > highest
     }
 
-    /// What the node knows and this server does not, whose data are then older than the node's.
+    /// Describes the policy or signers that the node has and this server lacks, which means that the server is out of
+    /// date.
     pub fn ahead(&self, state: &State) -> Option<String> {
         let policy = (self.policy_version, state.highest_policy());
         let signers = (self.known_signers_version, state.signers().version());
@@ -90,9 +91,9 @@ impl ManagerReport {
 /// Whether a node is connected, and what has happened to it since [`ManagerRegistry::take_health`] was last called.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Health {
-    /// Its manager is connected.
+    /// The node's manager is connected.
     pub is_connected: bool,
-    /// Its manager has begun to report that the module is missing.
+    /// The node's manager has begun to report that the module is missing.
     pub lost_module: bool,
     /// Connections that were still open when another one replaced them.
     pub replaced_connections: u64,
@@ -111,7 +112,7 @@ struct Live {
 }
 
 impl Live {
-    /// The fix for a node that has refused a policy and reads only older images than this server makes.
+    /// The fix to suggest for a node that has refused a policy and reads only older images than this server compiles.
     fn outdated(&self) -> Option<String> {
         let has_refused = self.report.refused_policy_version > self.report.policy_version;
         (has_refused && self.image_format < FORMAT).then(|| {
@@ -141,14 +142,14 @@ struct Shared {
     key_epochs: BTreeMap<SnId, (u32, u32)>,
 }
 
-/// How far a policy has come.
+/// The rollout progress of a policy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Connected nodes whose kernels enforce it, or a newer one of this server's.
+    /// Connected nodes whose kernels enforce the policy, or a newer one that this server has.
     pub enforcing: u32,
-    /// Connected nodes that have refused it, or keep one that this server does not have.
+    /// Connected nodes that have refused the policy, or keep one that this server does not have.
     pub refused: u32,
-    /// Connected nodes.
+    /// All connected nodes that should get the policy.
     pub expected: u32,
 }
 
@@ -160,7 +161,7 @@ impl Progress {
 }
 
 impl ManagerRegistry {
-    /// Nobody is connected yet.
+    /// Creates an empty registry.
     pub fn new(metrics: Arc<Metrics>) -> Self {
         Self {
             shared: Arc::default(),
@@ -170,7 +171,7 @@ impl ManagerRegistry {
         }
     }
 
-    /// A manager has connected. Its former session, if there still is one, is ended.
+    /// Registers a manager's new session, and ends its former session if that is still open.
     pub fn connect(&self, snid: SnId, hello: &v1::Hello, now_unix_ms: i64) -> Session {
         let ended = CancellationToken::new();
         let id = {
@@ -199,7 +200,7 @@ impl ManagerRegistry {
         }
     }
 
-    /// Counts a manager that knows more than this server.
+    /// Counts a manager that has a newer policy or newer signers than this server.
     pub fn count_ahead(&self) {
         self.metrics.managers_ahead.inc();
     }
@@ -214,7 +215,7 @@ impl ManagerRegistry {
         self.metrics.contacts_served.inc_by(contacts as u64);
     }
 
-    /// Counts what a manager does against the protocol.
+    /// Counts a manager's protocol violation.
     pub fn count_bad_input(&self, cause: &'static str) {
         self.metrics.count_bad_input(cause);
     }
@@ -250,7 +251,7 @@ impl ManagerRegistry {
         shared.nodes.get(&snid).map(|live| live.image_format)
     }
 
-    /// What the connected nodes last said.
+    /// The last report of each connected node.
     pub fn connected(&self) -> BTreeMap<SnId, ManagerReport> {
         let shared = self.shared.lock();
         let connected = shared
@@ -280,12 +281,12 @@ impl ManagerRegistry {
         std::mem::take(&mut self.shared.lock().key_epochs)
     }
 
-    /// Tells of each change of a node. Who falls behind is told so and looks at everything again.
+    /// Subscribes to the SnIDs of nodes whose status changes. A receiver that lags must check all nodes again.
     pub fn changes(&self) -> broadcast::Receiver<SnId> {
         self.changes.subscribe()
     }
 
-    /// The newest policy of members, also of those that are away by now, where that is newer than any of this state.
+    /// The newest policy version that a member has reported, even if it is offline now, if this state has none as new.
     pub fn lost_policy(&self, state: &State) -> Option<u64> {
         let shared = self.shared.lock();
         let members = state.nodes().keys();
@@ -294,7 +295,7 @@ impl ManagerRegistry {
         policy_check::lost(state.highest_policy(), versions)
     }
 
-    /// How far a policy has come, among these nodes or all. `highest`: the highest version that this server has by now.
+    /// The rollout progress of a policy among these nodes, or all. `highest` is this server's highest policy version.
     pub fn progress(&self, version: u64, highest: u64, among: Option<&BTreeSet<SnId>>) -> Progress {
         let shared = self.shared.lock();
         let mut progress = Progress::default();
@@ -322,7 +323,7 @@ impl ManagerRegistry {
         })
     }
 
-    /// A node of this state as administrators see it.
+    /// Describes a node and its live status for the API.
     pub fn describe(&self, state: &State, node: &Node) -> v1::Node {
         let live = self
             .shared
@@ -368,12 +369,12 @@ impl ManagerRegistry {
     }
 
     fn changed(&self, snid: SnId) {
-        // Without watchers there is nobody to tell.
+        // Sending fails only if there is no watcher.
         let _ = self.changes.send(snid);
     }
 }
 
-/// A manager's connection; dropped, the node is disconnected.
+/// A manager's connection. Dropping it marks the node as disconnected.
 pub struct Session {
     hub: ManagerRegistry,
     snid: SnId,
@@ -387,11 +388,11 @@ impl Session {
         &self.ended
     }
 
-    /// The manager has said something new about itself.
+    /// Records a status report from the manager.
     pub fn report(&self, state: &v1::State, now_unix_ms: i64) {
         self.update(now_unix_ms, |live| {
             live.scan = state.scan.as_ref().map(bounded);
-            // A loaded module always has a mode, and a manager that cannot reach one says why.
+            // A loaded module always has a mode, and a manager that cannot reach the module reports an error.
             let lacks_module =
                 state.mode.is_empty() && state.policy_version == 0 && !state.error.is_empty();
             live.health.lost_module |= lacks_module && !live.lacks_module;
@@ -473,7 +474,7 @@ pub(super) fn one_line(text: &str, longest: usize) -> String {
     tamed.chars().take(longest).collect()
 }
 
-/// Bounds a manager's text and takes out what could steer a terminal; line breaks stay.
+/// Truncates a manager's text, and replaces characters that could control a terminal. Line breaks stay.
 fn tame(text: &str) -> String {
     text.chars()
         .take(MAX_TEXT)

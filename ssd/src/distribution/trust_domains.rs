@@ -32,9 +32,9 @@ pub struct Published {
 /// All trust domains, encoded as the content of `TrustDomains`.
 struct Domains {
     zones: BTreeMap<u32, Arc<Zone>>,
-    /// Their messages, so that an unchanged zone keeps its CRLs.
+    /// Each zone's message, kept so that an unchanged zone keeps its CRLs.
     described: BTreeMap<u32, v1::TrustDomain>,
-    /// For other nodes, and for those that host the zone.
+    /// The encoded domains without token keys, and with them for nodes that host the zone.
     buffers: [Bytes; 2],
     /// Each zone's ScID, and where it ends in the two buffers.
     ends: Vec<(u32, [usize; 2])>,
@@ -128,12 +128,12 @@ impl Published {
 pub struct Feed {
     snid: SnId,
     published: watch::Receiver<Option<Arc<Published>>>,
-    /// What it was last sent, and for which zones.
+    /// The domains that the manager was last sent, and the zones that it hosted then.
     sent: Option<(Arc<Domains>, Option<Arc<Holder>>)>,
 }
 
 impl Feed {
-    /// For a manager that has just connected.
+    /// Creates the feed for a manager that has just connected.
     pub fn new(publisher: &Publisher, snid: SnId) -> Self {
         Self {
             snid,

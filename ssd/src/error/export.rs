@@ -6,9 +6,9 @@ use std::fmt::Display;
 #[derive(Debug, thiserror::Error)]
 #[error("`{setting}`: {problem}")]
 pub struct ExportSettingError {
-    /// The key in the table.
+    /// The key in the `[[export]]` table that names the file.
     pub setting: &'static str,
-    /// What is wrong.
+    /// What is wrong with the file.
     pub problem: String,
 }
 

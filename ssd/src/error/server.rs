@@ -13,21 +13,21 @@ use super::{ExportSettingError, StoreError};
 /// Why a server could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A file of its directory is missing or wrong.
+    /// A file in the server's directory is missing or invalid.
     #[error("server directory: {0}{cure}", cure = cure(.0))]
     File(#[from] FileError),
     /// A certificate or key is damaged.
     #[error("{}: {source}", path.display())]
     Credential {
-        /// Which file.
+        /// The file that holds the certificate or key.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The error from reading the certificate or key.
         source: PkiError,
     },
     /// Certificate, key and CA do not fit together.
     #[error("server certificate: {0}")]
     Tls(#[from] CredentialError),
-    /// It could certify nobody.
+    /// The server has no issuing CA under the cluster's root, so it could issue no certificate.
     #[error(
         "this server has no issuing CA under the cluster's root; run `ssd issuer request`, then `dsictl ca sign` on \
          the machine with the root key, then `ssd issuer install`"
@@ -39,31 +39,31 @@ pub enum StartError {
     /// An address cannot be listened on.
     #[error("cannot listen on {address}: {source}")]
     Listen {
-        /// The address.
+        /// The address that could not be bound.
         address: SocketAddr,
-        /// Why.
+        /// The error from the operating system.
         source: io::Error,
     },
-    /// The audit's file cannot be opened.
+    /// The audit file cannot be opened.
     #[error("cannot open the audit file: {0}")]
     Audit(io::Error),
     /// A file that an exporter's settings name is unusable.
     #[error("export \"{name}\": {source}")]
     Export {
-        /// The exporter.
+        /// The exporter's name.
         name: String,
         /// The setting, and what is wrong.
         source: ExportSettingError,
     },
 }
 
-/// Why a server has stopped without being told to.
+/// Why a server has stopped unexpectedly.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// Its transport has failed.
+    /// The gRPC transport has failed.
     #[error(transparent)]
     Transport(#[from] tonic::transport::Error),
-    /// Its store has failed.
+    /// The store has failed.
     #[error(transparent)]
     Store(#[from] StoreError),
 }

@@ -10,15 +10,15 @@ use crate::state::format::NEWEST;
 /// A failure of the store.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The database refused.
+    /// A database operation failed.
     #[error("store {}: {source}", path.display())]
     Database {
-        /// Its file.
+        /// The store's file.
         path: PathBuf,
-        /// Why.
+        /// The error from the database.
         source: Box<redb::Error>,
     },
-    /// The file is not what was written.
+    /// The store's file is corrupt.
     #[error(
         "store {}: the file is damaged: {fault}; if this is the cluster's only server, restore a backup with `ssd \
          restore`, otherwise remove the server with `dsictl server remove` and add another",
@@ -27,10 +27,10 @@ pub enum StoreError {
     Corrupt {
         /// The store's file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the damage.
         fault: String,
     },
-    /// A stored record makes no sense: the file is damaged, or of a newer release.
+    /// A stored record cannot be decoded: the file is damaged, or of a newer release.
     #[error(
         "store {}: record `{key}` of table `{table}` is damaged: {fault}; if this is the cluster's only server, \
          restore a backup with `ssd restore`, otherwise remove the server with `dsictl server remove` and add another",
@@ -41,9 +41,9 @@ pub enum StoreError {
         path: PathBuf,
         /// The record's table.
         table: &'static str,
-        /// The record.
+        /// The record's key.
         key: String,
-        /// What is wrong with it.
+        /// A description of the damage.
         fault: String,
     },
     /// The file was written by a newer release.
@@ -54,7 +54,7 @@ pub enum StoreError {
     Newer {
         /// The store's file.
         path: PathBuf,
-        /// Its format.
+        /// The file's format version.
         format: u32,
     },
     /// A server is not known to support a command.
@@ -63,52 +63,52 @@ pub enum StoreError {
          reachable (see `dsictl server ls`); nothing was changed"
     )]
     OldServers {
-        /// The command's format.
+        /// The store format that the command needs.
         format: u32,
     },
-    /// There is no store where one should be.
+    /// The store's file does not exist.
     #[error("store {}: not found; create one with `dsictl cluster init`", path.display())]
     Missing {
-        /// Where it should be.
+        /// The path at which the store was expected.
         path: PathBuf,
     },
-    /// There is one where none should be.
+    /// A store already exists where a new one was to be created.
     #[error("store {}: already exists; a cluster can be initialised only once", path.display())]
     Exists {
-        /// Its file.
+        /// The existing store's file.
         path: PathBuf,
     },
-    /// Its file cannot be prepared.
+    /// The store's file cannot be prepared.
     #[error("store {}: {source}", path.display())]
     File {
-        /// Its file.
+        /// The store's file.
         path: PathBuf,
-        /// Why.
+        /// The error from the operating system.
         source: io::Error,
     },
-    /// It is an arbiter's.
+    /// The store belongs to an arbiter, but the operation needs a server's.
     #[error(
         "store {}: belongs to an arbiter, which cannot read the data it stores; run this on a server (see `dsictl \
          server ls`)",
         path.display()
     )]
     Arbiter {
-        /// Its file.
+        /// The store's file.
         path: PathBuf,
     },
-    /// It is none of an arbiter's.
+    /// The store belongs to a server, but an arbiter tried to open it.
     #[error("store {}: belongs to a server, but the certificate is for an arbiter", path.display())]
     NoArbiter {
-        /// Its file.
+        /// The store's file.
         path: PathBuf,
     },
-    /// Another server leads, or none.
+    /// This server is not the leader.
     #[error(
         "this server is not the leader{}; nothing was changed",
         leader.as_ref().map(|leader| format!(" (the leader is {leader})")).unwrap_or_default()
     )]
     NotLeading {
-        /// Where the one is that does.
+        /// The leader's address, if it is known.
         leader: Option<ServerAddress>,
     },
     /// The server lost the leadership with the command in its log. Another server may have it too, and commit it.
@@ -116,13 +116,13 @@ pub enum StoreError {
         "the leader changed while the change was being replicated; check whether it took effect before you try again"
     )]
     LeaderChanged,
-    /// The other servers do not answer.
+    /// A majority of the voters does not respond.
     #[error(
         "no quorum: a majority of the voters is not responding (see `dsictl server ls`); check whether the change took \
          effect before you try again"
     )]
     NoMajority,
-    /// The store is gone, after a failure that was logged.
+    /// The store has stopped, after a failure that was logged.
     #[error("the store has stopped after a failure")]
     Stopped,
 }

@@ -31,7 +31,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(15);
 const MIN_BATCH: usize = 16;
 const MAX_BATCH: usize = 1024;
 
-/// One `[[export]]` table.
+/// The exporter for one `[[export]]` table.
 pub struct Exporter {
     config: ExportConfig,
     names: Arc<NameCache>,
@@ -52,7 +52,7 @@ impl Exporter {
     /// Creates all exporters, and checks the files that their settings name.
     ///
     /// # Errors
-    /// One of these files is unusable.
+    /// A file that the settings name is unusable.
     pub fn all(configs: &[ExportConfig], metrics: &Metrics) -> Result<Vec<Self>, StartError> {
         let names = Arc::<NameCache>::default();
         let create = |config: &ExportConfig| {
@@ -196,7 +196,7 @@ impl Exporter {
         Ok((alertmanager::current_states(&changes, current, repeat), 0))
     }
 
-    /// Returns how many of the records the receiver has refused for good.
+    /// Sends the records, and returns how many of them the receiver has rejected permanently.
     async fn deliver(
         &self,
         context: &Context,

@@ -91,7 +91,7 @@ async fn exchange(
             body.map(|it| it.to_bytes()).unwrap_or_default(),
         ))
     };
-    // Not spawned, so that a timeout closes the socket. The request reports the connection's errors.
+    // The connection is not spawned, so that a timeout closes the socket. The request reports the connection's errors.
     let drive = async {
         let _ = connection.await;
         std::future::pending().await

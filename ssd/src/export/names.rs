@@ -14,7 +14,7 @@ use crate::store::Store;
 /// The number of policy versions whose names are cached, and that one batch may load.
 const CACHED_POLICIES: usize = 4;
 
-/// The names for one batch.
+/// The cluster, node, zone and rule names that one batch of records needs.
 #[derive(Default)]
 pub(super) struct BatchNames {
     pub(super) cluster: String,

@@ -62,7 +62,7 @@ pub(super) struct Event {
     pub(super) code: &'static str,
     pub(super) unix_ms: i64,
     pub(super) severity: Severity,
-    /// The node that it is from or about; 0 means none.
+    /// The node that the event is from or about; 0 means none.
     pub(super) snid: u32,
     class: Named,
     activity: Named,
@@ -71,7 +71,7 @@ pub(super) struct Event {
 }
 
 impl Event {
-    /// `now_ms` dates the records that have no time of their own.
+    /// Maps a record to an event. `now_ms` dates the records that have no time of their own.
     pub(super) fn new(record: &Record, names: &BatchNames, now_ms: i64) -> Self {
         let mut event = match &record.content {
             Content::Stored(body @ Body::Event(it)) if topic(body) == Topic::Losses => {
@@ -126,7 +126,7 @@ impl Event {
                 line.push(c);
                 continue;
             }
-            // Such characters occur only in strings.
+            // Non-ASCII characters and DEL occur only in JSON strings, where they can be escaped.
             for unit in c.encode_utf16(&mut [0; 2]) {
                 let _ = write!(line, "\\u{unit:04x}");
             }
@@ -151,7 +151,7 @@ impl<'a> End<'a> {
         Self {
             scid,
             snid,
-            // 0 usually means that there is no socket or process, rather than the kernel.
+            // ScID 0 usually means that there is no socket or process, rather than the kernel.
             zone: (names.policy(policy_version).context(scid)).filter(|_| scid != 0),
             node: names.node(snid),
             address: "",
@@ -175,7 +175,7 @@ impl<'a> End<'a> {
         })
     }
 
-    /// The same attributes in every class. OCSF has no place for the target's process.
+    /// The attributes of this end that are the same in every event class. OCSF has no place for the target's process.
     fn details(&self) -> Value {
         json!({
             "scid": self.scid,

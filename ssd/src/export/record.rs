@@ -1,4 +1,4 @@
-//! What an exporter sends, and what the receiver made of it.
+//! The records that an exporter sends, and a receiver's rejection of them.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -11,7 +11,7 @@ const LAST_MS: i64 = i64::MAX / 1_000_000;
 
 /// One exported record.
 pub(super) struct Record {
-    /// The same in every delivery, from any server.
+    /// The record's ID, which is the same in every delivery, from any server.
     pub(super) id: String,
     pub(super) content: Content,
 }
@@ -23,14 +23,14 @@ pub(super) enum Content {
     Missed(u64, &'static str),
 }
 
-/// Records that a receiver has refused for good.
+/// Records that a receiver has rejected permanently.
 pub(super) struct Rejection {
-    /// `None` means the whole batch.
+    /// The number of rejected records; `None` means the whole batch.
     pub(super) count: Option<u64>,
     pub(super) reason: String,
 }
 
-/// The setting that selects a record.
+/// The value of the `records` setting that selects a record.
 pub(super) fn topic(body: &Body) -> Topic {
     match body {
         Body::Event(event) if event.reason == "lost" => Topic::Losses,

@@ -20,7 +20,7 @@ const FACILITY: u8 = 13;
 /// A receiver that refuses a client after the handshake may discard a batch below this size while it closes.
 const SMALL_BATCH: usize = 64 << 10;
 
-/// How long such a receiver gets to close first.
+/// How long to wait before sending a small batch, so that a receiver that refuses this client closes first.
 const REFUSAL_WAIT: Duration = Duration::from_millis(250);
 
 /// How often a closing socket is checked.

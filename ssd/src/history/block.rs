@@ -16,10 +16,11 @@ pub(super) const HEADER: usize = 34;
 /// redb gives a large value a page whose size is a power of two. This much fits into 16 KiB.
 const FLOW_BYTES: usize = (16 << 10) - 128;
 
-/// Records in a block of another kind. It is a number and not a size, so that two servers split a batch alike.
+/// The number of records in a block of events or alarms. It is a count, not a size, so that servers split a batch
+/// alike.
 const RECORDS: usize = 32;
 
-/// An empty stream that was created so long ago is forgotten.
+/// The age at which an empty stream is deleted.
 const STREAM_LIFE: Duration = Duration::from_secs(400 * 24 * 60 * 60);
 
 /// The kinds of records. Each has streams and a share of the size limit of its own.
@@ -38,7 +39,7 @@ impl Lane {
         Self::ALL[(stream & 3) as usize]
     }
 
-    /// Its share of `bytes`.
+    /// The lane's share of a size limit of `bytes`.
     pub(super) fn share(self, bytes: u64) -> u64 {
         bytes / 100 * [75, 20, 3, 2][self as usize]
     }
@@ -55,7 +56,7 @@ pub(super) fn new_streams(now_ms: i64) -> [StreamId; 4] {
     Lane::ALL.map(|lane| ((now_ms / 1000) as u64) << 32 | random & !3 | lane as u64)
 }
 
-/// Whether a stream is old enough to be forgotten once it is empty.
+/// Whether a stream is old enough to be deleted once it is empty.
 pub(super) fn is_retired(stream: StreamId, now_ms: i64) -> bool {
     (stream >> 32) + STREAM_LIFE.as_secs() < (now_ms / 1000) as u64
 }
@@ -73,10 +74,10 @@ pub(crate) struct Origin {
 pub(super) struct Header {
     /// This server has the same records in another stream, because two leaders stored the batch. Queries skip the block.
     pub(super) duplicate: bool,
-    /// The node whose share it counts against; 0 for the servers.
+    /// The node against whose share the block counts; 0 for the servers.
     pub(super) node: u32,
     pub(super) records: u32,
-    /// When the leader stored it. It never decreases within a stream.
+    /// When the leader stored the block. This never decreases within a stream.
     pub(super) stored_ms: i64,
     pub(super) origin: Origin,
 }
@@ -119,7 +120,7 @@ pub(super) fn cost(length: usize) -> u32 {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Loss {
     pub(crate) flows: u64,
-    /// Rule uses, processes and ports.
+    /// The number of lost rule uses, processes and ports.
     pub(crate) details: u64,
 }
 
@@ -138,7 +139,7 @@ impl Loss {
     }
 }
 
-/// The records of a block in their order. `None` takes a number and is not shown to readers.
+/// The records of a block in their order. A `None` uses up a record number and is not shown to readers.
 pub(super) fn records(
     lane: Lane,
     node: u32,
@@ -158,9 +159,9 @@ pub(super) fn records(
 pub(super) struct NewBlock {
     pub(super) lane: Lane,
     pub(super) header: Header,
-    /// Starts with room for the header.
+    /// The encoded block, which starts with room for the header.
     pub(super) bytes: Vec<u8>,
-    /// The same records, for subscribers.
+    /// The block's records in decoded form, for subscribers.
     pub(super) records: Vec<HistoryRecord>,
 }
 

@@ -24,9 +24,9 @@ pub(super) enum Kind {
     Began = b'b',
     /// An export position, by its name.
     Cursor = b'c',
-    /// The version is the time from which no flow has expired on any server.
+    /// The version is the time since which no flow has expired on any server.
     FlowHorizon = b'f',
-    /// The same for rule uses.
+    /// The version is the time since which no rule use has expired on any server.
     RuleHorizon = b'h',
     /// The version is the time at which a rule was last used.
     Rule = b'r',
@@ -82,7 +82,7 @@ impl Facts {
         self.by_key.get(key)
     }
 
-    /// Takes a fact unless a newer one is known. Returns whether it did.
+    /// Stores a fact unless one of at least the same rank is known. Returns whether it was stored.
     pub(super) fn merge(&mut self, fact: &HistoryFact) -> bool {
         let known = self.get(&fact.key);
         let known = known.map(|known| rank(&fact.key, known.version, &known.value));
@@ -145,7 +145,8 @@ impl Facts {
         })
     }
 
-    /// The time from which all that was reported is kept, given its kind of horizon; 0 if nothing was ever reported.
+    /// The time since which no reported flow or rule use, as `horizon` selects, has expired; 0 if none was ever
+    /// reported.
     pub(super) fn complete_since(&self, horizon: Kind) -> i64 {
         let version = |kind: Kind| Some(self.get(&kind.key(&[]))?.version);
         version(Kind::Began).map_or(0, |began| {

@@ -115,7 +115,7 @@ impl Block {
         })
     }
 
-    /// The number after its last record.
+    /// The number that follows the block's last record.
     pub(super) fn end(&self) -> u64 {
         self.first + u64::from(self.header.records)
     }
@@ -129,7 +129,7 @@ impl Block {
     }
 }
 
-/// The blocks at one moment.
+/// A consistent, read-only view of the blocks.
 pub(super) struct Snapshot {
     pub(super) heads: Heads,
     blocks: ReadOnlyTable<BlockKey, &'static [u8]>,

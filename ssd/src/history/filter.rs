@@ -4,7 +4,7 @@ use dsi_api::v1::{Flow, FlowFilter, FlowVerdict};
 
 use super::row::Row;
 
-/// Entries in one list of a filter.
+/// The maximum number of entries in one list of a filter.
 const MAX_ENTRIES: usize = 4096;
 
 /// A filter that cannot be used.

@@ -56,7 +56,7 @@ use crate::metrics::Metrics;
 /// The history's file, in the server's directory.
 pub const FILE: &str = "history.redb";
 
-/// Messages that a subscriber may be behind.
+/// The number of messages by which a subscriber may lag.
 const LIVE_QUEUE: usize = 256;
 
 /// Threads that may wait for the history at once. The Raft log needs the same pool.
@@ -66,10 +66,10 @@ const MAX_THREADS: usize = 32;
 const MAX_QUEUED: usize = 65_536;
 const EVENT_WEIGHT: usize = 8;
 
-/// How much is kept.
+/// The size and age limits of the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryLimits {
-    /// The room for records.
+    /// The maximum size of all records, in bytes.
     pub max_bytes: u64,
     /// The age at which records expire.
     pub max_age: Duration,
@@ -87,7 +87,7 @@ impl Default for HistoryLimits {
 /// Why the history cannot be read or written.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum HistoryError {
-    /// Its file is unusable for now.
+    /// The history's file is unusable for now.
     #[error("the history is unavailable: {0}")]
     Unavailable(String),
 }
@@ -102,7 +102,7 @@ pub(crate) struct Report {
     pub(crate) node: u32,
     pub(crate) origin: Origin,
     pub(crate) events: Vec<AuditEvent>,
-    /// Whether it had a flow report, even an empty one.
+    /// Whether the batch had a flow report, even an empty one.
     pub(crate) records_flows: bool,
     pub(crate) flows: Vec<Flow>,
     pub(crate) rules: Vec<RuleUse>,
@@ -125,7 +125,7 @@ struct Handle {
 impl Handle {
     fn close(&self) {
         if let Some(thread) = self.thread.lock().take() {
-            // Both fail only if the writer has panicked.
+            // The send and the join fail only if the writer has panicked.
             let _ = self.writer.send(Message::Close);
             let _ = thread.join();
         }
@@ -186,17 +186,18 @@ impl History {
         self.store_blocking(self.own_change(records))
     }
 
-    /// Each group of records as this server stores it, without those that it copies from other servers.
+    /// Subscribes to each group of records as this server stores it. Records copied from other servers are left out.
     pub fn subscribe(&self) -> broadcast::Receiver<Arc<[HistoryRecord]>> {
         self.0.shared.live.subscribe()
     }
 
-    /// Up to `max` records of all servers, from `position` on. One that two leaders stored occurs twice, with one ID.
+    /// Up to `max` records of all servers, from `position` on. A record that two leaders stored occurs twice, with one
+    /// ID.
     pub fn read(&self, position: &Position, max: usize) -> Result<Page, HistoryError> {
         self.with_snapshot(|_, snapshot| snapshot.page(&Lane::ALL, position, max, self.now_ms()))
     }
 
-    /// Like [`Self::read`], without flows. It does not move the position past any.
+    /// Like [`Self::read`], but without flows. The position in the flow streams does not move.
     pub fn read_without_flows(
         &self,
         position: &Position,
@@ -244,7 +245,7 @@ impl History {
     /// Sums up flows. Blocks.
     pub(crate) fn query(&self, query: &Query) -> Result<QueryFlowsResponse, HistoryError> {
         self.with_snapshot(|opened, snapshot| {
-            // In this order, because a rollup may be newer than the snapshot.
+            // Get the rollups before the horizon, because a rollup may be newer than the snapshot.
             let rollups = opened.rollups.suiting(&query.filter);
             let complete_since_unix_ms = opened.facts.read().complete_since(Kind::FlowHorizon);
             let (flows, omitted) = snapshot.flows(query, &rollups)?;
@@ -273,8 +274,8 @@ impl History {
         })
     }
 
-    /// Stores a manager's batch, unless it is already stored. Returns when it is on the disk, and on that of a second
-    /// server if one is keeping up.
+    /// Stores a manager's batch, unless it is already stored. Returns when the batch is on this server's disk, and on a
+    /// second server's if one is keeping up.
     pub(crate) async fn take(&self, report: &Report) -> Result<(), HistoryError> {
         let weight =
             1 + report.flows.len() + report.rules.len() + EVENT_WEIGHT * report.events.len();
@@ -356,7 +357,7 @@ impl History {
         }
     }
 
-    /// If the writer has stopped, `done` is dropped.
+    /// Queues a change for the writer. If the writer has stopped, `done` is dropped.
     fn submit(&self, change: Change, done: Done) {
         let _ = self.0.writer.send(Message::Store(Box::new(change), done));
     }

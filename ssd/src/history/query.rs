@@ -17,8 +17,8 @@ use super::row::{Key, Row, Sum};
 /// The most flows in a response, which is then under 8 MiB.
 const MAX_FLOWS: usize = 50_000;
 
-/// A table takes so many sums from any node. Beyond that it takes as many again, but only from nodes that have less than an
-/// equal share, so that a scan of one node does not hide the flows of the others.
+/// A worker's table takes this many sums from any node. Beyond that it takes as many again, but only from nodes that
+/// have less than an equal share, so that a scan of one node does not hide the flows of the others.
 const SUMS: usize = 114_000;
 
 const WORKERS: usize = 2;
@@ -44,7 +44,7 @@ struct Sums {
     table: HashMap<(Key, u32), (Sum, u64)>,
     /// How many sums each node has started.
     started: HashMap<u32, usize>,
-    /// Rows that match.
+    /// The number of rows that match the filter.
     matched: u64,
 }
 
@@ -83,7 +83,7 @@ impl Sums {
         }
     }
 
-    /// Adds a parcel, or what belongs to this worker of a rollup.
+    /// Adds a parcel of blocks, or this worker's share of a rollup.
     fn work(&mut self, query: &Query, worker: usize, work: Work<'_>) {
         match work {
             Work::Blocks(blocks) => {
@@ -113,7 +113,7 @@ fn worker_of(node: u32) -> usize {
     node as usize % WORKERS
 }
 
-/// The way to a worker. A worker that is gone has panicked, which joining it reports.
+/// The queue to a worker. A closed queue means that the worker has panicked, which joining it reports.
 struct Queue<'a> {
     sender: mpsc::SyncSender<Work<'a>>,
     parcel: Vec<Block>,
@@ -122,7 +122,7 @@ struct Queue<'a> {
 
 impl Queue<'_> {
     fn push(&mut self, block: Block) -> bool {
-        // A small block keeps a whole page in memory.
+        // Give each block a minimum weight, because even a small one keeps a whole page in memory.
         self.rows += block.header.records.max(PARCEL / 64);
         self.parcel.push(block);
         self.rows < PARCEL || self.flush()

@@ -58,7 +58,7 @@ impl Snapshot {
             next: position.clone(),
             ..Page::default()
         };
-        // A stream that is unknown here may not have been copied yet.
+        // Keep the position in an unknown stream unless it is retired: the stream may not have been copied yet.
         (page.next.0).retain(|stream, _| {
             self.heads.contains_key(stream) || !block::is_retired(*stream, now_ms)
         });
@@ -107,7 +107,7 @@ impl Snapshot {
 
     /// The newest event with this ID.
     pub(super) fn event(&self, id: &str) -> Result<Option<AuditEvent>, Error> {
-        // A node's IDs start with its SnID.
+        // The IDs of a node's events start with its SnID.
         let node: Option<u32> = id.split('-').next().and_then(|snid| snid.parse().ok());
         let mut found = None;
         self.visit(Lane::Events, i64::MIN, |block| {

@@ -16,7 +16,7 @@ const POLL: Duration = Duration::from_secs(3);
 /// How long an acknowledgement waits for a second server.
 pub(super) const SECOND_COPY: Duration = Duration::from_secs(2);
 
-/// A response takes no further block once its blocks have so many bytes. The same holds for its facts.
+/// A response takes no further block once its blocks have this many bytes. The same holds for its facts.
 const RESPONSE_BYTES: usize = 1 << 20;
 
 /// What other servers have of this server's streams.
@@ -24,7 +24,7 @@ const RESPONSE_BYTES: usize = 1 << 20;
 pub(super) struct Copies {
     /// The highest heads that any server has pulled from. Empty until one pulls.
     heads: Heads,
-    /// The heads that no server reached in time. Nothing waits until one has reached them.
+    /// The heads that no server copied in time. Acknowledgements do not wait until a server has reached them.
     missed: Heads,
 }
 
@@ -39,7 +39,7 @@ impl Copies {
 /// How far this server has copied another one's facts.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Progress {
-    /// This server's run. A new one may have a new file.
+    /// Identifies this server's current opening of its history file. After a reopening, the file may be a new one.
     own_run: u64,
     run: u64,
     change: u64,
@@ -77,7 +77,7 @@ impl History {
         {
             return Ok(response);
         }
-        // By now the caller may have the other servers' new blocks from those servers.
+        // Send only this server's own streams: by now the caller may have the others' new blocks from those servers.
         self.blocking(move |history| {
             history.with_snapshot(|opened, snapshot| {
                 let is_own = |stream| opened.streams.contains(&stream);
@@ -97,7 +97,7 @@ impl History {
         });
     }
 
-    /// What the caller lacks of the facts and of the selected streams.
+    /// The facts, and the blocks of the selected streams, that the calling server lacks.
     fn lacking(
         &self,
         opened: &Opened,
@@ -146,7 +146,7 @@ impl History {
         Ok(response)
     }
 
-    /// The next request to a server.
+    /// Builds the next pull request for another server.
     pub(crate) async fn pull_request(
         &self,
         progress: &mut Progress,

@@ -17,16 +17,16 @@ use super::row::{Key, Row, Sum};
 /// Record numbers in a span. A block belongs to the span of its first record.
 pub(super) const SPAN: u64 = if cfg!(test) { 1 << 12 } else { 1 << 20 };
 
-/// The newest span's rollup is extended when so many records are not in it.
+/// The newest span's rollup is extended once it lacks this many records.
 const STEP: u64 = SPAN / 4;
 
 /// A span with more different flows gets no rollup, which would save little. This many fit a hash table of `SPAN / 4` slots.
 const MAX_SUMS: usize = SPAN as usize / 32 * 7;
 
-/// The sums in all rollups, 96 MiB. Older spans go without.
+/// The maximum number of sums in all rollups, which take 96 MiB. Older spans get no rollup.
 const BUDGET: usize = (96 << 20) / size_of::<Entry>();
 
-/// Equal flows of one node.
+/// The sum of one node's equal flows.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Entry {
     pub(super) row: Row,
@@ -36,15 +36,15 @@ pub(super) struct Entry {
 
 #[derive(Debug)]
 pub(super) struct Rollup {
-    /// It covers the span's blocks that start below this number.
+    /// The rollup covers the span's blocks that start below this record number.
     pub(super) end: u64,
     pub(super) entries: Vec<Entry>,
-    /// A period that starts no later than the first of these, and ends no earlier than the second, includes every record.
+    /// A query includes all records if it starts no later than the first time, and ends no earlier than the second.
     period: (i64, i64),
 }
 
 impl Rollup {
-    /// Whether it can stand for its blocks: sums cannot be split by time.
+    /// Whether the rollup can replace its blocks for this filter. Sums cannot be split by time.
     fn suits(&self, filter: &Filter) -> bool {
         filter.since_ms <= self.period.0 && filter.until_ms >= self.period.1
     }
@@ -95,12 +95,12 @@ impl Rollup {
 /// The rollups that one query uses, by stream and start of the span.
 pub(super) type Suiting = BTreeMap<BlockKey, Arc<Rollup>>;
 
-/// By stream and start of the span. `None` marks a span that gets no rollup.
+/// The rollups, by stream and start of the span. `None` marks a span that gets no rollup.
 #[derive(Debug, Default)]
 pub(super) struct Rollups(RwLock<BTreeMap<BlockKey, Option<Arc<Rollup>>>>);
 
 impl Rollups {
-    /// Those that a query with this filter can use.
+    /// The rollups that a query with this filter can use.
     pub(super) fn suiting(&self, filter: &Filter) -> Suiting {
         let spans = self.0.read();
         let built = spans.iter();

@@ -11,16 +11,17 @@ const ADDRESS: usize = 16;
 /// The most bytes that a row takes.
 pub(super) const MAX_ROW: usize = FIXED + ADDRESS;
 
-/// Bits of the second word.
+/// Bit masks for the second word of a row.
 const REPLY: u64 = 1 << 60;
 const MULTICAST: u64 = 1 << 61;
 const HAS_ADDRESS: u64 = 1 << 62;
 const NODES: u64 = 0xffff_ffff;
 
-/// Bits of the fourth word.
+/// The bit mask of the client port in the fourth word of a row.
 const CLIENT_PORT: u64 = 0xffff << 32;
 
-/// The reason codes are 0 for none, this for one that this release does not know, and otherwise the netlink number plus one.
+/// The code of a reason that this release does not know. 0 means no reason; other codes are the netlink number plus
+/// one.
 const UNKNOWN_REASON: u64 = 0xff;
 
 /// Times have 48 bits.

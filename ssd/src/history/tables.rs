@@ -19,7 +19,7 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    /// That of each lane.
+    /// Loads the usage of each lane from the index.
     pub(super) fn load(
         index: &impl ReadableTable<IndexKey, (u32, u32)>,
     ) -> Result<[Self; 4], Error> {
@@ -41,7 +41,7 @@ impl Usage {
         *self.by_node.entry(node).or_default() -= u64::from(cost);
     }
 
-    /// How much each node must give up for all to fit into `room`. The largest consumers are cut to one level.
+    /// How many bytes each node must give up for all to fit into `room`. The largest consumers are cut to one level.
     fn excess(&self, mut room: u64) -> BTreeMap<u32, u64> {
         let mut nodes: Vec<_> = self.by_node.iter().collect();
         nodes.sort_unstable_by_key(|(_, used)| **used);
@@ -184,8 +184,8 @@ impl<'a> Tables<'a> {
         Ok(records)
     }
 
-    /// Brings each lane that exceeds its share of `limit` down to 95 % of it, with the oldest blocks of the nodes that
-    /// use the most.
+    /// Brings each lane that exceeds its share of `limit` down to 95 % of that share, by removing the oldest blocks of
+    /// the nodes that use the most.
     pub(super) fn evict(&mut self, limit: u64) -> Result<(), Error> {
         for lane in Lane::ALL {
             let (usage, share) = (&self.usage[lane as usize], lane.share(limit));

@@ -24,7 +24,7 @@ use crate::metrics::Metrics;
 /// The shortest time between two commits. It leaves the disk to the Raft log.
 const PACE: Duration = Duration::from_millis(20);
 
-/// A group takes no further job once it has so many records.
+/// A commit group takes no further job once it has this many records.
 const GROUP: usize = 32_768;
 
 /// Records in one message to subscribers.
@@ -36,16 +36,16 @@ const EXPIRY: Duration = Duration::from_secs(60);
 /// The pause between attempts to open the file.
 pub(crate) const RETRY: Duration = Duration::from_secs(1);
 
-/// What is stored together or not at all.
+/// A change to the history that is stored atomically.
 #[derive(Default)]
 pub(super) struct Change {
-    /// For this server's streams.
+    /// New blocks for this server's streams.
     pub(super) blocks: Vec<NewBlock>,
     /// Facts that are stored if they are newer than the known ones.
     pub(super) merged: Vec<HistoryFact>,
     /// Facts that replace the known ones.
     pub(super) replaced: Vec<HistoryFact>,
-    /// From another server, with the run that asked for it. It may not fit the file of another run.
+    /// Data pulled from another server, with the run that asked for it. It may not fit the file of another run.
     pub(super) copied: Option<(u64, PullResponse)>,
 }
 
@@ -69,7 +69,7 @@ pub(super) struct Opened {
 }
 
 impl Opened {
-    /// Differs each time that a file is opened.
+    /// An ID that differs each time that a file is opened.
     pub(super) fn run(&self) -> u64 {
         self.streams[0]
     }
@@ -188,7 +188,7 @@ impl Writer {
         built.map_err(|error| self.fail(&error)).unwrap_or(false)
     }
 
-    /// The file, which is opened if it is closed.
+    /// Returns the open file, and opens it first if it is closed.
     fn opened(&mut self) -> Result<Arc<Opened>, HistoryError> {
         let current = self.shared.file.read().clone();
         if current.is_ok() || Instant::now() < self.next_open {

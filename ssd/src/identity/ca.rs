@@ -22,18 +22,19 @@ use crate::error::StartError;
 /// The server's certificate authorities and its own credentials.
 #[derive(Debug)]
 pub struct Ca {
-    /// The CA that the cluster was founded with. When it is retired, its key still seals what an arbiter keeps.
+    /// The CA that the cluster was founded with. Even after it is retired, its key seals the data that an arbiter
+    /// stores.
     pub founding: Authority,
     issuing: Option<Authority>,
-    /// The server's own.
+    /// The server's own certificate, key and trusted roots.
     pub credentials: Credentials,
 }
 
-/// The [`Ca`] of a server that runs.
+/// A receiver of a running server's current [`Ca`].
 pub type Current = watch::Receiver<Arc<Ca>>;
 
 impl Ca {
-    /// Reads that of a server's directory.
+    /// Reads the CAs and credentials from a server's directory.
     ///
     /// # Errors
     /// A file is missing or damaged, or the CA is under a root that the cluster does not have.
@@ -51,12 +52,12 @@ impl Ca {
         }
     }
 
-    /// Who certifies.
+    /// The CA that issues certificates: the server's issuing CA, or else the founding CA.
     pub fn issuer(&self) -> &Authority {
         self.issuing.as_ref().unwrap_or(&self.founding)
     }
 
-    /// The root that it is under.
+    /// The root under which this server issues certificates.
     pub fn root(&self) -> Option<RootId> {
         RootId::of(self.issuer().certificate_der()).ok()
     }
@@ -65,7 +66,7 @@ impl Ca {
         self.root().is_some_and(|root| root.is_among(roots_der))
     }
 
-    /// What everybody is told of the roots: nothing, unless this server has those that were decided.
+    /// The roots to announce to clients: none, unless this server already uses the `decided` roots of the state.
     pub fn roots(&self, decided: &[u8]) -> v1::Roots {
         let ca_der = self.credentials.roots_der.clone();
         if ca_der != decided {
@@ -77,7 +78,7 @@ impl Ca {
         }
     }
 
-    /// Gives the server another certificate, if its own ends soon or is under another root than its CA.
+    /// Renews the server's certificate if it expires soon, or is under a different root than the issuing CA.
     pub(crate) fn renew(&mut self, directory: &Path, clock: &Clock) -> Result<(), StartError> {
         let own = &self.credentials.own;
         if !self.credentials.is_due(clock) && RootId::of(&own.certificate_der).ok() == self.root() {
@@ -92,7 +93,7 @@ impl Ca {
         Ok(())
     }
 
-    /// Tells two apart.
+    /// The roots, the server's certificate and the issuer's certificate, for detecting a change.
     pub(crate) fn certificates(&self) -> [&[u8]; 3] {
         let Credentials { roots_der, own, .. } = &self.credentials;
         [
@@ -114,7 +115,7 @@ fn issuing(directory: &Path) -> Result<Authority, StartError> {
     read().map_err(damaged(directory, config::ISSUER))
 }
 
-/// Another certificate for the server's key.
+/// Issues a new certificate for the server's existing key.
 fn certify(by: &Authority, server: &Credentials, now: SystemTime) -> Result<Vec<u8>, PkiError> {
     let der = &server.own.certificate_der;
     by.issue_server(
@@ -125,12 +126,12 @@ fn certify(by: &Authority, server: &Credentials, now: SystemTime) -> Result<Vec<
     )
 }
 
-/// Asks for an issuing CA of this server's own: a signing request, PEM. Asked again, it is for the same key.
+/// Creates a signing request, in PEM, for this server's own issuing CA. A repeated call uses the same key.
 ///
 /// # Errors
-/// It is no server's directory, or cannot be written.
+/// The directory is not a server's, or cannot be written.
 pub fn request(directory: &Path) -> Result<String, StartError> {
-    // An arbiter has none.
+    // Fail on an arbiter, which has no CA key.
     credentials::key(directory, config::CA_KEY)?;
     let failed = damaged(directory, config::NEXT_ISSUER);
     let key = match credentials::if_there(credentials::key(directory, config::NEXT_ISSUER))? {
@@ -147,30 +148,30 @@ pub fn request(directory: &Path) -> Result<String, StartError> {
     key.issuer_request().map_err(failed)
 }
 
-/// Why an issuing CA was not taken.
+/// Why an issuing CA could not be installed.
 #[derive(Debug, thiserror::Error)]
 pub enum InstallError {
     /// The server's directory is not usable.
     #[error(transparent)]
     Directory(#[from] StartError),
-    /// No key waits.
+    /// No key is waiting for a certificate.
     #[error(
         "no issuing CA request is pending: none was made, or its certificate is already installed; create one with \
          `ssd issuer request`"
     )]
     NotAsked,
-    /// The cluster does not move to its root.
+    /// The CA is not under the cluster's newest root.
     #[error(
         "the issuing CA is under root {0}, which is not the newest root known to this server; run `dsictl ca add` \
          first, while this server is running"
     )]
     OtherRoot(RootId),
-    /// What it certifies would not be believed.
+    /// The certificates that the CA issues would not pass verification.
     #[error("cannot use the issuing CA: {0}; check that it was signed from this server's request")]
     Unusable(#[from] PkiError),
 }
 
-/// Takes a root's answer to [`request`].
+/// Installs the issuing CA's certificate, which a root has signed in answer to [`request`].
 ///
 /// # Errors
 /// See [`InstallError`]; the server keeps the CA that it had.
@@ -190,12 +191,13 @@ pub fn install(directory: &Path, certificate_pem: &[u8]) -> Result<(), InstallEr
     let both = Zeroizing::new([issuer.key().to_pem().as_str(), &certificate].concat());
     let written = secrets::write(&directory.join(config::ISSUER), both.as_bytes());
     written.map_err(StartError::from)?;
-    // Left over, it would be certified once more by the next root.
+    // Remove the pending key, or the next request would have the same key certified again by the next root.
     let removed = files::remove(&directory.join(config::NEXT_ISSUER));
     Ok(removed.map_err(StartError::from)?)
 }
 
-/// Whether roots come after those that are believed. A server that is told the log from its beginning passes some that are retired.
+/// Whether the `decided` roots follow on from the trusted ones. A server that replays the Raft log from its beginning
+/// passes roots that are already retired.
 pub(crate) fn follows(decided: &[u8], believed: &[u8]) -> bool {
     dsi_pki::split(decided).is_ok_and(|roots| dsi_pki::overlap(&roots[0], believed))
 }

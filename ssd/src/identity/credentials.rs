@@ -1,7 +1,7 @@
 //! The certificate, key and trusted roots of a server or an arbiter, as files in its directory.
 //!
-//! They change while it runs. Existing connections stay open, and new ones in both directions use the newest
-//! credentials.
+//! The credentials change while the server runs. Existing connections stay open, and new ones in both directions use
+//! the newest credentials.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,13 +19,13 @@ use crate::config;
 use crate::error::StartError;
 use crate::state::servers::Server;
 
-/// A server renews its certificate from so long before it expires.
+/// How long before its certificate expires a server renews it.
 const RENEWAL: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
-/// How often the clock is looked at: a timer stands still while the machine sleeps.
+/// How often to poll the wall clock, because timers stop while the machine sleeps.
 pub const LOOK: Duration = Duration::from_secs(5);
 
-/// Says which file is damaged.
+/// Returns a function that turns a PKI error into an error that names the damaged file.
 pub(crate) fn damaged(directory: &Path, name: &str) -> impl Fn(PkiError) -> StartError {
     move |source| StartError::Credential {
         path: directory.join(name),
@@ -33,7 +33,7 @@ pub(crate) fn damaged(directory: &Path, name: &str) -> impl Fn(PkiError) -> Star
     }
 }
 
-/// None of a file that is not there.
+/// Turns the error for a missing file into `None`.
 pub(crate) fn if_there<T>(read: Result<T, StartError>) -> Result<Option<T>, StartError> {
     match read {
         Err(StartError::File(error)) if error.is_not_found() => Ok(None),
@@ -61,7 +61,7 @@ pub(crate) fn key(directory: &Path, name: &str) -> Result<PrivateKey, StartError
     PrivateKey::from_pem(&secret(directory, name)?).map_err(damaged(directory, name))
 }
 
-/// The roots that are believed there.
+/// Reads the trusted roots from a server's directory. Without a file of roots, the founding CA is the root.
 pub(crate) fn roots(directory: &Path) -> Result<Vec<u8>, StartError> {
     if_there(chain(directory, config::ROOTS))?.map_or_else(|| chain(directory, config::CA), Ok)
 }
@@ -71,14 +71,14 @@ pub(crate) fn roots(directory: &Path) -> Result<Vec<u8>, StartError> {
 pub struct Credentials {
     /// The cluster's roots.
     pub roots_der: Vec<u8>,
-    /// Its certificate and key.
+    /// The certificate and key of this server or arbiter.
     pub own: OwnCredentials,
-    /// Its last certificate under the root before, for who knows no other yet.
+    /// The last certificate under the previous root, for peers that do not trust the new root yet.
     former_der: Option<Vec<u8>>,
 }
 
 impl Credentials {
-    /// Reads those of a directory.
+    /// Reads the credentials from a server's or an arbiter's directory.
     pub fn read(directory: &Path) -> Result<Self, StartError> {
         Ok(Self {
             own: OwnCredentials {
@@ -90,7 +90,7 @@ impl Credentials {
         })
     }
 
-    /// Believes these roots from now on.
+    /// Saves these roots and trusts them from now on.
     pub(crate) fn believe(&mut self, directory: &Path, roots_der: &[u8]) -> Result<(), FileError> {
         if self.roots_der != roots_der {
             write_chain(directory, config::ROOTS, roots_der)?;
@@ -100,7 +100,7 @@ impl Credentials {
         Ok(())
     }
 
-    /// Takes another certificate for the same key.
+    /// Saves and uses a new certificate for the same key.
     pub(crate) fn replace(
         &mut self,
         directory: &Path,
@@ -117,7 +117,7 @@ impl Credentials {
         Ok(())
     }
 
-    /// For who answers, and for who calls the other servers.
+    /// The TLS configurations for accepting connections, and for connecting to the other servers.
     pub fn configs(
         &self,
         clock: &Clock,
@@ -147,7 +147,7 @@ impl Credentials {
     }
 }
 
-/// The name of the arbiter whose directory it is; none if it is a server's, or none.
+/// The name of the arbiter that owns this directory; `None` if it is a server's directory, or unreadable.
 pub fn arbiter(directory: &Path) -> Option<String> {
     let certificate = chain(directory, config::SERVER).ok()?;
     match Identity::of_certificate(&certificate).ok()?.role {
@@ -156,7 +156,7 @@ pub fn arbiter(directory: &Path) -> Option<String> {
     }
 }
 
-/// Who this server is, by its certificate.
+/// This server's name and address, according to its certificate.
 pub fn describe(own: &OwnCredentials, port: u16) -> Option<Server> {
     let port = match port {
         0 => dsi_api::DEFAULT_PORT,

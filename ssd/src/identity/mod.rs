@@ -1,4 +1,4 @@
-//! The server's own credentials, the CA that issues everybody else's, and the zones' identities.
+//! The server's own credentials, the CA that issues all other certificates, and the zones' identities.
 
 pub mod ca;
 pub mod credentials;

@@ -17,11 +17,11 @@ pub fn named(document: &Dsp) -> Vec<(u32, String)> {
     zones
 }
 
-/// Those of the [`named`] zones that may ask for an identity on some node and in some phase, at `time` in seconds since
-/// 1970. `named` is called only if the image permits this to any zone.
+/// The [`named`] zones that may ask for an identity on some node and in some phase, at `time` in seconds since 1970.
+/// `named` is called only if the image permits this to any zone.
 ///
 /// # Errors
-/// That of `named`.
+/// The error that `named` returns.
 pub fn eligible<E>(
     image: &Image<'_>,
     time: u64,
@@ -34,7 +34,7 @@ pub fn eligible<E>(
             !decision.is_refusal() || decision.reason == Reason::NotHosted
         })
     };
-    // Without such an entry, only the policy's default can permit it.
+    // Collect the zones that have a relevant rule. For the others, only the policy's default can permit an identity.
     let processes = image.entries::<ProcessEntry>();
     let processes = processes.filter(|it| it.target == ScId::DEFAULT);
     let paths = image.entries::<UnixEntry>();
@@ -54,7 +54,7 @@ pub fn eligible<E>(
     Ok(zones)
 }
 
-/// Those of `scids` whose identities a node may issue, at the policy's moment.
+/// The zones among `scids` whose identities a node may issue, in the phase and at the time for which `policy` is set.
 pub fn hosted(policy: &Policy<'_>, scids: impl Iterator<Item = u32>, snid: u32) -> Vec<u32> {
     let Some(node) = SnId::node(snid) else {
         return Vec::new();

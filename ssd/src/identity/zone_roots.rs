@@ -73,7 +73,7 @@ pub fn describe(
         ..v1::TrustDomain::default()
     };
     for root in zone.roots() {
-        // Nothing that a withdrawn CA has signed counts, whatever time it claims.
+        // Date the revocation at the CA's issue, so that nothing it has signed is valid, whatever time it claims.
         let entry = |ca: &NodeCa| {
             let issued = Duration::from_secs(ca.issued.try_into().unwrap_or_default());
             (ca.serial, SystemTime::UNIX_EPOCH + issued)

@@ -1,5 +1,5 @@
-//! The simulated managers. They say what a real one says whose kernel takes all that it is given, and keep once what is the
-//! same for all of them.
+//! The simulated managers. Each sends what a real manager would if its kernel accepted every update. Data that is the
+//! same for all managers is stored once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,10 +24,10 @@ use super::peers::{Inflated, Peers, View};
 use super::stream::Incoming;
 use super::{Failure, synthetic};
 
-/// The shortest and the longest pause of a manager that has lost its server, as `smd` has them.
+/// The shortest and the longest reconnect delay of a manager, the same as in `smd`.
 const PAUSE: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(30)];
 
-/// What a server says, without what a simulated manager has no use for.
+/// A message from the server, without the fields that a simulated manager does not read.
 #[derive(Clone, PartialEq, prost::Message)]
 struct ToManager {
     #[prost(message, optional, tag = "1")]
@@ -46,10 +46,10 @@ struct Versioned {
     version: u64,
 }
 
-/// What came of a delta, once for all.
+/// A delta and the policy built from it, computed once for all managers.
 type Made = Arc<OnceCell<(PolicyDelta, Arc<PolicyBundle>)>>;
 
-/// All simulated managers. Dropped, they are gone.
+/// All simulated managers. Dropping the fleet stops them.
 pub struct Fleet {
     shared: Arc<Shared>,
     /// How many nodes each manager knows, once it has the keys that it needs.
@@ -60,20 +60,20 @@ pub struct Fleet {
 struct Shared {
     profile: Profile,
     signers: Signers,
-    /// What all have before they begin.
+    /// The policy that all managers start with.
     first: Arc<PolicyBundle>,
     made: Mutex<BTreeMap<u64, Made>>,
     inflated: Inflated,
     /// How long each request for contacts took.
     waits: Mutex<Vec<Duration>>,
-    /// When each manager had made a policy from its delta.
+    /// The time at which each manager had built a policy from its delta.
     taken: Mutex<Vec<Instant>>,
-    /// What should not have been.
+    /// The errors that the managers found in the server's messages.
     faults: Mutex<Vec<String>>,
 }
 
 impl Fleet {
-    /// Nobody runs yet.
+    /// Creates a fleet without any running manager.
     pub fn new(profile: &Profile, anchor_der: Vec<u8>, in_force: PolicyBundle) -> Self {
         Self {
             shared: Arc::new(Shared {
@@ -91,7 +91,7 @@ impl Fleet {
         }
     }
 
-    /// Starts a node's manager, in a cluster of so many nodes.
+    /// Starts a node's manager. `nodes` is the size of the cluster.
     pub fn start(&mut self, member: &Member, nodes: u32) -> Result<(), Failure> {
         let credentials = ClientCredentials {
             ca_der: self.shared.profile.credentials.ca_der.clone(),
@@ -113,7 +113,7 @@ impl Fleet {
         Ok(())
     }
 
-    /// How many managers are connected and know so many nodes.
+    /// The number of connected managers whose node map has exactly `nodes` nodes.
     pub fn knowing(&self, nodes: usize) -> usize {
         let known = self.known.iter();
         known
@@ -128,14 +128,14 @@ impl Fleet {
         waits
     }
 
-    /// When half of the managers had the policy that they were sent as a delta since the last call.
+    /// The time at which half of the managers had built the policy from a delta. Covers the deltas since the last call.
     pub fn half_had_policy(&self) -> Result<Instant, Failure> {
         let taken = std::mem::take(&mut *self.shared.taken.lock());
         let half = taken.get(self.known.len() / 2);
         Ok(*half.ok_or("most managers were sent no delta")?)
     }
 
-    /// Whether all that the managers were told made sense.
+    /// Fails if any manager received an invalid message.
     pub fn check(&self) -> Result<(), Failure> {
         match self.shared.faults.lock().first() {
             Some(fault) => Err(fault.clone().into()),
@@ -145,7 +145,8 @@ impl Fleet {
 }
 
 impl Shared {
-    /// Makes a delta's policy and verifies it, as each manager does on a machine of its own; here the first one does it for all.
+    /// Builds and verifies the policy of a delta. Each real manager does this on its own machine; here the first
+    /// manager does it for all.
     async fn make(&self, delta: PolicyDelta) -> Result<u64, Failure> {
         let version = delta.version;
         let made = self.made.lock().entry(version).or_default().clone();
@@ -175,7 +176,7 @@ impl Shared {
     }
 }
 
-/// One manager.
+/// One simulated manager.
 struct Manager {
     shared: Arc<Shared>,
     credentials: ClientCredentials,
@@ -190,7 +191,7 @@ async fn run(mut manager: Manager) {
     loop {
         match manager.serve(&mut pause).await {
             Ok(()) => {}
-            // While the server starts.
+            // Expected while the server starts.
             Err(Lost::Unreachable) => {}
             Err(Lost::Fault(fault)) => manager.shared.faults.lock().push(fault.to_string()),
         }
@@ -200,7 +201,7 @@ async fn run(mut manager: Manager) {
     }
 }
 
-/// Why a connection is over.
+/// Why a connection ended.
 enum Lost {
     Unreachable,
     Fault(Failure),
@@ -213,7 +214,7 @@ impl From<Failure> for Lost {
 }
 
 impl Manager {
-    /// One connection, from the search for the leader to its end.
+    /// Finds the leader, connects, and handles its messages until the connection ends.
     async fn serve(&mut self, pause: &mut Duration) -> Result<(), Lost> {
         let servers = &self.shared.profile.cluster.servers;
         let leader = servers::connect(servers, &self.credentials).await;
@@ -290,7 +291,7 @@ impl Manager {
                     say(from_manager::Body::Heartbeat(heartbeat)).await?;
                     continue;
                 }
-                // The answer to events, of which there are none, or something newer.
+                // An audit acknowledgement (simulated managers send no events), or a newer kind of message.
                 _ => continue,
             }
             state.policy_version = self.policy;

@@ -31,10 +31,10 @@ pub struct Workload {
     pub addresses: bool,
 }
 
-/// What is measured.
+/// The parameters of a flow benchmark.
 #[derive(Clone, Debug)]
 pub struct FlowLoad {
-    /// The server's program.
+    /// The path of the `ssd` binary.
     pub ssd: PathBuf,
     /// An empty directory for the cluster.
     pub directory: PathBuf,
@@ -42,7 +42,7 @@ pub struct FlowLoad {
     pub pair: bool,
     /// Records of all nodes together.
     pub records: u32,
-    /// What they are.
+    /// The shape of the records.
     pub workload: Workload,
 }
 
@@ -103,7 +103,7 @@ impl Manager {
             outgoing,
             incoming,
         };
-        // Its node map is not part of the measurement.
+        // The first acknowledgement follows the node map, which is not part of the measurement.
         manager.report(1, Vec::new()).await?;
         Ok(manager)
     }
@@ -173,7 +173,7 @@ pub async fn measure_flows(load: &FlowLoad) -> Result<Vec<Figure>, Failure> {
     }
     server.stop().await?;
     for name in ["server", "second"].iter().take(1 + usize::from(load.pair)) {
-        // Nothing is to expire.
+        // No history must expire during the run.
         let settings = format!("[history]\nmax_bytes = {}\n", 1_u64 << 40);
         std::fs::write(directory.join(name).join(ssd::config::CONFIG), settings)?;
     }

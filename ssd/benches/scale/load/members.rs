@@ -1,4 +1,4 @@
-//! The nodes of the cluster: how they join, and who they are, kept beside the cluster for the next run.
+//! The nodes of the benchmark cluster: their enrolment, and their credentials, which are saved for the next run.
 
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -22,11 +22,11 @@ const JOINING: usize = 32;
 /// A node that has joined.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Member {
-    /// Its node.
+    /// The node's SnID.
     pub snid: u32,
-    /// PEM.
+    /// The manager's certificate, in PEM.
     pub certificate: String,
-    /// PEM.
+    /// The manager's private key, in PEM.
     pub key: String,
 }
 
@@ -43,9 +43,9 @@ impl Member {
 /// All nodes of a cluster.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Members {
-    /// Those that have a manager.
+    /// The nodes that have a manager.
     managed: Vec<Member>,
-    /// The number of the others.
+    /// The number of nodes without a manager.
     offline: usize,
 }
 
@@ -54,7 +54,7 @@ impl Members {
         directory.join("members.json")
     }
 
-    /// Those of a cluster; none if it is new.
+    /// Loads the nodes of a cluster. A new cluster has none.
     pub fn load(directory: &Path) -> Result<Self, Failure> {
         match std::fs::read(Self::path(directory)) {
             Ok(text) => Ok(serde_json::from_slice(&text)?),
@@ -62,17 +62,17 @@ impl Members {
         }
     }
 
-    /// How many there are.
+    /// The number of nodes, with or without a manager.
     pub fn len(&self) -> usize {
         self.managed.len() + self.offline
     }
 
-    /// Some of them.
+    /// The first `count` nodes that have a manager.
     pub fn first(&self, count: usize) -> impl Iterator<Item = &Member> {
         self.managed.iter().take(count)
     }
 
-    /// Has nodes join until there are so many, each with a token of its own, as real ones do.
+    /// Enrols nodes until the cluster has `count`. Each uses its own join token, as real nodes do.
     pub async fn join(
         &mut self,
         profile: &Profile,
@@ -95,7 +95,7 @@ impl Members {
         self.save(directory)
     }
 
-    /// Adds so many nodes to the store of a stopped server, and makes certificates for the first `managers`.
+    /// Adds `count` nodes to the store of a stopped server, and issues certificates for the first `managers`.
     pub fn fill(&mut self, directory: &Path, count: u32, managers: u32) -> Result<(), Failure> {
         let cluster = Profile::load(&directory.join("admin"))?.cluster.uuid;
         let ca = Ca::read(&directory.join("server"))?;

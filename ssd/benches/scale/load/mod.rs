@@ -1,7 +1,7 @@
 //! A load on a real `ssd`: many simulated managers, each with a certificate and a connection of its own, and without a kernel.
 //!
-//! It must never report a figure of something that did not happen: the server itself says that all managers are connected,
-//! and that all enforce a policy.
+//! The benchmark must never report a figure for something that did not happen, so it relies on the server's own report
+//! that all managers are connected and enforce a policy.
 
 mod fleet;
 pub mod flows;
@@ -26,48 +26,48 @@ use members::Members;
 use policy::{Author, Reached};
 use server::{Server, Usage, on_loopback};
 
-/// What stands in the way of a measurement.
+/// An error that aborts a measurement.
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// How long anything may take before a run is given up.
+/// The timeout of every wait in a run.
 const PATIENCE: Duration = Duration::from_secs(1800);
 
-/// How often is looked whether something has come about.
+/// The polling interval of every wait.
 const LOOK: Duration = Duration::from_millis(5);
 
 /// The last nodes of a cluster join with tokens. The others are written into its store.
 const JOINS: u32 = 32;
 
-/// Rules that a change of the policy changes.
+/// The number of rules that differ between consecutive policies.
 pub const CHANGED: u32 = 10;
 
-/// What is measured.
+/// The parameters of a scale benchmark.
 #[derive(Clone, Debug)]
 pub struct Load {
-    /// The server's program.
+    /// The path of the `ssd` binary.
     pub ssd: PathBuf,
-    /// Where the cluster is made, or is already.
+    /// The cluster's directory. An existing cluster in it is reused.
     pub directory: PathBuf,
     /// Whether there are two servers and an arbiter, or one server.
     pub pair: bool,
-    /// Nodes. One more joins during the measurement.
+    /// The number of nodes. One more joins during the measurement.
     pub nodes: u32,
-    /// How many of them have a manager.
+    /// The number of nodes that have a manager.
     pub managers: u32,
-    /// The server's setting of this name.
+    /// The server's `keys_in_advance` setting.
     pub keys_in_advance: u16,
-    /// Rules of the policy.
+    /// The number of rules in the policy.
     pub rules: u32,
-    /// Changes of the policy.
+    /// The number of policy changes to measure.
     pub changes: usize,
-    /// How long the managers are left alone.
+    /// The length of the idle phase.
     pub idle: Duration,
 }
 
 /// A figure and its name, which ends with the unit.
 pub type Figure = (&'static str, f64);
 
-/// What the processes and the network have done until a moment.
+/// A snapshot of the processes' resource usage and of the loopback traffic.
 struct Since {
     at: Instant,
     server: Usage,
@@ -75,7 +75,7 @@ struct Since {
     bytes: u64,
 }
 
-/// The same between two moments.
+/// The elapsed time, processor time and traffic since a snapshot.
 struct Took {
     seconds: f64,
     server: f64,
@@ -103,7 +103,7 @@ impl Since {
     }
 }
 
-/// Waits until something has come about.
+/// Polls until a condition holds, or times out.
 async fn until(what: &str, mut is: impl FnMut() -> bool) -> Result<(), Failure> {
     let check = async || is().then_some(()).ok_or(());
     let result = dsi_testing::retry(PATIENCE, LOOK, check).await;
@@ -117,7 +117,7 @@ fn reserve() -> SocketAddr {
     address
 }
 
-/// Makes a cluster whose server answers on a port of loopback's.
+/// Creates a cluster whose server listens on a loopback port.
 fn found(directory: &Path) -> Result<(), Failure> {
     let port = reserve();
     let new = NewCluster {
@@ -133,7 +133,7 @@ fn found(directory: &Path) -> Result<(), Failure> {
     )?)
 }
 
-/// How long it takes from an administrator's command until so many managers have said that their kernels know.
+/// Sets or lifts a quarantine, and returns the time until `managers` managers report that their kernels applied it.
 async fn quarantine(
     profile: &Profile,
     name: &str,
@@ -156,7 +156,7 @@ async fn quarantine(
     Err("the quarantine has not reached all managers".into())
 }
 
-/// Rotates the label keys, and waits until so many managers send with the new ones.
+/// Rotates the label keys, and waits until `managers` managers send with the new keys.
 async fn rotate(profile: &Profile, managers: usize) -> Result<(), Failure> {
     let mut admin = AdminClient::new(profile.connect().await?);
     // Nodes without a manager never take their keys.
@@ -170,10 +170,10 @@ async fn rotate(profile: &Profile, managers: usize) -> Result<(), Failure> {
     Err("the rotation has not reached all managers".into())
 }
 
-/// Measures; tells of its progress with `say`.
+/// Runs the benchmark, and reports its progress through `say`.
 ///
 /// # Errors
-/// Something did not come about. Then there are no figures.
+/// A step failed or timed out. No figures are returned then.
 pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Failure> {
     let (count, wanted) = (f64::from(load.managers), load.managers as usize);
     let mut figures = vec![
@@ -230,7 +230,7 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
             settings,
         )?;
     }
-    // What it takes to tell them everything is not the managers' memory.
+    // An extra restart, so that memory used to bring the other servers up to date does not count as the managers'.
     start().await?.stop().await?;
 
     say("the server starts, and all managers connect");
@@ -256,7 +256,7 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
     let median = waits.get(waits.len() / 2);
     figures.extend(median.map(|it| ("cold start: keys of a contact, ms", 1e3 * it.as_secs_f64())));
 
-    // What the managers have said of their keys is being stored yet.
+    // The server is still storing the managers' key reports.
     let written = || {
         load.directory
             .join("server/store.redb")
@@ -291,7 +291,7 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
         fleet.knowing(0) == wanted
     })
     .await?;
-    // Managers come back while it is waited for the other servers.
+    // Start measuring before the servers start: managers reconnect while `start` waits for the followers.
     let server = Usage {
         processor: 0.0,
         memory: 0.0,
@@ -312,7 +312,7 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
     ]);
 
     let mut author = Author::new(&profile, &admin, load.rules).await?;
-    // Nothing is in the server's memory for the first one.
+    // The first change is reported separately, because the server's caches are cold.
     let (mut changes, mut preparing) = (Vec::new(), Vec::new());
     for _ in 0..=load.changes {
         say("the policy changes");
@@ -393,7 +393,7 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
     let since = Since::now(&server)?;
     let rotated = rotate(&profile, wanted).await;
     let took = since.took(&server)?;
-    // The figures so far are valid even then.
+    // The figures so far are valid even if the rotation caused a change of leader.
     let is_deposed = server.check(&profile).await.is_err();
     figures.push(("rotation: leaders lost", u8::from(is_deposed).into()));
     if !is_deposed {

@@ -118,25 +118,25 @@ impl Inflated {
     }
 }
 
-/// One manager's view.
+/// One manager's view of the node map and its keys.
 #[derive(Default)]
 pub struct View {
     own: u32,
     /// The number of nodes among which contacts are chosen.
     choices: u32,
-    /// The server's name for it.
+    /// The server's tag for this view.
     pub tag: Vec<u8>,
     on_demand: bool,
     nodes: Set,
     keyed: Set,
     has_own_tunnel: bool,
-    /// Its contacts, and those that it has not requested yet.
+    /// The contacts that the manager has requested. `later` has those that it has not requested yet.
     contacts: Vec<u32>,
     later: Vec<u32>,
 }
 
 impl View {
-    /// For one of the nodes 1 to `nodes`.
+    /// The empty view of node `own`, in a cluster of the nodes 1 to `nodes`.
     pub fn new(own: u32, nodes: u32) -> Self {
         let mut random = fastrand::Rng::with_seed(own.into());
         let others = std::iter::repeat_with(|| random.u32(1..=nodes));
@@ -150,7 +150,7 @@ impl View {
         }
     }
 
-    /// The nodes that it has keys for, at the start of a connection.
+    /// The nodes for which the manager has keys, to send at the start of a connection.
     pub fn hello(&mut self) -> v1::Contacts {
         let unanswered = self.contacts.extract_if(.., |snid| !self.keyed.has(*snid));
         self.later.extend(unanswered);
@@ -163,7 +163,7 @@ impl View {
         all.filter(|snid| self.keyed.has(*snid)).collect()
     }
 
-    /// Whether it has a key for each contact that it has requested.
+    /// Whether the manager has a key for each contact that it has requested.
     pub fn is_answered(&self) -> bool {
         let lacks = |snid: &u32| self.nodes.has(*snid) && !self.keyed.has(*snid);
         !self.contacts.iter().any(lacks)
@@ -181,13 +181,13 @@ impl View {
         Some(v1::Contacts { snids })
     }
 
-    /// The number of nodes in its map, once it has all keys that it needs and the map has its tunnel; until then 0.
+    /// The number of nodes in the manager's map, or 0 until it has all keys that it needs and the map lists its tunnel.
     pub fn complete(&self) -> usize {
         let has_keys = !self.on_demand || self.later.is_empty() && self.is_answered();
         usize::from(has_keys && self.has_own_tunnel) * self.nodes.len()
     }
 
-    /// Takes an update, and enters in `state` what a kernel would then have.
+    /// Applies an update, and sets `state` to what a kernel would then report.
     pub fn take(
         &mut self,
         peers: Peers,

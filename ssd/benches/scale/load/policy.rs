@@ -1,4 +1,4 @@
-//! A large policy, of which a few rules change again and again, and how soon the managers have it.
+//! Applies a large policy repeatedly with a few changed rules, and measures how soon the managers have it.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -17,22 +17,22 @@ use super::{CHANGED, Failure};
 /// The first zone's ScID.
 const FIRST: u32 = 1000;
 
-/// Seconds from an administrator's request.
+/// The seconds from an administrator's request to each stage of a rollout.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Reached {
     /// Until the policy is checked and stored.
     pub stored: f64,
-    /// Until half of the managers have verified it, which the server learns later.
+    /// Until half of the managers have verified the policy. The server learns of this later.
     pub delivered: f64,
-    /// Until the server tells that half of the managers enforce it.
+    /// Until the server reports that half of the managers enforce the policy.
     pub half: f64,
-    /// Until 99 % do.
+    /// Until 99 % of the managers enforce the policy.
     pub most: f64,
-    /// Until all do.
+    /// Until all managers enforce the policy.
     pub all: f64,
 }
 
-/// Who applies the policies.
+/// The administrator who signs and applies the policies.
 pub struct Author {
     admin: AdminClient<Channel>,
     signer: Signer,
@@ -41,7 +41,7 @@ pub struct Author {
 }
 
 impl Author {
-    /// The first administrator of a cluster, whose policies have so many rules.
+    /// Connects as the cluster's first administrator. Each policy will have `rules` rules.
     pub async fn new(profile: &Profile, directory: &Path, rules: u32) -> Result<Self, Failure> {
         let key = std::fs::read_to_string(directory.join("signer.key"))?;
         let anchor = std::fs::read(directory.join("anchor.der"))?;
@@ -53,7 +53,7 @@ impl Author {
         })
     }
 
-    /// The policy in force, if there is one of so many rules.
+    /// The active policy, if there is one and it has the expected number of rules.
     pub async fn in_force(&mut self) -> Result<Option<PolicyBundle>, Failure> {
         match self.admin.get_policy(GetPolicyRequest { version: 0 }).await {
             Ok(answer) => {
@@ -66,7 +66,7 @@ impl Author {
         }
     }
 
-    /// What applies a document as the policy of a version.
+    /// Compiles and signs a document as policy `version`, and returns the request that applies it.
     pub fn request(&self, version: u64, source: String) -> Result<ApplyPolicyRequest, Failure> {
         let input = CompileInput {
             cluster_uuid: self.cluster,
@@ -88,13 +88,14 @@ impl Author {
         })
     }
 
-    /// The same as `dsictl` sends it.
+    /// Turns a request into a delta where possible, as `dsictl` does.
     pub async fn shortened(&mut self, request: ApplyPolicyRequest) -> ApplyPolicyRequest {
         let shortened = delta::shortened(&mut self.admin, &request).await;
         shortened.unwrap_or(request)
     }
 
-    /// Applies the first policy of a cluster, or of another number of rules, while no manager is connected.
+    /// Applies the cluster's first policy, or the first with a different number of rules, while no manager is
+    /// connected.
     pub async fn apply_first(&mut self) -> Result<(), Failure> {
         let status = self
             .admin
@@ -102,13 +103,13 @@ impl Author {
             .await?;
         let version = status.into_inner().highest_policy_version + 1;
         let mut request = self.request(version, document(self.rules, version))?;
-        // It lets nobody through to the ports of administrators. The next ones change nothing there.
+        // This policy fails the lockout check, as it blocks the administrators' ports. Later ones do not change that.
         request.force = true;
         self.apply(request, 0).await?;
         Ok(())
     }
 
-    /// Applies a policy, and waits until all managers enforce it, of which the server is to know so many.
+    /// Applies a policy, and waits until all managers enforce it. Fails unless the server expects `managers` managers.
     pub async fn apply(
         &mut self,
         request: ApplyPolicyRequest,
@@ -141,7 +142,8 @@ impl Author {
     }
 }
 
-/// So many pairs of zones that may talk. A few of them, spread over the document, may do more in every second version.
+/// A policy with `rules` pairs of zones that may communicate. In every second version, a few rules spread over the
+/// document grant one more permission.
 pub fn document(rules: u32, version: u64) -> String {
     let zones = rules.isqrt() + 1;
     let mut text = format!(

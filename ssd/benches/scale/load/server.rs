@@ -1,4 +1,4 @@
-//! The servers as processes, and what the kernel counts of them.
+//! Runs the servers as processes, and reads their resource usage from procfs.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -21,9 +21,9 @@ pub const ADDRESS: &str = "address";
 /// What a process has used.
 #[derive(Clone, Copy, Debug)]
 pub struct Usage {
-    /// Seconds of a processor.
+    /// Processor time, in seconds.
     pub processor: f64,
-    /// Bytes in memory.
+    /// Resident memory, in bytes.
     pub memory: f64,
 }
 
@@ -36,7 +36,7 @@ impl Usage {
         })
     }
 
-    /// This process, which is all managers.
+    /// The usage of this process, which runs all simulated managers.
     pub fn own() -> Result<Self, Failure> {
         Self::of(&Process::myself()?)
     }
@@ -54,14 +54,14 @@ fn service_environment() -> impl Iterator<Item = (&'static str, &'static str)> {
     lines.filter_map(|line| line.strip_prefix("Environment=")?.split_once('='))
 }
 
-/// The directories of those beside the first server, and whether each is the arbiter.
+/// The directories of the additional servers, and whether each is the arbiter.
 const OTHERS: [(&str, bool); 2] = [("second", false), ("arbiter", true)];
 
-/// The servers of a cluster by their addresses, and that of the one that leads. Dropped, they are killed.
+/// The server processes by address, and the leader's address. Dropping this value kills the processes.
 pub struct Server(BTreeMap<String, Child>, String);
 
 impl Server {
-    /// Starts them, and waits until one leads and the others have everything.
+    /// Starts the servers, and waits until there is a leader and the followers have caught up.
     pub async fn start(
         program: &Path,
         directory: &Path,
@@ -108,12 +108,12 @@ impl Server {
         Err("waited in vain: one server leads, and the others have everything".into())
     }
 
-    /// What the one has used that leads.
+    /// The leader's resource usage.
     pub fn usage(&self) -> Result<Usage, Failure> {
         Usage::of(&Process::new(self.0[&self.1].id().try_into()?)?)
     }
 
-    /// The most bytes that the leader has had in memory.
+    /// The leader's peak resident memory, in bytes.
     pub fn peak_memory(&self) -> Result<f64, Failure> {
         let status = Process::new(self.0[&self.1].id().try_into()?)?.status()?;
         Ok(1024.0 * status.vmhwm.ok_or("the kernel reports no peak memory")? as f64)
@@ -132,7 +132,7 @@ impl Server {
         Ok(())
     }
 
-    /// Fails if another one has begun to lead: the figures are of the wrong process then.
+    /// Fails if the leader has changed, because the figures would then describe the wrong process.
     pub async fn check(&self, profile: &Profile) -> Result<(), Failure> {
         match votes(profile).await?.1 == self.1 {
             true => Ok(()),
@@ -140,7 +140,7 @@ impl Server {
         }
     }
 
-    /// Ends them in order.
+    /// Stops the servers with SIGTERM, and waits for them to exit.
     pub async fn stop(mut self) -> Result<(), Failure> {
         for server in self.0.values() {
             kill_process(Pid::from_child(server), Signal::TERM)?;
@@ -153,14 +153,14 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         for server in self.0.values_mut() {
-            // Gone already, it needs no killing.
+            // An error means that the process has already exited.
             let _ = server.kill();
             let _ = server.wait();
         }
     }
 }
 
-/// How many servers vote and have everything, and where the one is that leads.
+/// The number of voting servers that have caught up, and the leader's address.
 async fn votes(profile: &Profile) -> Result<(usize, String), Failure> {
     let mut admin = AdminClient::new(profile.connect().await?);
     let servers = admin
@@ -173,7 +173,7 @@ async fn votes(profile: &Profile) -> Result<(usize, String), Failure> {
     Ok((voting.count(), leader.address.clone()))
 }
 
-/// Has a second server and an arbiter join, unless they have. They run from the next start on.
+/// Enrols a second server and an arbiter, unless they exist. They run from the next start on.
 pub async fn make_pair(directory: &Path, profile: &Profile) -> Result<(), Failure> {
     let mut admin = AdminClient::new(profile.connect().await?);
     for (name, arbiter) in OTHERS {

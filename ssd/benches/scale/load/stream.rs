@@ -1,4 +1,5 @@
-//! A simulated manager's stream. tonic's would keep the room of its largest message, which is gigabytes for all managers.
+//! A simulated manager's stream. A tonic stream keeps a buffer as large as its largest message, which adds up to
+//! gigabytes over all managers.
 
 use dsi_api::v1::FromManager;
 use http_body_util::BodyExt as _;
@@ -22,7 +23,7 @@ pub struct Incoming {
 }
 
 impl Incoming {
-    /// Calls `Manager.Sync`; none if that fails.
+    /// Calls `Manager.Sync`. Returns `None` if the call fails.
     pub async fn open(channel: Channel, outgoing: mpsc::Receiver<FromManager>) -> Option<Self> {
         let buffers = BufferSettings::new(256, 32 << 10);
         let encoder = ProstCodec::<FromManager, ()>::raw_encoder(buffers);
@@ -38,9 +39,9 @@ impl Incoming {
         Some(Self { body, rest })
     }
 
-    /// The next message; none when the stream has ended, for whatever reason.
+    /// The next message, or `None` when the stream has ended for any reason.
     pub async fn message<M: Message + Default>(&mut self) -> Option<Result<M, prost::DecodeError>> {
-        // After the flag for compression.
+        // A gRPC message starts with a compression flag of one byte and a length of four.
         let length = self.read(5).await?.split_off(1).get_u32();
         Some(M::decode(self.read(length as usize).await?))
     }

@@ -18,7 +18,7 @@ use crate::state::administrators::AdministratorsCommand;
 use crate::state::roles::{Role, named};
 use crate::state::{Command, State};
 
-/// Parses the roles to grant, before they reach the log.
+/// Parses and checks the roles to grant, before they reach the Raft log.
 fn roles(names: &[String], state: &State) -> Result<BTreeSet<Role>, Status> {
     let roles = names.iter().map(|name| name.parse().map_err(invalid));
     let roles: BTreeSet<Role> = roles.collect::<Result<_, _>>()?;
@@ -98,7 +98,7 @@ impl AdminService {
         }))
     }
 
-    /// Lets somebody become an administrator.
+    /// Creates a token with which a new administrator can enrol.
     async fn administrator_token(
         &self,
         administrator: String,
@@ -130,7 +130,7 @@ impl AdminService {
         })
     }
 
-    /// The administrators as they are shown.
+    /// Lists the administrators in their API form.
     fn administrator_list(&self) -> Vec<v1::Administrator> {
         let state = self.context.store.state();
         let members = state.administrators().members().iter();
@@ -145,7 +145,7 @@ impl AdminService {
         members.map(info).collect()
     }
 
-    /// Says what one may do from now on.
+    /// Replaces an administrator's roles.
     async fn change_roles(
         &self,
         administrator: String,
@@ -164,7 +164,7 @@ impl AdminService {
         self.administer(&act, command).await
     }
 
-    /// Has one be none any more. His streams end by themselves.
+    /// Removes an administrator. Their open streams close without further action here.
     async fn expel_administrator(
         &self,
         administrator: String,
@@ -177,7 +177,7 @@ impl AdminService {
         Ok(())
     }
 
-    /// Another certificate for the key by which the cluster knows an administrator.
+    /// Issues a new certificate for an administrator's registered key.
     async fn another_certificate(
         &self,
         administrator: String,

@@ -22,7 +22,7 @@ use crate::state::journal::hex;
 use crate::state::{Canary, Command, Outcome, Rejection, SnId, Trial};
 use crate::store::{NewFiles, PolicyFiles, ProposeError};
 
-/// Longest comment of a policy.
+/// The maximum length of a policy's comment, in bytes.
 const MAX_COMMENT: usize = 4096;
 
 /// A policy as it arrives in a request: whole, or as a delta.
@@ -32,7 +32,7 @@ enum RequestPolicy {
 }
 
 impl RequestPolicy {
-    /// The policy of a request, and its way back.
+    /// Extracts the policy and its optional rollback policy from a request.
     fn of(
         policy: Option<v1::PolicyBundle>,
         way_back: Option<v1::PolicyBundle>,
@@ -107,7 +107,7 @@ impl AdminService {
         if let Some(accepted) = way_back {
             let way_back = accepted.record("", &administrator, now_unix_ms);
             files.way_back = Some(Arc::new(accepted.into_files()));
-            // From when all has been checked: a large policy takes its time.
+            // The timeout starts after the checks, which are slow for a large policy.
             let deadline = self.context.clock.deadline(within);
             trial = Some(Box::new(Trial {
                 way_back,
@@ -122,7 +122,7 @@ impl AdminService {
             trial,
             confirms: (confirms != 0).then_some(confirms),
         });
-        // From before it is stored, or a fast node's answer would be missed.
+        // Subscribe before the policy is stored, or a fast node's answer would be missed.
         let changes = self.context.hub.changes();
         self.context
             .store
@@ -172,7 +172,7 @@ impl AdminService {
         Ok(self.watch(way_back, wait, changes))
     }
 
-    /// The names of those who signed a verified policy.
+    /// The names of the signers of a verified policy.
     async fn signers_of(&self, policy: &Arc<PolicyFiles>) -> Result<String, Status> {
         let signers = self.context.store.state().signers().clone();
         // Saves hashing a large image again.
@@ -204,7 +204,7 @@ impl AdminService {
         status
     }
 
-    /// Runs all checks on a policy and its rollback policy that need neither's place in the history.
+    /// Runs the checks on a policy and its rollback policy that do not depend on the version history.
     async fn check_both(
         &self,
         administrator: &str,
@@ -215,7 +215,8 @@ impl AdminService {
     ) -> Result<(AcceptedPolicy, Option<AcceptedPolicy>), Status> {
         let refused = |cause, status| self.policy_refused(administrator, cause, status);
         let check = |status| refused("check", status);
-        // In the order in which they change the document that was read last: not at all, and then for what is to come.
+        // The checker caches the last document that it read. The rollback policy leaves that document unchanged, so it
+        // goes first, and the new policy stays cached for the next request.
         let way_back = match way_back {
             Some(way_back) => Some(self.check(way_back).await.map_err(check)?),
             None => None,
@@ -230,7 +231,7 @@ impl AdminService {
         Ok((accepted, way_back))
     }
 
-    /// Checks a policy, beside what else the server does.
+    /// Checks a policy on a blocking thread, so that the server's other work continues.
     async fn check(&self, sent: RequestPolicy) -> Result<AcceptedPolicy, Status> {
         let offer = match sent {
             RequestPolicy::Whole(bundle) => SubmittedPolicy::Whole(bundle),
@@ -263,7 +264,7 @@ impl AdminService {
         Ok(accepted)
     }
 
-    /// Refuses a policy that cuts off a port that none may, and gives another one back.
+    /// The lockout check: refuses a policy that blocks a fail-safe port, and returns any other policy unchanged.
     async fn hold_open(&self, accepted: AcceptedPolicy) -> Result<AcceptedPolicy, Status> {
         let version = self.context.store.state().newest_policy();
         let files = self.context.store.policy_files(version).await;
@@ -317,7 +318,7 @@ impl AdminService {
             .map_err(|refusal| Status::failed_precondition(refusal.to_string()))
     }
 
-    /// The canary that a request names.
+    /// Resolves the node names of a request's canary. Returns `None` if there are no names.
     fn canary(&self, names: &[String], abandon_after: u64) -> Result<Option<Canary>, Status> {
         let state = self.context.store.state();
         let nodes = names.iter().map(|name| match state.node_named(name) {
@@ -333,7 +334,7 @@ impl AdminService {
         }))
     }
 
-    /// Tells what becomes of a policy that is stored.
+    /// Reports the rollout of a stored policy: once, or with `wait` until the rollout is done.
     fn watch(
         &self,
         version: u64,
@@ -393,7 +394,7 @@ fn check_trial_options(
     Ok(())
 }
 
-/// The metrics label for a policy that the store did not take.
+/// The metrics label for a policy that the store did not accept.
 fn cause_of(error: &ProposeError) -> &'static str {
     match error {
         ProposeError::Rejected(Rejection::VersionNotRising { .. }) => "version",
@@ -402,7 +403,7 @@ fn cause_of(error: &ProposeError) -> &'static str {
     }
 }
 
-/// How far a policy has come, among those that are to have it.
+/// The rollout progress of a policy among its target nodes: the canary if there is one, else all nodes.
 fn progress(context: &Context, version: u64) -> Progress {
     let state = context.store.state();
     let pending = state.pending().filter(|pending| pending.version == version);
@@ -414,7 +415,7 @@ fn progress(context: &Context, version: u64) -> Progress {
     )
 }
 
-/// Tells of each node's change until all connected nodes enforce the policy or have refused it.
+/// Streams each node's progress until all connected nodes enforce the policy or have refused it.
 async fn report_progress(
     context: Context,
     version: u64,
@@ -449,7 +450,7 @@ async fn report_progress(
                 return;
             }
         }
-        // All nodes are counted each time.
+        // Each round counts all nodes, so pause for longer in a larger cluster.
         tokio::time::sleep(Duration::from_micros(progress.expected.into())).await;
         let first = tokio::select! {
             first = changes.recv() => first,

@@ -13,7 +13,7 @@ use super::service::AdminService;
 use crate::audit::HistoryError;
 use crate::store::Store;
 
-/// Events of the audit's files that wait for who reads them.
+/// The number of audit events or journal entries that are queued for a client.
 const READ_AHEAD: usize = 64;
 
 /// Journal entries that are read at once.
@@ -44,7 +44,7 @@ impl AdminService {
         if !id.is_empty()
             && let Some(event) = audit.recent(&id)
         {
-            // There is room: the queue is new.
+            // Cannot fail: the queue is new and has room.
             let _ = events.try_send(Ok(event));
             return Ok(answer);
         }
@@ -57,7 +57,7 @@ impl AdminService {
                     return !events.is_closed();
                 }
                 found = true;
-                // Who has gone has seen enough.
+                // Stop if the client has disconnected, or if it asked for this one event.
                 events.blocking_send(Ok(event)).is_ok() && id.is_empty()
             });
             let read = read.and_then(|()| {
@@ -96,7 +96,7 @@ impl AdminService {
     }
 }
 
-/// Sends what the journal holds from an entry on, up to the newest of now.
+/// Sends the journal entries from number `from` up to the newest entry at the time of the call.
 pub async fn send_entries(
     store: Arc<dyn Store>,
     mut from: u64,
@@ -107,7 +107,7 @@ pub async fn send_entries(
         let lines = match store.journal(from, PIECE).await {
             Ok(lines) => lines,
             Err(error) => {
-                // Who has gone has seen enough.
+                // A failed send only means that the client has disconnected.
                 let _ = entries.send(Err(Status::internal(error.to_string()))).await;
                 return;
             }

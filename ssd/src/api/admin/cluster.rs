@@ -67,7 +67,7 @@ impl AdminService {
         request: Request<v1::BackUpRequest>,
     ) -> Result<Response<ResponseStream<v1::BackUpPart>>, Status> {
         let (administrator, act) = AdminAction::of(&request)?;
-        // Nobody gets one of which the journal says nothing.
+        // Journal the request first, so that no backup goes unrecorded.
         let noted = self
             .context
             .store
@@ -82,12 +82,12 @@ impl AdminService {
         Ok(Response::new(Box::pin(ReceiverStream::new(made))))
     }
 
-    /// Who has a policy before it is confirmed, unless all have it.
+    /// The names of a pending policy's canary nodes. Empty if the policy goes to all nodes.
     fn names(&self, state: &State, pending: &Pending) -> Vec<String> {
         let canary = pending.canary.iter().flat_map(|canary| &canary.nodes);
         let name = |snid: &SnId| match state.nodes().get(snid) {
             Some(node) => node.name.clone(),
-            // It stays a canary: without a name all would be meant.
+            // Keep a removed node in the list, because an empty list would mean all nodes.
             None => format!("SnID {snid} (removed)"),
         };
         canary.map(name).collect()

@@ -14,19 +14,19 @@ use crate::distribution::label_keys;
 use crate::state::{Command, Outcome, Rejection, SnId};
 use crate::store::ProposeError;
 
-/// How often the secrets are drawn again because a node has joined meanwhile.
+/// The number of attempts to start a rotation. A retry generates new secrets, because a node has joined meanwhile.
 const ATTEMPTS: usize = 16;
 
-/// Why a change of keys could not begin.
+/// Why a key rotation could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum BeginError {
-    /// The state or the store does not allow it.
+    /// The state rejected the command, or the store failed.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// The store has done something else.
+    /// The store returned an unexpected outcome.
     #[error("unexpected result from the store: {0:?}")]
     Answer(Outcome),
-    /// There is no randomness.
+    /// The system's random number generator failed.
     #[error("cannot generate the new keys: {0}")]
     Random(#[from] getrandom::Error),
 }
@@ -55,7 +55,7 @@ impl AdminService {
     }
 }
 
-/// Begins a change of keys, or with `force` ends the one that is under way; the epoch of the new ones.
+/// Starts a key rotation, or with `force` completes the one in progress. Returns the epoch of the new keys.
 ///
 /// # Errors
 /// See [`Rejection::RotationUnderWay`] and [`Rejection::KeysInUse`].
@@ -80,7 +80,7 @@ pub async fn begin(context: &Context, act: &AdminAction, force: bool) -> Result<
     }
 }
 
-/// Tells of each step of a change until all connected nodes send with the new keys.
+/// Streams each step of a key rotation until all connected nodes send with the new keys.
 pub async fn report_rotation(
     context: Context,
     epoch: u32,

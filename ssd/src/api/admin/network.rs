@@ -21,10 +21,10 @@ use crate::state::{Command, Node, Outcome, Rejection, SnId, State};
 /// Managers and modules that read this policy image version also support transports and other label options.
 const FORMAT_WITH_TRANSPORTS: u32 = 7;
 
-/// Entries in one list of a request.
+/// The maximum number of addresses or networks in one list of a request.
 const MAX_ENTRIES: usize = 1024;
 
-/// Refused addresses of one node in the status.
+/// The maximum number of refused addresses that the status shows for one node.
 const MAX_REFUSED: usize = 8;
 
 /// Why a change could cut a node off.
@@ -69,13 +69,13 @@ fn rejected(rejection: NetworkRejection) -> Status {
     status_of_rejection(&rejection.into())
 }
 
-/// The cluster's network, once every server supports it.
+/// The cluster's network state. Fails until every server supports it.
 pub(super) fn enabled(state: &State) -> Result<&Network, Status> {
     let network = state.network();
     network.ok_or_else(|| rejected(NetworkRejection::NotEnabled))
 }
 
-/// The member of this name.
+/// Looks up a node by name, or fails with `NoSuchNode`.
 pub(super) fn member<'a>(state: &'a State, name: &str) -> Result<&'a Node, Status> {
     state.node_named(name).ok_or_else(|| {
         let name = name.to_owned();
@@ -186,9 +186,9 @@ impl AdminService {
         act: AdminAction,
         command: NetworkCommand,
     ) -> Result<Response<ResponseStream<v1::NetworkProgress>>, Status> {
-        // An older server must not find the command in its log.
+        // Check before proposing, so that an older server never finds the command in its Raft log.
         enabled(&self.context.store.state())?;
-        // From before it is stored, or a fast node's answer would be missed.
+        // Subscribe before the change is stored, or a fast node's answer would be missed.
         let changes = self.context.hub.changes();
         let command = act.command(Command::Network(command));
         let outcome = self.context.store.propose(command, None).await;
@@ -276,7 +276,7 @@ impl AdminService {
         checked.map_err(|problems| refused(&problems))
     }
 
-    /// Fails with the nodes that have these obstacles, and the fixes.
+    /// Fails if any node has one of these obstacles. The error names the nodes and the fixes.
     fn check_nodes(
         &self,
         state: &State,

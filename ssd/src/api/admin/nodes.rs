@@ -102,7 +102,7 @@ impl AdminService {
                 .node_named(&name)
                 .map(|node| self.context.hub.describe(&state, node))
         };
-        // From before it is stored, or a fast node's answer would be missed.
+        // Subscribe before the removal is stored, or a fast node's answer would be missed.
         let changes = self.context.hub.changes();
         let act = act.saying("name", &name);
         let command = act.command(Command::RemoveNode { name: name.clone() });
@@ -117,7 +117,7 @@ impl AdminService {
                 "unexpected result from the store: {outcome:?}"
             )));
         };
-        // After it is stored: it finds no way back.
+        // Disconnect only after the removal is stored, so that the node cannot reconnect.
         self.context.hub.disconnect(snid);
         tracing::info!(administrator, node = name, snid, "node removed");
         let node = v1::Node {
@@ -144,7 +144,7 @@ impl AdminService {
             let known = known.join(", ");
             Status::invalid_argument(format!("unknown phase; the phases are {known}"))
         })?;
-        // From before it is stored, or a fast node's answer would be missed.
+        // Subscribe before the phase is stored, or a fast node's answer would be missed.
         let changes = self.context.hub.changes();
         let command = act.command(Command::SetPhase {
             phase: wanted,
@@ -169,7 +169,7 @@ impl AdminService {
         }))
     }
 
-    /// At most `limit` nodes with SnIDs above `after`, or all if it is 0, and whether there are more.
+    /// At most `limit` nodes (0 means no limit) with SnIDs above `after`, and whether there are more.
     pub(super) fn nodes(&self, after: SnId, limit: u32) -> (Vec<v1::Node>, bool) {
         let state = self.context.store.state();
         let mut rest = state.nodes().range(after.saturating_add(1)..);
@@ -180,7 +180,7 @@ impl AdminService {
     }
 }
 
-/// Who of the members refuses an expelled node, since their kernels have a node map without it.
+/// The progress of a removal: which nodes refuse the removed node, because their kernels have a node map without it.
 fn expulsion(context: &Context, node: &v1::Node, node_map_version: u64) -> v1::RemoveNodeProgress {
     let [refusing, waiting, away] = having(context, node_map_version, |_| true);
     v1::RemoveNodeProgress {
@@ -192,7 +192,7 @@ fn expulsion(context: &Context, node: &v1::Node, node_map_version: u64) -> v1::R
     }
 }
 
-/// Which of these nodes' kernels are in the phase that a node map says.
+/// The progress of a phase change: which of these nodes' kernels have the node map with the new phase.
 fn phase(context: &Context, snids: &BTreeSet<SnId>, node_map_version: u64) -> v1::SetPhaseProgress {
     let [done, waiting, away] = having(context, node_map_version, |snid| snids.contains(&snid));
     v1::SetPhaseProgress {

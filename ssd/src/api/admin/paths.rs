@@ -17,10 +17,10 @@ use crate::distribution::context::Context;
 use crate::distribution::network_reports::{CheckError, MAX_PATHS};
 use crate::state::{SnId, State};
 
-/// Nodes that measure in one check.
+/// The maximum number of nodes that measure their paths in one check.
 const MAX_SOURCES: usize = 64;
 
-/// Paths in one check.
+/// The maximum number of paths in one check.
 const MAX_TOTAL: usize = 4096;
 
 const MAX_TIMEOUT: Duration = Duration::from_secs(10 * 60);

@@ -99,7 +99,7 @@ pub(super) fn mode_of(record: &PolicyRecord) -> &'static str {
     }
 }
 
-/// What is known about a policy, and what has become of it.
+/// Describes a stored policy, including whether it is pending, confirmed or rolled back.
 fn info_of(state: &State, clock: &Clock, record: &PolicyRecord) -> v1::PolicyInfo {
     let (way_back_of, unused, confirms) = match record.standing {
         Standing::Plain | Standing::Trial => (0, false, 0),
@@ -128,7 +128,7 @@ fn info_of(state: &State, clock: &Clock, record: &PolicyRecord) -> v1::PolicyInf
     }
 }
 
-/// How long a policy waits for its confirmation yet; at least 1, for until it is taken back it waits.
+/// The milliseconds left to confirm a pending policy. At least 1, because it stays pending until it is rolled back.
 pub(super) fn left_ms(clock: &Clock, pending: &Pending) -> u64 {
     let left = clock.left(&pending.deadline).as_millis();
     u64::try_from(left).unwrap_or(u64::MAX).max(1)

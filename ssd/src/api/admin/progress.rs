@@ -12,14 +12,14 @@ use super::service::AdminService;
 use crate::distribution::context::Context;
 use crate::state::SnId;
 
-/// A report names all nodes: one for each node's answer would grow with the square of their number.
+/// The minimum pause between progress reports. A report names all nodes, so one report per node would be quadratic.
 const BETWEEN_REPORTS: Duration = Duration::from_millis(20);
 
 /// The response of a streaming call.
 pub(super) type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 impl AdminService {
-    /// Streams what `report` tells until it has told all, or the server stops: `what` is stored all the same.
+    /// Streams the progress of the stored change `what`. If the server stops first, the error says that it is stored.
     pub(super) fn follow<T, F>(
         &self,
         what: &'static str,
@@ -49,7 +49,7 @@ impl AdminService {
             tokio::select! {
                 () = shutdown.cancelled() => {
                     let stops = format!("the server is shutting down; {advice}");
-                    // Whoever waits may be gone already.
+                    // The client may have disconnected already.
                     let _ = answers.send(Err(Status::unavailable(stops))).await;
                 }
                 () = reported => {}
@@ -59,8 +59,8 @@ impl AdminService {
     }
 }
 
-/// Names of the members that are not in quarantine, by whether their kernels have a node map: those that do, those that are connected and do not,
-/// and those that are away.
+/// The names of the nodes outside quarantine that `is` selects, in three lists: those whose kernels have this node map
+/// version, those that are connected but lack it, and those that are offline.
 pub(super) fn having(
     context: &Context,
     node_map_version: u64,
@@ -80,7 +80,7 @@ pub(super) fn having(
     [done, waiting, away]
 }
 
-/// Tells how far something has come, with each node's change, until it is done.
+/// Streams the progress of a change whenever a node's report alters it, until the change is done.
 pub(super) async fn report<P: Clone + PartialEq>(
     how_far: impl Fn() -> P,
     is_done: impl Fn(&P) -> bool,
@@ -89,7 +89,7 @@ pub(super) async fn report<P: Clone + PartialEq>(
 ) {
     let mut told = None;
     loop {
-        // What has changed until now is seen now.
+        // Discard the queued notifications: the report below covers them.
         changes = changes.resubscribe();
         let began = Instant::now();
         let progress = how_far();

@@ -20,7 +20,7 @@ impl AdminService {
             .await
     }
 
-    /// Holds a node off or takes it back, and tells which of the others' kernels know.
+    /// Quarantines or restores a node, and streams which other nodes' kernels have applied the change.
     async fn set_quarantine_of(
         &self,
         administrator: String,
@@ -45,7 +45,7 @@ impl AdminService {
                  with `dsictl key rotate` (rotations still needed: {rotations})"
             )));
         }
-        // From before it is stored, or a fast node's answer would be missed.
+        // Subscribe before the change is stored, or a fast node's answer would be missed.
         let changes = self.context.hub.changes();
         let quarantine = held.then(|| Quarantine {
             since_unix_ms: self.context.clock.unix_ms(),
@@ -67,7 +67,7 @@ impl AdminService {
             return Err(Status::internal("unexpected result from the store"));
         };
         if held {
-            // After it is stored: it finds no way back.
+            // Disconnect only after the quarantine is stored, so that the node cannot reconnect.
             self.context.hub.disconnect(snid);
         }
         tracing::info!(

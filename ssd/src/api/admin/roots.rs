@@ -14,21 +14,21 @@ use crate::state::Command;
 use crate::state::journal::hex;
 use crate::state::servers::Server;
 
-/// Longest certificate of a root: every token carries it.
+/// The maximum size of a root certificate, which every token carries.
 const MAX_ROOT: usize = 4 << 10;
 
-/// So many of those who are in the way are named.
+/// The maximum number of servers and nodes that an error message names.
 const NAMED: usize = 10;
 
-/// How long this server may take to believe what was decided.
+/// How long to wait until this server uses a committed change of the roots.
 const TAKEN: std::time::Duration = std::time::Duration::from_secs(20);
 
 fn invalid(error: PkiError) -> Status {
     Status::invalid_argument(error.to_string())
 }
 
-/// Whether a server or arbiter answers with a certificate under this root.
-/// This one, which has `ca`, may not reach the address by which others know it.
+/// Whether a server or arbiter presents a certificate under the root `ca_der`. The local server is checked through `ca`
+/// instead, because it may be unable to reach its own advertised address.
 async fn answers_under(ca: &Ca, server: &Server, ca_der: Vec<u8>) -> bool {
     let own = Identity::of_certificate(&ca.credentials.own.certificate_der);
     if own.is_ok_and(|own| matches!(own.role, Role::Server { name } if name == server.name)) {
@@ -71,7 +71,7 @@ impl AdminService {
         Ok(Response::new(v1::RetireRootResponse {}))
     }
 
-    /// The roots as the state has them, and what that stands for.
+    /// The roots as stored in the state, and the effective roots: the founding CA if none are stored.
     fn decided_roots(&self) -> (Vec<u8>, Vec<u8>) {
         let decided = self.context.store.state().roots().to_vec();
         let roots = match decided.is_empty() {
@@ -81,7 +81,7 @@ impl AdminService {
         (decided, roots)
     }
 
-    /// The roots, and who is under each.
+    /// The roots, with the servers and nodes whose certificates are under each.
     async fn root_list(&self) -> Result<Vec<v1::Root>, Status> {
         self.describe(&self.decided_roots().1)
             .await
@@ -127,7 +127,7 @@ impl AdminService {
         Ok(list)
     }
 
-    /// Has everybody believe the next root, too.
+    /// Adds the next root to the roots that the cluster trusts.
     async fn add_next_root(&self, act: AdminAction, root: &[u8]) -> Result<(), Status> {
         if act.is_done() {
             return Ok(());
@@ -157,7 +157,7 @@ impl AdminService {
         self.set_roots(&act, decided, [&roots, root].concat()).await
     }
 
-    /// Has nobody believe one of two roots any more.
+    /// Removes one of the two roots that the cluster trusts.
     async fn retire(
         &self,
         act: AdminAction,
@@ -215,7 +215,8 @@ impl AdminService {
         Ok(())
     }
 
-    /// A server with an issuing CA under the next root has no other, and would stay in the group by its former certificate.
+    /// Fails if a server is unreachable or has moved to the next root. A server that has moved has no other issuing CA,
+    /// and would stay in the Raft group with its former certificate.
     async fn check_unused(&self, next: &v1::Root, current: &[u8]) -> Result<(), Status> {
         let servers = self.context.store.state().servers().members().clone();
         let ca = self.ca.borrow().clone();

@@ -15,7 +15,7 @@ use crate::state::Command;
 use crate::state::servers::{NewToken, ServersCommand};
 use crate::store::ServerStatus;
 
-/// Most servers that a cluster may have; more votes make it slower, not safer.
+/// The maximum number of servers in a cluster. More voters make it slower, not safer.
 const MAX_SERVERS: usize = 9;
 
 impl AdminService {
@@ -47,7 +47,7 @@ impl AdminService {
         Ok(Response::new(v1::RemoveServerResponse {}))
     }
 
-    /// Lets a server join.
+    /// Creates a join token for a server or an arbiter.
     async fn server_token(
         &self,
         administrator: String,
@@ -89,7 +89,7 @@ impl AdminService {
         })
     }
 
-    /// The servers as administrators see them.
+    /// Lists the servers and their status in their API form.
     fn server_list(&self) -> Vec<v1::ServerInfo> {
         let servers = self.context.store.servers().into_iter();
         let info = |status: ServerStatus| v1::ServerInfo {
@@ -105,7 +105,7 @@ impl AdminService {
         servers.map(info).collect()
     }
 
-    /// Takes a server out.
+    /// Removes a server or an arbiter from the cluster.
     async fn expel_server(
         &self,
         administrator: String,
@@ -115,7 +115,7 @@ impl AdminService {
         let store = &self.context.store;
         let servers = store.servers();
         let is_it = |status: &&ServerStatus| status.server.name == name;
-        // An arbiter can always go, and cannot go on alone.
+        // An arbiter can always be removed, and does not count as a remaining server.
         let (it, others): (Vec<_>, Vec<_>) = servers
             .iter()
             .filter(|status| !status.server.arbiter)
@@ -130,8 +130,8 @@ impl AdminService {
         let removed = store.propose(act.command(command), None).await;
         removed.map_err(|error| status_of(&error))?;
         tracing::info!(administrator, server = name, "server removed");
-        // Who is told that it is done stops it, and its vote must not be needed any more.
-        // A repeated request no longer finds its id by the name.
+        // Wait until the removed server's vote is no longer needed, because the administrator stops it once this call
+        // returns. Check all removed ids, since a repeated request can no longer find the id by name.
         let removed = store.state().servers().removed();
         for id in removed {
             if !store.parted_from(id).await {

@@ -11,13 +11,13 @@ use crate::metrics::Metrics;
 
 /// The `Admin` gRPC service.
 pub struct AdminService {
-    /// State, managers, audit and time.
+    /// The server's shared handles: store, manager registry, audit log and clock.
     pub context: Context,
-    /// Counters.
+    /// The server's Prometheus metrics.
     pub metrics: Arc<Metrics>,
-    /// Who certifies.
+    /// The CA that issues certificates.
     pub ca: ca::Current,
-    /// Who checks policies.
+    /// Verifies submitted policies.
     pub checker: Arc<PolicyChecker>,
     /// TCP ports that no policy may cut off.
     pub fail_safe_ports: Vec<u16>,

@@ -45,7 +45,7 @@ impl AdminService {
             in_force,
             image_sha256: files.map(|files| Sha256::digest(&files.image).into()),
         });
-        // From before it is stored, or a fast node's answer would be missed.
+        // Subscribe before the change is stored, or a fast node's answer would be missed.
         let changes = self.context.hub.changes();
         let outcome = self.context.store.propose(command, None).await;
         let outcome = outcome.map_err(|error| status_of(&error))?;
@@ -62,7 +62,7 @@ impl AdminService {
     }
 }
 
-/// The nodes that know more changes of the signers than this server. They will not follow its next one.
+/// The nodes that know a newer version of the signers than this server. They will not accept its next change.
 fn strays(context: &Context) -> BTreeSet<SnId> {
     let known = context.store.state().signers().version();
     let connected = context.hub.connected().into_iter();
@@ -72,7 +72,7 @@ fn strays(context: &Context) -> BTreeSet<SnId> {
         .collect()
 }
 
-/// Whose kernels believe the new signers, and no others. What `strays` believe is something else, whatever its version.
+/// Which nodes' kernels trust exactly the new signers. `strays` trust a different set, whatever version they report.
 fn signers_known(
     context: &Context,
     version: u64,

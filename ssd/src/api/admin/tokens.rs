@@ -13,13 +13,13 @@ use crate::api::join_requirements;
 use crate::api::status::status_of;
 use crate::state::{Command, Outcome, format};
 
-/// How long a join token is good unless asked otherwise.
+/// The default lifetime of a token.
 const DEFAULT_TTL: Duration = Duration::from_secs(60 * 60);
 
-/// Longest life of a join token.
+/// The maximum lifetime of a node's join token.
 const MAX_TTL: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
-/// The same of a server's, which buys the CA's key, and of an administrator's.
+/// The maximum lifetime of a server's token, which gives access to the CA key, and of an administrator's token.
 pub(super) const MAX_SERVER_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 
 impl AdminService {
@@ -99,7 +99,7 @@ impl AdminService {
     }
 }
 
-/// How long a join token is good, which is no longer than `most`.
+/// The lifetime of a token: the default if `seconds` is 0, and an error if it is negative or exceeds `most`.
 pub(super) fn life_of_token(seconds: i64, most: Duration) -> Result<Duration, Status> {
     if seconds == 0 {
         return Ok(DEFAULT_TTL);

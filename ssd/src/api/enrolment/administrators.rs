@@ -20,7 +20,7 @@ fn refused(rejection: AdministratorsRejection) -> Status {
 }
 
 impl EnrolmentService {
-    /// Makes somebody an administrator. His key has never been here.
+    /// Enrols an administrator. Their private key never reaches the server.
     pub(super) async fn admit_administrator(
         &self,
         from: String,
@@ -72,7 +72,7 @@ impl EnrolmentService {
                 now_unix_ms,
             }),
         );
-        // The certificate leaves this machine only if the token could be spent for it.
+        // Return the certificate only after the token has been spent.
         let joined = self.store.propose(command, None).await;
         joined.map_err(|error| status_of(&error))?;
         tracing::info!(administrator = name, "administrator joined");

@@ -23,7 +23,7 @@ use crate::state::journal::hex;
 use crate::state::{Command, Rejection, SnId};
 use crate::store::ProposeError;
 
-/// A join that failed, and the word under which it is counted.
+/// A failed join, and the cause by which the metrics count it.
 pub(super) struct Refused(pub Status, pub &'static str);
 
 impl From<Rejection> for Refused {
@@ -45,7 +45,7 @@ fn invalid(message: impl ToString) -> Refused {
     Refused(Status::invalid_argument(message.to_string()), "invalid")
 }
 
-/// The addresses of a node that names these and calls from there.
+/// Checks a joining node's source address and `named` addresses against its token. Returns the addresses that it gets.
 fn addresses_of(
     name: &str,
     demands: &Demands,
@@ -133,7 +133,7 @@ impl EnrolmentService {
                 });
             }
             self.approved(&name, &hash, key).await?;
-            // The former one lay there for as long as it took.
+            // Issue the certificate again, because the first one has aged during the wait for approval.
             (certificate_der, certificate) = self.issue(&request, &identity, former)?;
         }
         let now_unix_ms = self.clock.unix_ms();
@@ -158,9 +158,9 @@ impl EnrolmentService {
                 now_unix_ms,
             },
         );
-        // The certificate leaves this machine only if the token could be spent for it, under the id it was made for.
+        // Return the certificate only after the token has been spent, for the SnID that the certificate names.
         self.store.propose(command, None).await.map_err(refused)?;
-        // Whoever speaks for it yet came by a certificate that is worthless now.
+        // Any open session of this node uses a certificate that is now superseded.
         self.hub.disconnect(snid);
         tracing::info!(node = name, snid, again = member.is_some(), "node joined");
         Ok(self.welcome(snid, certificate_der))
@@ -238,8 +238,8 @@ impl EnrolmentService {
         }
     }
 
-    /// The answer once more, for the key that the token was spent for. The certificate says what the first one said, and nothing
-    /// is changed.
+    /// Repeats the join response for the key on which the token was spent. The certificate has the same contents as the
+    /// first one, and the state does not change.
     pub(super) fn repeat(&self, name: &str, csr_der: &[u8], from: &str) -> Option<JoinResponse> {
         let (cluster, snid, known) = {
             let state = self.store.state();
@@ -262,9 +262,9 @@ impl EnrolmentService {
     }
 }
 
-/// Nodes that an administrator has to let in.
+/// Joins that need an administrator's approval.
 impl EnrolmentService {
-    /// Says that one has come.
+    /// Records that a node is waiting for approval.
     async fn announce(
         &self,
         name: &str,
@@ -289,7 +289,7 @@ impl EnrolmentService {
         noted.map(drop).map_err(refused)
     }
 
-    /// Waits until an administrator lets the one in that has this key.
+    /// Waits until an administrator approves the node with this key.
     async fn approved(&self, name: &str, hash: &[u8; 32], key: [u8; 32]) -> Result<(), Refused> {
         let (mut revisions, mut standing) = (self.store.revisions(), self.store.standing());
         loop {

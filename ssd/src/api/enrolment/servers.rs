@@ -20,7 +20,7 @@ fn refused(rejection: ServersRejection) -> Status {
 }
 
 impl EnrolmentService {
-    /// Whether this server leads, and where the others are.
+    /// Whether this server is the leader, and the addresses of the leader and of all servers.
     pub(super) async fn leader(&self) -> FindLeaderResponse {
         let leads = self.store.confirm().await;
         let standing = self.store.standing().borrow().clone();
@@ -44,7 +44,7 @@ impl EnrolmentService {
         }
     }
 
-    /// Makes a server a member, and gives it all that a server has; an arbiter gets no key but its own.
+    /// Enrols a server, and returns its certificate and the CA key. An arbiter does not get the CA key.
     pub(super) async fn admit_server(
         &self,
         from: String,
@@ -111,7 +111,7 @@ impl EnrolmentService {
                 now_unix_ms,
             }),
         );
-        // Nothing leaves this machine before the token is spent.
+        // Return no certificate or key before the token has been spent.
         let outcome = self.store.propose(command, None).await;
         let Outcome::ServerJoined { id } = outcome.map_err(|error| status_of(&error))? else {
             return Err(Status::internal("unexpected result from the store"));

@@ -1,5 +1,5 @@
-//! The state of the `Enrolment` service, and the journal entry of a join. A client that joins is no administrator: a
-//! token that one created authorizes it.
+//! The state of the `Enrolment` service, and the journal entry of a join. A joining client is not an administrator; it
+//! is authorized by a token that an administrator created.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,26 +16,26 @@ use crate::store::Store;
 
 /// The `Enrolment` gRPC service.
 pub struct EnrolmentService {
-    /// The state.
+    /// The replicated store.
     pub store: Arc<dyn Store>,
-    /// Who certifies.
+    /// The CA that issues certificates.
     pub ca: ca::Current,
-    /// Counters.
+    /// The server's Prometheus metrics.
     pub metrics: Arc<Metrics>,
-    /// Where it is told that a token may have been copied.
+    /// Raises an alarm when a token may have been copied.
     pub alarms: Alarms,
-    /// Who is connected.
+    /// The registry of connected managers.
     pub hub: ManagerRegistry,
-    /// The time.
+    /// The server's clock.
     pub clock: Clock,
-    /// How long the certificate of a node is good.
+    /// The lifetime of node certificates.
     pub node_certificates: Duration,
-    /// Ends those that wait for an administrator.
+    /// Ends joins that wait for approval when the server stops.
     pub shutdown: CancellationToken,
 }
 
 impl EnrolmentService {
-    /// Somebody joins, with a certificate that was made for him.
+    /// The journal entry for a client that joins and was issued `certificate`.
     pub(super) fn joining(&self, how: &str, name: &str, from: String, certificate: &[u8]) -> Act {
         Act {
             unix_ms: self.clock.unix_ms(),

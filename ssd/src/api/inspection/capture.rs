@@ -17,10 +17,10 @@ use crate::api::status::{invalid, status_of};
 use crate::distribution::inspection::{InspectError, OpenRequest};
 use crate::state::Command;
 
-/// Nodes in one capture. The journal has room for all their names.
+/// The maximum number of nodes in one capture. The journal has room for all their names.
 const MAX_NODES: usize = 16;
 
-/// Characters of a reason, which the journal then holds in full.
+/// The maximum number of characters in a capture's reason, so that the journal holds it in full.
 const MAX_REASON: usize = 1000;
 
 type Part = Result<v1::CapturedPackets, Status>;
@@ -117,7 +117,7 @@ impl InspectionService {
             };
             tracing::info!(scid = request.scid, "capture ended");
             if let Err(status) = ended {
-                // The nodes have been stopped, so waiting for a slow client holds nothing.
+                // The nodes' captures have stopped, so waiting for a slow client ties up nothing.
                 let _ = client.send(Err(status)).await;
             }
         });

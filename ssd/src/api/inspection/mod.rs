@@ -27,7 +27,7 @@ const MAX_BYTES: usize = 32 << 20;
 
 /// The `Inspection` gRPC service.
 pub struct InspectionService {
-    /// The state and the managers.
+    /// The server's shared handles.
     pub context: Context,
     /// Ends captures when the server stops.
     pub shutdown: CancellationToken,

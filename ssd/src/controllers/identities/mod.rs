@@ -50,7 +50,7 @@ enum UpdateError {
     OldServers,
 }
 
-/// The leader's controller.
+/// The controller that updates the zones' identities on the leader.
 struct Controller {
     context: Context,
     settings: IdentitySettings,
@@ -62,7 +62,7 @@ struct Controller {
     settled: Option<[u64; 3]>,
 }
 
-/// Runs as long as this server leads.
+/// Updates the zones' identities for as long as this server is the leader.
 pub async fn drive(
     context: Context,
     settings: IdentitySettings,
@@ -167,7 +167,7 @@ impl Controller {
     }
 }
 
-/// What a former leader has published must never be sent again: it may lack a withdrawal.
+/// Clears the published trust domains. A former leader must never send them again, because they may lack a revocation.
 impl Drop for Controller {
     fn drop(&mut self) {
         self.context.trust_domains.send_replace(None);

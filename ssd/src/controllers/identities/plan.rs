@@ -11,19 +11,19 @@ use crate::identity::zone_roots;
 use crate::state::SnId;
 use crate::state::identities::{Identities, IdentityCommand, Root, Zone};
 
-/// New keys in one command. An administrator's command waits behind at most one.
+/// The maximum number of new keys in one command. An administrator's command waits behind at most one such command.
 const KEYS: usize = 32;
 
-/// Nodes in one command.
+/// The maximum number of nodes in one command.
 const NODES: usize = 128;
 
 /// A root with more withdrawn CAs is rotated, which empties the CRL that every manager gets.
 const MAX_WITHDRAWN: usize = 1000;
 
-/// The same for all issuing roots together, because a program gets every CRL in one message. About 700 KB.
+/// The limit on withdrawn CAs over all issuing roots, because a program gets every CRL in one message. About 700 KB.
 const MAX_WITHDRAWN_IN_ALL: usize = 20_000;
 
-/// An expired CA is remembered for at least a day, for verifiers whose clocks are behind.
+/// An expired CA stays on record for at least a day, for verifiers whose clocks are behind.
 const DAY: i64 = 24 * 60 * 60;
 
 /// The longest time between two checks, in seconds.
@@ -94,7 +94,7 @@ impl Planner {
         }
         let most = match zones().map(|(_, zone)| zone.root.withdrawn.len()).sum() {
             ..=MAX_WITHDRAWN_IN_ALL => MAX_WITHDRAWN,
-            // Every CRL of at least average length.
+            // Rotate every root whose CRL has at least the average length.
             total => MAX_WITHDRAWN.min(total / current.zones.len() - 1),
         };
         let is_worn = |zone: &Zone| zone.other.is_none() && is_worn(&zone.root, now, most);
@@ -112,16 +112,16 @@ impl Planner {
                 "roots are not valid yet; correct this server's clock, or run `dsictl identity rotate --now` if it is right"
             );
         }
-        // Nodes renew by their own clocks, so a jump of this server's clock alone forgets nothing.
+        // Nodes renew by their own clocks, so a jump of this server's clock alone prunes no CA.
         let cas = current.holders.values().flat_map(|holder| &holder.cas);
         let reached = cas.map(|ca| ca.issued).max().unwrap_or(0).min(now);
-        // Once a day, because each changed CRL goes to all managers.
+        // Prune once a day, because each changed CRL goes to all managers.
         let before = (reached / DAY - 1) * DAY;
         let prune = current.has_expired(before);
         Ok(prune.then_some(IdentityCommand::Prune(before)))
     }
 
-    /// The rotations whose step has lasted long enough. It also sets the time of the next check.
+    /// Returns the rotations whose current step has lasted long enough, and sets the time of the next check.
     fn due_steps(
         &mut self,
         current: &Identities,
@@ -162,7 +162,7 @@ fn host_changes<'a>(
     let held = |snid| current.holders.get(snid).map_or(&[][..], |it| &it.scids);
     let nodes = wanted.nodes.iter();
     let changed = nodes.filter(move |(snid, (_, scids))| held(snid) != scids);
-    // Without zones, no node is evaluated.
+    // If no zone is wanted, `wanted.nodes` is empty, so clear the zones of all current holders.
     let holders = current.holders.keys();
     let idle = holders.filter(|_| wanted.zones.is_empty());
     changed
@@ -174,7 +174,7 @@ fn is_early(root: &Root, now: i64) -> bool {
     now < root.created - BACKDATE.as_secs().cast_signed()
 }
 
-/// Whether two thirds of its life have passed, or its CRL has more than `most` entries.
+/// Whether two thirds of a root's lifetime have passed, or its CRL has more than `most` entries.
 fn is_worn(root: &Root, now: i64, most: usize) -> bool {
     let left = root.expires - now;
     left <= (root.expires - root.created) / 3 || root.withdrawn.len() > most

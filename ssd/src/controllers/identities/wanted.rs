@@ -21,14 +21,14 @@ pub(super) struct Wanted {
     pub(super) zones: BTreeMap<u32, String>,
     /// The number of further zones that exceed [`MAX_ZONES`].
     pub(super) left_out: usize,
-    /// Whether the policy may still be rolled back. Other zones then keep their roots, but no node hosts them.
+    /// Whether the policy may still be rolled back. Zones that it drops then keep their roots, but no node hosts them.
     pub(super) is_unconfirmed: bool,
     /// The admitted nodes: the phase in which each was evaluated, and its ScIDs.
     pub(super) nodes: BTreeMap<SnId, (Phase, Vec<u32>)>,
     version: u64,
-    /// The policy, if it has any such zone.
+    /// The active policy, if it gives any zone an identity.
     policy: Option<(Arc<PolicyFiles>, PolicyMeta)>,
-    /// When its next rule expires, in seconds since 1970.
+    /// When the policy's next rule expires, in seconds since 1970.
     until: Option<u64>,
 }
 
@@ -38,7 +38,7 @@ impl Wanted {
         self.until.is_some_and(|until| until <= now.unsigned_abs())
     }
 
-    /// Evaluates what has changed.
+    /// Evaluates the policy and the nodes again where they have changed.
     pub(super) async fn refresh(
         &mut self,
         store: &Arc<dyn Store>,

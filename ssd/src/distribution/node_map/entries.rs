@@ -24,7 +24,7 @@ impl SharedNodes {
         let (mut plain, mut previous) = (Vec::new(), 0);
         let entries = nodes.map(|node| {
             let mut entry = address_entry(state, node);
-            // Consecutive SnIDs would be a third of the compressed size.
+            // Omit consecutive SnIDs, which would be a third of the compressed size.
             if std::mem::replace(&mut previous, node.snid) + 1 == node.snid {
                 entry.snid = 0;
             }
@@ -47,7 +47,7 @@ impl SharedNodes {
     }
 }
 
-/// Those of these nodes that are in the map.
+/// The nodes among `snids` that are in the node map.
 pub(super) fn admitted<'a>(
     state: &'a State,
     snids: &BTreeSet<SnId>,
@@ -97,7 +97,7 @@ pub(super) fn entry(state: &State, node: &Node) -> v1::Node {
     }
 }
 
-/// A map with these nodes.
+/// Encodes a node map with these nodes.
 pub(super) fn encode<'a>(
     state: &State,
     nodes: impl Iterator<Item = &'a Node>,
@@ -113,7 +113,7 @@ pub(super) fn encode<'a>(
     map.into()
 }
 
-/// One at a time, because a decoded entry takes ten times the room.
+/// Encodes the entries one at a time, because a decoded entry takes ten times the memory.
 fn append(map: &mut Vec<u8>, entries: impl Iterator<Item = v1::Node>) {
     entries.for_each(|entry| prost::encoding::message::encode(NODES, &entry, map));
 }

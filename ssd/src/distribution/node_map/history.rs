@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 use super::entries::{SharedNodes, address_entry, admitted, encode, entry, settings};
 use crate::state::{KeyEpochs, Node, SnId, State};
 
-/// Former versions since which the changes are known.
+/// The number of former versions of the node map for which the changes are kept.
 pub(super) const KEPT: usize = 64;
 
 /// Up to this many address entries are encoded for each manager. More are compressed once for all.
@@ -24,7 +24,7 @@ pub(super) type Hash = [u8; 32];
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Hashes {
     all: Hash,
-    /// Of its address entry only.
+    /// The hash of the node's address entry only.
     addresses: Hash,
 }
 
@@ -43,13 +43,13 @@ pub(super) struct Changes {
     pub(super) rekeyed: bool,
     /// The nodes that changed in any way. Incomplete if `rekeyed`.
     pub(super) nodes: BTreeSet<SnId>,
-    /// The nodes that came, went or have other addresses. Only these concern a manager that has no contact with them.
+    /// The nodes that were added, removed or readdressed. Only these concern a manager that has no contact with them.
     moved: BTreeSet<SnId>,
     addresses: OnceLock<Addresses>,
 }
 
 impl Changes {
-    /// Those of these nodes that changed.
+    /// The nodes among `snids` that changed.
     pub(super) fn among(&self, snids: &BTreeSet<SnId>) -> Vec<SnId> {
         match self.rekeyed {
             true => snids.iter().copied().collect(),
@@ -81,7 +81,7 @@ pub(super) struct Known {
     nodes: BTreeMap<SnId, Hashes>,
     /// Former versions, the newest last, each with the step to the next.
     former: VecDeque<(Hash, Changes)>,
-    /// It outlives versions, so that not every join compresses the whole map again.
+    /// All address entries. They outlive versions, so that not every join compresses the whole map again.
     all_addresses: Option<Addresses>,
     cache: Cache,
 }
@@ -160,7 +160,7 @@ impl Known {
         self.cache.snids.get_or_insert_with(snids).clone()
     }
 
-    /// The map with all whole entries.
+    /// The encoded node map with the full entry of every node.
     pub(super) fn all_entries(&mut self, state: &State) -> Bytes {
         let all = || encode(state, state.admitted(), entry);
         self.cache.all_entries.get_or_insert_with(all).clone()
@@ -196,7 +196,7 @@ impl Known {
     }
 }
 
-/// They cover all that any manager is sent of a node, and nothing else.
+/// Hashes everything that any manager is sent about a node, and nothing else.
 fn hashes(state: &State, node: &Node) -> Hashes {
     let mut hash = Sha256::new();
     let mut add = |bytes: &[u8]| {

@@ -48,14 +48,14 @@ impl Manager {
         &self.stored.map.as_ref().unwrap().nodes
     }
 
-    /// For each epoch, the nodes that it has a key for.
+    /// For each epoch, the nodes for which the manager has a key.
     fn keyed(&self) -> Vec<(u32, Vec<SnId>)> {
         let snids = |keys: &v1::Keys| keys.send.iter().map(|key| key.snid).collect();
         let keys = self.stored.keys.iter();
         keys.map(|keys| (keys.epoch, snids(keys))).collect()
     }
 
-    /// Checks that it has what a new manager with these contacts gets from a new server.
+    /// Checks that this manager has what a new manager with these contacts gets from a new server.
     async fn assert_current(&self, state: &State, contacts: &[SnId]) {
         let mut new = Self::with(contacts);
         new.update(&NodeMapHistory::new(0), state).await;
@@ -127,7 +127,7 @@ async fn contact_outlasts_its_quarantine() {
         run(&mut state, &Command::SetQuarantine { name, quarantine });
         manager.update(&history, &state).await;
         assert_eq!(manager.keyed(), [(1, keyed.clone())]);
-        // Asking for it while it is in quarantine yields no key either.
+        // Requesting node 3 while it is quarantined yields no key either.
         let mut other = Manager::with(&[2]);
         other.update(&history, &state).await;
         other.contacts.request(&[3]);
@@ -179,7 +179,7 @@ async fn cluster_grows_past_the_limit_and_shrinks_again() {
     let grown = manager.update(&history, &state).await;
     assert_eq!((grown.on_demand, listed(&grown)), (true, vec![4]));
     assert_eq!(manager.keyed(), [(1, vec![2, 3])]);
-    // The nodes that it had keys for are its contacts now.
+    // The nodes for which the manager had keys are its contacts now.
     change(&mut state, with_tunnel(3, 1));
     let contact = manager.update(&history, &state).await;
     assert!(contact.tunnels.contains_key(&3));
@@ -233,7 +233,7 @@ async fn changes_are_found_in_a_loaded_state_and_after_a_flood_of_others() {
     (0..5000).for_each(|_| state.absorb(Change::PutNode(node(2))));
     assert_eq!(manager.update(&history, &state).await.gone, [9]);
 
-    // As from a snapshot.
+    // A state that was loaded from a snapshot has no record of which nodes changed.
     let mut loaded = members(0);
     loaded.absorb(Change::NodeMapVersion(state.node_map_version() + 1));
     (1..=7).for_each(|snid| loaded.absorb(Change::PutNode(node(snid))));

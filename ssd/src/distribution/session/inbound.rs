@@ -14,7 +14,8 @@ use crate::distribution::network_reports::Reporter;
 use crate::distribution::registry::Session;
 use crate::state::SnId;
 
-/// Until the stream ends, or the manager breaks the protocol: then the word under which that is counted, and what it is told.
+/// Handles a manager's messages until the stream ends. On a protocol violation, returns the cause by which the metrics
+/// count it and the status to send to the manager.
 pub(super) async fn receive(
     context: &Context,
     (session, reporter, replies, contacts): (&Session, &Reporter, &Replies, Option<&Contacts>),
@@ -42,13 +43,13 @@ pub(super) async fn receive(
                             "node reports an error"
                         );
                     }
-                    // The stream goes on: after an old backup it is the truth.
+                    // Keep the stream open: the report is true if the server was restored from an old backup.
                     if state.policy_version > context.store.state().highest_policy() {
                         context.hub.count_bad_input("policy-never-sent");
                     }
                     session.report(&state, context.clock.unix_ms());
                 }
-                // What a manager says of itself does not wait behind a slow disk.
+                // Audit batches are queued, so that a manager's status reports do not wait behind a slow disk.
                 from_manager::Body::Audit(batch) => {
                     let is_one = batch.events.len() <= AUDIT_BATCH && batch.sequence > 0;
                     let received = is_one.then(|| context.audit.receive(snid, batch));
@@ -113,7 +114,7 @@ pub(super) async fn receive(
     }
 }
 
-/// Has a manager's events written, and tells it of each batch that is.
+/// Stores a manager's audit batches, and acknowledges each one once it is written.
 pub(super) async fn audited(
     context: &Context,
     name: &str,
@@ -122,7 +123,7 @@ pub(super) async fn audited(
 ) {
     while let Some(batch) = batches.recv().await {
         let sequence = batch.sequence();
-        // Boxed, like the batches, so that a quiet session does not hold the room.
+        // Box this future, like the batches, so that an idle session does not hold its memory.
         if Box::pin(context.audit.store(name, *batch)).await.is_err() {
             return;
         }

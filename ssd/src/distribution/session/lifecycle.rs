@@ -24,13 +24,13 @@ use crate::state::{Node, SnId};
 /// How long a manager may take for its first message.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Messages that wait for one manager.
+/// The number of messages that are queued for one manager.
 pub const OUT_QUEUE: usize = 4;
 
-/// Oldest and newest protocol spoken here.
+/// The oldest and the newest protocol version that this server supports.
 const PROTOCOLS: std::ops::RangeInclusive<u32> = 2..=dsi_api::PROTOCOL;
 
-/// Takes a manager's first message; then serves it until either side ends the stream.
+/// Reads a manager's Hello, then serves the manager until either side ends the stream.
 pub async fn start(
     context: Context,
     notices: Notices,
@@ -39,10 +39,10 @@ pub async fn start(
 ) -> Result<mpsc::Receiver<Result<Encoded, Status>>, Status> {
     let name = member(&context, snid)?;
     let hello = read_hello(&context, &mut incoming).await?;
-    // First, so that a node that is shown as connected can be inspected.
+    // Register for inspections first, so that a node that is shown as connected can be inspected.
     let (replies, requests) = context.inspections.connect(snid, &hello);
     let session = context.hub.connect(snid, &hello, context.clock.unix_ms());
-    // It may have been expelled since; whoever expels it from here on ends the session.
+    // Check again: the node may have been removed during the Hello. A later removal ends the session itself.
     member(&context, snid)?;
     tracing::info!(
         node = name,
@@ -68,7 +68,7 @@ pub async fn start(
                 .collect(),
         }),
     });
-    // Nobody reads it yet, and there is room.
+    // Cannot fail: the queue is new and has room.
     let _ = outgoing.try_send(Ok(Encoded::message(lease)));
     let sent = SentState::from_hello(&hello);
     let contacts = hello.contacts.as_ref().filter(|_| hello.peers.is_some());
@@ -89,9 +89,9 @@ pub async fn start(
         let contacts = contacts.as_deref();
         tokio::select! {
             biased;
-            // First: what comes after a newer session began is not this one's to say.
+            // Check this first, so that nothing more is processed once a newer session has begun.
             () = session.ended().cancelled() => {
-                // The manager is told, if it still reads.
+                // Send the manager the reason, if its queue has room.
                 let _ = outgoing.try_send(Err(farewell(&context, snid)));
             }
             received = receive(&context, (&session, &reporter, &replies, contacts), snid, &name, &mut incoming, audit, missed) => {
@@ -142,7 +142,7 @@ async fn read_hello(
     Ok(hello)
 }
 
-/// The name of a member that is not in quarantine.
+/// The name of a node. Fails if the node is not a member or is quarantined.
 pub fn member(context: &Context, snid: SnId) -> Result<String, Status> {
     let state = context.store.state();
     let denied = match state.nodes().get(&snid) {
@@ -159,7 +159,7 @@ pub fn member(context: &Context, snid: SnId) -> Result<String, Status> {
     Err(Status::permission_denied(denied))
 }
 
-/// What a manager is told whose stream the server ends.
+/// The status that a manager gets when the server closes its stream.
 pub fn farewell(context: &Context, snid: SnId) -> Status {
     let now = context.clock.unix_ms() / 1000;
     let state = context.store.state();
@@ -170,7 +170,7 @@ pub fn farewell(context: &Context, snid: SnId) -> Status {
             tracing::warn!(node = node.name, snid, "{ended}");
             Status::unauthenticated(ended.to_string())
         }
-        // This is no fault of its own.
+        // The manager is not at fault, and should reconnect.
         _ => Status::unavailable("this session was closed; reconnect"),
     }
 }

@@ -24,7 +24,7 @@ pub(super) async fn send(
     outgoing: &mpsc::Sender<Result<Encoded, Status>>,
 ) {
     let mut news = context.store.news();
-    // What is due at the beginning fills the queue of the quickest manager.
+    // The messages at the start fill the queue of even the fastest manager, so the first policy is never `not-reading`.
     let first = sent.policy_version;
     let mut trust_domains = Feed::new(&context.trust_domains, snid);
     loop {
@@ -37,7 +37,7 @@ pub(super) async fn send(
         let messages = match due {
             Some(Due::Peers) => match peers(context, snid, &mut sent, contacts).await {
                 Some(messages) => messages,
-                // Whoever removed the node ends its session.
+                // The handler that removed the node ends its session.
                 None => return std::future::pending().await,
             },
             Some(Due::Signers(changes)) => {
@@ -51,12 +51,12 @@ pub(super) async fn send(
                     context.hub.count_bad_input("not-reading");
                 }
                 let making = async {
-                    // Room comes first: nothing large waits for a manager that reads slowly, nor gets old meanwhile.
+                    // Reserve room first, so that no large message waits, and goes stale, for a slow manager.
                     let room = outgoing.reserve().await.ok()?;
                     Some((room, Box::pin(message(context, &sent, &policy)).await))
                 };
                 let made = tokio::select! {
-                    // So that nothing is sent that was overtaken in the moment in which it was made.
+                    // Check for changes first, so that a message that was superseded just as it was built is not sent.
                     biased;
                     () = overtaken(context, snid, &sent, &policy, &mut news, &mut misses) => continue,
                     () = until_waiting(contacts) => continue,
@@ -74,7 +74,7 @@ pub(super) async fn send(
                     // Trust domains come last, so they delay nothing else.
                     biased;
                     changed = news.changed() => if changed.is_err() { return },
-                    // Without a sender the stream is about to end.
+                    // An error means that the sender is gone and the stream is about to end.
                     Ok(()) = misses.changed() => {}
                     () = until_waiting(contacts) => {}
                     () = outgoing.closed() => return,
@@ -134,12 +134,12 @@ pub(super) async fn send_checks(
             return;
         }
     }
-    // A newer session has replaced this one, which ends with its farewell.
+    // A newer session has replaced this one. Wait, so that this one ends with the status from `farewell`.
     std::future::pending().await
 }
 
-/// Returns when something else is due to the manager than this policy, or when there is no delta for it from what the manager
-/// was sent last.
+/// Returns when something other than this policy becomes due to the manager, or when the manager reports that it could
+/// not use the last delta, on whose result the next delta would be based.
 async fn overtaken(
     context: &Context,
     snid: SnId,
@@ -163,7 +163,8 @@ async fn overtaken(
     }
 }
 
-/// A policy's message, and whether it is less than the whole. None if the policy cannot be read, or if its time is out.
+/// A policy's message, and whether it is a delta or an announcement. `None` if the policy cannot be read, or if its
+/// time for confirmation has run out.
 async fn message(context: &Context, sent: &SentState, policy: &Policy) -> Option<(Encoded, bool)> {
     let (deliveries, base) = (&context.deliveries, sent.base());
     let pending = match policy {
@@ -180,7 +181,7 @@ async fn message(context: &Context, sent: &SentState, policy: &Policy) -> Option
     };
     let versions = [pending.version, pending.way_back];
     let found = deliveries.find(base, versions).await?;
-    // As late as possible: reading may have taken its time.
+    // Compute the time left as late as possible, because reading the policies may have been slow.
     let left = context.clock.left(&pending.deadline).as_millis();
     let left_ms = u64::try_from(left).unwrap_or(u64::MAX);
     if left_ms == 0 {

@@ -1,4 +1,4 @@
-//! What a manager has been sent, and what follows from that and the state: the next message. No I/O.
+//! Tracks what a manager has been sent, and derives the next message from that and the state. No I/O.
 
 use dsi_api::v1::{self, to_manager};
 
@@ -6,36 +6,36 @@ use crate::distribution::encode::Encoded;
 use crate::distribution::node_map::{self, NodeMapUpdate, Tag};
 use crate::state::{Pending, SnId, State};
 
-/// First protocol with which a manager goes back by itself.
+/// The first protocol version in which a manager rolls back by itself.
 const WITH_TRIALS: u32 = 3;
 
-/// First protocol with which a manager can be told of other signers.
+/// The first protocol version in which a manager accepts changes of the signers.
 const WITH_SIGNERS: u32 = 4;
 
 /// What a manager has been sent, and which forms it accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SentState {
     pub(super) node_map_version: Option<u64>,
-    /// What it has of the other nodes; none if it can be told everything only.
+    /// The tag of the manager's node map; `None` if the manager accepts only full maps.
     pub(super) peers: Option<Tag>,
     pub(super) policy_version: u64,
-    /// Whether it can be sent a policy that has to be confirmed.
+    /// Whether the manager can be sent a policy that has to be confirmed.
     pub(super) takes_trials: bool,
-    /// The version to which it goes back by itself.
+    /// The version of the rollback policy that the manager has.
     pub(super) way_back: u64,
-    /// Changes of the signers that it has; none if it can be told of none.
+    /// The version of the signers that the manager has; `None` if it accepts no changes of the signers.
     pub(super) signers_version: Option<u64>,
-    /// Whether it can be sent deltas.
+    /// Whether the manager can be sent deltas.
     pub(super) takes_deltas: bool,
-    /// The policy from which the next delta can be; none if it is not known what it has.
+    /// The base version for the next delta; `None` if it is not known which policy the manager has.
     pub(super) base: Option<u64>,
-    /// The policy that it was sent last, if that was as a delta and it has not said that nothing came of it.
+    /// The version that the manager was sent last, if it went as a delta and was not reported as unusable.
     pub(super) as_delta: Option<u64>,
-    /// Whether it fetches whole policies from a relay. What is announced to it counts as a delta.
+    /// Whether the manager fetches whole policies from a relay. An announced policy counts as a delta.
     pub(super) has_relay: bool,
-    /// Nothing came of what it was sent last.
+    /// Whether the manager could not use the last delta or announcement.
     pub(super) missed: bool,
-    /// Whether it can be sent the zones' trust domains.
+    /// Whether the manager can be sent the zones' trust domains.
     pub(super) takes_trust_domains: bool,
 }
 
@@ -44,7 +44,7 @@ pub(super) struct SentState {
 pub(super) enum Due {
     /// The other nodes and the keys that go with them.
     Peers,
-    /// Who signs policies from now on.
+    /// The changes of the policy signers that the manager lacks.
     Signers(Vec<v1::SignerChange>),
     /// The newest policy.
     Policy(Policy),
@@ -53,14 +53,14 @@ pub(super) enum Due {
 /// A policy that is due.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Policy {
-    /// The one of this version.
+    /// The policy of this version, which needs no confirmation.
     Plain(u64),
-    /// One that has to be confirmed.
+    /// A policy that has to be confirmed.
     Trial(Pending),
 }
 
 impl SentState {
-    /// What the manager says it has when it connects.
+    /// The initial state, from what the manager's Hello says it has.
     pub(super) fn from_hello(hello: &v1::Hello) -> Self {
         Self {
             node_map_version: None,
@@ -78,15 +78,15 @@ impl SentState {
         }
     }
 
-    /// What the manager lacks most. Peers come first: under an enforcing policy a node that does not know its peers
-    /// refuses them.
+    /// The most urgent update that the manager lacks. Peers come first, because under an enforcing policy a node
+    /// refuses peers that it does not know.
     pub(super) fn due(&self, state: &State, snid: SnId) -> Option<Due> {
         if self.node_map_version != Some(state.node_map_version())
             && state.nodes().contains_key(&snid)
         {
             return Some(Due::Peers);
         }
-        // Before the policies that they sign.
+        // Send the signers before the policies that they sign.
         if let Some(known) = self.signers_version
             && known < state.signers().version()
         {
@@ -98,18 +98,18 @@ impl SentState {
         let Some(pending) = state.pending() else {
             return plain(state.newest_policy());
         };
-        // One that cannot go back gets what was in force before, as does one that is no canary.
+        // A manager that cannot roll back, or is not in the canary, gets the previously active policy.
         if !self.takes_trials || !pending.is_for(snid) {
             return plain(state.policy_before_pending());
         }
-        // One that has the policy and not the way back gets both.
+        // A manager that has the policy but not its rollback policy gets both.
         let version = pending.version;
         let lacks_way_back = version == self.policy_version && self.way_back < pending.way_back;
         (version > self.policy_version || lacks_way_back)
             .then(|| Due::Policy(Policy::Trial(pending.clone())))
     }
 
-    /// The messages that tell a manager of the nodes.
+    /// Records a node map update as sent, and returns its messages.
     pub(super) fn peers_sent(&mut self, version: u64, told: NodeMapUpdate) -> Vec<Encoded> {
         self.node_map_version = Some(version);
         if let Some(tag) = &mut self.peers {
@@ -125,12 +125,13 @@ impl SentState {
             .collect()
     }
 
-    /// The version that a delta can be from.
+    /// The version that can be the base of a delta for this manager, if any.
     pub(super) fn base(&self) -> Option<u64> {
         self.base.filter(|base| self.takes_deltas && *base > 0)
     }
 
-    /// A policy was sent, as a delta or whole; or not at all, if there is nothing to send, and then it is not tried again.
+    /// Records that a policy was sent, as a delta or whole. `as_delta` is `None` if there was nothing to send; the
+    /// policy is then not tried again.
     pub(super) fn policy_sent(&mut self, policy: &Policy, as_delta: Option<bool>) {
         self.policy_version = match policy {
             Policy::Plain(version) => *version,
@@ -146,8 +147,8 @@ impl SentState {
         }
     }
 
-    /// Nothing came of the delta that gives this version: what is due is sent again, whole. Each delta can be complained of
-    /// once, until another policy is sent.
+    /// Records that the manager could not use the delta to this version, so that the due policy is sent again, whole.
+    /// This works once per delta, and only until another policy is sent.
     pub(super) fn lacks(&mut self, version: u64) {
         if self.as_delta.take_if(|sent| *sent == version).is_some() {
             self.policy_version = self.policy_version.min(version.saturating_sub(1));

@@ -120,13 +120,13 @@ fn policy_that_waits_goes_with_its_way_back_and_never_without() {
     let due = |sent: SentState| sent.due(&state, 1);
     let trial = Some(Due::Policy(Policy::Trial(pending)));
     assert_eq!(due(has(Some(1), 5)), trial);
-    // A manager of an earlier release would stay with it for good.
+    // A manager of an earlier release cannot roll back, and would keep the pending policy for ever.
     let older = SentState {
         takes_trials: false,
         ..has(Some(1), 5)
     };
     assert_eq!(due(older), None);
-    // One that has been away gets what was in force before, and no way back that was not needed.
+    // Such a manager that was offline gets the previously active policy, but never an unused rollback policy.
     let away = SentState {
         policy_version: 2,
         ..older
@@ -143,14 +143,14 @@ fn policy_that_waits_goes_with_its_way_back_and_never_without() {
     assert_eq!(away.due(&unneeded, 1), None);
     unneeded.absorb(Change::PutPolicy(record(3)));
     assert_eq!(away.due(&unneeded, 1), Some(Due::Policy(Policy::Plain(3))));
-    // It has the policy, and has lost the way back.
+    // The manager has the policy, but has lost the rollback policy.
     assert_eq!(due(has(Some(1), 6)), trial);
     let whole = SentState {
         way_back: 7,
         ..has(Some(1), 6)
     };
     assert_eq!(due(whole), None);
-    // Of a canary the others hear nothing.
+    // Nodes outside the canary do not get the pending policy.
     let canary = Pending {
         canary: Some(Canary {
             nodes: [2].into(),
@@ -168,9 +168,9 @@ fn policy_that_waits_goes_with_its_way_back_and_never_without() {
     );
     let second = has(Some(1), 5).due(&with_canary, 2);
     assert_eq!(second, Some(Due::Policy(Policy::Trial(canary))));
-    // It has gone back.
+    // The manager has already rolled back.
     assert_eq!(due(has(Some(1), 7)), None);
-    // What comes then is for all.
+    // After the rollback, all managers get the rollback policy.
     state.absorb(Change::Pending(None));
     for (version, due) in [(5, 7), (6, 7)] {
         let sent = SentState {
@@ -181,7 +181,7 @@ fn policy_that_waits_goes_with_its_way_back_and_never_without() {
     }
 }
 
-/// A manager with policy 1, to which 2 is being sent, that has to be confirmed; the way back is 3.
+/// A manager with policy 1 that is being sent policy 2, which has to be confirmed. The rollback policy is 3.
 struct OnItsWay {
     store: Arc<SlowStore>,
     told: mpsc::Receiver<Result<Encoded, Status>>,
@@ -195,7 +195,7 @@ impl OnItsWay {
         Self::with(None).await
     }
 
-    /// With `contacts`, it gets keys on demand.
+    /// With `contacts`, the manager gets keys on demand.
     async fn with(contacts: Option<Arc<Contacts>>) -> Self {
         let store = Arc::new(SlowStore::new(3, |_| String::new()));
         let clock = Clock::system();
@@ -288,7 +288,7 @@ async fn other_nodes_do_not_wait_behind_a_policy_whose_message_is_made() {
     manager.store.open();
     assert!(matches!(manager.told().await, to_manager::Body::Keys(_)));
     assert!(matches!(manager.told().await, to_manager::Body::Trial(_)));
-    // Nothing came of it.
+    // The manager could not use the delta.
     manager.missed.send_replace(2);
     let to_manager::Body::Trial(trial) = manager.told().await else {
         panic!("it is due again")
@@ -328,7 +328,7 @@ fn delta_is_not_missed_any_more_when_another_policy_was_sent_whole() {
     sent.lacks(3);
     let due = Some(Due::Policy(Policy::Plain(3)));
     assert_eq!((sent.due(&state, 1), sent.base()), (due, None));
-    // What could not be sent is no base.
+    // A policy that could not be sent does not become the base for deltas.
     let mut sent = has(Some(1), 1);
     sent.policy_sent(&Policy::Plain(3), None);
     assert_eq!((sent.due(&state, 1), sent.base()), (None, Some(1)));
