@@ -144,11 +144,11 @@ pub async fn restore(
     };
     if !force {
         let known: Vec<_> = state.state().servers().addresses().cloned().collect();
-        let strangers = ClientCredentials {
+        let anonymous = ClientCredentials {
             ca_der: roots.to_vec(),
             own: None,
         };
-        match servers::connect(&known, &strangers).await {
+        match servers::connect(&known, &anonymous).await {
             Ok(leader) => return Err(RestoreError::Lives(leader.servers)),
             Err(ConnectError::Leaderless { waiting, .. }) => {
                 return Err(RestoreError::Lives(waiting));

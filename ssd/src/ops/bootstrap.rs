@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn cluster_is_made_once_with_private_keys() {
+    fn cluster_is_created_once_with_private_keys() {
         let directory = tempfile::tempdir().unwrap();
         let (server, profile) = (
             directory.path().join("a/server"),

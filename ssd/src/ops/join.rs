@@ -85,11 +85,11 @@ pub async fn join(
     let _ = std::fs::remove_file(&probe);
 
     let key = PrivateKey::generate()?;
-    let strangers = ClientCredentials {
+    let anonymous = ClientCredentials {
         ca_der: token.ca_der.clone(),
         own: None,
     };
-    let leader = servers::connect(&token.servers, &strangers).await?;
+    let leader = servers::connect(&token.servers, &anonymous).await?;
     let request = JoinServerRequest {
         token: token.secret.to_text().to_string(),
         name: token.name.clone(),

@@ -82,7 +82,7 @@ pub async fn recover_within(
     let store = Stopped::open(&directory.join(config::STORE))?;
     let mut answering = Vec::new();
     if !force {
-        let strangers = ClientCredentials {
+        let anonymous = ClientCredentials {
             ca_der: credentials::roots(directory)?,
             own: None,
         };
@@ -92,14 +92,14 @@ pub async fn recover_within(
         let known: Vec<_> = servers.iter().map(|other| other.address.clone()).collect();
         answering = match known.as_slice() {
             [] => Vec::new(),
-            known => match servers::connect_within(known, &strangers, election).await {
+            known => match servers::connect_within(known, &anonymous, election).await {
                 Ok(_) => return Err(RecoverError::Led),
                 Err(ConnectError::Leaderless { waiting, .. }) => waiting,
                 Err(ConnectError::Unreachable(_)) => Vec::new(),
                 Err(ConnectError::Credentials(error)) => return Err(error.into()),
             },
         };
-        let config = tls::client_config(&strangers)?;
+        let config = tls::client_config(&anonymous)?;
         for arbiter in arbiters {
             if tls::is_arbiter_there(&arbiter.address, config.clone()).await {
                 answering.push(arbiter.address.clone());

@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn token_is_good_once_in_time_and_for_its_name() {
+    fn token_is_single_use_expires_and_is_bound_to_its_name() {
         let invited = run(&founded(), [token("bert", &[Role::Operate], "anna")]);
         let refused = |command| invited.decide(&command).unwrap_err();
         for wrong in [join("bert", 8, 2), join("carl", 7, 2)] {
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn each_role_allows_what_it_says_and_all_may_read() {
+    fn each_role_grants_only_itself_and_read_access() {
         for has in Role::ALL {
             let commands = [token("bert", &[has], "anna"), join("bert", 7, 2)];
             let administrators = run(&founded(), commands);
@@ -447,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_removed_leaves_no_way_back_in() {
+    fn removing_an_administrator_revokes_their_tokens() {
         let officer = [Role::SecurityOfficer];
         let two = run(
             &founded(),

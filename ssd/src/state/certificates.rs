@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn newest_certificate_that_was_used_counts_and_no_older_one() {
+    fn newest_used_certificate_supersedes_older_ones() {
         let mut state = state(Some(made(10, 1)));
         come(&mut state, made(10, 1)).unwrap();
         come(&mut state, made(20, 2)).unwrap();
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn first_certificate_of_a_node_that_joined_before_they_were_kept_is_taken() {
+    fn node_without_a_recorded_certificate_has_its_first_one_accepted() {
         let mut before = serde_json::to_value(&state(Some(made(10, 1))).nodes()[&1]).unwrap();
         before.as_object_mut().unwrap().remove("certificate");
         let node: Node = serde_json::from_value(before).unwrap();
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn member_that_is_let_in_again_keeps_all_but_its_certificates() {
+    fn re_enrolled_member_keeps_everything_but_its_certificates() {
         let mut state = state(Some(made(10, 1)));
         let refused = run(&mut state, &token(false)).unwrap_err();
         assert!(matches!(refused, Rejection::NameTaken { snid: 1, .. }));

@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_journal_is_followed_and_its_head_is_known_again() {
+    fn intact_journal_verifies_and_matches_its_earlier_heads() {
         assert_eq!(verify::<&str>(&[]).unwrap().head(), Head::default());
         let lines = journal(6);
         let chain = verify(&lines).unwrap();
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn journal_whose_beginning_is_not_kept_any_more_is_followed_from_there() {
+    fn pruned_journal_verifies_from_its_first_kept_entry() {
         let lines = journal(6);
         let chain = verify(&lines[2..]).unwrap();
         assert_eq!((chain.before(), chain.len()), (2, 4));
@@ -467,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn cut_end_and_a_history_written_anew_are_found_by_who_knows_the_head() {
+    fn known_head_detects_truncation_and_rewriting() {
         let lines = journal(6);
         let known = verify(&lines).unwrap().head();
         for last in 0..6 {
@@ -476,21 +476,21 @@ mod tests {
             assert_eq!(cut.check(&known), Err(short));
         }
         let mut head = verify(&lines[..3]).unwrap().head();
-        let mut anew = lines[..3].to_vec();
+        let mut rewritten = lines[..3].to_vec();
         for _ in 3..6 {
             let line = head.next(&Act::default(), None);
             head = line.head();
-            anew.push(line.text);
+            rewritten.push(line.text);
         }
-        let anew = verify(&anew).unwrap();
+        let rewritten = verify(&rewritten).unwrap();
         assert_eq!(
-            anew.check(&known),
+            rewritten.check(&known),
             Err(JournalError::Rewritten { number: 6 })
         );
     }
 
     #[test]
-    fn bytes_of_an_entry_are_those_of_every_release() {
+    fn entry_encoding_is_stable_across_releases() {
         let act = Act {
             unix_ms: 1_700_000_000_000,
             by: "anna".into(),

@@ -115,11 +115,11 @@ impl State {
     fn lagging(&self) -> Vec<String> {
         let epoch = self.epochs.active;
         let lags = |node: &Node, at: u32| node.has_older_than(epoch) && at < epoch;
-        let deaf = self.names_of(|node| lags(node, node.verifies_epoch));
-        if deaf.is_empty() {
+        let not_verifying = self.names_of(|node| lags(node, node.verifies_epoch));
+        if not_verifying.is_empty() {
             self.names_of(|node| lags(node, node.sends_epoch))
         } else {
-            deaf
+            not_verifying
         }
     }
 

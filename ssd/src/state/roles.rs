@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn every_method_of_the_service_takes_a_role_and_the_table_names_no_other() {
+    fn role_tables_list_exactly_the_methods_of_the_services() {
         let admin = methods(include_str!("../../../proto/dsi/v1/admin.proto"));
         assert_eq!(METHODS.map(|(name, _)| name), *admin);
         let audit = methods(include_str!("../../../proto/dsi/v1/audit.proto"));
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn roles_are_kept_and_typed_by_one_name() {
+    fn roles_are_stored_and_parsed_by_the_same_name() {
         for role in Role::GRANTABLE {
             assert_eq!(role.name().parse(), Ok(role));
             let kept = serde_json::to_string(&role).unwrap();

@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn token_is_good_once_in_time_and_for_its_name() {
+    fn token_is_single_use_expires_and_is_bound_to_its_name() {
         let servers = first().decide(&token("b")).unwrap().1;
         let refused = |command| servers.decide(&command).unwrap_err();
         for wrong in [join("b", 8, "b.example", 2), join("c", 7, "b.example", 2)] {
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn last_server_stays_and_no_id_comes_again() {
+    fn last_server_cannot_be_removed_and_ids_are_not_reused() {
         let remove = |name: &str| ServersCommand::Remove { name: name.into() };
         let last = first().decide(&remove("a")).unwrap_err();
         assert!(matches!(last, ServersRejection::LastServer { .. }));
@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn arbiter_is_the_only_one_serves_nobody_and_does_not_replace_the_last_server() {
+    fn arbiter_is_unique_serves_no_clients_and_does_not_replace_the_last_server() {
         let arbiter = |name: &str| ServersCommand::CreateArbiterToken(new(name));
         let remove = |name: &str| ServersCommand::Remove { name: name.into() };
         let mut servers = first();
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn records_of_a_cluster_without_an_arbiter_are_as_they_were() {
+    fn records_without_an_arbiter_keep_their_old_encoding() {
         let servers = first().decide(&token("b")).unwrap().1;
         let record = serde_json::to_string(&servers).unwrap();
         assert!(!record.contains("arbiter"), "{record}");

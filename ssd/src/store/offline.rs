@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn most_of_those_that_vote_suffice_and_in_each_set() {
+    fn majority_is_needed_in_each_set_of_voters() {
         let at = |name: &str| name.parse::<ServerAddress>().unwrap();
         let [b, c, d] = ["b", "c", "d"].map(at);
         let others = |voters: &[&[Option<&ServerAddress>]]| Others {

@@ -114,7 +114,7 @@ async fn arbiter_is_no_server_for_anybody() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn server_goes_on_alone_only_when_the_arbiter_is_lost_as_well() {
+async fn recovery_is_allowed_only_when_the_arbiter_is_lost_as_well() {
     let mut cluster = Cluster::spawn(SSD).await;
     let mut b = cluster.add("b", false).await;
     let mut arbiter = cluster.add("w", true).await;
@@ -193,8 +193,7 @@ fn peer(of: &Member, is_arbiter: bool, by: &Member) -> PeersClient<Channel> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn arbiter_takes_nothing_that_it_could_read_and_is_certified_only_while_it_belongs_to_the_cluster()
- {
+async fn arbiter_rejects_unencrypted_entries_and_is_certified_only_while_a_member() {
     let cluster = Cluster::spawn(SSD).await;
     let arbiter = cluster.add("w", true).await;
     cluster.until_votes(1).await;

@@ -34,7 +34,7 @@ fn failure(output: &Output) -> String {
 }
 
 #[test]
-fn service_manager_hears_ready_alive_and_stopping() {
+fn service_manager_is_notified_of_ready_watchdog_and_stopping() {
     let cluster = Cluster::create();
     let path = cluster.directory.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
@@ -77,7 +77,7 @@ fn service_manager_hears_ready_alive_and_stopping() {
 }
 
 #[test]
-fn wrong_starts_fail_with_their_place() {
+fn startup_errors_name_the_file_at_fault() {
     let cluster = Cluster::create();
     let server = cluster.first.directory.clone();
     let missing = failure(

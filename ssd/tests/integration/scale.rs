@@ -7,7 +7,7 @@ use crate::load::flows::{FlowLoad, Workload, measure_flows};
 use crate::load::{Load, measure};
 
 #[tokio::test]
-async fn a_few_managers_get_all_that_thousands_do() {
+async fn scale_benchmark_completes_with_a_few_managers() {
     // The last node that joins takes the cluster past the limit for sending keys in advance.
     let figures = few_managers(20, 20).await;
     assert!(!figures.contains(&CONTACT), "{figures:?}");

@@ -27,7 +27,7 @@ fn levels_wait_for_every_server() {
 }
 
 #[test]
-fn no_node_gets_more_zones_than_its_module_takes() {
+fn zone_levels_are_limited_to_what_the_module_supports() {
     let mut state = upgraded();
     for scid in (10..).take(MAX_ZONE_LEVELS) {
         run(&mut state, set(None, scid, Some(Level::Off))).unwrap();

@@ -19,7 +19,7 @@ fn epochs(active: u32, next: Option<u32>) -> KeyEpochs {
 }
 
 #[test]
-fn keys_are_handed_out_then_used_then_retired_by_the_next_change() {
+fn keys_are_distributed_then_activated_then_retired_by_the_next_rotation() {
     let mut state = members(&["a", "b"]);
     let secrets =
         |state: &State, snid| -> Vec<u32> { state.nodes[&snid].secrets.keys().copied().collect() };
@@ -67,7 +67,7 @@ fn keys_are_handed_out_then_used_then_retired_by_the_next_change() {
 }
 
 #[test]
-fn way_out_of_a_change_with_a_node_that_is_away_for_good() {
+fn rotation_blocked_by_an_offline_node_continues_after_removal_or_force() {
     // First option: remove the offline node.
     let mut state = members(&["a", "b"]);
     rotate(&mut state, false).unwrap();
@@ -111,7 +111,7 @@ fn way_out_of_a_change_with_a_node_that_is_away_for_good() {
 }
 
 #[test]
-fn claims_about_keys_are_bounded_and_never_fall() {
+fn reported_key_epochs_are_capped_and_never_decrease() {
     let mut state = members(&["a"]);
     assert_eq!(taken(&mut state, 1, 9, 9), 0);
     let known = |state: &State| (state.nodes[&1].verifies_epoch, state.nodes[&1].sends_epoch);

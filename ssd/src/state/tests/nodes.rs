@@ -5,7 +5,7 @@ use crate::state::tokens::TOKEN_MEMORY_MS;
 use crate::state::{Command, Outcome, Rejection, State};
 
 #[test]
-fn token_is_good_once_for_its_name_in_time() {
+fn join_token_is_single_use_expires_and_is_bound_to_its_name() {
     let mut state = state();
     assert_eq!(
         run(&mut state, create("munster", None, 1)),
@@ -183,7 +183,7 @@ fn join_for_an_id_that_was_changed_meanwhile_leaves_the_token_unspent() {
 }
 
 #[test]
-fn expelled_node_leaves_its_name_and_addresses_and_not_its_id() {
+fn removed_node_frees_its_name_and_addresses_but_not_its_id() {
     let mut state = state();
     let remove = || Command::RemoveNode { name: "a".into() };
     let unknown = Err(Rejection::NoSuchNode { name: "a".into() });
@@ -213,7 +213,7 @@ fn expelled_node_leaves_its_name_and_addresses_and_not_its_id() {
 }
 
 #[test]
-fn node_in_quarantine_keeps_what_it_has_and_holds_up_nobody() {
+fn quarantined_node_keeps_its_address_and_does_not_block_rotations() {
     let mut state = members(&["a", "b"]);
     let set = |node_map_version| {
         Ok(Outcome::QuarantineSet {

@@ -14,7 +14,7 @@ fn waiting() -> State {
 }
 
 #[test]
-fn policy_that_waits_is_in_force_and_its_way_back_is_not() {
+fn pending_policy_is_active_and_its_rollback_policy_is_not() {
     let state = waiting();
     assert_eq!((state.newest_policy(), state.highest_policy()), (2, 3));
     assert_eq!(state.pending().map(|pending| pending.way_back), Some(3));
@@ -68,7 +68,7 @@ fn confirmed_policy_stays_under_its_third_version() {
 }
 
 #[test]
-fn policy_that_was_taken_back_is_confirmed_no_more() {
+fn rolled_back_policy_cannot_be_confirmed() {
     for by in [None, Some("berta")] {
         let mut state = waiting();
         let taken = run(&mut state, take_back(2, by));
@@ -93,7 +93,7 @@ fn policy_that_was_taken_back_is_confirmed_no_more() {
 }
 
 #[test]
-fn nothing_else_is_applied_while_a_policy_waits() {
+fn nothing_else_is_applied_while_a_policy_is_pending() {
     let mut state = waiting();
     let refused = Err(Rejection::Unconfirmed { version: 2 });
     for command in [apply(4, 4), try_out(4, 4, (5, 2)), apply(3, 1)] {
@@ -103,7 +103,7 @@ fn nothing_else_is_applied_while_a_policy_waits() {
 }
 
 #[test]
-fn way_back_leads_to_what_is_in_force_under_the_next_version() {
+fn rollback_policy_must_match_the_active_one_and_have_the_next_version() {
     let mut state = state();
     assert_eq!(
         run(&mut state, try_out(1, 1, (2, 1))),

@@ -159,8 +159,8 @@ impl Disk {
         let Ok(files) = peers::Files::decode(bytes.as_slice()) else {
             return Ok(None);
         };
-        let brought = PolicyPayload::from_wire(files.policies, &files.deltas);
-        Ok(brought.map(|brought| (files.command, brought)))
+        let payload = PolicyPayload::from_wire(files.policies, &files.deltas);
+        Ok(payload.map(|payload| (files.command, payload)))
     }
 
     /// Makes this server the only one, and applies its whole log as if it were committed. Returns this server.

@@ -41,13 +41,13 @@ impl PolicyPayload {
         if let Command::Act { command, .. } | Command::Once { command, .. } = command {
             return Self::by(command, files);
         }
-        let mut brought = Self::default();
+        let mut payload = Self::default();
         if let Command::AddPolicy { record, trial, .. } = command {
-            brought.whole.insert(record.version, files.policy.clone());
+            payload.whole.insert(record.version, files.policy.clone());
             let way_back = trial.as_ref().map(|trial| trial.way_back.version);
-            brought.whole.extend(way_back.zip(files.way_back.clone()));
+            payload.whole.extend(way_back.zip(files.way_back.clone()));
         }
-        brought
+        payload
     }
 
     /// This payload as `deltas`, if they cover the same versions and save enough space.

@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn arbiter_says_nothing_of_its_own_but_that_it_leads() {
+    fn only_an_arbiters_own_blank_entry_is_accepted_unencrypted() {
         let seal = seal();
         let before = Some(at(1, 1, 4));
         let leads = Entry::new(at(2, ARBITER, 5), EntryPayload::Blank);
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_of_a_state_are_taken_in_their_order_and_of_one_state() {
+    fn snapshot_pieces_must_be_in_order_and_from_one_snapshot() {
         let seal = seal();
         let meta = |id: &str| StateMeta {
             last_log_id: Some(at(1, 1, 4)),

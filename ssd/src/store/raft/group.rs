@@ -143,8 +143,8 @@ impl GroupStore {
         let heartbeat = credentials.as_ref().map_or(HEARTBEAT, |c| c.heartbeat);
         let network = Network::new(credentials);
         let (raft, elections) = take_part(&disk, &network, heartbeat).await?;
-        let (told, mut standing) = watch::channel(Standing::Follows(None));
-        let watching = watch_standing(raft.clone(), disk.own(), told);
+        let (published, mut standing) = watch::channel(Standing::Follows(None));
+        let watching = watch_standing(raft.clone(), disk.own(), published);
         let relieving = handover::relieve(raft.clone());
         let electing = elections.clone().run(network.clone());
         let watcher = tokio::spawn(async move { tokio::join!(watching, relieving, electing) });
@@ -497,22 +497,26 @@ fn is_alone(metrics: &RaftMetrics<ServerId, Member>, own: ServerId) -> bool {
 }
 
 /// Publishes whether this server is the leader, and otherwise which server is.
-async fn watch_standing(raft: openraft::Raft<Types>, own: ServerId, told: watch::Sender<Standing>) {
+async fn watch_standing(
+    raft: openraft::Raft<Types>,
+    own: ServerId,
+    published: watch::Sender<Standing>,
+) {
     let mut metrics = raft.metrics();
     let lost = Duration::from_millis(raft.config().heartbeat_interval * LOST);
     loop {
         let now = standing(&metrics.borrow_and_update(), own, lost);
-        let news = *told.borrow() != now;
+        let news = *published.borrow() != now;
         if news && (now != Standing::Leads || leads(&raft).await) {
             tracing::debug!(standing = ?now, "Raft role changed");
-            told.send_replace(now);
+            published.send_replace(now);
         }
-        if *told.borrow() == Standing::Failed {
+        if *published.borrow() == Standing::Failed {
             return;
         }
         tokio::select! {
             changed = metrics.changed() => if changed.is_err() {
-                told.send_replace(Standing::Failed);
+                published.send_replace(Standing::Failed);
                 return;
             },
             () = sleep(FRESH) => {}

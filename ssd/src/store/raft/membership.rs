@@ -162,11 +162,11 @@ impl GroupStore {
             .collect();
         // A removed former leader must first learn of the new leader, if it is running: a request may wait there for
         // that.
-        let told = |id: &ServerId| {
+        let is_informed = |id: &ServerId| {
             let silent = self.network.silent_for(*id);
             silent.is_some_and(|silent| silent < since.elapsed())
         };
-        if !gone.is_empty() && (since.elapsed() > AWAY || gone.iter().all(told)) {
+        if !gone.is_empty() && (since.elapsed() > AWAY || gone.iter().all(is_informed)) {
             let change = ChangeMembers::RemoveNodes(gone);
             let changed = self.raft.change_membership(change, false).await;
             return changed.map(|_| true).map_err(|error| error.to_string());
@@ -226,14 +226,14 @@ mod tests {
     }
 
     #[test]
-    fn who_has_nothing_or_does_not_answer_gets_no_vote() {
+    fn empty_or_offline_server_gets_no_vote() {
         assert_eq!(chosen(&[(1, 'L'), (2, 'e'), (3, 'e')]), [1]);
         assert_eq!(chosen(&[(1, 'L'), (2, 'r'), (3, 'a')]), [1]);
         assert_eq!(chosen(&[(1, 'L'), (2, 'r'), (3, 'r')]), [1, 2, 3]);
     }
 
     #[test]
-    fn votes_are_odd_in_number_and_stay_where_they_are() {
+    fn number_of_voters_is_odd_and_current_voters_are_preferred() {
         assert_eq!(chosen(&[(1, 'L'), (2, 'r')]), [1]);
         assert_eq!(chosen(&[(1, 'r'), (2, 'v'), (3, 'L'), (4, 'v')]), [2, 3, 4]);
         // An offline voter among three keeps its vote, because it may return.
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn arbiter_is_the_third_vote_of_two_servers_and_none_where_a_server_can_be_it() {
+    fn arbiter_votes_only_if_there_is_no_third_server() {
         assert_eq!(chosen(&[(1, 'L'), (2, 'w')]), [1]);
         assert_eq!(chosen(&[(1, 'L'), (2, 'e'), (3, 'w')]), [1]);
         assert_eq!(chosen(&[(1, 'L'), (2, 'w'), (3, 'r')]), [1, 2, 3]);
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn when_one_that_answers_leaves_the_dead_do_not_keep_their_votes() {
+    fn offline_voter_loses_its_vote_when_an_online_one_is_removed() {
         // Of servers 1, 2 and 3, server 2 was removed and server 3 is offline.
         assert_eq!(chosen(&[(1, 'L'), (3, 'V')]), [1]);
         // The leader was removed.

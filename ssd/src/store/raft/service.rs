@@ -119,7 +119,7 @@ impl Peers for PeersService {
         if let Some(seal) = &seal {
             let arbiter = vote.leader_id.node_id;
             let opened = sealing::open(seal, arbiter, previous, entries);
-            entries = opened.map_err(|error| untrue(&error, arbiter))?;
+            entries = opened.map_err(|error| untrusted_arbiter(&error, arbiter))?;
         }
         if entries
             .iter()
@@ -215,7 +215,7 @@ impl Peers for PeersService {
                 incoming.end()
             };
             receive().map_err(|error: TransferError| match error {
-                TransferError::Kept(error) => untrue(&error, vote.leader_id.node_id),
+                TransferError::Kept(error) => untrusted_arbiter(&error, vote.leader_id.node_id),
                 TransferError::Image(error) => {
                     tracing::error!(%error, "invalid snapshot from another server; check that both run the same release");
                     Status::invalid_argument(format!("invalid snapshot: {error}"))
@@ -306,7 +306,7 @@ fn invalid(error: WireError) -> Status {
 }
 
 /// Logs and rejects data that failed verification: the arbiter or its store has been tampered with.
-fn untrue(error: &UnsealError, arbiter: ServerId) -> Status {
+fn untrusted_arbiter(error: &UnsealError, arbiter: ServerId) -> Status {
     tracing::error!(
         %error,
         arbiter,

@@ -234,7 +234,7 @@ async fn each_step_of_a_policy_that_has_to_be_confirmed_survives_a_restart() {
 }
 
 #[tokio::test]
-async fn each_step_of_a_change_of_keys_survives_a_restart() {
+async fn each_step_of_a_key_rotation_survives_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store.redb");
     create(&path).unwrap();
@@ -325,7 +325,7 @@ async fn acknowledged_commands_survive_a_restart() {
 }
 
 #[tokio::test]
-async fn managers_are_not_woken_for_what_one_of_them_says_of_itself() {
+async fn managers_are_not_woken_by_one_managers_report() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store.redb");
     create(&path).unwrap();
@@ -349,7 +349,7 @@ async fn managers_are_not_woken_for_what_one_of_them_says_of_itself() {
 }
 
 #[tokio::test]
-async fn act_and_its_entry_in_the_journal_are_one() {
+async fn action_and_its_journal_entry_are_atomic() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store.redb");
     create(&path).unwrap();
@@ -394,7 +394,7 @@ async fn act_and_its_entry_in_the_journal_are_one() {
 }
 
 #[tokio::test]
-async fn store_is_made_once_and_never_by_opening() {
+async fn store_is_created_once_and_never_by_opening() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store.redb");
     assert!(matches!(open(&path).await, Err(StoreError::Missing { .. })));
@@ -403,7 +403,7 @@ async fn store_is_made_once_and_never_by_opening() {
 }
 
 #[tokio::test]
-async fn file_that_is_no_store_is_refused() {
+async fn file_that_is_not_a_store_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store.redb");
     std::fs::write(&path, vec![0x5a; 8192]).unwrap();
@@ -467,7 +467,7 @@ fn store_of_format_1(path: &Path) {
 }
 
 #[tokio::test]
-async fn store_of_the_release_before_groups_becomes_one_of_a_group() {
+async fn store_of_format_1_is_migrated_to_a_raft_group() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store.redb");
     store_of_format_1(&path);
@@ -517,7 +517,7 @@ async fn acknowledged_command_is_in_a_copy_that_is_made_while_the_store_is_open(
 }
 
 #[tokio::test]
-async fn long_files_are_kept_whole_and_with_nothing_of_those_before() {
+async fn long_files_are_stored_whole_without_parts_of_earlier_ones() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store.redb");
     create(&path).unwrap();
@@ -581,7 +581,7 @@ async fn log_does_not_grow_for_ever() {
 }
 
 #[tokio::test]
-async fn survivor_goes_on_alone_with_all_that_it_knows() {
+async fn survivor_continues_alone_with_its_whole_log() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store.redb");
     create(&path).unwrap();
@@ -642,7 +642,7 @@ pub(super) fn received(store: &GroupStore, bytes: &[u8]) -> Result<StateSnapshot
 }
 
 #[tokio::test]
-async fn whole_state_goes_in_small_pieces_and_what_is_damaged_is_not_taken() {
+async fn snapshot_is_sent_in_small_pieces_and_rejected_if_damaged() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
     create(&path("a.redb")).unwrap();
@@ -960,7 +960,7 @@ async fn identities_wait_for_every_server_and_are_in_a_table_that_old_releases_r
 }
 
 #[tokio::test]
-async fn long_command_is_kept_and_in_short_entries() {
+async fn long_command_is_split_into_short_entries() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store.redb");
     create(&path).unwrap();

@@ -130,7 +130,7 @@ async fn ask(register: impl Register, record: Arc<Mutex<Record>>) {
             record.entries.push(Some((client, Call(asks))));
             (record.entries.len() - 1, asks)
         };
-        let told = match asks {
+        let outcome = match asks {
             Write(value) => match register.write(value).await {
                 Told::Done(()) => Told::Done(Write(value)),
                 Told::Refused => Told::Refused,
@@ -142,7 +142,7 @@ async fn ask(register: impl Register, record: Arc<Mutex<Record>>) {
             },
         };
         let mut record = record.lock();
-        match told {
+        match outcome {
             Told::Done(answer) => record.entries.push(Some((client, Response(answer)))),
             Told::Refused => record.entries[call] = None,
             Told::Nothing => client = record.client(),
@@ -151,8 +151,8 @@ async fn ask(register: impl Register, record: Arc<Mutex<Record>>) {
 }
 
 #[test]
-fn what_no_single_server_could_have_told_is_found() {
-    let judge = |entries: Vec<Entry>| {
+fn non_linearizable_history_is_detected() {
+    let is_linearizable = |entries: Vec<Entry>| {
         WGLChecker::<RegisterSpecification<u64>>::is_linearizable(History::from_actions(complete(
             entries,
         )))
@@ -169,13 +169,13 @@ fn what_no_single_server_could_have_told_is_found() {
             .iter()
             .cloned()
             .chain(values.into_iter().flat_map(read));
-        assert!(judge(entries.collect()), "{values:?}");
+        assert!(is_linearizable(entries.collect()), "{values:?}");
     }
     for values in [[0, 1], [2, 1]] {
         let entries = written
             .iter()
             .cloned()
             .chain(values.into_iter().flat_map(read));
-        assert!(!judge(entries.collect()), "{values:?}");
+        assert!(!is_linearizable(entries.collect()), "{values:?}");
     }
 }
