@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_is_out_when_it_is_and_after_another_start_of_the_machine() {
+    fn deadline_expires_on_time_and_after_a_reboot() {
         let clock = Clock::new(|| SystemTime::UNIX_EPOCH + Duration::from_secs(100));
         let deadline = clock.deadline(Duration::from_secs(7));
         assert_eq!(clock.left(&deadline), Duration::from_secs(7));
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn clock_of_the_machine_goes_on() {
+    fn system_clock_counts_down_to_a_deadline() {
         let clock = Clock::system();
         let deadline = clock.deadline(Duration::from_secs(3600));
         let left = clock.left(&deadline);

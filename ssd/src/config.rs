@@ -69,11 +69,11 @@ pub const KEYS_IN_ADVANCE: u16 = 1000;
 const SHORTEST_LEASE: Duration = Duration::from_secs(10 * 60);
 
 /// The shortest lifetime of a node certificate.
-const SHORTEST: Duration = Duration::from_secs(2 * 60);
+const MIN_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(2 * 60);
 
 /// The longest interval between the leader's heartbeats. While the servers are reconfigured one by one, those with the
 /// shortest interval wait five seconds before they consider the leader lost.
-const RAREST: Duration = Duration::from_secs(3);
+const MAX_HEARTBEAT: Duration = Duration::from_secs(3);
 
 /// The default interval between the leader's heartbeats.
 pub const HEARTBEAT: Duration = Duration::from_secs(1);
@@ -128,7 +128,9 @@ impl TryFrom<String> for Validity {
 
     fn try_from(text: String) -> Result<Self, String> {
         match humantime::parse_duration(&text) {
-            Ok(time) if (SHORTEST..=dsi_pki::LEAF_VALIDITY).contains(&time) => Ok(Self(time)),
+            Ok(time) if (MIN_CERTIFICATE_LIFETIME..=dsi_pki::LEAF_VALIDITY).contains(&time) => {
+                Ok(Self(time))
+            }
             Ok(_) => Err(
                 "the lifetime of node certificates must be between 2 minutes and 365 days"
                     .to_owned(),
@@ -174,7 +176,7 @@ impl TryFrom<String> for Heartbeat {
 
     fn try_from(text: String) -> Result<Self, String> {
         match humantime::parse_duration(&text) {
-            Ok(time) if (HEARTBEAT..=RAREST).contains(&time) => Ok(Self(time)),
+            Ok(time) if (HEARTBEAT..=MAX_HEARTBEAT).contains(&time) => Ok(Self(time)),
             Ok(_) => Err("`heartbeat` must be between 1 and 3 seconds".to_owned()),
             Err(error) => Err(no_time(&text, "1s", &error)),
         }
@@ -360,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn template_says_what_holds_without_it() {
+    fn template_matches_the_defaults() {
         let (written, without) = (load(Some(&template(7430))).unwrap(), load(None).unwrap());
         assert_eq!(
             (written.listen, written.metrics),

@@ -90,7 +90,7 @@ fn main() -> ExitCode {
 }
 
 fn run(arguments: &Arguments) -> Result<(), Failure> {
-    open_many()?;
+    raise_file_limit()?;
     let scratch = tempfile::tempdir_in(&arguments.out)?;
     let clusters = arguments.keep.as_deref().unwrap_or(scratch.path());
     let runtime = tokio::runtime::Runtime::new()?;
@@ -128,8 +128,8 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
             idle: Duration::from_secs(arguments.idle),
         };
         std::fs::create_dir_all(&load.directory)?;
-        let say = |what: &str| eprintln!("{managers} nodes: {what}");
-        all.push(runtime.block_on(measure(&load, say))?);
+        let log = |what: &str| eprintln!("{managers} nodes: {what}");
+        all.push(runtime.block_on(measure(&load, log))?);
     }
     report(arguments, &all, "scale.json")
 }
@@ -146,7 +146,7 @@ fn report(arguments: &Arguments, all: &[Vec<Figure>], name: &str) -> Result<(), 
 }
 
 /// Raises this process's limit on open files, since each manager needs a descriptor. The server sets its own limit.
-fn open_many() -> Result<(), Failure> {
+fn raise_file_limit() -> Result<(), Failure> {
     let most = getrlimit(Resource::Nofile).maximum;
     let limits = Rlimit {
         current: most,

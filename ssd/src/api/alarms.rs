@@ -30,7 +30,7 @@ pub struct Alarms {
     audit: Audit,
     clock: Clock,
     /// For each kind: when it was last raised, and how many alarms were suppressed since.
-    lately: Mutex<HashMap<Kind, (Instant, u64)>>,
+    recent: Mutex<HashMap<Kind, (Instant, u64)>>,
 }
 
 impl Alarms {
@@ -39,7 +39,7 @@ impl Alarms {
         Self {
             audit: context.audit.clone(),
             clock: context.clock.clone(),
-            lately: Mutex::default(),
+            recent: Mutex::default(),
         }
     }
 
@@ -80,15 +80,15 @@ impl Alarms {
     /// Reports that a client at `from` claimed to be this node and was refused.
     pub fn raise(&self, reason: &'static str, (name, snid): (&str, SnId), from: &str) {
         let suppressed = {
-            let mut lately = self.lately.lock();
-            if let Some((told, untold)) = lately.get_mut(&(snid, reason))
-                && told.elapsed() < PAUSE
+            let mut recent = self.recent.lock();
+            if let Some((raised_at, skipped)) = recent.get_mut(&(snid, reason))
+                && raised_at.elapsed() < PAUSE
             {
-                *untold += 1;
+                *skipped += 1;
                 return;
             }
-            let former = lately.insert((snid, reason), (Instant::now(), 0));
-            former.map_or(0, |(_, untold)| untold)
+            let former = recent.insert((snid, reason), (Instant::now(), 0));
+            former.map_or(0, |(_, skipped)| skipped)
         };
         tracing::error!(
             node = name,

@@ -31,12 +31,12 @@ use crate::store::ProposeError;
 
 /// The maximum number of one administrator's refusals that are journalled per [`WINDOW`]. Without a limit, refused
 /// requests could push other administrators' actions out of the journal.
-const MOST: u32 = 20;
+const MAX_REFUSALS: u32 = 20;
 
 /// How often an open stream checks whether its caller's certificate has expired.
-const LOOK: Duration = Duration::from_secs(5);
+const EXPIRY_POLL: Duration = Duration::from_secs(5);
 
-/// The period to which [`MOST`] applies.
+/// The period to which [`MAX_REFUSALS`] applies.
 const WINDOW: Duration = Duration::from_secs(60 * 60);
 
 /// The calling administrator, according to their certificate. Set by the interceptor.
@@ -76,7 +76,7 @@ pub struct AdminAction {
     id: Option<Uuid>,
     is_done: bool,
     /// A copy of `act` that the [`Authorizer`] journals if the request is refused.
-    told: Arc<Mutex<Act>>,
+    journalled: Arc<Mutex<Act>>,
 }
 
 impl AdminAction {
@@ -89,7 +89,7 @@ impl AdminAction {
     /// Adds a relevant detail of the request to its journal entry. Never pass a secret.
     pub fn saying(mut self, name: &str, value: impl ToString) -> Self {
         self.act = self.act.saying(name, value);
-        self.told.lock().clone_from(&self.act);
+        self.journalled.lock().clone_from(&self.act);
         self
     }
 
@@ -129,7 +129,7 @@ struct Keeper {
 /// Counts one administrator's journalled and omitted refusals, for the rate limit.
 struct Refusals {
     since: Instant,
-    told: u32,
+    journalled: u32,
     left_out: u64,
 }
 
@@ -210,7 +210,7 @@ impl Keeper {
             does: method.to_owned(),
             ..Act::default()
         };
-        self.know_first(&caller, &act).await?;
+        self.register_first_administrator(&caller, &act).await?;
         // Every administrator renews their certificate, even one who may not read.
         let role = match act.does == "RenewCertificate" && self.is_detector(&caller) {
             true => Role::Ids,
@@ -237,13 +237,13 @@ impl Keeper {
             self.note(act, &status).await;
             return Err(status);
         }
-        let told = Arc::new(Mutex::new(act.clone()));
+        let journalled = Arc::new(Mutex::new(act.clone()));
         let acting = AdminAction {
             act,
             takes: role,
             id,
             is_done: self.is_done(id),
-            told: told.clone(),
+            journalled: journalled.clone(),
         };
         request.extensions_mut().insert(acting);
         let Ok(answer) = inner.call(request).await;
@@ -261,7 +261,7 @@ impl Keeper {
             if is_conflict && self.is_done(id) {
                 return Err(already_done(status.message()));
             }
-            let act = told.lock().clone();
+            let act = journalled.lock().clone();
             self.note(act, &status).await;
         }
         let revoked = self.revoked(caller, role);
@@ -299,7 +299,7 @@ impl Keeper {
 
     /// Registers the caller as the first administrator if there is none. The caller must be the cluster's founder,
     /// because the CA has certified no other administrator.
-    async fn know_first(&self, caller: &Caller, act: &Act) -> Result<(), Status> {
+    async fn register_first_administrator(&self, caller: &Caller, act: &Act) -> Result<(), Status> {
         if !self
             .context
             .store
@@ -343,7 +343,7 @@ impl Keeper {
                 changed = revisions.changed() => if changed.is_err() {
                     return Status::unavailable("the server is shutting down");
                 },
-                () = tokio::time::sleep(LOOK) => {}
+                () = tokio::time::sleep(EXPIRY_POLL) => {}
             }
         }
     }
@@ -373,18 +373,18 @@ impl Keeper {
         let mut all = self.refusals.lock();
         let refusals = all.entry(name.to_owned()).or_insert_with(|| Refusals {
             since: Instant::now(),
-            told: 0,
+            journalled: 0,
             left_out: 0,
         });
         if refusals.since.elapsed() >= WINDOW {
             refusals.since = Instant::now();
-            refusals.told = 0;
+            refusals.journalled = 0;
         }
-        if refusals.told >= MOST {
+        if refusals.journalled >= MAX_REFUSALS {
             refusals.left_out += 1;
             return None;
         }
-        refusals.told += 1;
+        refusals.journalled += 1;
         Some(mem::take(&mut refusals.left_out))
     }
 }
@@ -414,7 +414,7 @@ struct Revocable {
 
 /// The frames of a unary response: one message and the trailers. They were authorized when they were made, so they are
 /// delivered even to an administrator who has just removed themselves.
-const SINGLE: usize = 2;
+const UNARY_FRAMES: usize = 2;
 
 impl http_body::Body for Revocable {
     type Data = Bytes;
@@ -428,7 +428,7 @@ impl http_body::Body for Revocable {
             return Poll::Ready(None);
         }
         let frame = http_body::Body::poll_frame(Pin::new(&mut self.body), task);
-        if frame.is_ready() && self.given < SINGLE {
+        if frame.is_ready() && self.given < UNARY_FRAMES {
             self.given += 1;
             return frame;
         }

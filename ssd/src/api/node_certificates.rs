@@ -25,25 +25,25 @@ use crate::state::{Command, Node, Rejection, SnId};
 use crate::store::ProposeError;
 
 /// How often to look for expired certificates. This polls the wall clock, because timers stop while the machine sleeps.
-const LOOK: Duration = Duration::from_secs(5);
+const EXPIRY_POLL: Duration = Duration::from_secs(5);
 
 /// The maximum number of certificates that a node gets per [`WINDOW`], and likewise for its secondary CA. It bounds the
 /// cost of a node that keeps asking.
-const MOST: u32 = 10;
+const MAX_CERTIFICATES: u32 = 10;
 
-/// The period to which [`MOST`] applies, unless the lifetime of node certificates is shorter.
+/// The period to which [`MAX_CERTIFICATES`] applies, unless the lifetime of node certificates is shorter.
 const WINDOW: Duration = Duration::from_secs(60 * 60);
 
 /// For how many seconds after a renewal the use of the replaced certificate raises no alarm. A connection attempt may
 /// have started before the renewal.
-const LATE: u64 = 60;
+const GRACE_SECONDS: u64 = 60;
 
 /// The minimum interval between attempts to quarantine a node, because each attempt adds a journal entry.
-const HOLD: Duration = Duration::from_secs(30);
+const QUARANTINE_RETRY: Duration = Duration::from_secs(30);
 
 /// How far this server's clock may lag behind that of the server that issued a node's certificate. Within this limit
 /// the next certificate, which must be dated later, is already valid by this server's clock.
-const BEHIND: Duration = dsi_pki::BACKDATE.saturating_sub(Duration::from_secs(30 * 60));
+const MAX_CLOCK_LAG: Duration = dsi_pki::BACKDATE.saturating_sub(Duration::from_secs(30 * 60));
 
 /// The calling manager, according to the certificate that the TLS handshake has verified. Set by the interceptor.
 #[derive(Clone, Debug)]
@@ -63,12 +63,12 @@ pub struct NodeCertificates {
     ca: ca::Current,
     valid_for: Duration,
     alarms: Alarms,
-    lately: Mutex<HashMap<SnId, Lately>>,
+    recent: Mutex<HashMap<SnId, Recent>>,
 }
 
 /// A node's recent certificate requests and quarantine attempts. Kept only for members, which bounds the memory.
 #[derive(Default)]
-struct Lately {
+struct Recent {
     renewals: Quota,
     /// Separate from `renewals`, so that a node that requests too many secondary CA certificates can still renew.
     secondaries: Quota,
@@ -108,7 +108,7 @@ impl NodeCertificates {
             metrics,
             ca,
             valid_for,
-            lately: Mutex::default(),
+            recent: Mutex::default(),
         }
     }
 
@@ -155,7 +155,7 @@ impl NodeCertificates {
                     if !self.is_late(snid) {
                         self.alarms
                             .raise("replaced-certificate", (&name, snid), &caller.from);
-                        self.hold_off(name, caller);
+                        self.quarantine_if_copied(name, caller);
                     }
                 }
                 Err(status_of(&error))
@@ -170,7 +170,7 @@ impl NodeCertificates {
     pub async fn renew(&self, caller: &CallingNode, request_der: &[u8]) -> Result<Vec<u8>, Status> {
         self.admit(caller).await?;
         let (snid, former) = (caller.snid, &caller.certificate);
-        self.spend(snid, |lately| &mut lately.renewals)?;
+        self.spend(snid, |recent| &mut recent.renewals)?;
         let made = moment(&self.context.clock, Some(former))?;
         let (name, cluster) = {
             let state = self.context.store.state();
@@ -210,7 +210,7 @@ impl NodeCertificates {
         request_der: &[u8],
     ) -> Result<Vec<u8>, Status> {
         self.admit(caller).await?;
-        self.spend(caller.snid, |lately| &mut lately.secondaries)?;
+        self.spend(caller.snid, |recent| &mut recent.secondaries)?;
         let node = (self.context.store.state().cluster().uuid, caller.snid);
         let (ca, now) = (self.ca.borrow().clone(), self.context.clock.now());
         let issued = ca
@@ -227,13 +227,13 @@ impl NodeCertificates {
 
     /// Waits until the node has no other request for its zones' CAs in progress.
     pub(super) async fn zone_turn(&self, snid: SnId) -> tokio::sync::OwnedMutexGuard<()> {
-        let turn = Arc::clone(&self.lately.lock().entry(snid).or_default().zone_turn);
+        let turn = Arc::clone(&self.recent.lock().entry(snid).or_default().zone_turn);
         turn.lock_owned().await
     }
 
     /// Counts a request for the zones' CAs against the node's quota, or refuses it.
     pub(super) fn spend_zone_cas(&self, snid: SnId) -> Result<(), Status> {
-        self.spend(snid, |lately| &mut lately.zone_cas)
+        self.spend(snid, |recent| &mut recent.zone_cas)
     }
 
     fn check_source(&self, name: &str, caller: &CallingNode) -> Result<(), Status> {
@@ -267,18 +267,18 @@ impl NodeCertificates {
     }
 
     /// Counts a request against one of a node's quotas, or refuses it if the quota is used up.
-    fn spend(&self, snid: SnId, of: fn(&mut Lately) -> &mut Quota) -> Result<(), Status> {
+    fn spend(&self, snid: SnId, of: fn(&mut Recent) -> &mut Quota) -> Result<(), Status> {
         let window = WINDOW.min(self.valid_for);
-        let mut all = self.lately.lock();
+        let mut all = self.recent.lock();
         let quota = of(all.entry(snid).or_default());
         if quota.since.is_none_or(|since| since.elapsed() >= window) {
             quota.since = Some(Instant::now());
             quota.made = 0;
         }
-        if quota.made == MOST {
+        if quota.made == MAX_CERTIFICATES {
             self.count("too-many");
             return Err(Status::resource_exhausted(format!(
-                "rate limit reached: this node was issued {MOST} certificates recently"
+                "rate limit reached: this node was issued {MAX_CERTIFICATES} certificates recently"
             )));
         }
         quota.made += 1;
@@ -292,13 +292,13 @@ impl NodeCertificates {
             .nodes()
             .get(&snid)
             .and_then(|node| node.certificate.as_ref());
-        newest.is_some_and(|newest| newest.made.abs_diff(self.now()) < LATE)
+        newest.is_some_and(|newest| newest.made.abs_diff(self.now()) < GRACE_SECONDS)
     }
 
     /// Quarantines a node whose key was copied, if the active policy asks for that. Two handshakes are the evidence:
     /// the caller has proved that it has an earlier key, and the node itself is connected. If the node is not
     /// connected, the caller may be the node, restored from an earlier state of its disk.
-    fn hold_off(&self, name: String, caller: &CallingNode) {
+    fn quarantine_if_copied(&self, name: String, caller: &CallingNode) {
         let snid = caller.snid;
         let policy = {
             let state = self.context.store.state();
@@ -312,14 +312,20 @@ impl NodeCertificates {
             return;
         }
         {
-            let mut all = self.lately.lock();
-            let lately = all.entry(snid).or_default();
-            if lately.held.is_some_and(|at| at.elapsed() < HOLD) {
+            let mut all = self.recent.lock();
+            let recent = all.entry(snid).or_default();
+            if recent
+                .held
+                .is_some_and(|at| at.elapsed() < QUARANTINE_RETRY)
+            {
                 return;
             }
-            lately.held = Some(Instant::now());
+            recent.held = Some(Instant::now());
         }
-        let (command, from) = (self.holding(&name, caller, policy), caller.from.clone());
+        let (command, from) = (
+            self.quarantine_command(&name, caller, policy),
+            caller.from.clone(),
+        );
         let Context { store, hub, .. } = self.context.clone();
         // Use a separate task, so that the caller cannot cancel the quarantine by disconnecting.
         tokio::spawn(async move {
@@ -343,7 +349,7 @@ impl NodeCertificates {
     }
 
     /// The command that quarantines the node and writes the journal entry.
-    fn holding(&self, name: &str, caller: &CallingNode, policy: u64) -> Command {
+    fn quarantine_command(&self, name: &str, caller: &CallingNode, policy: u64) -> Command {
         let (unix_ms, by) = (self.context.clock.unix_ms(), format!("policy {policy}"));
         let reason = format!(
             "a client at {} used one of the node's earlier keys",
@@ -385,7 +391,7 @@ pub fn moment(clock: &Clock, former: Option<&Certificate>) -> Result<SystemTime,
     let next = former.map_or(0, |former| former.made.saturating_add(1));
     let next = Duration::from_secs(u64::try_from(next).unwrap_or_default());
     let made = now.max(SystemTime::UNIX_EPOCH + next);
-    match made > now + BEHIND {
+    match made > now + MAX_CLOCK_LAG {
         true => Err(Status::unavailable(
             "this server's clock is behind that of the server that issued the node's certificate; synchronise the \
              clocks",
@@ -410,6 +416,6 @@ pub async fn watch(context: Context, metrics: Arc<Metrics>) {
         let count = i64::try_from(ended.len()).unwrap_or(i64::MAX);
         metrics.certificates_ended.set(count);
         ended.iter().for_each(|snid| context.hub.disconnect(*snid));
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(EXPIRY_POLL).await;
     }
 }

@@ -297,11 +297,11 @@ impl Audit {
         shared.counted.1
     }
 
-    /// Passes the events in the files to `tell`, oldest first, until it returns false. Blocks only the calling thread.
+    /// Passes the events in the files to `visit`, oldest first, until it returns false. Blocks only the calling thread.
     ///
     /// # Errors
     /// There are too many concurrent readers, or a file cannot be read.
-    pub fn read(&self, mut tell: impl FnMut(AuditEvent) -> bool) -> Result<(), HistoryError> {
+    pub fn read(&self, mut visit: impl FnMut(AuditEvent) -> bool) -> Result<(), HistoryError> {
         let _place = self.reading.try_acquire().map_err(|_| HistoryError::Busy)?;
         for file in history(&self.path)? {
             let len = file.metadata()?.len();
@@ -311,7 +311,7 @@ impl Audit {
             while lines.read_until(b'\n', &mut line)? > 0 {
                 // Skip a partial line, which a killed server has left or which is still being written.
                 if let Ok(event) = serde_json::from_slice::<EventRecord<'_>>(&line)
-                    && !tell(event.into())
+                    && !visit(event.into())
                 {
                     return Ok(());
                 }

@@ -128,7 +128,7 @@ async fn take(audit: &Audit, snid: SnId, sequence: u64, ids: impl IntoIterator<I
 }
 
 #[tokio::test]
-async fn node_speaks_for_itself_only() {
+async fn events_are_attributed_to_the_reporting_node() {
     let (_directory, audit) = audit(10, 1 << 20);
     let mut all = audit.subscribe(tail(0, 0)).unwrap();
     let batch = AuditBatch {
@@ -147,19 +147,19 @@ async fn node_speaks_for_itself_only() {
 }
 
 #[tokio::test]
-async fn refusals_under_a_policy_are_counted_and_what_went_ahead_is_not() {
+async fn denials_under_a_policy_are_counted_but_staged_events_are_not() {
     let (_directory, audit) = audit(20, 1 << 20);
-    let told = |policy_version, reason: &str| AuditEvent {
+    let reported = |policy_version, reason: &str| AuditEvent {
         policy_version,
         reason: reason.into(),
         ..event(1)
     };
     let batch = |sequence| AuditBatch {
         events: vec![
-            told(3, "no-permission"),
-            told(3, Reason::StagedDeny.name()),
-            told(3, Reason::StagedGrant.name()),
-            told(2, "no-permission"),
+            reported(3, "no-permission"),
+            reported(3, Reason::StagedDeny.name()),
+            reported(3, Reason::StagedGrant.name()),
+            reported(2, "no-permission"),
         ],
         flows: None,
         dropped: 0,
@@ -207,7 +207,7 @@ async fn batch_is_in_the_file_when_it_is_taken_and_only_once() {
 }
 
 #[tokio::test]
-async fn history_is_what_both_files_hold_oldest_first_whatever_a_killed_server_left() {
+async fn read_returns_both_files_oldest_first_and_skips_a_torn_line() {
     let (directory, audit) = audit(1, 1);
     for id in 0..4 {
         take(&audit, 1, 1 + id as u64, [id]).await;
@@ -249,7 +249,7 @@ async fn history_is_what_both_files_hold_oldest_first_whatever_a_killed_server_l
 }
 
 #[test]
-fn file_that_is_put_aside_while_both_are_opened_is_read_once() {
+fn file_rotated_while_both_are_opened_is_read_once() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("audit.jsonl");
     std::fs::write(&path, "").unwrap();
@@ -262,7 +262,7 @@ fn file_that_is_put_aside_while_both_are_opened_is_read_once() {
 }
 
 #[test]
-fn line_of_the_file_is_the_event() {
+fn event_round_trips_through_a_line_of_the_file() {
     let event = AuditEvent {
         id: "2-0badcafe-5".into(),
         node_snid: 2,
@@ -327,7 +327,7 @@ async fn replay_is_the_newest_in_order_and_filtered() {
 }
 
 #[tokio::test]
-async fn slow_reader_loses_his_own_events_and_is_told_how_many() {
+async fn slow_subscriber_loses_its_own_events_and_gets_their_count() {
     let (_directory, audit) = audit(4, 1 << 20);
     let mut slow = audit.subscribe(tail(0, 0)).unwrap();
     take(&audit, 1, 1, 0..READER_QUEUE + 5).await;
@@ -348,7 +348,7 @@ fn readers_are_bounded_and_leave_room_when_they_go() {
 }
 
 #[test]
-fn text_cannot_steer_a_terminal_or_grow() {
+fn text_is_truncated_and_has_no_control_characters() {
     let mut text = "a\u{1b}[2J\nb".to_owned();
     tame(&mut text, MAX_TEXT);
     assert_eq!(text, "a\u{fffd}[2J\u{fffd}b");
@@ -361,7 +361,7 @@ fn text_cannot_steer_a_terminal_or_grow() {
 }
 
 #[test]
-fn file_is_put_aside_when_it_is_full() {
+fn file_is_rotated_when_it_is_full() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("audit.jsonl");
     let mut log = LogFile::open(path.clone(), 100).unwrap();
@@ -375,7 +375,7 @@ fn file_is_put_aside_when_it_is_full() {
 }
 
 #[tokio::test]
-async fn node_that_was_set_back_is_heard() {
+async fn events_of_a_node_restored_to_an_earlier_state_are_accepted() {
     let (_directory, audit) = audit(10, 1 << 20);
     take(&audit, 1, 100, [0]).await;
     take(&audit, 1, 97, [1]).await;
@@ -433,7 +433,7 @@ fn written(directory: &tempfile::TempDir) -> Vec<String> {
 }
 
 #[test]
-fn what_cannot_be_written_is_written_whole_later() {
+fn torn_write_is_truncated_before_the_next_append() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = log(&directory, 1 << 20);
     log.append([event(0)].iter()).unwrap();
@@ -451,7 +451,7 @@ fn what_cannot_be_written_is_written_whole_later() {
 }
 
 #[test]
-fn line_that_a_killed_server_left_takes_no_other_with_it() {
+fn partial_line_from_a_killed_server_damages_no_other_line() {
     let directory = tempfile::tempdir().unwrap();
     log(&directory, 1 << 20)
         .file
@@ -466,7 +466,7 @@ fn line_that_a_killed_server_left_takes_no_other_with_it() {
 }
 
 #[test]
-fn file_that_somebody_moved_is_begun_anew() {
+fn removed_file_is_created_again() {
     let directory = tempfile::tempdir().unwrap();
     for limit in [1 << 20, 1] {
         let mut log = log(&directory, limit);

@@ -23,7 +23,7 @@ use crate::store::Revision;
 
 /// How long a server that finds a rotation in progress at startup waits for the managers to reconnect. It equals their
 /// longest reconnect delay.
-const RETURN: Duration = Duration::from_secs(30);
+const RECONNECT_WAIT: Duration = Duration::from_secs(30);
 
 /// The progress of the key rotation to `epoch`.
 pub fn progress(
@@ -38,18 +38,17 @@ pub fn progress(
         ..RotateKeysProgress::default()
     };
     for node in state.admitted() {
-        let done = |report_rotation: &ManagerReport| {
+        let done = |report: &ManagerReport| {
             if active {
-                report_rotation.key_epoch >= epoch
-                    && report_rotation.node_map_version >= state.node_map_version()
+                report.key_epoch >= epoch && report.node_map_version >= state.node_map_version()
             } else {
                 node.verifies_epoch >= epoch
             }
         };
         let list = match connected.get(&node.snid) {
             // The manager is connected but the module is not loaded, so the node has no keys or packets to lose.
-            Some(report_rotation) if report_rotation.mode.is_empty() => &mut progress.away,
-            Some(report_rotation) if done(report_rotation) => &mut progress.done,
+            Some(report) if report.mode.is_empty() => &mut progress.away,
+            Some(report) if done(report) => &mut progress.done,
             Some(_) => &mut progress.waiting,
             None => &mut progress.away,
         };
@@ -100,7 +99,7 @@ pub async fn drive(context: Context) {
 async fn activate(context: &Context) {
     let mut watch = Watch::new(context);
     let found = context.store.state().key_epochs().next;
-    let returned = Instant::now() + RETURN;
+    let returned = Instant::now() + RECONNECT_WAIT;
     loop {
         let resumed = found.is_some() && Instant::now() < returned;
         let due = {

@@ -10,7 +10,7 @@ use crate::distribution::context::Context;
 use crate::store::Standing;
 
 /// How often a follower disconnects managers that connected just as it lost the leadership.
-const LOOK: Duration = Duration::from_secs(1);
+const DISCONNECT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Refuses a caller if this server is not the leader.
 ///
@@ -69,7 +69,7 @@ pub async fn send_on(context: Context) {
         led = leads;
         tokio::select! {
             changed = standing.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(LOOK), if !leads => {}
+            () = tokio::time::sleep(DISCONNECT_INTERVAL), if !leads => {}
         }
     }
 }

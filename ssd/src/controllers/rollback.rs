@@ -12,7 +12,7 @@ use crate::state::{Command, Outcome, Pending, Rejection};
 use crate::store::ProposeError;
 
 /// How often to poll the clock. Timers stop while the machine sleeps, but the deadline keeps running.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Rolls back a pending policy that times out or causes too many denials. Runs on the leader.
 pub async fn drive(context: Context) {
@@ -26,12 +26,12 @@ pub async fn drive(context: Context) {
             }
             continue;
         };
-        let mut pause = context.clock.left(&pending.deadline).min(LOOK);
+        let mut pause = context.clock.left(&pending.deadline).min(POLL_INTERVAL);
         let refused = too_many_refusals(&context, &pending);
         if pause.is_zero() || refused.is_some() {
-            take_back(&context, pending.version, refused).await;
+            roll_back(&context, pending.version, refused).await;
             // If the rollback could not be stored, the next round tries again.
-            pause = LOOK;
+            pause = POLL_INTERVAL;
         }
         tokio::select! {
             changed = revisions.changed() => if changed.is_err() { return },
@@ -50,7 +50,7 @@ fn too_many_refusals(context: &Context, pending: &Pending) -> Option<String> {
 }
 
 /// Rolls a policy back for `reason`, or, without a reason, because it was not confirmed in time.
-async fn take_back(context: &Context, version: u64, reason: Option<String>) {
+async fn roll_back(context: &Context, version: u64, reason: Option<String>) {
     let why = reason
         .clone()
         .unwrap_or_else(|| "not confirmed in time".into());

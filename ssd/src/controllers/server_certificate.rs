@@ -20,7 +20,7 @@ pub(crate) async fn keep(
     answering: &watch::Sender<Arc<ServerConfig>>,
     store: &GroupStore,
 ) {
-    let look = |decided: &[u8]| {
+    let refresh = |decided: &[u8]| {
         let mut ca = Ca::read(directory)?;
         if ca.is_under(decided) && follows(decided, &ca.credentials.roots_der) {
             ca.credentials.believe(directory, decided)?;
@@ -34,17 +34,17 @@ pub(crate) async fn keep(
         }
         renewed
     };
-    let (mut news, mut told) = (store.news(), None);
+    let (mut news, mut logged) = (store.news(), None);
     loop {
         let decided = store.state().roots().to_vec();
-        let fault = look(&decided).err().map(|error| error.to_string());
-        if let Some(fault) = fault.as_ref().filter(|_| fault != told) {
+        let fault = refresh(&decided).err().map(|error| error.to_string());
+        if let Some(fault) = fault.as_ref().filter(|_| fault != logged) {
             tracing::error!(
                 fault,
                 "failed to update the server's certificates; keeping the current ones and retrying"
             );
         }
-        told = fault;
+        logged = fault;
         let changed = async {
             while store.state().roots() == decided {
                 if news.changed().await.is_err() {

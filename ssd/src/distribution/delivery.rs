@@ -24,7 +24,7 @@ use crate::store::{PolicyFiles, Store};
 const BASES: usize = 8;
 
 /// The number of slots for deltas that are cached or being computed.
-const PLACES: usize = 8;
+const SLOTS: usize = 8;
 
 /// The base version and the target version of a delta.
 type Pair = (u64, u64);
@@ -33,12 +33,12 @@ type Pair = (u64, u64);
 type Found = Option<Option<Bytes>>;
 
 /// The slot for one pair's delta, finished or pending.
-struct Place {
+struct Slot {
     pair: Pair,
     found: watch::Receiver<Found>,
 }
 
-impl Place {
+impl Slot {
     /// Whether the computation has finished or failed.
     fn is_over(&self) -> bool {
         self.found.borrow().is_some() || self.has_failed()
@@ -56,7 +56,7 @@ impl Place {
 pub struct Deliveries {
     store: Arc<dyn Store>,
     metrics: Arc<Metrics>,
-    places: Arc<Mutex<VecDeque<Place>>>,
+    slots: Arc<Mutex<VecDeque<Slot>>>,
     turn: Arc<Semaphore>,
     patience: Duration,
 }
@@ -68,7 +68,7 @@ impl Deliveries {
             patience,
             store,
             metrics,
-            places: Arc::default(),
+            slots: Arc::default(),
             turn: Arc::new(Semaphore::new(1)),
         }
     }
@@ -96,12 +96,12 @@ impl Deliveries {
         versions: [u64; N],
     ) -> Option<[Bytes; N]> {
         let base = base.filter(|base| self.is_recent(*base))?;
-        let places = versions.map(|version| self.place((base, version)));
+        let slots = versions.map(|version| self.slot((base, version)));
         let all = async {
             let mut deltas = versions.map(|_| Bytes::new());
-            for (delta, place) in deltas.iter_mut().zip(places) {
+            for (delta, slot) in deltas.iter_mut().zip(slots) {
                 // An error means that the task that computes the delta has failed.
-                *delta = place?.wait_for(Option::is_some).await.ok()?.clone()??;
+                *delta = slot?.wait_for(Option::is_some).await.ok()?.clone()??;
             }
             Some(deltas)
         };
@@ -138,26 +138,26 @@ impl Deliveries {
     }
 
     /// Finds or starts the computation of a pair's delta, and returns its receiver. `None` if all slots are busy.
-    fn place(&self, pair: Pair) -> Option<watch::Receiver<Found>> {
-        let mut places = self.places.lock();
-        places.retain(|place| !place.has_failed());
-        if let Some(place) = places.iter().find(|place| place.pair == pair) {
-            return Some(place.found.clone());
+    fn slot(&self, pair: Pair) -> Option<watch::Receiver<Found>> {
+        let mut slots = self.slots.lock();
+        slots.retain(|slot| !slot.has_failed());
+        if let Some(slot) = slots.iter().find(|slot| slot.pair == pair) {
+            return Some(slot.found.clone());
         }
-        if places.len() >= PLACES {
-            let oldest = places.iter().position(Place::is_over)?;
-            places.remove(oldest);
+        if slots.len() >= SLOTS {
+            let oldest = slots.iter().position(Slot::is_over)?;
+            slots.remove(oldest);
         }
-        let (tell, found) = watch::channel(None);
-        places.push_back(Place {
+        let (sender, found) = watch::channel(None);
+        slots.push_back(Slot {
             pair,
             found: found.clone(),
         });
         // The task continues if the requesting manager disconnects, and the next manager uses its result.
         let (store, turn) = (self.store.clone(), self.turn.clone());
         tokio::spawn(async move {
-            if let Some(made) = look_for(&*store, turn, pair).await {
-                tell.send_replace(Some(made));
+            if let Some(made) = compute_delta(&*store, turn, pair).await {
+                sender.send_replace(Some(made));
             }
         });
         Some(found)
@@ -166,7 +166,7 @@ impl Deliveries {
 
 /// Returns the delta in which a policy was stored, or waits for the permit and computes one. Files are read only with
 /// the permit, so that at most one pair's files are in memory for this. `None` if they cannot be read.
-async fn look_for(store: &dyn Store, turn: Arc<Semaphore>, (base, version): Pair) -> Found {
+async fn compute_delta(store: &dyn Store, turn: Arc<Semaphore>, (base, version): Pair) -> Found {
     if let Ok(Some(stored)) = store.policy_delta(version).await
         && stored.base_version == base
     {
@@ -234,9 +234,9 @@ mod tests {
             let asked = deliveries.deltas(Some(base), [version]);
             tokio::time::timeout(Duration::from_millis(1), asked).await
         };
-        let bases = NEWEST - PLACES as u64 / 2 - 1..;
+        let bases = NEWEST - SLOTS as u64 / 2 - 1..;
         let pairs: Vec<Pair> = bases
-            .take(PLACES / 2)
+            .take(SLOTS / 2)
             .flat_map(|base| [(base, NEWEST - 1), (base, NEWEST)])
             .collect();
         for _ in 0..10 {
@@ -254,19 +254,19 @@ mod tests {
         assert_eq!(store.asked(), 1);
         // The deltas are computed even though no manager waits for them.
         store.open();
-        let (base, version) = pairs[PLACES - 1];
+        let (base, version) = pairs[SLOTS - 1];
         let found = deliveries.deltas(Some(base), [version]).await;
         let [delta] = found
             .unwrap()
             .map(|delta| PolicyDelta::decode(delta).unwrap());
         assert_eq!(delta.base_version, base);
-        assert_eq!(store.asked(), 2 * PLACES);
+        assert_eq!(store.asked(), 2 * SLOTS);
         // Finished deltas stay cached until their slots are needed for others.
         let (base, version) = pairs[0];
         assert!(deliveries.deltas(Some(base), [version]).await.is_some());
-        assert_eq!(store.asked(), 2 * PLACES);
+        assert_eq!(store.asked(), 2 * SLOTS);
         assert!(deliveries.deltas(Some(other.0), [other.1]).await.is_some());
-        assert_eq!(deliveries.places.lock().len(), PLACES);
+        assert_eq!(deliveries.slots.lock().len(), SLOTS);
     }
 
     #[tokio::test]
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_could_not_be_read_is_tried_again() {
+    async fn delta_is_computed_again_after_a_read_error() {
         let (store, deliveries) = start(|_| String::new());
         store.open();
         let base = Some(NEWEST - 1);

@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn message_of_pieces_says_what_they_say() {
+    fn message_assembled_from_pieces_decodes_correctly() {
         let policy = Encoded::policy(whole([1]));
         assert_eq!(policy.read(), to_manager::Body::Policy(bundle(1)));
         let deltas = [1, 2].map(|version| v1::PolicyDelta {
@@ -317,19 +317,19 @@ mod tests {
             epoch,
             ..v1::Keys::default()
         });
-        let told = NodeMapUpdate {
+        let update = NodeMapUpdate {
             peers: peers.clone(),
             keys: keys.iter().map(|it| it.encode_to_vec().into()).collect(),
         };
-        let read = Encoded::keys(told.keys[0].clone()).read();
+        let read = Encoded::keys(update.keys[0].clone()).read();
         assert_eq!(read, to_manager::Body::Keys(keys[0].clone()));
         let keys = keys.into();
-        let read = Encoded::peers(told).read();
+        let read = Encoded::peers(update).read();
         assert_eq!(read, to_manager::Body::Peers(v1::Peers { keys, ..peers }));
     }
 
     #[test]
-    fn policy_is_sent_from_where_it_is() {
+    fn policy_files_are_sent_without_copying() {
         let files = files(1);
         let sent = Encoded::policy(Delivery::Whole([Encoded::bundle(1, &files)])).framed();
         for file in [&files.image, &files.source] {
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn manager_reads_each_message_and_how_it_ended() {
+    async fn manager_reads_each_message_and_the_final_status() {
         for (end, code) in [
             (None, None),
             (Some(Status::unavailable("gone")), Some(Code::Unavailable)),

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_of_one_share_have_the_same_moments_whenever_they_came() {
+    fn heartbeat_times_depend_on_the_snid_and_not_on_the_connection_time() {
         let began = Instant::now();
         let at = |ms| began + Duration::from_millis(ms);
         for (now, snid, expected) in [

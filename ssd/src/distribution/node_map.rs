@@ -261,18 +261,21 @@ mod tests {
     impl Manager {
         /// Applies the next update, and returns the number of nodes that it lists or removes.
         fn look(&mut self, changes: &NodeMapHistory, state: &State) -> usize {
-            let NodeMapUpdate { peers: told, keys } = changes
+            let NodeMapUpdate {
+                peers: received,
+                keys,
+            } = changes
                 .since(state, 1, tag(&self.tag), None)
                 .unwrap()
                 .update;
-            let nodes = told.map().unwrap().nodes;
-            let number = nodes.len() + told.gone.len();
-            if told.base.is_empty() {
+            let nodes = received.map().unwrap().nodes;
+            let number = nodes.len() + received.gone.len();
+            if received.base.is_empty() {
                 *self = Self::default();
             }
-            assert_eq!(told.base, self.tag);
+            assert_eq!(received.base, self.tag);
             let new: Vec<SnId> = nodes.iter().map(|node| node.snid).collect();
-            let stays = |snid| !new.contains(&snid) && !told.gone.contains(&snid);
+            let stays = |snid| !new.contains(&snid) && !received.gone.contains(&snid);
             self.nodes.retain(|node| stays(node.snid));
             self.nodes.extend(nodes);
             self.nodes.sort_by_key(|node| node.snid);
@@ -282,7 +285,7 @@ mod tests {
                 keys.send.extend(others);
                 keys.send.sort_by_key(|key| key.snid);
             }
-            self.tag = told.tag;
+            self.tag = received.tag;
             number
         }
 
@@ -364,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn manager_is_told_everything_if_it_is_not_known_what_it_has() {
+    fn manager_gets_the_full_map_if_its_tag_is_unknown_or_the_keys_changed() {
         let (changes, mut state) = (NodeMapHistory::default(), members(9));
         let mut manager = Manager::default();
         manager.look(&changes, &state);

@@ -27,11 +27,11 @@ const MAX_REPORT: usize = 4096;
 
 /// How far a policy's version may be above the newest one. `dsictl` uses the next version; the margin is for policies
 /// that were signed at the same time and never applied.
-const MOST_AHEAD: u64 = 16;
+const MAX_AHEAD: u64 = 16;
 
 /// How many versions the server may have lost, as by restoring an old backup. A node that reports a version further
 /// ahead is ignored, because a lying node could otherwise exhaust the version numbers.
-const MOST_LOST: u64 = 1 << 16;
+const MAX_LOST: u64 = 1 << 16;
 
 fn listed(found: &[CutOff]) -> String {
     let found: Vec<String> = found.iter().map(ToString::to_string).collect();
@@ -62,7 +62,7 @@ pub enum PolicyError {
     CutsOff(Vec<CutOff>),
     /// The version skips too many numbers. No policy could follow one with the highest possible version.
     #[error(
-        "policy version {offered} is more than {MOST_AHEAD} above the cluster's newest version ({newest}); sign it as \
+        "policy version {offered} is more than {MAX_AHEAD} above the cluster's newest version ({newest}); sign it as \
          version {}",
         .newest.saturating_add(1)
     )]
@@ -169,7 +169,7 @@ pub fn encrypts(files: &PolicyFiles) -> bool {
 /// The newest plausible policy version that nodes report, if it is newer than the server's `newest`.
 pub fn lost(newest: u64, of_nodes: impl Iterator<Item = u64>) -> Option<u64> {
     of_nodes
-        .filter(|its| *its > newest && its - newest <= MOST_LOST)
+        .filter(|its| *its > newest && its - newest <= MAX_LOST)
         .max()
 }
 
@@ -186,7 +186,7 @@ pub fn follows(offered: u64, newest: u64, lost: Option<u64>) -> Result<(), Polic
         return Err(PolicyError::Passed { offered, nodes });
     }
     let newest = lost.unwrap_or(newest);
-    if offered.saturating_sub(newest) > MOST_AHEAD {
+    if offered.saturating_sub(newest) > MAX_AHEAD {
         return Err(PolicyError::LeavesOut { offered, newest });
     }
     Ok(())
@@ -378,8 +378,8 @@ mod tests {
             // The store, not this check, rejects a version that does not rise.
             (&[40], 5, "taken"),
             // Versions this far ahead are implausible, and are ignored.
-            (&[u64::MAX, 6 + MOST_LOST], 6, "taken"),
-            (&[u64::MAX, 6 + MOST_LOST], 22, "leaves out"),
+            (&[u64::MAX, 6 + MAX_LOST], 6, "taken"),
+            (&[u64::MAX, 6 + MAX_LOST], 22, "leaves out"),
         ] {
             assert_eq!(is(offered, of_nodes), expected, "{offered} {of_nodes:?}");
         }

@@ -548,7 +548,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_with_a_policy_that_the_server_does_not_have_enforces_none_of_its() {
+    fn node_with_a_policy_unknown_to_the_server_counts_as_refusing() {
         let hub = ManagerRegistry::new(Metrics::new().0);
         let _both = [(1, 7), (2, 9)].map(|(snid, policy)| hub.connect(snid, &hello(policy), 0));
         let progress = |highest| hub.progress(6, highest, None);

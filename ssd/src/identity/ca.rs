@@ -198,8 +198,8 @@ pub fn install(directory: &Path, certificate_pem: &[u8]) -> Result<(), InstallEr
 
 /// Whether the `decided` roots follow on from the trusted ones. A server that replays the Raft log from its beginning
 /// passes roots that are already retired.
-pub(crate) fn follows(decided: &[u8], believed: &[u8]) -> bool {
-    dsi_pki::split(decided).is_ok_and(|roots| dsi_pki::overlap(&roots[0], believed))
+pub(crate) fn follows(decided: &[u8], trusted: &[u8]) -> bool {
+    dsi_pki::split(decided).is_ok_and(|roots| dsi_pki::overlap(&roots[0], trusted))
 }
 
 #[cfg(test)]

@@ -219,10 +219,10 @@ impl Manager {
         let servers = &self.shared.profile.cluster.servers;
         let leader = servers::connect(servers, &self.credentials).await;
         let channel = leader.map_err(|_| Lost::Unreachable)?.channel;
-        let (say, said) = mpsc::channel(4);
+        let (say, sent) = mpsc::channel(4);
         let say = async |body| {
-            let said = say.send(FromManager { body: Some(body) }).await;
-            said.map_err(|_| Lost::Unreachable)
+            let sent = say.send(FromManager { body: Some(body) }).await;
+            sent.map_err(|_| Lost::Unreachable)
         };
         say(from_manager::Body::Hello(v1::Hello {
             protocol: dsi_api::PROTOCOL,
@@ -238,8 +238,8 @@ impl Manager {
             ..v1::Hello::default()
         }))
         .await?;
-        let heard = Incoming::open(channel.clone(), said).await;
-        let mut heard = heard.ok_or(Lost::Unreachable)?;
+        let incoming = Incoming::open(channel.clone(), sent).await;
+        let mut incoming = incoming.ok_or(Lost::Unreachable)?;
         let (mut reports, mut requested) = (Some(self.reports()), None::<Instant>);
 
         let mut state = v1::State {
@@ -249,7 +249,7 @@ impl Manager {
         };
         say(from_manager::Body::State(state.clone())).await?;
         loop {
-            let Some(message) = heard.message().await else {
+            let Some(message) = incoming.message().await else {
                 return Ok(());
             };
             *pause = PAUSE[0];

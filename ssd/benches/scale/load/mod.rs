@@ -30,10 +30,10 @@ use server::{Server, Usage, on_loopback};
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// The timeout of every wait in a run.
-const PATIENCE: Duration = Duration::from_secs(1800);
+const TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// The polling interval of every wait.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The last nodes of a cluster join with tokens. The others are written into its store.
 const JOINS: u32 = 32;
@@ -106,7 +106,7 @@ impl Since {
 /// Polls until a condition holds, or times out.
 async fn until(what: &str, mut is: impl FnMut() -> bool) -> Result<(), Failure> {
     let check = async || is().then_some(()).ok_or(());
-    let result = dsi_testing::retry(PATIENCE, LOOK, check).await;
+    let result = dsi_testing::retry(TIMEOUT, POLL_INTERVAL, check).await;
     result.map_err(|()| format!("timed out: {what}").into())
 }
 
@@ -170,11 +170,11 @@ async fn rotate(profile: &Profile, managers: usize) -> Result<(), Failure> {
     Err("the rotation has not reached all managers".into())
 }
 
-/// Runs the benchmark, and reports its progress through `say`.
+/// Runs the benchmark, and reports its progress through `log`.
 ///
 /// # Errors
 /// A step failed or timed out. No figures are returned then.
-pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Failure> {
+pub async fn measure(load: &Load, log: impl Fn(&str)) -> Result<Vec<Figure>, Failure> {
     let (count, wanted) = (f64::from(load.managers), load.managers as usize);
     let mut figures = vec![
         ("nodes", load.nodes.into()),
@@ -197,7 +197,7 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
     let server = start().await?;
     let new = (load.nodes as usize).saturating_sub(members.len());
     if new > 0 {
-        say("nodes join");
+        log("nodes join");
         let since = Since::now(&server)?;
         members
             .join(&profile, &load.directory, load.nodes as usize)
@@ -213,13 +213,13 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
     }
     let mut author = Author::new(&profile, &admin, load.rules).await?;
     if author.in_force().await?.is_none() {
-        say("they get a policy");
+        log("they get a policy");
         author.apply_first().await?;
     }
     let in_force = author.in_force().await?.ok_or("there is no policy")?;
     let mut version = in_force.version;
     if load.pair {
-        say("a second server and an arbiter join");
+        log("a second server and an arbiter join");
         server::make_pair(&load.directory, &profile).await?;
     }
     server.stop().await?;
@@ -233,7 +233,7 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
     // An extra restart, so that memory used to bring the other servers up to date does not count as the managers'.
     start().await?.stop().await?;
 
-    say("the server starts, and all managers connect");
+    log("the server starts, and all managers connect");
     let server = start().await?;
     let empty = server.usage()?.memory;
     let mut fleet = Fleet::new(&profile, std::fs::read(admin.join("anchor.der"))?, in_force);
@@ -268,7 +268,7 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
     let stored = since.took(&server)?.seconds;
     figures.push(("cold start: the store is quiet, s", stored));
 
-    say("nothing happens");
+    log("nothing happens");
     let since = Since::now(&server)?;
     tokio::time::sleep(load.idle).await;
     let took = since.took(&server)?;
@@ -285,7 +285,7 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
     ]);
 
     server.check(&profile).await?;
-    say("the server is started again, and all managers come back");
+    log("the server is started again, and all managers come back");
     server.stop().await?;
     until("all managers have lost the server", || {
         fleet.knowing(0) == wanted
@@ -315,7 +315,7 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
     // The first change is reported separately, because the server's caches are cold.
     let (mut changes, mut preparing) = (Vec::new(), Vec::new());
     for _ in 0..=load.changes {
-        say("the policy changes");
+        log("the policy changes");
         version += 1;
         let source = policy::document(load.rules, version);
         let begun = Instant::now();
@@ -359,13 +359,13 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
         slowest.fold(0.0, f64::max),
     ));
 
-    say("the policy changes, and is sent whole");
+    log("the policy changes, and is sent whole");
     version += 1;
     let request = author.request(version, policy::document(load.rules, version))?;
     let reached = author.apply(request, load.managers).await?;
     figures.push(("sent whole: enforced by 99 %, ms", 1e3 * reached.most));
 
-    say("one more node joins");
+    log("one more node joins");
     let since = Since::now(&server)?;
     members.join(&profile, &load.directory, nodes + 1).await?;
     let all = || fleet.knowing(nodes + 1) == wanted;
@@ -377,7 +377,7 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
         ("one more joins: KiB a manager", took.bytes / 1024.0 / count),
     ]);
 
-    say("it is put in quarantine, and restored");
+    log("it is put in quarantine, and restored");
     let (name, mut times) = (format!("node-{}", nodes + 1), Vec::new());
     for _ in 0..load.changes {
         times.push(quarantine(&profile, &name, true, wanted).await?);
@@ -388,7 +388,7 @@ pub async fn measure(load: &Load, say: impl Fn(&str)) -> Result<Vec<Figure>, Fai
     let median = times.get(times.len() / 2);
     figures.extend(median.map(|time| ("quarantine: refused by all, ms", 1e3 * time.as_secs_f64())));
 
-    say("the keys are rotated");
+    log("the keys are rotated");
     server.check(&profile).await?;
     let since = Since::now(&server)?;
     let rotated = rotate(&profile, wanted).await;

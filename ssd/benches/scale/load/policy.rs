@@ -116,9 +116,9 @@ impl Author {
         managers: u32,
     ) -> Result<Reached, Failure> {
         let begun = Instant::now();
-        let mut told = self.admin.apply_policy(request).await?.into_inner();
+        let mut updates = self.admin.apply_policy(request).await?.into_inner();
         let mut reached = Reached::default();
-        while let Some(progress) = told.message().await? {
+        while let Some(progress) = updates.message().await? {
             let now = begun.elapsed().as_secs_f64();
             if progress.expected != managers {
                 let expected = progress.expected;

@@ -13,7 +13,7 @@ use dsi_transport::profile::Profile;
 use procfs::process::Process;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::{Failure, LOOK, PATIENCE, reserve, until};
+use super::{Failure, POLL_INTERVAL, TIMEOUT, reserve, until};
 
 /// The file in a server's directory that says where it listens.
 pub const ADDRESS: &str = "address";
@@ -89,8 +89,8 @@ impl Server {
                 );
             all.0.insert(address, command.spawn()?);
         }
-        let given_up = Instant::now() + PATIENCE;
-        while Instant::now() < given_up {
+        let deadline = Instant::now() + TIMEOUT;
+        while Instant::now() < deadline {
             if let Ok((votes, leader)) = votes(profile).await
                 && votes == all.0.len()
             {
@@ -103,7 +103,7 @@ impl Server {
                     return Err(format!("a server has ended, {status}:\n{log}").into());
                 }
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Err("waited in vain: one server leads, and the others have everything".into())
     }
@@ -128,7 +128,7 @@ impl Server {
             (_, next) if self.0.contains_key(&next) => Ok(next),
             _ => Err(Failure::from("timed out waiting for a new leader")),
         };
-        self.1 = dsi_testing::retry(PATIENCE, LOOK, successor).await?;
+        self.1 = dsi_testing::retry(TIMEOUT, POLL_INTERVAL, successor).await?;
         Ok(())
     }
 

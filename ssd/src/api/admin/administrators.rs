@@ -79,7 +79,8 @@ impl AdminService {
         let (administrator, act) = AdminAction::of(&request)?;
         let name = request.into_inner().name;
         let act = act.saying("name", &name);
-        self.expel_administrator(administrator, act, name).await?;
+        self.unregister_administrator(administrator, act, name)
+            .await?;
         Ok(Response::new(v1::RemoveAdministratorResponse {}))
     }
 
@@ -91,7 +92,7 @@ impl AdminService {
         let cluster = self.context.store.state().cluster().uuid;
         let (_, former) = tls::require_administrator(&request, cluster)?;
         let certificate_der = self
-            .another_certificate(administrator, act, &former)
+            .reissue_certificate(administrator, act, &former)
             .await?;
         Ok(Response::new(v1::RenewCertificateResponse {
             certificate_der,
@@ -165,7 +166,7 @@ impl AdminService {
     }
 
     /// Removes an administrator. Their open streams close without further action here.
-    async fn expel_administrator(
+    async fn unregister_administrator(
         &self,
         administrator: String,
         act: AdminAction,
@@ -178,7 +179,7 @@ impl AdminService {
     }
 
     /// Issues a new certificate for an administrator's registered key.
-    async fn another_certificate(
+    async fn reissue_certificate(
         &self,
         administrator: String,
         act: AdminAction,

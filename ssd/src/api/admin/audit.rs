@@ -17,7 +17,7 @@ use crate::store::Store;
 const READ_AHEAD: usize = 64;
 
 /// Journal entries that are read at once.
-const PIECE: usize = 256;
+const JOURNAL_PAGE: usize = 256;
 
 impl AdminService {
     pub(super) fn handle_tail_audit(
@@ -37,9 +37,9 @@ impl AdminService {
         request: Request<v1::ReadAuditRequest>,
     ) -> Result<Response<ResponseStream<AuditEvent>>, Status> {
         let v1::ReadAuditRequest { id, node_snid } = request.into_inner();
-        let (events, told) = mpsc::channel(READ_AHEAD);
+        let (events, receiver) = mpsc::channel(READ_AHEAD);
         let answer =
-            Response::new(Box::pin(ReceiverStream::new(told)) as ResponseStream<AuditEvent>);
+            Response::new(Box::pin(ReceiverStream::new(receiver)) as ResponseStream<AuditEvent>);
         let audit = self.context.audit.clone();
         if !id.is_empty()
             && let Some(event) = audit.recent(&id)
@@ -89,10 +89,10 @@ impl AdminService {
         request: Request<v1::ReadJournalRequest>,
     ) -> Result<Response<ResponseStream<v1::JournalEntry>>, Status> {
         let from = request.into_inner().from;
-        let (entries, told) = mpsc::channel(READ_AHEAD);
+        let (entries, receiver) = mpsc::channel(READ_AHEAD);
         let store = self.context.store.clone();
         tokio::spawn(send_entries(store, from, entries));
-        Ok(Response::new(Box::pin(ReceiverStream::new(told))))
+        Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
     }
 }
 
@@ -104,7 +104,7 @@ pub async fn send_entries(
 ) {
     let newest = store.state().journal().number;
     while from <= newest {
-        let lines = match store.journal(from, PIECE).await {
+        let lines = match store.journal(from, JOURNAL_PAGE).await {
             Ok(lines) => lines,
             Err(error) => {
                 // A failed send only means that the client has disconnected.

@@ -87,12 +87,12 @@ pub async fn report_rotation(
     mut watch: Watch,
     answers: mpsc::Sender<Result<RotateKeysProgress, Status>>,
 ) {
-    let mut told = None;
+    let mut last_sent = None;
     loop {
         let progress = progress(&context.store.state(), &context.hub.connected(), epoch);
         let finished = progress.finished;
-        if told.as_ref() != Some(&progress) {
-            told = Some(progress.clone());
+        if last_sent.as_ref() != Some(&progress) {
+            last_sent = Some(progress.clone());
             if answers.send(Ok(progress)).await.is_err() {
                 return;
             }

@@ -127,7 +127,7 @@ impl AdminService {
             ..node.unwrap_or_default()
         };
         Ok(self.follow("the removal", |context, answers| {
-            let how_far = move || expulsion(&context, &node, node_map_version);
+            let how_far = move || removal_progress(&context, &node, node_map_version);
             report(how_far, |progress| progress.done, changes, answers)
         }))
     }
@@ -181,7 +181,11 @@ impl AdminService {
 }
 
 /// The progress of a removal: which nodes refuse the removed node, because their kernels have a node map without it.
-fn expulsion(context: &Context, node: &v1::Node, node_map_version: u64) -> v1::RemoveNodeProgress {
+fn removal_progress(
+    context: &Context,
+    node: &v1::Node,
+    node_map_version: u64,
+) -> v1::RemoveNodeProgress {
     let [refusing, waiting, away] = having(context, node_map_version, |_| true);
     v1::RemoveNodeProgress {
         node: Some(node.clone()),

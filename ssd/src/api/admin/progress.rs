@@ -87,7 +87,7 @@ pub(super) async fn report<P: Clone + PartialEq>(
     mut changes: broadcast::Receiver<SnId>,
     answers: mpsc::Sender<Result<P, Status>>,
 ) {
-    let mut told = None;
+    let mut last_sent = None;
     loop {
         // Discard the queued notifications: the report below covers them.
         changes = changes.resubscribe();
@@ -96,8 +96,8 @@ pub(super) async fn report<P: Clone + PartialEq>(
         // In a large cluster a report is expensive.
         let pause = 20 * began.elapsed();
         let done = is_done(&progress);
-        if told.as_ref() != Some(&progress) {
-            told = Some(progress.clone());
+        if last_sent.as_ref() != Some(&progress) {
+            last_sent = Some(progress.clone());
             if answers.send(Ok(progress)).await.is_err() {
                 return;
             }

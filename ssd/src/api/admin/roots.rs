@@ -18,10 +18,10 @@ use crate::state::servers::Server;
 const MAX_ROOT: usize = 4 << 10;
 
 /// The maximum number of servers and nodes that an error message names.
-const NAMED: usize = 10;
+const MAX_NAMED: usize = 10;
 
 /// How long to wait until this server uses a committed change of the roots.
-const TAKEN: std::time::Duration = std::time::Duration::from_secs(20);
+const APPLY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
 
 fn invalid(error: PkiError) -> Status {
     Status::invalid_argument(error.to_string())
@@ -34,10 +34,10 @@ async fn answers_under(ca: &Ca, server: &Server, ca_der: Vec<u8>) -> bool {
     if own.is_ok_and(|own| matches!(own.role, Role::Server { name } if name == server.name)) {
         return ca.root() == RootId::of(&ca_der).ok();
     }
-    let stranger = ClientCredentials { ca_der, own: None };
-    match tls::client_config(&stranger) {
+    let anonymous = ClientCredentials { ca_der, own: None };
+    match tls::client_config(&anonymous) {
         Ok(config) if server.arbiter => tls::is_arbiter_there(&server.address, config).await,
-        _ => tls::connect(std::slice::from_ref(&server.address), &stranger)
+        _ => tls::connect(std::slice::from_ref(&server.address), &anonymous)
             .await
             .is_ok(),
     }
@@ -202,7 +202,7 @@ impl AdminService {
                 "retiring the root would cut off servers or nodes ({} in total): {}; see `dsictl ca ls`, or use \
                  --force to continue without them",
                 under.len(),
-                under[..under.len().min(NAMED)].join(", ")
+                under[..under.len().min(MAX_NAMED)].join(", ")
             )));
         }
         self.set_roots(&act, decided, staying.to_vec()).await?;
@@ -251,7 +251,7 @@ impl AdminService {
                 .await
                 .is_ok()
         };
-        match tokio::time::timeout(TAKEN, taken).await {
+        match tokio::time::timeout(APPLY_TIMEOUT, taken).await {
             Ok(true) => Ok(()),
             _ => Err(Status::internal(
                 "the change is committed, but this server still uses the previous roots; see its log for the cause",

@@ -43,7 +43,7 @@ impl AdminService {
         let (administrator, act) = AdminAction::of(&request)?;
         let name = request.into_inner().name;
         let act = act.saying("name", &name);
-        self.expel_server(administrator, act, name).await?;
+        self.unregister_server(administrator, act, name).await?;
         Ok(Response::new(v1::RemoveServerResponse {}))
     }
 
@@ -106,7 +106,7 @@ impl AdminService {
     }
 
     /// Removes a server or an arbiter from the cluster.
-    async fn expel_server(
+    async fn unregister_server(
         &self,
         administrator: String,
         act: AdminAction,

@@ -27,7 +27,7 @@ const MAX_WITHDRAWN_IN_ALL: usize = 20_000;
 const DAY: i64 = 24 * 60 * 60;
 
 /// The longest time between two checks, in seconds.
-const LOOK: i64 = 60;
+const MAX_IDLE_SECONDS: i64 = 60;
 
 /// The timers of this leader. A new leader starts them again, because nodes cannot follow a rotation while no server
 /// answers.
@@ -97,8 +97,9 @@ impl Planner {
             // Rotate every root whose CRL has at least the average length.
             total => MAX_WITHDRAWN.min(total / current.zones.len() - 1),
         };
-        let is_worn = |zone: &Zone| zone.other.is_none() && is_worn(&zone.root, now, most);
-        if let Some(zones) = any(select(&is_worn)) {
+        let needs_rotation =
+            |zone: &Zone| zone.other.is_none() && needs_rotation(&zone.root, now, most);
+        if let Some(zones) = any(select(&needs_rotation)) {
             tracing::info!(?zones, "starting to rotate the roots of zones");
             return Ok(Some(IdentityCommand::Rotate(create(zones)?)));
         }
@@ -129,7 +130,7 @@ impl Planner {
         now: i64,
     ) -> Vec<(u32, u64)> {
         let (former, mut due) = (std::mem::take(&mut self.steps), Vec::new());
-        self.idle = now..now + LOOK;
+        self.idle = now..now + MAX_IDLE_SECONDS;
         for (&scid, zone) in current.zones.iter().filter(|(_, it)| it.other.is_some()) {
             let began = former.get(&zone.stepped).map_or(now, |at| now.min(*at));
             self.steps.insert(zone.stepped, began);
@@ -175,7 +176,7 @@ fn is_early(root: &Root, now: i64) -> bool {
 }
 
 /// Whether two thirds of a root's lifetime have passed, or its CRL has more than `most` entries.
-fn is_worn(root: &Root, now: i64, most: usize) -> bool {
+fn needs_rotation(root: &Root, now: i64, most: usize) -> bool {
     let left = root.expires - now;
     left <= (root.expires - root.created) / 3 || root.withdrawn.len() > most
 }

@@ -110,14 +110,14 @@ impl SentState {
     }
 
     /// Records a node map update as sent, and returns its messages.
-    pub(super) fn peers_sent(&mut self, version: u64, told: NodeMapUpdate) -> Vec<Encoded> {
+    pub(super) fn peers_sent(&mut self, version: u64, update: NodeMapUpdate) -> Vec<Encoded> {
         self.node_map_version = Some(version);
         if let Some(tag) = &mut self.peers {
-            *tag = node_map::tag(&told.peers.tag);
-            return vec![Encoded::peers(told)];
+            *tag = node_map::tag(&update.peers.tag);
+            return vec![Encoded::peers(update)];
         }
-        let nodes = told.peers.map().map(to_manager::Body::Nodes);
-        let keys = told.keys.into_iter().map(Encoded::keys);
+        let nodes = update.peers.map().map(to_manager::Body::Nodes);
+        let keys = update.keys.into_iter().map(Encoded::keys);
         nodes
             .map(Encoded::message)
             .into_iter()

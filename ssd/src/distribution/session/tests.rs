@@ -99,7 +99,7 @@ fn record(version: u64) -> PolicyRecord {
 }
 
 #[test]
-fn policy_that_waits_goes_with_its_way_back_and_never_without() {
+fn pending_policy_is_never_sent_without_its_rollback_policy() {
     let mut state = state(1, 5);
     let pending = Pending {
         version: 6,
@@ -182,15 +182,15 @@ fn policy_that_waits_goes_with_its_way_back_and_never_without() {
 }
 
 /// A manager with policy 1 that is being sent policy 2, which has to be confirmed. The rollback policy is 3.
-struct OnItsWay {
+struct PendingDelivery {
     store: Arc<SlowStore>,
-    told: mpsc::Receiver<Result<Encoded, Status>>,
+    received: mpsc::Receiver<Result<Encoded, Status>>,
     missed: watch::Sender<u64>,
     turns: Arc<ConcurrencyLimits>,
     _directory: tempfile::TempDir,
 }
 
-impl OnItsWay {
+impl PendingDelivery {
     async fn start() -> Self {
         Self::with(None).await
     }
@@ -232,7 +232,7 @@ impl OnItsWay {
             history: crate::history::History::open(directory.path()),
             clock,
         };
-        let (outgoing, told) = mpsc::channel(OUT_QUEUE);
+        let (outgoing, received) = mpsc::channel(OUT_QUEUE);
         let (missed, misses) = watch::channel(0);
         let turns = context.turns.clone();
         let sent = SentState {
@@ -245,33 +245,33 @@ impl OnItsWay {
         store.until_asked(1).await;
         Self {
             store,
-            told,
+            received,
             missed,
             turns,
             _directory: directory,
         }
     }
 
-    async fn told(&mut self) -> to_manager::Body {
-        let told = dsi_testing::within("something is sent", self.told.recv()).await;
-        let told = told.unwrap().unwrap();
-        told.read()
+    async fn received(&mut self) -> to_manager::Body {
+        let received = dsi_testing::within("something is sent", self.received.recv()).await;
+        let received = received.unwrap().unwrap();
+        received.read()
     }
 }
 
 #[tokio::test]
-async fn policy_that_is_taken_back_while_its_message_is_made_is_not_sent() {
-    let mut manager = OnItsWay::start().await;
+async fn policy_rolled_back_while_its_message_is_built_is_not_sent() {
+    let mut manager = PendingDelivery::start().await;
     manager.store.open();
-    let to_manager::Body::Trial(trial) = manager.told().await else {
+    let to_manager::Body::Trial(trial) = manager.received().await else {
         panic!("it is due")
     };
     assert_eq!((trial.deltas[0].version, trial.deltas[1].version), (2, 3));
 
-    let mut manager = OnItsWay::start().await;
+    let mut manager = PendingDelivery::start().await;
     manager.store.change([Change::Pending(None)]);
     manager.store.open();
-    let to_manager::Body::PolicyDelta(delta) = manager.told().await else {
+    let to_manager::Body::PolicyDelta(delta) = manager.received().await else {
         panic!("it does not have to be confirmed any more")
     };
     assert_eq!((delta.base_version, delta.version), (1, 3));
@@ -279,18 +279,24 @@ async fn policy_that_is_taken_back_while_its_message_is_made_is_not_sent() {
 
 #[tokio::test]
 async fn other_nodes_do_not_wait_behind_a_policy_whose_message_is_made() {
-    let mut manager = OnItsWay::start().await;
+    let mut manager = PendingDelivery::start().await;
     manager.store.change(joined(2));
-    let to_manager::Body::Nodes(map) = manager.told().await else {
+    let to_manager::Body::Nodes(map) = manager.received().await else {
         panic!("the policy's files cannot be read yet")
     };
     assert_eq!(map.nodes.len(), 2);
     manager.store.open();
-    assert!(matches!(manager.told().await, to_manager::Body::Keys(_)));
-    assert!(matches!(manager.told().await, to_manager::Body::Trial(_)));
+    assert!(matches!(
+        manager.received().await,
+        to_manager::Body::Keys(_)
+    ));
+    assert!(matches!(
+        manager.received().await,
+        to_manager::Body::Trial(_)
+    ));
     // The manager could not use the delta.
     manager.missed.send_replace(2);
-    let to_manager::Body::Trial(trial) = manager.told().await else {
+    let to_manager::Body::Trial(trial) = manager.received().await else {
         panic!("it is due again")
     };
     assert!(trial.deltas.is_empty() && trial.policy.is_some());
@@ -299,24 +305,27 @@ async fn other_nodes_do_not_wait_behind_a_policy_whose_message_is_made() {
 #[tokio::test]
 async fn contact_waits_neither_for_a_policy_nor_for_the_keys_of_other_managers() {
     let contacts = Arc::new(Contacts::default());
-    let mut manager = OnItsWay::with(Some(contacts.clone())).await;
+    let mut manager = PendingDelivery::with(Some(contacts.clone())).await;
     let turns = manager.turns.clone();
     turns.keys.forget_permits(usize::MAX);
     manager.store.change(joined(2));
     for expected in [vec![], vec![2]] {
         contacts.request(&expected);
-        let to_manager::Body::Peers(peers) = manager.told().await else {
+        let to_manager::Body::Peers(peers) = manager.received().await else {
             panic!("the policy's files cannot be read yet")
         };
         let keyed: Vec<_> = peers.keys[0].send.iter().map(|key| key.snid).collect();
         assert_eq!(keyed, expected);
     }
     manager.store.open();
-    assert!(matches!(manager.told().await, to_manager::Body::Trial(_)));
+    assert!(matches!(
+        manager.received().await,
+        to_manager::Body::Trial(_)
+    ));
 }
 
 #[test]
-fn delta_is_not_missed_any_more_when_another_policy_was_sent_whole() {
+fn unusable_delta_is_ignored_after_another_policy_was_sent_whole() {
     let state = state(1, 3);
     let mut sent = has(Some(1), 1);
     let (delta, whole) = (Some(true), Some(false));
@@ -359,7 +368,7 @@ fn keys_of(state: &State, snid: u32) -> Option<Vec<v1::Keys>> {
 }
 
 #[test]
-fn nobody_is_sent_to_with_keys_that_he_is_not_known_to_have() {
+fn keys_are_used_only_for_nodes_that_are_known_to_have_them() {
     let mut state = state(3, 0);
     let node = |state: &State, snid: u32, verifies_epoch| {
         let mut node = state.nodes()[&snid].clone();
@@ -372,7 +381,7 @@ fn nobody_is_sent_to_with_keys_that_he_is_not_known_to_have() {
     for (snid, verifies) in [(1, 2), (2, 2), (3, 1)] {
         state.absorb(node(&state, snid, verifies));
     }
-    let told = |state: &State| -> Vec<(u32, bool, Vec<u32>)> {
+    let received = |state: &State| -> Vec<(u32, bool, Vec<u32>)> {
         let keys = keys_of(state, 1).unwrap();
         let to = |keys: &v1::Keys| keys.send.iter().map(|pair| pair.snid).collect();
         keys.iter()
@@ -380,12 +389,18 @@ fn nobody_is_sent_to_with_keys_that_he_is_not_known_to_have() {
             .collect()
     };
     state.absorb(epochs(1, Some(2)));
-    assert_eq!(told(&state), [(1, true, vec![2, 3]), (2, false, vec![])]);
+    assert_eq!(
+        received(&state),
+        [(1, true, vec![2, 3]), (2, false, vec![])]
+    );
     state.absorb(epochs(2, None));
-    assert_eq!(told(&state), [(2, true, vec![2]), (1, false, vec![2, 3])]);
+    assert_eq!(
+        received(&state),
+        [(2, true, vec![2]), (1, false, vec![2, 3])]
+    );
     state.absorb(node(&state, 3, 2));
     assert_eq!(
-        told(&state),
+        received(&state),
         [(2, true, vec![2, 3]), (1, false, vec![2, 3])]
     );
 }
