@@ -68,7 +68,7 @@ enum Role {
     Hostile,
 }
 
-/// A child process, which ends with this.
+/// A child process, which is killed when this value is dropped.
 struct Process(Child);
 
 impl Process {
@@ -78,7 +78,7 @@ impl Process {
         Self(command.stdin(Stdio::piped()).spawn().unwrap())
     }
 
-    /// Its resident memory, now and at its peak, in MiB.
+    /// The process's resident memory, now and at its peak, in MiB.
     fn memory(&self) -> (f64, f64) {
         let process = procfs::process::Process::new(self.0.id().cast_signed());
         let status = process.unwrap().status().unwrap();
@@ -195,7 +195,7 @@ async fn measure(arguments: &Arguments, with_hostile_zones: bool) -> Value {
     let (manager, socket) = (Process::start("manager", &directory), socket(&directory));
     let connected = cluster.until_node("node", "a connection", |node| node.connected);
     connected.await;
-    // Before the policy, so that the zones' material counts too.
+    // Measured before the policy is applied, so that the zones' material counts too.
     let (before, _) = manager.memory();
     apply(&cluster, 1, arguments.zones).await;
     let (response, _) = until("an SVID", async || fetch(&socket, MEASURED).await.ok()).await;

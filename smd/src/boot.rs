@@ -38,7 +38,7 @@ pub enum BootError {
     /// The node has another anchor.
     #[error("the boot policy's anchor is not this node's")]
     ForeignAnchor,
-    /// The module refuses it.
+    /// The module refuses the boot policy.
     #[error(transparent)]
     Kernel(#[from] NetlinkError),
 }
@@ -108,7 +108,7 @@ pub fn unsigned_program(error: &NetlinkError) -> Option<String> {
 /// Logs an error to the kernel log, which reaches the console of a node that nobody can log in to.
 pub fn log_to_console(message: &str) {
     let log = std::fs::OpenOptions::new().write(true).open("/dev/kmsg");
-    // The caller logs it too.
+    // A failure is ignored, because the caller logs the message too.
     let _ = log.and_then(|mut log| {
         std::io::Write::write_all(&mut log, format!("<3>dsi: {message}\n").as_bytes())
     });

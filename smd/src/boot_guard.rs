@@ -35,17 +35,17 @@ pub enum GuardError {
     /// A drop-in cannot be written.
     #[error("{}: {source}", path.display())]
     DropIn {
-        /// Its directory.
+        /// The drop-in's directory.
         path: PathBuf,
-        /// Why.
+        /// The error of the write.
         source: io::Error,
     },
     /// systemd does not answer.
     #[error("systemctl {command}: {why}")]
     Systemctl {
-        /// What it was asked.
+        /// The `systemctl` subcommand.
         command: String,
-        /// What went wrong.
+        /// The error output of `systemctl`, or why it could not be run.
         why: String,
     },
     /// The guard works, and has held units back.
@@ -53,13 +53,13 @@ pub enum GuardError {
     Held {
         /// The cause and the fix.
         advice: String,
-        /// The units.
+        /// The units that were blocked.
         units: Vec<String>,
     },
 }
 
 impl Selector {
-    /// The unit or template that it names, as systemd spells it.
+    /// The unit or template that the selector names, as systemd spells it.
     fn unit(&self) -> Option<String> {
         let unit = match self.name.starts_with('/') {
             true => unit_of(&self.name),
@@ -158,7 +158,7 @@ fn selected(selectors: &BTreeSet<Selector>, services: &[Service]) -> BTreeSet<St
     let templates = units.iter().filter_map(|it| it.strip_suffix("@.service"));
     let sockets: Vec<_> = templates.map(|stem| format!("{stem}.socket")).collect();
     units.extend(sockets);
-    // Recovery depends on them.
+    // DSI's own units are never blocked, because recovery depends on them.
     units.retain(|unit| !OWN_UNITS.contains(&unit.as_str()));
     units
 }

@@ -15,16 +15,16 @@ use crate::workload::IdentitySettings;
 /// The configuration, in the manager's directory.
 pub const CONFIG: &str = "smd.toml";
 
-/// Where a manager's directory is unless told otherwise.
+/// The default location of a manager's directory.
 pub const DEFAULT_DIRECTORY: &str = "/var/lib/dsi/node";
 
 /// The configuration files.
 const SOURCES: Sources<'_> = Sources::new(CONFIG, DEFAULT_DIRECTORY);
 
-/// Where metrics are shown unless configured otherwise.
+/// The default address on which metrics are served.
 const DEFAULT_METRICS: ([u8; 4], u16) = ([127, 0, 0, 1], 7432);
 
-/// Where managers ask each other for revocations unless configured otherwise.
+/// The default port on which managers exchange revocations.
 const DEFAULT_REVOCATION_PORT: u16 = 7433;
 
 /// A configuration that cannot be used.
@@ -36,10 +36,10 @@ pub enum ConfigError {
     /// The file is not text.
     #[error("configuration {}: not valid UTF-8", .0.display())]
     Text(PathBuf),
-    /// The file does not say what it should.
+    /// The file has a syntax error or an invalid setting.
     #[error("configuration {}: {source}", path.display())]
     Syntax {
-        /// Which file.
+        /// The configuration file.
         path: PathBuf,
         /// What is wrong, with the line.
         source: toml::de::Error,

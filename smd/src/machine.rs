@@ -45,9 +45,9 @@ use crate::time::Now;
 pub use crate::time::Timing;
 
 enum Module {
-    /// Nothing is known yet, or it cannot be reached.
+    /// The module has not been set up yet, or cannot be reached.
     Absent { retry: Instant },
-    /// It answers.
+    /// The module is set up and reachable.
     Present { status: Status, poll: Instant },
 }
 
@@ -57,7 +57,7 @@ enum Link {
     Up,
 }
 
-/// What went wrong last, by what it concerned.
+/// The last error in each area.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Faults {
     kernel: String,
@@ -83,11 +83,12 @@ pub struct Machine {
     good: Option<Arc<VerifiedPolicy>>,
     wanted_policy: Option<Arc<VerifiedPolicy>>,
     installing: Option<Arc<VerifiedPolicy>>,
-    /// The way back that is on the disk.
+    /// The rollback policy that is stored on disk, with its deadline.
     trial: Option<PendingRollback>,
-    /// The way back on the disk is not needed any more. It is as long as the disk lacks the policy that came instead.
+    /// The stored rollback policy is obsolete. It is deleted only once the policy that replaces it is on disk.
     forget_trial: bool,
-    /// A policy that waits until its way back is on the disk; none if the kernel has it already.
+    /// An unconfirmed policy that waits until its rollback policy is stored. The policy is `None` if the kernel already has
+    /// it.
     on_trial: Option<(Option<Arc<VerifiedPolicy>>, PendingRollback)>,
     now: Now,
     peers: Editor,
@@ -97,7 +98,7 @@ pub struct Machine {
     peers_took: Duration,
     peers_wanted: bool,
     lease: Lease,
-    /// The server of the last connection has told of the nodes.
+    /// The server of the last connection has sent the node map.
     informed: bool,
     /// The server of the last connection has sent network settings, so it accepts reports.
     accepts_reports: bool,
@@ -107,17 +108,17 @@ pub struct Machine {
     faults: Faults,
     storage: PendingWrites,
     report_due: bool,
-    /// A delta that no policy came of, which the server is not told yet.
+    /// A delta or relayed policy that was unusable, and has not been reported to the server yet.
     unusable: Option<v1::DeltaUnusable>,
-    /// What is being fetched from the relay.
+    /// The announced policy that is being fetched from the relay.
     announced: Option<v1::PolicyAnnounced>,
     queue: Queue,
     scan: v1::ProcessScan,
 }
 
 impl Machine {
-    /// A manager that has not started. `boot` tells one life of the kernel from another; `seed` spreads the
-    /// managers' attempts to reconnect.
+    /// A state machine that has not started. `boot` identifies the current boot; `seed` randomises the delays before
+    /// reconnecting, and the audit stream's ID.
     pub fn new(identity: Identity, boot: String, timing: Timing, seed: u64, now: Now) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
         let queue = Queue::new(random.u64(..));
@@ -160,7 +161,7 @@ impl Machine {
         }
     }
 
-    /// Takes an event; what is to be done, in this order.
+    /// Handles an event, and returns the actions to execute, in order.
     pub fn on(&mut self, event: Event, now: Now) -> Vec<Action> {
         self.now = now;
         let now = now.at;
@@ -208,7 +209,7 @@ impl Machine {
         actions
     }
 
-    /// When to come again with [`Event::Tick`]; none if only other events matter.
+    /// When the next [`Event::Tick`] is due; `None` if no timer is running.
     pub fn next_tick(&self) -> Option<Instant> {
         let kernel = match &self.module {
             _ if self.operating => None,
@@ -228,7 +229,7 @@ impl Machine {
         all.chain(storage).chain(self.lease.next(self.now)).min()
     }
 
-    /// What the module last said about itself; none if it is not there.
+    /// The module's last status; `None` if the module is unavailable.
     pub fn status(&self) -> Option<&Status> {
         match &self.module {
             Module::Present { status, .. } => Some(status),
@@ -241,7 +242,8 @@ impl Machine {
         matches!(self.link, Link::Up)
     }
 
-    /// Whether it has also told of the nodes. Who is on the way to it may let each connection begin, and nothing more through.
+    /// Whether a server is connected and has sent the node map. A connection alone is not enough: an attacker on the path may
+    /// let each one open, and then block it.
     pub fn is_informed(&self) -> bool {
         self.is_connected() && self.informed
     }
@@ -262,23 +264,23 @@ impl Machine {
         self.peers_pending.is_none() && version == Some(self.loaded_version())
     }
 
-    /// The peers, if the disk does not have them yet.
+    /// The peers, if they are not yet stored on disk.
     pub(crate) fn unstored_peers(&self) -> Option<&StoredPeers> {
         let is_lacking = self.storage.lacks(StateFile::Peers);
         is_lacking.then_some(&self.peers.stored)
     }
 
-    /// The nodes that are known here.
+    /// The current node map and keys.
     pub fn peers(&self) -> Option<&Arc<Peers>> {
         self.peers.current()
     }
 
-    /// The last policy that the kernel has taken.
+    /// The last policy that the kernel has accepted.
     pub fn policy(&self) -> Option<&Arc<VerifiedPolicy>> {
         self.good.as_ref()
     }
 
-    /// The policy in force, if this manager has it, for the process scan.
+    /// The active policy, if this manager has it, for the process scan.
     pub(crate) fn scan_subject(&self) -> Option<ScanTarget> {
         let (status, policy) = self.status().zip(self.good.as_ref())?;
         let version = status.policy_version;
@@ -289,7 +291,7 @@ impl Machine {
         })
     }
 
-    /// The last process scan under the policy in force.
+    /// The last process scan under the active policy.
     pub fn scan(&self) -> Option<&v1::ProcessScan> {
         let version = self.status()?.policy_version;
         (version > 0 && version == self.scan.policy_version).then_some(&self.scan)
@@ -300,28 +302,28 @@ impl Machine {
         Some(&self.peers.stored.fail_safe.as_ref()?.ports)
     }
 
-    /// What is passed on to other managers.
+    /// The revocations that are passed on to other managers.
     pub fn revocations(&self) -> Option<&v1::Revocations> {
         self.peers.stored.revocations.as_ref()
     }
 
-    /// What the disk did not take, in words: what the next start would find as it was before.
+    /// One message for each state file that could not be written. A restart would load that file's older state.
     pub fn not_stored(&self) -> Vec<String> {
         self.storage.faults()
     }
 
-    /// Events that no server is known to have.
+    /// The number of audit events that no server has acknowledged.
     pub fn queued_events(&self) -> usize {
         self.queue.len()
     }
 
-    /// The events that no server is known to have, when the manager stops.
+    /// The unacknowledged audit data, to be stored when the manager stops.
     pub fn into_audit(self) -> v1::AuditBatch {
         self.queue.left()
     }
 }
 
-/// Whether the module carries refusals out.
+/// Whether the module enforces denials.
 pub fn is_enforcing(status: &Status) -> bool {
     matches!(status.mode, Mode::Enforcing | Mode::Closed)
 }

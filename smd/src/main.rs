@@ -1,4 +1,4 @@
-//! `smd`: the security manager's process. Reads the command line, joins or runs, stops when told.
+//! `smd`: the security manager's process. Parses the command line, and runs the manager or another subcommand.
 
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr};
@@ -28,7 +28,7 @@ use smd::time::Timing;
 use tokio::signal::unix::{SignalKind, signal};
 use zeroize::Zeroizing;
 
-/// Longest token file.
+/// The largest token file, in bytes.
 const MAX_TOKEN: u64 = 16 << 10;
 
 /// The DSI security manager. It runs on every node and connects the kernel module to the servers.
@@ -182,11 +182,11 @@ type Failure = Box<dyn std::error::Error>;
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     logs::start(arguments.log_format);
-    // Before any socket and any other thread. The preflight opens none, and may run without root.
+    // Claim the management ScID before any socket or other thread exists. The preflight opens none, and may run without root.
     if !matches!(arguments.command, Command::Preflight { .. })
         && let Err(error) = label::claim()
     {
-        // The other commands, above all the guard, still work without it.
+        // The other commands, above all the guard, still work without the management ScID.
         if let (Command::Run(_), Some(message)) =
             (&arguments.command, boot::unsigned_program(&error))
         {

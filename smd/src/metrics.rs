@@ -22,11 +22,11 @@ pub struct ServiceLabel {
 /// A counter of the module.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct KernelCounter {
-    /// Its name.
+    /// The counter's name, as the module reports it.
     pub name: String,
 }
 
-/// A manager's figures.
+/// The metrics of a manager.
 #[derive(Debug, Default)]
 pub struct Metrics {
     pub(crate) connected: Gauge,
@@ -49,13 +49,13 @@ pub struct Metrics {
     pub certificate_ends: Gauge,
     /// Renewals of the node's certificate.
     pub renewals: Counter,
-    /// Attempts at one that failed.
+    /// Failed attempts to renew the node's certificate.
     pub renewals_failed: Counter,
     /// Policies relayed to other managers.
     pub policies_relayed: Counter,
-    /// 1 for each service that is there.
+    /// 1 for each internal service that is running.
     pub services: Family<ServiceLabel, Gauge>,
-    /// How often each has died.
+    /// How often each internal service has crashed.
     pub service_deaths: Family<ServiceLabel, Counter>,
     pub(crate) mesh: MeshMetrics,
     pub(crate) identity: IdentityMetrics,
@@ -64,7 +64,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// Fresh figures, and the registry that shows them.
+    /// Creates the metrics, and the registry that exports them.
     pub fn new() -> (Arc<Self>, Registry) {
         let metrics = Arc::new(Self::default());
         let mut registry = Registry::with_prefix("dsi_smd");

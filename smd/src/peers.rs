@@ -1,4 +1,4 @@
-//! The other nodes, as a server tells of them: checked once, here, and typed from then on.
+//! The node map and the keys that a server sends. They are validated once, here, and typed from then on.
 
 mod editor;
 mod map;
@@ -14,21 +14,21 @@ pub(crate) use self::editor::Editor;
 pub use self::map::NodeMap;
 use self::map::Owners;
 
-/// What a server says of the other nodes makes no sense.
+/// Why a server's node map or keys are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeersFault {
     /// The map is another node's.
     #[error("the server sent the node map of node {found}, but this is node {own}")]
     OtherNode {
-        /// Whose map it is.
+        /// The SnID of the node that the map is for.
         found: u32,
-        /// This node.
+        /// This node's SnID.
         own: u32,
     },
-    /// An id is none, or comes twice.
+    /// A SnID is invalid or occurs twice.
     #[error("the node map has an invalid or duplicate SnID: {0}")]
     SnId(u32),
-    /// An address is none, or two nodes have it.
+    /// An address is invalid, or two nodes have it.
     #[error("the node map has an invalid or duplicate address: `{0}`")]
     Address(String),
     /// A node has more addresses or networks than the module accepts.
@@ -36,27 +36,27 @@ pub enum PeersFault {
         "node {0} has too many addresses and networks; remove some with `dsictl node address remove`"
     )]
     TooMany(u32),
-    /// A key is not one.
+    /// The key for a node has the wrong length.
     #[error("the key for node {0} is not 16 bytes long")]
     Key(u32),
-    /// The receive secret is none.
+    /// The receive secret has the wrong length.
     #[error("the receive secret is not 16 bytes long")]
     Secret,
-    /// This node is to be in a phase that this manager does not know.
+    /// The server has assigned this node a phase that this manager does not know.
     #[error("the server assigned this node the unknown phase `{0}`; upgrade smd")]
     Phase(String),
-    /// The epoch is none.
+    /// The key epoch is 0, which is invalid.
     #[error("the key epoch is 0")]
     Epoch,
-    /// It cannot be read.
+    /// The node map cannot be decoded.
     #[error("the server sent a malformed node map")]
     Map,
-    /// This node would have something else than the server thinks.
+    /// An update is based on a node map that this node does not have.
     #[error("the server sent an update for a node map that this node does not have")]
     OtherBase,
 }
 
-/// A key. Wiped when it is dropped, and in a place of its own, so that moving it leaves no copy.
+/// A key that is wiped when it is dropped. It is boxed, so that moving it leaves no copy.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(Box<[u8; 16]>);
 
@@ -83,13 +83,13 @@ impl Drop for Secret {
 /// This node's label keys of one epoch.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Keys {
-    /// The epoch.
+    /// The key epoch, which is never 0.
     pub epoch: u32,
-    /// With which this node verifies.
+    /// The secret with which this node verifies the labels that it receives.
     pub secret: Secret,
-    /// With which it sends, by receiver.
+    /// The keys with which this node labels packets, by the receiver's SnID.
     pub send: BTreeMap<u32, Secret>,
-    /// Whether to stamp with this epoch from now on.
+    /// Whether to label packets with this epoch from now on.
     pub active: bool,
 }
 
@@ -131,20 +131,20 @@ impl Keys {
 /// Everything about the other nodes that the kernel has to know.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peers {
-    /// Who they are.
+    /// The nodes and their addresses.
     pub map: NodeMap,
     /// The keys of each valid epoch, the older one first; none before the server has sent them.
     pub keys: Vec<Keys>,
 }
 
-/// What of a server's peers the kernel has.
+/// The node map version and the key epochs that the kernel has loaded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Taken {
     /// Version of the node map.
     pub node_map_version: u64,
-    /// Newest epoch whose labels it verifies; 0 if none.
+    /// The newest epoch whose labels the kernel verifies; 0 if none.
     pub newest_epoch: u32,
-    /// Oldest epoch with which it sends to anybody; 0 if none.
+    /// The oldest epoch with which the kernel labels packets to any node; 0 if none.
     pub oldest_epoch: u32,
 }
 
@@ -158,7 +158,7 @@ impl Peers {
         keyed.filter(|it| self.map.nodes.contains_key(it)).collect()
     }
 
-    /// What a kernel has that has taken them all.
+    /// The version and epochs of a kernel that has loaded all of these peers.
     pub fn taken(&self) -> Taken {
         let active = self.keys.iter().find(|keys| keys.active);
         // As the kernel chooses: the active epoch's key, or else the newest.
@@ -180,22 +180,22 @@ impl Peers {
     }
 }
 
-/// What a server has sent, as it is kept on disk.
+/// The node map, keys and lease settings from a server, as they are stored on disk.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct StoredPeers {
     /// The node map.
     #[prost(message, optional, tag = "1")]
     pub map: Option<v1::NodeMap>,
-    /// The keys, by epoch; of two at most.
+    /// The keys of at most two epochs, sorted by epoch.
     #[prost(message, repeated, tag = "2")]
     pub keys: Vec<v1::Keys>,
-    /// What the server calls all this; empty if it was told in parts.
+    /// The server's identifier for this map and these keys, on which updates are based. Empty if they arrived separately.
     #[prost(bytes = "vec", tag = "3")]
     pub tag: Vec<u8>,
-    /// How long all this is believed when no server can be reached, in seconds; 0: for good.
+    /// How long the other nodes are trusted while no server is reachable, in seconds; 0 means no limit.
     #[prost(uint64, tag = "4")]
     pub lease_s: u64,
-    /// The newest that are known here, to be passed on.
+    /// The newest known revocations, which are passed on to other managers.
     #[prost(message, optional, tag = "5")]
     pub revocations: Option<v1::Revocations>,
     /// The servers' fail-safe ports; none until a server has sent them.
@@ -207,10 +207,10 @@ pub struct StoredPeers {
 }
 
 impl StoredPeers {
-    /// Takes in what a server tells of the nodes.
+    /// Applies a server's full node map or update, with its keys.
     ///
     /// # Errors
-    /// It makes no sense, or changes something else than what is here. Nothing is taken then.
+    /// The map is malformed, or the update has a different base. Nothing changes then.
     pub fn take(&mut self, told: v1::Peers) -> Result<(), PeersFault> {
         let is_all = told.base.is_empty();
         if !is_all && told.base != self.tag {
@@ -233,7 +233,8 @@ impl StoredPeers {
         Ok(())
     }
 
-    /// A server's keys, with the present ones to the nodes that stay. The result has nothing else, and wipes them when dropped.
+    /// Merges a server's new keys with the current keys for the unchanged nodes. The result holds only keys, and wipes them
+    /// when dropped.
     fn merged_keys(&self, new: Vec<v1::Keys>, stays: impl Fn(u32) -> bool) -> Self {
         let mut merged = Self::default();
         for mut keys in new {
@@ -247,7 +248,7 @@ impl StoredPeers {
         merged
     }
 
-    /// The same without some nodes, which a server has to tell of anew; none if none of them is here.
+    /// A copy without the nodes that `goes` selects, which a server must then send again; `None` if it selects no node.
     pub fn without(&self, goes: impl Fn(u32) -> bool) -> Option<Self> {
         self.map
             .as_ref()?
@@ -264,7 +265,7 @@ impl StoredPeers {
         Some(left)
     }
 
-    /// Takes a server's keys of one epoch in; the two newest epochs are kept, and one of them is active.
+    /// Adds a server's keys of one epoch. The two newest epochs are kept, and at most one is active.
     pub fn take_keys(&mut self, keys: v1::Keys) {
         if keys.active {
             self.keys.iter_mut().for_each(|known| known.active = false);
@@ -279,7 +280,7 @@ impl StoredPeers {
         }
     }
 
-    /// Checks what was stored.
+    /// Validates the stored map and keys; `None` if there is no map.
     pub fn read(&self, own: u32) -> Result<Option<Peers>, PeersFault> {
         self.read_into(own, &mut Owners::default())
     }
@@ -353,7 +354,7 @@ mod tests {
         stored.take_keys(keys(2, true));
         stored.take_keys(keys(1, false));
         assert_eq!(known(&stored), [(1, false), (2, true)]);
-        // Away for two changes.
+        // The node was offline for two key rotations.
         stored.take_keys(keys(4, true));
         stored.take_keys(keys(3, false));
         assert_eq!(known(&stored), [(3, false), (4, true)]);
@@ -382,15 +383,15 @@ mod tests {
         };
         assert_eq!(epochs(vec![]), (0, 0));
         assert_eq!(epochs(vec![keys(4, true, &[2, 3])]), (4, 4));
-        // Handed out, and not in use.
+        // Epoch 5 is distributed but not yet active.
         let handed_out = vec![keys(4, true, &[2, 3]), keys(5, false, &[])];
         assert_eq!(epochs(handed_out), (5, 4));
-        // In use; node 3 is away.
+        // Epoch 5 is active, but node 3 is offline.
         let away = vec![keys(4, false, &[2, 3]), keys(5, true, &[2])];
         assert_eq!(epochs(away), (5, 4));
         let back = vec![keys(4, false, &[2, 3]), keys(5, true, &[2, 3])];
         assert_eq!(epochs(back), (5, 5));
-        // Alone.
+        // The cluster has no other node.
         assert_eq!(epochs(vec![keys(5, true, &[])]), (5, 5));
     }
 
@@ -490,7 +491,7 @@ mod tests {
             panic!("the second epoch is over")
         };
         assert_eq!(keys.send.keys().copied().collect::<Vec<_>>(), [2, 4]);
-        // The whole leaves nothing.
+        // A full map replaces everything.
         stored.take(all).unwrap();
         assert_eq!(stored.read(1).unwrap().unwrap().map.nodes.len(), 3);
     }

@@ -28,12 +28,12 @@ const SETTLE: Duration = Duration::from_millis(100);
 /// The service that keeps the table.
 #[derive(Clone)]
 pub(crate) struct Perimeter {
-    /// This node.
+    /// This node's SnID.
     pub(crate) snid: u32,
     pub(crate) link: ServiceLink,
     /// The management and fail-safe ports.
     pub(crate) tcp_ports: watch::Receiver<BTreeSet<u16>>,
-    /// A file that exists while the table may, so that a restarted manager knows whether there is one to remove.
+    /// A file that exists whenever the table may exist, so that a restarted manager knows whether to remove one.
     pub(crate) marker: Option<PathBuf>,
     /// The interval between checks of the table.
     pub(crate) poll: Duration,

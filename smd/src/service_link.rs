@@ -48,7 +48,7 @@ impl PartialEq for NodeState {
 /// What the server side of a [`ServiceLink`] delivers.
 #[derive(Debug)]
 pub enum LinkEvent {
-    /// There is a new connection to a server that accepts reports. It has none of this node's yet.
+    /// There is a new connection to a server that accepts reports. The server has none of this node's reports yet.
     Connected,
     /// The server requests measurements.
     PathCheck(PathCheck),
@@ -125,7 +125,7 @@ pub struct ServiceLink {
     pub state: watch::Receiver<NodeState>,
     /// The networks that exist only inside this node, such as its containers'.
     pub private_networks: watch::Receiver<Vec<IpNet>>,
-    /// The server.
+    /// Exchanges messages with the server.
     pub server: ServerLink,
 }
 

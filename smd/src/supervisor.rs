@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use crate::metrics::{Metrics, ServiceLabel};
 
-/// Between a service's death and its next start.
+/// The pause between a service's crash and its restart.
 pub const PAUSE: Duration = Duration::from_secs(1);
 
 /// An internal service. The metrics show it as up until this is dropped.
@@ -26,12 +26,12 @@ pub struct Service {
 pub struct ServiceHandle(JoinSet<()>);
 
 impl Service {
-    /// Says that there is one of this name.
+    /// Registers a running service of this name in the metrics.
     pub fn announce(service: &'static str, metrics: &Arc<Metrics>) -> Self {
         tracing::debug!(service, "starting an internal service");
         let (name, metrics) = (ServiceLabel { service }, metrics.clone());
         metrics.services.get_or_create(&name).inc();
-        // So that the first death is seen as a rise.
+        // Export the series at zero, so that Prometheus sees the first crash as an increase.
         metrics.service_deaths.get_or_create(&name).inc_by(0);
         Self {
             name,
@@ -51,7 +51,7 @@ impl Service {
         &self.progress
     }
 
-    /// Tells that it has died. Who says so starts it again.
+    /// Logs and counts a crash of the service. The caller restarts it.
     pub fn died(&self) {
         tracing::error!(
             service = self.name.service,
@@ -60,13 +60,13 @@ impl Service {
         self.metrics.service_deaths.get_or_create(&self.name).inc();
     }
 
-    /// Does its work on this thread; none if it dies of it.
+    /// Runs `work` on this thread; `None` if it panics.
     pub fn guard<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
         let done = catch_unwind(AssertUnwindSafe(work));
         done.inspect_err(|_| self.died()).ok()
     }
 
-    /// Runs what `start` gives, and again whenever that dies.
+    /// Runs the future that `start` returns in a task, and starts a new one whenever it panics.
     pub fn keep<F>(self, start: impl Fn() -> F + Send + 'static) -> ServiceHandle
     where
         F: Future<Output = ()> + Send + 'static,

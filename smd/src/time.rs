@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-/// Tells the time of day.
+/// Reads the wall clock.
 pub type Clock = Arc<dyn Fn() -> SystemTime + Send + Sync>;
 
 /// Reads the monotonic clocks.
@@ -12,14 +12,14 @@ pub type MonotonicClock = Arc<dyn Fn() -> Now + Send + Sync>;
 /// The current time, by two monotonic clocks.
 #[derive(Clone, Copy, Debug)]
 pub struct Now {
-    /// By the clock of timers, which stands still while the machine sleeps.
+    /// The time on the clock that timers use, which stops during a suspend.
     pub at: Instant,
-    /// Since the machine was started, by a clock that does not.
+    /// The time since boot, including suspends.
     pub since_boot: Duration,
 }
 
 impl Now {
-    /// By the machine's clocks.
+    /// Reads the machine's monotonic clocks.
     pub fn read() -> Self {
         Self {
             at: Instant::now(),
@@ -31,13 +31,13 @@ impl Now {
 /// The polling and retry intervals.
 #[derive(Clone, Debug)]
 pub struct Timing {
-    /// How often it looks how the module is.
+    /// How often the manager polls the module's status.
     pub poll: Duration,
-    /// How often it looks for a module that is not there.
+    /// How often the manager checks for a module that is not loaded.
     pub kernel_retry: Duration,
-    /// First pause after a lost connection, or when the disk has not taken something.
+    /// The first pause after a lost connection or a failed write.
     pub reconnect_first: Duration,
-    /// Longest pause between two attempts to connect, or to store it.
+    /// The longest pause between two attempts to connect or to write.
     pub reconnect_longest: Duration,
 }
 

@@ -6,7 +6,8 @@ use std::mem::take;
 use dsi_api::v1::{Flow, FlowReport, FlowVerdict, PortOwner, RuleUse};
 use prost::Message;
 
-/// Kinds of flows that wait. The last quarter is reserved for allowed ones, so that a scan cannot displace them.
+/// The most distinct flows that wait for a server. The last quarter is reserved for allowed flows, so that a port scan
+/// cannot displace them.
 const FLOWS: usize = 32_768;
 const RULES: usize = 16_384;
 const OWNERS: usize = 4096;
@@ -18,7 +19,7 @@ pub(super) fn size_in_list(message: &impl Message) -> usize {
     message.encoded_len() + 4
 }
 
-/// The flows of one kind.
+/// The time span and the count of equal flows.
 #[derive(Clone, Copy, Debug)]
 struct Sum {
     first_unix_ms: i64,
@@ -31,7 +32,7 @@ const SUM_SIZE: usize = 33;
 
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    /// The keys have no times and no count.
+    /// The waiting flows. The map's keys have no times and no count.
     flows: HashMap<Flow, Sum>,
     rules: HashMap<(u64, u32), i64>,
     owners: VecDeque<PortOwner>,
@@ -92,12 +93,12 @@ impl Backlog {
             && (self.lost, self.lost_details) == (0, 0)
     }
 
-    /// Removes a report whose lists have at most `bytes`; none if nothing waits.
+    /// Removes a report whose lists have at most `bytes`; `None` if the backlog is empty.
     pub(super) fn next_report(&mut self, bytes: usize) -> Option<FlowReport> {
         self.remove(bytes, PER_REPORT)
     }
 
-    /// Everything, for the manager's next start.
+    /// The whole backlog as one report, for the manager's next start.
     pub(super) fn into_report(mut self) -> Option<FlowReport> {
         self.remove(usize::MAX, usize::MAX)
     }

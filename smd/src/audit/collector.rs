@@ -24,7 +24,7 @@ pub(crate) struct Collector {
 struct Recording {
     own: u32,
     service: Service,
-    /// The recorder is here or in `pass`.
+    /// The recorder, while no pass is running. Otherwise `pass` has it.
     idle: Option<Recorder>,
     pass: JoinSet<(Recorder, Collected)>,
     /// The notices of the running pass. They are delivered without their processes if it panics.

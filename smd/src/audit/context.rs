@@ -94,7 +94,7 @@ pub(super) fn read(pid: u32, scid: u32) -> Option<ProcessContext> {
     };
     let status = Status::from_buf_read(text("status")?.as_bytes()).ok()?;
     let cgroup = unified_cgroup(text("cgroup")?.as_bytes());
-    // Kernel threads and zombies have none.
+    // Kernel threads and zombies have no executable.
     let program = process.exe().unwrap_or_default();
     let comm = text("comm")?;
     let comm = comm.strip_suffix('\n').unwrap_or(&comm);

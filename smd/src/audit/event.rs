@@ -3,12 +3,12 @@
 use dsi_api::v1::AuditEvent;
 use dsi_netlink::Event;
 
-/// A refusal as it is told to the servers. Its id is the one that the kernel's log shows; `boot` tells one life of the
-/// kernel from another where an older module does not say which load of it this is.
+/// Converts a denial to the audit event that servers receive. Its ID is the one that the kernel log shows. If an older
+/// module does not report its instance, the boot ID `boot` takes the instance's place in the ID.
 pub fn message(event: &Event, snid: u32, boot: &str) -> AuditEvent {
     let life = match event.instance {
         0 => boot.to_owned(),
-        // The half of it that the kernel's log shows.
+        // The kernel log shows only the low 32 bits of the instance.
         instance => format!("{:08x}", instance as u32),
     };
     AuditEvent {

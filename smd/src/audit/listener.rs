@@ -12,13 +12,13 @@ use tokio::sync::mpsc;
 use crate::kernel::{Events, KernelAccess};
 use crate::supervisor::{self, Service};
 
-/// Notices between the listening thread and the driver.
+/// Capacity of the notice queue from the listening thread to the driver.
 const NOTICES: usize = 1024;
 
-/// How often the listening thread looks up from its socket.
+/// The receive timeout, after which the listening thread checks whether to stop or subscribe again.
 const PATIENCE: Duration = Duration::from_millis(250);
 
-/// How long it waits before it tries again to listen.
+/// The pause before the listening thread tries to subscribe again.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// The thread that listens to the kernel.
@@ -35,7 +35,7 @@ struct Shared {
 }
 
 impl Listener {
-    /// Starts it.
+    /// Starts the listening thread, and returns it with the receiver of its notices.
     pub fn start(
         access: Arc<dyn KernelAccess>,
         service: Service,
@@ -48,7 +48,7 @@ impl Listener {
                 .guard(|| listen(&*access, &shared, &notices, service.progress()))
                 .is_none()
             {
-                // How many, nobody knows.
+                // The number of events lost in the panic is unknown, so count one.
                 shared.lost.fetch_add(1, Ordering::Relaxed);
                 thread::park_timeout(supervisor::PAUSE);
             }
@@ -60,12 +60,13 @@ impl Listener {
         Ok((listener, heard))
     }
 
-    /// The module was brought up anew: what was listened to may be the former one.
+    /// Makes the thread subscribe again after the module was set up: the current subscription may belong to an unloaded
+    /// module.
     pub fn renew(&self) {
         self.shared.generation.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Ends it soon; who waits for the thread can be sure that it has handed over all that it took from the kernel.
+    /// Asks the thread to stop. Once it is joined, it has passed on every notice that it read from the kernel.
     pub fn end(&mut self) -> Option<JoinHandle<()>> {
         self.shared.stop.store(true, Ordering::Relaxed);
         let thread = self.thread.take()?;
@@ -73,7 +74,7 @@ impl Listener {
         Some(thread)
     }
 
-    /// Events lost between kernel and driver since this was asked last.
+    /// The number of events lost between the kernel and the driver since the last call.
     pub fn take_lost(&self) -> u64 {
         self.shared.lost.swap(0, Ordering::Relaxed)
     }
@@ -110,8 +111,8 @@ fn listen(
         let mut events = match access.subscribe() {
             Ok(events) => {
                 refused = false;
-                // What came before is with the former one; what came since is with both, and told twice rather than
-                // not at all.
+                // Drain the old subscription, which alone has the earlier events. Events that reached both
+                // subscriptions are reported twice rather than lost.
                 if let Some(mut former) = former.take() {
                     while let Ok(Some(notice)) = former.receive(Duration::ZERO) {
                         tell(notice);
@@ -120,7 +121,7 @@ fn listen(
                 events
             }
             Err(error) => {
-                // Once: it is tried every second.
+                // Warn only once, because the subscription is retried every second.
                 if !refused && !matches!(error, NetlinkError::ModuleNotLoaded) {
                     refused = true;
                     tracing::warn!(%error, "cannot subscribe to the kernel's audit events");

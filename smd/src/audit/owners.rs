@@ -1,4 +1,4 @@
-//! Remembers processes and the ports that they have used, so that an event can name a process that has exited.
+//! Caches processes and the ports that they have used, so that an event can name a process that has exited.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::IpAddr;
@@ -20,9 +20,9 @@ pub(super) const UDP: u8 = 17;
 const PROCESSES: usize = 4096;
 /// The most ports in one [`PortOwner`].
 const PORTS_PER_OWNER: usize = 256;
-/// The time between two checks for exited processes. One is forgotten when two checks in a row have missed it.
+/// The time between two checks for exited processes. A process is dropped when two checks in a row have missed it.
 const SWEEP_MS: u64 = 30_000;
-/// The pause after a search of `/proc`, and its least multiple of the search's duration.
+/// The shortest pause after a search of `/proc`, as a time and as a multiple of the search's duration.
 const SEARCH_PAUSE: Duration = Duration::from_secs(5);
 const SEARCH_PAUSE_FACTOR: u32 = 50;
 
@@ -40,12 +40,12 @@ pub(super) type ZoneOf<'a> = &'a mut dyn FnMut(u32) -> Option<u32>;
 
 #[derive(Default)]
 pub(super) struct Owners {
-    /// Without user names, which are added when a context is used.
+    /// Process contexts by PID. User names are added only when a context is used.
     processes: Recent<u32, Arc<ProcessContext>, PROCESSES>,
     ports: Ports,
     proc: Proc,
     next_search: Option<Instant>,
-    /// The time of the last check for exited processes, and those that it found.
+    /// The time of the last check for exited processes, and the exited processes that it found.
     swept_ms: i64,
     exited: HashSet<u32>,
 }
@@ -181,7 +181,7 @@ impl Owners {
         }
     }
 
-    /// Adds the listeners in `/proc`, unless it has done so lately.
+    /// Adds the listeners found in `/proc`, unless `/proc` was searched recently.
     fn search(&mut self, zone_of: ZoneOf<'_>) {
         let start = Instant::now();
         if self.next_search.is_some_and(|next| start < next) {
@@ -196,7 +196,7 @@ impl Owners {
         self.next_search = Some(Instant::now() + pause);
     }
 
-    /// Forgets the processes by pid. Without the module's records, nothing says that one has executed another program.
+    /// Clears the cache of processes by PID. Without the module's records, an exec would go unnoticed.
     pub(super) fn forget_processes(&mut self) {
         self.processes = Recent::default();
     }
@@ -249,7 +249,7 @@ mod tests {
         }
     }
 
-    /// The pids at the ends. This process is in zone 20.
+    /// The PIDs of an event's source and target. The test process is in zone 20.
     fn pids(owners: &mut Owners, event: &Event) -> [Option<u32>; 2] {
         let zone_of = &mut |pid| (pid == std::process::id()).then_some(20);
         let ends = owners.ends(event, 1, Instant::now(), zone_of);

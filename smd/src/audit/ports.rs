@@ -16,7 +16,7 @@ const PORTS: usize = 32_768;
 /// The most owners of a server's port, which replicas share, and of an ephemeral one.
 const OWNERS: [usize; 2] = [64, 4];
 const FIRST_EPHEMERAL: u16 = 32_768;
-/// An owner that has exited yields to any other this long after it was recorded.
+/// This long after it was recorded, a port owner that has exited gives way to any other owner.
 const STALE_MS: i64 = 10_000;
 /// The most bytes of a kernel table. A container can fill its own with routes.
 const MAX_TABLE: u64 = 1 << 20;
@@ -47,7 +47,7 @@ impl Owner {
 
 #[derive(Default)]
 pub(super) struct Ports {
-    /// The newest owner is last.
+    /// The owners of each port, newest last.
     owners: Recent<Port, Vec<Owner>, PORTS>,
     /// The time of the current pass.
     pub(super) now_ms: i64,

@@ -14,13 +14,13 @@ use super::backlog::{Backlog, size_in_list};
 /// The most bytes of a batch's lists. Every server accepts messages of 256 KiB.
 const BATCH_BYTES: usize = 250 << 10;
 
-/// The part of them that events may take, so that they cannot hold up the flows.
+/// The share of a batch's bytes that events may take, so that they cannot hold up the flows.
 const EVENT_BYTES: usize = 160 << 10;
 
-/// Events kept while no server listens.
+/// The most events that are queued while no server is connected.
 pub const QUEUE: usize = 16_384;
 
-/// Alarms kept beside them.
+/// The most alarms that are queued, in addition to the events.
 pub const ALARMS: usize = 4096;
 
 /// Unsent events, and sent batches that await their acknowledgement.
@@ -31,7 +31,7 @@ pub struct Queue {
     events: VecDeque<AuditEvent>,
     dropped: u64,
     flows: Backlog,
-    /// Not answered yet, oldest first.
+    /// Batches that no server has acknowledged yet, oldest first.
     unanswered: VecDeque<AuditBatch>,
     /// How many of `unanswered` were sent on this connection.
     sent: usize,
@@ -39,7 +39,7 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// An empty queue; `stream` tells this life of the manager from another.
+    /// An empty queue. `stream` distinguishes this run of the manager from other runs.
     pub fn new(stream: u64) -> Self {
         Self {
             stream,
@@ -53,7 +53,7 @@ impl Queue {
         }
     }
 
-    /// Puts an event in; the oldest of its kind that was not sent makes room.
+    /// Queues an event. If the queue is full, the oldest unsent event of the same kind (alarm or not) is dropped.
     pub fn push(&mut self, event: AuditEvent) {
         let (kind, most) = match event.is_alarm() {
             true => (&mut self.alarms, ALARMS),
@@ -75,23 +75,23 @@ impl Queue {
         self.new_events() > 0 || self.dropped > 0 || !self.flows.is_empty()
     }
 
-    /// Events that were never sent.
+    /// The number of events that were never sent.
     fn new_events(&self) -> usize {
         self.alarms.len() + self.events.len()
     }
 
-    /// Events that were lost elsewhere.
+    /// Counts events that were lost before they reached the queue.
     pub fn lose(&mut self, count: u64) {
         self.dropped = self.dropped.saturating_add(count);
     }
 
-    /// Events that no server is known to have.
+    /// The number of events that no server has acknowledged.
     pub fn len(&self) -> usize {
         let unanswered = self.unanswered.iter().map(|batch| batch.events.len());
         self.new_events() + unanswered.sum::<usize>()
     }
 
-    /// Whether every event is known to be at a server.
+    /// Whether a server has acknowledged everything that was queued.
     pub fn is_empty(&self) -> bool {
         !self.has_new() && self.unanswered.is_empty()
     }
@@ -102,7 +102,7 @@ impl Queue {
             || (self.has_new() && self.unanswered.len() < AUDIT_WINDOW)
     }
 
-    /// The next message; none if there is nothing to tell, or if the server owes too many answers.
+    /// The next batch; `None` if there is nothing to send, or if too many batches are unacknowledged.
     pub fn next_batch(&mut self) -> Option<AuditBatch> {
         if !self.has_next() {
             return None;
@@ -130,8 +130,8 @@ impl Queue {
         next
     }
 
-    /// The server has the batch of this number and all before it. What it was not sent on this connection it cannot
-    /// answer.
+    /// Records that the server has acknowledged all batches up to `sequence`. Only batches that were sent on this connection
+    /// count.
     pub fn taken(&mut self, sequence: u64) {
         while self.sent > 0
             && let Some(first) = self.unanswered.front()
@@ -142,7 +142,7 @@ impl Queue {
         }
     }
 
-    /// What no server is known to have, for the next life of this manager, which gives it numbers of its own.
+    /// All unacknowledged data as one batch, for the manager's next run, which assigns new sequence numbers.
     pub fn left(mut self) -> AuditBatch {
         let mut left = AuditBatch {
             dropped: self.dropped,
@@ -159,14 +159,14 @@ impl Queue {
         left
     }
 
-    /// Takes what a former life has left.
+    /// Queues the data that the manager's previous run has left.
     pub fn take_over(&mut self, left: AuditBatch) {
         self.lose(left.dropped);
         self.record(left.flows.unwrap_or_default());
         left.events.into_iter().for_each(|event| self.push(event));
     }
 
-    /// There is a new connection: what was not answered is sent again.
+    /// Records a new connection, on which the unacknowledged batches are sent again.
     pub fn connected(&mut self) {
         self.sent = 0;
     }

@@ -38,7 +38,7 @@ impl Collected {
 pub(super) struct Recorder {
     own: u32,
     module: Option<Netlink>,
-    /// The last attempt has failed, and was logged.
+    /// The last attempt to read the records has failed, and was logged.
     failing: bool,
     owners: Owners,
     /// When each rule's use was last reported.
@@ -88,7 +88,7 @@ impl Recorder {
         Collected { notices, report }
     }
 
-    /// None if the module is absent, too old, or fails.
+    /// Reads the module's records; `None` if the module is absent, too old, or fails.
     fn take(&mut self) -> Option<Records> {
         let was_open = self.module.is_some();
         let opened = self.module.take().map_or_else(Netlink::open, Ok);

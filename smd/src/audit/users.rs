@@ -16,7 +16,7 @@ struct State {
     /// Each name with the time of its last request. It is empty until the first look-up ends.
     names: HashMap<u32, (String, Instant)>,
     pending: usize,
-    /// A caller has waited in vain. Nobody waits again until the thread has caught up.
+    /// A caller's wait has timed out. No caller waits again until the look-up thread has caught up.
     slow: bool,
 }
 

@@ -18,9 +18,9 @@ use crate::store::rollback::StoredRollback;
 const MIN_VERSION: &str = "min-version";
 /// The boot script writes this file if it could not install the boot policy.
 const ERROR: &str = "error";
-/// In the boot policy's directory: the operator wants no record.
+/// A file in the boot policy's directory: the operator wants no version recorded in the TPM.
 const NO_TPM: &str = "no-tpm";
-/// In the node's directory: the TPM has had a record, so the initramfs hook expects one.
+/// A file in the node's directory: the TPM has had a record, so the initramfs hook expects one.
 const RECORDED: &str = "tpm-record";
 
 /// Polling intervals between two attempts to write to a TPM that fails.
@@ -96,7 +96,7 @@ pub(crate) struct Follower {
     pub(crate) node_directory: PathBuf,
     /// The version that the kernel has accepted and the disk holds; 0 for none. Its rollback policy has a higher one.
     pub(crate) stored: watch::Receiver<u64>,
-    /// Has the error of [`TrustedBoot::discard_old`].
+    /// The link that carries the error of [`TrustedBoot::discard_old`].
     pub(crate) policy_link: ServerLink,
     pub(crate) initramfs_link: ServerLink,
     pub(crate) poll: Duration,

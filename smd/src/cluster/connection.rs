@@ -12,28 +12,28 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::inspection::Requests;
 use crate::store::directory::Directory;
 
-/// Messages that wait for the server, and for the driver.
+/// Capacity of the message queues to the server and to the driver.
 const QUEUE: usize = 4;
 
 /// What a connection reports to the driver.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "most events are messages")]
 pub enum ConnectionEvent {
-    /// Where to look for a server the next time.
+    /// The server addresses for the next connection.
     Servers(Vec<ServerAddress>),
-    /// The server answers.
+    /// The stream to the server is open.
     Connected,
-    /// The server says something.
+    /// The server has sent a message.
     Message(ToManager),
-    /// It is over.
+    /// The connection has ended or failed, for this reason.
     Ended(String),
 }
 
 /// A connection to a server, or an attempt to connect. Dropping it closes it.
 pub struct Connection {
-    /// To the server.
+    /// Messages to the server.
     pub outgoing: mpsc::Sender<FromManager>,
-    /// From the server; its last word is [`ConnectionEvent::Ended`].
+    /// Events of the connection. The last is [`ConnectionEvent::Ended`].
     pub heard: mpsc::Receiver<ConnectionEvent>,
     /// The server's inspection requests, which end with the connection.
     pub(crate) requests: Requests,
@@ -41,14 +41,14 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects to the one of the servers that leads and begins with `hello`.
+    /// Connects to the leader among `servers`, and sends `hello` first.
     pub fn start(directory: Directory, servers: Vec<ServerAddress>, hello: Hello) -> Self {
         let (outgoing, to_server) = mpsc::channel(QUEUE);
         let (tell, heard) = mpsc::channel(QUEUE);
         let first = FromManager {
             body: Some(from_manager::Body::Hello(hello)),
         };
-        // There is room: the queue is new.
+        // The queue is new, so it has room.
         let _ = outgoing.try_send(first);
         let answer = outgoing.downgrade();
         let task = tokio::spawn(async move {
@@ -56,7 +56,7 @@ impl Connection {
                 Ok(()) => "the server closed the stream".to_owned(),
                 Err(why) => why,
             };
-            // Without a driver there is nobody to tell.
+            // The send fails only if the driver has dropped the connection.
             let _ = tell.send(ConnectionEvent::Ended(why)).await;
         })
         .abort_handle();
@@ -82,7 +82,7 @@ async fn run(
     answer: &mpsc::WeakSender<FromManager>,
     tell: &mpsc::Sender<ConnectionEvent>,
 ) -> Result<(), String> {
-    // Read for each connection: a renewed certificate needs no restart.
+    // The credentials are read for each connection, so that a renewed certificate needs no restart.
     let credentials = directory.credentials().map_err(|error| error.to_string())?;
     let leader = servers::connect(servers, &credentials)
         .await
@@ -113,7 +113,7 @@ async fn run(
             }
             Some(to_manager::Body::Heartbeat(heartbeat)) => {
                 let body = Some(from_manager::Body::Heartbeat(*heartbeat));
-                // Without room something else is on its way, which says as much.
+                // If the queue is full, another message is pending, which also shows that this manager is alive.
                 if let Some(answer) = answer.upgrade() {
                     let _ = answer.try_send(FromManager { body });
                 }

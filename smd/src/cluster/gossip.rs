@@ -21,21 +21,21 @@ use crate::peers::Peers;
 use crate::store::directory::{Directory, NodeDescription};
 use crate::time::Clock;
 
-/// So many are asked at a time.
+/// The number of managers that are queried in one round.
 const ASKED: usize = 3;
 
-/// So many are answered at a time.
+/// The most queries that are answered concurrently.
 const ANSWERED: usize = 32;
 
-/// How long an answer may take.
+/// The time limit for sending or fetching one answer.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The part of the manager's state that gossip needs.
 #[derive(Default)]
 pub struct GossipState {
-    /// Whom to ask; none while a server is connected.
+    /// The nodes that may be queried; `None` while a server is connected.
     pub others: Option<Arc<Peers>>,
-    /// What to answer.
+    /// The revocations that this manager serves.
     pub revocations: Option<Revocations>,
 }
 
@@ -44,22 +44,22 @@ pub struct GossipState {
 pub struct Gossip {
     /// The TCP port of all managers.
     pub port: u16,
-    /// This node.
+    /// This node's SnID and cluster.
     pub node: NodeDescription,
-    /// Where its roots are.
+    /// The node's directory, which has the root certificates.
     pub directory: Directory,
-    /// The time.
+    /// The wall clock, for verifying revocations.
     pub clock: Clock,
-    /// Between two rounds of questions.
+    /// The pause between two rounds of queries.
     pub pause: Duration,
-    /// What the manager has.
+    /// The manager's current peers and revocations.
     pub known: watch::Receiver<GossipState>,
-    /// For what a server has signed.
+    /// Passes verified revocations to the driver.
     pub heard: mpsc::Sender<Revocations>,
 }
 
 impl Gossip {
-    /// Asks and answers, for ever.
+    /// Queries other managers and answers their queries. Never returns.
     pub async fn run(self) {
         tokio::join!(self.answer(), self.ask());
     }
@@ -71,7 +71,7 @@ impl Gossip {
         loop {
             match TcpListener::bind(&any[..]).await {
                 Ok(listener) => return listener,
-                // The first time it may be this manager's own, of before the module was loaded anew.
+                // The first failure is not logged: this manager's socket from before a module reload may still hold the port.
                 Err(error) if failures == 1 => {
                     tracing::warn!(port = self.port, %error, "cannot listen for revocation requests from other \
                          managers; retrying");
@@ -115,7 +115,7 @@ impl Gossip {
                 .map(|other| async move { (other, timeout(PATIENCE, fetch(other)).await) })
                 .collect();
             while let Some(answer) = asking.join_next().await {
-                // Others may be away as well, or know of no revocation.
+                // The other manager may be offline, or know of no revocation.
                 let Ok((other, Ok(Ok(answer)))) = answer else {
                     continue;
                 };

@@ -32,19 +32,19 @@ use crate::peers::Peers;
 use crate::store::directory::Directory;
 use crate::time::Clock;
 
-/// So long a relay can hold a policy up.
+/// The longest time that a relay can delay a policy.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// How often a relay gives itself another certificate, and reads the roots.
+/// How often a relay issues itself a new certificate and rereads the root certificates.
 const REFRESH: Duration = Duration::from_secs(60);
 
-/// How long that is good.
+/// The lifetime of a relay's certificate.
 const VALIDITY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Longest pause of a relay that the servers give no CA that is of use.
+/// The longest pause between attempts while the servers give the relay no usable CA.
 const LONGEST: Duration = Duration::from_secs(30 * 60);
 
-/// Bytes of image and of source in one message.
+/// The most bytes of each of a policy's files in one message.
 const PIECE: usize = 32 << 10;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -60,7 +60,7 @@ pub struct Upstream {
 }
 
 impl Upstream {
-    /// The policy of a version, not verified yet.
+    /// Fetches the policy of a version from the relay. The result is not verified yet.
     pub(crate) async fn fetch(
         self,
         directory: Directory,
@@ -107,7 +107,7 @@ pub(crate) struct RelayState {
     pub peers: Option<Arc<Peers>>,
 }
 
-/// A manager as the relay of others.
+/// The service that relays policies to other managers.
 #[derive(Clone)]
 pub(crate) struct Relay {
     pub address: SocketAddr,
@@ -116,13 +116,13 @@ pub(crate) struct Relay {
     pub servers: watch::Receiver<Vec<ServerAddress>>,
     pub stock: watch::Receiver<RelayState>,
     pub clock: Clock,
-    /// After a start that has failed.
+    /// The pause after a failed start.
     pub pause: Duration,
     pub metrics: Arc<Metrics>,
 }
 
 impl Relay {
-    /// Answers, for ever.
+    /// Serves policies, and starts again after a failure. Never returns.
     pub async fn run(self) {
         let (mut told, mut pause) = (String::new(), self.pause);
         loop {
@@ -167,8 +167,8 @@ impl Relay {
     }
 }
 
-/// The next pause, if a server was asked for a CA and has refused, or has given one that is of no use, as under an issuing CA
-/// of path length 0: it would do the same again.
+/// The doubled pause, if a server has refused to issue a CA or has issued an unusable one, as under an issuing CA whose path
+/// length is zero. A quick retry would get the same answer.
 fn longer(pause: Duration, failure: Option<&Failure>) -> Option<Duration> {
     let error = failure?.downcast_ref()?;
     matches!(error, RenewalError::Pki(_) | RenewalError::Refused(_)).then(|| LONGEST.min(pause * 2))
@@ -193,7 +193,7 @@ impl relay_server::Relay for Relay {
         let (snid, _) = tls::require_manager(&request, self.cluster)?;
         let version = request.get_ref().version;
         let mut stock = self.stock.clone();
-        // Both managers are told at the same moment.
+        // The server announces a policy to both managers at once, so the relay may not have it yet.
         let has = |stock: &RelayState| {
             stock
                 .policy
@@ -220,7 +220,7 @@ impl relay_server::Relay for Relay {
     }
 }
 
-/// A piece of each of a policy's files; none behind the end of all.
+/// Piece `number` of each of a policy's files; `None` past the end of all of them.
 fn piece(whole: &PolicyBundle, number: usize) -> Option<PolicyBundle> {
     let of = |file: &[u8]| file.chunks(PIECE).nth(number).unwrap_or_default().to_vec();
     let piece = PolicyBundle {

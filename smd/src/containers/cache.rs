@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::description::Found;
 use super::error::Unclassified;
 
-/// Most entries. A further one replaces the oldest.
+/// The most entries in the cache. A further entry replaces the oldest.
 pub(super) const CAPACITY: usize = 4096;
 
 /// How long an entry is used before the engine's record is read again, for example to notice a new name.
@@ -67,7 +67,7 @@ impl Cache {
         }
     }
 
-    /// Forgets the containers that have ended, and returns the number of the others.
+    /// Removes the containers that have ended, and returns the number of remaining entries.
     pub fn sweep(&mut self, now: Instant, exists: impl Fn(&Key) -> bool) -> usize {
         self.0.retain(|key, entry| {
             entry.ended = (!exists(key)).then(|| entry.ended.unwrap_or(now));

@@ -15,7 +15,7 @@ use super::metrics::{ContainerMetrics, ResultLabel};
 use crate::service_link::ServiceLink;
 use crate::supervisor::{self, Service};
 
-/// Most questions that are worked on at once. The module repeats the others.
+/// The most questions that are handled at once. The module repeats the others.
 const MAX_OPEN: usize = 128;
 
 /// How often the listening thread checks for a new module, or tries to subscribe.

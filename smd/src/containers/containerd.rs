@@ -99,7 +99,7 @@ pub(super) fn describe(
             Err(_) => Err(Cause::Silent(shim.address.clone())),
         }
     };
-    // Runtimes do not nest, and the caller may be in one.
+    // Tokio runtimes do not nest, and the caller may be in one.
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().spawn_scoped(scope, run);
         let result = thread.map_err(|_| Cause::Busy)?.join();

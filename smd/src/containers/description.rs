@@ -42,17 +42,17 @@ impl fmt::Display for Runtime {
 /// A container. Its texts are chosen by the user who started it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Description {
-    /// Its engine.
+    /// The engine that manages the container.
     pub runtime: Runtime,
     /// The engine's full ID.
     pub id: String,
-    /// Its name. In a pod, the name in the pod's specification, which is empty for the sandbox.
+    /// The container's name. In a pod, the name in the pod's specification, which is empty for the sandbox.
     pub name: String,
     /// The normalised reference of its image. Empty if it was started from an image's ID or from a directory.
     pub image: String,
     /// The image's ID and manifest digests, each as `sha256:HEX`.
     pub digests: Vec<String>,
-    /// Its Kubernetes pod.
+    /// The container's Kubernetes pod.
     pub pod: Option<Pod>,
     /// Its Compose project and service under Docker. They are labels, which an image can set, so they select nothing.
     pub compose: Option<(String, String)>,
@@ -61,11 +61,11 @@ pub struct Description {
 /// A Kubernetes pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pod {
-    /// Its namespace.
+    /// The pod's Kubernetes namespace.
     pub namespace: String,
-    /// Its name.
+    /// The pod's name within its namespace.
     pub name: String,
-    /// Its labels when its sandbox was created.
+    /// The pod's labels when its sandbox was created.
     pub labels: BTreeMap<String, String>,
 }
 
@@ -97,12 +97,12 @@ impl Found {
         }
     }
 
-    /// What its engine has recorded.
+    /// What the container's engine has recorded.
     pub fn description(&self) -> &Arc<Description> {
         &self.description
     }
 
-    /// Its zone under a policy and the rule that selects it; `None` if no selector matches.
+    /// The container's zone under a policy and the rule that selects it; `None` if no selector matches.
     ///
     /// # Errors
     /// Selectors of different zones tie, or the answer depends on a digest that is unknown.
@@ -139,7 +139,7 @@ impl Found {
         }
     }
 
-    /// The error for a process of it that has made no exec, at which it would have got its zone.
+    /// The error for a process of this container that has no zone because it has not called exec.
     pub(crate) fn without_exec(&self, pid: u32) -> Unclassified {
         self.error(Cause::NoExec(pid))
     }

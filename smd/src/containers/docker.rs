@@ -36,7 +36,7 @@ struct Record {
     name: String,
     /// The image's ID.
     image: String,
-    /// Only with the containerd image store.
+    /// Present only with the containerd image store.
     image_manifest: Option<Manifest>,
     driver: String,
     config: Config,
@@ -50,7 +50,7 @@ struct Manifest {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Config {
-    /// As the user gave it: a reference, an ID or the start of one.
+    /// The image as the user gave it: a reference, an ID or the start of an ID.
     image: String,
     labels: Option<BTreeMap<String, String>>,
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("container {container:?}: {cause}")]
 pub struct Unclassified {
-    /// Its name or, failing that, its ID or cgroup.
+    /// The container's name or, failing that, its ID or cgroup.
     pub(super) container: String,
     pub(super) cause: Cause,
 }
@@ -39,7 +39,7 @@ pub(super) enum Cause {
         "its process {0} runs a program from outside the container, as under a WebAssembly handler; restart the container, or select it by unit or cgroup"
     )]
     NoExec(u32),
-    /// Another attempt may succeed, so this refuses nothing.
+    /// Another attempt may succeed, so the container is not refused.
     #[error("too many containers are starting at once")]
     Busy,
 }

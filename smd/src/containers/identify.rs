@@ -16,10 +16,11 @@ use crate::units::unit_of;
 /// How long containerd may take for a container that is starting. The module waits twice as long.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long it may take for a list, a scan or an audit event.
+/// How long containerd may take for a list, a scan or an audit event.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long those do not call a containerd after a timeout. They would wait for each of its containers in turn.
+/// How long lists, scans and audit events skip a containerd after a timeout. Otherwise they would wait for each of its
+/// containers in turn.
 const PAUSE: Duration = Duration::from_secs(30);
 
 /// Most concurrent calls of containerd. If it hangs, threads remain for the other engines.
@@ -97,7 +98,7 @@ impl Identifier {
         let other = match is_inside(pid) {
             Some(false) => return Ok(None),
             Some(true) if is_there(pid) => None,
-            // It has exited. The other processes of its cgroup may show the container.
+            // The process has exited. The other processes of its cgroup may show the container.
             _ => {
                 let mut members = self.host.members(cgroup).into_iter();
                 match members.find(|pid| is_inside(*pid) == Some(true)) {
@@ -173,7 +174,7 @@ impl Identifier {
         let is_an_engines = above.is_some() || cgroup::is_an_engines(cgroup);
         let mut monitor = above.filter(fits);
         if monitor.is_none() && is_an_engines {
-            // Such an orphan, or a process that root has started with `runc exec`.
+            // The process is an orphan under `--pid container:NAME`, or root has started it with `runc exec`.
             let mut members = self.host.members(cgroup).into_iter();
             let monitor_of = |pid| Monitor::above(&self.host, pid).ok()?.filter(fits);
             let found = members.find_map(monitor_of);
@@ -238,7 +239,7 @@ impl Identifier {
         };
         if !monitor.is_shared() {
             match docker::describe(&self.host, monitor)? {
-                // Its pods would match the selectors that are not meant for pods.
+                // The pods of cri-dockerd would match selectors that are not meant for pods.
                 Some(it) if it.name.starts_with("k8s_") && cgroup.contains("kubepods") => {
                     return Err(Cause::Unsupported("cri-dockerd"));
                 }

@@ -22,7 +22,7 @@ pub(crate) struct ContainerMetrics {
 impl Default for ContainerMetrics {
     fn default() -> Self {
         let answers = Family::<ResultLabel, Counter>::default();
-        // So that the first refusal is seen as a rise.
+        // Export each series at zero, so that Prometheus sees the first refusal as an increase.
         for result in ["zone", "default", "refused"] {
             answers.get_or_create(&ResultLabel { result }).inc_by(0);
         }

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use super::error::Cause;
 use super::host::{Host, is_gone};
 
-/// Ancestors that are examined.
+/// The most ancestors of a process that are examined.
 const MAX_DEPTH: usize = 1024;
 
 /// A monitor that root runs outside any container.
@@ -58,7 +58,7 @@ impl Monitor {
         Err(Cause::Busy)
     }
 
-    /// Whether it serves all containers of a pod.
+    /// Whether the monitor serves all containers of a pod.
     pub fn is_shared(&self) -> bool {
         matches!(&self.kind, Kind::Shim(shim) if shim.namespace == "k8s.io")
     }

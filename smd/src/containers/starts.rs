@@ -36,7 +36,7 @@ pub(super) struct Starts {
     pending: HashMap<String, Instant>,
 }
 
-/// Starts the thread. It ends at the first new cgroup after the manager's driver has.
+/// Starts the watching thread. Once the manager's driver has stopped, the thread ends at the next new cgroup.
 pub(super) fn watch(identifier: Arc<Identifier>, root: PathBuf, state: Receiver<NodeState>) {
     let is_needed = move || {
         state.has_changed().ok()?;
@@ -94,7 +94,7 @@ impl Starts {
         let path = format!("{parent}/{name}");
         let is_parent = name.ends_with(".slice") || ["docker", "libpod_parent"].contains(&name);
         if parent.is_empty() && is_parent {
-            // It may be gone again.
+            // The cgroup may already be gone.
             let _ = self.add_parent(path);
         } else if cgroup::is_an_engines(&path)
             && !name.contains("conmon")

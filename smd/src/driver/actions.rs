@@ -13,13 +13,13 @@ use crate::store::pending::StateFile;
 use crate::store::selectors::Selector;
 
 impl<F: FnOnce()> Driver<F> {
-    /// Does what the machine says; what came of it at once.
+    /// Executes one of the state machine's actions, and returns the event that results immediately, if any.
     pub(super) fn act(&mut self, action: Action) -> Option<Event> {
         match action {
             Action::Operate(operation) => self.kernel.start_operation(operation),
             Action::Listen => {
                 self.listener.renew();
-                // A socket that is older than the module is not the management's.
+                // A socket that was opened before the module was loaded does not have the management ScID.
                 self.start_gossip();
                 self.start_relay();
             }
@@ -51,7 +51,8 @@ impl<F: FnOnce()> Driver<F> {
                 let stored = stored.and_then(|()| self.save_selectors(&policy));
                 return Some(told(StateFile::Policy, stored));
             }
-            // On the disk before anything is done that the machine does when it hears of it.
+            // Written synchronously, so that the rollback policy is on disk before the state machine acts on the
+            // result.
             Action::StoreTrial(trial) => {
                 let stored = self.directory.save_trial(&trial);
                 return Some(Event::TrialStored(
@@ -92,10 +93,10 @@ impl<F: FnOnce()> Driver<F> {
         }
     }
 
-    /// Keeps what no server is known to have been told of for the manager's next life.
+    /// Stores the unacknowledged audit data for the manager's next run.
     pub(super) async fn keep_audit(mut self) {
         if let Some(thread) = self.listener.end() {
-            // It looks up several times a second, and cannot fail.
+            // The thread checks for the stop request several times a second, and cannot fail.
             let _ = tokio::task::spawn_blocking(|| thread.join()).await;
         }
         for collected in self.collector.finish().await {
@@ -146,7 +147,7 @@ impl<F: FnOnce()> Driver<F> {
     }
 }
 
-/// What the machine hears of something that was to be stored.
+/// The event that reports the result of a write to the state machine.
 fn told(kept: StateFile, stored: Result<(), FileError>) -> Event {
     Event::Stored(kept, stored.map_err(|error| error.to_string()))
 }

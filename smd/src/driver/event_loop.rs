@@ -46,7 +46,7 @@ pub(super) struct Driver<F> {
     pub(super) registry: Arc<Registry>,
     pub(super) session: Service,
     pub(super) stock: watch::Sender<RelayState>,
-    /// The version that is fetched from the relay, and who does it.
+    /// The policy version that is being fetched from the relay, and the task that fetches it.
     pub(super) fetching: (u64, JoinSet<Result<PolicyBundle, String>>),
     pub(super) config: Config,
     pub(super) known: watch::Sender<GossipState>,
@@ -86,7 +86,7 @@ impl<F: FnOnce()> Driver<F> {
             boot.discard_old(&mut stored, &self.links.link("boot").server);
         }
         self.take(Event::Started(stored));
-        // An earlier release has stored none.
+        // An earlier release may have stored the policy without its selectors.
         if let Some(Err(error)) = self.machine.policy().map(|it| self.save_selectors(it)) {
             tracing::error!(%error, "cannot store the policy's selectors for the boot guard");
         }
@@ -105,7 +105,7 @@ impl<F: FnOnce()> Driver<F> {
         }
     }
 
-    /// What happens next; none if it was nothing for the machine.
+    /// Waits for the next input; `None` if it does not concern the state machine.
     async fn next(&mut self) -> Option<Event> {
         let lost = self.listener.take_lost();
         if lost > 0 {
@@ -207,7 +207,7 @@ impl<F: FnOnce()> Driver<F> {
             },
             Some(revocations) = self.revoked.recv() => Some(Event::Revoked(revocations)),
             Some(fetched) = self.fetching.1.join_next() => {
-                // Connecting anew would only have the same relay asked again.
+                // A crash counts as a failed fetch, because reconnecting would only query the same relay again.
                 let fetched = fetched.unwrap_or_else(|_| Err("the task that fetches from the relay crashed".to_owned()));
                 Some(Event::Fetched(self.fetching.0, fetched))
             },

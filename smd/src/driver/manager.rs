@@ -35,7 +35,7 @@ use crate::workload::{Surroundings, Workload};
 /// Why a manager could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// Its directory is not usable.
+    /// The node's directory is not usable.
     #[error(transparent)]
     Directory(#[from] PersistError),
     /// A thread could not be started.
@@ -59,7 +59,7 @@ pub struct Manager {
 }
 
 impl Manager {
-    /// Reads who the node is and binds the metrics' socket.
+    /// Reads the node's identity, checks its credentials, and seals any unsealed keys.
     ///
     /// # Errors
     /// See [`StartError`].
@@ -70,7 +70,7 @@ impl Manager {
     ) -> Result<Self, StartError> {
         let directory = Directory::new(&config.directory);
         let identity = directory.identity()?;
-        // Found wanting now rather than at the first connection.
+        // Fail on unusable credentials now rather than at the first connection.
         directory.credentials()?;
         if let Err(error) = directory.seal_up() {
             tracing::error!(%error, "cannot seal the keys; they stay unsealed on disk");
@@ -90,35 +90,36 @@ impl Manager {
         })
     }
 
-    /// The same, with another clock for the time of day.
+    /// Replaces the wall clock.
     pub fn by_clock(self, clock: Clock) -> Self {
         Self { clock, ..self }
     }
 
-    /// The same, with other clocks for the key lease and for confirmation deadlines.
+    /// Replaces the monotonic clocks, which time the key lease and confirmation deadlines.
     pub fn by_monotonic_clock(self, monotonic: MonotonicClock) -> Self {
         Self { monotonic, ..self }
     }
 
-    /// Makes it create this file once the kernel has a policy; see [`crate::boot_guard`].
+    /// Makes the manager create this file once the kernel has a policy; see [`crate::boot_guard`].
     pub fn with_marker(self, marker: &Path) -> Self {
         let marker = Some(marker.to_owned());
         Self { marker, ..self }
     }
 
-    /// Makes it continue a trusted boot, and record the stored policy's version in the TPM; see [`crate::boot`].
+    /// Makes the manager continue a trusted boot, and record the stored policy's version in the TPM; see
+    /// [`crate::boot`].
     pub fn with_boot(self, boot: TrustedBoot) -> Self {
         let boot = Some(boot);
         Self { boot, ..self }
     }
 
-    /// Makes it probe the paths to other nodes and maintain the tunnel. This needs the real module, and changes the
-    /// machine's devices and routes.
+    /// Makes the manager probe the paths to other nodes and maintain the tunnel. This needs the real module, and
+    /// changes the machine's devices and routes.
     pub fn with_mesh(self) -> Self {
         Self { mesh: true, ..self }
     }
 
-    /// By which it is given another configuration while it runs: the services that this concerns are replaced.
+    /// A sender that gives the running manager a new configuration. The affected services are restarted.
     pub fn reloads(&self) -> watch::Sender<Config> {
         self.config.clone()
     }
@@ -128,13 +129,13 @@ impl Manager {
         self.watchdog.clone()
     }
 
-    /// Who the node is.
+    /// The node's description and its trust anchor for policies.
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// Does the manager's work until `shutdown`; calls `ready` when the kernel was first looked after. The kernel
-    /// goes on enforcing afterwards.
+    /// Runs the manager until `shutdown`, and calls `ready` after the first attempt to set up the module. The kernel
+    /// keeps enforcing after the manager stops.
     ///
     /// # Errors
     /// A thread could not be started.
@@ -154,7 +155,7 @@ impl Manager {
             timing: self.timing,
             metrics: driver.metrics.clone(),
         };
-        // Stopped at any moment it has done its work, or begins anew in the next life.
+        // Renewal can be stopped at any point: it is either complete, or starts again in the manager's next run.
         let renewing = Service::announce("authentication", &driver.metrics)
             .keep(move || renewal.clone().keep());
         let _levels = driver.start_audit_levels();
@@ -194,7 +195,7 @@ impl Manager {
             .reporting_to(links.link("access-control").server);
         let (image_format, can_fetch) = (operator.image_format(), operator.can_fetch());
         let kernel = KernelThread::start(operator, access_control)?;
-        // Of two lives of a manager no server may take one for the other.
+        // The seed determines the audit stream's ID, by which servers distinguish two runs of a manager.
         let seed = getrandom::u64().unwrap_or_else(|_| fastrand::u64(..));
         let servers = watch::Sender::new(
             config
@@ -286,6 +287,6 @@ impl Manager {
 
 /// Eight hexadecimal digits that differ from boot to boot.
 fn boot_id() -> String {
-    // Drawn, they differ from all others: what was kept in another life is not taken for this one's.
+    // A random fallback matches no other boot ID, so state from another boot is never mistaken for this boot's.
     boot::id().unwrap_or_else(|| format!("{:08x}", fastrand::u32(..)))
 }

@@ -143,7 +143,7 @@ impl<F: FnOnce()> Driver<F> {
         self.address_settings.send_replace(new.addresses);
         let anew = new.servers != old.servers || new.relay.is_some() != old.relay.is_some();
         if new.servers != old.servers {
-            // Without the setting, those that a start would go by.
+            // Without the `servers` setting, use the stored list, as a restart would.
             let stored = || self.directory.identity().map(|it| it.node.servers);
             match new.servers.map_or_else(stored, Ok) {
                 Ok(servers) => drop(self.servers.send_replace(servers)),

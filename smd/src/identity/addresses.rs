@@ -12,9 +12,9 @@ use crate::interfaces::rtnetlink;
 /// An address of this machine that is neither link-local nor temporary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LocalAddress {
-    /// Number of its interface.
+    /// The index of the address's interface.
     pub interface: u32,
-    /// The address.
+    /// The IPv4 or IPv6 address, without a prefix length.
     pub address: IpAddr,
 }
 
@@ -33,7 +33,7 @@ pub fn here() -> io::Result<Vec<LocalAddress>> {
     Ok(stable.map(local).collect())
 }
 
-/// Addresses of the family that `named` has none of, on interfaces that have one of `named`.
+/// The addresses in `own` whose family is missing from `named`, and whose interface has an address in `named`.
 pub fn left_out(own: &[LocalAddress], named: &[IpAddr]) -> Vec<IpAddr> {
     let is_missing = |address: &IpAddr| {
         named
@@ -57,8 +57,8 @@ pub(super) fn with_both_families(addresses: &[IpAddr]) -> io::Result<Vec<IpAddr>
     Ok(all.take(ENTRY_ADDRESSES).collect())
 }
 
-/// The addresses by which this node reaches the first server that it can find a way to: one of IPv4 and one of IPv6 if
-/// both lead there. One that is good on one link only is none. No packet is sent.
+/// This node's source addresses for the first server that it has a route to: one IPv4 and one IPv6 address, if both
+/// have a route. IPv6 link-local addresses do not count. No packet is sent.
 pub(super) async fn own_addresses(token: &JoinToken) -> io::Result<Vec<IpAddr>> {
     let mut last = io::Error::other("the join token lists no server");
     for server in &token.servers {
@@ -102,7 +102,7 @@ async fn toward(target: SocketAddr) -> io::Result<IpAddr> {
 mod tests {
     use super::*;
 
-    // A network of both families on the first interface, containers on the second, IPv4 alone on the third.
+    // The first interface is dual-stack, the second has containers, and the third has only IPv4.
     const HOST: [(u32, &str); 6] = [
         (1, "10.77.0.1"),
         (1, "fd77::1"),
@@ -132,7 +132,7 @@ mod tests {
         assert_eq!(left_out_of(&["fd77::1"]), ["10.77.0.1"]);
         assert_eq!(left_out_of(&["172.17.0.1"]), ["fd99::1"]);
         assert!(left_out_of(&["10.77.0.1", "fd77::1"]).is_empty());
-        // An interface without addresses of the other family, and an address that is behind a translation.
+        // An interface without addresses of the other family, and an address behind NAT.
         assert!(left_out_of(&["10.128.0.7"]).is_empty());
         assert!(left_out_of(&["2001:db8::1"]).is_empty());
         assert!(left_out_of(&[]).is_empty());

@@ -22,43 +22,43 @@ use crate::identity::addresses::{own_addresses, with_both_families};
 use crate::identity::tpm::{self, TpmError};
 use crate::store::directory::{Directory, Identity, NodeDescription, PersistError};
 
-/// Longest answer to a node that joins.
+/// The largest response to a join request, in bytes.
 const MAX_RESPONSE: usize = 64 << 10;
 
-/// Longest file of a machine's certificates or key.
+/// The largest file with a machine's certificates or key, in bytes.
 const MAX_PEM: u64 = 64 << 10;
 
-/// Pause of a node that waits for an approval, before it looks for a server again.
+/// The pause between attempts to reconnect while a node waits for approval.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Why a node could not join.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// It has joined before, under another name.
+    /// The node has already joined under another name.
     #[error("{}: this node has already joined a cluster, under a name that differs from the token's; remove the \
          directory to join again", .0.display())]
     Joined(PathBuf),
-    /// What is in its directory is damaged.
+    /// The state in the node's directory is damaged.
     #[error(transparent)]
     Present(#[from] PersistError),
     /// No server can be reached.
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    /// The own address is not known.
+    /// The node's own address cannot be determined.
     #[error(
         "cannot determine this node's address from its route to the server: {0}; specify it with --address"
     )]
     Address(std::io::Error),
-    /// The server refuses.
+    /// The server refused the request.
     #[error("the server refused the request: {}", .0.message())]
     Refused(Box<tonic::Status>),
-    /// The server's answer is not what it should be.
+    /// The server's response is invalid.
     #[error("invalid response from the server: {0}")]
     Answer(&'static str),
     /// The certificate is not usable.
     #[error("the server issued an unusable certificate for this node: {0}")]
     Certificate(#[from] CredentialError),
-    /// The key could not be made.
+    /// The key or its signing request could not be generated.
     #[error(transparent)]
     Pki(#[from] PkiError),
     /// The result could not be stored.
@@ -69,18 +69,18 @@ pub enum JoinError {
     /// The directory cannot be written.
     #[error(transparent)]
     Directory(FileError),
-    /// The token is for a machine with a TPM.
+    /// The token requires a TPM quote, and the TPM could not be queried.
     #[error(transparent)]
     Tpm(#[from] TpmError),
-    /// It is for one with a certificate, and none was named.
+    /// The token requires a machine certificate, and none was given.
     #[error(
         "the token requires a machine certificate: specify it with --certificate, and its key with --key"
     )]
     NoCertificate,
-    /// That cannot be read.
+    /// The machine certificate or its key cannot be read.
     #[error("cannot read the machine certificate or its key: {0}")]
     CertificateFile(FileError),
-    /// Or cannot be used.
+    /// The machine certificate or its key cannot be used to prove possession.
     #[error(transparent)]
     Possession(#[from] AttestationError),
 }
@@ -88,16 +88,17 @@ pub enum JoinError {
 /// The addresses and the proof of identity with which a node joins.
 #[derive(Clone, Debug, Default)]
 pub struct JoinOptions {
-    /// Its addresses; none: those from which it reaches the server, and the other family's on the same interfaces.
+    /// The node's addresses. If empty: those from which it reaches the server, and the other family's on the same
+    /// interfaces.
     pub addresses: Vec<IpAddr>,
-    /// Its TPM, as tpm2-tools name it; none: [`tpm::DEVICE`].
+    /// The node's TPM, in the TCTI syntax of tpm2-tools; `None` for [`tpm::DEVICE`].
     pub tpm: Option<String>,
-    /// Files of a certificate from its owner's CA, and of the key.
+    /// The files with the machine's certificate from its owner's CA, and with the certificate's key.
     pub certificate: Option<(PathBuf, PathBuf)>,
 }
 
 impl JoinOptions {
-    /// One with these addresses.
+    /// Options with these addresses and no other setting.
     pub fn at(addresses: &[IpAddr]) -> Self {
         Self {
             addresses: addresses.to_vec(),
@@ -125,8 +126,8 @@ impl JoinOptions {
     }
 }
 
-/// Makes this node a member, or lets it in again if it has no good certificate any more: then it keeps all else.
-/// If the token takes an administrator's approval, this waits for it.
+/// Enrols this node. A member without a valid certificate is enrolled again, and keeps its SnID, anchor and policy. If
+/// the token requires an administrator's approval, this waits for it.
 ///
 /// # Errors
 /// See [`JoinError`]. Unless it says otherwise, the token is not spent.
@@ -144,7 +145,7 @@ pub async fn join(
     if member.as_ref().is_some_and(is_other) {
         return Err(JoinError::Joined(directory.path().to_owned()));
     }
-    // On the disk before the token is spent for it: broken off anywhere, the same command goes on with it.
+    // Store the key before the token is spent on it, so that the same command can resume an interrupted join.
     let which = format!("{:02x?}", Challenge::new(&token.secret, &[]).digest());
     let kept = directory.joining(&which);
     let resumes = kept.is_some();
@@ -204,7 +205,7 @@ pub async fn join(
                 "the server belongs to a different cluster than this node",
             ));
         }
-        // Whom it believes does not change with its certificate.
+        // A node that joins again keeps its trust anchor for policies.
         anchor_der = member.anchor_der;
     }
     node.servers = leader.servers;
@@ -232,7 +233,7 @@ async fn await_approval(
     request.wait = true;
     loop {
         match ask(leader, request.clone()).await {
-            // Another server will lead, or the same one again: it knows who waits.
+            // Reconnect to the next leader, which may be the same server. Every leader knows the waiting nodes.
             Err(JoinError::Refused(status)) if is_lost(&status) => {
                 tracing::info!("lost the server, reconnecting: {}", status.message());
                 request.resumes = true;
@@ -250,7 +251,7 @@ fn names_any(status: &Status, addresses: &[IpAddr]) -> bool {
         .any(|it| status.message().contains(&it.to_string()))
 }
 
-/// Whether no server has answered.
+/// Whether the status means that no server has answered.
 fn is_lost(status: &Status) -> bool {
     matches!(
         status.code(),
@@ -258,7 +259,7 @@ fn is_lost(status: &Status) -> bool {
     )
 }
 
-/// Looks for the server that leads until there is one.
+/// Connects to the leader, and retries until there is one.
 async fn find(token: &JoinToken, credentials: &ClientCredentials) -> Leader {
     loop {
         match servers::connect(&token.servers, credentials).await {
@@ -293,7 +294,7 @@ fn check(
         addresses: known,
         ..
     } = response;
-    // A server of an earlier release does not say them.
+    // A server of an earlier release does not return the node's addresses.
     let known: Vec<IpAddr> = known.iter().filter_map(|text| text.parse().ok()).collect();
     let addresses = if known.is_empty() { addresses } else { known };
     let cluster = Uuid::from_slice(&cluster_uuid)
@@ -322,7 +323,7 @@ fn check(
             key,
         }),
     };
-    // Tells whether certificate and key belong together.
+    // Checks that the certificate matches the key.
     tls::client_config(&credentials)?;
     let node = NodeDescription {
         name: token.name.clone(),

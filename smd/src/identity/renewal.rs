@@ -20,40 +20,40 @@ use crate::metrics::Metrics;
 use crate::store::directory::{Directory, PersistError};
 use crate::time::{Clock, Timing};
 
-/// Longest pause after an attempt that failed.
+/// The longest pause after a failed renewal.
 const LONGEST: Duration = Duration::from_secs(60 * 60);
 
-/// Longest answer of a server.
+/// The largest response from a server, in bytes.
 const MAX_ANSWER: usize = 64 << 10;
 
 /// Why a certificate was not renewed.
 #[derive(Debug, thiserror::Error)]
 pub enum RenewalError {
-    /// What the node has cannot be read, or what it got cannot be stored.
+    /// The node's credentials cannot be read, or the new ones cannot be stored.
     #[error(transparent)]
     Directory(#[from] PersistError),
-    /// A key or certificate cannot be made or understood.
+    /// A key or certificate cannot be generated or parsed.
     #[error(transparent)]
     Pki(#[from] PkiError),
     /// No server can be reached.
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    /// The server refuses.
+    /// The server refused the request.
     #[error("the server refused the request: {}", .0.message())]
     Refused(Box<tonic::Status>),
-    /// The new certificate does not go with its key.
+    /// The new certificate does not match its key.
     #[error("the new certificate cannot be used: {0}")]
     Unusable(#[from] CredentialError),
-    /// It is for somebody else.
+    /// The new certificate is for another identity.
     #[error("the server issued a certificate for a different identity: {0}")]
     Foreign(Identity),
-    /// With it the node would count as one that believes that root.
+    /// The new certificate is under a root that this node does not trust. Using it would signal to the servers that the node does.
     #[error("the new certificate is under a root CA that this node does not trust yet")]
     UnknownRoot,
     /// There is no certificate.
     #[error("there is no certificate to renew")]
     Stranger,
-    /// It should be renewed already.
+    /// By this node's clock, the new certificate is already due for renewal.
     #[error(
         "by this node's clock, the new certificate is already past half of its lifetime; correct the clock"
     )]
@@ -69,26 +69,26 @@ impl From<tonic::Status> for RenewalError {
 /// The service that renews the manager's certificate.
 #[derive(Clone)]
 pub struct Renewal {
-    /// Where it is.
+    /// The node's directory, which has the certificate.
     pub directory: Directory,
-    /// Where the servers are.
+    /// The addresses of the servers.
     pub servers: watch::Receiver<Vec<ServerAddress>>,
-    /// What the server that is connected says of the roots.
+    /// The root certificates that the connected server has announced.
     pub roots: watch::Receiver<Roots>,
-    /// The time.
+    /// The wall clock.
     pub clock: Clock,
-    /// How often the clock is looked at, and the first pause after a failure.
+    /// How often the expiry is checked, and the first pause after a failure.
     pub timing: Timing,
-    /// The figures.
+    /// The manager's metrics, which count renewals and failures.
     pub metrics: Arc<Metrics>,
 }
 
 impl Renewal {
-    /// Renews the certificate whenever it is time, for ever. The clock is looked at again and again: a timer stands still while
-    /// the machine sleeps, and does not see that the clock was set.
+    /// Renews the certificate whenever it is due. Never returns. The wall clock is polled, because a timer stops during a suspend
+    /// and does not notice that the clock was set.
     pub async fn keep(self) {
         let mut pause = self.timing.reconnect_first;
-        // Whether no server is known to have seen the newest certificate, so that the former key is good for something yet.
+        // True until a server has seen the newest certificate. Until then, the previous key is still valid.
         let mut unused = false;
         loop {
             match self.look(&mut unused).await {
@@ -107,11 +107,11 @@ impl Renewal {
     }
 
     async fn look(&self, unused: &mut bool) -> Result<(), RenewalError> {
-        // Read each time: `smd join` may have put another one there.
+        // The credentials are read each time, because `smd join` may have replaced them.
         let mut credentials = self.directory.credentials()?;
         let servers = self.servers.borrow().clone();
         let roots = self.roots.borrow().clone();
-        // Before a certificate under the next root, by which the servers know that this node believes it.
+        // Store the roots first: the servers take a certificate under the next root as proof that this node trusts it.
         if roots.replace(&credentials.ca_der) {
             self.directory
                 .save_roots(&roots.ca_der)
@@ -143,7 +143,8 @@ impl Renewal {
         Ok(self.now() >= life.renewal)
     }
 
-    /// The longest pause: a certificate that is good for minutes is not renewed in hours.
+    /// The longest pause after a failure. It is at most a sixteenth of the certificate's lifetime, so that a short-lived
+    /// certificate is retried in time.
     fn longest(&self) -> Duration {
         let credentials = self.directory.credentials().ok();
         let life = credentials.and_then(|credentials| life(&credentials).ok());
@@ -178,10 +179,10 @@ fn life(credentials: &ClientCredentials) -> Result<Lifetime, RenewalError> {
     Ok(Lifetime::of_certificate(&own.certificate_der)?)
 }
 
-/// Gets a certificate for a new key and stores both. The former ones are good until the new ones are used.
+/// Gets a certificate for a new key and stores both. The previous certificate stays valid until the new one is used.
 ///
 /// # Errors
-/// See [`RenewalError`]; the node keeps what it had.
+/// See [`RenewalError`]. The node keeps its current credentials.
 pub async fn renew(
     directory: &Directory,
     servers: &[ServerAddress],
@@ -207,17 +208,17 @@ pub async fn renew(
             key,
         }),
     };
-    // Tells whether certificate and key belong together.
+    // Checks that the certificate matches the key.
     tls::client_config(&renewed)?;
     let saved = directory.save_credentials(&renewed);
     saved.map_err(PersistError::from)?;
     Ok(renewed)
 }
 
-/// Uses a certificate over a connection of its own: those from before it are worthless from then on.
+/// Presents a certificate on a new connection, which makes the server revoke all earlier certificates of this node.
 ///
 /// # Errors
-/// No server can be reached, or the certificate is worthless itself.
+/// No server can be reached, or the certificate is itself revoked or expired.
 pub async fn take_up(
     servers: &[ServerAddress],
     credentials: &ClientCredentials,

@@ -12,10 +12,10 @@ use dsi_transport::tls::{ClientCredentials, OwnCredentials};
 use crate::identity::renewal::{RenewalError, connect};
 use crate::store::directory::{Directory, PersistError};
 
-/// A new key, and a certificate that names this node and a ScID.
+/// Generates a key, and issues a certificate for it that names this node and a ScID.
 ///
 /// # Errors
-/// The node has no CA that is good, and no server gives it one.
+/// The node has no valid secondary CA, and no server issues one.
 pub async fn certify(
     directory: &Directory,
     servers: &[ServerAddress],
@@ -33,7 +33,7 @@ pub async fn certify(
             key,
         })
     };
-    // One that cannot be read or used is replaced.
+    // A stored CA that cannot be read or used is replaced.
     let by_the_kept_one = || {
         let kept = directory.secondary().ok();
         (kept.as_ref().and_then(|ca| issue(ca).ok()), kept)
@@ -41,14 +41,14 @@ pub async fn certify(
     let (mut made, mut kept) = by_the_kept_one();
     let mut _turn = None;
     if made.is_none() {
-        // A node gets few CAs: of programs that start together one asks, and the others use what it has got.
+        // A node gets only a few CAs. Of programs that start together, one requests a CA and the others use it.
         _turn = turn(directory).await;
         (made, kept) = by_the_kept_one();
     }
     let is_fresh = kept.is_some_and(|ca| is_fresh(&ca, &credentials, now));
     let by_a_new_one = async {
         let ca = ask(servers, &credentials).await?;
-        // First: one that is of no use must not take the place of one that is.
+        // Issue before storing, so that an unusable CA never replaces a usable one.
         let made = issue(&ca)?;
         directory.save_secondary(&ca).map_err(PersistError::from)?;
         Ok(made)
@@ -66,7 +66,8 @@ pub async fn certify(
     }
 }
 
-/// Waits until nobody else on this node has his turn, which lasts until the file is closed. None where there are no locks.
+/// Waits for an exclusive lock on the node's directory, which lasts until the file is closed. On a file system without locks, it
+/// returns without one.
 async fn turn(directory: &Directory) -> Option<File> {
     let file = File::open(directory.path()).ok()?;
     while let Err(TryLockError::WouldBlock) = file.try_lock() {
@@ -75,7 +76,7 @@ async fn turn(directory: &Directory) -> Option<File> {
     Some(file)
 }
 
-/// Whether it is young, and under the root that the manager is under.
+/// Whether the CA is not yet due for renewal, and has the same root as the manager's certificate.
 fn is_fresh(ca: &Authority, manager: &ClientCredentials, now: SystemTime) -> bool {
     let root = manager
         .own

@@ -13,33 +13,33 @@ use dsi_enrolment::attestation::{AttestationError, Tpm, pcr_list};
 /// The kernel's resource manager of the first TPM, as tpm2-tools name it.
 pub const DEVICE: &str = "device:/dev/tpmrm0";
 
-/// Makes the attestation key. Another word here is another key, which no cluster knows.
+/// The command that creates the attestation key. Any change to its template gives a different key, which no cluster knows.
 const CREATE: &str = "createprimary -C e -g sha256 -G ecc256:ecdsa-sha256:null -c context -f der -o key \
                       -a fixedtpm|fixedparent|sensitivedataorigin|userwithauth|noda|restricted|sign";
 
-/// Why the TPM says nothing.
+/// Why the TPM could not be queried.
 #[derive(Debug, thiserror::Error)]
 pub enum TpmError {
-    /// The program is not there.
+    /// The `tpm2` program cannot be run.
     #[error("cannot query the TPM: cannot run `tpm2` ({0}); install the package tpm2-tools")]
     Tools(io::Error),
-    /// It has failed.
+    /// The `tpm2` program has failed.
     #[error("cannot query the TPM at {device}: {said}")]
     Refused {
-        /// Which TPM.
+        /// The TPM, in the TCTI syntax of tpm2-tools.
         device: String,
-        /// The program's complaint.
+        /// The program's error output.
         said: String,
     },
-    /// There is no place for its answers.
+    /// The temporary files for the program's input and output cannot be used.
     #[error("cannot query the TPM: temporary files: {0}")]
     Files(#[from] io::Error),
-    /// They make no sense.
+    /// The TPM's output is invalid.
     #[error(transparent)]
     Answer(#[from] AttestationError),
 }
 
-/// Which TPM this is, and what these registers say now.
+/// Reads the TPM's attestation key and the current state of these PCRs.
 ///
 /// # Errors
 /// See [`TpmError`].
@@ -48,7 +48,7 @@ pub fn identify(device: &str, pcrs: &[u32]) -> Result<Tpm, TpmError> {
     Ok(Tpm::new(&key_der, &quote.statement)?)
 }
 
-/// Has the TPM sign these registers together with a challenge's digest. Blocks.
+/// Gets a TPM quote over these PCRs and a challenge's digest. Blocks.
 ///
 /// # Errors
 /// See [`TpmError`].
@@ -56,7 +56,7 @@ pub fn quote(device: &str, pcrs: &[u32], qualifying: &[u8; 32]) -> Result<Eviden
     Ok(ask(device, pcrs, qualifying)?.1)
 }
 
-/// The attestation key, and a quote by it.
+/// The public attestation key, and a quote signed with it.
 fn ask(device: &str, pcrs: &[u32], qualifying: &[u8; 32]) -> Result<(Vec<u8>, Evidence), TpmError> {
     let scratch = tempfile::tempdir()?;
     let scratch = scratch.path();

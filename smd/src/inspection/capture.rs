@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 
 use super::{Inspect, InspectError, PART, Packets};
 
-/// How long packets wait for more, and how soon a stop is noticed.
+/// How long captured packets are batched, and how soon a stop is noticed.
 const TICK: Duration = Duration::from_millis(100);
 
 /// How long the packets that the module still holds at the end may take to read.

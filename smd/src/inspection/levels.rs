@@ -19,7 +19,7 @@ const RETRY: Duration = Duration::from_secs(2);
 /// The node's audit levels.
 pub(crate) struct Levels {
     access: Arc<dyn KernelAccess>,
-    /// None until a server has sent them.
+    /// The audit levels to apply; `None` until a server has sent them.
     wanted: watch::Sender<Option<NodeAuditLevels>>,
     /// Keeps older levels from overwriting newer ones.
     applying: Arc<Mutex<()>>,
@@ -67,7 +67,7 @@ impl Levels {
         });
         match set.await.unwrap_or(Err(InspectError::Crashed)) {
             Err(InspectError::OldModule) if is_default => Ok(()),
-            // The status shows that already.
+            // The node's status already shows that the module is not loaded.
             Err(InspectError::Module(NetlinkError::ModuleNotLoaded)) => Ok(()),
             result => result,
         }

@@ -30,7 +30,7 @@ const STATES: [&str; 11] = [
 /// The processes outside the default zone, in order of PID. Their texts are not escaped.
 ///
 /// # Errors
-/// The module does not list them.
+/// The module cannot list the processes.
 pub fn processes(module: &mut dyn Inspect) -> Result<Vec<ProcessContext>, NetlinkError> {
     let mut tasks = module.tasks()?;
     tasks.sort_by_key(|task| task.pid);
@@ -41,11 +41,11 @@ pub fn processes(module: &mut dyn Inspect) -> Result<Vec<ProcessContext>, Netlin
 /// The same as [`processes`], and also those of containers in the default zone.
 ///
 /// # Errors
-/// The module does not list them.
+/// The module cannot list the processes.
 pub fn processes_and_containers(
     module: &mut dyn Inspect,
 ) -> Result<Vec<ProcessContext>, NetlinkError> {
-    // First, so that a container that starts meanwhile is not taken to be in the default zone.
+    // Read `/proc` first, so that a container that starts meanwhile is not taken to be in the default zone.
     let all = procfs::process::all_processes().into_iter().flatten();
     let pids = all.flatten().map(|it| it.pid.unsigned_abs());
     let contained = pids.filter(|pid| {
@@ -58,7 +58,7 @@ pub fn processes_and_containers(
         contained.remove(&process.pid);
     }
     let others = contained.iter().map(|pid| listed(*pid, ScId::DEFAULT.0));
-    // One that has exited may have been in a zone, and has no program.
+    // Skip processes that have exited, which have no program: they may have been in a zone.
     processes.extend(others.filter(|it| it.container.is_some() && !it.program.is_empty()));
     processes.sort_by_key(|it| it.pid);
     Ok(processes)
@@ -76,7 +76,7 @@ fn listed(pid: u32, scid: u32) -> ProcessContext {
 /// The TCP and UDP sockets, in order of protocol and address, each with a process that holds it.
 ///
 /// # Errors
-/// The module does not list them.
+/// The module cannot list the sockets.
 pub fn sockets(module: &mut dyn Inspect) -> Result<Vec<SocketInfo>, NetlinkError> {
     let mut sockets = module.sockets()?;
     sockets.sort_by_key(|it| (it.protocol, it.local.port(), it.local, it.peer));

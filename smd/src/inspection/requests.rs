@@ -55,7 +55,7 @@ impl Requests {
                     open.window.add_permits(1);
                 }
             }
-            // The server keeps to half of this, but may see a request end before its task has.
+            // The server stays within half of this limit, but may see a request end before its task has ended.
             _ if self.0.len() >= 2 * MAX_REQUESTS => {
                 tracing::warn!("ignored an inspection request, because too many are open");
             }

@@ -20,11 +20,11 @@ const SERVICE_DEVICE: &str = "kube-ipvs0";
 /// What a device's addresses are to the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
-    /// Other nodes may reach them.
+    /// Other nodes may reach the addresses.
     Reported,
-    /// They exist only inside this node, like the containers behind the device.
+    /// The addresses exist only inside this node, like the containers behind the device.
     Private,
-    /// They face virtual machines, which are neither this node nor other nodes' business.
+    /// The addresses face virtual machines, which count neither as this node nor as other nodes.
     Guests,
 }
 
@@ -175,7 +175,7 @@ impl Inventory {
         });
         let mut seen = BTreeSet::new();
         reported.retain(|it| seen.insert(it.address.addr()));
-        // The server reads no more, and those beyond its limit for one node raise an alarm.
+        // The server reads no more addresses than this, and those beyond its limit for one node raise an alarm.
         let room = (MAX_NETWORKS + MAX_UNLISTED).saturating_sub(routed);
         reported.truncate(room);
         reported

@@ -55,7 +55,7 @@ pub(crate) struct Link {
     pub kind: String,
     /// Administratively up, with or without a carrier.
     pub is_up: bool,
-    /// The bridge, bond or VRF that it is a port of.
+    /// The bridge, bond or VRF that the device is a port of.
     pub controller: Option<u32>,
     /// Its peer or lower device is in another network namespace.
     pub leaves_namespace: bool,
@@ -68,7 +68,7 @@ pub(crate) struct Address {
     /// The address, with the length of its prefix.
     pub address: IpNet,
     pub flags: AddressHeaderFlags,
-    /// It has `scope host`, so it is not meant for other machines.
+    /// The address has `scope host`, so it is not meant for other machines.
     pub is_host_scope: bool,
 }
 
@@ -209,7 +209,7 @@ fn dump<T, I: IntoIterator<Item = T>>(
     parse: impl Fn(&[u8]) -> Result<I, DecodeError>,
 ) -> io::Result<Vec<T>> {
     let socket = open()?;
-    // Without it, the kernel ignores filters.
+    // Without strict checking, the kernel ignores filters.
     socket.set_netlink_get_strict_chk(true)?;
     let mut request = NetlinkMessage::from(request);
     request.header.flags = NLM_F_REQUEST | NLM_F_DUMP;
@@ -298,8 +298,8 @@ pub(super) fn is_global(address: IpAddr) -> bool {
     !(is_link_local || address.is_loopback() || address.is_multicast() || address.is_unspecified())
 }
 
-/// Whether a routing daemon has learned it from another machine, and it is no default route. There may be a million of
-/// these, and none leads to a private network.
+/// Whether a routing daemon has learned the route from another machine, and it is not a default route. There may be a
+/// million of these, and none leads to a private network.
 fn is_learned(header: &RouteHeader) -> bool {
     use RouteProtocol::{Babel, Bgp, Bird, Isis, Ospf, Rip, Zebra};
     header.destination_prefix_length > 0

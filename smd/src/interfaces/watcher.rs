@@ -45,7 +45,7 @@ pub(crate) struct AddressChange {
     pub broke_connection: bool,
 }
 
-/// The service.
+/// The service that watches this node's interfaces.
 #[derive(Clone)]
 pub(crate) struct Watcher {
     pub node: NodeDescription,

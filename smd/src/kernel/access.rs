@@ -16,28 +16,28 @@ use crate::scan::{ProcFs, Processes};
 
 /// An open connection to the module. Calls block.
 pub trait Kernel: Send {
-    /// State and counters.
+    /// Reads the module's state and counters.
     fn status(&mut self) -> Result<Status, NetlinkError>;
-    /// The newest policy image version that it reads.
+    /// The newest policy image version that the module reads.
     fn image_format(&mut self) -> Result<u32, NetlinkError> {
         Ok(dsi_engine::image::FORMAT)
     }
-    /// Gives this process the management's ScID; tells whether it had another one before.
+    /// Gives this process the management ScID. Returns whether it had a different ScID before.
     fn claim_management(&mut self) -> Result<bool, NetlinkError>;
-    /// Tells the module which node of which cluster it is on, and whom it believes policies from.
+    /// Sets the node's SnID, its cluster, and the trust anchor for policies.
     fn configure(
         &mut self,
         snid: u32,
         cluster: &[u8; 16],
         anchor: &[u8],
     ) -> Result<(), NetlinkError>;
-    /// Says in which phase of its life the node is.
+    /// Sets the node's lifecycle phase.
     fn set_phase(&mut self, phase: Phase) -> Result<(), NetlinkError>;
-    /// Tells the module who signs policies from now on: the next set of signers, signed by those that it believes.
+    /// Gives the module the next set of policy signers, signed by the signers that it currently trusts.
     fn change_signers(&mut self, set: &[u8], signature: &[u8]) -> Result<(), NetlinkError>;
-    /// Installs a policy; the version then in force.
+    /// Installs a policy, and returns the version that is then active.
     fn install_policy(&mut self, image: &[u8], signature: &[u8]) -> Result<u64, NetlinkError>;
-    /// The node map.
+    /// Lists the module's node map.
     fn nodes(&mut self) -> Result<Vec<NodeEntry>, NetlinkError>;
     /// Adds or changes a node.
     fn set_node(
@@ -67,11 +67,11 @@ pub trait Kernel: Send {
     fn set_fetching(&mut self, _fetching: bool) -> Result<(), NetlinkError> {
         Err(unsupported("transport-set"))
     }
-    /// The zone that made the other end of an accepted AF_UNIX connection.
+    /// The zone of the client of an accepted AF_UNIX connection.
     fn peer_scid(&mut self, _connection: BorrowedFd<'_>) -> Result<u32, NetlinkError> {
         Err(unsupported("task-get"))
     }
-    /// Takes a node out of the map.
+    /// Removes a node from the node map.
     fn delete_node(&mut self, snid: u32) -> Result<(), NetlinkError>;
     /// Sets this node's receive secret of an epoch.
     fn set_key(
@@ -101,21 +101,21 @@ pub trait Events: Send {
     fn receive(&mut self, timeout: Duration) -> Result<Option<Notice>, NetlinkError>;
 }
 
-/// The way to the module, which may come and go.
+/// Opens connections to the module, which may be loaded and unloaded at any time.
 pub trait KernelAccess: Send + Sync + 'static {
     /// Connects to the module.
     fn open(&self) -> Result<Box<dyn Kernel>, NetlinkError>;
-    /// Listens to its events.
+    /// Subscribes to the module's audit events.
     fn subscribe(&self) -> Result<Box<dyn Events>, NetlinkError>;
-    /// Gives access to the processes that it confines; none if there are none to scan.
+    /// Gives access to the processes that the module confines; `None` if there are none to scan.
     fn processes(&self) -> Result<Option<Box<dyn Processes>>, NetlinkError> {
         Ok(None)
     }
-    /// Connects to it for the inspection service.
+    /// Connects to the module for the inspection service.
     fn inspect(&self) -> Result<Box<dyn Inspect>, NetlinkError> {
         Err(unsupported("socket-get"))
     }
-    /// Whether it is in the kernel that this process runs on, so that this machine's interfaces are the node's.
+    /// Whether the module is in the kernel that this process runs on, so that this machine's interfaces are the node's.
     fn is_local(&self) -> bool {
         false
     }
@@ -170,7 +170,7 @@ impl Kernel for Netlink {
         cluster: &[u8; 16],
         anchor: &[u8],
     ) -> Result<(), NetlinkError> {
-        // An anchor is taken once; a module that has one already is asked to confirm that it is this one.
+        // The anchor can be set only once. A module that already has one checks that it is the same.
         self.config_set(Some(snid), Some(cluster), Some(anchor))
     }
 

@@ -14,7 +14,7 @@ use ipnet::IpNet;
 use super::access::{Kernel, is_unsupported};
 use crate::peers::{Keys, NodeMap, Peers};
 
-/// Problems that the node's error names. The log has all.
+/// The most problems that the node's error names. The log has all of them.
 const SHOWN: usize = 3;
 
 /// An element of a node's `networks-set`.
@@ -24,21 +24,23 @@ enum Extra {
     Unlisted(IpAddr),
 }
 
-/// What the module has.
+/// The node map as it was loaded into the module.
 #[derive(Default)]
 pub(super) struct LoadedMap {
     /// The module and the peers of the last complete load; none if the module's state has to be read again.
     last: Option<(u64, Arc<Peers>)>,
     addresses: BTreeMap<u32, Vec<IpAddr>>,
-    /// A node that is missing here may have any.
+    /// The networks and unlisted addresses that the module has for each node. For a node that is missing here, they are
+    /// unknown.
     extras: BTreeMap<u32, Vec<Extra>>,
-    /// The nodes that the module refused something of, and why. The next load tries them again.
+    /// The nodes for which the module refused a request, and why. The next load tries them again.
     refused: BTreeMap<u32, String>,
     lacks_networks: bool,
     transport: Option<(u8, bool)>,
     /// Whether the module requests keys on demand.
     fetching: Option<bool>,
-    /// The nodes that the module had a key for, and this manager has none: it has lost its stored map, or the end of it.
+    /// The nodes for which the module has a key and this manager has none, because its stored map was lost or out of
+    /// date.
     forgotten: BTreeSet<u32>,
     problems: Vec<String>,
     progress: Progress,
@@ -62,12 +64,12 @@ impl LoadedMap {
         wanted: &Arc<Peers>,
     ) -> Result<(), NetlinkError> {
         let status = kernel.status()?;
-        // A module without phases is asked only for one other than the default.
+        // A module without phases gets this request only for a phase other than the default.
         let phase_set = match wanted.map.phase {
             phase if phase != status.phase.unwrap_or(Phase::Execution) => kernel.set_phase(phase),
             _ => Ok(()),
         };
-        // One that refuses the phase still gets the map, because a node may have been removed.
+        // A module that refuses the phase still gets the map, because a node may have been removed.
         let phase_refused = refusal(phase_set)?;
         let is_intact = status.nodes as usize == self.addresses.len();
         let last = self.last.take();
@@ -84,7 +86,7 @@ impl LoadedMap {
         }
         let mut problems: Vec<_> = wanted.map.skipped.iter().map(ToString::to_string).collect();
         problems.extend(self.set_transport(kernel, &wanted.map)?);
-        // It is on whenever the module has a node without a key.
+        // Key fetching must be on whenever the module has a node without a key.
         if wanted.map.on_demand {
             problems.extend(self.set_fetching(kernel, true)?);
         }

@@ -18,66 +18,66 @@ use crate::preflight;
 use crate::service_link::ServerLink;
 use crate::store::directory::Identity;
 
-/// An operation.
+/// An operation that the kernel thread runs on the module.
 #[derive(Clone, Debug)]
 pub enum Operation {
-    /// Connects to the module and brings it to what this node knows: configuration, signers, peers, last good policy.
+    /// Connects to the module and loads this node's state: configuration, signers, peers and the last good policy.
     BringUp {
-        /// Who signs policies.
+        /// The policy signers.
         signers: Arc<Signers>,
         /// The other nodes, if any are known.
         peers: Option<Arc<Peers>>,
         /// The last good policy, if there is one.
         policy: Option<Arc<VerifiedPolicy>>,
     },
-    /// Makes the other nodes known.
+    /// Loads the node map and the keys.
     SetPeers(Arc<Peers>),
-    /// Makes known who signs policies.
+    /// Loads the changes of the policy signers.
     SetSigners(Arc<Signers>),
     /// Installs a policy.
     Install(Arc<VerifiedPolicy>),
-    /// Asks how the module is.
+    /// Reads the module's status.
     Poll,
 }
 
 /// The result of an operation.
 #[derive(Debug)]
 pub enum Outcome {
-    /// Of [`Operation::BringUp`].
+    /// The result of [`Operation::BringUp`].
     BroughtUp(Result<BroughtUp, OperationError>),
-    /// Of [`Operation::SetPeers`].
+    /// The result of [`Operation::SetPeers`].
     PeersSet(Arc<Peers>, Result<(), OperationError>),
-    /// Of [`Operation::SetSigners`].
+    /// The result of [`Operation::SetSigners`].
     SignersSet(Result<Status, OperationError>),
-    /// Of [`Operation::Install`].
+    /// The result of [`Operation::Install`].
     Installed(Arc<VerifiedPolicy>, Result<Status, OperationError>),
-    /// Of [`Operation::Poll`].
+    /// The result of [`Operation::Poll`].
     Polled(Result<Status, OperationError>),
 }
 
 /// The module's state after [`Operation::BringUp`].
 #[derive(Clone, Debug)]
 pub struct BroughtUp {
-    /// Its state.
+    /// The module's status after the setup.
     pub status: Status,
-    /// What it has of the other nodes and the keys from us; none if it got none.
+    /// The node map version and key epochs that were loaded; `None` if no peers were loaded.
     pub taken: Option<Taken>,
-    /// Whether this process got the management's ScID only now, so that older sockets do not have it.
+    /// Whether this process got the management ScID only now, so that older sockets do not have it.
     pub relabelled: bool,
-    /// Why the module does not take who this node is, or who signs policies.
+    /// Why the module refused the node's configuration or the policy signers.
     pub configuration_fault: Option<String>,
-    /// Why it does not take the other nodes.
+    /// Why the module refused the node map or the keys.
     pub peers_fault: Option<String>,
-    /// Why it does not take the last good policy.
+    /// Why the module refused the last good policy.
     pub policy_fault: Option<String>,
 }
 
 /// Why an operation failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OperationError {
-    /// The module cannot be reached any more; it has to be brought up again.
+    /// The module is no longer reachable, and has to be set up again.
     pub gone: bool,
-    /// What to tell.
+    /// The error message for the log and the servers.
     pub message: String,
 }
 
@@ -110,7 +110,7 @@ pub struct Executor {
 }
 
 impl Executor {
-    /// Not connected yet.
+    /// An executor that is not yet connected to the module.
     pub fn new(access: Arc<dyn KernelAccess>, identity: Identity) -> Self {
         Self {
             access,
@@ -124,14 +124,14 @@ impl Executor {
         }
     }
 
-    /// Makes it report the entries of the node map that it skips as the node's error.
+    /// Makes the executor report skipped entries of the node map as the node's error.
     pub(crate) fn reporting_to(self, server: ServerLink) -> Self {
         let server = Some(server);
         Self { server, ..self }
     }
 
-    /// Makes it report progress after each operation, and within a long one. The event loop polls the module every few
-    /// seconds, so the reports stop if either the loop or this thread hangs.
+    /// Makes the executor report progress after each operation, and within a long one. The event loop polls the module
+    /// every few seconds, so the reports stop if either the loop or this thread hangs.
     pub(crate) fn with_progress(self, progress: Progress) -> Self {
         Self { progress, ..self }
     }
@@ -146,7 +146,7 @@ impl Executor {
         self.can_fetch.clone()
     }
 
-    /// What an operation has come to that the service died of. The module is brought up anew.
+    /// The outcome of an operation that panicked. The module is then set up again.
     pub fn died(&mut self, operation: Operation) -> Outcome {
         self.kernel = None;
         let fault = OperationError {
@@ -162,7 +162,7 @@ impl Executor {
         }
     }
 
-    /// Carries an operation out. Blocks.
+    /// Runs an operation. Blocks.
     pub fn run(&mut self, operation: Operation) -> Outcome {
         let outcome = match operation {
             Operation::BringUp {
@@ -255,7 +255,7 @@ impl Executor {
             node.cluster.as_bytes(),
             &self.identity.anchor_der,
         );
-        // As it came: a policy whose signer is none any more was believed before that was so.
+        // Replay in the original order: the policy must precede later signer changes, which may revoke its signer.
         let then = policy.map_or(signers.version(), VerifiedPolicy::signers_version);
         let changes = signers.after(known);
         let (before, since) = changes.split_at(
@@ -316,7 +316,7 @@ impl Outcome {
     }
 }
 
-/// Hands changes of the signers to the module, in their order.
+/// Loads signer changes into the module, in order.
 fn change_signers(kernel: &mut dyn Kernel, changes: &[SignerChange]) -> Result<(), NetlinkError> {
     changes
         .iter()

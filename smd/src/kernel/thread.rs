@@ -35,7 +35,7 @@ impl KernelThread {
         })
     }
 
-    /// The machine starts one operation at a time, so that this queue holds at most one.
+    /// Queues an operation. The state machine starts one at a time, so the queue holds at most one.
     pub fn start_operation(&self, operation: Operation) {
         if self.operations.send(operation).is_err() {
             tracing::error!("the kernel thread has exited");

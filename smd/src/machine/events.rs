@@ -22,9 +22,9 @@ pub struct Stored {
     pub policy: Option<v1::PolicyBundle>,
     /// The other nodes and the keys.
     pub peers: StoredPeers,
-    /// Audit events that no server was known to have.
+    /// Audit events that no server had acknowledged.
     pub audit: v1::AuditBatch,
-    /// The way back from a policy that had to be confirmed.
+    /// The rollback policy of an unconfirmed policy.
     pub trial: Option<StoredRollback>,
 }
 
@@ -34,64 +34,64 @@ pub struct Stored {
 pub enum Event {
     /// The manager starts.
     Started(Stored),
-    /// The operation on the kernel is done.
+    /// A kernel operation has finished.
     Kernel(Outcome),
-    /// The kernel told something.
+    /// The kernel has sent a notice.
     Notice(Notice),
     /// The kernel's notices with their processes, and its flow records.
     Collected(Collected),
-    /// The kernel's events were lost on the way here.
+    /// This many events were lost between the kernel and the state machine.
     NoticesLost(u64),
-    /// A server answers.
+    /// The connection to a server is established.
     Connected,
-    /// The connection is gone, or did not come about.
+    /// The connection was lost, or could not be established.
     Disconnected(String),
-    /// A server says something.
+    /// The server has sent a message.
     Received(ToManager),
-    /// What the relay has given as the policy of this version.
+    /// The result of fetching the policy of this version from the relay.
     Fetched(u64, Result<v1::PolicyBundle, String>),
-    /// Another manager has passed on what a server has signed.
+    /// Another manager has passed on revocations that a server has signed.
     Revoked(v1::Revocations),
-    /// Something is on the disk, or could not be stored.
+    /// The result of writing a state file.
     Stored(StateFile, Result<(), String>),
-    /// The way back is on the disk, or could not be stored.
+    /// The result of storing the rollback policy.
     TrialStored(Result<(), String>),
     /// The processes were scanned.
     Scanned(Scanned),
     /// This node has gained an address, or lost one that a connection was using.
     AddressesChanged {
-        /// Whether it has lost one that a connection was using.
+        /// Whether the node has lost an address that a connection was using.
         broke_connection: bool,
     },
     /// The errors of the services beside the state machine have changed.
     ServiceErrors(Vec<String>),
-    /// It is the time that was asked for.
+    /// The time that `Machine::next_tick` returned has come.
     Tick,
 }
 
 /// An output of the state machine, which the driver executes.
 #[derive(Debug)]
 pub enum Action {
-    /// Do something to the kernel, and tell how it went.
+    /// Run a kernel operation, and report its outcome.
     Operate(Operation),
-    /// Listen to the kernel's events anew, and to other managers.
+    /// Subscribe to the kernel's events again, and reopen the sockets for other managers.
     Listen,
-    /// Connect to a server and begin with this.
+    /// Connect to a server, and send this `Hello` first.
     Connect(v1::Hello),
-    /// Fetch the policy of this version from the relay, and no other any more.
+    /// Fetch the policy of this version from the relay, and cancel any earlier fetch.
     Fetch(u64),
-    /// Let the connection go.
+    /// Close the connection to the server.
     Disconnect,
-    /// Keep this policy as the last good one.
+    /// Store this policy as the last good one.
     StorePolicy(Arc<VerifiedPolicy>),
-    /// Keep this way back, and tell when it is on the disk.
+    /// Store this rollback policy, and report when it is on disk.
     StoreTrial(StoredRollback),
-    /// Forget the way back.
+    /// Delete the stored rollback policy.
     ForgetTrial,
-    /// Keep all changes of the signers.
+    /// Store all changes of the signers.
     StoreSigners(v1::SignerChanges),
-    /// Keep this as what is known of the other nodes.
+    /// Store the node map and the keys.
     StorePeers(StoredPeers),
-    /// The kernel was brought to what the disk says, or could not be: the service is ready.
+    /// Signal readiness: the first attempt to load the stored state into the kernel has ended, successfully or not.
     Ready,
 }

@@ -12,12 +12,12 @@ use crate::kernel::operations::{BroughtUp, Operation, OperationError, Outcome};
 use crate::store::pending::StateFile;
 
 impl Machine {
-    /// The next operation on the kernel, if there is one to do and none under way. Peers come before policies: under
-    /// an enforcing policy a node that does not know its peers refuses them.
+    /// Starts the next kernel operation, if one is needed and none is running. Peers are loaded before policies,
+    /// because under an enforcing policy a node denies the peers that it does not know.
     pub(super) fn operate(&mut self, now: Instant, actions: &mut Vec<Action>) {
         if let Some(version) = self.status().map(|status| status.policy_version) {
             self.settle_trial(version, actions);
-            // A module that was brought up with the way back is beyond what waited for it.
+            // Drop a waiting policy that the module has passed, as when the module was set up with the rollback policy.
             self.wanted_policy
                 .take_if(|wanted| wanted.version() <= version);
         }
@@ -32,7 +32,7 @@ impl Machine {
             Module::Absent { retry } if now >= *retry => Operation::BringUp {
                 signers: self.signers.clone(),
                 peers: self.peers().cloned(),
-                // A policy whose time is out is not put into force again, not even for a moment.
+                // A policy whose confirmation deadline has passed is never installed again, not even briefly.
                 policy: match &self.trial {
                     Some(trial) if trial.is_over(self.now) && good < trial.way_back.version() => {
                         Some(trial.way_back.clone())
@@ -97,7 +97,7 @@ impl Machine {
                 self.look_after(status, false, now);
             }
             Outcome::SignersSet(Err(fault)) => {
-                // It is tried again at each look at the module.
+                // The signers are sent again after each poll, so log only a new error.
                 if self.faults.signers != fault.message {
                     tracing::error!(
                         fault = fault.message,
@@ -165,8 +165,8 @@ impl Machine {
         };
         self.report_due = true;
         actions.push(Action::Listen);
-        // A connected server has to hear which policy is in force, from a Hello; and sockets that were opened before
-        // this process had its ScID may be cut off by a policy.
+        // Reconnect: the server learns the active policy from a Hello, and a policy may cut off sockets that were
+        // opened before this process had the management ScID.
         if !matches!(self.link, Link::Down { .. }) {
             tracing::info!(relabelled, "reconnecting to the server");
             actions.push(Action::Disconnect);
@@ -188,7 +188,7 @@ impl Machine {
                 self.look_after(status, false, now);
                 self.faults.policy.clear();
                 self.report_due = true;
-                // What is stored already was only put back into a kernel that had lost it.
+                // A policy that is already stored was only reinstalled in a kernel that had lost it.
                 if self
                     .good
                     .as_ref()
@@ -209,7 +209,7 @@ impl Machine {
                 {
                     trial.retry = Some(now + self.timing.poll);
                 }
-                // Perhaps it does so because it was loaded anew and knows nothing yet.
+                // The module may have refused because it was reloaded and is not configured yet.
                 self.poll_wanted = true;
             }
         }
@@ -226,16 +226,16 @@ impl Machine {
         {
             self.report_due = true;
         }
-        // Until it takes them, it believes those who were revoked.
+        // Until the module has the newest signers, it still trusts revoked ones.
         self.signers_wanted |= configured && status.signers_version < self.signers.version();
-        // A module that refuses what is known here is not asked again and again.
+        // A module that has refused the stored configuration or policy is not set up again at every poll.
         let forgot = !configured || (status.policy_version == 0 && known > 0);
         let refuses = !self.faults.kernel.is_empty() || !self.faults.policy.is_empty();
         self.look_after(status, forgot && !refuses, now);
     }
 
-    /// Takes a module's status as the newest. One that is not the module that was brought up, or that has forgotten
-    /// what it was told, is brought up.
+    /// Records the module's newest status. If the module was reloaded or has lost its configuration, it is set up
+    /// again.
     fn look_after(&mut self, status: Status, forgot: bool, now: Instant) {
         let anew = self
             .status()
@@ -251,7 +251,7 @@ impl Machine {
         }
     }
 
-    /// After a fault: whether the module itself is gone.
+    /// Marks the module as absent if the error shows that it is gone.
     fn look_at(&mut self, fault: &OperationError, now: Instant) {
         if fault.gone {
             self.lost_module(fault, now);

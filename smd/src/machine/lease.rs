@@ -10,17 +10,17 @@ use crate::time::Now;
 /// The remaining time of the lease.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Lease {
-    /// A server is connected, or the others are believed for good.
+    /// A server is connected, or the other nodes are trusted without a time limit.
     #[default]
     Held,
-    /// Until this moment, since the machine was started.
+    /// The lease expires at this time since boot.
     Until(Duration),
-    /// It has run out.
+    /// The lease has expired.
     Over,
 }
 
 impl Lease {
-    /// Takes in whether a server is connected, and how long the others are believed without one; zero: for good.
+    /// Updates the lease. `length` is how long the other nodes are trusted without a server; zero means no limit.
     pub fn note(&mut self, connected: bool, length: Duration, now: Now) {
         *self = match *self {
             _ if connected || length.is_zero() => Self::Held,
@@ -29,7 +29,7 @@ impl Lease {
         };
     }
 
-    /// Whether it runs out now. True once.
+    /// Whether the lease expires now. Returns true only once for each expiry.
     pub fn runs_out(&mut self, now: Now) -> bool {
         let over = matches!(*self, Self::Until(end) if now.since_boot >= end);
         if over {
@@ -38,7 +38,7 @@ impl Lease {
         over
     }
 
-    /// How long it still lasts; none if nothing ends it as things are.
+    /// The remaining time of the lease; `None` if it is not counting down.
     pub fn left(&self, now: Now) -> Option<Duration> {
         match self {
             Self::Held => None,
@@ -47,7 +47,7 @@ impl Lease {
         }
     }
 
-    /// When to look at it again.
+    /// When the lease expires, if it is counting down.
     pub fn next(&self, now: Now) -> Option<Instant> {
         match self {
             Self::Until(_) => now.at.checked_add(self.left(now)?),

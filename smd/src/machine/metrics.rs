@@ -6,7 +6,7 @@ use super::{Machine, is_enforcing};
 use crate::metrics::{KernelCounter, Metrics};
 
 impl Metrics {
-    /// Shows the manager's state.
+    /// Updates the metrics from the state machine.
     pub fn show(&self, machine: &Machine) {
         self.connected.set(machine.is_connected().into());
         self.queued.set(signed(machine.queued_events() as u64));

@@ -14,7 +14,7 @@ use crate::store::pending::StateFile;
 /// A large map is written at most this often, unless a node leaves it or its [`essentials`] change.
 const STORE_DELAY: Duration = Duration::from_secs(5);
 
-/// The phase and the key epochs, which a restart must never take back.
+/// The phase and the key epochs, which a restart must never revert.
 fn essentials(peers: &Peers) -> (Phase, Vec<(u32, bool)>) {
     let epochs = peers.keys.iter().map(|keys| (keys.epoch, keys.active));
     (peers.map.phase, epochs.collect())
@@ -53,7 +53,7 @@ impl Machine {
         self.peers_pending.get_or_insert(self.now.at);
     }
 
-    /// Records that the module has taken some peers. They are the newest, unless others are waiting.
+    /// Records that the module has loaded peers. They are the newest, unless others are waiting.
     pub(super) fn peers_loaded(&mut self) {
         if let Some(since) = self.peers_pending.take_if(|_| !self.peers_wanted) {
             self.peers_took = self.now.at.saturating_duration_since(since);
@@ -74,12 +74,14 @@ impl Machine {
         }
     }
 
-    /// What other managers pass on counts where no server is connected, and if it is newer than the node map.
+    /// Applies revocations from another manager, if no server has sent the node map on a live connection and they are
+    /// newer than the map.
     pub(super) fn revoked(&mut self, revocations: v1::Revocations, actions: &mut Vec<Action>) {
         let version = revocations.node_map_version;
         let mapped = self.peers.stored.map.as_ref().map_or(0, |map| map.version);
         let held = self.revocations().map_or(0, |held| held.node_map_version);
-        // Not by what is held: a list from before a backup was restored would shut out all later ones.
+        // Compare with the map's version, not the held list's: a list from before a backup was restored would block all
+        // later lists.
         if self.is_informed() || version <= mapped {
             return;
         }
@@ -101,7 +103,7 @@ impl Machine {
         }
     }
 
-    /// No server has answered for so long that any of the other nodes may have been expelled.
+    /// Stops trusting all other nodes. No server has answered for so long that any of them may have been removed.
     pub(super) fn believe_nobody(&mut self, length: Duration, actions: &mut Vec<Action>) {
         let own = self.identity.node.snid;
         if let Some(alone) = self.peers.stored.without(|snid| snid != own) {

@@ -11,8 +11,9 @@ use super::Machine;
 use super::events::Action;
 use crate::store::pending::StateFile;
 
-/// How far the version of a policy may be above the newest that is known here: no policy could follow the highest one that
-/// there is. Servers allow far less; this is for when one does not. A node without any policy takes that of its cluster.
+/// How far a policy's version may exceed the newest known one. Without a limit, a policy with the highest possible version
+/// could never be replaced. Servers allow far less; this guards against one that does not. A node without a policy accepts
+/// any version.
 const MOST_AHEAD: u64 = 1 << 32;
 
 impl Machine {
@@ -20,7 +21,7 @@ impl Machine {
         policy::verify(bundle, &self.signers, self.identity.node.cluster)
     }
 
-    /// What is on the disk was believed when it came there. Who signed it may be no signer any more.
+    /// Verifies a stored policy. It was trusted when it was stored, so its signer may have been revoked since.
     pub(super) fn verify_stored(
         &self,
         bundle: v1::PolicyBundle,
@@ -36,7 +37,7 @@ impl Machine {
         }
     }
 
-    /// What a relay does wrong is no fault of the policy: the server is asked for it.
+    /// Handles the relay's answer. A relay's failure does not reject the policy: it is requested from the server instead.
     pub(super) fn fetched(
         &mut self,
         version: u64,
@@ -47,8 +48,8 @@ impl Machine {
             return;
         };
         let why = match fetched.map(|bundle| self.verify(bundle)) {
-            // Signers may have signed another one of this version, which was never applied; and a signature can be added to
-            // so that the kernel alone refuses it.
+            // The signature must be the announced one. Signers may have signed another policy of this version that was never
+            // applied, and a signature can be extended so that only the kernel refuses it.
             Ok(Ok(policy))
                 if policy.version() == version
                     && announced.signature == policy.bundle().signature =>
@@ -79,7 +80,7 @@ impl Machine {
 
     pub(super) fn offered_delta(&mut self, delta: &v1::PolicyDelta, actions: &mut Vec<Action>) {
         let lacks = self.lacks(delta.version);
-        // One that is not needed is not missed if its base is gone.
+        // A delta that is not needed is not applied, so a missing base is not reported for it.
         if (lacks || self.rises(delta.version))
             && let Some(policy) = self.made(delta, delta.version)
         {
@@ -90,22 +91,22 @@ impl Machine {
         }
     }
 
-    /// Whether the kernel enforces this policy and only that: the manager ended before it was on the disk.
+    /// Whether the kernel enforces this version but the manager lacks it, because it stopped before storing the policy.
     fn lacks(&self, version: u64) -> bool {
         let in_force = self.status().map(|status| status.policy_version);
         let good = self.good.as_ref().map_or(0, |policy| policy.version());
         in_force == Some(version) && good < version
     }
 
-    /// Keeps the policy that the kernel enforces.
+    /// Stores the policy that the kernel already enforces.
     fn keep(&mut self, policy: Arc<VerifiedPolicy>, actions: &mut Vec<Action>) {
         self.good = Some(policy);
         self.store(StateFile::Policy, actions);
         self.report_due = true;
     }
 
-    /// The policy from which a server is to go on: the one in force, or the one before if the disk lacks that and no way back
-    /// from it is there.
+    /// The policy version to report to a server as the base for updates: the active one, or the last stored one if the disk
+    /// has neither the active policy nor a rollback policy.
     pub(super) fn known_version(&self) -> u64 {
         let in_force = self.status().map_or(0, |status| status.policy_version);
         match &self.good {
@@ -114,8 +115,8 @@ impl Machine {
         }
     }
 
-    /// The policy that comes of a delta, if it is believed. If not, or if there is no such base here, that is no fault of
-    /// the policy: the server is asked for the whole of what it sent as this version.
+    /// Applies a delta and verifies the result. A failure or a missing base does not reject the policy: the full policy of
+    /// version `sent` is requested from the server instead.
     pub(super) fn made(
         &mut self,
         delta: &v1::PolicyDelta,
@@ -145,7 +146,7 @@ impl Machine {
         }
     }
 
-    /// The policy of a version, if the manager has it in whatever role.
+    /// The policy of a version, if the manager has it in any role: stored, waiting, being installed or for a rollback.
     fn held(&self, version: u64) -> Option<&VerifiedPolicy> {
         let roles = [&self.good, &self.wanted_policy, &self.installing];
         let ways_back = self.trial.iter().map(|trial| &trial.way_back);
@@ -156,15 +157,15 @@ impl Machine {
             .map(|policy| &**policy)
     }
 
-    /// A believed policy, if it is to be handed to the kernel; otherwise it is said why not.
+    /// Returns a verified policy if it should be installed; otherwise reports why not.
     pub(super) fn admit(&mut self, policy: Arc<VerifiedPolicy>) -> Option<Arc<VerifiedPolicy>> {
         self.rises(policy.version()).then_some(policy)
     }
 
-    /// Whether a policy of this version is to be handed to the kernel; otherwise it is said why not.
+    /// Whether a policy of this version should be installed; otherwise reports why not.
     pub(super) fn rises(&mut self, version: u64) -> bool {
         let Some(status) = self.status() else {
-            // The fault of the kernel is told in any case.
+            // The report already includes the error that the module is unavailable.
             self.refused_policy_version = version;
             self.report_due = true;
             return false;
@@ -192,7 +193,7 @@ impl Machine {
                 ),
             );
         } else if version == underway {
-            // Told twice; the server only needs to hear again what is in force.
+            // A duplicate: the server only needs another report of the active policy.
             self.report_due = true;
         } else {
             return true;
@@ -220,7 +221,7 @@ impl Machine {
         for change in changes {
             match signers.change(self.identity.node.cluster, change) {
                 Ok(()) => {}
-                // Told twice.
+                // A duplicate of a change that was already applied.
                 Err(SignersError::NotNext { found, newest }) if found <= newest => {}
                 Err(fault) => {
                     tracing::error!(%fault, "signer change rejected; keeping the current signers");

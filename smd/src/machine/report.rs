@@ -9,7 +9,7 @@ use crate::peers::Taken;
 use crate::scan::Scanned;
 
 impl Machine {
-    /// What would be told to a server now.
+    /// The node's current state, as it is reported to a server.
     pub fn report(&self) -> v1::State {
         let status = self.status();
         let Faults {

@@ -11,7 +11,7 @@ use crate::store::pending::StateFile;
 use crate::store::rollback::{PendingRollback, StoredRollback};
 
 impl Machine {
-    /// A way back is on the disk. It counts unless something newer is there.
+    /// Restores the stored rollback policy at startup, unless the stored policy has superseded it.
     pub(super) fn found(&mut self, stored: StoredRollback) {
         let deadline = PendingRollback::deadline(&stored, &self.boot, self.now);
         let version = stored.version;
@@ -43,11 +43,11 @@ impl Machine {
         });
     }
 
-    /// A policy that has to be confirmed.
+    /// Handles a policy that requires confirmation, sent whole or as deltas.
     pub(super) fn on_trial(&mut self, told: v1::Trial, actions: &mut Vec<Action>) {
         if let [policy, way_back] = told.deltas.as_slice() {
             let version = policy.version;
-            // Told twice, it is not missed if its base is gone.
+            // A duplicate is not applied again, so a missing base is not reported for it.
             let known = self.trial.as_ref().is_some_and(|t| t.version == version);
             if (!known || self.rises(version))
                 && let Some(policy) = self.made(policy, version)
@@ -76,7 +76,7 @@ impl Machine {
         self.try_out(policy, way_back, told.left_ms, actions);
     }
 
-    /// A believed policy that has to be confirmed, and what should be the way back from it.
+    /// Checks that a verified rollback policy matches its unconfirmed policy, and starts storing it.
     fn try_out(
         &mut self,
         policy: Arc<VerifiedPolicy>,
@@ -93,7 +93,7 @@ impl Machine {
             );
         }
         let mut trial = PendingRollback::new(version, way_back, left_ms, self.now);
-        // Told twice, the time is not longer for it.
+        // Receiving the same policy again does not extend its deadline.
         let known = self
             .trial
             .iter()
@@ -104,7 +104,7 @@ impl Machine {
         let in_force = self.status().map(|status| status.policy_version);
         let policy = match self.admit(policy) {
             Some(policy) => Some(policy),
-            // Only the way back was lacking.
+            // The kernel already has the policy, and only the rollback policy was missing.
             None if in_force == Some(version) && self.trial.is_none() => None,
             None => return,
         };
@@ -127,16 +127,16 @@ impl Machine {
             "the policy requires confirmation; without it, this node rolls back automatically"
         );
         self.trial = Some(trial);
-        // It has replaced the former one.
+        // The new rollback policy has overwritten the obsolete one on disk, so nothing is left to delete.
         self.forget_trial = false;
-        // What has come meanwhile is newer.
+        // A policy that has arrived meanwhile takes precedence if it is newer.
         let wanted = self.wanted_policy.as_ref().map_or(0, |p| p.version());
         if let Some(policy) = policy.filter(|policy| policy.version() > wanted) {
             self.wanted_policy = Some(policy);
         }
     }
 
-    /// The kernel has a policy of this version: whether the way back is taken, or not needed any more.
+    /// Ends the pending rollback if the kernel's policy `version` is the rollback policy's or a later one.
     pub(super) fn settle_trial(&mut self, version: u64, actions: &mut Vec<Action>) {
         let Some(trial) = self
             .trial
@@ -146,15 +146,15 @@ impl Machine {
         };
         let good = self.good.as_ref().map_or(0, |policy| policy.version());
         if good < trial.way_back.version() {
-            // The disk may lack what the kernel has, if the manager was killed in between. Then the next start is to
-            // find the way back, and not the policy that was on trial.
+            // If the manager was killed before storing the kernel's policy, the disk lacks it. The next start must then find
+            // the rollback policy, and not the unconfirmed one.
             self.good = Some(trial.way_back);
             self.store(StateFile::Policy, actions);
         }
         self.forget_trial = true;
     }
 
-    /// If the time to confirm the policy is out, the way back is wanted, unless something newer is.
+    /// After the confirmation deadline, queues the rollback policy for installation, unless a newer policy is queued.
     pub(super) fn go_back(&mut self) {
         let Some(trial) = self.trial.as_ref().filter(|trial| trial.is_due(self.now)) else {
             return;

@@ -9,8 +9,8 @@ use super::{Link, Machine};
 use crate::store::pending::StateFile;
 
 impl Machine {
-    /// Connects when it is time to. Not before the kernel was looked after: the node is protected first, and the
-    /// management's sockets have its ScID from their first packet.
+    /// Connects when the backoff has ended, but not before the first attempt to set up the module: the node is protected
+    /// first, and the manager's sockets have the management ScID from their first packet.
     pub(super) fn connect(&mut self, now: Instant, actions: &mut Vec<Action>) {
         if let Link::Down { retry } = self.link
             && self.ready
@@ -39,10 +39,10 @@ impl Machine {
                     .map_or(0, |trial| trial.way_back.version()),
                 signers_version: self.signers.version(),
                 takes_deltas: true,
-                // The driver knows.
+                // The driver fills in these two fields.
                 has_relay: false,
                 image_format: 0,
-                // The connection handles these.
+                // The connection and the driver implement these features.
                 inspects: true,
                 takes_trust_domains: true,
                 answers_heartbeats: true,
@@ -60,7 +60,7 @@ impl Machine {
         self.informed = false;
         self.accepts_reports = false;
         self.report_due = true;
-        // It is told the policy in force, and sends what is due from there.
+        // The Hello has reported the active policy, and the server sends what is needed from there.
         self.unusable = None;
         self.announced = None;
         self.queue.connected();
@@ -87,19 +87,19 @@ impl Machine {
         self.link = Link::Down { retry: self.now.at };
     }
 
-    /// How long to wait after so many attempts in vain.
+    /// The backoff after this many failed attempts.
     pub(super) fn pause(&mut self, attempts: u32) -> Duration {
         let pause = self
             .timing
             .reconnect_first
             .saturating_mul(1 << attempts.min(16))
             .min(self.timing.reconnect_longest);
-        // Half of it at random, so that managers that lost their server together do not come back together.
+        // Up to half of the pause is jitter, so that managers that lost their server together do not reconnect together.
         pause.mul_f64(0.5 + self.random.f64() / 2.0)
     }
 
     pub(super) fn received(&mut self, message: ToManager, actions: &mut Vec<Action>) {
-        // A server that says something is a server: the next loss is a first one.
+        // Any message shows that the server works, so the backoff is reset.
         self.attempts = 0;
         self.informed |= matches!(
             message.body,
@@ -123,7 +123,7 @@ impl Machine {
             Some(to_manager::Body::Trial(trial)) => self.on_trial(trial, actions),
             Some(to_manager::Body::Signers(told)) => self.told_of_signers(told.changes, actions),
             Some(to_manager::Body::Peers(update)) => self.peers_received(update, actions),
-            // From a server of an earlier release, as are keys by themselves.
+            // Only servers of earlier releases send the node map and the keys as separate messages.
             Some(to_manager::Body::Nodes(map)) => {
                 self.accepts_reports = map.network.is_some();
                 let mut told = self.peers.stored.clone();
@@ -150,7 +150,7 @@ impl Machine {
                     self.store(StateFile::Peers, actions);
                 }
             }
-            // It is known, is the renewal's or the link's, or a kind of message that a newer server knows.
+            // The driver or the connection handles these messages. `None` is a kind that only a newer server knows.
             Some(
                 to_manager::Body::Roots(_)
                 | to_manager::Body::Heartbeat(_)
@@ -164,13 +164,14 @@ impl Machine {
         }
     }
 
-    /// Whether a server is connected and there is something to tell it.
+    /// Whether a server is connected and there is a message to send to it.
     pub fn has_outgoing(&self) -> bool {
         matches!(self.link, Link::Up)
             && (self.report_due || self.unusable.is_some() || self.queue.has_next())
     }
 
-    /// The next message to the server. The newest report goes first, then what is missed, then alarms, then the other events.
+    /// The next message to the server: the state report first, then a request for a full policy, then alarms, then other
+    /// events.
     pub fn next_outgoing(&mut self) -> Option<FromManager> {
         if !matches!(self.link, Link::Up) {
             return None;

@@ -51,7 +51,7 @@ impl Machine {
         }
     }
 
-    /// Has something stored as it is now.
+    /// Requests a write of the current contents of a state file.
     pub(super) fn store(&mut self, kept: StateFile, actions: &mut Vec<Action>) {
         let action = match kept {
             StateFile::Policy => self.good.clone().map(Action::StorePolicy),

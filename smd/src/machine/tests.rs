@@ -83,7 +83,7 @@ fn policy(bundle: v1::PolicyBundle) -> Event {
     })
 }
 
-/// What the server sends to one that has `base`.
+/// The delta that a server sends to a node that has `base`.
 fn delta(base: &v1::PolicyBundle, new: &v1::PolicyBundle) -> v1::PolicyDelta {
     dsi_bundle::delta::make(base.into(), new.into()).unwrap()
 }
@@ -94,7 +94,7 @@ fn policy_delta(delta: v1::PolicyDelta) -> Event {
     })
 }
 
-/// A machine with a world around it that does what the machine says.
+/// A state machine with a simulated kernel and disk, which execute its actions.
 struct World {
     machine: Machine,
     signer: Signer,
@@ -110,13 +110,13 @@ struct World {
     disk_full: bool,
     /// Whether the disk has the policy that was stored last.
     policy_stored: bool,
-    /// How often something was to be stored.
+    /// The number of attempted writes.
     writes: usize,
-    /// Policies that the kernel may have only with a way back on the disk.
+    /// The policy versions that the kernel may have only while a rollback policy is on disk.
     trials: BTreeSet<u64>,
     disk_peers: u64,
     disk_told: StoredPeers,
-    /// What the kernel was told of the others last.
+    /// The peers that were last loaded into the kernel.
     peers: Option<Arc<Peers>>,
     connects: Vec<v1::Hello>,
     disconnects: usize,
@@ -158,7 +158,7 @@ impl World {
         }
     }
 
-    /// The moment, of a machine that was started when the world began.
+    /// The current time, on a host that booted when the world was created.
     fn moment(&self) -> Now {
         Now {
             at: self.now,
@@ -166,7 +166,7 @@ impl World {
         }
     }
 
-    /// The manager is killed and started again: what it has is what is on the disk.
+    /// Kills and restarts the manager, which keeps only what is on disk.
     fn restart(&mut self) {
         self.operation = None;
         self.policy_stored = true;
@@ -179,14 +179,14 @@ impl World {
         });
     }
 
-    /// So is the machine.
+    /// Reboots the host: the module is fresh, and the manager restarts.
     fn reboot(&mut self) {
         self.boot += 1;
         self.kernel = Some(fresh_module());
         self.restart();
     }
 
-    /// A policy that has to be confirmed, with its way back.
+    /// A policy that requires confirmation, with its rollback policy.
     fn trial(&mut self, version: u64, left: Duration) -> v1::Trial {
         self.trials.insert(version);
         v1::Trial {
@@ -202,7 +202,7 @@ impl World {
         self.tell(on_trial(trial));
     }
 
-    /// Lets time pass, with every tick that is in it.
+    /// Advances the time, and delivers every tick that falls due.
     fn pass(&mut self, time: Duration) {
         let end = self.now + time;
         self.settle();
@@ -319,7 +319,7 @@ impl World {
         }
     }
 
-    /// The kernel gets a policy.
+    /// Records that the kernel has installed a policy, and checks that any rollback policy was stored first.
     fn install(&mut self, version: u64) {
         let trial = self.disk_trial.as_ref();
         assert!(
@@ -329,14 +329,14 @@ impl World {
         self.installed.push(version);
     }
 
-    /// The kernel does what it was told, and the manager is killed before it hears of it.
+    /// Runs the pending kernel operation, and restarts the manager before it gets the outcome.
     fn execute_and_restart(&mut self) {
         let operation = self.operation.take().expect("something is under way");
         self.operate(operation);
         self.restart();
     }
 
-    /// Lets the kernel finish what it does, and all that follows from it.
+    /// Runs the pending kernel operation, and all those that follow from it.
     fn settle(&mut self) {
         while let Some(operation) = self.operation.take() {
             let outcome = self.operate(operation);
@@ -453,7 +453,7 @@ impl World {
         last
     }
 
-    /// The version that the server is asked for again, whole, and the last report.
+    /// The policy version that the manager requests in full, and its last report.
     fn missed(&mut self) -> (Option<u64>, Option<v1::State>) {
         let (mut missed, mut last) = (None, None);
         while let Some(message) = self.machine.next_outgoing() {
@@ -479,7 +479,7 @@ impl World {
     }
 }
 
-/// Loads of any module so far.
+/// Counts module loads, to give each a unique instance.
 static LOADS: AtomicU64 = AtomicU64::new(1);
 
 fn fresh_module() -> Status {
@@ -506,7 +506,7 @@ fn fresh_module() -> Status {
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// A node with policy 3 in force, and 5 that waits for its confirmation.
+/// A node that has installed policy 3 and then policy 5, which awaits confirmation.
 fn waiting() -> World {
     let mut world = World::started();
     world.tell(policy(world.bundle(3)));

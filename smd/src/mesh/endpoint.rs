@@ -10,7 +10,7 @@ const TRIAL: Duration = Duration::from_secs(6);
 #[derive(Debug, Default)]
 pub(super) struct Endpoint {
     candidates: Vec<SocketAddr>,
-    /// The last one that WireGuard had, which it may have learned from the peer's packets.
+    /// The last endpoint that WireGuard had, which it may have learned from the peer's packets.
     last: Option<SocketAddr>,
     next: usize,
     changed: Option<Instant>,

@@ -23,7 +23,7 @@ pub(super) struct KeyPair {
     pub(super) public: Vec<u8>,
     #[prost(uint32, tag = "3")]
     generation: u32,
-    /// The epoch of the label keys in which it was created.
+    /// The epoch of the label keys in which this key was created.
     #[prost(uint32, tag = "4")]
     epoch: u32,
 }
@@ -100,7 +100,7 @@ impl Keys {
             self.stored.current = Some(next);
             self.save(&self.stored)?;
         } else if listed.is_none() && self.current().is_some() {
-            // The server has revoked it, as a quarantine does.
+            // The server has revoked the key, as a quarantine does.
             self.stored = Stored::default();
         }
         let is_valid = self

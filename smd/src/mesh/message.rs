@@ -32,7 +32,7 @@ pub(super) enum Reason {
 }
 
 impl Reason {
-    /// Whether probes have shown it.
+    /// Whether probes have shown this reason.
     pub(super) fn is_measured(self) -> bool {
         !matches!(self, Self::Earlier | Self::BehindNat)
     }
@@ -45,7 +45,7 @@ impl Reason {
             4 => Self::DroppedV4,
             5 => Self::DroppedV6,
             6 => Self::Stripped,
-            // Also the reasons of later releases.
+            // Reasons that only later releases know also count as `Earlier`.
             _ => Self::Earlier,
         })
     }
@@ -82,7 +82,7 @@ pub(super) struct Message {
     pub(super) index: u8,
     /// Why the sender needs the tunnel on this path.
     pub(super) need: Option<Reason>,
-    /// Set in an answer.
+    /// What the peer saw of the probe. Set only in an answer.
     pub(super) seen: Option<Seen>,
 }
 

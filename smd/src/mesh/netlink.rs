@@ -16,7 +16,7 @@ const DATAGRAM: usize = 32 << 10;
 pub(super) struct Channel {
     socket: Socket,
     sequence: u32,
-    /// Wiped, because WireGuard's replies hold the private key.
+    /// The receive buffer. It is wiped, because WireGuard's replies hold the private key.
     buffer: Zeroizing<Vec<u8>>,
 }
 

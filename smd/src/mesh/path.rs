@@ -58,7 +58,7 @@ pub(super) enum Verdict {
 pub(super) struct Setup {
     /// The node is a WireGuard peer.
     pub(super) peer: bool,
-    /// Its addresses are routed into the tunnel.
+    /// The peer's addresses are routed into the tunnel.
     pub(super) routed: bool,
     /// This end must keep a NAT mapping open.
     pub(super) keepalive: bool,

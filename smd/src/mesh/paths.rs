@@ -78,7 +78,7 @@ struct Entry {
     /// The nonce and start of recent rounds that timed out. A late answer only measures the round-trip time.
     timed_out: Vec<(u64, Instant)>,
     round_trip: Duration,
-    /// The start of its next round, as in [`Paths::queue`].
+    /// The start of the path's next round, as in [`Paths::queue`].
     due: Option<Instant>,
     /// Whether no probe has come from the peer yet.
     is_new: bool,
@@ -116,7 +116,7 @@ pub(super) struct Paths {
     logged: usize,
     checks: Vec<u64>,
     measuring: Vec<Measuring>,
-    /// The caller keeps it up to date.
+    /// The peers for which the module can label probes. The caller keeps this up to date.
     pub(super) labelling: Labelling,
     /// Set when a [`Setup`] or a state changes. The caller clears them.
     pub(super) setup_changed: bool,
@@ -356,7 +356,7 @@ impl Paths {
             .collect();
         entry.due = None;
         if probes.is_empty() {
-            // Only a new map or new settings can change that.
+            // Only a new map or new settings can give this path something to probe.
             return Vec::new();
         }
         entry.last_round = Some(now);

@@ -146,7 +146,7 @@ struct Session<'a> {
     idle: Option<Tunnel>,
     pass: JoinSet<(Tunnel, Outcome, Duration)>,
     pass_due: Option<Instant>,
-    /// Changed paths wait until then, so that long passes do not follow each other without a pause.
+    /// Changed paths wait until this time, so that long passes do not follow each other without a pause.
     rested: Instant,
     device: Option<NonZeroU32>,
     announced: Option<v1::Tunnel>,

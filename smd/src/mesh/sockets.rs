@@ -53,7 +53,7 @@ fn label_filter(ipv4: bool) -> Vec<SockFilter> {
 /// One socket for each address family, either inside or outside the tunnel.
 #[derive(Default)]
 pub(super) struct Sockets {
-    /// The port, and the tunnel device if they are inside it.
+    /// The sockets' port, and the tunnel device if they are inside the tunnel.
     bound: Option<(u16, Option<NonZeroU32>)>,
     ipv4: Option<UdpSocket>,
     ipv6: Option<UdpSocket>,
@@ -62,7 +62,7 @@ pub(super) struct Sockets {
 }
 
 impl Sockets {
-    /// Binds them again if the port or the device has changed. None closes them.
+    /// Binds the sockets again if the port or the device has changed. `None` closes them.
     pub(super) fn bind(&mut self, wanted: Option<(u16, Option<NonZeroU32>)>) -> io::Result<()> {
         if self.bound == wanted {
             return Ok(());
@@ -133,7 +133,7 @@ fn open(address: SocketAddr, device: Option<NonZeroU32>) -> io::Result<UdpSocket
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
     socket.set_nonblocking(true)?;
     socket.attach_filter(&label_filter(address.is_ipv4()))?;
-    // The default buffer only loses answers in large checks.
+    // A failure is ignored: the default buffer only loses answers in large checks.
     let _ = sockopt::set_socket_recv_buffer_size_force(&socket, RECEIVE_BUFFER);
     let _ = sockopt::set_socket_send_buffer_size_force(&socket, RECEIVE_BUFFER);
     if address.is_ipv4() {

@@ -62,9 +62,9 @@ struct Link {
     snid: u16,
     setup: Setup,
     key: Key,
-    /// Its addresses that have a route, each with that route's source address and MTU.
+    /// The peer's addresses that have a route, each with that route's source address and MTU.
     underlay: Vec<(IpAddr, IpAddr, u32)>,
-    /// The public address of its NAT.
+    /// The public address of the peer's NAT.
     seen_from: Option<IpAddr>,
 }
 
@@ -110,7 +110,7 @@ pub(super) struct Tunnel {
     removed: bool,
     /// Whether the module labels probes and accepts verified paths.
     pub(super) labels_probes: bool,
-    /// Identifies the load of the module that it was opened with.
+    /// Identifies the load of the module under which the tunnel was opened.
     pub(super) instance: u64,
 }
 
@@ -159,7 +159,7 @@ impl Tunnel {
         selects: impl Fn(&Setup) -> bool,
         verified: bool,
     ) -> Result<(), MeshError> {
-        // If such a node returns, its first packets have to wait for its path again.
+        // If a node that has left the map returns, its first packets have to wait for its path again.
         let nodes = &plan.peers.map.nodes;
         let gone =
             (self.verified.keys().copied()).filter(|it| !nodes.contains_key(&u32::from(*it)));

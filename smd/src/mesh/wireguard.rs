@@ -45,9 +45,9 @@ pub(super) type Key = [u8; 32];
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Peer {
     pub(super) prefixes: BTreeSet<IpNet>,
-    /// In a change, none keeps the current one.
+    /// The peer's endpoint. In a change, `None` keeps the current one.
     pub(super) endpoint: Option<SocketAddr>,
-    /// In seconds; 0: none.
+    /// The keepalive interval in seconds; 0 disables it.
     pub(super) keepalive: u16,
     pub(super) last_handshake: Option<SystemTime>,
 }

@@ -17,7 +17,7 @@ const MAX_EDIT: usize = 64;
 /// The stored peers, and the checked form of them.
 #[derive(Default)]
 pub(crate) struct Editor {
-    /// Its nodes are sorted by SnID.
+    /// The stored form of the peers. Its nodes are sorted by SnID.
     pub(crate) stored: StoredPeers,
     current: Option<Arc<Peers>>,
     /// The previous peers, and the edit that leads from them to the current ones.

@@ -10,14 +10,14 @@ use ipnet::IpNet;
 
 use super::PeersFault;
 
-/// Largest id of a node.
+/// The largest SnID.
 const MAX_SNID: u32 = 65_535;
 
 /// The node map. No address or network occurs twice, but a network may contain another node's address or network. The
 /// longest prefix then decides.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeMap {
-    /// Rises with each change.
+    /// The map's version, which rises with each change.
     pub version: u64,
     /// Every node, with its first [`ENTRY_ADDRESSES`] addresses.
     pub nodes: BTreeMap<u32, Vec<IpAddr>>,

@@ -123,7 +123,7 @@ fn run(mut command: Command, input: &str) -> io::Result<Output> {
     let mut child = command.spawn()?;
     let stdin = child.stdin.take();
     thread::scope(|scope| {
-        // If it stops reading, its exit status says why.
+        // If `nft` stops reading, its exit status says why.
         scope.spawn(move || stdin.map(|mut stdin| stdin.write_all(input.as_bytes())));
         child.wait_with_output()
     })

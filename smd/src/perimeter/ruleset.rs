@@ -28,7 +28,7 @@ meta nfproto ipv6 udp dport 546 accept";
 pub(super) struct Ruleset<'a> {
     /// Whether packets are dropped; otherwise they are only counted and logged.
     pub(super) enforcing: bool,
-    /// This node.
+    /// This node's SnID.
     pub(super) snid: u32,
     pub(super) map: Option<&'a NodeMap>,
     /// This node's private networks.

@@ -20,9 +20,9 @@ pub(super) enum Contained {
         zone: ScId,
         rule: u32,
     },
-    /// Only a workload with a unit or cgroup can select it.
+    /// No container selector matches, so only a workload with a unit or cgroup can select the process.
     Unselected(Option<Arc<Description>>),
-    /// Its zone is unknown, or the module will ask for it.
+    /// The container's zone is unknown, or the module will ask for it.
     Undecided,
 }
 

@@ -36,18 +36,18 @@ pub(super) struct Misplaced<'p> {
     pub zone: ScId,
     rule: u32,
     basis: Basis,
-    /// When the process started that was selected: this one, or the ancestor from which it inherits the zone.
+    /// The start time of the selected process: this one, or the ancestor from which it inherits the zone.
     selected_at: u64,
 }
 
 /// What selects a process for its zone.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Basis {
-    /// Its unit, cgroup or container.
+    /// The process's unit, cgroup or container.
     Unit,
-    /// Its user.
+    /// The process's user.
     User,
-    /// Nothing does, but the policy's author meant to: a workload has another name of its unit.
+    /// Nothing selects the process, but the policy's author meant to: a workload has another name of its unit.
     OtherName,
     /// The path of its program.
     Path,
@@ -60,7 +60,7 @@ enum Basis {
 pub(super) struct Unit<'p> {
     name: &'p str,
     container: Option<&'p Arc<Description>>,
-    /// Oldest first.
+    /// The unit's misplaced processes, oldest first.
     pub misplaced: Vec<Misplaced<'p>>,
     /// Some of its processes belong in `default`.
     is_partial: bool,
@@ -119,7 +119,7 @@ impl<'a> Selectors<'a> {
             let parent = wanted
                 .get(&process.parent)
                 .filter(|(parent, _)| unit_of(&parent.process.cgroup) == name);
-            // A parent that has just been moved may have forked it the moment before.
+            // A parent that has just been moved may have forked this process the moment before.
             let was_left = |parent: &Misplaced<'_>| {
                 process.zone == ScId::DEFAULT && parent.process.zone == parent.zone
             };
@@ -171,7 +171,8 @@ impl<'a> Selectors<'a> {
         };
         let is_target = process.zone != ScId::DEFAULT && self.targets.contains(&process.zone);
         if let Some(Contained::Selected { zone, rule, .. }) = contained {
-            // Otherwise it may have inherited its zone from its engine.
+            // The process has left its container's zone only if transitions lead to its current one. Otherwise it may have
+            // inherited that zone from its engine.
             let has_left = is_target && self.leads(*zone, process.zone);
             return (!has_left).then(|| place(*zone, *rule, Basis::Unit));
         }
@@ -257,7 +258,8 @@ impl<'a> Selectors<'a> {
 }
 
 impl Unit<'_> {
-    /// Why its processes must not be moved; none if they may. Processes that started after `since` did so under the policy.
+    /// Why the unit's processes must not be moved; `None` if they may. Processes that started after `since` did so under
+    /// the policy.
     pub fn obstacle(
         &self,
         unconfirmed: bool,
@@ -293,7 +295,7 @@ impl Unit<'_> {
         }))
     }
 
-    /// Its entry in a report; none if no process is misplaced any more.
+    /// The unit's entry in a report; `None` if no process is misplaced any more.
     pub fn report(&self, cause: UnconfinedCause) -> Option<UnconfinedUnit> {
         let oldest = self.misplaced.first()?;
         Some(UnconfinedUnit {

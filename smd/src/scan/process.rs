@@ -8,7 +8,7 @@ use crate::containers::Membership;
 /// Why the processes cannot be inspected.
 #[derive(Debug, thiserror::Error)]
 pub enum ScanError {
-    /// The module does not report their zones.
+    /// The module does not report the processes' zones.
     #[error(transparent)]
     Module(#[from] NetlinkError),
     /// `/proc` cannot be read.
@@ -19,19 +19,19 @@ pub enum ScanError {
 /// A running process.
 #[derive(Clone, Debug)]
 pub struct Process {
-    /// Its id.
+    /// The process ID.
     pub pid: u32,
-    /// Its parent's id.
+    /// The parent's process ID.
     pub parent: u32,
-    /// When it started, in clock ticks since boot.
+    /// When the process started, in clock ticks since boot.
     pub started: u64,
-    /// Its short name, which it can choose.
+    /// The process's short name, which it can choose.
     pub comm: String,
     /// Path of its cgroup in the unified hierarchy.
     pub cgroup: String,
-    /// Its real uid.
+    /// The process's real UID.
     pub user: u32,
-    /// Its current zone.
+    /// The process's current zone.
     pub zone: ScId,
     /// Whether a debugger is attached.
     pub traced: bool,

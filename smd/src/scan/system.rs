@@ -34,7 +34,7 @@ impl Processes for ProcFs {
         for entry in process::all_processes()? {
             processes.extend(unless_gone(entry.and_then(|it| read(&it)))?.flatten());
         }
-        // After the list, so that no process in it is too young to have been dumped.
+        // Read the zones after the process list, so that the module's dump covers every process in the list.
         let tasks = self.0.task_list()?.into_iter();
         let zones: HashMap<_, _> = tasks.map(|task| (task.pid, ScId(task.scid))).collect();
         processes.retain_mut(|process| {
@@ -140,7 +140,7 @@ fn read(process: &process::Process) -> ProcResult<Option<Process>> {
     }
     match process.exe() {
         Ok(exe) if is_launcher(exe.as_os_str().as_bytes(), &stat.comm) => return Ok(None),
-        // Another security module may hide it. The process can still be selected by unit or user.
+        // Another security module may hide the executable. The process can still be selected by unit or user.
         Ok(_) | Err(ProcError::PermissionDenied(_)) => {}
         Err(error) => return Err(error),
     }
@@ -215,7 +215,7 @@ fn runs(process: &Process, file: &File) -> bool {
     let is_wanted = |it: fs::Metadata| (it.dev(), it.ino()) == (wanted.dev(), wanted.ino());
     let exe = entry(process.pid, "exe");
     let handle = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
-    // After a package upgrade it runs the file that used to have this path.
+    // After a package upgrade, the process runs the file that used to have this path.
     let was_replaced = || target(&exe).strip_suffix(DELETED) == Some(&target(&handle));
     if fs::metadata(&exe).is_ok_and(is_wanted) || was_replaced() {
         return true;
@@ -300,7 +300,7 @@ mod tests {
 
     impl Drop for Shell {
         fn drop(&mut self) {
-            // This closes its standard input.
+            // Waiting closes the shell's standard input, which ends it.
             let _ = self.0.wait();
         }
     }

@@ -35,9 +35,9 @@ pub(crate) type OpenProcesses =
 /// The result of a scan.
 #[derive(Debug, Default)]
 pub struct Scanned {
-    /// What the server is sent.
+    /// The report for the server.
     pub report: ProcessScan,
-    /// One for each unit that the scan before did not report.
+    /// An alarm for each unit that the previous scan did not report.
     pub alarms: Vec<AuditEvent>,
     /// Processes that were moved into their zones.
     pub adopted: u64,
@@ -46,7 +46,7 @@ pub struct Scanned {
 /// The policy and the module instance that a scan checks processes against.
 #[derive(Clone)]
 pub(crate) struct ScanTarget {
-    /// The policy in force.
+    /// The active policy.
     pub policy: Arc<VerifiedPolicy>,
     /// Identifies the load of the module that enforces it.
     pub instance: u64,

@@ -23,24 +23,24 @@ use crate::peers::StoredPeers;
 use crate::store::rollback::StoredRollback;
 use crate::store::selectors::Selector;
 
-/// Who the node is; written last when it joins, so that its presence means that all else is there.
+/// The node's description. A join writes it last, so its presence means that the other files exist.
 const NODE: &str = "node.json";
 const CA: &str = "ca.pem";
-/// The certificate, for people, and for managers of earlier releases, which keep it here alone.
+/// A copy of the certificate, for administrators and for earlier releases, which store it only here.
 const CERTIFICATE: &str = "node.pem";
-/// The private key, and its certificate behind it: at no moment is one there without the other.
+/// The private key followed by its certificate, in one file so that both are replaced atomically.
 const KEY: &str = "node.key";
-/// The same of its secondary CA.
+/// The key and certificate of the node's secondary CA.
 const SECONDARY: &str = "secondary.key";
-/// The key of its CAs for the zones' identities, followed by their certificates.
+/// The key of the node's CAs for the zones' identities, followed by their certificates.
 const ZONE_CAS: &str = "zones.key";
 /// The zones' roots, CRLs and token keys.
 const TRUST_DOMAINS: &str = "trust-domains.bin";
-/// The key of a node that is about to join, behind a line that says with which token.
+/// The key of a node that is about to join, after a line that identifies the join token.
 const JOINING: &str = "joining.key";
 const ANCHOR: &str = "anchor.der";
 const POLICY: &str = "policy.bin";
-/// What selects processes for the zones of that policy, for the boot guard.
+/// The selectors of the stored policy, for the boot guard.
 const SELECTORS: &str = "selectors.json";
 const PEERS: &str = "peers.bin";
 const AUDIT: &str = "audit.bin";
@@ -75,25 +75,25 @@ pub enum PersistError {
     /// The description is damaged.
     #[error("{}: {source}; remove the directory and join again", path.display())]
     Description {
-        /// Which file.
+        /// The damaged file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The JSON parser's error.
         source: serde_json::Error,
     },
     /// A certificate or key is damaged.
     #[error("{}: {source}; remove the directory and join again", path.display())]
     Credential {
-        /// Which file.
+        /// The file with the certificate or key.
         path: PathBuf,
-        /// What is wrong with it.
+        /// Why the certificate or key cannot be parsed.
         source: PkiError,
     },
     /// Stored state is damaged.
     #[error("{}: the file is corrupt: {source}", path.display())]
     Damaged {
-        /// Which file.
+        /// The damaged state file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The protobuf decoder's error.
         source: prost::DecodeError,
     },
 }
@@ -101,22 +101,22 @@ pub enum PersistError {
 /// The node's name, SnID, cluster and addresses: the contents of `node.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeDescription {
-    /// Its name.
+    /// The node's name, from its join token.
     pub name: String,
-    /// Its id.
+    /// The node's ID in the cluster.
     pub snid: u32,
-    /// Its cluster.
+    /// The UUID of the node's cluster.
     pub cluster: Uuid,
-    /// Where the cluster's servers answer.
+    /// The addresses of the cluster's servers.
     pub servers: Vec<ServerAddress>,
-    /// Its own addresses, as it has told them.
+    /// The addresses with which the node joined.
     pub addresses: Vec<std::net::IpAddr>,
 }
 
 /// The description of an enrolled node, and its trust anchor for policies.
 #[derive(Clone, Debug)]
 pub struct Identity {
-    /// Who it is.
+    /// The node's name, SnID, cluster and addresses.
     pub node: NodeDescription,
     /// The policy signers' anchor, DER.
     pub anchor_der: Vec<u8>,
@@ -132,7 +132,7 @@ impl Directory {
         Self(path.to_owned())
     }
 
-    /// Where it is.
+    /// The directory's path.
     pub fn path(&self) -> &Path {
         &self.0
     }
@@ -159,7 +159,7 @@ impl Directory {
         self.0.join(NODE).exists()
     }
 
-    /// Keeps everything about a node that has joined.
+    /// Stores the identity and credentials of a node that has joined.
     pub fn save_identity(
         &self,
         identity: &Identity,
@@ -176,31 +176,31 @@ impl Directory {
             }
         }
         self.save_node(&identity.node)?;
-        // Left over, it does no harm.
+        // A failure is ignored, because a leftover joining key does no harm.
         let _ = files::remove(&self.0.join(JOINING));
         Ok(())
     }
 
-    /// Keeps the key with which the node is about to join. `token` tells one token from another, and is no secret.
+    /// Stores the key with which the node is about to join. `token` identifies the join token, and is not secret.
     pub fn save_joining(&self, token: &str, key: &PrivateKey) -> Result<(), FileError> {
         files::create_private_directory(&self.0)?;
         let text = Zeroizing::new([token, "\n", &key.to_pem()].concat());
         secrets::write(&self.0.join(JOINING), text.as_bytes())
     }
 
-    /// The key of an attempt with this token that was broken off.
+    /// The key of an interrupted attempt to join with this token.
     pub fn joining(&self, token: &str) -> Option<PrivateKey> {
         let text = secrets::read(&self.0.join(JOINING), MAX_SMALL).ok()?;
         PrivateKey::from_pem(text.strip_prefix(token.as_bytes())?).ok()
     }
 
-    /// Keeps the node's secondary CA.
+    /// Stores the node's secondary CA.
     pub fn save_secondary(&self, ca: &Authority) -> Result<(), FileError> {
         let both = ca.key().to_pem_with(ca.certificate_der());
         secrets::write(&self.0.join(SECONDARY), both.as_bytes())
     }
 
-    /// The node's secondary CA; it may have ended.
+    /// The node's secondary CA, which may have expired.
     pub fn secondary(&self) -> Result<Authority, PersistError> {
         let path = self.0.join(SECONDARY);
         let pem = secrets::read(&path, MAX_SMALL)?;
@@ -246,7 +246,7 @@ impl Directory {
         self.load(TRUST_DOMAINS, MAX_IDENTITIES)
     }
 
-    /// Keeps the cluster's roots.
+    /// Stores the cluster's root certificates.
     pub fn save_roots(&self, ca_der: &[u8]) -> Result<(), FileError> {
         files::write_public(
             &self.0.join(CA),
@@ -254,13 +254,13 @@ impl Directory {
         )
     }
 
-    /// Keeps a certificate of the node with its key, instead of those that it had.
+    /// Stores the node's certificate and key, replacing the previous ones.
     pub fn save_credentials(&self, credentials: &ClientCredentials) -> Result<(), FileError> {
         if let Some(own) = &credentials.own {
             let certificate = dsi_pki::certificate_pem(&own.certificate_der);
             let both = own.key.to_pem_with(&own.certificate_der);
             secrets::write(&self.0.join(KEY), both.as_bytes())?;
-            // What counts is there.
+            // A failure is ignored, because the key file already holds the certificate.
             let _ = files::write_public(&self.0.join(CERTIFICATE), certificate.as_bytes());
         }
         Ok(())
@@ -273,7 +273,7 @@ impl Directory {
         files::write_public(&self.0.join(NODE), &description)
     }
 
-    /// Keeps where the servers are, if that is news.
+    /// Stores the server addresses, if they have changed.
     pub fn save_servers(&self, servers: &[ServerAddress]) -> Result<(), PersistError> {
         let node = self.identity()?.node;
         if node.servers != servers {
@@ -285,7 +285,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Who the node is.
+    /// Reads the node's description and its trust anchor for policies.
     pub fn identity(&self) -> Result<Identity, PersistError> {
         let path = self.0.join(NODE);
         let text = match files::read(&path, MAX_SMALL) {
@@ -302,7 +302,7 @@ impl Directory {
         })
     }
 
-    /// What the manager connects with, as of now: the files may be replaced while it runs.
+    /// Reads the manager's current TLS credentials. The files may be replaced while it runs.
     pub fn credentials(&self) -> Result<ClientCredentials, PersistError> {
         let certificate = |name: &str| {
             let path = self.0.join(name);
@@ -325,7 +325,7 @@ impl Directory {
         })
     }
 
-    /// Keeps a policy that the kernel has taken.
+    /// Stores a policy that the kernel has accepted.
     pub fn save_policy(&self, bundle: &PolicyBundle) -> Result<(), FileError> {
         files::write_private(&self.0.join(POLICY), &bundle.encode_to_vec())
     }
@@ -354,17 +354,17 @@ impl Directory {
         serde_json::from_slice(&json).map_err(|source| PersistError::Description { path, source })
     }
 
-    /// Keeps the way back from a policy that the kernel is about to take.
+    /// Stores the rollback policy of a policy that is about to be installed.
     pub fn save_trial(&self, trial: &StoredRollback) -> Result<(), FileError> {
         files::write_private(&self.0.join(TRIAL), &trial.encode_to_vec())
     }
 
-    /// The way back from the policy in force, not verified yet.
+    /// The stored rollback policy, not verified yet.
     pub fn trial(&self) -> Result<Option<StoredRollback>, PersistError> {
         self.load(TRIAL, policy::MAX_MESSAGE as u64)
     }
 
-    /// Forgets the way back. One that is found again is older than the policy in force, and does nothing.
+    /// Deletes the rollback policy. If it reappears after a crash, it is no newer than the stored policy and has no effect.
     pub fn forget_trial(&self) -> std::io::Result<()> {
         match std::fs::remove_file(self.0.join(TRIAL)) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
@@ -372,7 +372,7 @@ impl Directory {
         }
     }
 
-    /// Keeps all changes of the signers since the anchor.
+    /// Stores all changes of the signers since the anchor.
     pub fn save_signers(&self, changes: &SignerChanges) -> Result<(), FileError> {
         files::write_private(&self.0.join(SIGNERS), &changes.encode_to_vec())
     }
@@ -382,26 +382,26 @@ impl Directory {
         self.load(SIGNERS, MAX_SIGNERS)
     }
 
-    /// Keeps what a server has told of the other nodes.
+    /// Stores the node map and the keys.
     pub fn save_peers(&self, peers: &StoredPeers) -> Result<(), FileError> {
         secrets::write(&self.0.join(PEERS), &Zeroizing::new(peers.encode_to_vec()))
     }
 
-    /// What a server has told of the other nodes, not checked yet.
+    /// The stored node map and keys, not validated yet.
     pub fn peers(&self) -> Result<Option<StoredPeers>, PersistError> {
         self.load(PEERS, MAX_PEERS)
     }
 
-    /// Keeps the audit events that no server is known to have.
+    /// Stores the audit events that no server has acknowledged.
     pub fn save_audit(&self, left: &AuditBatch) -> Result<(), FileError> {
         files::write_private(&self.0.join(AUDIT), &left.encode_to_vec())
     }
 
-    /// The audit events that a former life of the manager has kept. They are not there any more: a manager that ends
-    /// without keeping its own has lost them.
+    /// Reads and deletes the audit events that the manager's previous run has stored. They are lost if this run ends without
+    /// sending or storing them.
     pub fn take_audit(&self) -> Result<Option<AuditBatch>, PersistError> {
         let left = self.load(AUDIT, MAX_AUDIT);
-        // What cannot be read will not be readable later.
+        // Delete the file even if it is unreadable, because it will not become readable later.
         let _ = std::fs::remove_file(self.0.join(AUDIT));
         left
     }

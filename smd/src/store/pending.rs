@@ -31,25 +31,25 @@ impl fmt::Display for StateFile {
 /// The state files that are not written yet, and when to retry.
 #[derive(Debug, Default)]
 pub struct PendingWrites {
-    /// With the fault; without one, it is under way.
+    /// The unwritten files, each with its last error. The error is empty if the write has not failed.
     lacking: BTreeMap<StateFile, String>,
     attempts: u32,
     retry: Option<Instant>,
 }
 
 impl PendingWrites {
-    /// Something is about to be stored; until it is heard of, the disk lacks it.
+    /// Records that a write is starting. The file counts as unwritten until the write succeeds.
     pub fn begin(&mut self, kept: StateFile) {
         self.lacking.entry(kept).or_default();
     }
 
-    /// Something is to be stored at the latest at this time.
+    /// Defers the write of a file until `until`, or until the retry that is already scheduled.
     pub(crate) fn defer(&mut self, kept: StateFile, until: Instant) {
         self.begin(kept);
         self.retry.get_or_insert(until);
     }
 
-    /// It is on the disk. Whether that is news.
+    /// Records a successful write. Returns whether an earlier write of the file had failed.
     pub fn succeed(&mut self, kept: StateFile) -> bool {
         let fault = self.lacking.remove(&kept);
         if self.lacking.is_empty() {
@@ -58,14 +58,14 @@ impl PendingWrites {
         fault.is_some_and(|fault| !fault.is_empty())
     }
 
-    /// The disk did not take it, and is asked again at `retry`, or sooner if that is due. Whether the fault is news.
+    /// Records a failed write, and schedules a retry at `retry` unless one is scheduled. Returns whether the error is new.
     pub fn fail(&mut self, kept: StateFile, fault: String, retry: Instant) -> bool {
         self.retry.get_or_insert(retry);
         let former = self.lacking.insert(kept, fault);
         former.as_ref() != self.lacking.get(&kept)
     }
 
-    /// What is to be stored again now.
+    /// The files whose write is due now.
     pub fn due(&mut self, now: Instant) -> Vec<StateFile> {
         if self.retry.take_if(|retry| now >= *retry).is_none() {
             return Vec::new();
@@ -74,22 +74,22 @@ impl PendingWrites {
         self.lacking.keys().copied().collect()
     }
 
-    /// When something is due.
+    /// When the next write is due.
     pub fn next(&self) -> Option<Instant> {
         self.retry
     }
 
-    /// How often it was tried again since the disk lacks something.
+    /// The number of retries since all files were last up to date.
     pub fn attempts(&self) -> u32 {
         self.attempts
     }
 
-    /// Whether the disk lacks it.
+    /// Whether the file's current contents are not yet on disk.
     pub fn lacks(&self, kept: StateFile) -> bool {
         self.lacking.contains_key(&kept)
     }
 
-    /// What the disk did not take, each with the reason.
+    /// One message for each file whose write has failed, with the reason.
     pub fn faults(&self) -> Vec<String> {
         let faults = self.lacking.iter().filter(|(_, fault)| !fault.is_empty());
         faults

@@ -14,16 +14,16 @@ use crate::time::Now;
 /// A [`PendingRollback`] as it is stored on disk.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct StoredRollback {
-    /// The policy that has to be confirmed.
+    /// The version of the policy that requires confirmation.
     #[prost(uint64, tag = "1")]
     pub version: u64,
-    /// What is in force if it is not.
+    /// The rollback policy, which is installed if no confirmation arrives.
     #[prost(message, optional, tag = "2")]
     pub way_back: Option<PolicyBundle>,
-    /// Which life of the machine the deadline is in.
+    /// The ID of the boot in which the deadline was set.
     #[prost(string, tag = "3")]
     pub boot: String,
-    /// The deadline, since that life began.
+    /// The deadline, in milliseconds since that boot.
     #[prost(uint64, tag = "4")]
     pub deadline_ms: u64,
 }
@@ -31,18 +31,18 @@ pub struct StoredRollback {
 /// The rollback policy of an unconfirmed policy, and when it is due.
 #[derive(Clone, Debug)]
 pub struct PendingRollback {
-    /// The policy that has to be confirmed.
+    /// The version of the policy that requires confirmation.
     pub version: u64,
-    /// What is in force if it is not; believed, and of a higher version.
+    /// The verified rollback policy, which has a higher version. It is installed if no confirmation arrives.
     pub way_back: Arc<VerifiedPolicy>,
-    /// When the time is out, since the machine was started; at once if that was in another life.
+    /// The deadline, as time since boot. It is zero if it was set in another boot.
     pub deadline: Duration,
-    /// Not before: the kernel did not take the way back the last time.
+    /// The earliest time for the next attempt, after the kernel has refused the rollback policy.
     pub retry: Option<Instant>,
 }
 
 impl PendingRollback {
-    /// A trial for so long from now on.
+    /// A rollback that is due `left_ms` from now.
     pub fn new(version: u64, way_back: Arc<VerifiedPolicy>, left_ms: u64, now: Now) -> Self {
         let left = Duration::from_millis(left_ms).min(MAX_CONFIRM);
         Self {
@@ -53,7 +53,7 @@ impl PendingRollback {
         }
     }
 
-    /// As it is kept.
+    /// Converts the rollback to the form that is stored on disk.
     pub fn stored(&self, boot: &str) -> StoredRollback {
         StoredRollback {
             version: self.version,
@@ -63,26 +63,26 @@ impl PendingRollback {
         }
     }
 
-    /// The deadline of a stored one, in this life of the machine.
+    /// The deadline of a stored rollback, as time since the current boot.
     pub fn deadline(stored: &StoredRollback, boot: &str, now: Now) -> Duration {
         if stored.boot != boot {
             return Duration::ZERO;
         }
-        // A damaged one does not keep the node from going back.
+        // The cap keeps a damaged deadline from preventing the rollback.
         Duration::from_millis(stored.deadline_ms).min(now.since_boot.saturating_add(MAX_CONFIRM))
     }
 
-    /// Whether the time is out.
+    /// Whether the confirmation deadline has passed.
     pub fn is_over(&self, now: Now) -> bool {
         now.since_boot >= self.deadline
     }
 
-    /// Whether the way back is to be handed to the kernel.
+    /// Whether the rollback policy should be installed now.
     pub fn is_due(&self, now: Now) -> bool {
         self.is_over(now) && self.retry.is_none_or(|retry| now.at >= retry)
     }
 
-    /// When to look at it again.
+    /// When the rollback policy is next due to be installed.
     pub fn next(&self, now: Now) -> Instant {
         let over = now.at + self.deadline.saturating_sub(now.since_boot);
         self.retry.map_or(over, |retry| retry.max(over))

@@ -26,7 +26,7 @@ pub struct Selector {
 }
 
 impl Selector {
-    /// All of a policy.
+    /// All selectors of a policy.
     pub fn all(image: &Image<'_>) -> BTreeSet<Self> {
         let new = |name: &[u8], user: u32, path: &[u8], label: Option<ScId>| Self {
             name: String::from_utf8_lossy(name).into_owned(),

@@ -35,7 +35,7 @@ const CLOCK_CHECK: Duration = Duration::from_secs(10);
 
 /// The client on one connection.
 pub(super) struct Caller {
-    /// Its zone, as the module has named it.
+    /// The client's zone, as the module has reported it.
     pub(super) scid: Result<u32, Refusal>,
     pub(super) issuer: Issuer,
     pub(super) limits: Arc<ZoneLimits>,
@@ -46,7 +46,7 @@ pub(super) struct Caller {
 struct Held {
     svid: Svid,
     key: PrivateKey,
-    /// The setting that it was issued under.
+    /// The lifetime setting under which the SVID was issued.
     lifetime: Duration,
 }
 
@@ -126,7 +126,7 @@ impl Caller {
             let now = self.issuer.now();
             let mut times = [held.svid.renew_at, held.svid.expires].into_iter();
             let wait = match times.find_map(|time| time.duration_since(now).ok()) {
-                // It may have become due while the client did not read.
+                // The renewal may have become due while the client did not read.
                 _ if self.is_due(&held, now) => Duration::ZERO,
                 wait => wait.unwrap_or_default().min(CLOCK_CHECK),
             };
@@ -257,7 +257,7 @@ impl Caller {
 }
 
 impl Held {
-    /// Its part of an `X509SVIDResponse`, with the zone's current roots.
+    /// The SVID's part of an `X509SVIDResponse`, with the zone's current roots.
     fn encode(&self, domain: &Domain) -> Bytes {
         let svid = X509svid {
             spiffe_id: self.svid.spiffe_id.clone(),

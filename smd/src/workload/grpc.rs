@@ -72,7 +72,7 @@ fn start(
         });
     } else {
         let status = Status::resource_exhausted("this zone has too many calls in progress");
-        // The queue is empty.
+        // The queue is empty, so it has room.
         let _ = frames.try_send(trailers(&status));
     }
     let mut response = Response::new(StreamBody::new(ReceiverStream::new(body)));
@@ -83,7 +83,7 @@ fn start(
 
 fn trailers(status: &Status) -> Frames {
     let mut trailers = HeaderMap::new();
-    // It fails only for details, and there are none.
+    // This fails only for a status with details, and there are none.
     let _ = status.add_header(&mut trailers);
     Ok(Frame::trailers(trailers))
 }
@@ -114,7 +114,7 @@ impl Reply {
     pub(super) async fn send(&self, parts: &[Bytes]) -> Result<(), Status> {
         let length = u32::try_from(parts.iter().map(Bytes::len).sum::<usize>());
         let length = length.map_err(|_| Status::internal("the response is too long"))?;
-        // The flag says that it is not compressed.
+        // The first byte says that the message is not compressed.
         let prefix = Bytes::from([&[0][..], &length.to_be_bytes()].concat());
         for part in [&prefix].into_iter().chain(parts) {
             if !part.is_empty() && self.0.send(Ok(Frame::data(part.clone()))).await.is_err() {

@@ -25,9 +25,9 @@ pub struct Svid {
     pub chain_der: Vec<Vec<u8>>,
     /// The roots of the zone's trust domain.
     pub roots_der: Vec<Vec<u8>>,
-    /// When to replace it: at about half of its lifetime.
+    /// When to replace the SVID: at about half of its lifetime.
     pub renew_at: SystemTime,
-    /// When it expires.
+    /// When the certificate expires.
     pub expires: SystemTime,
 }
 
@@ -79,7 +79,7 @@ impl Issuer {
     /// Whether the zone may have its identity on this node now.
     ///
     /// # Errors
-    /// Why not. See [`Refusal::is_denial`].
+    /// The reason for the refusal. See [`Refusal::is_denial`].
     pub fn check(&self, scid: u32) -> Result<(), Refusal> {
         self.admit(scid).map(drop)
     }
@@ -92,7 +92,7 @@ impl Issuer {
         self.issue(&self.admit(scid)?.1, key)
     }
 
-    /// The same, for a zone that [`Self::admit`] has just admitted.
+    /// Like [`Self::certify`], for a zone that [`Self::admit`] has just admitted.
     pub(super) fn issue(&self, domain: &Domain, key: &impl SubjectKey) -> Result<Svid, Refusal> {
         let now = self.now();
         let ca = domain.ca_at(now)?;
@@ -190,7 +190,7 @@ fn describe(
     lifetime: Duration,
 ) -> Svid {
     let lifetime = lifetime.min(ca.expires.duration_since(now).unwrap_or_default());
-    // Programs that start together do not reload together.
+    // Jitter keeps programs that start together from reloading together.
     let half = lifetime.mul_f64(0.45 + fastrand::f64() * 0.05);
     Svid {
         spiffe_id: domain.spiffe_id.clone(),

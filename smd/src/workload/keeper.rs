@@ -146,7 +146,7 @@ impl Keeper {
         }
     }
 
-    /// Stores it first, so that a restart does not return to what clients have seen replaced.
+    /// Replaces the material. It is stored first, so that a restart does not return to what clients have seen replaced.
     async fn update(&self, stock: Stock) {
         let stock = self.save(stock).await;
         let material = spawn_blocking(move || stock.material()).await;
@@ -157,7 +157,7 @@ impl Keeper {
 
     async fn save(&self, mut stock: Stock) -> Stock {
         let (directory, kept) = (self.directory.clone(), self.stock.clone());
-        // It fails only if the runtime is shutting down.
+        // The task fails only if the runtime is shutting down.
         let _ = spawn_blocking(move || {
             stock.save(&directory);
             kept.send_replace(stock);

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::metrics::LimitLabels;
 use crate::metrics::Metrics;
 
-/// Connections of a zone.
+/// The most connections of one zone.
 const ZONE_CONNECTIONS: usize = 2048;
 
 /// Connections of callers without an identity, which only get an error. Also what any zone may have once the node's

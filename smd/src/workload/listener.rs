@@ -26,7 +26,7 @@ use crate::supervisor::{PAUSE, Service};
 /// How often the threads of zones without connections are stopped.
 const SWEEP: Duration = Duration::from_secs(60);
 
-/// What it takes to serve the socket.
+/// The state that is needed to serve the workload socket.
 #[derive(Clone)]
 pub(super) struct Listener {
     pub(super) issuer: Issuer,

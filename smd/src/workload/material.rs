@@ -64,10 +64,10 @@ pub(super) struct Domain {
     /// The public token keys, by key ID.
     pub(super) token_keys: HashMap<String, Vec<u8>>,
     pub(super) signing_key: Option<TokenKey>,
-    /// Under one of the roots, and on no CRL.
+    /// This node's CA for the zone, if it is under one of the roots and on no CRL.
     ca: Option<Arc<NodeCa>>,
     ca_is_under_first_root: bool,
-    /// Its own entry in [`Material::federation`].
+    /// The domain's own entry in [`Material::federation`].
     entry: Range<usize>,
 }
 
@@ -79,7 +79,7 @@ impl Domain {
         };
         let is_withdrawn = |ca: &NodeCa| {
             let lists = |crl: &Vec<u8>| zone::is_listed(ca.authority.certificate_der(), crl);
-            // An unreadable CRL may list it.
+            // An unreadable CRL may list the CA, so it counts as revoking it.
             domain.crls_der.iter().any(|crl| lists(crl).unwrap_or(true))
         };
         let roots = domain.roots_der.iter().enumerate();

@@ -7,17 +7,17 @@ use tonic::Status;
 /// Why a caller gets no identity.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// It is in the default or the management zone.
+    /// The caller is in the default or the management zone.
     #[error(
         "this process is not in a zone, so it has no identity; add a <workload> that selects it to a <zone> of the policy"
     )]
     NoZone,
-    /// The policy denies it.
+    /// The policy denies the zone its identity.
     #[error(
         "the policy gives zone {0} no identity on this node; check the zone's `nodes` and the rules for /run/dsi/workload.sock"
     )]
     Policy(u32),
-    /// The servers do not let this node issue it.
+    /// The servers do not let this node issue the zone's identity.
     #[error(
         "the servers do not let this node issue the identity of zone {0}; check in `dsictl status` that the node has the newest policy"
     )]
@@ -48,7 +48,7 @@ pub enum Refusal {
         at = humantime::format_rfc3339_seconds(*.1)
     )]
     ExpiredCa(u32, SystemTime),
-    /// Anything else.
+    /// Any other failure to issue an identity.
     #[error("cannot issue an identity: {0}")]
     Failed(String),
 }
@@ -59,7 +59,7 @@ impl Refusal {
         matches!(self, Self::NoZone | Self::Policy(_) | Self::NotHosted(_))
     }
 
-    /// Whether a connected server may be about to resolve it, as just after a policy has added the zone.
+    /// Whether a connected server may be about to resolve the refusal, as just after a policy has added the zone.
     pub(super) fn may_be_pending(&self) -> bool {
         matches!(
             self,

@@ -43,7 +43,7 @@ pub(crate) struct Workload {
     received: watch::Sender<Option<Arc<TrustDomains>>>,
     /// The socket's path, and the instance of the module under which it was bound.
     bound: Option<((PathBuf, u64), DropGuard)>,
-    /// Why it could not be bound.
+    /// Why the socket could not be bound.
     error: String,
     server: ServerLink,
     _keeper: ServiceHandle,

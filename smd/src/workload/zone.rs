@@ -42,7 +42,7 @@ pub(super) fn spawn_runtime(
 pub(super) struct ZoneThread {
     limits: Arc<ZoneLimits>,
     token: Arc<Token>,
-    /// Bounded by the admissions.
+    /// Passes connections to the thread. The admissions bound the queue.
     connections: mpsc::UnboundedSender<(UnixStream, Result<u32, Refusal>, Admission)>,
 }
 

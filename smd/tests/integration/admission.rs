@@ -1,4 +1,5 @@
-//! Tokens that are for one address or one machine. swtpm is the TPM, and openssl the CA of the machines' owner.
+//! Join tokens that are bound to one address or one machine. swtpm is the TPM, and openssl the CA of the machines'
+//! owner.
 
 use std::path::Path;
 use std::process::{Child, Command};
@@ -34,7 +35,7 @@ impl Swtpm {
         let child = Command::new("swtpm")
             .args(words.split(' '))
             .current_dir(&directory)
-            // It logs every connection.
+            // swtpm logs every connection.
             .stderr(std::process::Stdio::null())
             .spawn();
         let swtpm = Self(child.expect("swtpm is installed: make setup"), directory);
@@ -56,13 +57,14 @@ impl Swtpm {
         );
     }
 
-    /// Ready for one question: no kernel clears up behind the last one.
+    /// The TPM's name, ready for one query. No kernel resource manager flushes the previous query's objects, so this
+    /// does.
     fn device(&self) -> String {
         self.run("flushcontext -t");
         self.name()
     }
 
-    /// With a register that can be set back, as a new start sets back the others.
+    /// The TPM's identity. It includes PCR 16, which can be reset as a reboot resets the others.
     fn identity(&self) -> Tpm {
         tpm::identify(&self.device(), &[7, 16]).unwrap()
     }
@@ -128,7 +130,7 @@ fn denied(result: Result<NodeDescription, JoinError>, word: &str) {
     assert_refused(refusal(result), Code::PermissionDenied, word);
 }
 
-/// Waits for the one alarm of a reason, which was counted so often.
+/// Checks that `count` joins were refused for this reason, and waits for exactly one alarm about them.
 async fn alarmed(cluster: &Cluster, reason: &str, count: u32) {
     let line = format!("dsi_ssd_joins_refused_total{{cause=\"{reason}\"}} {count}\n");
     assert!(cluster.metrics().await.contains(&line), "{line}");
@@ -237,7 +239,7 @@ async fn quote_is_good_for_one_token_one_key_and_the_registers_that_were_named()
             Err(AttestationError::Replayed)
         ));
     }
-    // Root can set this one to any value; here it has the same.
+    // Root can set PCR 23 to any value; here it has the same value as PCR 7.
     let others = identity.verify(&challenge, &quote(&[16, 23]));
     assert!(matches!(others, Err(AttestationError::OtherState(_))));
     let text = identity.to_string();
@@ -279,7 +281,7 @@ async fn attested_node_is_restored_only_when_it_is_attested_again() {
     hold(&cluster, false).await.unwrap();
 }
 
-/// Two CAs, one between, and machines.
+/// Creates two root CAs, an intermediate CA, and machine certificates.
 const OWNERS: &str = "
 new() { name=$1; key=$2; shift 2; openssl req -x509 -nodes -days 2 -newkey $key -subj /CN=$name -keyout $name.key -out $name.pem \"$@\"; }
 machine() { new $1 $2 -CA $3.pem -CAkey $3.key -addext basicConstraints=CA:false -addext subjectAltName=DNS:$4; cat $3.pem >>$1.pem; }
@@ -362,7 +364,7 @@ async fn join_that_is_killed_anywhere_is_finished_by_the_same_command() {
                 break;
             }
             assert_eq!(first.status.code(), None, "{first:?}");
-            // It may have done everything but end.
+            // The process may have been killed after it had finished the join.
             let has = |file| cluster.node_directory(&name).join(file).exists();
             if !has("node.json") || has("joining.key") {
                 let second = join(&[]);
@@ -372,7 +374,7 @@ async fn join_that_is_killed_anywhere_is_finished_by_the_same_command() {
             smd::identity::renewal::take_up(&token.servers, &credentials.unwrap())
                 .await
                 .unwrap();
-            // The second time the thief says that he resumes.
+            // In the second attempt, the attacker claims to resume a join.
             for _ in 0..2 {
                 let thief = cluster.join(&token, "thief", "192.0.2.250").await;
                 assert_refused(refusal(thief), Code::Unauthenticated, "was already used");

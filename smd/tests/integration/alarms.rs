@@ -67,7 +67,7 @@ async fn two_managers_with_one_certificate_raise_an_alarm_and_no_quarantine() {
     let copy = Directory::new(&node.directory).credentials().unwrap();
     let servers = cluster.profile().cluster.servers;
     let alarm = until("the copy is detected", async || {
-        // It replaces the real manager's connection, which then returns.
+        // The copy replaces the real manager's connection, and the real manager then reconnects.
         crate::support::greet(&servers, &copy).await.ok()?;
         open_alarms(&cluster).await.pop()
     })
@@ -110,7 +110,7 @@ fn promtool_accepts_the_rules_and_they_fire_as_described() {
 const RULES: &str = include_str!("../../../monitoring/alerts.yml");
 const DASHBOARD: &str = include_str!("../../../monitoring/dashboard.json");
 
-/// It reads the code that registers the metrics, because a scrape omits those without a value.
+/// This test reads the code that registers the metrics, because a scrape omits those without a value.
 #[test]
 fn rules_and_dashboard_name_only_metrics_that_exist() {
     let manager = [

@@ -1,4 +1,4 @@
-//! Nodes that an administrator has to let in.
+//! Joins that require an administrator's approval.
 
 use dsi_api::v1;
 use dsi_enrolment::token::JoinToken;
@@ -10,7 +10,7 @@ use tonic::{Code, Status};
 
 use crate::support::ClusterExt as _;
 
-/// A node that has come with a token. What becomes of it.
+/// A node's join that is running in a task.
 type Coming = JoinHandle<Result<NodeDescription, JoinError>>;
 
 fn come(cluster: &Cluster, token: &JoinToken, directory: &str) -> Coming {
@@ -26,7 +26,7 @@ fn come(cluster: &Cluster, token: &JoinToken, directory: &str) -> Coming {
     })
 }
 
-/// The key of the node that waits, if it is another one than that.
+/// The key fingerprint of a node that awaits approval, other than `other`.
 async fn key(cluster: &Cluster, other: &str) -> String {
     until("a node waits", async || {
         let nodes = cluster
@@ -104,7 +104,7 @@ async fn who_comes_with_a_copied_token_is_not_let_in_by_the_approval_of_another(
             .contains("another machine has since presented")
     );
     assert!(cluster.nodes().await.is_empty() && !thief.is_finished());
-    // It is by the key alone that one of them is taken.
+    // Only the key decides which of the two machines is approved.
     approve(&cluster, &stolen).await.unwrap();
     assert!(within("it joins", thief).await.unwrap().is_ok());
 }

@@ -1,4 +1,4 @@
-//! A policy that some nodes try out: the others never have it, until it is promoted; refusals take it back.
+//! Canary policies: the other nodes get one only when it is promoted, and denials roll it back.
 
 use dsi_api::v1;
 use dsi_netlink::Event;
@@ -7,7 +7,7 @@ use tonic::Code;
 
 use crate::support::{self, ClusterExt as _, Node, assert_refused};
 
-/// A refusal under a policy.
+/// A denial under a policy version.
 fn refusal(id: u64, policy_version: u64) -> Event {
     Event {
         policy_version,
@@ -15,7 +15,7 @@ fn refusal(id: u64, policy_version: u64) -> Event {
     }
 }
 
-/// Policy 2 for one node first.
+/// A request that applies policy 2 to these nodes first.
 fn canary(cluster: &Cluster, nodes: &[&str]) -> v1::ApplyPolicyRequest {
     v1::ApplyPolicyRequest {
         policy: Some(cluster.policy(2)),
@@ -55,7 +55,7 @@ async fn pending(cluster: &Cluster) -> Option<v1::PendingPolicy> {
 #[tokio::test(flavor = "multi_thread")]
 async fn refusals_take_a_canary_back_and_the_others_never_had_the_policy() {
     let (cluster, munster, colby) = started().await;
-    // Those of another policy are none of its.
+    // Denials under another policy version do not count against the canary.
     for (id, policy) in [(1, 1), (2, 2), (3, 1)] {
         munster.kernel.deny(refusal(id, policy));
     }

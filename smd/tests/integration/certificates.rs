@@ -1,5 +1,5 @@
-//! Certificates of managers: they are renewed while all goes on, nobody comes by one that was replaced or has ended, and a node
-//! that has none any more is let in again.
+//! Managers' certificates: they are renewed without interruption, replaced or expired ones are refused, and a node without a
+//! valid one can be enrolled again.
 
 use std::time::{Duration, SystemTime};
 
@@ -18,13 +18,13 @@ use crate::support::{ClusterExt as _, assert_refused, bundle, collect, next, sou
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Longer than a certificate lives before it is renewed, and shorter than it lives.
+/// Longer than the time until a certificate is renewed, and shorter than its lifetime.
 const HALF: Duration = DAY.saturating_mul(60);
 
-/// Longer than a node may come by a certificate that it has just replaced.
+/// Longer than the grace period in which using a just replaced certificate raises no alarm.
 const LATE: Duration = Duration::from_secs(120);
 
-/// Longer than it lives.
+/// Longer than a certificate's lifetime.
 const WHOLE: Duration = DAY.saturating_mul(91);
 
 fn key(credentials: &ClientCredentials) -> [u8; 32] {
@@ -35,7 +35,7 @@ fn servers(cluster: &Cluster) -> Vec<ServerAddress> {
     cluster.profile().cluster.servers
 }
 
-/// Whether a server takes a certificate.
+/// Presents a certificate to a server, and returns whether the server accepts it.
 async fn come(cluster: &Cluster, credentials: &ClientCredentials) -> Result<(), Status> {
     let came = within(
         "the server answers",
@@ -48,7 +48,7 @@ async fn come(cluster: &Cluster, credentials: &ClientCredentials) -> Result<(), 
     })
 }
 
-/// A node that has joined and whose manager is the test.
+/// Joins a node. The test acts as its manager.
 async fn joined(cluster: &Cluster) -> (Directory, ClientCredentials) {
     let token = cluster.token("munster").await;
     cluster.join(&token, "munster", "192.0.2.1").await.unwrap();
@@ -61,7 +61,7 @@ async fn connect(cluster: &Cluster, credentials: &ClientCredentials) -> ManagerC
     ManagerClient::new(tls::connect(&servers(cluster), credentials).await.unwrap())
 }
 
-/// Begins the stream of a manager; what the server sends, after what it begins with.
+/// Opens a manager's stream, and returns it after the server's initial messages.
 async fn stream(client: &mut ManagerClient<Channel>) -> Streaming<v1::ToManager> {
     let hello = v1::Hello {
         protocol: dsi_api::PROTOCOL,
@@ -116,7 +116,7 @@ async fn manager_renews_its_certificate_and_who_has_the_former_key_is_found_out(
         let refused = come(&cluster, &former).await;
         assert_refused(refused, Code::Unauthenticated, "a newer one has been used");
     };
-    // It may be the node itself, whose attempt to connect began before: nobody is told.
+    // This may be the node's own connection attempt from before the renewal, so no alarm is raised.
     refused().await;
     cluster.advance(LATE);
     let since = SystemTime::now() + HALF + LATE;
@@ -161,7 +161,7 @@ async fn node_whose_former_key_somebody_else_has_is_put_in_quarantine_if_the_pol
         bundle(&cluster.signer, cluster.uuid(), version, &text)
     };
 
-    // Each of these is refused and nothing more. What came of one would have been seen by who comes after it.
+    // Each of these attempts is only refused. If one caused a quarantine, the steps after it would fail.
     assert!(cluster.apply(policy(1, "quarantine")).await.unwrap().done);
     refused().await;
     cluster.advance(LATE);
@@ -211,7 +211,7 @@ async fn stream_goes_on_through_a_renewal_and_past_the_end_of_its_own_certificat
     cluster.advance(HALF);
     let renewed = renew(&directory, &servers(&cluster), &former).await;
     assert!(come(&cluster, &renewed.unwrap()).await.is_ok());
-    // Its own has ended, and that of the node has not, but should be renewed again.
+    // The stream's certificate has expired. The node's newest one has not, but is due for renewal.
     cluster.advance(DAY * 70);
     until("the server has looked", async || {
         let metrics = cluster.metrics().await;
@@ -248,7 +248,7 @@ async fn clock_that_is_set_back_by_days_cuts_nobody_off_and_the_newest_certifica
 async fn renewal_that_is_broken_off_anywhere_leaves_a_node_that_can_come() {
     let mut cluster = Cluster::start().await;
     let (directory, first) = joined(&cluster).await;
-    // Made, and lost before it was stored.
+    // A new certificate is issued, and lost before it is stored.
     let lost = PrivateKey::generate().unwrap();
     let csr_der = lost.signing_request("x").unwrap();
     let request = v1::RenewRequest { csr_der };
@@ -256,7 +256,7 @@ async fn renewal_that_is_broken_off_anywhere_leaves_a_node_that_can_come() {
     client.renew(request).await.unwrap();
     assert!(come(&cluster, &first).await.is_ok());
 
-    // Stored, and not used: it is what the manager finds, and the server has not heard of it.
+    // A new certificate is stored but not yet used: the manager finds it, and the server has not seen it in use.
     renew(&directory, &servers(&cluster), &first).await.unwrap();
     cluster.first.stop().await;
     cluster.first.start().await;
@@ -265,7 +265,7 @@ async fn renewal_that_is_broken_off_anywhere_leaves_a_node_that_can_come() {
     assert_ne!(key(&second), key(&first));
     assert!(come(&cluster, &second).await.is_ok());
 
-    // What the server knows outlives it.
+    // The revocation of the first certificate survives a restart of the server.
     cluster.first.stop().await;
     cluster.first.start().await;
     let refused = come(&cluster, &first).await;
@@ -300,7 +300,7 @@ async fn node_whose_certificate_has_ended_is_cut_off_goes_on_enforcing_and_is_le
     let mut node = cluster.node("munster", "192.0.2.1").await;
     let other = cluster.node("colby", "192.0.2.2").await;
     assert!(cluster.apply(cluster.policy(1)).await.unwrap().done);
-    // A clock that stands still: nothing is renewed.
+    // The node's clock is stopped, so it never renews its certificate.
     node.stop().await;
     let then = SystemTime::now();
     node.clock = std::sync::Arc::new(move || then);
@@ -312,7 +312,7 @@ async fn node_whose_certificate_has_ended_is_cut_off_goes_on_enforcing_and_is_le
         .await
         .unwrap();
 
-    // In two steps: who does renew has to live to see it.
+    // Advance the clock in two steps, so that the other node can renew before its certificate expires.
     cluster.advance(HALF);
     let directory = Directory::new(&other.directory);
     let first = directory.credentials().unwrap();
@@ -330,7 +330,7 @@ async fn node_whose_certificate_has_ended_is_cut_off_goes_on_enforcing_and_is_le
     cluster
         .until_node("munster", "it is cut off", |node| !node.connected)
         .await;
-    // Neither over a connection that is older, nor over a new one.
+    // The expired certificate is refused both on an existing connection and on a new one.
     let refused = client.use_certificate(v1::UseCertificateRequest {}).await;
     assert_refused(refused, Code::Unauthenticated, "munster --again");
     assert!(take_up(&servers(&cluster), &former).await.is_err());
@@ -341,7 +341,7 @@ async fn node_whose_certificate_has_ended_is_cut_off_goes_on_enforcing_and_is_le
     assert_eq!((applied.done, applied.expected), (true, 1));
     assert_eq!(node.kernel.state().policy_version, 1);
 
-    // The same token lets nobody else in.
+    // The token for joining again does not enrol any other node.
     let token = cluster.make_token("munster", true).await;
     let wrong = cluster.join(&token, "colby", "192.0.2.2").await;
     assert!(wrong.is_err());
@@ -387,7 +387,7 @@ async fn certificate_as_earlier_releases_keep_it_is_read_and_renewed() {
     let read = directory.credentials().unwrap();
     assert_eq!(key(&read), key(&credentials));
     let renewed = renew(&directory, &servers(&cluster), &read).await.unwrap();
-    // Also for an earlier release, should it be put back.
+    // The certificate is also written for an earlier release, in case of a downgrade.
     let pem = std::fs::read(directory.path().join("node.pem")).unwrap();
     let certificate = certificate_from_pem(&pem).unwrap();
     assert_eq!(certificate, renewed.own.unwrap().certificate_der);

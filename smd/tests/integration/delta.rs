@@ -1,4 +1,4 @@
-//! Policies and nodes on their way to managers as what changes them, and whole for those who cannot make them of that.
+//! Policies and node maps are sent to managers as deltas, and in full to managers that cannot apply the delta.
 
 use dsi_api::v1::manager_client::ManagerClient;
 use dsi_api::v1::{self, ToManager, from_manager, to_manager};
@@ -147,12 +147,12 @@ async fn change_of_a_long_policy_is_a_delta_all_the_way_and_only_it_is_read() {
     };
     cluster.admin().await.take_policy_back(back).await.unwrap();
 
-    // What was read last is not what the next one changes.
+    // The next delta's base is not the policy that the server parsed last.
     let request = shortened(&cluster, cluster.long_policy(6), None).await;
     cluster.request(request.unwrap()).await.unwrap();
     assert_eq!(by_form(&cluster, "read").await, (3, 3));
 
-    // Of what is on the disk a node is served that has nothing.
+    // After a restart, the server serves a new node from the policies on its disk.
     cluster.first.stop().await;
     cluster.first.start().await;
     let new = cluster.node("colby", "192.0.2.2").await;
@@ -171,7 +171,7 @@ async fn delta_of_an_administrator_is_believed_in_nothing() {
     let good = shortened(&cluster, cluster.long_policy(3), None).await;
     let good = good.unwrap();
 
-    // Nothing is read of what is not signed, so that what was read last is there yet.
+    // An unsigned policy is not parsed, so the server still has the last parsed policy as a base.
     let mut unsigned = good.clone();
     unsigned.deltas[0].signature = vec![0].into();
     assert_refused(cluster.request(unsigned).await, Code::Aborted, "signature");
@@ -180,7 +180,7 @@ async fn delta_of_an_administrator_is_believed_in_nothing() {
     let good = shortened(&cluster, cluster.long_policy(4), None).await;
     let good = good.unwrap();
 
-    // A signer shows one text, and has the image of another one signed.
+    // A signer submits one source with the signed image of a different source.
     let mut lie = bundle(&cluster.signer, cluster.uuid(), 4, &long_source(22));
     lie.source = long_source(4).into();
     let shown = dsp_schema::parse("shown.xml", &lie.source).unwrap();
@@ -222,7 +222,7 @@ async fn delta_of_an_administrator_is_believed_in_nothing() {
     assert_eq!(node.kernel.state().image, cluster.long_policy(4).image);
 }
 
-/// A manager by hand, of a node that has joined.
+/// A manager that the test drives directly, for a node that has joined.
 struct ByHand {
     to_server: mpsc::Sender<v1::FromManager>,
     from_server: Streaming<ToManager>,
@@ -258,7 +258,7 @@ impl ByHand {
         }
     }
 
-    /// What it is told next of the nodes: the SnIDs of those that are new, and all.
+    /// The next update of the node map: the SnIDs that it lists, and the whole message.
     async fn peers(&mut self) -> (Vec<u32>, v1::Peers) {
         loop {
             if let Some(to_manager::Body::Peers(peers)) =
@@ -294,7 +294,7 @@ async fn only_a_manager_that_says_so_is_sent_deltas_and_each_is_replaced_once() 
     };
     apply(1).await;
     apply(2).await;
-    // As the release before says it.
+    // The Hello of the previous release.
     let former = v1::Hello {
         protocol: 4,
         policy_version: 1,
@@ -316,7 +316,7 @@ async fn only_a_manager_that_says_so_is_sent_deltas_and_each_is_replaced_once() 
     apply(3).await;
     assert_eq!(manager.policy().await, (3, Some(2)));
 
-    // A version that the server has never had.
+    // A manager without a policy has no base for a delta.
     let hello = v1::Hello {
         policy_version: 0,
         ..hello
@@ -356,7 +356,7 @@ async fn node_that_comes_back_is_told_what_it_has_missed() {
     let mut manager = ByHand::connect(&cluster, having(&second.tag)).await;
     let (nodes, nothing) = manager.peers().await;
     assert_eq!((nodes, &nothing.base), (vec![], &second.tag));
-    // What was before that, it does not remember.
+    // The restarted server does not know older tags, so it sends the whole map.
     let mut manager = ByHand::connect(&cluster, having(&first.tag)).await;
     let (nodes, all) = manager.peers().await;
     assert_eq!((nodes, all.base.len()), (vec![1, 2, 3], 0));

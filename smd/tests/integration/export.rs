@@ -332,7 +332,7 @@ async fn records_that_expire_during_an_outage_are_reported_and_counted() {
     let loss = &receivers.records(Kind::Syslog)[0];
     assert_eq!(loss.get("status_detail"), "expired");
     let lost = loss.get("unmapped.lost.records").as_u64().unwrap();
-    // More, if the manager has reported a denial twice.
+    // The count is higher if the manager has reported a denial twice.
     assert!(lost >= 3, "{loss:?}");
     let is_counted =
         async || counter(cluster.first.metrics, "lost", Kind::Syslog).await as u64 == lost;

@@ -1,4 +1,4 @@
-//! What is sent to a server to make it fail is refused and counted, and the cluster goes on.
+//! Hostile input to a server is refused and counted, and the cluster keeps working.
 
 use std::net::SocketAddr;
 
@@ -36,7 +36,7 @@ async fn counted(cluster: &Cluster, cause: &str, least: usize) {
     .await;
 }
 
-/// Of a node that has joined and is taken over.
+/// The credentials of a node that has joined and is then compromised.
 async fn rooted(cluster: &Cluster) -> ClientCredentials {
     let token = cluster.token("rooted").await;
     cluster.join(&token, "rooted", "192.0.2.66").await.unwrap();
@@ -65,7 +65,7 @@ fn hello() -> Body {
     })
 }
 
-/// A stream in which this follows the Hello.
+/// Opens a manager's stream, and sends `body` after the Hello.
 async fn say(channel: Channel, body: Body) -> (mpsc::Sender<FromManager>, Streaming<ToManager>) {
     let (say, said) = mpsc::channel(1);
     say.try_send(FromManager {
@@ -100,7 +100,7 @@ async fn flood_of_silent_connections_keeps_nobody_out() {
     }
     counted(&cluster, "too-many-strangers", 20).await;
     let _colby = cluster.node("colby", "192.0.2.2").await;
-    // One of the flood has made room.
+    // The server has closed one of the flood's connections to make room.
     counted(&cluster, "too-many-strangers", 21).await;
     assert_eq!(cluster.apply(cluster.policy(1)).await.unwrap().enforcing, 2);
 }

@@ -179,7 +179,7 @@ async fn stalled_capture_delays_no_policy_and_counts_every_lost_packet() {
     };
     until("the manager has read the packets", is_read).await;
 
-    // Nobody reads the capture. This needs both directions of the manager's stream.
+    // Nobody reads the capture. Applying a policy needs both directions of the manager's stream.
     assert!(cluster.apply(cluster.policy(1)).await.unwrap().done);
     let second = client(&cluster).await.capture(capture(&["munster"])).await;
     assert_refused(second, Code::FailedPrecondition, "another capture");

@@ -40,7 +40,7 @@ async fn node_joins_and_its_kernel_learns_who_it_is() {
             state.nodes[&other.description.snid].addresses,
             other.description.addresses
         );
-        // What this node sends with is what the other one derives from its own secret.
+        // This node's send key is the key that the other node derives from its own secret.
         let secret = until("the other one has its secret", async || {
             other.kernel.state().secrets.get(&1).copied()
         })

@@ -12,13 +12,13 @@ use tonic::Code;
 use crate::support::kernel::FakeKernel;
 use crate::support::{ClusterExt as _, Node, assert_refused, collect, next};
 
-/// Labels packets between all nodes all the time and counts those that are not taken, until it is stopped.
+/// Labels packets between all nodes until it is stopped, and counts those that the receiver rejects.
 struct Traffic {
     stop: CancellationToken,
     task: JoinHandle<(u64, Vec<String>)>,
 }
 
-/// A test that fails must not be waited for: a runtime ends when its blocking tasks have.
+/// Stops the task when a test fails, because a runtime waits for its blocking tasks before it ends.
 impl Drop for Traffic {
     fn drop(&mut self) {
         self.stop.cancel();
@@ -40,7 +40,8 @@ impl Traffic {
                         sent += 1;
                         let taken =
                             label.is_some_and(|label| receiver.state().verifies(*from, label));
-                        // A packet may not take as long as two changes of the keys; this thread may stand still so long.
+                        // This thread may stall for two key rotations, which no real packet does. So a rejection counts
+                        // only if the label is still current.
                         if !taken && sender.state().label_to(*to) == label {
                             let epoch = label.map(|(epoch, _)| epoch);
                             lost.push(format!("{from} to {to}, epoch {epoch:?}"));
@@ -86,7 +87,7 @@ async fn talking(cluster: &Cluster) -> ([Node; 3], Traffic) {
     (nodes, traffic)
 }
 
-/// Changes the keys; the last message.
+/// Rotates the keys, and returns the last progress message.
 async fn rotate(cluster: &Cluster, force: bool) -> Result<v1::RotateKeysProgress, tonic::Status> {
     let request = v1::RotateKeysRequest { force };
     let mut progress = cluster
@@ -99,7 +100,7 @@ async fn rotate(cluster: &Cluster, force: bool) -> Result<v1::RotateKeysProgress
     Ok(told.last().expect("there is a last message").clone())
 }
 
-/// The same as soon as the nodes have come through the change before.
+/// Rotates the keys as soon as the nodes have completed the previous rotation.
 async fn rotate_when_settled(cluster: &Cluster) -> v1::RotateKeysProgress {
     until("the nodes have come through the last change", async || {
         rotate(cluster, false).await.ok()
@@ -149,7 +150,7 @@ async fn node_that_is_away_during_a_change_loses_nothing_and_holds_up_the_next()
     );
     let refused = rotate(&cluster, false).await;
     assert_refused(refused, Code::FailedPrecondition, "limerick");
-    // Its kernel has gone on with what it has, and so have the others towards it.
+    // The offline node's kernel keeps its old keys, and the others keep using the old epoch towards it.
     assert_eq!(nodes[2].kernel.state().active_epoch, 1);
     assert_eq!(nodes[0].kernel.state().label_to(3).unwrap().0, 1);
     assert_eq!(nodes[0].kernel.state().label_to(2).unwrap().0, 2);
@@ -168,12 +169,12 @@ async fn node_that_is_away_during_a_change_loses_nothing_and_holds_up_the_next()
 async fn server_that_stops_in_a_change_goes_on_with_it() {
     let mut cluster = Cluster::start().await;
     let (mut nodes, traffic) = talking(&cluster).await;
-    // Its kernel has no use for keys that its manager never hears of.
+    // Stop the node's manager, so that its kernel gets no new keys.
     nodes[2].stop().await;
     cluster
         .until_node("limerick", "it is gone", |node| !node.connected)
         .await;
-    // The node is played: it is connected and takes nothing.
+    // The test impersonates the node: it is connected, but never loads the keys.
     let credentials = Directory::new(&nodes[2].directory).credentials().unwrap();
     let servers = cluster.profile().cluster.servers;
     let channel = tls::connect(&servers, &credentials).await.unwrap();

@@ -47,7 +47,7 @@ async fn expelled_node_is_gone_from_every_kernel_and_has_no_way_back() {
     }
     assert_refused(remove("munster").await, Code::NotFound, "munster");
 
-    // Its certificate is one of this cluster's CA and opens nothing; its twin's does.
+    // The removed node's certificate is refused although the cluster's CA issued it. Another node's is accepted.
     let servers = cluster.profile().cluster.servers;
     let sync = async |name: &str| {
         let directory = Directory::new(&cluster.node_directory(name));
@@ -56,7 +56,7 @@ async fn expelled_node_is_gone_from_every_kernel_and_has_no_way_back() {
     assert_refused(sync("munster").await, Code::PermissionDenied, "node 1");
     assert!(sync("colby").await.is_ok());
 
-    // What comes after it does not reach it.
+    // A later policy does not reach the removed node.
     cluster
         .until_node("colby", "it is back", |node| node.connected)
         .await;
@@ -64,7 +64,7 @@ async fn expelled_node_is_gone_from_every_kernel_and_has_no_way_back() {
     assert_eq!((last.enforcing, last.expected), (2, 2));
     assert_eq!(munster.kernel.state().policy_version, 0);
 
-    // Its name and address may come again, as another node.
+    // The removed node's name and address can be reused by a new node.
     let token = cluster.token("munster").await;
     let again = cluster.join(&token, "munster-2", "192.0.2.1").await;
     assert_eq!(again.unwrap().snid, 4);
@@ -105,7 +105,7 @@ async fn node_in_quarantine_is_gone_from_every_kernel_until_it_is_restored() {
     assert_eq!((&*why.by, &*why.reason), ("anna", "it scans"));
     assert_eq!(known(), [2], "when the command is answered");
 
-    // Its certificate opens no stream, its twin's does; what comes after it does not reach it.
+    // The quarantined node cannot open a stream, and a later policy does not reach it.
     let servers = cluster.profile().cluster.servers;
     let directory = Directory::new(&cluster.node_directory("munster"));
     let greeted = greet(&servers, &directory.credentials().unwrap()).await;
@@ -160,7 +160,7 @@ async fn phase_is_in_the_kernel_when_it_is_answered_and_outlives_server_and_mach
     assert_eq!(colby.kernel.state().phase, Some(Phase::Configuration));
     set("installation", &["munster"]).await.unwrap();
 
-    // The machine is switched off and on, and there is no server.
+    // The machine reboots while no server is running.
     munster.stop().await;
     cluster.first.stop().await;
     munster.kernel = FakeKernel::new();
@@ -221,7 +221,7 @@ async fn expelled_node_that_cuts_others_off_is_refused_by_them_when_their_time_i
     };
     knows(&colby, "colby's kernel knows both", &[1, 2]).await;
     cluster.apply(cluster.policy(1)).await.unwrap();
-    // From here on colby reaches no server, and could not hear of an expulsion.
+    // From here on colby reaches no server, and could not learn of a removal.
     cluster.first.stop().await;
     knows(&colby, "it believes itself only", &[1]).await;
     assert!(colby.kernel.state().enforcing, "the policy is in force");

@@ -59,7 +59,7 @@ async fn denials_of_all_nodes_reach_an_administrator_live_and_those_meanwhile_la
     };
     let mut tail = admin.tail_audit(request).await.unwrap().into_inner();
     let mut event = next("the refusal meanwhile", &mut tail).await;
-    // The one before comes again, if the server stopped before its manager heard that it had it.
+    // The previous event is repeated if the server stopped before the manager got its acknowledgement.
     if event.id.ends_with("-1") {
         event = next("the refusal meanwhile", &mut tail).await;
     }

@@ -186,7 +186,8 @@ async fn server_refuses_every_policy_that_is_not_as_it_should_be() {
 #[tokio::test(flavor = "multi_thread")]
 async fn image_that_is_not_what_the_source_compiles_to_is_refused() {
     let cluster = Cluster::start().await;
-    // Enforcing source, permissive image: the header's hash says otherwise, and the signer has signed it.
+    // The source is enforcing and the image permissive, but the signed image has the enforcing source's hash in its
+    // header.
     let honest = cluster.policy(1);
     let mut image = bundle(&cluster.signer, cluster.uuid(), 1, &source("permissive")).image;
     let hash_at =

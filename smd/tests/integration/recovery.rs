@@ -36,7 +36,7 @@ async fn node_that_restarts_without_a_server_enforces_from_its_disk() {
         "without its manager the kernel goes on"
     );
 
-    // The machine is switched off and on.
+    // The machine reboots.
     node.kernel = FakeKernel::new();
     node.start().await;
     let after = until("the stored policy is in force", async || {
@@ -65,7 +65,7 @@ async fn node_that_restarts_without_a_server_enforces_from_its_disk() {
 async fn policy_that_the_disk_did_not_take_is_there_when_it_does_and_after_a_restart() {
     let mut cluster = Cluster::start().await;
     let mut node = cluster.node("munster", "192.0.2.1").await;
-    // A file cannot take the place of a directory.
+    // A directory in the file's place makes the write fail.
     let file = node.directory.join("policy.bin");
     std::fs::create_dir(&file).unwrap();
     assert!(cluster.apply(cluster.policy(7)).await.unwrap().done);
@@ -172,7 +172,7 @@ async fn module_loaded_anew_after_a_refusal_is_brought_up_and_gets_the_refused_p
             node.last_error.contains("out of memory") && node.policy_version == 2
         })
         .await;
-    // Unloaded and loaded again between two looks.
+    // The module is reloaded between two polls.
     node.kernel.refuse_policies(None);
     node.kernel.load();
     cluster
@@ -216,7 +216,7 @@ async fn module_that_comes_goes_and_comes_again_is_brought_up_each_time() {
         })
         .await;
     assert_eq!(node.kernel.state().nodes.len(), 1);
-    // Loaded anew between two looks.
+    // The module is reloaded between two polls.
     node.kernel.load();
     until("it enforces again", async || {
         (node.kernel.state().policy_version == 3).then_some(())

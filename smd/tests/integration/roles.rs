@@ -59,7 +59,7 @@ async fn nobody_can_do_what_another_role_may() {
         "certificate",
     );
 
-    // A certificate of this CA, but for a cluster or a node that is none.
+    // Certificates from this CA, but for a cluster or a node that does not exist.
     let key = std::fs::read(cluster.first.directory.join("ca.key")).unwrap();
     let authority = Authority::load(
         administrator.ca_der.clone(),
@@ -93,7 +93,7 @@ async fn nobody_can_do_what_another_role_may() {
         Code::PermissionDenied,
         "99",
     );
-    // Nor does the CA say who is an administrator: the cluster does.
+    // A certificate from the CA does not make an administrator: the cluster's list of administrators does.
     let unknown = issue(
         cluster.uuid(),
         Role::Administrator {
@@ -134,7 +134,7 @@ async fn certificate_of_another_authority_does_not_get_through_the_handshake() {
         ..ours
     };
     let servers = cluster.profile().cluster.servers;
-    // In TLS 1.3 the client may hear of it only with its first request.
+    // In TLS 1.3 the client may see the rejection only at its first request.
     let reached = match tls::connect(&servers, &forged).await {
         Ok(channel) => AdminClient::new(channel)
             .get_status(v1::GetStatusRequest::default())

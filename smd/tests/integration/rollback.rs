@@ -10,7 +10,8 @@ use tonic::{Code, Status};
 use crate::support::kernel::FakeKernel;
 use crate::support::{ClusterExt as _, assert_refused, bundle, collect, source, until_in_force};
 
-/// Applies a permissive policy of a version that has to be confirmed; what is in force is [`Cluster::policy`]'s.
+/// Applies a permissive policy that requires confirmation. Its rollback policy is [`Cluster::policy`] of the next
+/// version.
 async fn try_out(cluster: &Cluster, version: u64, within: Duration) -> Result<(), Status> {
     let request = v1::ApplyPolicyRequest {
         policy: Some(bundle(
@@ -63,7 +64,7 @@ async fn policy_that_nobody_confirms_is_left_by_nodes_without_a_server() {
         let state = node.kernel.state();
         assert_eq!((state.policy_version, state.enforcing), (5, false));
     }
-    // One goes on, one is stopped and started again.
+    // One manager keeps running, and the other restarts.
     colby.stop().await;
     colby.start().await;
     munster.advance(hour);
@@ -80,7 +81,7 @@ async fn policy_that_nobody_confirms_is_left_by_nodes_without_a_server() {
         })
         .await;
     }
-    // So does a server that was away.
+    // A server that was offline at the deadline rolls back too.
     cluster.first.start().await;
     until("the server has gone back", async || {
         (cluster.newest_policy().await == 6).then_some(())
@@ -115,7 +116,7 @@ async fn policy_that_was_confirmed_stays_and_comes_to_who_was_away() {
     }
     try_out(&cluster, 5, hour).await.unwrap();
     until_in_force(&[&munster, &colby], 5).await;
-    // Its machine is started anew: it goes back, for it cannot know how long it was away.
+    // The node reboots and rolls back, because it cannot know how long it was down.
     colby.stop().await;
     let directory = Directory::new(&colby.directory);
     let mut trial = directory.trial().unwrap().unwrap();
@@ -125,7 +126,7 @@ async fn policy_that_was_confirmed_stays_and_comes_to_who_was_away() {
     colby.start().await;
     until_in_force(&[&colby], 6).await;
     assert_eq!(colby.kernel.state().installs, 1, "5 was not in force again");
-    // A server that is stopped in between goes on with it.
+    // A server that restarts meanwhile still awaits the confirmation.
     cluster.first.stop().await;
     cluster.first.start().await;
     let refused = cluster.apply(cluster.policy(7)).await;
@@ -137,7 +138,7 @@ async fn policy_that_was_confirmed_stays_and_comes_to_who_was_away() {
     );
     confirm(&cluster, 7, 5).await.unwrap();
     until_in_force(&[&munster, &colby], 7).await;
-    // The kernel has the policy a moment before the disk is tidied up.
+    // The kernel has the policy a moment before the rollback policy is deleted from disk.
     until("the way back is forgotten", async || {
         let trial = Directory::new(&munster.directory).trial();
         trial.ok()?.is_none().then_some(())
@@ -171,7 +172,8 @@ async fn server_takes_back_what_nobody_confirms_in_time() {
         .await;
     assert!(cluster.apply(cluster.policy(3)).await.unwrap().done);
     let hour = Duration::from_secs(3600);
-    // While it runs, and while it does not: the nodes hear of it in either case.
+    // The deadline passes once while the server runs and once while it is stopped. The nodes get the rollback in both
+    // cases.
     for (version, runs) in [(5, true), (7, false)] {
         try_out(&cluster, version, hour).await.unwrap();
         until_in_force(&[&munster], version).await;
@@ -186,7 +188,7 @@ async fn server_takes_back_what_nobody_confirms_in_time() {
         assert!(munster.kernel.state().enforcing);
         assert_eq!(cluster.newest_policy().await, version + 1);
     }
-    // An administrator does it at once, and only once.
+    // An administrator can roll back immediately, but only once.
     try_out(&cluster, 9, hour).await.unwrap();
     let take_back = async || {
         let request = v1::TakePolicyBackRequest {

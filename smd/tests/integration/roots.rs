@@ -1,4 +1,4 @@
-//! A cluster moves to another root, and no node is lost on the way.
+//! Rotation of the cluster's root CA, without losing a node.
 
 use std::time::SystemTime;
 
@@ -21,7 +21,7 @@ fn install(cluster: &Cluster, root: &Authority) -> Result<(), InstallError> {
     ca::install(directory, dsi_pki::certificate_pem(&issuer).as_bytes())
 }
 
-/// Brings server and administrator under a new root.
+/// Moves the server and the administrator to a new root CA.
 async fn next_root(cluster: &Cluster) -> Authority {
     let root = Authority::create_root(SystemTime::now()).unwrap();
     assert!(matches!(
@@ -100,7 +100,7 @@ async fn nodes_come_under_the_next_root_also_those_that_were_away() {
     let mut cluster = Cluster::start().await;
     let munster = cluster.node("munster", "192.0.2.1").await;
     let mut colby = cluster.node("colby", "192.0.2.2").await;
-    // From the CA that the cluster was founded with, and from one root to another.
+    // The first rotation replaces the cluster's original CA, and the second replaces one root with another.
     for version in [1, 2] {
         colby.stop().await;
         let root = next_root(&cluster).await;

@@ -1,5 +1,4 @@
-//! A group of servers: nothing that was acknowledged is lost with one of them, and managers and administrators find the one
-//! that leads.
+//! Replicated servers: losing one loses no acknowledged data, and managers and administrators find the leader.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -78,7 +77,7 @@ async fn servers_that_joined_and_never_came_are_not_waited_for() {
     assert_eq!(votes, [true, false, false], "{servers:?}");
     assert!(cluster.apply(cluster.policy(1)).await.unwrap().done);
 
-    // Nor can the only one that has anything be taken out; the others can.
+    // The only server with data cannot be removed; the empty ones can.
     let mut admin = cluster.admin().await;
     let mut remove = async |name: &str| {
         let request = v1::RemoveServerRequest { name: name.into() };
@@ -130,7 +129,7 @@ async fn policies_that_came_as_deltas_are_whole_with_the_next_leader() {
         })
         .await;
     };
-    // One gets to the others with the whole state, the next one by the log.
+    // One policy reaches the other servers in a snapshot, and the next in the log.
     change(&cluster, 2).await;
     let _others = cluster.grow().await;
     change(&cluster, 3).await;
@@ -185,7 +184,7 @@ async fn acknowledged_policy_survives_the_loss_of_the_leader_and_managers_go_on(
     apply(&cluster, cluster.policy(3)).await;
     until_in_force(&[&node], 3).await;
 
-    // It comes back, and another one goes.
+    // The former leader returns, and another server stops.
     cluster.first.start().await;
     cluster.until_votes(3).await;
     others[0].stop().await;
@@ -220,7 +219,7 @@ async fn audit_levels_survive_the_loss_of_the_leader() {
     .await;
 }
 
-/// Takes out the server that leads, beside these, and stops it as soon as it says that it may be.
+/// Adds these servers, removes the leader, and stops it as soon as the removal is acknowledged.
 async fn take_out_the_leader(others: &[&'static str], votes: usize) {
     let mut cluster = Cluster::start().await;
     let node = cluster.node("munster", "192.0.2.1").await;
@@ -261,7 +260,7 @@ async fn leader_of_three_is_taken_out_and_the_others_go_on() {
 async fn server_that_is_taken_out_is_not_needed_and_not_heard_any_more() {
     let cluster = Cluster::start().await;
     let mut others = cluster.grow().await;
-    // Of three one is dead; then one that lives is taken out.
+    // One of three servers is down, and then a running one is removed.
     others[1].stop().await;
     remove(&cluster, "b").await;
     let is_alone = |all: &[ServerInfo]| all.iter().all(|one| one.votes == one.leads);
@@ -271,7 +270,7 @@ async fn server_that_is_taken_out_is_not_needed_and_not_heard_any_more() {
     others[0].stop().await;
     apply(&cluster, cluster.policy(1)).await;
 
-    // It comes back and thinks that it votes still.
+    // The removed server restarts, and still considers itself a voter.
     others[0].start().await;
     apply(&cluster, cluster.policy(2)).await;
     remove(&cluster, "c").await;
@@ -284,7 +283,7 @@ async fn server_that_is_taken_out_is_not_needed_and_not_heard_any_more() {
 #[tokio::test(flavor = "multi_thread")]
 async fn state_longer_than_any_message_reaches_a_server_that_joins() {
     let mut cluster = Cluster::start().await;
-    // Together they have more than a message between servers may.
+    // Together these policies exceed the size limit of a message between servers.
     let long = |version: u64| {
         let padding = format!("{version}").repeat(6 << 20);
         format!("{}<!-- {padding} -->", source("enforcing"))
@@ -309,7 +308,7 @@ async fn state_longer_than_any_message_reaches_a_server_that_joins() {
     }
 }
 
-/// Gives a server's directory a certificate as it had it so long ago.
+/// Replaces a server's certificate with one that was issued `ago`.
 fn certify(directory: &Path, ago: Duration) {
     let read = |name: &str| std::fs::read(directory.join(name)).unwrap();
     let key = |name: &str| PrivateKey::from_pem(&read(name)).unwrap();
@@ -333,7 +332,7 @@ async fn server_renews_its_certificate_while_it_runs() {
     cluster.first.stop().await;
     let ago = Duration::from_secs(366 * 24 * 60 * 60);
     certify(&cluster.first.directory, ago);
-    // By its clock the certificate is new, by everybody else's it has expired.
+    // The certificate is new by the server's clock, and expired by all other clocks.
     let slow = Arc::new(AtomicBool::new(true));
     let told = slow.clone();
     cluster.first.clock = Clock::new(move || match told.load(Ordering::Relaxed) {
@@ -349,7 +348,7 @@ async fn server_renews_its_certificate_while_it_runs() {
         cluster.profile().connect().await.ok()
     })
     .await;
-    // And it calls with that: the other server hears of everything only so.
+    // The server also uses the new certificate as a client: only then can it replicate to the other server.
     other.start().await;
     cluster.until_votes(1).await;
 }
@@ -389,7 +388,7 @@ async fn survivor_goes_on_alone_only_when_the_others_are_lost() {
     })
     .await;
     assert_eq!(answering, [others[1].address()]);
-    // It was asked up to ten times.
+    // The recovery queried the other server up to ten times, so it must have reused connections.
     assert!(made <= 3, "{made} connections");
 
     others[1].stop().await;
@@ -400,7 +399,7 @@ async fn survivor_goes_on_alone_only_when_the_others_are_lost() {
     );
     others[0].start().await;
     apply(&cluster, cluster.policy(2)).await;
-    // Who is told not to ask does not.
+    // A forced recovery proceeds even if another server is running.
     others[0].stop().await;
     others[1].start().await;
     assert_eq!(survive(true).await.unwrap().server.name, "b");
@@ -428,7 +427,7 @@ async fn cluster_goes_on_from_a_backup_when_every_server_is_lost() {
     assert!(cluster.apply(cluster.policy(1)).await.unwrap().done);
     let backup = cluster.directory.path().join("backup");
     back_up(&cluster, &backup).await;
-    // The nodes have more than the backup.
+    // The nodes get a policy that is newer than the backup.
     assert!(cluster.apply(cluster.policy(2)).await.unwrap().done);
 
     let (address, directory) = (cluster.first.address(), cluster.first.directory.clone());
@@ -452,10 +451,10 @@ async fn cluster_goes_on_from_a_backup_when_every_server_is_lost() {
     assert_eq!(cluster.newest_policy().await, 1);
     apply(&cluster, cluster.policy(3)).await;
     until_in_force(&[&node], 3).await;
-    // What ids were given out since is not known, so none of them is given out again.
+    // The SnIDs assigned since the backup are unknown, so the restored server skips ahead to avoid reusing one.
     let new = cluster.node("colby", "192.0.2.2").await;
     assert!(new.description.snid > 1000, "{}", new.description.snid);
-    // And the group takes other servers, as any does.
+    // The restored cluster accepts new servers as usual.
     let _other = cluster.add("b", false).await;
     cluster.until_votes(1).await;
 }

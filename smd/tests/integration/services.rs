@@ -1,4 +1,4 @@
-//! The services of a manager: they die and are replaced without a gap, relay policies, and certify programs.
+//! A manager's services: they restart after a crash without a gap, relay policies, and certify programs.
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -29,7 +29,7 @@ async fn listens(address: SocketAddr) {
     .await;
 }
 
-/// Has a manager that runs show its metrics.
+/// Makes a running manager serve its metrics.
 async fn show(node: &Node) -> (TcpSocket, SocketAddr) {
     let (port, address) = reserve();
     node.config
@@ -188,7 +188,7 @@ impl tls::AcceptObserver for Unobserved {
     fn refused(&self, _: &std::io::Error) {}
 }
 
-/// tonic panics on such an answer.
+/// tonic panics on a status that is not valid Base64.
 #[tokio::test(flavor = "multi_thread")]
 async fn relay_whose_status_is_not_base64_keeps_no_policy_from_a_node() {
     let cluster = Cluster::start().await;
@@ -267,7 +267,7 @@ async fn program_gets_a_certificate_that_openssl_takes_and_no_server_does() {
 
     let day = Duration::from_secs(24 * 60 * 60);
     let certify = || secondary::certify(&directory, &token.servers, 10, (clock(), day));
-    // A server whose clock is far ahead makes a CA that does not hold yet.
+    // A server whose clock is far ahead issues a CA that is not valid yet.
     let later = (clock() + 20 * day, day);
     cluster.advance(40 * day);
     secondary::certify(&directory, &token.servers, 10, later)

@@ -1,4 +1,4 @@
-//! Who signs policies: a change reaches every kernel, a revoked signer is believed by none, and the policy in force stays.
+//! Policy signers: a change reaches every kernel, no kernel trusts a revoked signer, and the active policy stays.
 
 use dsi_api::v1::{self, PolicyBundle, SignerChange};
 use dsi_bundle::signature::{Signer, generate_signer, sign_detached};
@@ -17,7 +17,7 @@ fn sign(data: &[u8], by: &[&Signer]) -> Vec<u8> {
         .collect()
 }
 
-/// A policy that several have signed.
+/// A policy that these signers have signed.
 fn policy(cluster: &Cluster, version: u64, by: &[&Signer]) -> PolicyBundle {
     let mut bundle = bundle(by[0], cluster.uuid(), version, &source("enforcing"));
     bundle.signature = sign(&bundle.image, by);
@@ -31,7 +31,7 @@ async fn known(cluster: &Cluster) -> Signers {
     Signers::follow(anchor, cluster.uuid(), answer.into_inner().changes).unwrap()
 }
 
-/// Has others sign policies; the nodes whose kernels know it.
+/// Changes the signers, and returns the nodes whose kernels have the change.
 async fn change(
     cluster: &Cluster,
     needed: usize,
@@ -41,7 +41,7 @@ async fn change(
     Ok(changed(cluster, needed, list, by).await?.done)
 }
 
-/// Changes the signers; what is told last.
+/// Changes the signers, and returns the last progress message.
 async fn changed(
     cluster: &Cluster,
     needed: usize,
@@ -78,7 +78,7 @@ async fn changed(
     Ok(last.expect("there is a last message"))
 }
 
-/// Hands a policy to a kernel, past the manager.
+/// Installs a policy directly in a kernel, bypassing the manager.
 fn hand(node: &Node, policy: &PolicyBundle) -> Result<u64, NetlinkError> {
     let mut kernel = node.kernel.open().unwrap();
     kernel.install_policy(&policy.image, &policy.signature)
@@ -104,7 +104,7 @@ async fn revoked_signer_is_believed_nowhere_and_his_policy_in_force_stays() {
         .await
         .unwrap();
     assert_eq!(done, ["munster"]);
-    // Either of them signs.
+    // Either signer can sign a policy.
     cluster.apply(policy(&cluster, 2, &[&bert])).await.unwrap();
     cluster.apply(cluster.policy(3)).await.unwrap();
     let done = change(&cluster, 1, &both[1..], &[&bert]).await.unwrap();
@@ -119,7 +119,7 @@ async fn revoked_signer_is_believed_nowhere_and_his_policy_in_force_stays() {
     let refused = |node: &Node| hand(node, &by_anna).unwrap_err().to_string();
     assert!(refused(&munster).contains("CN=bert"));
 
-    // The module is loaded anew, the manager started anew, and so is the server.
+    // The module is reloaded, and the manager and the server are restarted.
     munster.kernel.unload();
     munster.kernel.load();
     until_kernel(&munster, "the module has all back", 3, 2).await;
@@ -139,7 +139,7 @@ async fn revoked_signer_is_believed_nowhere_and_his_policy_in_force_stays() {
         "CN=bert",
     );
 
-    // A node that comes later gets the policy in force, though its signer is none any more.
+    // A node that joins later gets the active policy, although its signer has been revoked.
     let colby = cluster.node("colby", "192.0.2.2").await;
     until_kernel(&colby, "the new node has both", 3, 2).await;
     assert!(refused(&colby).contains("CN=bert"));
@@ -169,7 +169,7 @@ async fn two_signatures_where_two_are_asked_for() {
     let [bert, carl] = ["bert", "carl"].map(|name| generate_signer(name).unwrap());
     let anna = &cluster.signer;
     let three = [("anna", anna), ("bert", &bert), ("carl", &carl)];
-    // Who is to be needed has to agree, too.
+    // A change that raises the number of required signatures must have that many itself.
     let alone = change(&cluster, 2, &three, &[anna]).await;
     assert_refused(alone, Code::PermissionDenied, "2 signatures are needed");
     change(&cluster, 2, &three, &[anna, &bert]).await.unwrap();
@@ -189,7 +189,7 @@ async fn two_signatures_where_two_are_asked_for() {
         .await
         .unwrap();
     assert_eq!((told.enforcing, told.expected), (1, 1));
-    // Nor does one alone change the signers: neither he nor the server, nor the cluster's CA.
+    // One signer alone cannot change the signers either, even by signing twice.
     for by in [&[anna][..], &[anna, anna]] {
         let alone = change(&cluster, 1, &three[..1], by).await;
         assert_refused(alone, Code::PermissionDenied, "2 signatures are needed");
@@ -225,7 +225,7 @@ async fn server_from_an_old_backup_is_noticed_and_says_of_nothing_old_that_nodes
     let munster = cluster.node("munster", "192.0.2.1").await;
     cluster.apply(cluster.policy(1)).await.unwrap();
     let store = cluster.first.directory.join(ssd::config::STORE);
-    // A server that stopped a moment ago may still write it.
+    // A server that stopped a moment ago may still be writing its store.
     let closed = async || {
         until("the server's store is closed", async || {
             let file = std::fs::File::open(&store).unwrap();
@@ -265,7 +265,7 @@ async fn server_from_an_old_backup_is_noticed_and_says_of_nothing_old_that_nodes
         })
         .await;
 
-    // The node has policies of these versions, which are other ones.
+    // The node has already had different policies with these versions.
     for version in [2, 3] {
         let refused = cluster.apply(cluster.policy(version)).await;
         assert_refused(
@@ -278,7 +278,7 @@ async fn server_from_an_old_backup_is_noticed_and_says_of_nothing_old_that_nodes
     assert_eq!((told.enforcing, told.expected), (1, 1));
     until_kernel(&munster, "it has a policy above its own", 4, 1).await;
 
-    // It has a change of this version, too.
+    // The node also has a different signer change with this version.
     let anna = [("anna", &cluster.signer)];
     let told = changed(&cluster, 1, &anna, &[&cluster.signer]).await;
     let told = told.unwrap();

@@ -167,13 +167,13 @@ pub struct Node {
     pub description: NodeDescription,
     pub directory: PathBuf,
     pub kernel: FakeKernel,
-    /// By which its manager goes from its next start on.
+    /// The manager's wall clock, from its next start on.
     pub clock: time::Clock,
-    /// Changed, it is read anew.
+    /// The manager's configuration. A change triggers a reload.
     pub config: watch::Sender<ManagerConfig>,
     /// Where its manager finds the state of a trusted boot, from its next start on.
     pub boot: Option<smd::boot::TrustedBoot>,
-    /// That of its running manager.
+    /// The watchdog of the running manager.
     pub watchdog: Watchdog,
     suspended: Arc<Mutex<Duration>>,
     manager: Option<Running>,
@@ -265,7 +265,7 @@ pub fn bundle(signer: &Signer, cluster: Uuid, version: u64, source: &str) -> Pol
     }
 }
 
-/// Asserts that something was refused, how, and that the message names the fault.
+/// Asserts that a request was refused with this code, and that the message contains `word`.
 pub fn assert_refused<T: std::fmt::Debug>(result: Result<T, Status>, code: Code, word: &str) {
     let status = result.expect_err("it is refused");
     assert_eq!(status.code(), code, "{status:?}");
@@ -284,7 +284,7 @@ pub fn refusal(result: Result<NodeDescription, JoinError>) -> Result<NodeDescrip
     })
 }
 
-/// A refusal of a kernel.
+/// A kernel's denial event.
 pub fn denial(id: u64) -> Event {
     Event {
         id,

@@ -513,7 +513,7 @@ async fn next_leader_continues_a_rotation_and_withdraws_what_the_last_one_issued
         admin.set_quarantine(request).await.ok()
     })
     .await;
-    // The leader may change again, so each look has its own connection.
+    // The leader may change again, so each check opens its own connection.
     let after = until("the new root issues, and the CA is withdrawn", async || {
         let mut node = Node::connect(&cluster, kept.credentials.clone()).await;
         loop {

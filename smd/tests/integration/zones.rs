@@ -126,7 +126,7 @@ async fn workloads_that_no_start_matches_are_reported_and_nothing_is_moved() {
     let umbrella = ("sql@main.service".to_owned(), 11, 1, 20, Cause::OtherName);
     assert_eq!(reported(&cluster).await, std::slice::from_ref(&umbrella));
 
-    // The older one has forked while it was moved.
+    // The older service has forked while it was being moved.
     start(&node, 13, "older.service", |it| {
         (it.process.user, it.process.parent) = (70, 10)
     });
@@ -160,7 +160,7 @@ async fn unit_raises_one_alarm_and_is_moved_once_its_connections_have_ended() {
         ("unconfined", 10, 2, 10)
     );
 
-    // Neither the next policy nor a periodic scan repeats it.
+    // Neither the next policy nor a periodic scan repeats the alarm.
     cluster.apply(zones(&cluster, 2)).await.unwrap();
     start(&node, 11, "web@b.service", |it| it.connected = true);
     assert_eq!(next("the next alarm", &mut alarms).await.pid, 11);
@@ -317,7 +317,8 @@ async fn containers_are_moved_or_reported_by_name_and_their_images_choose_no_zon
     container(13, "shop-placed", |it| it.membership = Membership::Starting);
     container(20, "shop-busy", |it| it.connected = true);
     container(21, "shop-moved", |it| it.process.zone = ScId(20));
-    // Its engine runs in the target of a transition from `default`. The next has made a transition of its own.
+    // The first container's engine runs in the target of a transition from `default`. The second has made its own
+    // transition.
     container(22, "shop-nested", |it| it.process.zone = ScId(30));
     container(23, "shop-placed", |it| it.process.zone = ScId(42));
     container(30, "by-user", |it| it.process.user = 70);

@@ -29,7 +29,7 @@ pub struct ContainerReply {
 
 #[derive(Clone, Message)]
 pub struct Container {
-    /// They include the labels of its image.
+    /// The container's labels, which include those of its image.
     #[prost(btree_map = "string, string", tag = "2")]
     pub labels: BTreeMap<String, String>,
     #[prost(string, tag = "3")]
@@ -70,7 +70,7 @@ pub struct Client<'a> {
 }
 
 impl<'a> Client<'a> {
-    /// It connects at the first call.
+    /// Creates a client, which connects at its first call.
     pub fn new(socket: &str, namespace: &'a str) -> Result<Self, Status> {
         let socket = socket.strip_prefix("unix://").unwrap_or(socket);
         let endpoint = Endpoint::from_shared(format!("unix://{socket}"));

@@ -1,4 +1,4 @@
-//! What is remembered about containers, and for how long.
+//! What is cached about containers, and for how long.
 
 use std::time::{Duration, Instant};
 

@@ -54,7 +54,7 @@ pub struct Process<'a> {
     pub parent: u32,
     pub cgroup: &'a str,
     pub program: &'a str,
-    /// Separated by spaces.
+    /// The command line, separated by spaces.
     pub arguments: &'a str,
     pub user: u32,
     pub own_root: bool,
@@ -196,12 +196,12 @@ impl Node {
         Ok(found.map(|found| (*found.description).clone()))
     }
 
-    /// The same for a container's process, which must be identified.
+    /// Like [`Self::ask`], for a container's process, which must be identified.
     pub fn container(&self, pid: u32, parent: u32, cgroup: &str) -> Description {
         self.ask(pid, contained(parent, cgroup)).unwrap().unwrap()
     }
 
-    /// The same for one that must be refused with these words.
+    /// Like [`Self::ask`], for a process that must be refused with these words.
     #[track_caller]
     pub fn assert_refused(&self, pid: u32, parent: u32, cgroup: &str, words: &str) {
         let error = self.ask(pid, contained(parent, cgroup)).unwrap_err();

@@ -62,7 +62,7 @@ impl Host {
         });
     }
 
-    /// Checks what it reports besides eth0's address, and its private networks.
+    /// Checks what the host reports besides eth0's address, and its private networks.
     #[track_caller]
     fn has(&self, reported: &[&str], private: &[&str]) {
         let inventory = Inventory::new(self.links.clone(), self.addresses.clone(), &self.known);

@@ -43,7 +43,7 @@ impl Module {
         Ok(())
     }
 
-    /// Checks that it has exactly this map, with a key for each other node.
+    /// Checks that the module has exactly this map, with a key for each other node.
     #[track_caller]
     fn has(&self, peers: &Peers) {
         let mut nodes = peers.map.nodes.clone();

@@ -7,13 +7,13 @@ fn deltas_give_what_is_installed_and_stored_whole() {
     let mut world = World::started();
     let policies: Vec<_> = (3..6).map(|version| world.bundle(version)).collect();
     world.tell(policy(policies[0].clone()));
-    // Each from the one before it, which the kernel may not have yet.
+    // Each delta is based on the previous policy, which the kernel may not have yet.
     world.tell(policy_delta(delta(&policies[0], &policies[1])));
     world.tell(policy_delta(delta(&policies[1], &policies[2])));
     world.settle();
     assert_eq!(world.in_force(), 5);
     assert_eq!(world.disk_bundle.as_ref(), Some(&policies[2]));
-    // Told twice, when the base is gone.
+    // A duplicate delta arrives after its base is gone.
     world.tell(policy_delta(delta(&policies[1], &policies[2])));
     world.settle();
     assert_eq!(world.missed().0, None);
@@ -44,12 +44,12 @@ fn of_a_delta_that_nothing_comes_of_the_whole_is_asked_for_and_no_policy_is_refu
         assert_eq!(refused, (0, String::new()));
         assert_eq!(world.in_force(), 3);
     }
-    // Who has lost the server has nobody to ask, and begins anew.
+    // A lost connection cancels the request for the full policy.
     world.tell(policy_delta(delta(&former, &next)));
     world.tell(Event::Disconnected("gone".into()));
     world.tell(Event::Connected);
     assert_eq!(world.missed().0, None);
-    // So does who connects anew because the module was loaded anew.
+    // Reconnecting after a module reload cancels the request too.
     world.tell(policy_delta(delta(&former, &next)));
     world.kernel = Some(fresh_module());
     let connects = world.connects.len();
@@ -62,7 +62,8 @@ fn of_a_delta_that_nothing_comes_of_the_whole_is_asked_for_and_no_policy_is_refu
     assert_eq!(world.disk_bundle, Some(next));
 }
 
-/// A node with policy 3 in force, and 5 that waits for its confirmation, both of which came as deltas; and policies 3 to 9.
+/// A node that has installed policy 3 and then the unconfirmed policy 5, which came as a delta. Also returns the policies
+/// by version.
 fn waiting_by_delta() -> (World, Vec<v1::PolicyBundle>) {
     let mut world = World::started();
     let policies: Vec<_> = (0..10)
@@ -86,17 +87,17 @@ fn waiting_by_delta() -> (World, Vec<v1::PolicyBundle>) {
 
 #[test]
 fn base_of_a_node_on_trial_is_the_policy_on_trial_and_after_it_the_way_back() {
-    // Confirmed in time.
+    // The policy is confirmed in time.
     let (mut world, policies) = waiting_by_delta();
     world.tell(policy_delta(delta(&policies[5], &policies[7])));
     world.settle();
     assert_eq!((world.in_force(), world.missed().0), (7, None));
-    // Taken back by the server, from what it sent last.
+    // The server rolls back, with a delta from the policy that it sent last.
     let (mut world, policies) = waiting_by_delta();
     world.tell(policy_delta(delta(&policies[5], &policies[6])));
     world.settle();
     assert_eq!((world.in_force(), world.missed().0), (6, None));
-    // Gone back by itself: the server, which has sent 5 last, tells it of what it has already.
+    // The node has rolled back by itself. The server, which last sent 5, sends a policy that the node already has.
     let (mut world, policies) = waiting_by_delta();
     world.pass(MINUTE);
     assert_eq!(world.in_force(), 6);
@@ -106,7 +107,7 @@ fn base_of_a_node_on_trial_is_the_policy_on_trial_and_after_it_the_way_back() {
     world.tell(policy_delta(delta(&policies[6], &policies[8])));
     world.settle();
     assert_eq!((world.in_force(), world.missed().0), (8, None));
-    // Confirmed for others, whose base it has no more.
+    // The confirmation arrives after the node has rolled back, and so no longer has the delta's base.
     let (mut world, policies) = waiting_by_delta();
     world.pass(MINUTE);
     world.tell(policy_delta(delta(&policies[5], &policies[7])));
@@ -156,7 +157,7 @@ fn relay_is_believed_in_nothing() {
     world.tell(announced(4, &good));
     world.tell(Event::Fetched(4, Ok(good)));
     world.settle();
-    // What comes too late is no fault.
+    // A late answer from the relay is not an error.
     world.tell(announced(5, &next));
     world.tell(policy(world.bundle(6)));
     world.settle();

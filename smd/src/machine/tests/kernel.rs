@@ -69,7 +69,7 @@ fn module_that_was_loaded_anew_after_a_refusal_gets_everything_back() {
     world.kernel_refuses = Some("no");
     world.tell(policy(world.bundle(4)));
     world.settle();
-    // The twin: one that refuses and was not loaded anew is left alone.
+    // Control case: a module that refuses a policy and was not reloaded is not set up again.
     let connects = world.connects.len();
     world.tick();
     assert_eq!(
@@ -81,7 +81,7 @@ fn module_that_was_loaded_anew_after_a_refusal_gets_everything_back() {
     world.tick();
     assert_eq!(world.installed, [3, 3]);
     assert_eq!(world.kernel.as_ref().unwrap().policy_version, 3);
-    // A new Hello lets the server send the refused one again.
+    // A new Hello lets the server send the refused policy again.
     assert_eq!(world.connects.len(), connects + 1);
     assert_eq!(world.connects.last().unwrap().policy_version, 3);
 }
@@ -102,7 +102,7 @@ fn module_that_was_loaded_anew_with_a_policy_of_its_own_gets_everything_back() {
         (1, 2),
         "it was brought up"
     );
-    // One that takes the next policy before anybody has looked at it.
+    // A reloaded module accepts the next policy before a poll has noticed the reload.
     let mut other = fresh_module();
     (other.snid, other.cluster) = (1, Some(*CLUSTER.as_bytes()));
     world.kernel = Some(other);

@@ -65,7 +65,7 @@ fn server_is_told_what_this_node_knows_of_the_others_and_changes_only_that() {
     world.settle();
     let known = world.machine.peers().unwrap().map.nodes.len();
     assert_eq!((known, world.disk_peers, world.disconnects), (3, 2, 0));
-    // Of another base nothing is believed.
+    // An update for a different base is rejected.
     world.tell(peers("other", "third", 3, &[4]));
     world.tick();
     assert_eq!((world.disk_peers, world.disconnects), (2, 1));
@@ -75,7 +75,7 @@ fn server_is_told_what_this_node_knows_of_the_others_and_changes_only_that() {
     world.tell(peers("second", "third", 3, &[4]));
     world.settle();
     assert_eq!((world.disk_peers, world.disconnects), (3, 1));
-    // A server of an earlier release has other names for nothing.
+    // A server of an earlier release sends its map without a tag, so the next Hello has an empty tag.
     world.tell(Event::Received(map(4, &[1, 2])));
     world.tell(Event::Disconnected("it stops".into()));
     world.tick();
@@ -160,7 +160,7 @@ fn lease(length: Duration) -> Event {
 }
 
 impl World {
-    /// Whom the kernel knows, and whom the disk.
+    /// The SnIDs in the kernel's node map, and those in the stored one.
     fn believed(&self) -> (Vec<u32>, Vec<u32>) {
         let in_kernel = self.peers.as_ref().map(|peers| peers.map.nodes.keys());
         let on_disk = self.disk_told.map.iter().flat_map(|map| &map.nodes);
@@ -208,26 +208,26 @@ fn others_are_believed_for_as_long_without_a_server_as_one_has_said() {
     let mut world = World::started();
     world.tell(lease(MINUTE));
     world.tell(peers("", "first", 1, &[1, 2, 3]));
-    // As long as one is connected it does not matter when he says something.
+    // While a server is connected, the lease does not expire, however long the server is silent.
     world.pass(10 * MINUTE);
     let all = (vec![1, 2, 3], vec![1, 2, 3]);
     assert_eq!(world.believed(), all);
     world.tell(Event::Disconnected("it stops".into()));
     world.pass(MINUTE / 2);
     assert_eq!(world.believed(), all);
-    // A server that answers in time begins it anew.
+    // A server that sends the node map in time renews the lease.
     world.tell(Event::Connected);
     world.tell(peers("", "first", 1, &[1, 2, 3]));
     world.tell(Event::Disconnected("it stops again".into()));
     world.pass(MINUTE / 2 + MINUTE / 4);
-    // One that gets no further than the beginning does not.
+    // A connection that ends before the node map arrives does not renew the lease.
     world.tell(Event::Connected);
     world.tell(lease(MINUTE));
     world.tell(Event::Disconnected("it is silent".into()));
     assert_eq!(world.believed(), all);
     world.pass(MINUTE / 4);
     assert_eq!(world.believed(), (vec![1], vec![1]));
-    // What is on the disk is believed no more after a restart, and the next server tells everything.
+    // A restart does not restore trust in the other nodes, and the next server sends the whole map.
     world.restart();
     world.pass(MINUTE / 4);
     assert_eq!(world.believed(), (vec![1], vec![1]));

@@ -52,7 +52,8 @@ fn any_step() -> impl Strategy<Value = Step> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
-    /// The assertions in [`World`] hold in any story; and when the world is kind again, the newest policy is in force.
+    /// The assertions in [`World`] hold for any sequence of steps, and once the failures end, the newest policy becomes
+    /// active.
     #[test]
     fn any_story_keeps_the_promises_and_ends_well(steps in prop::collection::vec(any_step(), 0..40)) {
         let mut world = World::started();
@@ -96,7 +97,7 @@ proptest! {
         world.kernel_refuses = None;
         world.disk_full = false;
         world.pass(2 * MINUTE);
-        // What the full disk kept is settled at the next start.
+        // State that a full disk has left behind is resolved at the next start.
         world.restart();
         world.pass(2 * MINUTE);
         prop_assert!(!world.trials.contains(&world.in_force()), "{} is in force", world.in_force());

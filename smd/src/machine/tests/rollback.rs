@@ -24,7 +24,7 @@ fn confirmed_policy_stays() {
     assert_eq!(world.disk_trial, None);
     world.pass(3 * MINUTE);
     assert_eq!((world.in_force(), world.disk_policy), (7, 7));
-    // The kernel did not take the confirmation: the way back counts.
+    // The kernel refuses the confirming policy, so the rollback policy still applies.
     let mut world = waiting();
     world.kernel_refuses = Some("no");
     world.tell(policy(world.bundle(7)));
@@ -32,7 +32,7 @@ fn confirmed_policy_stays() {
     world.kernel_refuses = None;
     world.pass(3 * MINUTE);
     assert_eq!(world.in_force(), 6);
-    // Who has gone back comes along with a confirmation that others got in time.
+    // A node that has rolled back still accepts a confirmation that other nodes got in time.
     world.tell(policy(world.bundle(7)));
     world.settle();
     assert_eq!((world.in_force(), world.disk_policy), (7, 7));
@@ -51,7 +51,7 @@ fn way_back_that_is_taken_early_is_all() {
 
 #[test]
 fn manager_that_is_killed_goes_back_all_the_same() {
-    // In time.
+    // The manager restarts before the deadline.
     let mut world = waiting();
     world.pass(MINUTE / 2);
     world.restart();
@@ -60,7 +60,7 @@ fn manager_that_is_killed_goes_back_all_the_same() {
     world.pass(MINUTE / 2);
     assert_eq!((world.in_force(), world.disk_policy), (6, 6));
 
-    // After its time, and with a module that was loaded anew: 5 is not in force again, not even for a moment.
+    // The manager restarts after the deadline. Even in a reloaded module, policy 5 is not installed again.
     for reloaded in [false, true] {
         let mut world = waiting();
         world.now += 2 * MINUTE;
@@ -72,7 +72,7 @@ fn manager_that_is_killed_goes_back_all_the_same() {
         assert_eq!((world.disk_policy, &world.disk_trial), (6, &None));
     }
 
-    // Between the disk and the kernel.
+    // The manager is killed after storing the rollback policy and before installing the policy.
     for again in [false, true] {
         let mut world = World::started();
         world.tell(policy(world.bundle(3)));
@@ -82,7 +82,7 @@ fn manager_that_is_killed_goes_back_all_the_same() {
         world.restart();
         assert_eq!((world.in_force(), world.disk_policy), (3, 3));
         if again {
-            // Its time is what it was.
+            // Sending the policy again does not change its deadline.
             world.pass(MINUTE / 2);
             world.tell(Event::Connected);
             world.try_out(5, 2 * MINUTE);
@@ -95,7 +95,7 @@ fn manager_that_is_killed_goes_back_all_the_same() {
         assert_eq!((world.in_force(), world.disk_policy), (6, 6), "{again}");
     }
 
-    // Between the kernel and the disk of the policy.
+    // The manager is killed after installing the policy and before storing it.
     let mut world = waiting();
     let (stored, trial) = (world.bundle(3), world.disk_trial.clone());
     (world.disk_bundle, world.disk_policy) = (Some(stored), 3);
@@ -112,13 +112,13 @@ fn node_that_is_started_anew_goes_back_at_once() {
     assert_eq!(world.installed, [3, 5, 6]);
     assert_eq!((world.disk_policy, &world.disk_trial), (6, &None));
     assert_eq!(world.connects.last().unwrap().policy_version, 6);
-    // The twin: it was confirmed before.
+    // Control case: the policy was confirmed before the reboot.
     let mut world = waiting();
     world.tell(policy(world.bundle(7)));
     world.settle();
     world.reboot();
     assert_eq!(world.installed, [3, 5, 7, 7]);
-    // What was kept although it is not needed does nothing.
+    // An obsolete rollback policy that was left on disk has no effect.
     let mut world = waiting();
     let trial = world.disk_trial.clone();
     world.tell(policy(world.bundle(7)));
@@ -162,7 +162,7 @@ fn confirmation_that_did_not_reach_the_disk_leaves_the_way_back_there() {
                 world.pass(MINUTE);
             }
         }
-        // Neither 5, which nobody would take back, nor nothing.
+        // The module gets the rollback policy: neither policy 5, which would never be rolled back, nor no policy.
         assert_eq!(world.installed, [3, 5, 7, 6], "{then}");
         assert_eq!((world.disk_policy, &world.disk_trial), (6, &None), "{then}");
         world.tell(Event::Connected);

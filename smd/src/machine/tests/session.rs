@@ -83,7 +83,7 @@ fn events_wait_for_a_server_and_come_after_the_report() {
         ("udp", "no-permission")
     );
 
-    // The connection was lost before the server had written it.
+    // The connection is lost before the server has acknowledged the batch.
     world.tell(Event::Disconnected("gone".into()));
     world.tell(Event::Connected);
     assert_eq!(world.last_batch(), Some(told.clone()));

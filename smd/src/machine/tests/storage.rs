@@ -50,7 +50,7 @@ fn what_a_full_disk_did_not_take_is_stored_when_there_is_room() {
         let told = format!("{what} could not be stored: the disk is full");
         assert!(report.error.contains(&told), "{}", report.error);
     }
-    // It is asked for ever, and ever more seldom.
+    // The write is retried indefinitely, with growing pauses.
     let before = world.writes;
     world.pass(60 * MINUTE);
     let tried = world.writes - before;

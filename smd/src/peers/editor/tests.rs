@@ -58,7 +58,7 @@ fn updates_give_what_reading_everything_gives() {
         let random = &mut fastrand::Rng::with_seed(seed);
         let pool = random.u8(4..40);
         let (mut editor, mut expected) = (Editor::default(), StoredPeers::default());
-        // A slow service.
+        // Simulates a slow service that holds on to old maps.
         let mut readers = Vec::new();
         for step in 0..30 {
             let named: BTreeSet<u32> = (0..3).map(|_| random.u32(1..12)).collect();

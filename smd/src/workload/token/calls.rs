@@ -94,7 +94,7 @@ struct Session {
 /// One connection's view of its zone's token.
 pub(super) struct Client {
     lease: Lease,
-    /// As of the connection's last search.
+    /// The token's objects as of the connection's last search.
     objects: Arc<Objects>,
     sessions: BTreeMap<CK_SESSION_HANDLE, Session>,
     last_session: CK_SESSION_HANDLE,

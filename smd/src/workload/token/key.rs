@@ -54,7 +54,7 @@ struct Contents {
 struct Certified {
     objects: Arc<Objects>,
     renew_at: SystemTime,
-    /// Changed if the roots or this node's CA may have changed since.
+    /// Signals that the roots or this node's CA may have changed since the certificate was issued.
     changes: watch::Receiver<()>,
 }
 
@@ -102,7 +102,7 @@ impl Token {
         })
     }
 
-    /// Whether it has a key or is in use. Never waits for a signature.
+    /// Whether the token has a key or is in use. Never waits for a signature.
     pub(in crate::workload) fn is_active(&self) -> bool {
         let state = self.state.try_lock();
         !state.is_ok_and(|state| state.contents.is_none())

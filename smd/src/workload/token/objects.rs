@@ -72,7 +72,7 @@ impl Object {
         }
     }
 
-    /// Whether it has each of the `count` encoded attributes. Comparing encodings needs no parser for values.
+    /// Whether the object has each of the `count` encoded attributes. Comparing encodings needs no parser for values.
     fn matches(&self, count: u32, template: &[u8]) -> bool {
         let mut rest = Some(template);
         (0..count).all(|_| {

@@ -139,7 +139,7 @@ impl Receivers {
             let _ = child.kill();
             let _ = child.wait();
         }
-        // One may have been writing a line.
+        // A receiver may have been killed while writing a line.
         for kind in [Kind::Syslog, Kind::Otlp] {
             let _ = fs::write(
                 self.path(&format!("{}.jsonl", kind.name())),

@@ -9,7 +9,7 @@ use smd::inspection::{Inspect, Packets};
 
 #[derive(Default)]
 pub struct Contents {
-    /// It refuses the commands that earlier modules lack.
+    /// Whether the module refuses the commands that earlier modules lack.
     pub is_old: bool,
     pub tasks: Vec<TaskEntry>,
     pub sockets: Vec<SocketEntry>,

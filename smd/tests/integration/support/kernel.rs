@@ -1,4 +1,4 @@
-//! A kernel that keeps what it is told and checks what dsm.ko checks, without a kernel.
+//! A fake kernel that stores what the manager sends, and checks what dsm.ko checks.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
@@ -44,12 +44,12 @@ pub struct State {
     pub installs: u32,
     pub instance: u64,
     pub probing: bool,
-    /// None is that of a module that was just loaded.
+    /// The node's phase; `None` in a module that was just loaded.
     pub phase: Option<Phase>,
 }
 
 impl State {
-    /// Epoch and key with which it labels a packet to another node.
+    /// The epoch and key with which the module labels a packet to another node.
     pub fn label_to(&self, snid: u32) -> Option<(u32, [u8; 16])> {
         let keys = &self.nodes.get(&snid)?.keys;
         let active = keys.get_key_value(&self.active_epoch);
@@ -57,7 +57,7 @@ impl State {
         Some((*epoch, *key))
     }
 
-    /// Whether it takes such a label of another node for one.
+    /// Whether the module accepts a label with this epoch and key from another node.
     pub fn verifies(&self, snid: u32, (epoch, key): (u32, [u8; 16])) -> bool {
         let sender = dsi_engine::SnId::node(snid).unwrap();
         self.nodes.contains_key(&snid)
@@ -107,7 +107,7 @@ struct Shared {
     /// The module reads only images up to version 5.
     is_old: bool,
     processes: BTreeMap<u32, FakeProcess>,
-    /// How often they were listed.
+    /// How often the processes were listed.
     listings: u32,
     /// None while the module is not loaded.
     state: Option<State>,
@@ -172,17 +172,17 @@ impl FakeKernel {
         self.shared.0.lock().state = None;
     }
 
-    /// From now on the module refuses policies with this message; none ends it.
+    /// Makes the module refuse policies with this message; `None` makes it accept them again.
     pub fn refuse_policies(&self, message: Option<&str>) {
         self.shared.0.lock().refuse_policies = message.map(str::to_owned);
     }
 
-    /// The module has no memory for so many changes of the signers.
+    /// Makes the next `times` signer changes fail for lack of memory.
     pub fn refuse_signers(&self, times: u32) {
         self.shared.0.lock().refuse_signers = times;
     }
 
-    /// Who installs the next policy panics, and so does who listens.
+    /// Makes the next policy installation panic, and the next wait for an audit event too.
     pub fn cause_panics(&self) {
         self.shared.0.lock().panics = [true; 2];
     }
@@ -223,7 +223,7 @@ impl FakeKernel {
         self.shared.1.notify_all();
     }
 
-    /// The module refuses a packet.
+    /// Makes the module report a denial.
     pub fn deny(&self, event: Event) {
         self.shared
             .0
@@ -597,7 +597,7 @@ struct Subscription {
 }
 
 impl Events for Subscription {
-    /// Silent, like the real one, when the module it belonged to is gone.
+    /// Like a real subscription, this receives nothing once its module is unloaded.
     fn receive(&mut self, timeout: Duration) -> Result<Option<Notice>, NetlinkError> {
         let (mutex, condition) = &*self.kernel.shared;
         let mut shared = mutex.lock();
